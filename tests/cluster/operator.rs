@@ -1,5 +1,7 @@
 //! An operator asks any server while leadership changes hands.
 
+use std::time::{Duration, Instant};
+
 use harness::Machine;
 use http::{Method, StatusCode};
 use serde_json::Value;
@@ -48,4 +50,21 @@ fn a_leader_that_is_removed_has_handed_over_when_it_answers() {
     assert_eq!(answer.status, StatusCode::OK, "{}", answer.text());
     // Who is elected after the removal sends it nothing.
     assert!(last_term() > own_term, "it has removed itself while it led");
+}
+
+/// HashiCorp's test of `remove-peer` reads the configuration next, and so does an operator.
+#[test]
+fn a_live_server_that_is_removed_stays_out_for_ten_seconds_and_then_comes_back() {
+    let Some(world) = World::start(3, 0) else { return };
+    world.wait_for_voters();
+    let leader = world.leader().unwrap();
+    let (asked, removed) = (&world.machines[leader], &world.machines[(leader + 1) % 3]);
+    let removal = format!("/v1/operator/raft/peer?id={}", removed.node_id().as_str().unwrap());
+    // The leader has seen all three.
+    ok(asked, Method::GET, "/v1/operator/autopilot/state");
+    let began = Instant::now();
+    let answer = asked.local().request(Method::DELETE, &removal, "").unwrap();
+    assert_eq!(answer.status, StatusCode::OK, "{}", answer.text());
+    world.wait_for_voters();
+    assert!(began.elapsed() >= Duration::from_secs(10), "back after {:?}", began.elapsed());
 }

@@ -10,6 +10,7 @@ pub mod health;
 mod newcomers;
 pub mod plan;
 mod proof;
+mod removed;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 

@@ -17,6 +17,7 @@ use super::{
     newcomers::Newcomers,
     plan::{Action, plan},
     proof::Proofs,
+    removed::Removed,
     servers,
 };
 use crate::server::Server;
@@ -42,7 +43,7 @@ pub struct Cluster {
 /// Maintains the membership until `until`, which ends when this server no longer leads.
 pub async fn run(server: Arc<Server>, mut cluster: Cluster, until: CancellationToken) {
     let (began, mut history, mut proofs) = (Instant::now(), History::default(), Proofs::default());
-    let mut newcomers = Newcomers::default();
+    let (mut newcomers, mut removed) = (Newcomers::default(), Removed::default());
     let this = cluster.this.clone();
     loop {
         let members = cluster.members.borrow_and_update().clone();
@@ -50,7 +51,8 @@ pub async fn run(server: Arc<Server>, mut cluster: Cluster, until: CancellationT
         let (connections, datacenter) = (&server.peers().connections, &cluster.datacenter);
         let members = proofs.hold(connections, datacenter, &peers, members).await;
         let members = newcomers.admit(&server, &peers, members).await;
-        let (view, now) = (collect_view(server.consensus(), &this, members), began.elapsed());
+        let (mut view, now) = (collect_view(server.consensus(), &this, members), began.elapsed());
+        removed.exclude(&mut view, now);
         let configuration = server.store().snapshot().autopilot_or(&cluster.defaults).clone();
         let servers = history.evaluate(&view, &configuration, now);
         let action = plan(&view, &servers, &configuration, now);

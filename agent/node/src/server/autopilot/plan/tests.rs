@@ -7,6 +7,7 @@ use super::*;
 use crate::server::autopilot::{
     Contact,
     health::{History, failure_tolerance},
+    removed::Removed,
 };
 
 const LONG: Duration = Duration::from_secs(3600);
@@ -83,6 +84,30 @@ fn removed(action: Option<Action>) -> Option<String> {
 fn a_healthy_cluster_is_left_alone() {
     for voters in [1, 3, 5] {
         assert_eq!(next(&view(voters)), None);
+    }
+}
+
+#[test]
+fn a_removed_server_is_added_after_ten_seconds_or_when_it_has_been_started_again() {
+    let is_added = |removed: &mut Removed, liveness, second| {
+        let mut without = view(2);
+        without.members.push(member(3, liveness));
+        removed.exclude(&mut without, Duration::from_secs(second));
+        matches!(next(&without), Some(Action::AddLearner { .. }))
+    };
+    let after_removal = || {
+        let mut removed = Removed::default();
+        removed.exclude(&mut view(3), Duration::ZERO);
+        assert!(!is_added(&mut removed, Liveness::Alive, 1));
+        removed
+    };
+    let mut removed = after_removal();
+    assert!(!is_added(&mut removed, Liveness::Alive, 10));
+    assert!(is_added(&mut removed, Liveness::Alive, 11));
+    for ended in [Liveness::Left, Liveness::Failed] {
+        let mut removed = after_removal();
+        assert!(!is_added(&mut removed, ended, 2));
+        assert!(is_added(&mut removed, Liveness::Alive, 3), "{ended:?}");
     }
 }
 
