@@ -18,6 +18,7 @@ pub mod fsm;
 pub mod msgpack;
 pub mod planted;
 pub mod state;
+pub mod summed;
 
 #[cfg(test)]
 mod tests;

@@ -24,9 +24,12 @@ use std::{
 
 use aws_lc_rs::digest;
 use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
-use lictor_core::state::{
-    State,
-    snapshot::{self, SnapshotError},
+use lictor_core::{
+    state::{
+        State,
+        snapshot::{self, SnapshotError},
+    },
+    summed::{Checksum, Summed},
 };
 use lictor_runtime::memory::memory_bytes;
 use serde::{Deserialize, Serialize};
@@ -225,9 +228,10 @@ pub fn pack<W: Write>(
     tar.append(&header(META, meta.len() as u64)?, &meta[..])?;
     // By hand: the library reads what it appends, and the encoder writes.
     tar.get_mut().write_all(header(STATE, encoder.length())?.as_bytes())?;
-    let mut summed = Summed::new(tar.get_mut());
+    let mut summed = Summed::new(tar.get_mut(), Sha256::new());
     encoder.write(&mut summed)?;
-    let sums = format!("{}  {META}\n{}  {STATE}\n", sha256(&meta), hex(&summed.sum.finish()));
+    let (_, hash) = summed.finish();
+    let sums = format!("{}  {META}\n{}  {STATE}\n", sha256(&meta), hash.finish());
     let padding = encoder.length().next_multiple_of(BLOCK_BYTES) - encoder.length();
     io::copy(&mut io::repeat(0).take(padding), tar.get_mut())?;
     tar.append(&header(SUMS, sums.len() as u64)?, sums.as_bytes())?;
@@ -373,16 +377,17 @@ fn read_files(
             });
         }
         let mut content = Vec::new();
-        let mut summed = Summed::new(&mut entry);
+        let mut summed = Summed::new(&mut entry, Sha256::new());
         if name == STATE {
             take(&mut summed)?;
         } else {
             summed.read_to_end(&mut content)?;
         }
-        if summed.count != bytes {
+        let (length, hash) = summed.finish();
+        if length != bytes {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
-        let sum = hex(&summed.sum.finish());
+        let sum = hash.finish();
         files.insert(name, Unpacked { content, sum });
     }
     // The padding of the tar and the gzip trailer, whose checksum is verified thereby.
@@ -440,49 +445,30 @@ impl<R: Read> Read for Bounded<R> {
     }
 }
 
-/// A reader or writer that counts what passes and takes the SHA-256 of it.
-struct Summed<T> {
-    inner: T,
-    count: u64,
-    sum: digest::Context,
-}
+/// The hash of `SHA256SUMS`.
+struct Sha256(digest::Context);
 
-impl<T> Summed<T> {
-    fn new(inner: T) -> Self {
-        Self { inner, count: 0, sum: digest::Context::new(&digest::SHA256) }
+impl Sha256 {
+    fn new() -> Self {
+        Self(digest::Context::new(&digest::SHA256))
     }
 
-    fn add(&mut self, bytes: &[u8]) -> usize {
-        self.count += bytes.len() as u64;
-        self.sum.update(bytes);
-        bytes.len()
+    /// Returns the hash in hexadecimal digits.
+    fn finish(self) -> String {
+        self.0.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 }
 
-impl<R: Read> Read for Summed<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.inner.read(buffer)?;
-        Ok(self.add(&buffer[..count]))
-    }
-}
-
-impl<W: Write> Write for Summed<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = self.inner.write(bytes)?;
-        Ok(self.add(&bytes[..count]))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
+impl Checksum for Sha256 {
+    fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
     }
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    hex(&digest::digest(&digest::SHA256, bytes))
-}
-
-fn hex(digest: &digest::Digest) -> String {
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    let mut hash = Sha256::new();
+    hash.update(bytes);
+    hash.finish()
 }
 
 #[cfg(test)]

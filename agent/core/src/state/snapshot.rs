@@ -12,6 +12,7 @@ use std::{
     sync::Arc,
 };
 
+use crc32fast::Hasher;
 use imbl::OrdMap;
 use lictor_api::{
     CheckId, NodeName, ServiceId, ServiceName,
@@ -37,7 +38,10 @@ use super::{
     catalog::{Indexes, fold, revoked::RevokedPods, virtual_address::VirtualAddress},
     kv::LockDelay,
 };
-use crate::msgpack::{self, DecodeError};
+use crate::{
+    msgpack::{self, DecodeError},
+    summed::Summed,
+};
 
 const MAGIC: &[u8; 8] = b"LICTSNAP";
 const VERSION: u32 = 1;
@@ -200,9 +204,9 @@ impl State {
     /// # Errors
     /// None for a valid state.
     pub fn encoder(&self) -> io::Result<Encoder> {
-        let (body, mut summed) = (self.to_body(), Summed::new(io::sink()));
+        let (body, mut summed) = (self.to_body(), Summed::new(io::sink(), Hasher::new()));
         body.write(&mut summed)?;
-        Ok(Encoder { body, header: summed.header() })
+        Ok(Encoder { body, header: Header::of(summed) })
     }
 
     /// Returns the CRC-32 of the state. Servers of one version that have applied the same log have
@@ -228,7 +232,7 @@ impl State {
     /// [`SnapshotError`]. Damage is called so, also where it keeps the body from being decoded.
     pub fn read_snapshot(reader: &mut dyn Read) -> Result<Self, SnapshotError> {
         let header = Header::read(reader)?;
-        let mut body = Summed::new(reader);
+        let mut body = Summed::new(reader, Hasher::new());
         let decoded = msgpack::from_reader::<Body>(&mut body);
         header.verify(body)?;
         Ok(decoded?.into_state())
@@ -240,7 +244,7 @@ impl State {
 /// # Errors
 /// [`SnapshotError`] says what is wrong with it.
 pub fn verify(reader: &mut dyn Read) -> Result<(), SnapshotError> {
-    Header::read(reader)?.verify(Summed::new(reader))
+    Header::read(reader)?.verify(Summed::new(reader, Hasher::new()))
 }
 
 /// The snapshot of a state, which shares its rows with that.
@@ -267,47 +271,6 @@ impl Encoder {
     }
 }
 
-/// A reader or writer that takes length and checksum of what passes.
-struct Summed<T> {
-    inner: T,
-    length: u64,
-    checksum: crc32fast::Hasher,
-}
-
-impl<T> Summed<T> {
-    fn new(inner: T) -> Self {
-        Self { inner, length: 0, checksum: crc32fast::Hasher::new() }
-    }
-
-    fn add(&mut self, bytes: &[u8]) -> usize {
-        self.length += bytes.len() as u64;
-        self.checksum.update(bytes);
-        bytes.len()
-    }
-
-    fn header(self) -> Header {
-        Header { checksum: self.checksum.finalize(), length: self.length }
-    }
-}
-
-impl<R: Read> Read for Summed<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.inner.read(buffer)?;
-        Ok(self.add(&buffer[..count]))
-    }
-}
-
-impl<W: Write> Write for Summed<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = self.inner.write(bytes)?;
-        Ok(self.add(&bytes[..count]))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
-    }
-}
-
 /// What is before the body.
 #[derive(PartialEq, Eq)]
 struct Header {
@@ -316,6 +279,11 @@ struct Header {
 }
 
 impl Header {
+    fn of<T>(body: Summed<T, Hasher>) -> Self {
+        let (length, checksum) = body.finish();
+        Self { checksum: checksum.finalize(), length }
+    }
+
     fn read(reader: &mut dyn Read) -> Result<Self, SnapshotError> {
         let mut bytes = Vec::with_capacity(HEADER_BYTES);
         reader.take(HEADER_BYTES as u64).read_to_end(&mut bytes)?;
@@ -335,9 +303,9 @@ impl Header {
     }
 
     /// Reads what is left of the body, and checks that all of it is as this header says.
-    fn verify(&self, mut body: Summed<&mut dyn Read>) -> Result<(), SnapshotError> {
+    fn verify(&self, mut body: Summed<&mut dyn Read, Hasher>) -> Result<(), SnapshotError> {
         io::copy(&mut body, &mut io::sink())?;
-        if body.header() == *self { Ok(()) } else { Err(SnapshotError::Checksum) }
+        if Self::of(body) == *self { Ok(()) } else { Err(SnapshotError::Checksum) }
     }
 
     fn to_bytes(&self) -> [u8; HEADER_BYTES] {
