@@ -3,7 +3,7 @@
 #   full      the same with a handshake for each: clients reset theirs, and what was reset is not used again
 #   rr        round trips of 1 to 64 KiB on 8 kept connections
 #   rate      what the proxies add to a round trip at a fixed rate: 2,000 a second, and half of what the first peer can
-#   idle      memory of 5,000 connections that have nothing to do
+#   idle      memory of 4,000 connections that have nothing to do
 #   stalled   memory when 200 downloads are not read any more
 #   hole      new connections while one of two instances swallows every packet
 pumped() { spawn "$BIN/pump" serve 127.0.0.1:28030; front 28030 ours "${peers[@]}"; }
@@ -59,7 +59,8 @@ hold() {
   wait_for test -s held
 }
 sidecar_idle() {
-  local count=5000 pair in out in_before out_before
+  # The application has those of all four pairs, and a process may be limited to 20,000 files.
+  local count=4000 pair in out in_before out_before
   pumped
   for pair in "${pairs[@]}"; do
     read -r in out <<< "${pids[$pair]}"

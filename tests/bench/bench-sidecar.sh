@@ -115,7 +115,8 @@ rounds() {
   for _ in $(seq "$ROUNDS"); do
     for pair in "${pairs[@]}"; do
       before=$(cpu ${pids[$pair]})
-      read -r rate total p50 p99 _ < <("$1" "${port[$pair]}" "${@:2}")
+      read -r rate total p50 p99 _ < <("$1" "${port[$pair]}" "${@:2}" 2> complaints) || { cat complaints >&2; exit 1; }
+      tail -n 2 complaints | sed "s/^/$pair: /" >&2
       awk "BEGIN { print ($(cpu ${pids[$pair]}) - $before) / $total }" >> "$pair.cpu"
       echo "$rate" >> "$pair"; echo "$p50" >> "$pair.p50"; echo "$p99" >> "$pair.p99"
     done

@@ -125,15 +125,16 @@ class Cluster:
         return json.loads(self.ask(address, "GET", "/v1/agent/self")[1])["Stats"]["raft"]["term"]
 
     def kill(self, address):
-        os.kill(self.pids[address], signal.SIGKILL)
-        try:
-            while open(f"/proc/{self.pids[address]}/stat").read().rsplit(")", 1)[1].split()[0] not in "ZX":
-                time.sleep(0.001)
-        except (FileNotFoundError, ProcessLookupError):
-            pass
+        """Returns when its last thread has ended: until then it has its ports, though /proc calls it a zombie."""
+        process = os.pidfd_open(self.pids[address])
+        signal.pidfd_send_signal(process, signal.SIGKILL)
+        has_ended = select.select([process], [], [], 60)[0]
+        os.close(process)
+        if not has_ended:
+            sys.exit(f"the server on {address} has not ended a minute after SIGKILL")
 
     def start(self, address):
-        self.started.append(subprocess.Popen(self.commands[address], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+        self.started.append(subprocess.Popen(self.commands[address], stdout=subprocess.DEVNULL))
         self.pids[address] = self.started[-1].pid
 
     def silence(self, address):
