@@ -110,8 +110,11 @@ fn a_server_with_little_processor_time_still_serves() {
     let mut server = network.machine("node1", address(2));
     server.start(&SERVER);
     let Some(starved) = Starved::start(&server, 2) else { return };
-    writes(&server, "1");
-    starved.proof().unwrap();
+    // One write may take less than the server has.
+    within(Duration::from_secs(60), "the server to be kept waiting", || {
+        (0..50).for_each(|value| writes(&server, &value.to_string()));
+        starved.proof().ok()
+    });
     drop(starved);
     writes(&server, "2");
 }
