@@ -2,7 +2,8 @@
 
 use std::{net::Ipv4Addr, path::Path, process::Command, time::Duration};
 
-use harness::{Machine, Network, within};
+use harness::{Machine, Network, fault::process, within};
+use nix::sys::signal::Signal;
 
 use crate::world::World;
 
@@ -35,14 +36,7 @@ fn join_anew(world: &mut World, number: usize) {
 #[test]
 fn two_clusters_that_meet_by_gossip_stay_two() {
     let Some(network) = Network::new() else { return };
-    let mut servers = [2, 3].map(|last| {
-        let mut server = network.machine(&format!("x{last}"), Ipv4Addr::new(10, 0, 0, last));
-        server.start(&SERVER);
-        within(DEADLINE, "a write", || {
-            (server.put("/v1/kv/key", &last.to_string()) == "true").then_some(())
-        });
-        server
-    });
+    let mut servers = [founder(&network, "x2", 2), founder(&network, "x3", 3)];
     let join = format!("consul join {}", servers[1].address());
     assert!(servers[0].sh(&join).status.success());
     within(DEADLINE, "both to see and refuse each other", || {
@@ -57,10 +51,74 @@ fn two_clusters_that_meet_by_gossip_stay_two() {
         let settled = |server: &Machine| server.put("/v1/kv/round", &round.to_string()) == "true";
         within(DEADLINE, "a leader of each", || servers.iter().all(settled).then_some(()));
     }
-    for (server, expected) in servers.iter().zip(["2", "3"]) {
+    for (server, expected) in servers.iter().zip(["x2", "x3"]) {
         assert_eq!(value(server, "key"), expected);
         assert_eq!(server.get_json("/v1/status/peers").as_array().unwrap().len(), 1);
     }
+}
+
+/// Returns a server with a cluster of its own, whose key has the server's name.
+fn founder(network: &Network, name: &str, last: u8) -> Machine {
+    let mut server = network.machine(name, Ipv4Addr::new(10, 0, 0, last));
+    server.start(&SERVER);
+    within(DEADLINE, "a write", || (server.put("/v1/kv/key", name) == "true").then_some(()));
+    server
+}
+
+/// Returns a client agent that has seen `server` show its cluster.
+fn client_of(network: &Network, server: &Machine) -> Machine {
+    let mut client = network.machine("client", Ipv4Addr::new(10, 0, 0, 9));
+    client.start(&["-retry-join", &server.address().to_string()]);
+    shows(&client, server, "alive.*cluster=");
+    client
+}
+
+/// Waits until the line of `server` among the members of `client` matches `pattern`.
+fn shows(client: &Machine, server: &Machine, pattern: &str) {
+    let command = format!("consul members -detailed | grep '^{} .*{pattern}'", server.name());
+    within(DEADLINE, &command, || client.sh(&command).status.success().then_some(()));
+}
+
+#[test]
+fn a_client_agent_waits_for_its_cluster_and_writes_nothing_to_another_one_in_the_pool() {
+    let Some(network) = Network::new() else { return };
+    let (mut own, foreign) = (founder(&network, "own", 2), founder(&network, "foreign", 3));
+    let mut client = client_of(&network, &own);
+    assert!(foreign.sh(&format!("consul join {}", own.address())).status.success());
+    shows(&client, &foreign, "alive.*cluster=");
+    client.kill();
+    client.restart();
+    shows(&client, &foreign, "alive.*cluster=");
+    shows(&client, &own, "alive.*cluster=");
+    assert_eq!(value(&client, "key"), "own");
+    own.end(Signal::SIGTERM);
+    shows(&client, &own, "failed");
+    within(DEADLINE, "the client to say what it waits for", || {
+        client.log().contains("say so with force-leave").then_some(())
+    });
+    assert_ne!(client.put("/v1/kv/key", "written"), "true");
+    assert!(client.sh("consul force-leave own").status.success());
+    within(DEADLINE, "the other cluster", || (value(&client, "key") == "foreign").then_some(()));
+}
+
+/// Gossip takes seconds to find that the server that it knows there is gone.
+#[test]
+fn a_server_of_another_cluster_at_a_known_address_takes_no_write() {
+    let Some(network) = Network::new() else { return };
+    let mut server = founder(&network, "server", 2);
+    let client = client_of(&network, &server);
+    assert_eq!(value(&client, "key"), "server");
+    process::pause(&client).unwrap();
+    server.kill();
+    server.wipe();
+    server.start(&[&SERVER[..], &["-serf-lan-port=8311"]].concat());
+    within(DEADLINE, "a write", || (server.put("/v1/kv/key", "new") == "true").then_some(()));
+    process::resume(&client);
+    // The first ones may meet the connection that has broken.
+    for _ in 0..3 {
+        assert_ne!(client.put("/v1/kv/key", "written"), "true");
+    }
+    assert_eq!(value(&server, "key"), "new");
 }
 
 #[test]

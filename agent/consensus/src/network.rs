@@ -33,7 +33,7 @@ use lictor_core::planted::{Bug, is_planted};
 use lictor_transport::{
     MAX_COMMAND_BYTES,
     connections::{Connection, Connections},
-    servers::Servers,
+    servers::{CLUSTER, Servers},
 };
 use openraft::{
     RaftNetworkFactory, RaftNetworkV2, alias,
@@ -71,8 +71,6 @@ use super::{
 pub(super) const MAX_MESSAGE_BYTES: usize = MAX_COMMAND_BYTES + 2 * MAX_REPLICATED_BYTES;
 /// Header with the ID of the server that a call is for.
 pub(super) const ADDRESSEE: &str = "lictor-server-id";
-/// Header with the ID of the caller's cluster, once it has one.
-pub(super) const CLUSTER: &str = "lictor-cluster-id";
 /// Header of calls to a server that votes in the caller's cluster.
 pub(super) const VOTER: &str = "lictor-voter";
 /// Header with the term and the index of the last entry that the called server told to be durable.

@@ -15,7 +15,7 @@ use lictor_api::{
     server::{v1, v1::raft_server},
 };
 use lictor_core::planted::{Bug, is_planted};
-use lictor_transport::listener::Caller;
+use lictor_transport::{listener::Caller, servers::CLUSTER};
 use openraft::{
     Snapshot,
     async_runtime::watch::WatchReceiver,
@@ -31,9 +31,7 @@ use super::{
     contact::Contact,
     failure::{Failure, Fault},
     log_store::LogReader,
-    network::{
-        ACKNOWLEDGED, ADDRESSEE, CLUSTER, HEARTBEATS, MAX_MESSAGE_BYTES, PeerDirectory, VOTER,
-    },
+    network::{ACKNOWLEDGED, ADDRESSEE, HEARTBEATS, MAX_MESSAGE_BYTES, PeerDirectory, VOTER},
     promise::Promise,
     snapshot::{Snapshots, Source},
     state_machine::Engine,

@@ -158,7 +158,7 @@ impl Forwarder {
         let connection = self.connections.connect(address, &self.datacenter).await;
         let connection =
             connection.map_err(|error| ForwardError::Unreachable(error.to_string()))?;
-        let mut client = ForwardClient::new(connection)
+        let mut client = ForwardClient::new(self.servers.within_cluster(connection))
             .max_decoding_message_size(MAX_REQUEST_BYTES)
             .max_encoding_message_size(MAX_REQUEST_BYTES);
         match timeout(RESPONSE_TIMEOUT, client.http(self.message(request))).await {
@@ -237,6 +237,9 @@ impl Forwarder {
         loop {
             for server in self.servers.to_try(datacenter) {
                 match connections.connect(server.address, &server.datacenter).await {
+                    Ok(connection) if datacenter == self.datacenter => {
+                        return Ok((server.address, self.servers.within_cluster(connection)));
+                    }
                     Ok(connection) => return Ok((server.address, connection)),
                     Err(error) => {
                         tracing::debug!(server = server.name, address = %server.address, "server is not reached");
@@ -254,8 +257,9 @@ impl Forwarder {
         }
     }
 
-    /// Calls servers in turn until one has the request. One that refuses because it is stopping or
-    /// has no leader did not carry it out; a read may be repeated also when its server is gone.
+    /// Calls servers in turn until one has the request. One that refuses because it is stopping, has
+    /// no leader or is of another cluster did not carry it out; a read may be repeated also when its
+    /// server is gone.
     async fn call<T, F>(
         &self,
         connections: &Connections,

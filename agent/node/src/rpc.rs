@@ -21,9 +21,14 @@ use lictor_api::{
         peer_server::PeerServer,
     },
 };
-use lictor_transport::MAX_REQUEST_BYTES;
+use lictor_core::planted::{Bug, is_planted};
+use lictor_transport::{MAX_REQUEST_BYTES, servers::CLUSTER};
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, service::Routes};
+use tonic::{
+    Code, Request, Status,
+    service::{Routes, interceptor::InterceptedService},
+};
+use uuid::Uuid;
 
 use crate::{
     agent::Agent,
@@ -42,9 +47,15 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
         .max_encoding_message_size(MAX_REQUEST_BYTES);
     let mesh = MeshServer::new(mesh::Mesh::new(agent.clone(), shutdown.clone()));
     let auto_encrypt = AutoEncryptServer::new(auto_encrypt::AutoEncrypt::new(agent.clone()));
+    let mesh = mesh.max_decoding_message_size(MAX_CONFIGURATION_BYTES);
+    let within_cluster = |code| {
+        let server = server.clone();
+        move |request| check_cluster(&server, &request, code).map(|()| request)
+    };
     consensus_services(server)
-        .add_service(forward)
-        .add_service(mesh.max_decoding_message_size(MAX_CONFIGURATION_BYTES))
+        .add_service(InterceptedService::new(forward, within_cluster(Code::FailedPrecondition)))
+        // On FAILED_PRECONDITION a sidecar would end.
+        .add_service(InterceptedService::new(mesh, within_cluster(Code::Unavailable)))
         .add_service(auto_encrypt.max_decoding_message_size(MAX_CONFIGURATION_BYTES))
 }
 
@@ -64,6 +75,20 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
     }
     let mesh = MeshServer::new(mesh::Mesh::new(agent, shutdown));
     Routes::new(mesh.max_decoding_message_size(MAX_CONFIGURATION_BYTES))
+}
+
+/// Checks that a call is for this server's cluster, if it names one.
+///
+/// # Errors
+/// `refusal`, which is to be the code on which the caller tries again; nothing was done.
+fn check_cluster<T>(server: &Server, request: &Request<T>, refusal: Code) -> Result<(), Status> {
+    let Some(named) = request.metadata().get(CLUSTER) else { return Ok(()) };
+    let named = Uuid::try_parse_ascii(named.as_bytes());
+    let named = named.map_err(|_| Status::invalid_argument("the cluster's ID is not a UUID"))?;
+    if server.consensus().cluster() == Some(named) || is_planted(Bug::IdentityUnchecked) {
+        return Ok(());
+    }
+    Err(Status::new(refusal, format!("the server is not of this agent's cluster {named}")))
 }
 
 /// Counts a call as a request of the HTTP API is counted.

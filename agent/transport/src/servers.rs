@@ -16,9 +16,15 @@ use std::{
     time::Duration,
 };
 
+use arc_swap::ArcSwapOption;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::connections::Connection;
+
+/// Header with the ID of the cluster that a call is for. A server of another one refuses the call.
+pub const CLUSTER: &str = "lictor-cluster-id";
 /// How long one server is preferred.
 const REBALANCE_INTERVAL: Duration = Duration::from_secs(120);
 
@@ -47,6 +53,8 @@ pub struct Servers {
     preferred: AtomicUsize,
     /// Addresses that servers reported and gossip does not know yet, by ID.
     reported: Mutex<HashMap<String, ReportedAddress>>,
+    /// The ID of this agent's cluster.
+    cluster: ArcSwapOption<HeaderValue>,
 }
 
 /// An address that a server reported itself, and when it was started.
@@ -76,6 +84,20 @@ impl Servers {
             }
             is_new
         });
+    }
+
+    /// Sets the ID of this agent's cluster; empty while it has none.
+    pub fn set_cluster(&self, id: &str) {
+        let id = HeaderValue::from_str(id).ok().filter(|id| !id.is_empty());
+        self.cluster.store(id.map(Arc::new));
+    }
+
+    /// Returns the same connection for calls that only a server of this agent's cluster takes. Gossip
+    /// is seconds behind: at a known address there may be another one's by now.
+    pub fn within_cluster(&self, connection: Connection) -> Connection {
+        let Some(id) = &*self.cluster.load() else { return connection };
+        let header = (HeaderName::from_static(CLUSTER), HeaderValue::clone(id));
+        connection.with_headers(HeaderMap::from_iter([header]))
     }
 
     /// Returns all known servers, sorted by datacenter and name.

@@ -1,6 +1,7 @@
 //! This agent's gossip pools: the agents of its datacenter (LAN) and, for servers, the servers of
 //! all datacenters (WAN). Their members determine the list of known servers.
 
+mod cluster;
 mod flood;
 mod lookup;
 mod servers;
@@ -8,7 +9,7 @@ mod servers;
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -61,6 +62,8 @@ pub struct Pools {
     pub resolver: Arc<dyn Resolve>,
     join_lan: join::Settings,
     join_wan: join::Settings,
+    /// Where a client agent keeps which cluster it works with.
+    cluster_file: Option<PathBuf>,
 }
 
 impl Pools {
@@ -90,7 +93,9 @@ impl Pools {
             }
             _ => None,
         };
-        Ok(Self { lan, wan, resolver: join_lan.resolver.clone(), join_lan, join_wan })
+        let data_dir = config.data_dir.as_deref().filter(|_| !config.server);
+        let cluster_file = data_dir.map(|data_dir| data_dir.join("serf/cluster"));
+        Ok(Self { lan, wan, resolver: join_lan.resolver.clone(), join_lan, join_wan, cluster_file })
     }
 
     /// Returns how the LAN pool and the WAN pool are joined.
@@ -138,10 +143,10 @@ impl Pools {
             });
         }
         let (lan, wan) = (self.lan.clone(), self.wan.clone());
-        let (known, until) = (servers.clone(), shutdown.clone());
+        let (known, file, until) = (servers.clone(), self.cluster_file.clone(), shutdown.clone());
         // A restart begins with all members.
         tasks.restart("gossip.servers", move || {
-            servers::follow(lan.clone(), wan.clone(), known.clone(), until.clone())
+            servers::follow(lan.clone(), wan.clone(), known.clone(), file.clone(), until.clone())
         });
         exhausted
     }

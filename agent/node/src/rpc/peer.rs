@@ -12,9 +12,10 @@ use lictor_api::{
 };
 use lictor_consensus::{Consensus, ConsensusError, Peer as Voter};
 use lictor_core::fsm::Command;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use uuid::Uuid;
 
+use super::check_cluster;
 use crate::server::Server;
 use lictor_transport::listener::Caller;
 
@@ -31,7 +32,8 @@ impl Peer {
     }
 
     fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        Caller::of(request)?.require_server(&self.datacenter)
+        Caller::of(request)?.require_server(&self.datacenter)?;
+        check_cluster(&self.server, request, Code::FailedPrecondition)
     }
 }
 

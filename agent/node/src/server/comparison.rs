@@ -123,6 +123,7 @@ async fn ask(server: &Server, peer: &Peer, index: u64, expected: Option<u32>) ->
     let peers = server.peers();
     let address = peers.servers.address_of(&peer.node_id).unwrap_or(peer.address);
     let connection = peers.connections.connect(address, &peers.datacenter).await.ok()?;
+    let connection = peers.servers.within_cluster(connection);
     let format = Consensus::checksum_format();
     let request =
         v1::ChecksumRequest { protocol_version: PROTOCOL_VERSION, format, index, expected };

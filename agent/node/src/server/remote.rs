@@ -149,7 +149,7 @@ impl RemoteLeader {
 
     async fn client(&self, address: SocketAddr) -> Result<Client, ConsensusError> {
         match self.peers.connections.connect(address, &self.peers.datacenter).await {
-            Ok(connection) => Ok(PeerClient::new(connection)
+            Ok(connection) => Ok(PeerClient::new(self.peers.servers.within_cluster(connection))
                 .max_decoding_message_size(MAX_REQUEST_BYTES)
                 .max_encoding_message_size(MAX_REQUEST_BYTES)),
             Err(error) => {

@@ -1,34 +1,36 @@
 //! The list of known servers, as the members of the pools determine it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
-use lictor_api::contract::TAG_CLUSTER;
+use lictor_api::contract::{ROLE_SERVER, TAG_CLUSTER, TAG_ROLE};
 use lictor_membership::{Member, Pool};
 use lictor_transport::servers::{KnownServer, Servers};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Returns the alive servers of both pools; those of this datacenter from the LAN pool, as far as they are
-/// of `cluster`.
-fn known_servers(lan: &[Member], wan: &[Member], cluster: &mut String) -> Vec<KnownServer> {
-    choose_cluster(lan, cluster);
-    let is_ours = |member: &&Member| ["", cluster].contains(&member.tag(TAG_CLUSTER));
-    let own: Vec<KnownServer> = lan.iter().filter(is_ours).filter_map(known_server).collect();
+use super::cluster::Cluster;
+
+/// Returns the alive servers of both pools; those of this datacenter from the LAN pool, as far as they may
+/// be of `cluster`.
+///
+/// A server that shows no cluster has none yet, or gossip is late. Servers need to know it, to take it in
+/// or to found one; a client agent only while it knows no other.
+fn known_servers(
+    lan: &[Member],
+    wan: &[Member],
+    cluster: &str,
+    is_server: bool,
+) -> Vec<KnownServer> {
+    let showing =
+        |id| lan.iter().filter(move |it| it.tag(TAG_CLUSTER) == id).filter_map(known_server);
+    let mut own: Vec<KnownServer> = showing(cluster).collect();
+    if !cluster.is_empty() && (is_server || own.is_empty()) {
+        own.extend(showing(""));
+    }
     let is_own = |server: &KnownServer| own.iter().any(|own| own.datacenter == server.datacenter);
     let others = wan.iter().filter_map(known_server).filter(|server| !is_own(server));
     let others = others.collect::<Vec<_>>();
     own.into_iter().chain(others).collect()
-}
-
-/// Keeps to the cluster that this agent has worked with for as long as one of its servers is alive; answers
-/// of two clusters in turn would be worse than those of either.
-fn choose_cluster(lan: &[Member], cluster: &mut String) {
-    let alive = lan.iter().filter(|member| member.is_alive() && member.is_server());
-    let mut clusters = alive.map(|member| member.tag(TAG_CLUSTER)).filter(|id| !id.is_empty());
-    let Some(first) = clusters.clone().next() else { return };
-    if !clusters.any(|id| id == *cluster) {
-        first.clone_into(cluster);
-    }
 }
 
 /// Returns the live servers of other clusters that use this datacenter's name, by the members of the WAN
@@ -61,20 +63,29 @@ fn known_server(member: &Member) -> Option<KnownServer> {
     })
 }
 
+/// Keeps `servers` current. A client agent keeps its choice of a cluster in `file`.
 pub(super) async fn follow(
     lan: Option<Pool>,
     wan: Option<Pool>,
     servers: Arc<Servers>,
+    file: Option<PathBuf>,
     shutdown: CancellationToken,
 ) {
     let members = |pool: &Option<Pool>| pool.as_ref().map(Pool::members).unwrap_or_default();
-    let mut cluster = String::new();
+    let tag = |name: &str| lan.as_ref().and_then(|pool| pool.tags().remove(name));
+    let is_server = tag(TAG_ROLE).is_some_and(|role| role == ROLE_SERVER);
+    let mut chosen = Cluster::open(file).await;
     let mut told: Vec<String> = Vec::new();
     let mut changes = (lan.as_ref().map(Pool::changes), wan.as_ref().map(Pool::changes));
     loop {
-        let own = lan.as_ref().and_then(|pool| pool.tags().remove(TAG_CLUSTER));
-        cluster = own.unwrap_or(cluster);
-        servers.replace(known_servers(&members(&lan), &members(&wan), &mut cluster));
+        let (own, present) = (tag(TAG_CLUSTER), members(&lan));
+        if own.is_none() {
+            chosen.follow(&present).await;
+        }
+        let cluster = own.as_deref().unwrap_or(chosen.id());
+        // A server's cluster is that of its data, never one that it has seen.
+        servers.set_cluster(if is_server && own.is_none() { "" } else { cluster });
+        servers.replace(known_servers(&present, &members(&wan), cluster, is_server));
         let others = wan.as_ref().map(|pool| namesakes(&pool.members(), &pool.tags()));
         let others = others.unwrap_or_default();
         for server in others.iter().filter(|server| !told.contains(&server.name)) {
@@ -104,12 +115,12 @@ async fn changed(changes: &mut Option<watch::Receiver<Arc<Vec<Member>>>>) -> boo
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use lictor_membership::MemberStatus;
 
     use super::*;
 
-    fn server(name: &str, cluster: &str, status: MemberStatus) -> Member {
+    pub(in super::super) fn server(name: &str, cluster: &str, status: MemberStatus) -> Member {
         let tags = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), (TAG_CLUSTER, cluster)];
         Member {
             name: name.to_owned(),
@@ -136,17 +147,16 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_keeps_to_its_cluster_while_another_one_is_in_the_pool() {
+    fn a_client_agent_turns_to_a_server_without_a_cluster_only_while_it_has_no_other() {
         use MemberStatus::{Alive, Failed};
-        let mut cluster = String::new();
-        let mut names = |members: &[Member]| {
-            let known = known_servers(members, &[], &mut cluster);
+        let names = |own, cluster, is_server| {
+            let lan = [server("a", "x", own), server("b", "y", Alive), server("new", "", Alive)];
+            let known = known_servers(&lan, &[], cluster, is_server);
             known.into_iter().map(|server| server.name).collect::<Vec<_>>()
         };
-        let new = server("new", "", Alive);
-        assert_eq!(names(&[new.clone(), server("b", "y", Alive)]), ["new", "b"]);
-        let both = [server("a", "x", Alive), server("b", "y", Alive), new];
-        assert_eq!(names(&both), ["b", "new"], "the one that it knew first");
-        assert_eq!(names(&[server("a", "x", Alive), server("b", "y", Failed)]), ["a"]);
+        assert_eq!(names(Alive, "x", false), ["a"]);
+        assert_eq!(names(Alive, "x", true), ["a", "new"]);
+        assert_eq!(names(Failed, "x", false), ["new"]);
+        assert_eq!(names(Failed, "", true), ["new"]);
     }
 }

@@ -1,0 +1,138 @@
+//! Which cluster an agent works with, where the servers in its pool are of several.
+//!
+//! What is written to one cluster is lost to who reads at another. So an agent keeps to its cluster, after
+//! a restart too, and waits for it while its servers have failed. It goes over to one that has come in its
+//! place, as after the loss of all servers; to one that was there beside it only once its own servers have
+//! left.
+
+use std::{collections::BTreeSet, io, path::PathBuf};
+
+use lictor_api::contract::TAG_CLUSTER;
+use lictor_membership::{Member, MemberStatus};
+use lictor_runtime::files::write_atomically;
+use tokio::task::spawn_blocking;
+
+/// An agent's choice of a cluster.
+#[derive(Debug, Default)]
+pub(super) struct Cluster {
+    /// Empty until a server has shown one.
+    id: String,
+    /// The clusters in the pool that were alive beside this one.
+    foreign: BTreeSet<String>,
+    /// Whether the log has told that only foreign servers are alive.
+    is_waiting: bool,
+    /// Where the ID is kept, as a line of text.
+    file: Option<PathBuf>,
+}
+
+impl Cluster {
+    /// Begins with the cluster that `file` names. One that cannot be read is as good as none: the
+    /// pool tells again.
+    pub(super) async fn open(file: Option<PathBuf>) -> Self {
+        let mut id = String::new();
+        if let Some(path) = &file {
+            match tokio::fs::read_to_string(path).await {
+                Ok(text) => text.trim().clone_into(&mut id),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => {
+                    tracing::warn!(target: "agent", path = %path.display(), %error, "which cluster this agent has worked with is not known");
+                }
+            }
+        }
+        Self { id, file, ..Self::default() }
+    }
+
+    /// Returns the cluster's ID; empty while none is known.
+    pub(super) fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Chooses by the members of the LAN pool, and stores a choice that is new.
+    pub(super) async fn follow(&mut self, lan: &[Member]) {
+        let Some(id) = self.successor(lan) else { return };
+        if !self.id.is_empty() {
+            tracing::warn!(target: "agent", before = self.id, cluster = id, "the servers of this agent's cluster are gone, and it goes over to another one");
+        }
+        self.foreign.remove(&id);
+        (self.id, self.is_waiting) = (id, false);
+        let Some(path) = self.file.clone() else { return };
+        let line = format!("{}\n", self.id);
+        let written = spawn_blocking(move || write_atomically(&path, line.as_bytes())).await;
+        if let Err(error) = written.unwrap_or_else(|error| Err(error.into())) {
+            tracing::warn!(target: "agent", %error, "which cluster this agent works with is not written down");
+        }
+    }
+
+    /// Returns the cluster to go over to: of several, the one with most live servers.
+    fn successor(&mut self, lan: &[Member]) -> Option<String> {
+        let servers = || lan.iter().filter(|member| member.is_server());
+        let alive = servers().filter(|server| server.is_alive()).map(|it| it.tag(TAG_CLUSTER));
+        let alive: Vec<&str> = alive.filter(|id| !id.is_empty()).collect();
+        self.foreign.retain(|id| servers().any(|server| server.tag(TAG_CLUSTER) == id));
+        if alive.contains(&&*self.id) {
+            let others = alive.iter().filter(|id| **id != self.id);
+            self.foreign.extend(others.map(|id| (*id).to_owned()));
+            self.is_waiting = false;
+            return None;
+        }
+        // One that has just started shows no cluster yet.
+        let may_return = servers().any(|server| {
+            ["", &self.id].contains(&server.tag(TAG_CLUSTER))
+                && matches!(server.status, MemberStatus::Alive | MemberStatus::Failed)
+        });
+        let eligible = alive.iter().filter(|id| !may_return || !self.foreign.contains(**id));
+        let chosen = eligible.max_by_key(|id| alive.iter().filter(|other| other == id).count());
+        if chosen.is_none() && !alive.is_empty() && !std::mem::replace(&mut self.is_waiting, true) {
+            tracing::error!(target: "agent", cluster = self.id, "no server of this agent's cluster is alive, and those of another cluster in the pool are not asked; if its servers are gone for good, say so with force-leave");
+        }
+        chosen.map(|id| (*id).to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use MemberStatus::{Alive, Failed, Left};
+
+    use super::{super::servers::tests::server, *};
+
+    /// Returns the cluster that is chosen after each of the pools.
+    async fn chosen(cluster: &mut Cluster, pools: &[&[(&str, MemberStatus)]]) -> Vec<String> {
+        let mut ids = Vec::new();
+        for pool in pools {
+            let members: Vec<_> =
+                pool.iter().map(|(id, status)| server("s", id, *status)).collect();
+            cluster.follow(&members).await;
+            ids.push(cluster.id().to_owned());
+        }
+        ids
+    }
+
+    #[tokio::test]
+    async fn a_cluster_that_was_there_beside_ours_is_taken_only_when_ours_has_left() {
+        let pools: [&[_]; 5] = [
+            &[("x", Alive)],
+            &[("y", Alive), ("y", Alive), ("x", Alive)],
+            &[("y", Alive), ("x", Failed)],
+            &[("y", Alive), ("", Alive)],
+            &[("y", Alive), ("x", Left)],
+        ];
+        assert_eq!(chosen(&mut Cluster::default(), &pools).await, ["x", "x", "x", "x", "y"]);
+    }
+
+    #[tokio::test]
+    async fn a_cluster_that_is_founded_after_the_loss_of_ours_is_taken() {
+        let pools: [&[_]; 3] =
+            [&[("x", Alive)], &[("x", Failed), ("", Alive)], &[("x", Failed), ("y", Alive)]];
+        assert_eq!(chosen(&mut Cluster::default(), &pools).await, ["x", "x", "y"]);
+    }
+
+    #[tokio::test]
+    async fn a_new_agent_takes_the_larger_cluster_and_one_that_is_started_again_its_own() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Cluster::open(Some(dir.path().join("cluster")));
+        let x_larger = [("x", Alive), ("x", Alive), ("y", Alive)];
+        assert_eq!(chosen(&mut open().await, &[&x_larger]).await, ["x"]);
+        let y_larger = [("x", Alive), ("y", Alive), ("y", Alive)];
+        assert_eq!(chosen(&mut open().await, &[&[], &y_larger]).await, ["x", "x"]);
+    }
+}
