@@ -59,6 +59,9 @@ fn nothing_is_lost_and_everything_has_an_order_under_faults() {
     let servers = setting("LICTOR_CLUSTER_SERVERS", 3);
     let world = World::compacting(Network::new(), servers, 1, DISK, SNAPSHOT_ENTRIES);
     let Some(mut world) = world else { return };
+    // Beside a dozen other runs a new server is seldom heard within 200 ms for long enough to get its vote.
+    let patient = "consul operator autopilot set-config -last-contact-threshold=2s";
+    assert!(world.machines[0].sh(patient).status.success());
     let seed = setting("LICTOR_CLUSTER_SEED", 1);
     let faults = setting("LICTOR_CLUSTER_FAULTS", FAULTS);
     let counters = Arc::new(Counters::default());
