@@ -59,6 +59,9 @@ pub async fn run(server: Arc<Server>, mut cluster: Cluster, until: CancellationT
         let report =
             Report { leader: this.clone(), term: view.term, at: Timestamp::now(), servers };
         server.autopilot().store(Some(Arc::new(report)));
+        if let Some(Action::Remove { node_id, .. }) = &action {
+            removed.forget(node_id);
+        }
         let pause = match &action {
             None => EVALUATION_INTERVAL,
             Some(action) => apply(&server, action).await,

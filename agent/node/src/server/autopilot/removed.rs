@@ -35,4 +35,45 @@ impl Removed {
         view.members.retain(|member| !self.until.contains_key(&member.node_id));
         self.peers = peers;
     }
+
+    /// Notes a removal that no operator has asked for: that server may be back at once.
+    pub(super) fn forget(&mut self, node_id: &str) {
+        self.peers.remove(node_id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_consensus::Peer;
+
+    use super::{super::Member, *};
+
+    /// Returns whether a live server may be added in the view after its removal.
+    fn may_rejoin(by_autopilot: bool) -> bool {
+        let (node_id, node_name) = ("id".to_owned(), "name".to_owned());
+        let address = ([10, 0, 0, 1], 8300).into();
+        let peer =
+            Peer { node_id: node_id.clone(), node_name: node_name.clone(), address, voter: true };
+        let member = Member {
+            node_id,
+            node_name,
+            address,
+            liveness: Liveness::Alive,
+            version: String::new(),
+        };
+        let mut view = View { members: vec![member], peers: vec![peer], ..View::default() };
+        let mut removed = Removed::default();
+        removed.exclude(&mut view, Duration::ZERO);
+        if by_autopilot {
+            removed.forget("id");
+        }
+        view.peers.clear();
+        removed.exclude(&mut view, Duration::from_secs(1));
+        !view.members.is_empty()
+    }
+
+    #[test]
+    fn a_server_that_was_back_before_its_failure_was_acted_on_does_not_stay_out() {
+        assert_eq!([may_rejoin(true), may_rejoin(false)], [true, false]);
+    }
 }
