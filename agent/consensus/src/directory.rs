@@ -3,6 +3,7 @@
 //! ```text
 //! <data_dir>/raft/format             the version of everything beside it
 //! <data_dir>/raft/cluster            the ID of the cluster that all of this belongs to
+//! <data_dir>/raft/owner              the node ID of the server that has started on it last
 //! <data_dir>/raft/log/*.log          log, vote, commit point
 //! <data_dir>/raft/raft.redb          the same as earlier versions keep it; see `upgrade`
 //! <data_dir>/raft/snapshots/*.snap   the newest states, at most two
@@ -24,6 +25,8 @@ use super::error::StartError;
 
 /// The format this version writes; it reads those before it, too.
 const FORMAT: u32 = 2;
+/// The file with the node ID of the server whose data it is.
+const OWNER: &str = "owner";
 /// What the names of the log's files end in. Others may lie beside them, such as one that a crash left.
 pub(super) const LOG_EXTENSION: &str = "log";
 
@@ -51,6 +54,29 @@ impl Directory {
     /// Returns the path of the cluster's ID.
     pub(super) fn cluster(&self) -> PathBuf {
         self.root.join("cluster")
+    }
+
+    /// Returns the node ID of the server that has started here last. Earlier versions have left none.
+    ///
+    /// # Errors
+    /// [`StartError::Directory`].
+    pub(super) fn owner(&self) -> Result<Option<String>, StartError> {
+        let path = self.root.join(OWNER);
+        match fs::read(&path) {
+            Ok(text) => Ok(Some(String::from_utf8_lossy(text.trim_ascii()).into_owned())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(source) => Err(StartError::Directory { path, source }),
+        }
+    }
+
+    /// Records whose data this is, before that server writes any.
+    ///
+    /// # Errors
+    /// [`StartError::Directory`].
+    pub(super) fn set_owner(&self, node_id: &str) -> Result<(), StartError> {
+        let path = self.root.join(OWNER);
+        let written = replace_file(&path, format!("{node_id}\n").as_bytes());
+        written.map_err(|source| StartError::Directory { path, source })
     }
 
     /// Returns the directory itself.

@@ -60,6 +60,9 @@ struct Stored {
     log: Opened,
     snapshots: Arc<Snapshots>,
     loaded: Loaded,
+    directory: Option<Directory>,
+    /// Whether the directory says that it is this server's.
+    is_own: bool,
 }
 
 /// How this server begins, by the cluster that its data knows.
@@ -89,9 +92,9 @@ pub(super) async fn start(settings: Settings, store: Arc<Store>) -> Result<Conse
     let id = server_id(&settings.node_id)?;
     let this = ServerNode { name: settings.node_name.clone(), address: settings.address };
     let fault = Fault::default();
-    let Stored { cluster, log, snapshots, loaded } = load(&settings, &fault).await?;
-    let known = log.membership.as_ref().unwrap_or(loaded.meta.last_membership.membership());
-    let role = check_identity(&settings, id, known).await?;
+    let stored = load(&settings, &fault).await?;
+    let role = claim(&settings, id, &stored).await?;
+    let Stored { cluster, log, snapshots, loaded, .. } = stored;
 
     let (cluster, checkpoints) = (Arc::new(cluster), Arc::new(Checkpoints::new(store.clone())));
     let machine = StateMachine::new(loaded, store.clone(), snapshots.clone(), fault.clone())
@@ -194,8 +197,13 @@ fn server_id(node_id: &str) -> Result<ServerId, StartError> {
 async fn load(settings: &Settings, fault: &Fault) -> Result<Stored, StartError> {
     let (data_dir, node_id) = (settings.data_dir.clone(), settings.node_id.clone());
     let (writes, fault) = (settings.log_writes, fault.clone());
-    let opened = task::spawn_blocking(move || open(data_dir, &node_id, writes, fault)).await;
-    opened.map_err(|error| StartError::Thread(io::Error::other(error)))?
+    blocking(move || open(data_dir, &node_id, writes, fault)).await
+}
+
+async fn blocking<T: Send + 'static>(
+    step: impl FnOnce() -> Result<T, StartError> + Send + 'static,
+) -> Result<T, StartError> {
+    task::spawn_blocking(step).await.map_err(|error| StartError::Thread(io::Error::other(error)))?
 }
 
 fn open(
@@ -214,19 +222,41 @@ fn open(
     };
     let cluster = Identity::open(directory.as_ref().map(Directory::cluster))?;
     let log = LogStore::open(&medium, writes, fault.clone())?;
-    let snapshots = directory.map(|paths| paths.snapshots());
+    let owner = directory.as_ref().map(Directory::owner).transpose()?.flatten();
+    let snapshots = directory.as_ref().map(Directory::snapshots);
     let (snapshots, loaded) = Snapshots::open(snapshots, log.purged, log.reader.growth(), fault)?;
-    Ok(Stored { cluster, log, snapshots, loaded })
+    let is_own = owner.is_some_and(|owner| owner == node_id);
+    Ok(Stored { cluster, log, snapshots, loaded, directory, is_own })
+}
+
+/// Checks that this server may start on the data, and marks it as its own.
+async fn claim(
+    settings: &Settings,
+    id: ServerId,
+    stored: &Stored,
+) -> Result<StartRole, StartError> {
+    let Stored { log, loaded, directory, is_own, .. } = stored;
+    let known = log.membership.as_ref().unwrap_or(loaded.meta.last_membership.membership());
+    let role = check_identity(settings, id, known, *is_own).await?;
+    if let Some(directory) = directory.clone().filter(|_| !is_own) {
+        let node_id = settings.node_id.clone();
+        blocking(move || directory.set_owner(&node_id)).await?;
+    }
+    Ok(role)
 }
 
 /// Returns the role of this server in the cluster that its data knows. Refuses data of another one,
 /// and a copy of data that is in use.
+///
+/// A server is missing from the members in its own data once it has been removed, and while it is new
+/// and has only the entries from before it was added.
 async fn check_identity(
     settings: &Settings,
     id: ServerId,
     known: &Membership,
+    is_own: bool,
 ) -> Result<StartRole, StartError> {
-    if known.nodes().next().is_none() || known.get_node(&id).is_some() {
+    if is_own || known.nodes().next().is_none() || known.get_node(&id).is_some() {
         let role = StartRole::of(id, known, settings.bootstrap_expect);
         if matches!(role, StartRole::Member) {
             refuse_copy(settings, id, known).await?;

@@ -66,6 +66,31 @@ async fn a_voter_without_its_data_ends_instead_of_voting() {
     consensus.shutdown().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_server_that_has_read_of_its_removal_starts_again_and_can_be_taken_in() {
+    let network = Arc::default();
+    let [removed, second, third] = suspicion::cluster(&network).await;
+    let peer = removed.peer.clone();
+    removed.consensus.remove(&peer.node_id).await.unwrap();
+    let data = removed.stop().await;
+    let removed = suspicion::Member::start(&network, peer.clone(), data, 1).await;
+    let is_member = || removed.consensus.peers().iter().any(|it| it.node_id == peer.node_id);
+    assert!(!is_member());
+    let taken_in = async {
+        while !is_member() {
+            for member in [&second, &third] {
+                // Fails for who does not lead.
+                drop(member.consensus.add_learner(&peer).await);
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), taken_in).await.expect("a member in time");
+    for member in [removed, second, third] {
+        member.stop().await;
+    }
+}
+
 #[tokio::test]
 async fn a_directory_that_has_lost_its_log_is_refused() {
     let directory = tempfile::tempdir().unwrap();

@@ -32,7 +32,7 @@ const MOMENT: Duration = Duration::from_millis(1);
 
 /// A network in memory. An address that nobody serves refuses connections.
 #[derive(Default)]
-struct Ports(Mutex<BTreeMap<SocketAddr, mpsc::UnboundedSender<DuplexStream>>>);
+pub(super) struct Ports(Mutex<BTreeMap<SocketAddr, mpsc::UnboundedSender<DuplexStream>>>);
 
 impl Network for Ports {
     fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Io>>> {
@@ -50,15 +50,20 @@ impl Network for Ports {
 }
 
 /// A server with its data and its port.
-struct Member {
-    consensus: Consensus,
-    peer: Peer,
+pub(super) struct Member {
+    pub(super) consensus: Consensus,
+    pub(super) peer: Peer,
     data: TempDir,
     port: Tasks,
 }
 
 impl Member {
-    async fn start(network: &Arc<Ports>, peer: Peer, data: TempDir, multiplier: u32) -> Self {
+    pub(super) async fn start(
+        network: &Arc<Ports>,
+        peer: Peer,
+        data: TempDir,
+        multiplier: u32,
+    ) -> Self {
         let begun = Instant::now();
         let settings = Settings {
             node_id: peer.node_id.clone(),
@@ -98,7 +103,7 @@ impl Member {
     }
 
     /// Ends without a word to the others. Returns its data.
-    async fn stop(self) -> TempDir {
+    pub(super) async fn stop(self) -> TempDir {
         self.port.stop(Duration::ZERO).await;
         self.consensus.shutdown().await;
         self.data
@@ -115,7 +120,7 @@ fn peer(number: u16) -> Peer {
 }
 
 /// Starts three servers. The first one leads, and all have what a cluster writes by itself.
-async fn cluster(network: &Arc<Ports>) -> [Member; 3] {
+pub(super) async fn cluster(network: &Arc<Ports>) -> [Member; 3] {
     let start =
         |number| Member::start(network, peer(number), tempfile::tempdir().unwrap(), MULTIPLIER);
     let [first, second, third] = [1, 2, 3].map(start);
