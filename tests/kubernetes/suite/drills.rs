@@ -35,8 +35,9 @@ const CHAIN: [&str; 4] = [
 const RELEASE: (&str, &str) = (SYSTEM, "app.kubernetes.io/instance=lictor");
 const CHAIN_PODS: (&str, &str) =
     (DEMO, "app in (japan-app, corp-app, hashi-app, hashicorpjapan-app)");
-/// The metric of a sidecar that counts the calls that its own application has answered.
-const ANSWERED: &str = r#"connections_closed_total{side="inbound".*result="ok""#;
+/// The metric of a sidecar that grows while its own application answers. Connections that have ended
+/// would not do: an instance that has all those that are kept gets no new one.
+const ANSWERED: &str = r#"received_bytes_total{side="inbound""#;
 
 /// When something was killed, in milliseconds since 1970: calls under way then may be lost.
 struct Killed {
