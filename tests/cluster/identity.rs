@@ -86,6 +86,8 @@ fn a_client_agent_waits_for_its_cluster_and_writes_nothing_to_another_one_in_the
     let mut client = client_of(&network, &own);
     assert!(foreign.sh(&format!("consul join {}", own.address())).status.success());
     shows(&client, &foreign, "alive.*cluster=");
+    let stored = client.data().join("serf/cluster");
+    within(DEADLINE, "the client to store its cluster", || stored.exists().then_some(()));
     client.kill();
     client.restart();
     shows(&client, &foreign, "alive.*cluster=");

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, io, path::PathBuf};
 
 use lictor_api::contract::TAG_CLUSTER;
 use lictor_membership::{Member, MemberStatus};
-use lictor_runtime::files::write_atomically;
+use lictor_runtime::files::{create_private_directory, write_atomically};
 use tokio::task::spawn_blocking;
 
 /// An agent's choice of a cluster.
@@ -53,11 +53,15 @@ impl Cluster {
         if !self.id.is_empty() {
             tracing::warn!(target: "agent", before = self.id, cluster = id, "the servers of this agent's cluster are gone, and it goes over to another one");
         }
-        self.foreign.remove(&id);
-        (self.id, self.is_waiting) = (id, false);
+        self.id = id;
+        self.note_foreign(&live_clusters(lan));
         let Some(path) = self.file.clone() else { return };
         let line = format!("{}\n", self.id);
-        let written = spawn_blocking(move || write_atomically(&path, line.as_bytes())).await;
+        let written = spawn_blocking(move || {
+            path.parent().map_or(Ok(()), create_private_directory)?;
+            write_atomically(&path, line.as_bytes())
+        });
+        let written = written.await;
         if let Err(error) = written.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(target: "agent", %error, "which cluster this agent works with is not written down");
         }
@@ -66,13 +70,10 @@ impl Cluster {
     /// Returns the cluster to go over to: of several, the one with most live servers.
     fn successor(&mut self, lan: &[Member]) -> Option<String> {
         let servers = || lan.iter().filter(|member| member.is_server());
-        let alive = servers().filter(|server| server.is_alive()).map(|it| it.tag(TAG_CLUSTER));
-        let alive: Vec<&str> = alive.filter(|id| !id.is_empty()).collect();
+        let alive = live_clusters(lan);
         self.foreign.retain(|id| servers().any(|server| server.tag(TAG_CLUSTER) == id));
         if alive.contains(&&*self.id) {
-            let others = alive.iter().filter(|id| **id != self.id);
-            self.foreign.extend(others.map(|id| (*id).to_owned()));
-            self.is_waiting = false;
+            self.note_foreign(&alive);
             return None;
         }
         // One that has just started shows no cluster yet.
@@ -87,6 +88,19 @@ impl Cluster {
         }
         chosen.map(|id| (*id).to_owned())
     }
+
+    /// Notes the clusters that are alive beside this one.
+    fn note_foreign(&mut self, alive: &[&str]) {
+        self.foreign.extend(alive.iter().map(|id| (*id).to_owned()));
+        self.foreign.remove(&self.id);
+        self.is_waiting = false;
+    }
+}
+
+/// Returns the cluster of each live server that shows one.
+fn live_clusters(lan: &[Member]) -> Vec<&str> {
+    let alive = lan.iter().filter(|member| member.is_server() && member.is_alive());
+    alive.map(|server| server.tag(TAG_CLUSTER)).filter(|id| !id.is_empty()).collect()
 }
 
 #[cfg(test)]
@@ -129,9 +143,12 @@ mod tests {
     #[tokio::test]
     async fn a_new_agent_takes_the_larger_cluster_and_one_that_is_started_again_its_own() {
         let dir = tempfile::tempdir().unwrap();
-        let open = || Cluster::open(Some(dir.path().join("cluster")));
+        let open = || Cluster::open(Some(dir.path().join("serf/cluster")));
         let x_larger = [("x", Alive), ("x", Alive), ("y", Alive)];
-        assert_eq!(chosen(&mut open().await, &[&x_larger]).await, ["x"]);
+        assert_eq!(
+            chosen(&mut open().await, &[&x_larger, &[("x", Failed), ("y", Alive)]]).await,
+            ["x", "x"]
+        );
         let y_larger = [("x", Alive), ("y", Alive), ("y", Alive)];
         assert_eq!(chosen(&mut open().await, &[&[], &y_larger]).await, ["x", "x"]);
     }
