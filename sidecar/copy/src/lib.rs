@@ -176,6 +176,9 @@ impl Bidirectional<'_, TcpStream, TlsStream> {
 /// The kernel keeps little for a new one (the sidecar sets that), because its buffers count as the
 /// sidecar's memory.
 trait Stream: AsyncRead + AsyncWrite + Unpin {
+    /// Whether its end is a message of the peer, which an abort cannot look like.
+    const HAS_EXPLICIT_END: bool;
+
     /// Returns the socket, for a change of its options.
     fn tune(&mut self) -> &TcpStream;
 
@@ -193,6 +196,8 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {
 }
 
 impl Stream for TcpStream {
+    const HAS_EXPLICIT_END: bool = false;
+
     fn tune(&mut self) -> &TcpStream {
         self
     }
@@ -216,6 +221,8 @@ impl Stream for TcpStream {
 }
 
 impl Stream for TlsStream {
+    const HAS_EXPLICIT_END: bool = true;
+
     fn tune(&mut self) -> &TcpStream {
         self.tune()
     }
@@ -246,6 +253,11 @@ fn poll_both<A: Stream, B: Stream>(
 ) -> Poll<io::Result<()>> {
     // Both before either's failure counts: what a side has sent before it aborted can be read still.
     let sent = copy.there.poll(cx, copy.a, copy.b, &copy.bytes.sent);
+    if let Poll::Ready(Err(error)) = &sent {
+        // The kernel tells of an abort once. If a write has heard of it, a read finds an end. With
+        // EPIPE there was one before the abort.
+        copy.back.is_aborted = !B::HAS_EXPLICIT_END && error.kind() != io::ErrorKind::BrokenPipe;
+    }
     let received = copy.back.poll(cx, copy.b, copy.a, &copy.bytes.received);
     let broken = match (sent?, received?) {
         (Poll::Ready(()), Poll::Ready(())) => return Poll::Ready(Ok(())),
@@ -270,6 +282,8 @@ struct Direction {
     is_transfer: bool,
     /// The source failed after bytes that are still to be written.
     broken: Option<io::Error>,
+    /// A write to the source has failed: what follows its last byte is no end.
+    is_aborted: bool,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -383,6 +397,9 @@ impl Direction {
                     break;
                 }
                 Poll::Ready(Ok(())) if buffer.filled().len() == before => {
+                    if self.is_aborted {
+                        return Ok((before, true));
+                    }
                     self.phase = Phase::Ending;
                     break;
                 }
@@ -424,7 +441,7 @@ mod tests {
     use std::time::Duration;
 
     use tokio::{
-        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        io::{AsyncReadExt as _, AsyncWriteExt as _, Interest},
         net::TcpListener,
         time::timeout,
     };
@@ -436,6 +453,26 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let (client, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
         (client.unwrap(), accepted.unwrap().0)
+    }
+
+    #[tokio::test]
+    async fn an_abort_that_a_write_meets_first_is_not_forwarded_as_an_end() {
+        let (mut client, mut near) = connected().await;
+        let (mut far, mut server) = connected().await;
+        client.write_all(b"upload").await.unwrap();
+        near.readable().await.unwrap();
+        server.write_all(b"half of an answer").await.unwrap();
+        server.set_zero_linger().unwrap();
+        drop(server);
+        timeout(Duration::from_secs(20), far.ready(Interest::ERROR)).await.unwrap().unwrap();
+
+        let error = bidirectional(&mut near, &mut far, &Bytes::default()).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
+        near.set_zero_linger().unwrap();
+        drop(near);
+        let mut answer = Vec::new();
+        client.read_to_end(&mut answer).await.expect_err("half of an answer ends in order");
+        assert_eq!(answer, b"half of an answer");
     }
 
     #[tokio::test]
