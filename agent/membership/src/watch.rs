@@ -93,3 +93,39 @@ fn log_changes(profile: Profile, before: &[Member], after: &[Member]) {
         tracing::info!(target: "agent.serf", pool, "serf: EventMemberReap: {}", gone.name);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rustix::time::{ClockId, clock_gettime};
+
+    use super::*;
+
+    fn member(number: usize) -> Member {
+        Member {
+            name: format!("node-{number:05}"),
+            address: ([10, 0, 0, 1], 8301).into(),
+            status: MemberStatus::Alive,
+            tags: Arc::default(),
+            protocol: 1,
+            delegate: 1,
+        }
+    }
+
+    /// With the square of the pool's size it would be 256 times as much.
+    #[test]
+    fn a_change_among_sixteen_times_the_members_costs_about_sixteen_times_as_much() {
+        // What others do on this machine meanwhile does not count.
+        let worked = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+        let fastest = |count: usize| {
+            let members: Vec<Member> = (0..=count).map(member).collect();
+            let compare = |_| {
+                let before = worked();
+                log_changes(Profile::Lan, &members[..count], &members[1..]);
+                worked().saturating_sub(before)
+            };
+            (0..10).map(compare).min().unwrap()
+        };
+        let (few, many) = (fastest(500), fastest(8_000));
+        assert!(many < few * 100, "{few:?} for 500 members, {many:?} for 8,000");
+    }
+}

@@ -131,9 +131,10 @@ fn validate(
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use lictor_api::types::health::CheckStatus;
+    use rustix::time::{ClockId, clock_gettime};
     use serde_json::{Value, json};
 
     use crate::{
@@ -167,6 +168,12 @@ mod tests {
         assert_eq!(shown.unwrap().service_tags, ["new"]);
     }
 
+    /// The processor time of this thread: beside other programs a long piece of work is always
+    /// interrupted, and a short one is not.
+    fn worked() -> Duration {
+        clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
+    }
+
     /// Whether ten times the size takes less than thirty times as long; with the square it would be a
     /// hundred times. What else the machine does makes an attempt slower and never faster, so the
     /// fastest of each size count.
@@ -187,14 +194,14 @@ mod tests {
                 (0..count).map(|number| json!({"Name": format!("{number}")})).collect();
             let request = json!({"Node": "n", "Address": "10.0.0.1", "Checks": checks});
             let gone = Command::Deregister(serde_json::from_value(json!({"Node": "n"})).unwrap());
-            let begun = Instant::now();
+            let before = worked();
             let mut state = State::default();
             register(&mut state, request);
             let mut state = State::from_snapshot(&state.to_snapshot().unwrap()).unwrap();
             assert_eq!(state.usage().checks, count);
             fsm::apply(&mut state, 2, gone, &mut Touched::default());
             assert_eq!(state.usage().checks, 0);
-            begun.elapsed()
+            worked().saturating_sub(before)
         };
         assert!(is_in_proportion(500, time));
     }
@@ -216,9 +223,9 @@ mod tests {
                 Operation::Check { verb: CatalogVerb::Set, check }
             };
             let transaction = Command::Transaction((0..=count).map(change).collect());
-            let begun = Instant::now();
+            let before = worked();
             fsm::apply(&mut state, 9_999, transaction, &mut Touched::default());
-            let took = begun.elapsed();
+            let took = worked().saturating_sub(before);
             let instance = state.catalog.service_instances("0").next().unwrap();
             assert_eq!(instance.status, CheckStatus::Warning);
             took
