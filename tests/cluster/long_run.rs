@@ -59,9 +59,12 @@ fn nothing_is_lost_and_everything_has_an_order_under_faults() {
     let servers = setting("LICTOR_CLUSTER_SERVERS", 3);
     let world = World::compacting(Network::new(), servers, 1, DISK, SNAPSHOT_ENTRIES);
     let Some(mut world) = world else { return };
-    // Beside a dozen other runs a new server is seldom heard within 200 ms for long enough to get its vote.
-    let patient = "consul operator autopilot set-config -last-contact-threshold=2s";
-    assert!(world.machines[0].sh(patient).status.success());
+    // Beside other runs a new server is seldom heard within 200 ms for long enough to get its vote.
+    if let Ok(threshold) = env::var("LICTOR_CLUSTER_LAST_CONTACT") {
+        let set =
+            format!("consul operator autopilot set-config -last-contact-threshold={threshold}");
+        assert!(world.machines[0].sh(&set).status.success());
+    }
     let seed = setting("LICTOR_CLUSTER_SEED", 1);
     let faults = setting("LICTOR_CLUSTER_FAULTS", FAULTS);
     let counters = Arc::new(Counters::default());
