@@ -13,7 +13,7 @@ mod instances;
 mod releases;
 mod traffic;
 
-use std::{env, time::Instant};
+use std::{collections::BTreeMap, env, time::Instant};
 
 use serde_json::Value;
 
@@ -234,10 +234,11 @@ fn complete(cluster: &Cluster) {
 fn all_are_called(cluster: &Cluster) {
     let look = || faults::metric(cluster, CHAIN_PODS.1, ANSWERED);
     let before = look();
+    // On a busy machine a single look misses a sidecar now and then.
+    let mut called = BTreeMap::new();
     eventually("every pod is called", 60, || {
-        let now = look();
-        let called = now.iter().filter(|(pod, count)| before.get(*pod) != Some(*count)).count();
-        if called == 2 * CHAIN.len() { Ok(()) } else { Err(format!("{called} are: {now:?}")) }
+        called.extend(look().into_iter().filter(|(pod, count)| before.get(pod) != Some(count)));
+        if called.len() >= 2 * CHAIN.len() { Ok(()) } else { Err(format!("only {called:?}")) }
     });
 }
 

@@ -92,8 +92,12 @@ pub(super) fn certificates(cluster: &Cluster) -> BTreeMap<String, String> {
     metric(cluster, injected, "certificate_expiry_timestamp_seconds")
 }
 
-pub(super) fn all_have_other_certificates(cluster: &Cluster, before: &BTreeMap<String, String>) {
-    eventually("every sidecar has a new certificate", 60, || {
+pub(super) fn all_have_other_certificates(
+    cluster: &Cluster,
+    before: &BTreeMap<String, String>,
+    seconds: u64,
+) {
+    eventually("every sidecar has a new certificate", seconds, || {
         let ends = certificates(cluster);
         let all_new = ends.iter().all(|(pod, end)| before.get(pod) != Some(end));
         if all_new && !ends.is_empty() { Ok(()) } else { Err(format!("{ends:?}")) }
@@ -210,7 +214,7 @@ pub(super) fn roots(stage: &mut Stage<'_>) -> Option<Killed> {
     let rotated = cluster.run("bash", &["-euo", "pipefail", "-c", &script], "");
     rotated.unwrap_or_else(|error| panic!("{error}"));
     restart(cluster, DEMO, &CHAIN);
-    all_have_other_certificates(cluster, &before);
+    all_have_other_certificates(cluster, &before, 60);
     None
 }
 

@@ -126,7 +126,8 @@ pub(super) fn namespace(stage: &mut Stage<'_>) -> Option<Killed> {
     let label = "pod-security.kubernetes.io/enforce=restricted";
     cluster.kubectl(&["label", "namespace", SYSTEM, label]);
     install::install(cluster);
-    all_have_other_certificates(cluster, &before);
+    // The new roots come by a mounted ConfigMap, which kubelet looks at every 60 to 90 seconds.
+    all_have_other_certificates(cluster, &before, 150);
     let to = eventually("calls succeed in the new mesh", 120, || {
         let account = stage.traffic.go_on(AWAY);
         let last = account.failed.last().map_or(from, |call| call.ended);
