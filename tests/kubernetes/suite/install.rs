@@ -20,6 +20,10 @@ const KEPT: [&str; 3] = [
     "CustomResourceDefinition <none> ",
     "APIService <none> v1alpha1.consul.hashicorp.com",
 ];
+/// What kubelets and API servers write about themselves, whenever they get to it: a node may be
+/// ready ten seconds before it has a Lease. Other Leases count, as the operator has one.
+const OF_MACHINES: [&str; 4] =
+    ["Node <none> ", "CSINode <none> ", "Lease kube-node-lease ", "Lease kube-system apiserver-"];
 
 /// What was in the cluster before the release: the names of all objects, and cluster DNS.
 pub(crate) struct Before {
@@ -66,7 +70,8 @@ fn inventory(cluster: &Cluster) -> Result<BTreeSet<String>, String> {
     let list =
         cluster.try_kubectl(&["get", &kinds.join(","), "-A", "--no-headers", "-o", names])?;
     let line = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
-    Ok(list.lines().map(line).collect())
+    let stays = |object: &String| !OF_MACHINES.iter().any(|own| object.starts_with(own));
+    Ok(list.lines().map(line).filter(stays).collect())
 }
 
 /// The configuration of CoreDNS, where there is one.
