@@ -10,6 +10,7 @@
 use std::{
     convert::Infallible,
     pin::pin,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -82,11 +83,11 @@ pub(crate) async fn run(config: &Servers, state: &State) -> Result<Infallible, e
                     "certificate issued");
                 metrics::certificate_issued();
                 state.server_failure.send_replace(None);
-                if let Some(roots) = roots {
-                    state.certs.set_first_roots(roots);
+                if let Some(roots) = &roots {
+                    state.certs.set_first_roots(Arc::clone(roots));
                 }
                 state.certs.set_leaf(leaf);
-                wait_for_renewal(&summary, state, known).await;
+                wait_for_renewal(&summary, roots, state, known).await;
                 issued = Some(summary);
                 outage = Outage::default();
                 backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -142,7 +143,7 @@ async fn service_name(config: &Servers, state: &State) -> String {
 }
 
 /// Requests a certificate for a new key; also returns the roots if the response has them.
-async fn sign(config: &Servers, service: &str) -> Result<(Leaf, Option<Roots>), Error> {
+async fn sign(config: &Servers, service: &str) -> Result<(Leaf, Option<Arc<Roots>>), Error> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let csr = CertificateParams::default().serialize_request(&key)?;
     let message = v1::SignRequest {
@@ -166,7 +167,7 @@ async fn sign(config: &Servers, service: &str) -> Result<(Leaf, Option<Roots>), 
     let chain = response.chain_der.into_iter().map(CertificateDer::from).collect();
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let roots = response.roots.map(Roots::try_from).transpose()?;
-    Ok((Leaf::from_der(chain, key)?, roots))
+    Ok((Leaf::from_der(chain, key)?, roots.map(Arc::new)))
 }
 
 fn lifetime(leaf: &LeafSummary) -> Duration {
@@ -179,8 +180,13 @@ fn registered_service(snapshot: &Snapshot) -> Option<String> {
 }
 
 /// Waits until `leaf` is due for renewal, which it is at once when its service is not called `known`
-/// any more, and when no peer trusts it.
-async fn wait_for_renewal(leaf: &LeafSummary, state: &State, known: Option<String>) {
+/// any more, and when no peer trusts it; soon when the roots are not those that it was `issued_with`.
+async fn wait_for_renewal(
+    leaf: &LeafSummary,
+    issued_with: Option<Arc<Roots>>,
+    state: &State,
+    known: Option<String>,
+) {
     let known = known.or_else(|| leaf.spiffe_id.service_name().map(str::to_owned));
     let mut names = state.snapshot.subscribe();
     let mut renamed =
@@ -191,8 +197,16 @@ async fn wait_for_renewal(leaf: &LeafSummary, state: &State, known: Option<Strin
     let mut due = (leaf.not_before + lifetime(leaf).mul_f64(share)).max(begun + floor);
     let mut snapshots = state.snapshot.subscribe();
     let mut roots = snapshots.borrow_and_update().roots.clone();
+    let issued_with = issued_with.or_else(|| roots.clone());
     let mut watching = true;
     loop {
+        // Also the first that are seen here: they may have changed since the certificate was signed.
+        if roots.is_some() && roots != issued_with {
+            let now = SystemTime::now();
+            let left = leaf.not_after.duration_since(now).unwrap_or_default();
+            let soon = now + MAX_ROOTS_JITTER.min(left / 5).mul_f64(rand::random::<f64>());
+            due = due.min(soon.max(begun + MIN_RENEWAL_INTERVAL));
+        }
         let Some(pause) = pause_before(due, begun, SystemTime::now()) else { return };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
@@ -204,18 +218,9 @@ async fn wait_for_renewal(leaf: &LeafSummary, state: &State, known: Option<Strin
                     watching = false;
                     continue;
                 };
-                let is_first = roots.is_none();
                 roots.clone_from(&changed.roots);
                 if state.certs.current().borrow().as_ref().is_some_and(|now| !now.is_trusted()) {
                     return;
-                }
-                // The certificate may have been there before the configuration: it rests on these.
-                if !is_first {
-                    // The clock may have been set since the last look at it.
-                    let now = SystemTime::now();
-                    let left = leaf.not_after.duration_since(now).unwrap_or_default();
-                    let window = MAX_ROOTS_JITTER.min(left / 5);
-                    due = due.min(now + window.mul_f64(rand::random::<f64>()));
                 }
             }
         }

@@ -74,9 +74,9 @@ impl Certs {
     }
 
     /// Sets the roots that came with a certificate, unless the stream has sent some already.
-    pub(crate) fn set_first_roots(&self, roots: Roots) {
+    pub(crate) fn set_first_roots(&self, roots: Arc<Roots>) {
         self.change(|parts| {
-            parts.roots.get_or_insert_with(|| Arc::new(roots));
+            parts.roots.get_or_insert(roots);
         });
     }
 

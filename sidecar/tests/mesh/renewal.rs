@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use tokio::{io::AsyncReadExt as _, time::timeout};
 
-use crate::support::{Pair, Server, TEST_TIMEOUT, echo, eventually, greet, round_trip};
+use crate::support::{
+    Pair, Server, TEST_TIMEOUT, config, echo, eventually, greet, ready, round_trip, start,
+};
 
 #[tokio::test]
 async fn a_renewed_certificate_interrupts_no_connection() {
@@ -61,6 +63,36 @@ async fn new_roots_are_trusted_at_once_and_certificates_follow() {
         () = traffic => {}
     }
     assert!(pair.echoes().await);
+}
+
+/// Starts a sidecar that gets its certificate before its first roots, rotates those after they have
+/// come or before, and waits for its next certificate.
+async fn rotate_after_the_certificate(waits_for_roots: bool) {
+    // Without new roots it would be renewed after 24 seconds.
+    let server = Server::start(Duration::from_secs(40));
+    server.mesh.holds_streams.send_replace(true);
+    let web = start(config(server.address, "web"));
+    eventually("it has a certificate", || async { web.handle.certificate().is_some() }).await;
+    if waits_for_roots {
+        server.mesh.holds_streams.send_replace(false);
+        ready(&web).await;
+    }
+    let mut signed = server.mesh.signed();
+    assert_eq!(*signed.borrow_and_update(), 1);
+    server.mesh.rotate();
+    server.mesh.holds_streams.send_replace(false);
+    let renewed = timeout(Duration::from_secs(18), signed.wait_for(|count| *count == 2));
+    assert!(renewed.await.is_ok(), "not renewed in time");
+}
+
+#[tokio::test]
+async fn a_certificate_that_came_before_the_first_roots_follows_their_rotation() {
+    rotate_after_the_certificate(true).await;
+}
+
+#[tokio::test]
+async fn a_rotation_between_the_certificate_and_the_first_roots_is_followed() {
+    rotate_after_the_certificate(false).await;
 }
 
 #[tokio::test]

@@ -28,6 +28,8 @@ pub(crate) struct Mesh {
     pub(crate) token: Mutex<Option<&'static str>>,
     /// Whether callers have lost their right to everything.
     pub(crate) refuses: AtomicBool,
+    /// Whether streams wait before they begin.
+    pub(crate) holds_streams: watch::Sender<bool>,
     /// Streams that were asked for.
     pub(crate) watched: AtomicUsize,
     services: Mutex<BTreeMap<String, watch::Sender<v1::WatchResponse>>>,
@@ -43,6 +45,7 @@ impl Mesh {
             leaf_life,
             token: Mutex::default(),
             refuses: AtomicBool::default(),
+            holds_streams: watch::Sender::default(),
             watched: AtomicUsize::default(),
             services: Mutex::default(),
             signed: watch::Sender::default(),
@@ -208,6 +211,7 @@ impl mesh_server::Mesh for Mesh {
     ) -> Result<Response<Self::WatchStream>, Status> {
         self.watched.fetch_add(1, Ordering::Relaxed);
         self.check(&request)?;
+        self.holds_streams.subscribe().wait_for(|holds| !holds).await.unwrap();
         let subject = request.into_inner().subject;
         let Some(v1::watch_request::Subject::Service(name)) = subject else {
             return Err(Status::not_found("No sidecar proxy registered"));
