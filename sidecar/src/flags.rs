@@ -166,6 +166,11 @@ struct ProxyFlags {
         action = ArgAction::Set
     )]
     drain_listeners: bool,
+    /// The memory that it has, in MiB, with what the kernel keeps in its sockets; connections and
+    /// their buffers are limited by it [default: that of its control group, or of the machine]
+    #[arg(long, global = true, env = "LICTOR_MEMORY_MIB", value_name = "N",
+        value_parser = number::<u32>(16..=1 << 24))]
+    memory_mib: Option<u32>,
     /// Open connections from the mesh, and as many to each upstream; more are refused [default:
     /// 10000, fewer where memory is limited]
     #[arg(long, env = "LICTOR_MAX_CONNECTIONS", value_name = "N", value_parser = count)]
@@ -226,6 +231,11 @@ impl Flags {
         self.proxy.threads.map_or_else(|| cpus.min(2), usize::from)
     }
 
+    /// Returns the bytes of memory that the process has; 0 is unknown.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.proxy.memory_mib.map_or_else(memory_bytes, |mib| u64::from(mib) << 20)
+    }
+
     /// Checks what the parser could not, and returns the configuration of the proxy, of those for
     /// the pod's other services, and of what a pod has beside them.
     ///
@@ -238,7 +248,7 @@ impl Flags {
         let limits = Limits {
             drain: self.proxy.drain.map_or(drain, |given| given.0),
             accepts_while_draining: !self.proxy.drain_listeners,
-            max_connections: max_connections.unwrap_or_else(|| connections_in(memory_bytes())),
+            max_connections: max_connections.unwrap_or_else(|| connections_in(self.memory_bytes())),
             max_handshakes: self.proxy.max_handshakes,
             max_handshakes_per_source: self.proxy.max_handshakes_per_source,
             post_quantum: self.proxy.post_quantum,

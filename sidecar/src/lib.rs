@@ -75,6 +75,7 @@ mod tests;
 pub use app::{Running, Sidecar};
 pub use config::Config;
 pub use error::Error;
+pub use lictor_copy::limit_memory;
 pub use policy::Policy;
 pub use ports::raise_file_limit;
 pub use readiness::Handle;

@@ -19,6 +19,9 @@ use crate::flags::{Command, Flags};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    // Where the system gives every process huge pages, each that is touched counts as 2 MiB: three
+    // times the memory. Sandboxes may not know this, and have none.
+    rustix::thread::disable_transparent_huge_pages(true).ok();
     let flags = Flags::read();
     panic_hook::install();
     let outcome = match &flags.command {
@@ -58,6 +61,7 @@ fn run_probe(admin: std::net::SocketAddr) -> anyhow::Result<ExitCode> {
 fn start(flags: Flags) -> anyhow::Result<ExitCode> {
     let _log = flags.log.start()?;
     lictor_sidecar::raise_file_limit();
+    lictor_sidecar::limit_memory(flags.memory_bytes());
     let threads = flags.threads();
     let (config, others, settings) = flags.into_config()?;
     let mut builder = if threads == 1 {

@@ -287,6 +287,7 @@ async fn run(
     client: &Client,
 ) -> anyhow::Result<ExitCode> {
     lictor_sidecar::raise_file_limit();
+    lictor_sidecar::limit_memory(lictor_runtime::memory::memory_bytes());
     let shutdown = CancellationToken::new();
     let mut stop = Stop::new()?;
     let mut handover = Handover::prepare().await.context("taking over the open ports")?;

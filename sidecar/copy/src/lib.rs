@@ -8,10 +8,9 @@
 //! is freed once written, and nothing is read before the kernel has them.
 //!
 //! INVARIANT: what readers that are slow or stand still make this process keep is bounded: beyond
-//! [`MAX_KEPT_BYTES`] in all, each connection has [`SMALL_BYTES`]. Not counted is what a
+//! the [`budget`] of all, each connection has [`SMALL_BYTES`]. Not counted is what a
 //! [`TlsStream`] has of a record whose end has not come, [`MAX_RECORD_BYTES`] (16.3 KiB) at most,
-//! and about as much that it opens before the copy begins. The kernel keeps little, too, until much
-//! has gone through a connection ([`Stream`]).
+//! and about as much that it opens before the copy begins. What the kernel keeps has a budget, too.
 //!
 //! This is a crate of its own because it is compiled for speed and the rest of the sidecar for size
 //! (profiles in the workspace's manifest). A generic function or an `async fn` is compiled in the
@@ -19,18 +18,21 @@
 //! streams only; `poll` is neither generic nor inlined.
 #![forbid(unsafe_code)]
 
+mod budget;
 mod tls;
 
+pub use budget::limit_memory;
 pub use tls::{HEADER_BYTES, TlsStream};
 
 use std::{
     cell::RefCell,
     io,
     pin::Pin,
-    sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
 
+use budget::Share;
 use socket2::SockRef;
 use tls::MAX_RECORD_BYTES;
 use tokio::{
@@ -41,19 +43,11 @@ use tokio::{
 /// Large enough that syscalls do not decide the throughput, small enough that cache misses do not.
 const SCRATCH_BYTES: usize = 256 * 1024;
 
-/// Bytes that are kept in all while connections still fill whole scratch buffers: a quarter of what
-/// a pod's sidecar may have.
-const MAX_KEPT_BYTES: usize = 16 * 1024 * 1024;
-/// Bytes that a connection reads at a time, and so keeps at most, when that many are kept.
+/// Bytes that a connection reads at a time, and so keeps at most, when much is kept in all.
 const SMALL_BYTES: usize = MAX_RECORD_BYTES;
-/// Bytes after which a direction is a transfer that pays for large buffers in the kernel.
-const TRANSFER_BYTES: u64 = 4 * 1024 * 1024;
 /// Bytes without an answer that the other sidecar takes in any case, whether its application reads
 /// or not.
 const MAX_UNANSWERED_BYTES: u64 = 64 * 1024;
-
-/// Bytes that were read and that the kernel has not taken yet, of all connections.
-static KEPT: AtomicUsize = AtomicUsize::new(0);
 
 /// The bytes copied each way so far, which may be read while a copy goes on.
 #[derive(Debug, Default)]
@@ -163,7 +157,7 @@ impl Bidirectional<'_, TcpStream, TlsStream> {
             self.answered = (sent, received);
         }
         let unanswered = sent - self.answered.0;
-        if unanswered > MAX_UNANSWERED_BYTES || self.there.counted > 0 {
+        if unanswered > MAX_UNANSWERED_BYTES || self.there.share.is_stalled() {
             self.is_patient = true;
             // Fails only where the socket is closed.
             drop(SockRef::from(self.b.tune()).set_tcp_user_timeout(None));
@@ -179,8 +173,22 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {
     /// Whether its end is a message of the peer, which an abort cannot look like.
     const HAS_EXPLICIT_END: bool;
 
+    fn tcp(&self) -> &TcpStream;
+
     /// Returns the socket, for a change of its options.
-    fn tune(&mut self) -> &TcpStream;
+    fn tune(&mut self) -> &TcpStream {
+        self.tcp()
+    }
+
+    /// Returns the socket, to set the size of its receive buffer, which cannot be undone.
+    fn fix(&mut self) -> &TcpStream {
+        self.tcp()
+    }
+
+    /// Returns whether an earlier copy on this connection has done that.
+    fn is_fixed(&self) -> bool {
+        false
+    }
 
     /// Writes as much of `bytes` as can be written now, and returns how much that is. They may be
     /// changed on the way. `is_last`: the end follows, and may go out with them.
@@ -198,7 +206,7 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {
 impl Stream for TcpStream {
     const HAS_EXPLICIT_END: bool = false;
 
-    fn tune(&mut self) -> &TcpStream {
+    fn tcp(&self) -> &TcpStream {
         self
     }
 
@@ -223,8 +231,21 @@ impl Stream for TcpStream {
 impl Stream for TlsStream {
     const HAS_EXPLICIT_END: bool = true;
 
+    fn tcp(&self) -> &TcpStream {
+        self.tcp()
+    }
+
     fn tune(&mut self) -> &TcpStream {
         self.tune()
+    }
+
+    fn fix(&mut self) -> &TcpStream {
+        self.is_fixed = true;
+        self.tcp()
+    }
+
+    fn is_fixed(&self) -> bool {
+        self.is_fixed
     }
 
     fn write_now(
@@ -276,10 +297,7 @@ struct Direction {
     kept: Vec<u8>,
     written: usize,
     unflushed: bool,
-    /// What this direction has in [`KEPT`].
-    counted: usize,
-    /// Whether the kernel may keep as much as it likes.
-    is_transfer: bool,
+    share: Share,
     /// The source failed after bytes that are still to be written.
     broken: Option<io::Error>,
     /// A write to the source has failed: what follows its last byte is no end.
@@ -314,7 +332,7 @@ impl Direction {
         }
         ready!(self.poll_hand_over(cx, to))?;
         if self.phase == Phase::Open {
-            let is_tight = KEPT.load(Relaxed) >= MAX_KEPT_BYTES;
+            let is_tight = budget::is_tight();
             let (read, pending) = SCRATCH.with_borrow_mut(|scratch| {
                 scratch.resize(SCRATCH_BYTES, 0);
                 let end = if is_tight { SMALL_BYTES } else { SCRATCH_BYTES };
@@ -329,16 +347,9 @@ impl Direction {
                 }
                 Ok::<_, io::Error>((read, pending))
             })?;
-            if !self.is_transfer && total.load(Relaxed) >= TRANSFER_BYTES {
-                self.is_transfer = true;
-                // 0 is the system's own limit. Fails only where the socket is closed.
-                drop(SockRef::from(to.tune()).set_tcp_notsent_lowat(0));
-            }
-            if self.poll_hand_over(cx, to)?.is_pending() {
-                self.count(read);
-                return Poll::Pending;
-            }
-            if pending {
+            let is_stalled = self.poll_hand_over(cx, to)?.is_pending();
+            self.share.update(from, to, total.load(Relaxed), if is_stalled { read } else { 0 });
+            if is_stalled || pending {
                 return Poll::Pending;
             }
             // An end is forwarded at once: to be polled again for it wakes another thread, too.
@@ -363,17 +374,8 @@ impl Direction {
             ready!(Pin::new(&mut *to).poll_flush(cx))?;
             self.unflushed = false;
         }
-        self.count(0);
+        self.share.handed_over();
         Poll::Ready(Ok(()))
-    }
-
-    /// Sets what this direction has in [`KEPT`].
-    fn count(&mut self, bytes: usize) {
-        if bytes != self.counted {
-            KEPT.fetch_add(bytes, Relaxed);
-            KEPT.fetch_sub(self.counted, Relaxed);
-            self.counted = bytes;
-        }
     }
 
     /// Reads until the scratch is as good as full, the source ends, or nothing more is ready (`true`).
@@ -430,12 +432,6 @@ impl Direction {
     }
 }
 
-impl Drop for Direction {
-    fn drop(&mut self) {
-        self.count(0);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -448,7 +444,7 @@ mod tests {
 
     use super::*;
 
-    async fn connected() -> (TcpStream, TcpStream) {
+    pub(crate) async fn connected() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (client, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());

@@ -81,6 +81,8 @@ pub struct TlsStream {
     peer_opens: bool,
     /// Whether the options of the socket were changed.
     is_tuned: bool,
+    /// Whether the size of its receive buffer was set.
+    pub(crate) is_fixed: bool,
 }
 
 /// The keys of a connection, which either side may replace.
@@ -136,6 +138,7 @@ impl TlsStream {
             is_shared: false,
             peer_opens: false,
             is_tuned: false,
+            is_fixed: false,
         };
         let length = stream.open(received);
         stream.plaintext = received[..length].to_vec();

@@ -1,8 +1,10 @@
 //! What readers that stand still may cost, measured at the program itself.
 
 use std::{
+    collections::HashSet,
     fs,
     net::SocketAddr,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -21,15 +23,26 @@ use crate::support::{Ca, Peer, Program, TEST_TIMEOUT, TRUST_DOMAIN};
 /// What a pod's sidecar has.
 const LIMIT_KIB: u64 = 64 * 1024;
 const READERS: usize = 200;
-/// More than the kernel keeps between two applications.
-const RESPONSE_BYTES: usize = 4 * 1024 * 1024;
+/// More than the kernel keeps between two applications, also where sidecars let it keep all it will.
+const RESPONSE_BYTES: usize = 64 * 1024 * 1024;
 
-/// Returns the memory of a program.
+/// Returns the memory of a program with what waits in its sockets, as a control group counts it.
 fn kib(program: &Program) -> u64 {
     let id = program.child.id().unwrap();
     let status = fs::read_to_string(format!("/proc/{id}/status")).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse().unwrap()
+    let resident: u64 = line.trim().trim_end_matches(" kB").parse().unwrap();
+    let open = fs::read_dir(format!("/proc/{id}/fd")).unwrap();
+    let open = open.filter_map(|file| fs::read_link(file.unwrap().path()).ok());
+    let open: HashSet<PathBuf> = open.collect();
+    let queued = |socket: &str| {
+        let fields: Vec<&str> = socket.split_whitespace().collect();
+        let (queues, inode) = (fields[4].split(':'), fields[9]);
+        let bytes = queues.map(|bytes| u64::from_str_radix(bytes, 16).unwrap());
+        open.contains(Path::new(&format!("socket:[{inode}]"))).then(|| bytes.sum::<u64>())
+    };
+    let sockets = fs::read_to_string("/proc/net/tcp").unwrap();
+    resident + sockets.lines().skip(1).filter_map(queued).sum::<u64>() / 1024
 }
 
 /// Starts an application that sends each client a long response, and counts what it has sent.

@@ -115,6 +115,8 @@ impl Peer {
             .env("TO", to.to_string())
             .env("ID", roots.id(service).to_string())
             .env("LICTOR_LOG_LEVEL", "error")
+            // As in a pod.
+            .env("LICTOR_MEMORY_MIB", "64")
             .env("NOTIFY_SOCKET", files.path().join("notify"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
