@@ -268,9 +268,16 @@ fn report_bind(listener: &str, before: Option<&String>, bound: &Result<Bound, St
 
 #[cfg(test)]
 mod tests {
+    use std::{
+        net::TcpListener,
+        pin::pin,
+        task::{Context, Waker},
+    };
+
     use rustix::time::{ClockId, clock_gettime};
 
     use super::*;
+    use crate::state::State;
 
     fn snapshot(upstreams: u16) -> Snapshot {
         let target = |port: u16| {
@@ -290,24 +297,38 @@ mod tests {
         assert_eq!(known, [("other", false), ("service-1", true), ("service-3", true)]);
     }
 
-    #[test]
-    fn sixteen_times_the_upstreams_cost_no_more_than_that_for_each_change() {
-        let fastest = |upstreams: u16| {
-            let own = |port: u16| format!("own:{port}:local_bind_address=127.0.0.2");
-            let own = (1..=upstreams).map(|port| own(port).parse::<Upstream>().unwrap());
-            let own: Vec<Upstream> = own.collect();
-            let snapshot = snapshot(upstreams);
-            // What others do on this machine meanwhile does not count.
-            let worked = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
-            let look = |_| {
-                let before = worked();
-                assert_eq!(wanted(&own, &snapshot).len(), 2 * usize::from(upstreams));
-                worked().saturating_sub(before)
-            };
-            (0..10).map(look).min().unwrap()
+    /// Returns the least processor time that a running supervisor takes for a new snapshot.
+    fn cost_of_a_change(upstreams: u16) -> Duration {
+        // All want one port that is taken, so that they need no descriptors.
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = taken.local_addr().unwrap();
+        let services = (0..upstreams).map(|number| format!("service-{number}"));
+        let own = services.clone().map(|service| format!("{service}:{}", address.port()));
+        let state = Arc::new(State::new(own.map(|own| own.parse().unwrap()).collect(), true));
+        let target = |service: String| {
+            (service.clone(), Arc::new(Target::new(service, Some(address.into()), Vec::new())))
         };
-        let (few, many) = (fastest(1_000), fastest(16_000));
-        // If each had to be compared with each it would be 256 times the time.
-        assert!(many < few * 100, "{few:?}, then {many:?}");
+        let targets = ordered::map(services.map(target));
+        let inbound = Inbound::new(Arc::clone(&state), <_>::default(), <_>::default(), None);
+        let mut running = pin!(Supervisor::new(None, inbound, false).run());
+        // What others do on this machine meanwhile does not count.
+        let worked = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+        let change = |_| {
+            state.listeners.send_replace(Listeners::default());
+            state.publish(Snapshot { targets: targets.clone(), ..Snapshot::default() });
+            let before = worked();
+            assert!(running.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            let cost = worked().saturating_sub(before);
+            assert_eq!(state.listeners.borrow().upstreams.len(), usize::from(upstreams));
+            cost
+        };
+        (0..4).map(change).min().unwrap()
+    }
+
+    #[tokio::test]
+    async fn sixteen_times_the_upstreams_cost_no_more_than_that_for_each_change() {
+        let (few, many) = (cost_of_a_change(500), cost_of_a_change(8_000));
+        // If each had to be compared with each it would be up to 256 times the time.
+        assert!(many < few * 64, "{few:?}, then {many:?}");
     }
 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use lictor_core::{
-    fsm::KvCommand,
+    fsm::{KvCommand, RestoreCommand},
     state::{State, Topic, WatchSet},
 };
 use openraft::async_runtime::watch::WatchReceiver;
@@ -459,6 +459,26 @@ async fn an_unknown_command_stops_the_server_now_and_after_a_restart() {
     consensus.shutdown().await;
     let text = refusal(settings(Some(directory.path()))).await;
     assert!(text.contains("cannot be applied"), "{text}");
+}
+
+/// Newer servers have put it in force: one that went on with what it had would differ from them.
+#[tokio::test]
+async fn a_restored_state_of_a_newer_format_stops_the_server() {
+    let (consensus, store) = start(None).await;
+    write(&consensus, 0..5).await;
+    let mut newer = State::default().to_snapshot().unwrap();
+    // The format's number follows the magic.
+    newer[8..12].copy_from_slice(&u32::MAX.to_be_bytes());
+    let (length, checksum) = (newer.len() as u64, crc32fast::hash(&newer));
+    let propose = |step| consensus.propose(Command::Restore(step));
+    let id = || "r".to_owned();
+    propose(RestoreCommand::Begin { id: id() }).await.unwrap();
+    propose(RestoreCommand::Part { id: id(), number: 0, data: newer.into() }).await.unwrap();
+    propose(RestoreCommand::Commit { id: id(), length, checksum }).await.unwrap_err();
+    let failure = timeout(DEADLINE, consensus.failed()).await.unwrap();
+    assert!(failure.to_string().contains("is newer than"), "{failure}");
+    assert_eq!(count(&store.snapshot()), 5);
+    consensus.shutdown().await;
 }
 
 #[tokio::test]

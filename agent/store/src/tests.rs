@@ -1,6 +1,9 @@
 //! Those who wait, while others write.
 
-use std::{pin::pin, time::Duration};
+use std::{
+    pin::pin,
+    time::{Duration, Instant},
+};
 
 use lictor_core::{
     fsm::{self, Command, KvCommand},
@@ -51,6 +54,28 @@ async fn a_wait_for_a_prefix_without_keys_ends_with_a_change_of_those_most_like_
         let ended = timeout(Duration::from_secs(1), wait.as_mut()).await;
         assert_eq!(ended.is_ok(), ends, "{changed}");
     }
+}
+
+#[test]
+fn a_key_of_sixteen_times_the_length_costs_no_more_than_that_to_wake_for() {
+    let store = Store::default();
+    let topics = WatchSet::from(Topic::KvPrefix("other/".into()));
+    let _waiter = store.watch(&topics);
+    let fastest = |bytes: usize| {
+        let mut touched = Touched::default();
+        let command = KvCommand::Set { key: "k".repeat(bytes), flags: 0, value: "v".into() };
+        fsm::apply(&mut State::default(), 1, Command::Kv(command), &mut touched);
+        // So short that most tries are not interrupted, however busy the machine is.
+        let wake = |_| {
+            let start = Instant::now();
+            store.publish(State::default(), &touched);
+            start.elapsed()
+        };
+        (0..100).map(wake).min().unwrap()
+    };
+    let (short, long) = (fastest(512), fastest(8192));
+    // With a lookup for each of its prefixes it would be up to 256 times the time.
+    assert!(long < short * 48, "{short:?}, then {long:?}");
 }
 
 #[tokio::test]

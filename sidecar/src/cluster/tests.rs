@@ -90,6 +90,20 @@ fn the_instance_with_fewer_connections_gets_more() {
     assert!((45..=55).contains(&count(&open, 1)), "{} of 100", count(&open, 1));
 }
 
+#[test]
+fn attempts_without_an_answer_count_as_connections_before_any_has_failed() {
+    let mut setup = Setup::of(&[(1, 1), (2, 1)]);
+    let call = |_| {
+        let attempt = setup.pick();
+        if attempt.instance.port == 2 {
+            attempt.succeeded(setup.now);
+        }
+        attempt
+    };
+    let open: Vec<_> = (0..100).map(call).collect();
+    assert!(count(&open, 1) <= 55, "{} of 100", count(&open, 1));
+}
+
 /// Its clients give up after a while, and it keeps their connections.
 #[test]
 fn an_instance_whose_application_hangs_gets_no_more_while_others_have_fewer() {

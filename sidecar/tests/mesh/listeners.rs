@@ -155,6 +155,8 @@ async fn a_peer_that_only_connects_is_cut_at_its_share_and_another_gets_in() {
         metrics: Some((metrics, install())),
         ..config(server.address, "crowded")
     };
+    // As many places for connections as there will be strangers.
+    crowded.limits.max_connections = 3;
     (crowded.limits.max_handshakes, crowded.limits.max_handshakes_per_source) = (3, 2);
     let crowded = start(crowded);
     ready(&crowded).await;

@@ -111,6 +111,22 @@ async fn a_claim_with_a_start_in_the_future_neither_ends_nor_moves_the_holder() 
 }
 
 #[tokio::test]
+async fn a_dead_namesake_with_a_later_start_does_not_end_a_newcomer() {
+    let (a, newcomer) = (start("a").await, start("c").await);
+    let stranger = stranger("c").await;
+    stranger.join(MaybeResolvedAddress::resolved(a.local_address()), true).await.unwrap();
+    until_status(&a, "c", MemberStatus::Alive).await;
+    engine::stop(&stranger).await;
+    until_status(&a, "c", MemberStatus::Failed).await;
+    newcomer.join(&[a.local_address()]).await.unwrap();
+    let there = newcomer.local_address();
+    until(&a, |members| members.iter().any(|m| m.address == there && m.is_alive())).await;
+    until_status(&newcomer, "a", MemberStatus::Alive).await;
+    assert!(newcomer.fire("deploy", Bytes::new()).await.is_ok(), "it gossips on");
+    stop([a, newcomer]).await;
+}
+
+#[tokio::test]
 async fn another_datacenter_stays_out_of_the_lan_pool() {
     let a = start("a").await;
     let mut other = settings("b");

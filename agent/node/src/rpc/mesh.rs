@@ -337,38 +337,41 @@ fn status(error: CaError) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use std::ops::Range;
-
-    use imbl::OrdMap;
-    use lictor_api::mesh::v1::{Intentions, Proxy, Roots, Upstream};
-
     use super::*;
+    use crate::rpc::tests::TestAgent;
 
-    fn with_endpoints(ports: Range<u32>) -> ProxySnapshot {
-        let endpoint = |port| Endpoint { port, ..Endpoint::default() };
-        let endpoints = ports.map(endpoint).collect();
-        let upstream = Upstream { endpoints, ..Upstream::default() };
-        ProxySnapshot {
-            roots: Roots::default(),
-            proxy: Proxy::default(),
-            intentions: Intentions::default(),
-            upstreams: BTreeMap::from([("db".to_owned(), upstream)]),
-            redirected: None,
-            revoked: OrdMap::new(),
-        }
-    }
-
-    #[test]
-    fn what_a_stream_keeps_does_not_grow_with_the_instances_of_an_upstream() {
-        let numbers = RandomState::new();
-        let kept = |ports: Range<u32>| {
-            let (count, mut compiled) = (ports.len(), with_endpoints(ports));
-            assert_eq!(take_endpoints(&mut compiled, &numbers)["db"].len(), count);
-            compiled
+    #[tokio::test]
+    async fn what_a_stream_keeps_does_not_grow_with_the_instances_of_an_upstream() {
+        let test = TestAgent::start().await;
+        let agent = test.running.agent();
+        let requester = identity::identify(agent, &<_>::default(), Some(Peer::Unix)).await;
+        let db = UpstreamRequest { service: "db".to_owned(), bind_port: 9191, ..<_>::default() };
+        let mut watch = Watch {
+            agent: agent.clone(),
+            server: agent.server().unwrap().clone(),
+            requester: requester.unwrap(),
+            shutdown: CancellationToken::new(),
+            target: Target::Service("web".to_owned()),
+            upstreams: vec![db],
+            takes_redirected: false,
+            sent: None,
+            numbers: RandomState::new(),
+            not_before: Instant::now(),
+            _slot: Slots::bounded(1, 0).try_take(Ipv4Addr::LOCALHOST.into()).unwrap(),
         };
-        let many = kept(0..10_000);
-        assert!(format!("{many:?}").len() < 2_000, "{many:?}");
-        let changes = |ports| proxy::diff(Some(&many), &kept(ports), 0).upstreams.len();
-        assert_eq!((changes(0..10_000), changes(1..10_001)), (0, 1));
+        let mut kept = Vec::new();
+        for nodes in [0..1, 1..100] {
+            for node in nodes.clone() {
+                test.register_db_on(&format!("node-{node}"), "passing").await;
+            }
+            assert_eq!(watch.next().await.unwrap().upstreams[0].endpoints.len(), nodes.end);
+            kept.push(format!("{:?}", watch.sent).len());
+        }
+        assert!(kept[1] < kept[0] + 100, "{kept:?}");
+        let again =
+            watch.changed(&agent.config.load(), &agent.store.snapshot(), &mut <_>::default());
+        assert!(again.is_none(), "what has not changed is not sent: {again:?}");
+        drop(watch);
+        test.stop().await;
     }
 }

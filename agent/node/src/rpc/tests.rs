@@ -46,15 +46,15 @@ use crate::{
     local::registration,
 };
 
-struct TestAgent {
-    running: Running,
+pub(super) struct TestAgent {
+    pub(super) running: Running,
     client: MeshClient<Channel>,
     shutdown: CancellationToken,
     serving: JoinHandle<()>,
 }
 
 impl TestAgent {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         Self::start_with(|_| ()).await
     }
 
@@ -86,7 +86,7 @@ impl TestAgent {
         Self { running, client, shutdown, serving }
     }
 
-    async fn stop(self) {
+    pub(super) async fn stop(self) {
         drop(self.client);
         self.shutdown.cancel();
         self.serving.await.unwrap();
@@ -110,8 +110,12 @@ impl TestAgent {
 
     /// The proxy of `db` on another node, with this check status.
     async fn register_db(&self, status: &str) {
+        self.register_db_on("other", status).await;
+    }
+
+    pub(super) async fn register_db_on(&self, node: &str, status: &str) {
         let json = format!(
-            r#"{{"Node":"other","Address":"10.0.0.2",
+            r#"{{"Node":"{node}","Address":"10.0.0.2",
                 "Service":{{"Kind":"connect-proxy","ID":"db-proxy","Service":"db-proxy",
                             "Port":20000,"Proxy":{{"DestinationServiceName":"db"}}}},
                 "Check":{{"CheckID":"c","Name":"c","ServiceID":"db-proxy","Status":"{status}"}}}}"#
@@ -240,6 +244,10 @@ async fn a_reload_that_denies_by_default_reaches_open_streams() {
     let agent = TestAgent::start().await;
     let mut stream = agent.watch(Subject::Service("web2".to_owned())).await.unwrap();
     assert!(next(&mut stream).await.intentions.unwrap().default_allow);
+    // Right after a message a stream looks again by itself.
+    while let Ok(more) = timeout(Duration::from_millis(200), stream.message()).await {
+        assert!(more.unwrap().is_some(), "the stream goes on");
+    }
     let shared = agent.running.agent();
     let mut config = shared.config.load().as_ref().clone();
     config.connect.default_allow = false;
