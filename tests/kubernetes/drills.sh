@@ -2,7 +2,7 @@
 # What happens to clusters, again and again under traffic; prints the table for README.md. On a cluster as of run.sh.
 #
 # usage: tests/kubernetes/drills.sh [ROUNDS] [DRILL...]     20 rounds of all: some six hours
-#        tests/kubernetes/drills.sh 20 operator webhook server dns kubelet sidecar rollout       some 25 minutes
+#        tests/kubernetes/drills.sh 20 operator webhook server dns kubelet sidecar rollout       some 30 minutes
 #        LICTOR_DRILL_CALLS=NUMBER                          calls a second, 50 by default; every other one opens
 #                                                           a connection: 4000 for 2,000 new ones a second
 #        LICTOR_OLD_IMAGES=DIR                              what deploy/images.sh of commit 48c6b90 has written:
