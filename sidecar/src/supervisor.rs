@@ -297,6 +297,31 @@ mod tests {
         assert_eq!(known, [("other", false), ("service-1", true), ("service-3", true)]);
     }
 
+    /// What others do on this machine meanwhile does not count.
+    fn worked() -> Duration {
+        Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap()
+    }
+
+    /// Alone, because beside the attempts to listen a cheap walk over all targets does not show.
+    #[test]
+    fn sixteen_times_the_upstreams_are_matched_with_their_targets_for_no_more_than_that() {
+        let fastest = |upstreams: u16| {
+            let own = |port: u16| format!("own:{port}:local_bind_address=127.0.0.2");
+            let own = (1..=upstreams).map(|port| own(port).parse::<Upstream>().unwrap());
+            let own: Vec<Upstream> = own.collect();
+            let snapshot = snapshot(upstreams);
+            let look = |_| {
+                let before = worked();
+                assert_eq!(wanted(&own, &snapshot).len(), 2 * usize::from(upstreams));
+                worked().saturating_sub(before)
+            };
+            (0..10).map(look).min().unwrap()
+        };
+        let (few, many) = (fastest(1_000), fastest(16_000));
+        // If each had to be compared with each it would be 256 times the time.
+        assert!(many < few * 100, "{few:?}, then {many:?}");
+    }
+
     /// Returns the least processor time that a running supervisor takes for a new snapshot.
     fn cost_of_a_change(upstreams: u16) -> Duration {
         // All want one port that is taken, so that they need no descriptors.
@@ -311,8 +336,6 @@ mod tests {
         let targets = ordered::map(services.map(target));
         let inbound = Inbound::new(Arc::clone(&state), <_>::default(), <_>::default(), None);
         let mut running = pin!(Supervisor::new(None, inbound, false).run());
-        // What others do on this machine meanwhile does not count.
-        let worked = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
         let change = |_| {
             state.listeners.send_replace(Listeners::default());
             state.publish(Snapshot { targets: targets.clone(), ..Snapshot::default() });

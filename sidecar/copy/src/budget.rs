@@ -45,7 +45,8 @@ static MEMORY: AtomicUsize = AtomicUsize::new(usize::MAX);
 static KEPT: AtomicUsize = AtomicUsize::new(0);
 static BUFFERS: Mutex<Buffers> = Mutex::new(Buffers { period: None, moving: 0, stalled: 0 });
 
-/// Has all copies of this process fit into `bytes` of memory, with their sockets; 0 is unknown.
+/// Derives the budgets of all connections from the `bytes` of memory that this process may have with
+/// its sockets; 0 is unknown. No connection is ended for them, so enough slow ones exceed `bytes`.
 pub fn limit_memory(bytes: u64) {
     let bytes = usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);
     MEMORY.store(bytes.unwrap_or(usize::MAX), Relaxed);

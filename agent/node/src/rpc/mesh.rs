@@ -368,6 +368,11 @@ mod tests {
             kept.push(format!("{:?}", watch.sent).len());
         }
         assert!(kept[1] < kept[0] + 100, "{kept:?}");
+        test.register_db_on("node-0", "critical").await;
+        test.register_db_on("node-100", "passing").await;
+        let replaced = tokio::time::timeout(Duration::from_secs(10), watch.next()).await;
+        let replaced = replaced.expect("as many instances, but others, are sent").unwrap();
+        assert!(replaced.upstreams[0].endpoints.iter().any(|it| it.node == "node-100"));
         let again =
             watch.changed(&agent.config.load(), &agent.store.snapshot(), &mut <_>::default());
         assert!(again.is_none(), "what has not changed is not sent: {again:?}");
