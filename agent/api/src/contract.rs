@@ -161,6 +161,9 @@ pub const POD_ADMIN_PORT: u16 = 19000;
 /// Default loopback port to which an application's outbound connections are redirected. A sidecar's
 /// registration can override it. The webhook rejects pods that use it. COMPAT: Consul's port.
 pub const REDIRECTED_PORT: u16 = 15001;
+/// Port to which the kernel redirects a transparent pod's inbound connections without mTLS. The
+/// sidecar listens on it only in permissive mode. The webhook rejects transparent pods that use it.
+pub const PLAINTEXT_PORT: u16 = 15006;
 
 // Annotations that both the operator and the sidecar read
 

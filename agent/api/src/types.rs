@@ -19,6 +19,7 @@ pub mod event;
 pub mod exec;
 pub mod health;
 pub mod intention;
+pub mod kubernetes;
 pub mod kv;
 pub mod operator;
 pub mod prepared_query;

@@ -68,6 +68,9 @@ pub struct Rules {
     pub excluded_networks: Vec<Network>,
     /// The ports that accept inbound connections. If empty, all ports do.
     pub open_ports: Vec<u16>,
+    /// The port to which inbound connections to all other ports are redirected. They are refused
+    /// while nothing listens on it. With `None`, they are always refused.
+    pub plaintext_port: Option<u16>,
     /// The DNS server to which IPv4 DNS queries are redirected, or `None` to leave DNS unchanged.
     ///
     /// If its port is 53, all DNS queries are redirected to it. With any other port, only queries
