@@ -1,6 +1,9 @@
 //! State shared by the controllers, and publishing of Kubernetes Events.
 
-use std::sync::{Arc, atomic::AtomicBool};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{
@@ -27,6 +30,10 @@ pub struct Context<S> {
     /// The namespace that owns each service name. `None` until the pod controller has reconciled
     /// once.
     pub owners: watch::Sender<Option<Owners>>,
+    /// The namespace and lowercase service name of each namespaced custom resource that configures
+    /// a service. Includes resources that are not synced, because they may be waiting for their
+    /// namespace to become the name's owner.
+    pub configured_names: watch::Sender<BTreeSet<(String, String)>>,
     /// Shares the current intentions with the webhook.
     pub intentions: Arc<Intentions>,
     /// Whether some config entries may still carry this cluster's former name in their metadata.
@@ -36,9 +43,16 @@ pub struct Context<S> {
 
 impl<S> Context<S> {
     pub fn new(client: Client, config: Arc<Config>, servers: S) -> Self {
-        let (events, owners) = (Events::new(&client, &config), watch::Sender::new(None));
-        let (intentions, has_former_entries) = (Arc::default(), AtomicBool::new(true));
-        Self { client, config, servers, owners, intentions, has_former_entries, events }
+        Self {
+            events: Events::new(&client, &config),
+            client,
+            config,
+            servers,
+            owners: watch::Sender::new(None),
+            configured_names: watch::Sender::new(BTreeSet::new()),
+            intentions: Arc::default(),
+            has_former_entries: AtomicBool::new(true),
+        }
     }
 
     /// Publishes a Warning Event about a Kubernetes object.

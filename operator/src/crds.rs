@@ -33,6 +33,8 @@ const VERSION: &str = "v1alpha1";
 /// Placeholder config entry kind for the Registration resource. A Registration creates a catalog
 /// service instance instead of a config entry.
 pub const REGISTRATION: &str = "registration";
+/// The wildcard destination of intentions.
+const EVERY_SERVICE: &str = "*";
 /// First line of the files in the chart.
 const GENERATED_FILE_HEADER: &str = "# Generated: cargo run -p lictor-operator --bin crdgen\n";
 
@@ -71,6 +73,11 @@ impl Kind {
     /// it.
     pub fn is_cluster_scoped(&self) -> bool {
         self.entry == REGISTRATION
+    }
+
+    /// Returns whether the config entry with this name applies to all services.
+    pub fn is_mesh_wide(&self, entry_name: &str) -> bool {
+        self.only_name.is_some() || entry_name == EVERY_SERVICE
     }
 
     /// Returns the API resource descriptor.

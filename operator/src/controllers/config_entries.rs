@@ -114,9 +114,23 @@ impl<S: Servers> Controller<S> {
         known.flat_map(BTreeMap::values)
     }
 
+    /// Tells the pod controller which service names the custom resources configure.
+    fn publish_configured_names(&self) {
+        let objects = self.listed_objects().filter(|object| !object.is_terminating());
+        let names: BTreeSet<(String, String)> = objects
+            .filter_map(|object| Some((object.namespace().to_owned(), object.service()?)))
+            .collect();
+        self.context.configured_names.send_if_modified(|known| {
+            let differs = *known != names;
+            *known = names;
+            differs
+        });
+    }
+
     /// Reconciles the config entries with the custom resources once. Returns whether everything was
     /// already in sync.
     async fn reconcile(&mut self) -> bool {
+        self.publish_configured_names();
         let Some(owners) = self.context.owners.borrow().clone() else { return true };
         let mut outcomes: Vec<SyncOutcome> = Vec::new();
         let (mut removals, mut writes): (Vec<EntryWrite>, Vec<EntryWrite>) =

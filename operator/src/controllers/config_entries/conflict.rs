@@ -18,9 +18,6 @@ use crate::{
     contract::MIGRATE_ENTRY,
 };
 
-/// The wildcard destination.
-const EVERY_SERVICE: &str = "*";
-
 /// A reason why a custom resource may not write its config entry. The message is published in the
 /// resource's status and in an Event.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -146,7 +143,7 @@ fn check_namespace(
     if object.kind.is_cluster_scoped() || namespace == release {
         return Ok(());
     }
-    if object.kind.only_name.is_some() || name == EVERY_SERVICE {
+    if object.kind.is_mesh_wide(name) {
         return Err(Conflict::WholeMesh { release });
     }
     let service = name.to_owned();

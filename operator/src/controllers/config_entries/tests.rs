@@ -112,6 +112,27 @@ async fn keeps_entries_until_objects_and_owners_are_known() {
 }
 
 #[tokio::test]
+async fn publishes_configured_names_before_they_have_an_owner() {
+    let to = |name: &str| json!({"destination": {"name": name}});
+    let objects = [
+        object("ServiceIntentions", "bank/rules", to("Ledger")),
+        object("ServiceIntentions", "bank/all", to("*")),
+        object("ServiceDefaults", "shop/cart", json!({})),
+        object("ProxyDefaults", "shop/global", json!({})),
+        object("Registration", "outside", json!({})),
+    ];
+    let mut fixture = fixture(200, &objects).await;
+    let names = fixture.controller.context.configured_names.subscribe();
+    fixture.controller.context.owners.send_replace(None);
+    fixture.controller.reconcile().await;
+    let expect = [("bank", "ledger"), ("shop", "cart")].map(|(a, b)| (a.to_owned(), b.to_owned()));
+    assert_eq!(*names.borrow(), BTreeSet::from(expect));
+    fixture.controller.objects.clear();
+    fixture.controller.reconcile().await;
+    assert!(names.borrow().is_empty());
+}
+
+#[tokio::test]
 async fn writes_status_on_change_and_publishes_problems() {
     let mut spec = json!({
         "destination": {"name": "web"}, "sources": [{"name": "api", "action": "allow"}],
