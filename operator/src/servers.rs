@@ -1,5 +1,5 @@
-//! The operator's interface to the lictor servers. It covers the catalog, config entries, and
-//! claims, which record the namespace that owns each service name.
+//! The operator's interface to the lictor servers. It covers the catalog, config entries, Service
+//! routes, and claims, which record the namespace that owns each service name.
 //!
 //! [`http`] is the real implementation of [`Servers`]. Controller tests use an in-memory
 //! implementation.
@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use lictor_api::types::{
     catalog::Node,
     claim::{Claim, ClaimChanges},
+    kubernetes::{RouteChanges, ServiceRoute},
     txn::{TxnError, TxnOp},
 };
 
@@ -43,6 +44,14 @@ pub enum ServersError {
     /// A check-and-set failed, because the record changed after it was read.
     #[error("{0} changed since it was read")]
     Changed(String),
+}
+
+impl ServersError {
+    /// Returns whether the servers lack the requested endpoint. An older server responds with 404.
+    /// A newer server responds with 501 until all servers are upgraded.
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Refused { status: 404 | 501, .. })
+    }
 }
 
 /// The result of a transaction: the new modify index of each operation (0 for a delete), or the
@@ -94,6 +103,21 @@ pub trait Servers: Send + Sync + 'static {
         &self,
         service: &str,
         addresses: &[IpAddr],
+    ) -> impl Future<Output = Result<(), ServersError>> + Send;
+
+    /// Returns whether all servers are new enough to store Service routes.
+    fn supports_routes(&self) -> impl Future<Output = Result<bool, ServersError>> + Send;
+
+    /// Reads the stored Service routes of a Kubernetes cluster.
+    fn routes(
+        &self,
+        cluster: &str,
+    ) -> impl Future<Output = Result<Vec<ServiceRoute>, ServersError>> + Send;
+
+    /// Updates and removes Service routes atomically.
+    fn change_routes(
+        &self,
+        changes: &RouteChanges,
     ) -> impl Future<Output = Result<(), ServersError>> + Send;
 
     /// Reads all config entries of a kind, or the instances of Registration objects.

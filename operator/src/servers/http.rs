@@ -26,6 +26,7 @@ use lictor_api::{
         catalog::{Node, NodeServiceList},
         claim::{Claim, ClaimChanges},
         health::HealthCheck,
+        kubernetes::{RouteChanges, ServiceRoute},
         txn::{TxnError, TxnOp},
     },
 };
@@ -42,12 +43,15 @@ use crate::{
 const TXN_PATH: &str = "/v1/txn";
 const CLAIMS_PATH: &str = "/v1/internal/claims";
 const VIRTUAL_IP_PATH: &str = "/v1/internal/service-virtual-ip";
+const ROUTES_PATH: &str = "/v1/internal/service-routes";
+/// A cluster name without routes. Reading its routes is a cheap test of whether the endpoint works.
+const PROBE_CLUSTER: &str = "lictor-support-probe";
 /// Wait time of the blocking query for the owners of service names. Must be shorter than
 /// [`REQUEST_TIMEOUT`].
 const CLAIMS_WAIT: &str = "4s";
 /// Timeout of one request to one server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout of catalog transactions and of requests that assign cluster IPs to a service.
+/// Timeout of catalog transactions, route changes, and cluster IP assignments.
 ///
 /// The timeout is longer than the time that a server waits for a leader. Otherwise a pending
 /// transaction would be resent to another server and conflict with its own writes. A server waits
@@ -141,7 +145,8 @@ impl HttpServers {
         query: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Answer, ServersError> {
-        let is_held = matches!(path, TXN_PATH | VIRTUAL_IP_PATH);
+        let is_held =
+            method == Method::PUT && matches!(path, TXN_PATH | VIRTUAL_IP_PATH | ROUTES_PATH);
         let limit = if is_held { TRANSACTION_TIMEOUT } else { REQUEST_TIMEOUT };
         let what = format!("{method} {path}");
         let clients = self.clients(&what)?;
@@ -272,6 +277,22 @@ impl Servers for HttpServers {
             true => Ok(()),
             false => Err(ServersError::Changed(format!("service {service:?}"))),
         }
+    }
+
+    async fn supports_routes(&self) -> Result<bool, ServersError> {
+        match self.routes(PROBE_CLUSTER).await {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_unsupported() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn routes(&self, cluster: &str) -> Result<Vec<ServiceRoute>, ServersError> {
+        self.get(ROUTES_PATH, &[("cluster", cluster)]).await
+    }
+
+    async fn change_routes(&self, changes: &RouteChanges) -> Result<(), ServersError> {
+        self.put(ROUTES_PATH, changes).await
     }
 
     async fn entries(&self, kind: &'static str) -> Result<Vec<Entry>, ServersError> {

@@ -13,6 +13,7 @@ use lictor_api::{
         catalog::NodeService,
         claim::{EndedPod, MACHINES},
         health::HealthCheck,
+        kubernetes::RouteName,
         txn::{CheckTxnOp, NodeTxnOp, ServiceTxnOp},
     },
 };
@@ -44,13 +45,21 @@ pub(crate) struct State {
     pub(crate) ended: Vec<EndedPod>,
     /// The cluster IPs assigned to each service.
     pub(crate) addresses: BTreeMap<String, Vec<IpAddr>>,
+    /// The Service routes of each cluster.
+    pub(crate) routes: BTreeMap<String, BTreeMap<RouteName, ServiceRoute>>,
+    /// The route changes that were applied, in order.
+    pub(crate) route_changes: Vec<RouteChanges>,
+    /// Names of the Services whose route updates are rejected as invalid.
+    pub(crate) invalid_routes: BTreeSet<String>,
+    lacks_routes: bool,
     /// Config entries by kind and name.
     pub(crate) entries: BTreeMap<(String, String), Entry>,
     /// Maps an entry (`KIND/NAME`) to another entry that must exist before it can be written.
     pub(crate) needs: BTreeMap<String, (String, String)>,
     /// Injected faults. `catalog`, `claim`, `txn`, an instance ID or an entry kind makes those
     /// requests fail. `panic` makes catalog reads panic. `ipv6` and `transparent` reject IPv6
-    /// addresses and transparent proxies, as older servers do.
+    /// addresses and transparent proxies, as older servers do. `route response` applies route
+    /// changes but loses the response.
     pub(crate) broken: BTreeSet<String>,
     /// Log of writes: `VERB NODE`, `VERB ID` or `VERB CHECK` for each applied operation, `refused`
     /// for a rolled-back transaction, `entry KIND/NAME` and `addresses SERVICE`.
@@ -62,6 +71,11 @@ impl MemoryServers {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Sets whether the servers store Service routes. By default, they do.
+    pub(crate) fn set_supports_routes(&self, is_supported: bool) {
+        self.state().lacks_routes = !is_supported;
+    }
 }
 
 impl State {
@@ -71,6 +85,14 @@ impl State {
         }
         let source = "injected failure".into();
         Err(ServersError::Unreachable { what: what.to_owned(), source })
+    }
+
+    fn require_route_support(&self) -> Result<(), ServersError> {
+        if !self.lacks_routes {
+            return Ok(());
+        }
+        let (what, body) = ("routes".to_owned(), "the feature level is too low".to_owned());
+        Err(ServersError::Refused { what, status: 501, body })
     }
 
     /// Applies one transaction operation and returns its log line. Supports only the verbs that the
@@ -243,6 +265,43 @@ impl Servers for MemoryServers {
         }
         state.addresses.insert(service.to_owned(), addresses.to_vec());
         Ok(())
+    }
+
+    async fn supports_routes(&self) -> Result<bool, ServersError> {
+        Ok(!self.state().lacks_routes)
+    }
+
+    async fn routes(&self, cluster: &str) -> Result<Vec<ServiceRoute>, ServersError> {
+        let state = self.state();
+        state.require_route_support()?;
+        Ok(state.routes.get(cluster).into_iter().flat_map(BTreeMap::values).cloned().collect())
+    }
+
+    async fn change_routes(&self, changes: &RouteChanges) -> Result<(), ServersError> {
+        let mut state = self.state();
+        state.require_route_support()?;
+        let rejection = |status, body: &str| ServersError::Refused {
+            what: "routes".to_owned(),
+            status,
+            body: body.to_owned(),
+        };
+        if serde_json::to_vec(changes).map_or(0, |text| text.len()) > MAX_BODY_BYTES {
+            return Err(rejection(413, "the body is too large"));
+        }
+        if changes.updated.iter().any(|update| state.invalid_routes.contains(&update.route.name)) {
+            return Err(rejection(400, "the route is invalid"));
+        }
+        let routes = state.routes.entry(changes.cluster.clone()).or_default();
+        for name in &changes.removed {
+            routes.remove(name);
+        }
+        for update in &changes.updated {
+            let name = update.route.route_name();
+            let route = update.clone().apply_to(routes.get(&name));
+            routes.insert(name, route);
+        }
+        state.route_changes.push(changes.clone());
+        state.fail_if_broken("route response")
     }
 
     async fn entries(&self, kind: &'static str) -> Result<Vec<Entry>, ServersError> {

@@ -173,6 +173,30 @@ async fn assigning_addresses_fails_for_unknown_service() {
     assert_eq!(requests[0], ("PUT /v1/internal/service-virtual-ip".to_owned(), body));
 }
 
+#[tokio::test]
+async fn detects_whether_servers_support_routes() {
+    let failure = |status| (status, json!("no routes"));
+    let fixture = fixture(&[(200, json!([])), failure(404), failure(501), failure(500)]).await;
+    for expected in [Some(true), Some(false), Some(false), None] {
+        assert_eq!(fixture.servers.supports_routes().await.ok(), expected);
+    }
+}
+
+#[tokio::test]
+async fn reads_and_changes_routes_of_one_cluster() {
+    let stored = json!([{"Namespace": "shop", "Name": "web"}]);
+    let fixture = fixture(&[(200, stored), (200, json!(true))]).await;
+    let routes = fixture.servers.routes("east").await.unwrap();
+    let removed = routes.iter().map(ServiceRoute::route_name).collect();
+    let changes = RouteChanges { cluster: "east".to_owned(), updated: Vec::new(), removed };
+    fixture.servers.change_routes(&changes).await.unwrap();
+    let requests = fixture.script.requests.lock().unwrap();
+    assert_eq!(requests[0].0, "GET /v1/internal/service-routes?cluster=east");
+    let removed = json!([{"Namespace": "shop", "Name": "web"}]);
+    let body = json!({"Cluster": "east", "Updated": [], "Removed": removed});
+    assert_eq!(requests[1], ("PUT /v1/internal/service-routes".to_owned(), body));
+}
+
 fn registration(node: &str, id: &str, meta: Value, request: Value) -> Entry {
     Entry::Registration(crate::servers::RegisteredInstance {
         node: node.to_owned(),
