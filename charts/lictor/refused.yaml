@@ -73,7 +73,7 @@ never:
   syncCatalog.k8sSourceNamespace: use syncCatalog.k8sAllowNamespaces
   syncCatalog.ingress.enabled: catalog sync registers only Services, not Ingresses
   syncCatalog.serviceAccount.annotations: ServiceAccount annotations are not supported
-  connectInject.cni.enabled: the transparent proxy uses an init container instead of a CNI plugin
+  connectInject.cni.multus: Multus is not supported; remove the value to chain the plugin to the default network
   connectInject.consulNode.meta: custom metadata on catalog nodes is not supported
   connectInject.envoyExtraArgs: lictor uses its own sidecar instead of Envoy
   connectInject.serviceAccount.annotations: ServiceAccount annotations are not supported

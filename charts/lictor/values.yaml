@@ -69,11 +69,21 @@ global:
     # Lets client agents outside the Kubernetes cluster request their TLS certificates from the servers.
     enableAutoEncrypt: false
   acls:
-    # Secret with the initial ACL management token, which has all permissions. If empty, create the token by running
-    # `lictor acl bootstrap` in a server pod.
+    # Secret with the initial ACL management token, which has all permissions. secretKey defaults to "token". See
+    # docs/kubernetes/tokens.md.
     bootstrapToken:
       secretName: ""
       secretKey: ""
+    # Keeps the initial ACL management token in the Secret NAME-bootstrap-acl-token, under the key "token". Setting
+    # global.acls.manageSystemACLs to true has the same effect. Without either value or bootstrapToken.secretName, create
+    # the token by running `lictor acl bootstrap` in a server pod.
+    storeBootstrapToken: false
+    # An ACL auth method with which pods exchange their ServiceAccount token for an ACL token. See
+    # docs/kubernetes/tokens.md.
+    authMethod:
+      enabled: false
+      # @schema {pattern: "^[A-Za-z0-9_-]{1,128}$"}
+      name: kubernetes
   metrics:
     # Adds prometheus.io/scrape annotations to the operator's pods and to injected pods.
     enabled: false
@@ -321,6 +331,34 @@ connectInject:
     # Sends kubelet's probes through the sidecar in pods that use the transparent proxy. If false, the probed ports stay
     # open to all clients without mTLS.
     defaultOverwriteProbes: true
+  # A CNI plugin that sets up the transparent proxy's traffic redirection. With it, transparent pods need no privileged
+  # init container and meet the Pod Security level "restricted". See docs/kubernetes/cni.md.
+  cni:
+    enabled: false
+    # Directory of the CNI plugin binaries on each node. GKE uses /home/kubernetes/bin.
+    # @schema {pattern: "^/"}
+    cniBinDir: /opt/cni/bin
+    # Directory of the CNI network configuration on each node.
+    # @schema {pattern: "^/"}
+    cniNetDir: /etc/cni/net.d
+    # Namespace of the plugin's DaemonSet. It must allow hostPath volumes. If empty, the release's namespace is used.
+    # @schema {maxLength: 63, pattern: "^([a-z0-9]([-a-z0-9]*[a-z0-9])?)?$"}
+    namespace: ""
+    # Log level of the plugin. If empty, global.logLevel is used.
+    # @schema ["", trace, debug, info, warn, error]
+    logLevel: ""
+    # @schema resources
+    resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {memory: 64Mi}}
+    # Update strategy of the DaemonSet.
+    # @schema yaml
+    updateStrategy: null
+    # Overrides for the securityContext of the DaemonSet's pods.
+    # @schema yaml
+    securityContext: null
+    # Tolerations of the DaemonSet's pods. The plugin must run on every node that runs transparent pods.
+    # @schema list
+    tolerations: null
+    priorityClassName: ""
   metrics:
     # Adds prometheus.io/scrape annotations to injected pods: true, false, or "-" to follow global.metrics.enabled.
     # @schema switch
