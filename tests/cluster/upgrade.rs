@@ -90,7 +90,7 @@ fn check_directory_opens(old: &Path) {
 
 #[test]
 #[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
-fn level_8_servers_are_upgraded_and_rolled_back_under_load() {
+fn level_8_servers_can_roll_back_until_last_upgrade() {
     let (old, new) = (old_binary(LEVEL_8_DIR_VARIABLE), binary("lictor"));
     let mut world = World::prepare(Network::alone(), 3, 0, DISK_MEGABYTES);
     for machine in &world.machines {
@@ -109,31 +109,49 @@ fn level_8_servers_are_upgraded_and_rolled_back_under_load() {
         replace_binary(world, 1, &new);
     });
     step(&mut world, &|world| {
+        // An empty server of the old version may join while the other old server keeps the feature
+        // level at 8.
         transfer_leadership(world, 1);
-        replace_binary(world, 2, &new);
-    });
-    step(&mut world, &|world| replace_binary(world, 0, &new));
-    step(&mut world, &|world| {
-        // An empty server of the old version may join, because the upgraded cluster uses no feature
-        // that the old version lacks.
         world.machines[0].kill();
         world.machines[0].wipe();
         start_server(world, 0, &old);
     });
+    step(&mut world, &|world| {
+        replace_binary(world, 2, &new);
+        let statuses = [0, 1, 2].map(|number| service_routes_status(&world.machines[number]));
+        assert_eq!(statuses, [404, 501, 501].map(Some));
+    });
     step(&mut world, &|world| (1..3).for_each(|number| replace_binary(world, number, &old)));
-    step(&mut world, &|world| (0..3).for_each(|number| replace_binary(world, number, &new)));
-
-    // Raise the format number of the data directory, as a future version with an incompatible
-    // format would. The old version must refuse to start on it.
-    fs::write(world.machines[0].data().join("raft/format"), "3\n").unwrap();
-    assert_old_binary_exits(&mut world.machines[0], &old);
+    step(&mut world, &|world| {
+        (0..3).for_each(|number| replace_binary(world, number, &new));
+        within(DEADLINE, "all servers to support Service routes", || {
+            let supports_routes = |machine: &Machine| service_routes_status(machine) == Some(200);
+            world.machines.iter().all(supports_routes).then_some(())
+        });
+        let changes = r#"{"Cluster":"east","Updated":[{"Route":{"Namespace":"a","Name":"b"}}]}"#;
+        assert_eq!(world.machines[0].put("/v1/internal/service-routes", changes), "true");
+    });
+    step(&mut world, &|world| {
+        assert_old_binary_exits(&mut world.machines[0], &old);
+        start_server(world, 0, &new);
+    });
 }
 
 #[test]
 #[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
 fn level_0_server_is_not_admitted_to_a_newer_cluster() {
+    check_server_is_not_admitted(&old_binary(LEVEL_0_DIR_VARIABLE));
+}
+
+#[test]
+#[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
+fn level_8_server_is_not_admitted_to_a_newer_cluster() {
+    check_server_is_not_admitted(&old_binary(LEVEL_8_DIR_VARIABLE));
+}
+
+fn check_server_is_not_admitted(old: &Path) {
     let mut world = World::alone(1, 0, DISK_MEGABYTES);
-    world.spare.install(&old_binary(LEVEL_0_DIR_VARIABLE));
+    world.spare.install(old);
     world.spare.restart();
     within(DEADLINE, "the leader to reject the old server", || {
         world.machines[0].log().contains("below the cluster's feature level").then_some(())
@@ -238,6 +256,12 @@ fn transfer_leadership(world: &World, number: usize) {
 /// Sends a request that the older version does not support, and returns the response body.
 fn use_new_feature(machine: &Machine) -> String {
     machine.put("/v1/internal/claims/web", r#"{"Namespace": "shop"}"#)
+}
+
+/// Returns the status of a request that needs feature level 9.
+fn service_routes_status(machine: &Machine) -> Option<u16> {
+    let response = machine.get("/v1/internal/service-routes?cluster=east").ok()?;
+    Some(response.status.as_u16())
 }
 
 /// Returns the cluster ID stored in a server's data directory.

@@ -427,10 +427,10 @@ async fn rejects_newer_data_directory_without_modifying_it() {
     let format = directory.path().join("raft/format");
     let file = directory.path().join("raft/log/0000000001.log");
     let log = fs::read(&file).unwrap();
-    fs::write(&format, "3\n").unwrap();
+    fs::write(&format, "4\n").unwrap();
     let text = start_error(test_settings(Some(directory.path()))).await;
     assert!(text.contains(format.to_str().unwrap()), "{text}");
-    assert!(text.contains("format 3, newer than 2"), "{text}");
+    assert!(text.contains("format 4, newer than 3"), "{text}");
     assert_eq!(fs::read(&file).unwrap(), log);
     fs::remove_file(&format).unwrap();
     assert!(

@@ -14,7 +14,7 @@
 //! [`Command::feature_level`]: crate::fsm::Command::feature_level
 
 /// The highest feature level that this version of lictor supports.
-pub const FEATURE_LEVEL: u32 = IPV6_ADDRESSES_LEVEL;
+pub const FEATURE_LEVEL: u32 = SERVICE_ROUTES_LEVEL;
 
 /// Feature level 1, which adds:
 ///
@@ -46,6 +46,10 @@ pub const TRANSPARENT_PROXY_LEVEL: u32 = 6;
 pub const UNIX_SOCKETS_LEVEL: u32 = 7;
 /// The feature level that allows manually assigned IPv6 addresses for a service.
 pub const IPV6_ADDRESSES_LEVEL: u32 = 8;
+/// The feature level that adds the routes of Kubernetes Services.
+pub const SERVICE_ROUTES_LEVEL: u32 = 9;
+/// The feature level from which a pod can have an identity without a service instance.
+pub const IDENTITY_ONLY_PODS_LEVEL: u32 = 9;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

@@ -19,19 +19,23 @@ mod disk_usage;
 pub mod kv;
 pub mod prepared_query;
 pub mod restore;
+pub mod service_route;
 pub mod session;
 pub mod txn;
 pub mod virtual_address;
 
 use lictor_api::{
     ServiceName,
-    types::catalog::{DeregisterRequest, RegisterRequest},
+    types::{
+        catalog::{DeregisterRequest, RegisterRequest},
+        kubernetes::RouteChanges,
+    },
 };
 use serde::{Deserialize, Serialize};
 
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
-    feature_level::{ACL_AND_CLUSTER_ID_LEVEL, PREPARED_QUERY_LEVEL},
+    feature_level::{ACL_AND_CLUSTER_ID_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL},
     msgpack::{self, DecodeError},
     state::{
         State,
@@ -87,6 +91,8 @@ pub enum Command {
     /// Assign IP addresses to a service manually, in addition to its automatically assigned virtual
     /// IP address.
     VirtualAddress(VirtualAddressCommand),
+    /// Update and remove the routes of Kubernetes Services.
+    ServiceRoutes(Box<RouteChanges>),
 }
 
 /// Result of a command.
@@ -219,6 +225,7 @@ impl Command {
         match self {
             Self::Acl(_) | Self::Claim(_) => ACL_AND_CLUSTER_ID_LEVEL,
             Self::PreparedQuery(_) => PREPARED_QUERY_LEVEL,
+            Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
             Self::ConfigEntry(command) => command.feature_level(),
             Self::Intention(command) => command.feature_level(),
             Self::VirtualAddress(command) => command.feature_level(),
@@ -297,6 +304,7 @@ pub fn apply(
         Command::Cluster(command) => cluster::apply(state, change, &command),
         Command::PreparedQuery(command) => prepared_query::apply(state, change, command),
         Command::VirtualAddress(command) => virtual_address::apply(state, change, command),
+        Command::ServiceRoutes(changes) => service_route::apply(state, change, *changes),
     };
     state.catalog.propagate_node_changes(change);
     response

@@ -20,6 +20,7 @@ mod folded;
 pub mod kv;
 pub mod prepared_query;
 pub mod restore;
+pub mod service_route;
 pub mod session;
 pub mod snapshot;
 mod suffix_index;
@@ -38,6 +39,7 @@ pub use folded::Folded;
 pub use kv::Kv;
 pub use prepared_query::PreparedQueries;
 pub use restore::RestoreBuffer;
+pub use service_route::ServiceRoutes;
 pub use session::Sessions;
 pub use usage::Usage;
 pub use watch::{Topic, WatchSet};
@@ -77,6 +79,8 @@ pub struct State {
     pub acl: Acl,
     /// Ownership of service names by Kubernetes namespaces.
     pub claims: Claims,
+    /// The routes of Kubernetes Services.
+    pub service_routes: ServiceRoutes,
     /// The cluster ID and feature level. Restoring a snapshot does not replace them.
     pub cluster: Cluster,
 }

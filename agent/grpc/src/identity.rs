@@ -112,10 +112,10 @@ pub(super) async fn authorized_service(
             Ok(requested.to_owned())
         }
         Requester::Pod { identity, pod } => {
-            let instance = wait_for_registration(agent, identity, pod, |owner, state| {
-                owner.instance(state, requested)
+            let service = wait_for_registration(agent, identity, pod, |owner, state| {
+                owner.service_name(state, requested)
             });
-            Ok(instance.await?.service.to_string())
+            service.await
         }
     }
 }

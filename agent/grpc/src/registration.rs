@@ -1,4 +1,5 @@
-//! Finds the service instance and the proxy that the operator registered for a pod.
+//! Finds the service instance and the proxy that the operator registered for a pod. An
+//! identity-only pod, such as a Job, has a proxy but no service instance.
 //!
 //! INVARIANT: a catalog entry belongs to a pod only if the pod's namespace owns the service name
 //! and the entry's metadata matches the token's pod UID, namespace and pod name. An entry on an
@@ -15,7 +16,10 @@ use lictor_api::{
         META_K8S_NAMESPACE, META_MANAGED_BY, META_POD_NAME, META_POD_UID, META_SYNTHETIC_NODE,
         OPERATOR,
     },
-    types::catalog::{Node, NodeService, ServiceKind},
+    types::{
+        catalog::{Node, NodeService, ServiceKind},
+        kubernetes::is_identity_only,
+    },
 };
 use lictor_auth::kubernetes::{Identity, Pod};
 use lictor_core::state::{State, catalog::Instance};
@@ -43,16 +47,13 @@ impl<'a> PodRegistrations<'a> {
         Self { namespace: &identity.namespace, pod }
     }
 
-    /// Returns the service instance registered for the pod. If the pod has several instances, an
-    /// instance of the `requested` service is preferred, and then the newest instance.
-    pub(super) fn instance(self, state: &State, requested: &str) -> Option<Arc<NodeService>> {
+    /// Returns the service name for the pod's certificate. If the pod has several names, the
+    /// `requested` name is preferred, and then the name of the newest registration.
+    pub(super) fn service_name(self, state: &State, requested: &str) -> Option<String> {
         self.owned_entries(state)
-            .filter(|entry| entry.service.kind == ServiceKind::Typical)
-            .map(|entry| entry.service)
-            .max_by_key(|service| {
-                (service.service == *requested, service.create_index, service.id.as_str())
-            })
-            .cloned()
+            .filter_map(|entry| Some((granted_name(entry.service)?, entry.service)))
+            .max_by_key(|&(name, entry)| (name == requested, entry.create_index, entry.id.as_str()))
+            .map(|(name, _)| name.to_owned())
     }
 
     /// Returns the pod's newest proxy and its node. If `service` is set, only proxies of that
@@ -112,7 +113,9 @@ impl<'a> PodRegistrations<'a> {
         let in_meta = self.meta_mismatch(node, entry);
         in_meta.or_else(|| match entry.kind {
             ServiceKind::Typical => self.claim_mismatch(state, &entry.service),
-            ServiceKind::ConnectProxy if !self.is_destination(state, node, entry) => {
+            ServiceKind::ConnectProxy
+                if !is_identity_only(entry) && !self.is_destination(state, node, entry) =>
+            {
                 Some(IGNORE_REASON_WRONG_DESTINATION)
             }
             ServiceKind::ConnectProxy => {
@@ -155,6 +158,15 @@ impl<'a> PodRegistrations<'a> {
             },
         )
     }
+}
+
+/// Returns the service name that a pod's catalog entry grants as an identity. The proxy of a
+/// service instance grants none, because the instance does.
+fn granted_name(entry: &NodeService) -> Option<&str> {
+    if is_identity_only(entry) {
+        return Some(entry.proxy.destination_service_name.as_str());
+    }
+    (entry.kind == ServiceKind::Typical).then_some(entry.service.as_str())
 }
 
 #[cfg(test)]

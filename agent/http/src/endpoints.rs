@@ -20,6 +20,7 @@ mod operator;
 mod pprof;
 mod prepared_query;
 mod routes;
+mod service_route;
 mod session;
 mod snapshot;
 mod status;

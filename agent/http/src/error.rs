@@ -8,6 +8,7 @@
 //! - Config entries: `lictor_api::types::config_entry`.
 //! - Intentions: `agent/mesh/src/intention/validate.rs`.
 //! - Rejected commands: `agent/core/src/fsm.rs`.
+//! - Service routes: `agent/core/src/fsm/service_route/validate.rs`.
 //! - Certificates and archives: `ca.rs` and `archive.rs` in `agent/server/src`.
 //! - Events: `agent/node/src/events.rs`.
 //! - Log streaming: `agent/runtime/src/log.rs`.
@@ -36,7 +37,10 @@ use lictor_cluster::{
     forward::ForwardError,
     prepared_query::QueryError,
 };
-use lictor_core::acl::{PermissionDenied, RulesError, identity::InvalidIdentity};
+use lictor_core::{
+    acl::{PermissionDenied, RulesError, identity::InvalidIdentity},
+    fsm::service_route::InvalidRoute,
+};
 use lictor_filter::FilterError;
 use lictor_local::RegistrationError;
 use lictor_membership::{KeyringError, SendError};
@@ -327,6 +331,14 @@ errors! {
     InvalidIpAddress(String) = INTERNAL_SERVER_ERROR("{0:?} is not a valid IP address");
     /// A claim has no namespace.
     MissingNamespace = BAD_REQUEST("Must provide the namespace that will own the service name");
+    /// A request to list Service routes has no `?cluster=`.
+    MissingCluster = BAD_REQUEST("Missing cluster name: add ?cluster=NAME");
+    /// A change to Service routes is invalid.
+    InvalidRoute(#[from] InvalidRoute) = BAD_REQUEST("Invalid route: {0}");
+    /// A server is too old to store Service routes. The Kubernetes operator relies on the status.
+    RoutesUnsupported { wanted: u32, level: u32 } = NOT_IMPLEMENTED(
+        "Service routes need feature level {wanted} and the cluster has {level}: run the newest version on every server"
+    );
     /// `?sg=` names a sameness group, which Consul CE does not have.
     SamenessGroup = INTERNAL_SERVER_ERROR("sameness groups are not supported in consul CE");
 

@@ -539,7 +539,8 @@ fn latency_metric(command: &Command) -> Option<&'static Sample> {
         | Command::Restore(_)
         | Command::Autopilot(_)
         | Command::Coordinate(_)
-        | Command::VirtualAddress(_) => None,
+        | Command::VirtualAddress(_)
+        | Command::ServiceRoutes(_) => None,
     }
 }
 

@@ -25,6 +25,7 @@ mod rename;
 mod rights;
 mod rules;
 mod secrets;
+mod service_route;
 mod session;
 mod sidecar_status;
 mod sizes;

@@ -1,6 +1,9 @@
 //! Data of a higher feature level is rejected, and the data directory records such levels.
 
-use lictor_core::fsm::{ClusterCommand, FEATURE_LEVEL};
+use lictor_core::{
+    feature_level::LAST_UNCHECKED_LEVEL,
+    fsm::{ClusterCommand, FEATURE_LEVEL},
+};
 use openraft::storage::RaftStateMachine;
 
 use super::*;
@@ -50,13 +53,23 @@ async fn install_newer_snapshot(data_dir: &Path, supported: u32) -> std::io::Res
     machine.install_snapshot(&SnapshotMeta::default(), snapshot).await
 }
 
+#[test]
+fn last_unchecked_level_keeps_directory_format_2() {
+    let directory = tempfile::tempdir().unwrap();
+    RaftDirectory::open(directory.path()).unwrap().record_level(LAST_UNCHECKED_LEVEL).unwrap();
+    assert_eq!(read_format_file(directory.path()), "2\n");
+    assert!(!directory.path().join("raft/feature-level").exists());
+}
+
 #[tokio::test]
-async fn feature_level_8_keeps_directory_format_2() {
+async fn current_level_is_recorded_with_directory_format_3() {
     let directory = tempfile::tempdir().unwrap();
     let (consensus, store) = start(Some(directory.path())).await;
-    assert_eq!(store.snapshot().cluster.feature_level, 8);
+    assert_eq!(store.snapshot().cluster.feature_level, FEATURE_LEVEL);
     consensus.shutdown().await;
-    assert_eq!(read_format_file(directory.path()), "2\n");
+    assert_eq!(read_format_file(directory.path()), "3\n");
+    let recorded = fs::read_to_string(directory.path().join("raft/feature-level")).unwrap();
+    assert_eq!(recorded, format!("{FEATURE_LEVEL}\n"));
 }
 
 #[tokio::test]

@@ -6,7 +6,10 @@
 use lictor_api::{
     contract::{CONSUL_SERVICE, META_K8S_NAMESPACE, META_POD_UID, META_SYNTHETIC_NODE},
     names::fold,
-    types::claim::{Claim, ClaimChanges, MACHINES},
+    types::{
+        claim::{Claim, ClaimChanges, MACHINES},
+        kubernetes::is_identity_only,
+    },
 };
 use serde::{Deserialize, Serialize};
 
@@ -84,7 +87,9 @@ fn runs_outside_kubernetes(state: &State, service: &str) -> bool {
 /// Returns whether the namespace `claim.namespace` has pods registered under the service name
 /// `claim.service`. Only the Kubernetes operator and administrators can register pods.
 fn namespace_has_service_pods(state: &State, claim: &Claim) -> bool {
-    state.catalog.service_instances(&claim.service).any(|one| {
+    let proxies = state.catalog.connect_instances(&claim.service);
+    let identity_only = proxies.filter(|one| is_identity_only(one.service));
+    state.catalog.service_instances(&claim.service).chain(identity_only).any(|one| {
         let meta = &one.service.meta;
         meta.contains_key(META_POD_UID) && meta.get(META_K8S_NAMESPACE) == Some(&claim.namespace)
     })
@@ -122,6 +127,7 @@ mod tests {
 
     use super::*;
     use crate::{
+        feature_level::IDENTITY_ONLY_PODS_LEVEL,
         fsm::{self, Command},
         state::watch::ChangedTopics,
     };
@@ -242,6 +248,47 @@ mod tests {
         assert_eq!(ask(&mut state, "bank"), "bank");
         let command = ClaimCommand::released(&state, "free", String::new());
         assert_eq!(apply_claim_command(&mut state, command), Response::Applied(false));
+    }
+
+    #[test]
+    fn identity_only_pod_counts_as_existing_pod_of_its_namespace() {
+        let mut state = State::default();
+        let proxy = json!({"Kind": "connect-proxy", "Service": "p",
+            "Meta": {"pod-uid": "u", "k8s-namespace": "shop"},
+            "Proxy": {"DestinationServiceName": "pay"}});
+        register(&mut state, "vm", &json!({"Service": "pay"}));
+        register(&mut state, "k0-virtual", &proxy);
+        for (namespace, owner) in [("shop", "shop"), ("evil", MACHINES)] {
+            let command =
+                ClaimCommand::from_report(&state, claim_changes(&[], &[("pay", namespace)]));
+            assert_eq!(command, update_claims_command(&[], &[("pay", owner)]));
+        }
+    }
+
+    #[test]
+    fn identity_only_pod_is_revoked_when_it_ends_and_reinstated_when_registered_again() {
+        let uid = "0d1b2ad7-8e6e-4a3c-9a59-0f0c0f3b2a11";
+        let proxy = json!({"Kind": "connect-proxy", "ID": "p", "Service": "p",
+            "Meta": {"pod-uid": uid}, "Proxy": {"DestinationServiceName": "Web"}});
+        let instance = json!({"ID": "web", "Service": "web", "Meta": {"pod-uid": uid}});
+        for (level, still_revoked) in
+            [(IDENTITY_ONLY_PODS_LEVEL - 1, 1), (IDENTITY_ONLY_PODS_LEVEL, 0)]
+        {
+            let mut state = State::default();
+            state.cluster.feature_level = level;
+            register(&mut state, "k0-virtual", &instance);
+            register(&mut state, "k0-virtual", &proxy);
+            let removal = json!({"Node": "k0-virtual", "ServiceID": "web"});
+            let removal = Command::Deregister(wire::from_value(removal).unwrap());
+            fsm::apply(&mut state, 3, removal, &mut ChangedTopics::default());
+            assert!(state.catalog.revoked().is_empty(), "the pod only lost its instance");
+
+            let ended = wire::from_value(json!({"Ended": [{"Service": "web", "UID": uid}]}));
+            apply_claim_command(&mut state, ClaimCommand::Update(ended.unwrap()));
+            assert_eq!(state.catalog.revoked().len(), 1);
+            register(&mut state, "k0-virtual", &proxy);
+            assert_eq!(state.catalog.revoked().len(), still_revoked, "feature level {level}");
+        }
     }
 
     #[test]

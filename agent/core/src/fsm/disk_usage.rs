@@ -1,7 +1,10 @@
 //! Classifies commands by whether they remove, update or add data. A server that is low on disk
 //! space uses this classification to decide which commands to reject.
 
-use lictor_api::types::catalog::RegisterRequest;
+use lictor_api::types::{
+    catalog::RegisterRequest,
+    kubernetes::{RouteChanges, RouteUpdate, ServiceRoute},
+};
 
 use super::{
     AclCommand, ClaimCommand, Command, ConfigEntryCommand, IntentionCommand, KvCommand, Operation,
@@ -67,6 +70,7 @@ impl Command {
                     .map(|operation| classify_operation_disk_usage(operation, state));
                 effects.max().unwrap_or(Removes)
             }
+            Self::ServiceRoutes(changes) => classify_route_disk_usage(changes, state),
             Self::Register(request) if is_registered(request, state) => Updates,
             Self::Kv(KvCommand::Unlock { .. })
             | Self::Ca(_)
@@ -96,6 +100,18 @@ fn is_registered(request: &RegisterRequest, state: &State) -> bool {
     catalog.node(node).is_some()
         && request.service.iter().all(|service| catalog.service(node, &service.id).is_some())
         && checks.all(|check| catalog.check(node, &check.check_id).is_some())
+}
+
+fn classify_route_disk_usage(changes: &RouteChanges, state: &State) -> DiskUsageClass {
+    let classify = |update: &RouteUpdate| {
+        let Some(stored) = state.service_routes.target_of(&changes.cluster, update) else {
+            return DiskUsageClass::Adds;
+        };
+        // An update that only removes slices repeats the stored settings.
+        let settings = ServiceRoute { slices: Vec::new(), ..stored.clone() };
+        if update.route == settings { DiskUsageClass::Removes } else { DiskUsageClass::Updates }
+    };
+    changes.updated.iter().map(classify).max().unwrap_or(DiskUsageClass::Removes)
 }
 
 fn classify_operation_disk_usage(operation: &Operation, state: &State) -> DiskUsageClass {

@@ -23,9 +23,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Response};
 use crate::{
-    feature_level::{CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, PREPARED_QUERY_LEVEL},
+    feature_level::{
+        CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL,
+    },
     state::{
-        PreparedQueries, RestoreBuffer, State,
+        PreparedQueries, RestoreBuffer, ServiceRoutes, State,
         snapshot::SnapshotError,
         watch::{Change, ChangedTopics},
     },
@@ -161,6 +163,9 @@ fn commit_restore(
     // servers must reach the same state.
     if state.cluster.feature_level < PREPARED_QUERY_LEVEL {
         saved.prepared_queries = PreparedQueries::default();
+    }
+    if state.cluster.feature_level < SERVICE_ROUTES_LEVEL {
+        saved.service_routes = ServiceRoutes::default();
     }
     saved.catalog.clear_unsupported_fields(state.cluster.feature_level);
     let raft_index = state.raft_index();

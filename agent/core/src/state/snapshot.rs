@@ -36,10 +36,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Acl, Catalog, CertificateAuthority, Claims, Cluster, ConfigEntries, Coordinates, Folded, Kv,
-    PreparedQueries, RestoreBuffer, Sessions, State,
+    PreparedQueries, RestoreBuffer, ServiceRoutes, Sessions, State,
     acl::StoredToken,
     catalog::{ModificationIndexes, fold, revoked::RevokedPods, virtual_address::VirtualAddress},
     kv::LockDelay,
+    service_route::RouteRecord,
 };
 use crate::{
     checksum_io::Checksummed,
@@ -133,6 +134,10 @@ struct SnapshotBody {
     prepared_query_index: u64,
     #[serde(default, deserialize_with = "msgpack::deserialize_ord_map")]
     virtual_addresses: OrdMap<Folded<ServiceName>, VirtualAddress>,
+    /// Omitted if empty, so that servers with and without this table write identical snapshots
+    /// during an upgrade.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    service_routes: Vec<RouteRecord>,
 }
 
 impl State {
@@ -188,6 +193,7 @@ impl State {
             prepared_queries: self.prepared_queries.rows.values().cloned().collect(),
             prepared_query_index: self.prepared_queries.index,
             virtual_addresses: self.catalog.virtual_addresses.clone(),
+            service_routes: self.service_routes.to_records(),
         }
     }
 
@@ -390,6 +396,7 @@ impl SnapshotBody {
             },
             acl,
             claims: Claims::from_records(self.claims, self.claims_index),
+            service_routes: ServiceRoutes::from_records(self.service_routes),
             cluster: self.cluster,
             prepared_queries: PreparedQueries::from_records(
                 self.prepared_queries,

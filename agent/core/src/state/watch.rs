@@ -21,11 +21,11 @@ pub enum Topic {
     Services,
     /// The instances of one service with their nodes and checks.
     Service(Folded<ServiceName>),
-    /// The mesh endpoints and virtual IP addresses of one service. An address change wakes watchers
-    /// but does not raise the modification index, because no blocking query returns these
-    /// addresses.
+    /// The mesh endpoints and virtual IP addresses of one service, and the routes of Kubernetes
+    /// Services that lead to it. A change to an address or a route wakes watchers but does not
+    /// raise the modification index, because no blocking query returns these.
     Connect(Folded<ServiceName>),
-    /// The mesh endpoints and addresses of all services.
+    /// The mesh endpoints, addresses and routes of all services.
     Mesh,
     Checks,
     KvKey(Arc<str>),

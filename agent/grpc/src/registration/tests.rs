@@ -72,6 +72,11 @@ pub(crate) fn proxy(service: &str) -> Value {
     proxy
 }
 
+/// Returns the only registration of a pod that has the identity `service` but no instance.
+fn identity_only_proxy(service: &str) -> Value {
+    replace_field(proxy(service), "/Service/Proxy/DestinationServiceID", json!(""))
+}
+
 /// Replaces the value at a JSON pointer.
 fn replace_field(mut registration: Value, pointer: &str, value: Value) -> Value {
     *registration.pointer_mut(pointer).unwrap() = value;
@@ -83,7 +88,7 @@ fn replace_field(mut registration: Value, pointer: &str, value: Value) -> Value 
 fn found(state: &State) -> (Option<String>, Option<String>, Vec<(String, &'static str)>) {
     let (identity, pod) = identity();
     let owner = PodRegistrations::new(&identity, &pod);
-    let instance = owner.instance(state, "payments").map(|found| found.service.to_string());
+    let instance = owner.service_name(state, "payments");
     let proxy = owner.proxy(state, None).map(|(_, found)| found.id.to_string());
     let mismatches =
         owner.mismatches(state).map(|(row, reason)| (row.service.id.to_string(), reason));
@@ -104,7 +109,16 @@ fn forged_registrations() -> Vec<(Value, &'static str)> {
         replace_field(row, "/Service/ID", json!("a-proxy"))
     };
     let without_instance = replace_field(proxy("web"), "/Node", json!("a-virtual"));
+    let identity_only = |pointer: &str, value: Value| {
+        let row = replace_field(identity_only_proxy("payments"), "/Node", json!("a-virtual"));
+        replace_field(row, pointer, value)
+    };
     vec![
+        (identity_only("/NodeMeta", json!({})), "synthetic-node"),
+        (identity_only("/Service/Meta/managed-by", json!("somebody")), "managed-by"),
+        (identity_only("/Service/Meta/k8s-namespace", json!("evil")), "k8s-namespace"),
+        (identity_only("/Service/Meta/pod-name", json!("evil-1")), "pod-name"),
+        (identity_only("/Service/Proxy/DestinationServiceName", json!("unclaimed")), "claim"),
         (ordinary("agent-one"), "synthetic-node"),
         (ordinary("z-agent"), "synthetic-node"),
         (meta("managed-by", "somebody"), "managed-by"),
@@ -164,6 +178,36 @@ fn identity_requires_claim_on_service_name() {
 }
 
 #[test]
+fn identity_only_proxy_grants_identity_and_stream() {
+    let mut state = state_with_claims();
+    register(&mut state, &identity_only_proxy("web"));
+    let granted = (Some("web".to_owned()), Some("web-0-web-sidecar-proxy".to_owned()), Vec::new());
+    assert_eq!(found(&state), granted);
+}
+
+#[test]
+fn stream_follows_pod_that_gains_and_loses_its_instance() {
+    let mut state = state_with_claims();
+    register(&mut state, &identity_only_proxy("web"));
+    let (identity, pod) = identity();
+    let owner = PodRegistrations::new(&identity, &pod);
+    let (node, first) = owner.proxy(&state, None).unwrap();
+    let destination_id = |state: &State| {
+        assert_eq!(owner.service_name(state, "").as_deref(), Some("web"));
+        owner.follow(state, &node, &first).unwrap().proxy.destination_service_id.clone()
+    };
+    register(&mut state, &instance("web"));
+    register(&mut state, &proxy("web"));
+    assert_eq!(destination_id(&state), "web-0-web");
+
+    register(&mut state, &identity_only_proxy("web"));
+    let removal = json!({"Node": "n1-virtual", "ServiceID": "web-0-web"});
+    let (index, removal) = (state.index + 1, wire::from_value(removal).unwrap());
+    fsm::apply(&mut state, index, Command::Deregister(removal), &mut ChangedTopics::default());
+    assert_eq!(destination_id(&state), "");
+}
+
+#[test]
 fn multi_service_pod_gets_only_requested_proxy() {
     let mut state = state_with_claims();
     for service in ["web", "shop"] {
@@ -196,7 +240,7 @@ fn newest_instance_wins_regardless_of_node_order() {
             (Some("shop".to_owned()), Some("web-0-shop-sidecar-proxy".to_owned()), Vec::new());
         assert_eq!(found(&state), newest, "{nodes:?}");
         let (identity, pod) = identity();
-        let requested = PodRegistrations::new(&identity, &pod).instance(&state, "web").unwrap();
-        assert_eq!(requested.service, "web", "the requested service takes precedence");
+        let requested = PodRegistrations::new(&identity, &pod).service_name(&state, "web");
+        assert_eq!(requested.as_deref(), Some("web"), "the requested service takes precedence");
     }
 }

@@ -12,7 +12,8 @@ use lictor_runtime::metrics::Sample;
 
 use super::{
     acl, agent, catalog, claim, config_entry, connect, coordinate, discovery_chain, event, health,
-    keyring, kv, operator, pprof, prepared_query, session, snapshot, status, txn, ui,
+    keyring, kv, operator, pprof, prepared_query, service_route, session, snapshot, status, txn,
+    ui,
 };
 use crate::routes::{Action, Route};
 
@@ -132,6 +133,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/acl/authorize" { POST acl::permissions::check_permissions }
     "/v1/internal/claims" { GET claim::list, PUT claim::update }
     "/v1/internal/claims/" { PUT claim::set, DELETE claim::release }
+    "/v1/internal/service-routes" { GET service_route::list, PUT service_route::update }
     "/v1/internal/service-virtual-ip" { PUT catalog::assign_addresses }
     "/v1/internal/ui/metrics-proxy/" [agent_local] { GET ui::metrics }
     "/v1/internal/ui/parse-config-entry" [agent_local, takes_bytes] { POST config_entry::parse }

@@ -112,6 +112,37 @@ async fn service_summary_has_instance_health_and_upstreams() {
 }
 
 #[tokio::test]
+async fn identity_only_pod_is_neither_an_instance_nor_a_failure() {
+    let agent = TestAgent::start().await;
+    let node = "k1-virtual";
+    let proxy = json!({
+        "ID": "p", "Service": "job-sidecar-proxy", "Kind": "connect-proxy", "Port": 20000,
+        "Meta": { "pod-uid": "u" },
+        "Proxy": {
+            "DestinationServiceName": "job",
+            "Upstreams": [{ "DestinationName": "db", "LocalBindPort": 1 }],
+        },
+    });
+    let check = json!({ "Node": node, "CheckID": "c", "ServiceID": "p", "Status": "critical" });
+    let transaction = json!([
+        { "Node": { "Verb": "set", "Node": { "Node": node, "Address": "10.0.0.1" } } },
+        { "Service": { "Verb": "set", "Node": node, "Service": proxy } },
+        { "Check": { "Verb": "set", "Check": check } },
+    ]);
+    let response = agent.send("PUT /v1/txn", transaction.to_string()).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    let mut rows = agent.get("/v1/internal/ui/services").await.json();
+    rows.as_array_mut().unwrap().retain(|row| row["Name"] != "consul");
+    let expected = json!({
+        "Name": "job", "Kind": "", "Tags": [], "InstanceCount": 0,
+        "Instances": { "Passing": 0, "Warning": 0, "Critical": 0 },
+        "ConnectedWithProxy": true, "ConnectNative": false, "Upstreams": ["db"], "ModifyIndex": 0,
+    });
+    assert_eq!(rows, json!([expected]));
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn unconfigured_metrics_proxy_returns_404() {
     let agent = TestAgent::start().await;
     assert_eq!(agent.get("/v1/internal/ui/metrics-proxy/api/v1/query?query=up").await.status, 404);

@@ -253,6 +253,23 @@ fn newer_check_fields_require_feature_level() {
 }
 
 #[test]
+fn service_routes_require_feature_level() {
+    let route = json!({"Namespace": "shop", "Name": "web"});
+    let changes = json!({"Cluster": "east", "Updated": [{"Route": route}]});
+    let command = Command::ServiceRoutes(serde_json::from_value(changes).unwrap());
+    assert_eq!(command.feature_level(), SERVICE_ROUTES_LEVEL);
+    let mut newer = TestServer::default();
+    assert_eq!(newer.apply(command), Response::Done);
+    let bytes = newer.state.to_snapshot().unwrap();
+    for (feature_level, kept) in [(SERVICE_ROUTES_LEVEL - 1, 0), (SERVICE_ROUTES_LEVEL, 1)] {
+        let mut replica = TestServer::default();
+        replica.state.cluster.feature_level = feature_level;
+        assert_eq!(replica.restore("r", &bytes), Response::Done);
+        assert_eq!(replica.state.service_routes.of_cluster("east").count(), kept);
+    }
+}
+
+#[test]
 fn newer_instance_fields_require_feature_level() {
     let plain =
         || NodeService { id: "s".into(), service: "s".into(), port: 80, ..NodeService::default() };

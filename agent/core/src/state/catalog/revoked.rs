@@ -15,6 +15,7 @@ use lictor_api::{
     types::{
         catalog::{NodeService, ServiceKind},
         claim::EndedPod,
+        kubernetes::is_identity_only,
     },
 };
 
@@ -72,6 +73,19 @@ impl Catalog {
         let uid = service.meta.get(META_POD_UID).filter(|_| service.kind == ServiceKind::Typical);
         if let Some(id) = uid.and_then(|uid| PodId::of_uid(uid)) {
             self.set_pod_revoked(change, fold(&service.service), id, false);
+        }
+    }
+
+    /// Like [`Self::cancel_pod_revocation`], for a pod that is registered with only a proxy.
+    pub(super) fn cancel_identity_only_pod_revocation(
+        &mut self,
+        change: &mut Change<'_>,
+        proxy: &NodeService,
+    ) {
+        let uid = proxy.meta.get(META_POD_UID).filter(|_| is_identity_only(proxy));
+        if let Some(id) = uid.and_then(|uid| PodId::of_uid(uid)) {
+            let service = Folded::from_mixed_case(&proxy.proxy.destination_service_name);
+            self.set_pod_revoked(change, service, id, false);
         }
     }
 

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Catalog;
 use crate::{
-    feature_level::{IPV6_ADDRESSES_LEVEL, VIRTUAL_ADDRESS_LEVEL},
+    feature_level::{IDENTITY_ONLY_PODS_LEVEL, IPV6_ADDRESSES_LEVEL, VIRTUAL_ADDRESS_LEVEL},
     state::{Folded, State, watch::Change},
 };
 
@@ -178,6 +178,9 @@ impl State {
         // Skip both steps until every server is upgraded, so that all servers reach the same state.
         if self.cluster.feature_level < VIRTUAL_ADDRESS_LEVEL {
             return self.catalog.upsert_service(change, node, service);
+        }
+        if self.cluster.feature_level >= IDENTITY_ONLY_PODS_LEVEL {
+            self.catalog.cancel_identity_only_pod_revocation(change, &service);
         }
         self.catalog.tag_with_virtual_address(&mut service);
         let id = service.id.clone();

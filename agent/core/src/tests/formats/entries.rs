@@ -52,6 +52,7 @@ variants! { command, COMMANDS, Command:
     Command::Cluster(_) => "Cluster",
     Command::PreparedQuery(_) => "PreparedQuery",
     Command::VirtualAddress(_) => "VirtualAddress",
+    Command::ServiceRoutes(_) => "ServiceRoutes",
 }
 variants! { kv, KV, KvCommand:
     KvCommand::Set { .. } => "Kv.Set",
@@ -152,7 +153,8 @@ fn variant_names(whole: &Command) -> Vec<&'static str> {
         | Command::Deregister(_)
         | Command::Autopilot(_)
         | Command::Cluster(_)
-        | Command::VirtualAddress(_) => {}
+        | Command::VirtualAddress(_)
+        | Command::ServiceRoutes(_) => {}
         Command::Kv(part) => names.push(kv(part)),
         Command::ConfigEntry(part) => names.push(config_entry(part)),
         Command::Intention(part) => names.push(intention(part)),

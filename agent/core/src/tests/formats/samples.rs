@@ -76,6 +76,7 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_transparent_proxy_sample(&mut script);
     push_unix_socket_sample(&mut script);
     push_dual_stack_sample(&mut script);
+    push_service_route_samples(&mut script);
     script.commands
 }
 
@@ -518,4 +519,32 @@ fn push_dual_stack_sample(script: &mut SampleCommandList) {
     let addresses = [Ipv4Addr::new(192, 0, 2, 1).into(), v6.into()];
     let command = VirtualAddressCommand::new("native".to_owned(), addresses);
     script.push(Command::VirtualAddress(command));
+}
+
+/// Stores a route with every field set, then removes one of its slices and a second route.
+fn push_service_route_samples(script: &mut SampleCommandList) {
+    let proxy = json!({"Service": "web", "FormerService": "shop", "Address": "10.1.0.1",
+        "Port": 20000, "DefaultPort": 8080});
+    let endpoints = json!([
+        {"Address": "10.1.0.1", "Pod": 0xfd1b_2ad7_8e6e_4a3c_u64, "Node": "worker-1",
+            "ForZones": ["zone-a"], "ForNodes": ["worker-1"], "Proxies": [proxy]},
+        {"Address": "10.1.0.2", "State": "terminating"},
+        {"Address": "10.1.0.3", "State": "not-ready"}
+    ]);
+    let mut route = json!({
+        "Namespace": "shop", "Name": "web", "MeshService": "web",
+        "ClusterIPs": ["10.96.0.1", "fd00::1"], "ExternalIPs": ["203.0.113.1"],
+        "Ports": [{"Name": "http", "Port": 80}], "AffinitySeconds": 10800, "IsNodeLocal": true,
+        "Slices": [
+            {"Name": "gone"},
+            {"Name": "kept", "Ports": [{"Name": "http", "Port": 8080}], "Endpoints": endpoints}
+        ]
+    });
+    let gone = json!({"Namespace": "shop", "Name": "gone"});
+    let changes = json!({"Cluster": "east", "Updated": [{"Route": route}, {"Route": gone}]});
+    script.push(Command::ServiceRoutes(from_json(changes)));
+    route["Slices"] = json!([]);
+    let update = json!({"Route": route, "RemovedSlices": ["gone"]});
+    let changes = json!({"Cluster": "east", "Updated": [update], "Removed": [gone]});
+    script.push(Command::ServiceRoutes(from_json(changes)));
 }

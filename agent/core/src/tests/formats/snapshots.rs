@@ -43,7 +43,8 @@ fn state_with_all_samples() -> State {
 
 /// Returns the names of the snapshot fields that are missing or empty in a golden file's JSON.
 fn empty_snapshot_fields(said: &Value) -> Vec<String> {
-    let today = snapshot_as_json(&State::default().to_snapshot().unwrap());
+    // The snapshot of an empty state omits some tables.
+    let today = snapshot_as_json(&state_with_all_samples().to_snapshot().unwrap());
     let tables = today.as_object().unwrap().keys();
     let is_empty = |table: &&String| match &said[table.as_str()] {
         Value::Null => true,

@@ -16,6 +16,7 @@ use lictor_api::{
     types::{
         catalog::{NodeService, ServiceKind},
         health::CheckStatus,
+        kubernetes::is_identity_only,
     },
 };
 use lictor_core::{
@@ -48,7 +49,7 @@ struct ServiceSummary<'a> {
     instance_count: u32,
     /// Instance counts by worst check status.
     instances: HealthCounts,
-    /// Whether any instance has a sidecar.
+    /// Whether any sidecar has the identity of this service.
     connected_with_proxy: bool,
     connect_native: bool,
     /// The explicit upstreams of the service's sidecars.
@@ -84,6 +85,14 @@ fn summarize_services<'a>(instances: &[Instance<'a>]) -> Vec<ServiceSummary<'a>>
     let mut services: BTreeMap<Cow<'a, str>, ServiceSummary<'a>> = BTreeMap::new();
     for instance in instances {
         let service: &'a NodeService = instance.service;
+        if is_identity_only(service) {
+            // The pod is not an instance, and its critical check is not a failure. Its service
+            // still needs a summary, so that the topology shows it as a caller.
+            let name = service.proxy.destination_service_name.as_str();
+            let empty = || ServiceSummary { name, ..ServiceSummary::default() };
+            services.entry(fold(name)).or_insert_with(empty);
+            continue;
+        }
         let row = services.entry(fold(&service.service)).or_default();
         row.name = &service.service;
         row.kind = service.kind;

@@ -1,0 +1,130 @@
+//! The table of Service routes. The Kubernetes operator writes the routes, and transparent proxies
+//! use them to route connections as Kubernetes does.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use imbl::OrdMap;
+use lictor_api::{
+    ServiceName,
+    types::kubernetes::{RouteName, RouteUpdate, ServiceRoute},
+};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{Folded, Topic, changed_keys, watch::Change};
+
+/// Identifies a Service among all Kubernetes clusters that share the servers.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RouteKey {
+    pub cluster: String,
+    pub name: RouteName,
+}
+
+/// A route with the mesh services that it leads to.
+#[derive(Debug, PartialEq, Eq)]
+pub struct StoredRoute {
+    pub route: ServiceRoute,
+    /// Derived from `route`, and therefore not stored in snapshots.
+    pub mesh_services: BTreeSet<Folded<ServiceName>>,
+}
+
+/// The routes of all Kubernetes clusters.
+///
+/// A change wakes the watchers of [`Topic::Connect`] for each mesh service of the old and the new
+/// route. The table has no modification index, because no blocking query returns routes.
+#[derive(Debug, Clone, Default)]
+pub struct ServiceRoutes {
+    rows: OrdMap<RouteKey, Arc<StoredRoute>>,
+}
+
+/// A route in a snapshot, with the name of its Kubernetes cluster.
+pub(super) type RouteRecord = (String, Arc<StoredRoute>);
+
+impl ServiceRoutes {
+    pub fn get(&self, key: &RouteKey) -> Option<&StoredRoute> {
+        self.rows.get(key).map(|stored| &**stored)
+    }
+
+    /// Returns the routes of one Kubernetes cluster, sorted by namespace and name.
+    pub fn of_cluster<'a>(
+        &'a self,
+        cluster: &'a str,
+    ) -> impl Iterator<Item = (&'a RouteKey, &'a StoredRoute)> {
+        let first = RouteKey { cluster: cluster.to_owned(), name: RouteName::default() };
+        self.rows
+            .range::<_, RouteKey>(first..)
+            .take_while(move |(key, _)| key.cluster == cluster)
+            .map(|(key, stored)| (key, &**stored))
+    }
+
+    /// Returns the keys of the routes that were added, changed or removed since `before`. The cost
+    /// is proportional to the difference, not to the size of the table.
+    pub fn changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = RouteKey> {
+        changed_keys(&before.rows, &self.rows)
+    }
+
+    /// Returns the stored route that `update` would change, if there is one.
+    pub(crate) fn target_of(&self, cluster: &str, update: &RouteUpdate) -> Option<&ServiceRoute> {
+        self.get(&RouteKey::of(cluster, &update.route)).map(|stored| &stored.route)
+    }
+
+    /// Creates or updates a route. Does nothing if the route is unchanged.
+    pub(crate) fn update(&mut self, change: &mut Change<'_>, cluster: &str, update: RouteUpdate) {
+        let old = self.target_of(cluster, &update);
+        let route = update.apply_to(old);
+        if old == Some(&route) {
+            return;
+        }
+        let (key, new) = (RouteKey::of(cluster, &route), StoredRoute::new(route));
+        new.wake_watchers(change);
+        if let Some(old) = self.rows.insert(key, Arc::new(new)) {
+            old.wake_watchers(change);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, change: &mut Change<'_>, key: &RouteKey) {
+        if let Some(old) = self.rows.remove(key) {
+            old.wake_watchers(change);
+        }
+    }
+
+    pub(super) fn to_records(&self) -> Vec<RouteRecord> {
+        self.rows.iter().map(|(key, stored)| (key.cluster.clone(), stored.clone())).collect()
+    }
+
+    pub(super) fn from_records(records: Vec<RouteRecord>) -> Self {
+        let row = |(cluster, stored): RouteRecord| (RouteKey::of(&cluster, &stored.route), stored);
+        Self { rows: records.into_iter().map(row).collect() }
+    }
+}
+
+impl RouteKey {
+    fn of(cluster: &str, route: &ServiceRoute) -> Self {
+        Self { cluster: cluster.to_owned(), name: route.route_name() }
+    }
+}
+
+impl StoredRoute {
+    fn new(route: ServiceRoute) -> Self {
+        let names = route.mesh_services();
+        let mesh_services = names.iter().map(|name| Folded::from_mixed_case(name)).collect();
+        Self { route, mesh_services }
+    }
+
+    fn wake_watchers(&self, change: &mut Change<'_>) {
+        for service in &self.mesh_services {
+            change.touch(Topic::Connect(service.clone()));
+        }
+    }
+}
+
+impl Serialize for StoredRoute {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.route.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for StoredRoute {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        ServiceRoute::deserialize(deserializer).map(Self::new)
+    }
+}
