@@ -35,7 +35,7 @@ use crate::{
     controllers::{
         config_entries,
         coredns::{self, CorednsError},
-        pods, roots,
+        pods, roots, routes,
     },
     release::{self, NamedObject},
     servers::http::HttpServers,
@@ -178,7 +178,8 @@ async fn remove_server_keys(client: &Client, secret: &NamedObject) -> Result<(),
     }
 }
 
-/// Removes this cluster's instances and config entries from external servers. Failures are logged.
+/// Removes this cluster's instances, routes and config entries from external servers. Failures are
+/// logged.
 async fn clear_servers(config: &Arc<Config>, mut mesh_roots: watch::Receiver<Option<String>>) {
     let servers = HttpServers::new(Arc::clone(config), mesh_roots.clone());
     let work = async {
@@ -186,7 +187,8 @@ async fn clear_servers(config: &Arc<Config>, mut mesh_roots: watch::Receiver<Opt
         // the error.
         drop(mesh_roots.wait_for(Option::is_some).await);
         config_entries::remove_all(&servers, config).await?;
-        pods::clear(&servers, config).await
+        let cleared = pods::clear(&servers, config).await;
+        cleared.and(routes::clear(&servers, config).await)
     };
     match timeout(SERVERS_TIMEOUT, work).await {
         Ok(Ok(())) => {}

@@ -59,6 +59,8 @@ pub const APP_NAME_LABEL: &str = "app.kubernetes.io/name";
 pub const REGION_LABEL: &str = "topology.kubernetes.io/region";
 /// Full key of the standard Kubernetes label for the zone of a node.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// EndpointSlice label that names its Service.
+pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
 /// Returns the label selector of injected pods.
 pub fn injected_pods() -> String {

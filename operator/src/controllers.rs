@@ -10,6 +10,7 @@ pub mod coredns;
 pub mod ownership;
 pub mod pods;
 pub mod roots;
+pub mod routes;
 pub mod server_keys;
 pub mod sidecars;
 

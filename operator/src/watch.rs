@@ -4,6 +4,8 @@
 //! A cache holds every matching object in memory. If names and labels are enough, watch
 //! `PartialObjectMeta<K>`, for which the API server sends only metadata.
 
+pub(crate) mod cache;
+
 use std::{fmt::Debug, hash::Hash, sync::Arc};
 
 use futures_util::{Stream, StreamExt as _};

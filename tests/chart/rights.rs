@@ -63,6 +63,7 @@ fn assert_permissions(set: &str, component: &str, expect: &[&str]) {
 fn operator_has_exactly_required_permissions() {
     let always = [
         "configmaps lictor-roots: create list patch watch",
+        "endpointslices: list watch",
         "events: create",
         "leases: create",
         "mutatingwebhookconfigurations: list",
@@ -118,8 +119,6 @@ fn operator_has_exactly_required_permissions() {
         "configmaps coredns-custom: create delete get list patch update watch",
         "configmaps coredns: get list update watch",
         "configmaps kube-dns: get list update watch",
-        // The operator needs this permission to sync Kubernetes Services to the catalog.
-        "endpointslices: list watch",
     ];
     lines.extend(more.map(str::to_owned));
     assert_permissions(

@@ -43,10 +43,8 @@ rules:
     resources: [roles, rolebindings]
     resourceNames: ["{{ $cluster }}-dns", "{{ .Release.Namespace }}:{{ $fullname }}-cleanup-dns"]
     verbs: [patch, delete]
-{{- if (.Values.syncCatalog).enabled }}
-  # Catalog sync reads the endpoints of Services.
+  # Transparent proxy routes and catalog sync need the endpoints of Services.
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
-{{- end }}
   # Report problems as Events.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
 ---

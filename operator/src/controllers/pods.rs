@@ -12,7 +12,7 @@ mod registrar;
 mod view;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
     time::Duration,
 };
@@ -37,7 +37,7 @@ use self::{
     registrar::{Claims, Registrar},
     view::{Key, View},
 };
-use super::MAX_RETRY_INTERVAL;
+use super::{MAX_RETRY_INTERVAL, routes};
 use crate::{
     annotations,
     claims::Owners,
@@ -64,16 +64,22 @@ const MAX_QUEUED_EVENTS: usize = 1024;
 /// to date. Equals a third of the heartbeat check's TTL.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
+/// Starts the pod controller, and the route controller, which depends on its data.
 pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     let shared = Arc::new(SharedView::default());
     lock(&shared.view).ignores_consul = context.config.inject.ignore_consul_annotations;
-    start_watches(tasks, &context.client, &shared);
     let (events, mut queue) = mpsc::channel::<Notice>(MAX_QUEUED_EVENTS);
+    let routes = routes::start(tasks, context, events.clone());
+    start_watches(tasks, &context.client, &shared, Arc::clone(&routes));
+    tasks.spawn_until_shutdown(
+        "controllers.pods.names",
+        follow_configured_names(context.configured_names.subscribe(), Arc::clone(&shared)),
+    );
     let (is_current, current) = watch::channel(false);
     let (addresses, wanted) = watch::channel(Addresses::new());
     tasks.spawn_until_shutdown(
         "controllers.pods",
-        run(Arc::clone(context), shared, events, is_current, addresses),
+        run(Arc::clone(context), shared, events, is_current, addresses, routes),
     );
     tasks.spawn_until_shutdown(
         "controllers.pods.sign",
@@ -92,20 +98,44 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     });
 }
 
-/// Starts the watches that keep the cached pods, Services, namespaces and nodes up to date.
-fn start_watches(tasks: &Tasks, client: &Client, shared: &Arc<SharedView>) {
+/// Starts the watches that keep the cached pods, Services, namespaces and nodes up to date. The
+/// route controller shares the Service watch.
+fn start_watches(
+    tasks: &Tasks,
+    client: &Client,
+    shared: &Arc<SharedView>,
+    routes: Arc<routes::Handle>,
+) {
     let injected = watcher::Config::default().labels(&injected_pods()).page_size(PAGE_SIZE);
     let (pods, view) = (Api::<Pod>::all(client.clone()), Arc::clone(shared));
     follow(tasks, pods, injected, move |event| view.update(|view| view.pod(event)));
     let all = watcher::Config::default();
     let (services, view) = (Api::<Service>::all(client.clone()), Arc::clone(shared));
-    follow(tasks, services, all.clone(), move |event| view.update(|view| view.service(event)));
+    follow(tasks, services, all.clone(), move |event| {
+        routes.service(event.clone());
+        view.update(|view| view.service(event));
+    });
     let namespaces = Api::<PartialObjectMeta<Namespace>>::all(client.clone());
     let view = Arc::clone(shared);
     follow(tasks, namespaces, all.clone(), move |event| view.update(|view| view.namespace(event)));
     let nodes = Api::<PartialObjectMeta<Node>>::all(client.clone());
     let view = Arc::clone(shared);
     follow(tasks, nodes, all, move |event| view.update(|view| view.node(event)));
+}
+
+/// Copies the service names that custom resources configure into the cache whenever they change.
+async fn follow_configured_names(
+    mut names: watch::Receiver<BTreeSet<(String, String)>>,
+    shared: Arc<SharedView>,
+) {
+    names.mark_changed();
+    while names.changed().await.is_ok() {
+        let current = names.borrow_and_update().clone();
+        shared.update(|view| view.set_configured_names(current));
+    }
+    // The channel closes only when the controllers exit. Wait forever, so that the failure is not
+    // reported for this task.
+    std::future::pending().await
 }
 
 /// The cached Kubernetes objects and their change notifications, shared by the watches and the pod
@@ -147,6 +177,7 @@ async fn run<S: Servers>(
     events: mpsc::Sender<Notice>,
     is_current: watch::Sender<bool>,
     addresses: watch::Sender<Addresses>,
+    routes: Arc<routes::Handle>,
 ) {
     while !lock(&shared.view).is_synced() {
         shared.changed.notified().await;
@@ -159,6 +190,9 @@ async fn run<S: Servers>(
         of_services.announce(annotation_conflict_notices(&mut lock(&shared.view)));
         of_pods.announce(registrar.reconcile_dirty_pods(&shared.view).await);
         histogram!(RECONCILE_DURATION).record(started.elapsed());
+        if let Some(pods) = registrar.mesh_pods() {
+            routes.set_mesh_pods(pods);
+        }
         if registrar.has_more {
             continue;
         }
@@ -170,7 +204,10 @@ async fn run<S: Servers>(
             differs
         });
         is_current.send_replace(registrar.is_current);
-        if registrar.is_rename_complete && !context.has_former_entries.load(Ordering::Relaxed) {
+        if registrar.is_rename_complete
+            && !context.has_former_entries.load(Ordering::Relaxed)
+            && !routes.has_former_routes()
+        {
             match cluster::record_name_in_lease(&context.client, &context.config).await {
                 Ok(()) => (registrar.former, registrar.is_rename_complete) = (None, false),
                 Err(error) => {

@@ -1,0 +1,201 @@
+//! Stores Services and their EndpointSlices on the servers as routes for transparent proxies.
+//!
+//! ```text
+//! compact  reduces Kubernetes objects to the fields of a route
+//! view     caches those objects and the mesh pods, and tracks which Services changed
+//! join     builds the route of one Service
+//! changes  compares routes and groups the differences into requests
+//! writer   sends the requests
+//! ```
+//!
+//! Only `writer` and this file perform I/O. The pod controller supplies the Services and the mesh
+//! pods.
+//!
+//! INVARIANTS: nothing is written or removed before the Services, the EndpointSlices and the mesh
+//! pods are known. A route that the servers reject does not delay other routes.
+
+mod changes;
+mod compact;
+#[cfg(test)]
+mod fixtures;
+mod join;
+pub(crate) mod mesh_pod;
+mod view;
+mod writer;
+
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
+use kube::{Api, runtime::watcher};
+use lictor_runtime::Tasks;
+use tokio::{
+    sync::{Notify, mpsc},
+    time::{Instant, sleep, sleep_until},
+};
+
+pub use self::writer::clear;
+use self::{mesh_pod::MeshPods, view::View, writer::Writer};
+use super::{DEBOUNCE_INTERVAL, LastError, backoff, count_failure};
+use crate::{
+    config::Config,
+    context::Context,
+    contract::SERVICE_NAME_LABEL,
+    registration::Notice,
+    servers::{Servers, ServersError},
+    watch::follow,
+};
+
+/// Page size of the initial EndpointSlice list. Kept small, because a full slice takes about 80 KiB
+/// until its unused fields are dropped.
+const PAGE_SIZE: u32 = 50;
+/// The label that Kubernetes puts on the EndpointSlices of headless Services, which have no route.
+const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
+/// Interval between requests while the servers do not support routes.
+const SUPPORT_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Starts the controller. Warnings about Services are queued in `events`.
+pub(super) fn start<S: Servers>(
+    tasks: &Tasks,
+    context: &Arc<Context<S>>,
+    events: mpsc::Sender<Notice>,
+) -> Arc<Handle> {
+    let handle = Arc::new(Handle::new(&context.config));
+    let labels = format!("{SERVICE_NAME_LABEL},!{HEADLESS_LABEL}");
+    let selection = watcher::Config::default().labels(&labels).page_size(PAGE_SIZE);
+    let (slices, shared) = (Api::<EndpointSlice>::all(context.client.clone()), Arc::clone(&handle));
+    follow(tasks, slices, selection, move |event| shared.update(|view| view.slice(event)));
+    let (context, shared) = (Arc::clone(context), Arc::clone(&handle));
+    tasks.spawn_until_shutdown("controllers.routes", async move {
+        run(&context.servers, &context.config, &shared, events).await;
+    });
+    handle
+}
+
+/// The state that the route controller shares with the watches and the pod controller.
+pub(super) struct Handle {
+    view: Mutex<View>,
+    changed: Notify,
+    has_former_routes: AtomicBool,
+}
+
+impl Handle {
+    fn new(config: &Config) -> Self {
+        Self {
+            view: Mutex::new(View::new(config)),
+            changed: Notify::new(),
+            has_former_routes: AtomicBool::new(config.former_cluster.is_some()),
+        }
+    }
+
+    /// Applies a watch event for Services.
+    pub(super) fn service(&self, event: watcher::Event<Service>) {
+        self.update(|view| view.service(event));
+    }
+
+    pub(super) fn set_mesh_pods(&self, pods: MeshPods) {
+        self.update(|view| view.set_mesh_pods(pods));
+    }
+
+    /// Returns whether the servers may still have routes under this cluster's former name.
+    pub(super) fn has_former_routes(&self) -> bool {
+        self.has_former_routes.load(Ordering::Relaxed)
+    }
+
+    /// Applies `change` to the cached objects, and wakes the controller if it has work to do.
+    fn update(&self, change: impl FnOnce(&mut View)) {
+        let mut view = self.lock();
+        let was_synced = view.is_synced();
+        change(&mut view);
+        if view.is_synced() && (view.has_work() || !was_synced) {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Locks the cached objects. Mutex poisoning is ignored, because a panic stops the operator.
+    fn lock(&self) -> MutexGuard<'_, View> {
+        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn run(
+    servers: &impl Servers,
+    config: &Config,
+    handle: &Handle,
+    events: mpsc::Sender<Notice>,
+) {
+    while !handle.lock().is_synced() {
+        handle.changed.notified().await;
+    }
+    let mut writer = Writer::new(servers, &config.cluster, events);
+    let (mut backoff, mut last_error) = (backoff(), LastError::default());
+    let mut is_supported = true;
+    loop {
+        let started = Instant::now();
+        match reconcile(&mut writer, servers, config, handle).await {
+            Ok(()) => {
+                backoff.reset_delay();
+                (last_error, is_supported) = (LastError::default(), true);
+                tokio::select! {
+                    // The first change after an idle period is sent at once. Later changes are
+                    // batched.
+                    () = handle.changed.notified() => {
+                        sleep_until(started + DEBOUNCE_INTERVAL).await;
+                    }
+                    () = sleep_until(writer.next_read_time()) => {}
+                }
+            }
+            Err(error) if error.is_unsupported() => {
+                if is_supported {
+                    tracing::warn!(
+                        "servers cannot store Service routes until all of them are upgraded; \
+                         transparent proxies reach only the default port of each service"
+                    );
+                }
+                is_supported = false;
+                // Such servers have never stored a route, so they must not hold up a rename.
+                handle.has_former_routes.store(false, Ordering::Relaxed);
+                sleep(SUPPORT_CHECK_INTERVAL).await;
+            }
+            Err(error) => {
+                count_failure("routes");
+                log_new_failure(&mut last_error, &error);
+                sleep(backoff.next_pause()).await;
+            }
+        }
+    }
+}
+
+/// Stores the routes of the changed Services. The routes of the cluster's former name are removed
+/// afterwards, so that sidecars always find a route under one of the two names.
+async fn reconcile<S: Servers>(
+    writer: &mut Writer<'_, S>,
+    servers: &S,
+    config: &Config,
+    handle: &Handle,
+) -> Result<(), ServersError> {
+    if writer.read_if_due().await? {
+        handle.lock().mark_all_dirty(writer.stored().keys().cloned());
+    }
+    let desired = handle.lock().take_changed_routes(writer.stored());
+    writer.write(desired).await?;
+    if let Some(former) = config.former_cluster.as_deref().filter(|_| handle.has_former_routes()) {
+        writer::clear_cluster(servers, former).await?;
+        handle.has_former_routes.store(false, Ordering::Relaxed);
+    }
+    Ok(())
+}
+
+fn log_new_failure(last_error: &mut LastError, error: &(dyn std::error::Error + 'static)) {
+    if last_error.is_new(error) {
+        tracing::warn!(error, "failed to store Service routes");
+    }
+}
+
+#[cfg(test)]
+mod tests;

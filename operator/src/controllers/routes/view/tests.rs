@@ -1,0 +1,162 @@
+//! Tests of which routes are computed, and of the join with mesh pods.
+
+use lictor_api::{pod::PodId, types::kubernetes::EndpointState};
+use serde_json::json;
+
+use super::*;
+use crate::controllers::routes::{
+    fixtures::{address, list, mesh_pod, mesh_pods, service, service_with, slice, slice_with},
+    mesh_pod::MeshPod,
+};
+
+/// A view, and the routes that it has produced.
+struct Fixture {
+    view: View,
+    stored: Routes,
+}
+
+impl Fixture {
+    fn new(services: Vec<Service>, slices: Vec<EndpointSlice>, pods: MeshPods) -> Self {
+        let mut fixture = Self { view: View::new(&Config::for_tests()), stored: Routes::new() };
+        list(services).into_iter().for_each(|event| fixture.view.service(event));
+        list(slices).into_iter().for_each(|event| fixture.view.slice(event));
+        fixture.view.set_mesh_pods(pods);
+        fixture.recompute();
+        fixture
+    }
+
+    /// Stores the changed routes, and returns the names of the recomputed Services.
+    fn recompute(&mut self) -> Vec<String> {
+        let mut names = Vec::new();
+        for DesiredRoute { name, route, .. } in self.view.take_changed_routes(&self.stored) {
+            names.push(name.name.clone());
+            self.stored.remove(&name);
+            self.stored.extend(route.map(|route| (name, route)));
+        }
+        names
+    }
+
+    fn set_mesh_pods(&mut self, pods: MeshPods) -> Vec<String> {
+        self.view.set_mesh_pods(pods);
+        self.recompute()
+    }
+
+    fn route(&self, name: &str) -> Option<&ServiceRoute> {
+        self.stored.values().find(|route| route.name == name)
+    }
+
+    /// Returns the state of each endpoint of a route, and the services of its proxies.
+    fn endpoints(&self, name: &str) -> Vec<(EndpointState, Vec<&str>)> {
+        let endpoints = self.route(name).unwrap().endpoints().map(|endpoint| {
+            let services = endpoint.proxies.iter().map(|proxy| proxy.service.as_str());
+            (endpoint.state, services.collect::<Vec<_>>())
+        });
+        endpoints.collect()
+    }
+}
+
+#[test]
+fn every_service_that_leads_to_the_mesh_has_a_route() {
+    let fixture = Fixture::new(
+        vec![service("db"), service("db-rw"), service("plain")],
+        vec![slice("db-rw-a", "db-rw", [1, 2]), slice("plain-a", "plain", [2])],
+        mesh_pods("DB", [1]),
+    );
+    assert_eq!(fixture.route("db").unwrap().mesh_service, "db");
+    assert_eq!(fixture.route("db-rw").unwrap().mesh_service, "");
+    let expected = [(EndpointState::Ready, vec!["DB"]), (EndpointState::Ready, vec![])];
+    assert_eq!(fixture.endpoints("db-rw"), expected);
+    assert_eq!(fixture.route("plain"), None);
+}
+
+#[test]
+fn service_without_selector_uses_hand_written_slices() {
+    let services = vec![service_with("web", &json!({"spec": {"selector": null}}))];
+    let slices = vec![slice_with("a", "web", &json!({"endpoints": [{"addresses": [address(1)]}]}))];
+    let fixture = Fixture::new(services, slices, mesh_pods("web", [1]));
+    assert_eq!(fixture.endpoints("web"), [(EndpointState::Ready, vec!["web"])]);
+    assert_eq!(fixture.route("web").unwrap().mesh_service, "");
+}
+
+#[test]
+fn mesh_service_must_be_in_the_same_namespace() {
+    let pod = MeshPod { namespace: "bank".to_owned(), ..mesh_pod("web", 1) };
+    let pods = MeshPods::from([(address(1), Arc::new(pod))]);
+    let mut fixture = Fixture::new(vec![service("web")], Vec::new(), pods);
+    assert_eq!(fixture.route("web"), None);
+    assert_eq!(fixture.set_mesh_pods(mesh_pods("web", [1])), ["web"]);
+    assert_eq!(fixture.route("web").unwrap().mesh_service, "web");
+}
+
+#[test]
+fn mesh_service_may_have_the_namespace_suffix() {
+    let mut fixture = Fixture::new(Vec::new(), Vec::new(), mesh_pods("web", [1]));
+    fixture.view.naming = Naming::WithNamespace;
+    fixture.view.service(Event::Apply(service("web")));
+    fixture.recompute();
+    assert_eq!(fixture.route("web").unwrap().mesh_service, "web");
+    let both = mesh_pods("web", [1]).into_iter().chain(mesh_pods("web-shop", [2]));
+    fixture.set_mesh_pods(both.collect());
+    assert_eq!(fixture.route("web").unwrap().mesh_service, "web-shop");
+}
+
+#[test]
+fn endpoint_is_not_ready_while_another_pod_has_its_address() {
+    let slices = vec![slice("web-a", "web", [1])];
+    let mut fixture = Fixture::new(vec![service("web")], slices, mesh_pods("web", [1]));
+    let other = MeshPod { id: Some(PodId(99)), ..mesh_pod("db", 1) };
+    fixture.set_mesh_pods(MeshPods::from([(address(1), Arc::new(other))]));
+    assert_eq!(fixture.endpoints("web"), [(EndpointState::NotReady, vec!["web"])]);
+}
+
+#[test]
+fn deregistered_pod_keeps_its_proxies_until_it_leaves_the_slice() {
+    let slices = vec![slice("web-a", "web", [1, 2])];
+    let mut fixture = Fixture::new(vec![service("web")], slices, mesh_pods("web", [1, 2]));
+    let meshed = || (EndpointState::Ready, vec!["web"]);
+    assert_eq!(fixture.set_mesh_pods(mesh_pods("web", [2])), ["web"]);
+    assert_eq!(fixture.endpoints("web"), [meshed(), meshed()]);
+
+    // A pod without a sidecar takes over the address.
+    let mut reused = slice("web-a", "web", [99, 2]);
+    reused.endpoints[0].addresses = vec![address(1).to_string()];
+    fixture.view.slice(Event::Apply(reused));
+    fixture.recompute();
+    assert_eq!(fixture.endpoints("web"), [(EndpointState::Ready, vec![]), meshed()]);
+}
+
+#[test]
+fn recomputes_only_affected_services() {
+    let mut fixture = Fixture::new(
+        vec![service("a"), service("b"), service("c")],
+        vec![slice("a-1", "a", [1]), slice("b-1", "b", [2, 3]), slice("c-1", "c", [4])],
+        mesh_pods("web", [1, 2, 4]),
+    );
+    assert!(fixture.set_mesh_pods(mesh_pods("web", [1, 2, 4])).is_empty());
+    assert_eq!(fixture.set_mesh_pods(mesh_pods("web", 1..=4)), ["b"]);
+
+    fixture.view.slice(Event::Apply(slice("b-1", "b", [3, 2])));
+    let labeled = service_with("a", &json!({"metadata": {"labels": {"team": "shop"}}}));
+    fixture.view.service(Event::Apply(labeled));
+    assert!(!fixture.view.has_work(), "neither change affects a route");
+
+    fixture.view.slice(Event::Apply(slice("a-1", "c", [1])));
+    assert_eq!(fixture.recompute(), ["a", "c"]);
+    assert_eq!(fixture.route("a"), None);
+    assert_eq!(fixture.endpoints("c").len(), 2);
+}
+
+#[test]
+fn new_list_removes_objects_whose_deletion_was_missed() {
+    let mut fixture = Fixture::new(
+        vec![service("db"), service("web")],
+        vec![slice("db-a", "db", [1]), slice("web-a", "web", [1])],
+        mesh_pods("web", [1]),
+    );
+    list([service("web")]).into_iter().for_each(|event| fixture.view.service(event));
+    list([]).into_iter().for_each(|event| fixture.view.slice(event));
+    fixture.recompute();
+    assert_eq!(fixture.route("db"), None);
+    assert!(fixture.endpoints("web").is_empty());
+    assert!(fixture.view.slices_by_service.is_empty());
+}
