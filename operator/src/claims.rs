@@ -11,16 +11,17 @@
 //! 1. The `connect-service` annotation.
 //! 2. The `kubernetes-service` annotation.
 //! 3. The Service that selects the pod.
-//! 4. The `app.kubernetes.io/name` label, the controlling workload or the pod name: the first that
-//!    equals the ServiceAccount name, otherwise the first that is set.
+//! 4. The ServiceAccount, unless it is `default`.
+//! 5. The `app.kubernetes.io/name` label, the controlling workload or the pod name. The pod does
+//!    not qualify for such a name. The name only tells the user which Service or account to create.
 //!
 //! # Ownership
 //!
 //! Each name belongs to one namespace, until that namespace is deleted or an administrator
-//! reassigns the name. An unowned name goes to the namespace with the oldest Service of that name,
-//! even if the Service has no pods. Without such a Service, the name goes to the namespace of the
-//! first pod that qualifies. If hosts outside Kubernetes already use a name, the servers record
-//! those hosts as its owner instead of the namespace.
+//! reassigns the name. An unowned name goes to the namespace with the oldest Service of that name
+//! that is part of the mesh. Without such a Service, the name goes to the namespace of the first
+//! pod that qualifies. If hosts outside Kubernetes already use a name, the servers record those
+//! hosts as its owner instead of the namespace.
 //!
 //! A pod in the owning namespace qualifies if its ServiceAccount has the name, or if a Service with
 //! the name selects it. Other pods are not registered, so they get no certificate and no DNS
@@ -123,6 +124,20 @@ impl Naming {
         }
     }
 
+    /// Returns whether the Kubernetes name `name` in `namespace` corresponds to the catalog name
+    /// `service`. The plain name always does, because a name from an annotation has no suffix.
+    pub fn gives(self, name: &str, namespace: &str, service: &str) -> bool {
+        name == service || self.without_suffix(service, namespace) == Some(name)
+    }
+
+    /// Removes the namespace suffix from a catalog name. Returns `None` if the name has none.
+    pub fn without_suffix<'a>(self, service: &'a str, namespace: &str) -> Option<&'a str> {
+        match self {
+            Self::Plain => None,
+            Self::WithNamespace => service.strip_suffix(namespace)?.strip_suffix('-'),
+        }
+    }
+
     /// Returns the catalog service name that a Kubernetes Service gives its pods, and the Service's
     /// namespace.
     ///
@@ -145,7 +160,7 @@ pub fn owner<'a>(owners: &'a Owners, service: &str) -> Option<&'a str> {
 /// The ownership records in `claims` take precedence. A name without a record goes to the namespace
 /// whose pods are already registered under it. Otherwise it goes to the namespace with the oldest
 /// Service (by creation time, then UID). `registered` yields the service and namespace of each pod
-/// in the catalog.
+/// in the catalog. `services` are the Services that are part of the mesh.
 pub fn compute_owners<'a>(
     claims: &[Claim],
     registered: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -223,16 +238,40 @@ pub fn selecting_services<'a>(
     pod: &Pod,
     services: impl Iterator<Item = &'a Service>,
 ) -> Vec<&'a Service> {
-    let mut found: Vec<_> = services.filter(|service| selects_pod(service, pod)).collect();
+    let selects =
+        |service: &&Service| matches_selector(service, pod) && service_selector(service).is_some();
+    let mut found: Vec<_> = services.filter(selects).collect();
     found.sort_by_key(|service| service.name_any());
     found
 }
 
-fn selects_pod(service: &Service, pod: &Pod) -> bool {
-    service_selector(service).is_some_and(|selector| {
-        service.namespace() == pod.namespace()
+/// Returns whether a Service selects a pod, even if the Service is ignored.
+pub fn matches_selector(service: &Service, pod: &Pod) -> bool {
+    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    selector.is_some_and(|selector| {
+        !selector.is_empty()
+            && service.metadata.namespace == pod.metadata.namespace
             && selector.iter().all(|(key, value)| pod.labels().get(key) == Some(value))
     })
+}
+
+/// Returns the name that a single-service pod requests by annotation.
+pub fn annotated_name(pod: &Pod) -> Option<&str> {
+    let annotation = |name| annotations::get(pod.annotations(), name);
+    annotation(ANNOTATION_SERVICE).map(str::trim).or_else(|| annotation(KUBERNETES_SERVICE))
+}
+
+/// Returns the names of the Services that can affect a pod without selecting it, because they may
+/// have the pod's service name. `registered` is the name that the pod is registered under.
+pub fn related_service_names<'a>(
+    pod: &'a Pod,
+    registered: Option<&'a str>,
+    naming: Naming,
+) -> BTreeSet<&'a str> {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let names = [annotated_name(pod), registered, Some(pod::service_account(pod))];
+    let spellings = |name: &'a str| [Some(name), naming.without_suffix(name, namespace)];
+    names.into_iter().flatten().flat_map(spellings).flatten().collect()
 }
 
 /// Returns the pod's service names: one, unless the pod was created with several. The list is
@@ -273,7 +312,7 @@ fn name(pod: &Pod, selecting: &[&Service], naming: Naming) -> Name {
     }
     let labeled = pod.labels().get(APP_NAME_LABEL).map(String::as_str);
     let names = labeled.into_iter().chain(pod::workloads(pod));
-    let mut names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
+    let names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
     let mut chosen = best_ranked_services(pod, selecting, &names);
     if !chosen.is_empty() {
         let service = chosen[0].clone();
@@ -282,12 +321,12 @@ fn name(pod: &Pod, selecting: &[&Service], naming: Naming) -> Name {
         }
         return named(&service, chosen);
     }
+    // Without a Service, the pod may only use the name of its ServiceAccount.
+    if pod::has_own_account(pod) {
+        return named(pod::service_account(pod), Vec::new());
+    }
     let pod_name = pod.name_any();
-    names.push(&pod_name);
-    // Without a Service, the pod may only use the name of its ServiceAccount, so prefer that name.
-    let account = pod::service_account(pod);
-    let qualified = names.iter().find(|name| **name == account);
-    named(qualified.or(names.first()).copied().unwrap_or_default(), Vec::new())
+    named(names.first().copied().unwrap_or(&pod_name), Vec::new())
 }
 
 /// Ranks the Services that select a pod, and returns those that tie for first place. The pod takes
@@ -337,7 +376,7 @@ pub fn check_claim(
         Ok(()) | Err(claim::ClaimError::Unclaimed(_)) => {}
         Err(taken) => return Err(taken.into()),
     }
-    let gives = |given: &str| given == service || naming.service(given, &namespace) == service;
+    let gives = |given: &str| naming.gives(given, &namespace, &service);
     if selecting.iter().any(|selecting| gives(&selecting.name_any())) {
         return Ok(());
     }

@@ -5,7 +5,10 @@
 //! did not exist), so no unseen change is overwritten or deleted. This matters because a recreated
 //! StatefulSet pod reuses the IDs of its predecessor.
 
-use std::hash::{DefaultHasher, Hasher as _};
+use std::{
+    hash::{DefaultHasher, Hasher as _},
+    net::IpAddr,
+};
 
 use lictor_api::{
     GoDuration, NodeName, ServiceId,
@@ -14,8 +17,9 @@ use lictor_api::{
         META_SYNTHETIC_NODE, OPERATOR,
     },
     types::{
-        catalog::{Node, NodeService},
+        catalog::{Node, NodeService, ServiceKind},
         health::{CheckStatus, HealthCheck, HealthCheckDefinition},
+        kubernetes::{EndpointProxy, PodSettings, is_identity_only},
         txn::{CheckTxnOp, NodeTxnOp, ServiceTxnOp, TxnOp},
     },
 };
@@ -26,6 +30,10 @@ const CAS_WRITE_VERB: &str = "cas";
 const CAS_DELETE_VERB: &str = "delete-cas";
 /// TTL of the operator's heartbeat check.
 const HEARTBEAT_TTL: GoDuration = GoDuration::from_secs(90);
+/// Output of the check of a pod that has a service's identity but is not an instance of it.
+const IDENTITY_ONLY_OUTPUT: &str = "This pod has the service's identity but is not an instance of \
+    it, because no Kubernetes Service of that name selects the pod. This check is always critical, \
+    which keeps the pod out of DNS and upstreams. It does not indicate a failure.";
 
 /// A service instance and its readiness check.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -41,6 +49,10 @@ pub struct InstanceSummary {
     pub node: NodeName,
     pub id: ServiceId,
     pub status: CheckStatus,
+    /// Whether the record belongs to an identity-only pod, whose check must stay critical.
+    pub is_identity_only: bool,
+    /// Set if the record is a pod's proxy.
+    pub proxy: Option<Box<ProxySummary>>,
     /// Hash of the instance's remaining fields that the operator writes. Only a hash is kept,
     /// because full instances would dominate the operator's memory use.
     digest: u64,
@@ -50,12 +62,24 @@ pub struct InstanceSummary {
     check_index: u64,
 }
 
+/// The fields of a pod's proxy registration that routes need.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProxySummary {
+    /// The pod's UID.
+    pub uid: String,
+    /// The catalog does not store `former_service`, so that field is empty.
+    pub endpoint: EndpointProxy,
+    pub second_address: Option<IpAddr>,
+    /// Whether the pod has ports that belong to another service.
+    pub has_foreign_ports: bool,
+}
+
 /// The desired catalog state of a pod.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum DesiredInstances {
     #[default]
     Nothing,
-    /// Keep the existing instances and set their health status.
+    /// Keep the existing instances and set their health. An identity-only pod stays critical.
     Same(CheckStatus),
     /// Register exactly these instances.
     Instances(Vec<Instance>),
@@ -102,6 +126,41 @@ pub fn readiness(
     }
 }
 
+/// Returns the check of an identity-only pod, which is always critical.
+pub fn identity_only_check(pod: (&str, &str), node: &NodeName, id: &ServiceId) -> HealthCheck {
+    let output = IDENTITY_ONLY_OUTPUT.to_owned();
+    HealthCheck { output, ..readiness(pod, node, id, CheckStatus::Critical) }
+}
+
+impl Instance {
+    /// Servers without routes need an instance for every proxy, so on those servers only the check
+    /// shows that a pod is identity-only.
+    fn has_identity_only_check(&self) -> bool {
+        self.check.output == IDENTITY_ONLY_OUTPUT
+    }
+}
+
+impl ProxySummary {
+    fn of(entry: &NodeService) -> Option<Self> {
+        if entry.kind != ServiceKind::ConnectProxy {
+            return None;
+        }
+        let settings = PodSettings::of(entry).unwrap_or_default();
+        Some(Self {
+            uid: entry.meta.get(META_POD_UID)?.clone(),
+            endpoint: EndpointProxy {
+                service: entry.proxy.destination_service_name.clone(),
+                former_service: String::new(),
+                address: entry.address.parse().ok()?,
+                port: entry.port,
+                default_port: entry.proxy.local_service_port,
+            },
+            second_address: settings.second_address,
+            has_foreign_ports: !settings.foreign_ports.is_empty(),
+        })
+    }
+}
+
 impl InstanceSummary {
     /// Summarizes an instance.
     pub fn of(instance: &Instance) -> Self {
@@ -110,10 +169,16 @@ impl InstanceSummary {
             node: check.node.clone(),
             id: service.id.clone(),
             status: check.status,
+            is_identity_only: is_identity_only(service) || instance.has_identity_only_check(),
+            proxy: ProxySummary::of(service).map(Box::new),
             digest: digest(instance),
             index: service.modify_index,
             check_index: check.modify_index,
         }
+    }
+
+    pub fn modify_index(&self) -> u64 {
+        self.index
     }
 
     fn matches_instance(&self, instance: &Instance) -> bool {
@@ -123,7 +188,8 @@ impl InstanceSummary {
 
 /// Hashes the fields that the operator sets, except the health status.
 fn digest(instance: &Instance) -> u64 {
-    let (service, check) = (&instance.service, &instance.check.check_id);
+    let service = &instance.service;
+    let check = (&instance.check.check_id, instance.has_identity_only_check());
     let place = (&service.address, service.port, &service.ports, &service.locality);
     let fields = (&service.kind, &service.service, &service.tags, &service.meta, &service.proxy);
     let text = serde_json::to_vec(&(check, place, fields, service.weights));
@@ -140,16 +206,7 @@ pub fn change(pod: (&str, &str), wanted: DesiredInstances, rows: &[InstanceSumma
     let instances = match wanted {
         DesiredInstances::Nothing => Vec::new(),
         DesiredInstances::Instances(instances) => instances,
-        DesiredInstances::Same(status) => {
-            let differing = rows.iter().filter(|row| row.status != status);
-            let write = |row: &InstanceSummary| {
-                health_update_op(readiness(pod, &row.node, &row.id, status), row)
-            };
-            return Change {
-                operations: differing.map(write).collect(),
-                rows: rows.iter().map(|row| InstanceSummary { status, ..row.clone() }).collect(),
-            };
-        }
+        DesiredInstances::Same(status) => return health_change(pod, status, rows),
     };
     let is_gone =
         |row: &&InstanceSummary| !instances.iter().any(|instance| row.matches_instance(instance));
@@ -171,6 +228,22 @@ pub fn change(pod: (&str, &str), wanted: DesiredInstances, rows: &[InstanceSumma
     }
     // If the pod moved, register the new instances before removing the old ones.
     change.operations.extend(removals);
+    change
+}
+
+/// Returns the change that sets the health status of a pod's existing instances.
+fn health_change(pod: (&str, &str), status: CheckStatus, rows: &[InstanceSummary]) -> Change {
+    let mut change = Change::default();
+    for row in rows {
+        let check = match row.is_identity_only {
+            true => identity_only_check(pod, &row.node, &row.id),
+            false => readiness(pod, &row.node, &row.id, status),
+        };
+        change.rows.push(InstanceSummary { status: check.status, ..row.clone() });
+        if check.status != row.status {
+            change.operations.push(health_update_op(check, row));
+        }
+    }
     change
 }
 

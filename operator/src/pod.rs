@@ -3,14 +3,17 @@
 //! Admission and registration share these functions, so the leader registers exactly the values
 //! that the webhook validated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use k8s_openapi::{
     api::core::{
         self,
         v1::{Container, ContainerPort, Pod, Service},
     },
-    apimachinery::pkg::util::intstr::IntOrString,
+    apimachinery::pkg::{apis::meta::v1::OwnerReference, util::intstr::IntOrString},
 };
 use kube::ResourceExt as _;
 use lictor_api::{
@@ -213,14 +216,19 @@ pub fn service_account(pod: &Pod) -> &str {
     spec.and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default")
 }
 
+fn controller(pod: &Pod) -> Option<&OwnerReference> {
+    pod.owner_references().iter().find(|owner| owner.controller == Some(true))
+}
+
+pub fn belongs_to_job(pod: &Pod) -> bool {
+    controller(pod).is_some_and(|owner| owner.kind == "Job")
+}
+
 /// Returns the names of the workloads that control the pod, the most stable name first. For a
 /// ReplicaSet's pod, this is the Deployment name. For a Job's pod, it is the CronJob name (if any),
 /// followed by the Job name.
 pub fn workloads(pod: &Pod) -> Vec<&str> {
-    let mut owners = pod.owner_references().iter();
-    let Some(owner) = owners.find(|owner| owner.controller == Some(true)) else {
-        return Vec::new();
-    };
+    let Some(owner) = controller(pod) else { return Vec::new() };
     let name = owner.name.as_str();
     match owner.kind.as_str() {
         "ReplicaSet" => {
@@ -237,6 +245,11 @@ pub fn workloads(pod: &Pod) -> Vec<&str> {
         }
         _ => vec![name],
     }
+}
+
+/// Returns the second IP address of a dual-stack pod. The first is always `status.podIP`.
+pub fn second_address(pod: &Pod) -> Option<IpAddr> {
+    pod.status.as_ref()?.pod_ips.as_ref()?.get(1)?.ip.parse().ok()
 }
 
 /// Returns whether the pod is in a terminal phase.

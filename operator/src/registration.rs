@@ -2,11 +2,14 @@
 //!
 //! IDs, metadata keys, node names and check fields match Consul on Kubernetes, so that its tools
 //! work. Only `managed-by` and `k8s-cluster` are specific to lictor. Each service of a pod has one
-//! instance and one proxy, each with a readiness check. Finished pods and pods without an IP
-//! address are not registered.
+//! instance and one proxy, each with a readiness check. An identity-only pod has only the proxy
+//! ([`identity`]). Finished pods and pods without an IP address are not registered.
 //!
 //! INVARIANT: an invalid edit never takes a running pod out of service. The pod keeps its
 //! registration for as long as it may use the name.
+
+mod identity;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,9 +26,14 @@ use lictor_api::{
     types::{
         catalog::{ConnectProxyConfig, Locality, Node, NodeService, ServiceKind, ServicePort},
         health::CheckStatus,
+        kubernetes::{POD_SETTINGS_KEY, PodSettings},
     },
 };
 
+use self::{
+    identity::{Identity, Role},
+    settings::pod_settings,
+};
 use crate::{
     annotations,
     claims::{self, Name, Naming, Owners},
@@ -34,7 +42,7 @@ use crate::{
         VIRTUAL_NODE_SUFFIX,
     },
     injection::validate::validate,
-    plan::{DesiredInstances, Instance, readiness, virtual_node},
+    plan::{DesiredInstances, Instance, identity_only_check, readiness, virtual_node},
     pod,
 };
 
@@ -56,12 +64,15 @@ pub struct Notice {
 /// Inputs to registration other than the pod itself.
 #[derive(Debug, Clone, Copy)]
 pub struct PodContext<'a> {
-    /// The Services in the pod's namespace.
+    /// Includes every Service that selects the pod or that has one of the
+    /// [`claims::related_service_names`].
     pub services: &'a [&'a Service],
     /// Whether the namespace is terminating. Its objects are then deleted in any order.
     pub is_terminating: bool,
     /// Region and zone of the pod's node.
     pub locality: Option<&'a Locality>,
+    /// Zone of the pod's node, or empty. Unlike `locality`, it does not require a region.
+    pub zone: &'a str,
     /// Catalog node names that another cluster or an agent already uses.
     pub foreign_nodes: &'a BTreeSet<NodeName>,
     /// Whether another pod already has this pod's default instance ID.
@@ -69,6 +80,9 @@ pub struct PodContext<'a> {
     /// This cluster's name.
     pub cluster: &'a str,
     pub naming: Naming,
+    /// Whether the servers support routes. Older servers issue no certificate to a proxy without an
+    /// instance.
+    pub supports_routes: bool,
 }
 
 /// The desired catalog state of a pod, and the Events to publish about it.
@@ -96,16 +110,17 @@ pub fn desired_state(
     let mut desired = DesiredState::default();
     let Some(place) = Placement::of(pod, context) else { return desired };
     let namespace = pod.namespace().unwrap_or_default();
+    let held_name =
+        registered.filter(|service| claims::owner(owners, service) == Some(&*namespace));
     if pod.metadata.deletion_timestamp.is_some() || context.is_terminating {
         // The Service may be deleted before the pod, so keep the existing registration.
-        let is_own = |service: &str| claims::owner(owners, service) == Some(&*namespace);
-        if registered.is_some_and(is_own) {
+        if held_name.is_some() {
             desired.wanted = DesiredInstances::Same(place.status);
         }
         return desired;
     }
-    let selecting = claims::selecting_services(pod, context.services.iter().copied());
-    let names = claims::names(pod, &selecting, context.naming);
+    let identity = Identity::of(pod, held_name, context.services, context.naming);
+    let names = &identity.names;
     let mut notice = |reason, note| {
         desired.notices.push(Notice { about: pod.object_ref(&()), reason, note });
     };
@@ -122,13 +137,14 @@ pub fn desired_state(
         if !name.ambiguous.is_empty() {
             notice("AmbiguousService", ambiguous_service_message(name));
         }
-        let claimed = claims::check_claim(pod, name, &selecting, owners, context.naming);
-        match (claimed, ports(pod, &names, at, &selecting)) {
+        match (identity.role(name, owners), ports(pod, names, at, &identity.selecting)) {
             (Err(refusal), _) => notice("ServiceNameTaken", refusal.to_string()),
-            (Ok(()), None) => notice("NoPort", missing_port_message(name)),
-            (Ok(()), Some(ports)) => {
+            (Ok(_), None) => notice("NoPort", missing_port_message(name)),
+            (Ok(role), Some(ports)) => {
                 owners.entry(fold(&name.service).into_owned()).or_insert_with(|| namespace.clone());
-                instances.extend(place.instances(pod, name, ports, public_port, context));
+                let settings = pod_settings(pod, context.services, context.zone, at, names.len());
+                let service = PodService { name, role, ports, public_port, settings };
+                instances.extend(place.instances(pod, service, context));
                 desired.services.push(name.service.clone());
             }
         }
@@ -139,21 +155,14 @@ pub fn desired_state(
         desired.services.clear();
         instances.clear();
     }
-    let has_all_services = desired.services.len() == names.len();
-    let keeps = |service: &str| {
-        // Check whether the pod may still use the service names that it had before its annotations
-        // were edited. Only a single-service pod can be renamed, because the names of a
-        // multi-service pod are fixed.
-        let mut before = names;
-        if let [one] = &mut before[..] {
-            service.clone_into(&mut one.service);
-        }
-        let claim = |name| claims::check_claim(pod, name, &selecting, owners, context.naming);
-        before.iter().all(|name| claim(name).is_ok())
-    };
-    if !has_all_services && registered.is_some_and(keeps) {
+    if desired.services.len() < names.len()
+        && let Some(role) = registered.and_then(|name| identity.registered_role(name, owners))
+    {
         desired.services.clear();
-        desired.wanted = DesiredInstances::Same(place.status);
+        desired.wanted = DesiredInstances::Same(match role {
+            Role::Instance => place.status,
+            Role::IdentityOnly => CheckStatus::Critical,
+        });
     } else if !instances.is_empty() {
         desired.wanted = DesiredInstances::Instances(instances);
         desired.node = Some(place.into_node(context.cluster));
@@ -217,6 +226,17 @@ fn ports(
     (!ports.is_empty() || !is_called).then_some(ports)
 }
 
+/// One service of a pod.
+struct PodService<'a> {
+    name: &'a Name,
+    role: Role,
+    /// The application's ports.
+    ports: Vec<ServicePort>,
+    /// The proxy's inbound mTLS port.
+    public_port: u16,
+    settings: PodSettings,
+}
+
 /// The node, address and health of a running pod.
 struct Placement {
     node: NodeName,
@@ -248,15 +268,14 @@ impl Placement {
         virtual_node(self.node, self.node_address, cluster)
     }
 
-    /// Returns the instance of a service and its proxy.
+    /// Returns the catalog records for one service of the pod.
     fn instances(
         &self,
         pod: &Pod,
-        name: &Name,
-        ports: Vec<ServicePort>,
-        public_port: u16,
+        service: PodService<'_>,
         context: PodContext<'_>,
-    ) -> [Instance; 2] {
+    ) -> Vec<Instance> {
+        let PodService { name, role, ports, public_port, settings } = service;
         let (namespace, pod_name) = (pod.namespace().unwrap_or_default(), pod.name_any());
         let tags = annotations::get(pod.annotations(), SERVICE_TAGS).unwrap_or_default();
         let port = ports.iter().find(|port| port.default).map_or(0, |port| port.port);
@@ -272,7 +291,7 @@ impl Placement {
             locality: context.locality.cloned().map(Box::new),
             ..NodeService::default()
         };
-        let proxy = NodeService {
+        let mut proxy = NodeService {
             kind: ServiceKind::ConnectProxy,
             id: format!("{}{SIDECAR_PROXY_SUFFIX}", service.id).into(),
             service: format!("{}{SIDECAR_PROXY_SUFFIX}", service.service).into(),
@@ -288,11 +307,20 @@ impl Placement {
             },
             ..service.clone()
         };
+        proxy.proxy.config.insert(POD_SETTINGS_KEY.to_owned(), settings.to_value());
         let instance = |service: NodeService| {
-            let check = readiness((&namespace, &pod_name), &self.node, &service.id, self.status);
+            let pod = (namespace.as_str(), pod_name.as_str());
+            let check = match role {
+                Role::Instance => readiness(pod, &self.node, &service.id, self.status),
+                Role::IdentityOnly => identity_only_check(pod, &self.node, &service.id),
+            };
             Instance { service, check }
         };
-        [instance(service), instance(proxy)]
+        if role == Role::IdentityOnly && context.supports_routes {
+            proxy.proxy.destination_service_id.clear();
+            return vec![instance(proxy)];
+        }
+        vec![instance(service), instance(proxy)]
     }
 }
 
@@ -300,7 +328,7 @@ impl Placement {
 ///
 /// COMPAT: the default format is that of Consul on Kubernetes. It can collide: pod `db-0` of
 /// service `shop-db` and pod `db-0-shop` of service `db` get the same ID.
-pub fn instance_id(pod: &str, service: &str, uid: Option<&str>) -> String {
+fn instance_id(pod: &str, service: &str, uid: Option<&str>) -> String {
     match uid {
         Some(uid) => format!("{pod}-{service}-{uid}"),
         None => format!("{pod}-{service}"),

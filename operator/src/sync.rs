@@ -98,6 +98,36 @@ pub fn is_own(meta: &BTreeMap<String, String>, config: &Config) -> bool {
     meta.get(META_EXTERNAL_SOURCE).is_some_and(|source| source == KUBERNETES) && config.owns(meta)
 }
 
+/// Returns the name under which catalog sync registers a Service, or `None` if it is not synced.
+pub fn synced_name(service: &Service, config: &Config) -> Option<String> {
+    let (sync, pairs) = (&config.sync_catalog, service.annotations());
+    let is_synced = sync.enabled
+        && is_in_scope(service, sync, &config.namespace)
+        && annotations::boolean(pairs, SYNC).ok().flatten().unwrap_or(sync.default);
+    is_synced.then(|| catalog_name(service, pairs, sync))
+}
+
+/// Returns whether the settings allow syncing the Service. Services in the release namespace are
+/// never synced.
+fn is_in_scope(service: &Service, sync: &SyncCatalog, release: &str) -> bool {
+    let namespace = service.namespace().unwrap_or_default();
+    namespace != release
+        && !sync.denied_namespaces.contains(&namespace)
+        && (sync.allowed_namespaces.is_empty() || sync.allowed_namespaces.contains(&namespace))
+        && (service_type(service) != CLUSTER_IP || sync.cluster_ip_services)
+}
+
+fn catalog_name(service: &Service, pairs: &Pairs, sync: &SyncCatalog) -> String {
+    let namespace = service.namespace().unwrap_or_default();
+    match annotations::get(pairs, SYNC_NAME).map(str::trim) {
+        Some(name) => name.to_owned(),
+        None if sync.namespace_suffix => {
+            format!("{}{}-{namespace}", sync.prefix, service.name_any())
+        }
+        None => format!("{}{}", sync.prefix, service.name_any()),
+    }
+}
+
 /// Computes the desired instances. `owners` holds the owners of mesh service names.
 pub fn desired(found: &SyncInputs, owners: &Owners, config: &Config) -> DesiredSync {
     let key = |service: &Service| (service.namespace().unwrap_or_default(), service.name_any());
@@ -154,8 +184,7 @@ impl DesiredSync {
         })
     }
 
-    /// Returns whether the settings and annotations select the Service. Services in the release
-    /// namespace are never synced.
+    /// Returns whether the settings and annotations select the Service.
     fn is_synced(
         &mut self,
         service: &Arc<Service>,
@@ -163,12 +192,7 @@ impl DesiredSync {
         sync: &SyncCatalog,
         release: &str,
     ) -> bool {
-        let namespace = service.namespace().unwrap_or_default();
-        if namespace == release
-            || sync.denied_namespaces.contains(&namespace)
-            || !(sync.allowed_namespaces.is_empty() || sync.allowed_namespaces.contains(&namespace))
-            || (service_type(service) == CLUSTER_IP && !sync.cluster_ip_services)
-        {
+        if !is_in_scope(service, sync, release) {
             return false;
         }
         let wanted = annotations::parse(pairs, SYNC, "true or false", go::parse_bool);
@@ -186,13 +210,7 @@ impl DesiredSync {
         machines: &BTreeSet<String>,
     ) -> Option<String> {
         let namespace = service.namespace().unwrap_or_default();
-        let name = match annotations::get(pairs, SYNC_NAME).map(str::trim) {
-            Some(name) => name.to_owned(),
-            None if sync.namespace_suffix => {
-                format!("{}{}-{namespace}", sync.prefix, service.name_any())
-            }
-            None => format!("{}{}", sync.prefix, service.name_any()),
-        };
+        let name = catalog_name(service, pairs, sync);
         let of_machines = || machines.contains(&*fold(&name)).then_some(MACHINES);
         let owner = match claims::owner(owners, &name).or_else(of_machines) {
             _ if name.eq_ignore_ascii_case(CONSUL_SERVICE) => "the servers".to_owned(),

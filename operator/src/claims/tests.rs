@@ -39,6 +39,11 @@ fn derives_service_name_from_first_available_source() {
     check(&annotated("lictor.dev/connect-service", "pay"), &web, "pay");
     check(&annotated("consul.hashicorp.com/kubernetes-service", "other"), &web, "other");
     check(&pod(json!({})), &web, "web");
+    check(&pod(json!({})), &[], "runner");
+    let pod = |mut extra: Value| {
+        extra["spec"] = json!({"serviceAccountName": "default"});
+        pod(extra)
+    };
     check(&pod(json!({"metadata": {"labels": {"app.kubernetes.io/name": "label"}}})), &[], "label");
     let owner = json!({"apiVersion": "apps/v1", "uid": "u", "controller": true});
     let owned = |kind: &str, name: &str| {
@@ -84,10 +89,9 @@ fn prefers_service_account_name_without_service() {
         assert_eq!(owned(kind, name, account).service, expect, "{kind} {name} of {account}");
     };
     check("Job", "backup-29934126", "backup", "backup");
-    check("Job", "backup-29934126", "backup-29934126", "backup-29934126");
-    check("Job", "backup-now", "backup-now", "backup-now");
+    check("Job", "shop-migrate", "shop", "shop");
     check("StatefulSet", "db", "db", "db");
-    check("StatefulSet", "db", "runner", "suite");
+    check("StatefulSet", "db", "default", "suite");
 }
 
 #[test]
@@ -308,6 +312,10 @@ fn supports_namespace_suffix() {
     let annotation = json!({"lictor.dev/kubernetes-service": "web"});
     let chosen = pod(json!({"metadata": {"annotations": annotation}}));
     assert_eq!(check(&chosen, "web-shop"), Ok(()));
+    let unselected = pod(json!({"metadata": {"labels": {"app": "job"}}}));
+    assert_eq!(check(&unselected, "runner-shop"), Ok(()));
+    let related = related_service_names(&unselected, Some("web-shop"), naming);
+    assert_eq!(related, BTreeSet::from(["runner", "web", "web-shop"]));
     // A name from an annotation gets no suffix, but the pod must still qualify for it.
     assert_eq!(check(&pod_with_account("web"), "web"), Ok(()));
     let other =

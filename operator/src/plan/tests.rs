@@ -51,6 +51,16 @@ fn writes_only_differences_with_check_and_set() {
 }
 
 #[test]
+fn keeping_the_registration_never_makes_an_identity_only_pod_healthy() {
+    let mut identity = instance("u1", CheckStatus::Critical);
+    identity.check =
+        identity_only_check(("shop", "web-0"), &identity.check.node, &identity.service.id);
+    let known = [stored_summary(identity)];
+    let kept = change(("shop", "web-0"), DesiredInstances::Same(CheckStatus::Passing), &known);
+    assert_eq!(kept, Change { operations: Vec::new(), rows: known.to_vec() });
+}
+
+#[test]
 fn later_changes_use_new_indexes() {
     let wanted = || DesiredInstances::Instances(vec![instance("u1", CheckStatus::Passing)]);
     let mut change = change(("shop", "web-0"), wanted(), &[]);

@@ -1,5 +1,6 @@
 //! Tests of the catalog instances computed for pods.
 
+mod identity;
 mod model;
 
 use std::sync::Arc;
@@ -60,10 +61,12 @@ fn context<'a>(services: &'a [&Service], foreign_nodes: &'a BTreeSet<NodeName>) 
         services,
         is_terminating: false,
         locality: None,
+        zone: "",
         foreign_nodes,
         has_id_conflict: false,
         cluster: "east",
         naming: Naming::Plain,
+        supports_routes: true,
     }
 }
 

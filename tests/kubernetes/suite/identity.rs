@@ -71,6 +71,8 @@ pub(crate) fn is_not_stolen(cluster: &Cluster) {
     all += &sidecar_pod_manifest(cluster, "stranger", own);
     all += "---\napiVersion: v1\nkind: Service\nmetadata: {name: japan-app}\n\
             spec: {selector: {takes: japan-app}, ports: [{port: 8080}]}\n";
+    all += "---\napiVersion: v1\nkind: Service\nmetadata: {name: outside-the-mesh}\n\
+            spec: {selector: {app: outside-the-mesh}, ports: [{port: 8080}]}\n";
     for (name, account, labels, annotations) in IMPERSONATING_PODS {
         all += &impersonating_pod_manifest(cluster, name, account, labels, annotations);
     }
@@ -132,7 +134,25 @@ pub(crate) fn is_not_stolen(cluster: &Cluster) {
     // namespaces. The deletion finishes in the background.
     let owned = run_claims_command(cluster, &[]);
     assert!(owned.contains(SHOP), "{owned}");
+    assert!(!owned.contains("outside-the-mesh"), "only Services in the mesh hold names: {owned}");
     cluster.kubectl(&["delete", "namespace", EVIL, SHOP, "--wait=false"]);
+}
+
+/// A pod that shares the ServiceAccount of `echo` starts with that identity, but the DNS answer for
+/// `echo` has only the pods that its Service selects.
+pub(crate) fn shared_account_gives_no_dns_record(cluster: &Cluster) {
+    let worker = pod(cluster, "echo", &inject(""), "true", FOREVER);
+    let worker = single("worker", &worker.replacen("{app: echo}", "{app: worker}", 1));
+    cluster.apply(&worker).unwrap_or_else(|error| panic!("{error}"));
+    cluster.kubectl(&["-n", DEMO, "wait", "--for=condition=Ready", "pod/worker", "--timeout=60s"]);
+    let catalog = |name: &str| {
+        cluster.client(&request("GET", &format!("/v1/catalog/service/{name}"), "", ""))
+    };
+    let (proxies, instances) = (catalog("echo-sidecar-proxy"), catalog("echo"));
+    assert!(proxies.contains("worker-echo-sidecar-proxy"), "{proxies}");
+    assert!(!instances.contains("worker-echo"), "{instances}");
+    dns::expect_addresses(cluster, "echo", "echo.service.consul", 5);
+    cluster.kubectl(&["-n", DEMO, "delete", "pod", "worker"]);
 }
 
 /// Checks that a deleted Kubernetes namespace terminates promptly, and no longer owns any service

@@ -1,20 +1,23 @@
 //! Tests the mesh on a real Kubernetes cluster, from `helm install` to complete removal.
 //!
 //! Run it with `tests/kubernetes/run.sh`, which creates a cluster or uses the one in `KUBECONFIG`.
-//! The steps share one installation and run in order. A failed step prints the cluster's pods,
-//! events and logs. The suite creates five namespaces and one release, and the last steps check
-//! that nothing else remains. Only behavior that needs a cluster is tested here.
+//! The steps share one installation. A failed step prints the cluster's pods, events and logs. The
+//! suite creates some namespaces and one release, and the last steps check that nothing else
+//! remains. Only behavior that needs a cluster is tested here.
 //!
 //! Environment variables:
 //!
 //! - `LICTOR_REGISTRY` is the registry of the three images. The default is `localhost`.
 //! - `LICTOR_TOOLS_IMAGE` is any image with sh, wget, nc, httpd, dig and openssl.
 //! - `LICTOR_KEEP=1` keeps a failed installation.
+//! - `LICTOR_STEPS` names the only steps or modules to run, separated by spaces. The steps use the
+//!   installed release, and the suite removes nothing afterwards.
 
 #![expect(clippy::print_stdout, reason = "progress of a suite that takes minutes")]
 
 mod admission;
 mod chain;
+mod cni;
 mod dns;
 mod docs;
 mod drills;
@@ -24,125 +27,163 @@ mod intentions;
 mod kubectl;
 mod metrics;
 mod operator;
+mod programs;
 mod resources;
 mod rights;
 mod servers;
+mod services;
+mod steps;
 mod stream;
 mod transparent;
 mod ui;
 mod upstreams;
 mod workloads;
 
-use std::time::Instant;
+use std::env;
 
 use install::Before;
 use kubectl::Cluster;
+use steps::{Phase, sequence};
 
 #[test]
 fn the_mesh_works_on_a_real_cluster() {
     let cluster = Cluster::from_environment();
+    if let Ok(names) = env::var("LICTOR_STEPS") {
+        install::prepare_if_missing(&cluster);
+        steps::run_named(&cluster, PHASES, &names);
+        return;
+    }
     let before = install::prepare(&cluster);
-    for (description, step) in STEPS {
-        run_step(description, || step(&cluster));
-    }
+    steps::run_all(&cluster, PHASES);
     for (description, step) in UNINSTALL_STEPS {
-        run_step(description, || step(&cluster, &before));
+        steps::timed("uninstall", description, || step(&cluster, &before));
     }
 }
 
-/// Runs one step and prints its description and duration.
-fn run_step(description: &str, step: impl FnOnce()) {
-    println!("- {description}");
-    let start = Instant::now();
-    step();
-    println!("  {:.1} s", start.elapsed().as_secs_f32());
-}
-
-/// One step of the suite. The function panics if its check fails.
-type Step = fn(&Cluster);
-
-/// The steps in order, each with the behavior that it checks.
-const STEPS: [(&str, Step); 45] = [
-    ("helm install becomes ready", install::install),
-    ("helm refuses a second release", install::second_is_refused),
-    ("three servers elect a leader and all are voters", servers::three_vote),
-    ("each server has its own short-lived certificate", servers::own_certificates),
-    ("helm test resolves, reads the catalog and gets a sidecar", install::helm_test),
-    ("the example applies and becomes ready", chain::start),
-    ("in each pod the sidecar is the first init container", chain::sidecar_comes_first),
-    ("the chain responds with HashiCorp Japan", chain::answers),
-    ("a service without an intention is refused", chain::unintentional_is_refused),
-    (
-        "a pod without a mesh certificate cannot use the sidecar's port",
-        chain::no_certificate_no_service,
-    ),
-    (
-        "a bad annotation is rejected at admission and named in the error",
-        admission::bad_annotation_is_refused,
-    ),
-    ("an annotation without effect causes a warning", admission::unknown_annotations_are_named),
-    (
-        "a namespace label injects pods regardless of DNS, quota and probes",
-        admission::labeled_namespace_injects,
-    ),
-    ("cluster DNS answers with pod addresses", dns::cluster_dns_answers),
-    ("the DNS Service answers with pod addresses", dns::dns_service_answers),
-    ("SRV answers carry the application's and the sidecar's port", dns::srv_carries_the_ports),
-    ("a Service outside of the mesh resolves", dns::synced_service_resolves),
-    ("cluster DNS has one block for the domain", dns::block_is_kept),
-    (
-        "a deleted intention takes effect within a second, on open connections too",
-        intentions::deletion,
-    ),
-    (
-        "a pod that is not ready leaves DNS and its callers within two seconds",
-        dns::not_ready_leaves,
-    ),
-    ("pods need a token to write and cannot bootstrap ACLs", identity::tokens),
-    (
-        "each service of a pod has a container and intentions of its own",
-        upstreams::lead_to_each_service_of_a_pod,
-    ),
-    ("an upstream may be a prepared query", upstreams::may_be_prepared_queries),
-    ("three replicas share the load", workloads::replicas_share_the_load),
-    ("an invalid upstream edit keeps the previous upstreams", workloads::bad_edit_changes_nothing),
-    ("a terminating pod keeps its upstreams until it exits", workloads::sidecar_ends_last),
-    ("Jobs with an upstream complete", workloads::jobs_complete),
-    (
-        "transparent pods call services by name, and are only reachable through the mesh",
-        transparent::pods_call_services_by_name,
-    ),
-    ("invalid custom resources are rejected with a reason", resources::refusals_say_why),
-    ("custom resources of every kind are synced to the servers", resources::follow_their_objects),
-    ("without an operator pods outside of the mesh start", operator::away),
-    ("a restarted operator reconciles missed changes", operator::is_back),
-    ("no service's identity is stolen from another namespace", identity::is_not_stolen),
-    ("every component exposes metrics", metrics::are_shown),
-    ("the web UI is served with login", ui::is_served),
-    ("the documented commands work", docs::commands),
-    (
-        "a killed operator leader is replaced within twenty seconds",
-        operator::killed_leader_is_followed,
-    ),
-    (
-        "deleted namespaces terminate and release their names",
-        identity::deleted_namespaces_own_nothing,
-    ),
-    ("an upgrade under writes and calls loses nothing", servers::rolling_restart),
-    ("a server that lost its volume is replaced and catches up", servers::lost_volume),
-    ("deleted server keys are recreated", operator::deleted_keys_are_back),
-    ("sidecars keep serving without the servers", chain::goes_on_without_servers),
-    ("no call fails during kills, restarts and CA rotation", drills::essential),
-    ("a killed pod leaves the catalog", dns::killed_pod_leaves),
-    ("the release has exactly the permissions that it uses", rights::are_used),
+/// The phases run in order, and the sequences of a phase run concurrently. A step needs a phase
+/// without other sequences if it measures a delay or stops the operator or all servers.
+const PHASES: &[Phase] = &[
+    &[sequence![
+        install::install => "helm install becomes ready",
+        servers::three_vote => "three servers elect a leader and all are voters",
+    ]],
+    &[
+        sequence![
+            chain::start => "the example applies and becomes ready",
+            chain::sidecar_comes_first => "in each pod the sidecar is the first init container",
+            chain::answers => "the chain responds with HashiCorp Japan",
+            chain::unintentional_is_refused => "a service without an intention is refused",
+        ],
+        sequence![
+            install::second_is_refused => "helm refuses a second release",
+            servers::own_certificates => "each server has its own short-lived certificate",
+            install::helm_test => "helm test resolves, reads the catalog and gets a sidecar",
+        ],
+    ],
+    &[
+        sequence![
+            chain::no_certificate_no_service =>
+                "a pod without a mesh certificate cannot use the sidecar's port",
+            admission::bad_annotation_is_refused =>
+                "a bad annotation is rejected at admission and named in the error",
+            admission::unknown_annotations_are_named =>
+                "an annotation without effect causes a warning",
+            resources::refusals_say_why => "invalid custom resources are rejected with a reason",
+        ],
+        sequence![
+            admission::labeled_namespace_injects =>
+                "a namespace label injects pods regardless of DNS, quota and probes",
+        ],
+        sequence![
+            dns::cluster_dns_answers => "cluster DNS answers with pod addresses",
+            dns::dns_service_answers => "the DNS Service answers with pod addresses",
+            dns::srv_carries_the_ports =>
+                "SRV answers carry the application's and the sidecar's port",
+            dns::synced_service_resolves => "a Service outside of the mesh resolves",
+            dns::block_is_kept => "cluster DNS has one block for the domain",
+        ],
+    ],
+    &[sequence![
+        intentions::deletion =>
+            "a deleted intention takes effect within a second, on open connections too",
+        dns::not_ready_leaves =>
+            "a pod that is not ready leaves DNS and its callers within two seconds",
+        identity::tokens => "pods need a token to write and cannot bootstrap ACLs",
+    ]],
+    &[
+        sequence![
+            upstreams::lead_to_each_service_of_a_pod =>
+                "each service of a pod has a container and intentions of its own",
+            upstreams::may_be_prepared_queries => "an upstream may be a prepared query",
+            workloads::replicas_share_the_load => "three replicas share the load",
+            workloads::bad_edit_changes_nothing =>
+                "an invalid upstream edit keeps the previous upstreams",
+            workloads::sidecar_ends_last => "a terminating pod keeps its upstreams until it exits",
+            workloads::jobs_complete => "Jobs with an upstream complete",
+            dns::killed_pod_leaves => "a killed pod leaves the catalog",
+        ],
+        sequence![
+            services::start => "the same manifests start with and without the mesh",
+            services::shapes => "every shape of Service leads to the same pods and ports",
+            services::selector_switch => "calls follow a changed selector without failing",
+            services::mesh::access => "intentions cover every port, and private ports stay private",
+            services::mesh::source_address => "mesh callers do not have a loopback address",
+            services::mesh::job_identity =>
+                "a Job calls with its application's identity and is not in DNS",
+            services::mesh::prometheus_annotations =>
+                "the Prometheus annotations of a transparent pod lead to its metrics",
+            services::mesh::permissive_mode =>
+                "callers without a sidecar are accepted only in permissive mode",
+            services::remove => "the namespaces of the Service tests are deleted",
+        ],
+        sequence![
+            programs::start => "the manifests of etcd and PostgreSQL apply",
+            programs::postgres_checks_the_password => "PostgreSQL refuses a wrong password",
+            programs::etcd_forms_a_cluster => "three etcd members form a cluster",
+            programs::remove => "the namespace of etcd and PostgreSQL is deleted",
+            transparent::pods_call_services_by_name =>
+                "transparent pods call services by name, and are only reachable through the mesh",
+        ],
+    ],
+    &[sequence![
+        resources::follow_their_objects =>
+            "custom resources of every kind are synced to the servers",
+        operator::away => "without an operator pods outside of the mesh start",
+        operator::is_back => "a restarted operator reconciles missed changes",
+        identity::is_not_stolen => "no service's identity is stolen from another namespace",
+        metrics::are_shown => "every component exposes metrics",
+        ui::is_served => "the web UI is served with login",
+        docs::commands => "the documented commands work",
+        operator::killed_leader_is_followed =>
+            "a killed operator leader is replaced within twenty seconds",
+        identity::deleted_namespaces_own_nothing =>
+            "deleted namespaces terminate and release their names",
+        servers::rolling_restart => "an upgrade under writes and calls loses nothing",
+    ]],
+    &[
+        sequence![
+            servers::lost_volume => "a server that lost its volume is replaced and catches up",
+        ],
+        sequence![
+            cni::restricted_pods_are_transparent =>
+                "with the CNI plugin, transparent pods pass the Pod Security level restricted",
+        ],
+    ],
+    &[sequence![
+        operator::deleted_keys_are_back => "deleted server keys are recreated",
+        chain::goes_on_without_servers => "sidecars keep serving without the servers",
+        drills::essential => "no call fails during kills, restarts and CA rotation",
+        rights::are_used => "the release has exactly the permissions that it uses",
+    ]],
 ];
 
 /// A step that compares the cluster with its state before the installation.
 type UninstallStep = fn(&Cluster, &Before);
 
 /// The final steps, which remove the release.
-const UNINSTALL_STEPS: [(&str, UninstallStep); 4] = [
+const UNINSTALL_STEPS: [(&str, UninstallStep); 5] = [
     ("helm install right after helm uninstall becomes ready", install::install_at_once),
+    ("helm uninstall has removed the CNI plugin from the nodes", cni::is_removed),
     ("helm uninstall keeps data, CRDs and running pods", install::uninstall),
     ("the next installation reuses the data", install::install_again),
     ("deleting the namespaces removes everything", install::delete_namespaces),

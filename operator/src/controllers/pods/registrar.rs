@@ -7,11 +7,13 @@
 mod deregister;
 mod desired_state;
 mod read;
+mod registered_pod;
 mod write;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Mutex,
+    time::Duration,
 };
 
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -28,7 +30,7 @@ use metrics::gauge;
 use tokio::time::Instant;
 
 pub use self::deregister::{clear, clear_node};
-use self::write::WritePhase;
+use self::{registered_pod::RegisteredPod, write::WritePhase};
 use super::{
     super::{RESYNC_INTERVAL, backoff, count_failure},
     Notices,
@@ -39,9 +41,9 @@ use super::{
 use crate::{
     claims::{Naming, Owners},
     config::Config,
+    controllers::routes::mesh_pod::MeshPods,
     metrics::INSTANCES,
-    plan::{Change, InstanceSummary},
-    registration::instance_id,
+    plan::Change,
     servers::{Servers, ServersError},
 };
 
@@ -49,19 +51,12 @@ use crate::{
 const MAX_PODS: usize = 256;
 /// Maximum number of nodes that are read or cleared concurrently.
 const MAX_CONCURRENT_NODES: usize = 8;
+/// Interval between checks whether the servers support routes, while they do not.
+const ROUTE_SUPPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The Raft index of the last change to the claims, and all claims. A claim records which namespace
 /// owns a service name.
 pub(super) type Claims = (u64, Vec<Claim>);
-
-/// The cached catalog records of one pod.
-#[derive(Default)]
-struct RegisteredPod {
-    rows: Vec<InstanceSummary>,
-    /// Service names that the pod has been registered under, and whose certificates are not yet
-    /// revoked. The pod's current names come last.
-    names: Vec<EndedPod>,
-}
 
 /// The catalog operations planned for one pod.
 struct PodChange {
@@ -94,6 +89,9 @@ pub(super) struct Registrar<'a, S> {
     pub(super) is_rename_complete: bool,
     /// Time of the last full catalog read.
     read_at: Option<Instant>,
+    supports_routes: bool,
+    /// Time of the next check whether the servers support routes. `None` while they do.
+    route_support_check_at: Option<Instant>,
     /// The catalog nodes that hold this cluster's pods. There is one such virtual node per
     /// Kubernetes node.
     nodes: BTreeMap<NodeName, Node>,
@@ -145,6 +143,8 @@ impl<'a, S: Servers> Registrar<'a, S> {
             former: config.former_cluster.clone(),
             is_rename_complete: false,
             read_at: None,
+            supports_routes: false,
+            route_support_check_at: None,
             nodes: BTreeMap::new(),
             foreign_nodes: BTreeSet::new(),
             taken_nodes: BTreeSet::new(),
@@ -166,10 +166,18 @@ impl<'a, S: Servers> Registrar<'a, S> {
         }
     }
 
-    /// Returns the time of the next retry or resync.
+    /// Returns the time of the next retry or periodic check.
     pub(super) fn next_reconcile_time(&self) -> Instant {
         let resync = self.read_at.unwrap_or_else(Instant::now) + RESYNC_INTERVAL;
-        self.retry_at.map_or(resync, |retry| retry.min(resync))
+        let periodic = self.route_support_check_at.map_or(resync, |check| check.min(resync));
+        // A periodic check stays overdue while reads fail, so it must not shorten the backoff.
+        self.retry_at.unwrap_or(periodic)
+    }
+
+    /// Returns the pods whose proxies are in the catalog, whatever their health. Returns `None`
+    /// until the catalog has been read.
+    pub(super) fn mesh_pods(&self) -> Option<MeshPods> {
+        self.read_at.is_some().then(|| registered_pod::by_address(&self.pods))
     }
 
     /// Replaces the cached records of which namespace owns each service name.
@@ -182,22 +190,16 @@ impl<'a, S: Servers> Registrar<'a, S> {
         (self.claims.is_some() && !self.are_owners_stale).then_some(&self.owners)
     }
 
-    /// Returns the cluster IPs of the services that this cluster's pods are registered under. Empty
+    /// Returns the cluster IPs of the services that this cluster's pods are instances of. Empty
     /// if no pod uses the transparent proxy.
     pub(super) fn addresses(&self, view: &View) -> Addresses {
         if !view.has_transparent_pods() {
             return Addresses::new();
         }
-        let registered = self.pods.iter().flat_map(|((namespace, pod), known)| {
-            // Skip service names that the pod used earlier. They are remembered until the pod
-            // terminates, but have no instances.
-            let is_current = move |name: &&EndedPod| {
-                let id = |uid| instance_id(pod, &name.service, uid);
-                let ids = [id(None), id(Some(name.uid.as_str()))];
-                known.rows.iter().any(|row| ids.iter().any(|id| *row.id == **id))
-            };
-            let current = known.names.iter().filter(is_current);
-            current.map(move |name| (name.service.as_str(), namespace.as_str()))
+        let registered = self.pods.iter().flat_map(|((namespace, _), known)| {
+            let rows = known.rows().iter().filter(|row| !row.is_identity_only);
+            let proxies = rows.filter_map(|row| row.proxy.as_deref());
+            proxies.map(move |proxy| (proxy.endpoint.service.as_str(), namespace.as_str()))
         });
         cluster_ips_by_service(registered, view.services(), self.naming)
     }
@@ -232,7 +234,7 @@ impl<'a, S: Servers> Registrar<'a, S> {
         } else if self.retry_at.is_none() {
             self.retry_at = Some(Instant::now() + self.backoff.next_pause());
         }
-        let rows = self.pods.values().map(|known| known.rows.len()).sum::<usize>();
+        let rows = self.pods.values().map(|known| known.rows().len()).sum::<usize>();
         gauge!(INSTANCES).set(u32::try_from(rows).unwrap_or(u32::MAX));
         planned.notices
     }

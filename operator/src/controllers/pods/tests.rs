@@ -1,5 +1,7 @@
 //! Tests of pod registration against in-memory servers.
 
+mod identity;
+
 use std::{collections::BTreeSet, net::IpAddr, sync::LazyLock};
 
 use kube::{api::ObjectMeta, core::PartialObjectMetaExt as _, runtime::watcher::Event};
@@ -403,14 +405,14 @@ async fn keeps_service_names_owned_by_newly_joined_cluster() {
 
 #[tokio::test]
 async fn records_owners_of_thousands_of_service_names() {
-    let (servers, (_, service)) = (MemoryServers::default(), pod_and_service("bank"));
+    let (servers, (pod, service)) = (MemoryServers::default(), pod_and_service("bank"));
     let named = |number: usize| {
         let mut service = Service::clone(&service);
         service.metadata.name = Some(format!("{number:063}"));
         Arc::new(service)
     };
     let services: Vec<_> = (0..4000).map(named).collect();
-    Leader::new(&servers).reconcile(vec![], &services, all_namespaces()).await;
+    Leader::new(&servers).reconcile(vec![pod], &services, all_namespaces()).await;
     assert_eq!(servers.state().claims.len(), services.len());
 }
 

@@ -5,6 +5,8 @@
 //! takes 5 KiB, mostly for unset fields. Changes to other fields do not trigger reconciliation of
 //! the pod.
 
+mod labels;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
@@ -19,9 +21,11 @@ use kube::{
 };
 use lictor_api::{
     contract::{CONSUL_PREFIX, LICTOR_PREFIX},
+    names::fold,
     types::catalog::Locality,
 };
 
+use self::labels::LabelHashes;
 use crate::{
     annotations::remove_consul_keys,
     contract::{REGION_LABEL, ZONE_LABEL},
@@ -40,10 +44,15 @@ pub(super) struct View {
     /// Whether to ignore annotations and labels with Consul's prefix.
     pub(super) ignores_consul: bool,
     pods: ObjectCache<CompactPod>,
-    services: ObjectCache<Arc<Service>>,
+    services: ObjectCache<CachedService>,
+    /// The number of injected pods that each Service selects. Services without any have no entry.
+    selected_pods: BTreeMap<Key, usize>,
+    /// The service names that custom resources configure, as namespace and lowercase name.
+    configured_names: BTreeSet<(String, String)>,
     /// For each namespace, whether it is terminating.
     namespaces: ObjectCache<bool>,
-    nodes: ObjectCache<Option<Locality>>,
+    /// The region and zone labels of each node. Either may be empty.
+    nodes: ObjectCache<Locality>,
     dirty: DirtySet,
 }
 
@@ -57,6 +66,8 @@ struct DirtySet {
     namespaces: BTreeSet<String>,
     all_pods: bool,
     services: BTreeSet<Key>,
+    /// Changed Services, for finding pods that have a Service's name without being selected by it.
+    service_names: BTreeSet<Key>,
     /// Whether the owner of any service name may have changed.
     names: bool,
     deleted_namespaces: BTreeSet<String>,
@@ -80,6 +91,13 @@ struct CompactPod {
     created: i64,
     is_ready: bool,
     is_transparent: bool,
+    labels: LabelHashes,
+}
+
+#[derive(Debug, PartialEq)]
+struct CachedService {
+    service: Arc<Service>,
+    selector: LabelHashes,
 }
 
 impl View {
@@ -106,22 +124,67 @@ impl View {
         let ignores_consul = self.ignores_consul;
         for (key, before) in self.pods.apply(event, |pod| CompactPod::of(pod, ignores_consul)) {
             let now = self.pods.known.get(&key);
-            let was_ready = before.is_some_and(|before| before.is_ready);
+            let was_ready = before.as_ref().is_some_and(|before| before.is_ready);
             let stops = was_ready && now.is_none_or(|now| !now.is_ready);
             let created = now.map_or(0, |now| now.created);
+            self.update_selected_pods(&key, before.as_ref().map(|before| &before.labels));
             self.dirty.pods.insert((if stops { URGENT_SORT_KEY } else { created }, key));
         }
     }
 
-    /// Applies a watch event for Services.
+    /// Updates the counts in `selected_pods` after a change to a pod that had the labels `before`.
+    fn update_selected_pods(&mut self, pod: &Key, before: Option<&LabelHashes>) {
+        let now = self.pods.known.get(pod).map(|pod| &pod.labels);
+        if before == now {
+            return;
+        }
+        for (key, service) in self.services.objects_in_namespace(&pod.0) {
+            let selects = |labels: &LabelHashes| service.selector.selects(labels);
+            let (was_selected, is_selected) =
+                (before.is_some_and(selects), now.is_some_and(selects));
+            if was_selected == is_selected {
+                continue;
+            }
+            let count = self.selected_pods.remove(key).unwrap_or_default();
+            // The first injected pod makes the Service part of the mesh.
+            self.dirty.names |= count == 0;
+            let count = if is_selected { count + 1 } else { count.saturating_sub(1) };
+            if count > 0 {
+                self.selected_pods.insert(key.clone(), count);
+            }
+        }
+    }
+
+    /// Applies a watch event for Services. Queues the pods that the old or new selector matches.
     pub(super) fn service(&mut self, event: Event<Service>) {
         let ignores_consul = self.ignores_consul;
-        let strip = |service| Arc::new(strip_service(service, ignores_consul));
-        for (key, _) in self.services.apply(event, strip) {
+        let strip = |service| CachedService::of(service, ignores_consul);
+        for (key, before) in self.services.apply(event, strip) {
+            let (now, mut count) = (self.services.known.get(&key), 0);
+            for (pod_key, pod) in self.pods.objects_in_namespace(&key.0) {
+                let selects = |service: &CachedService| service.selector.selects(&pod.labels);
+                let is_selected = now.is_some_and(selects);
+                count += usize::from(is_selected);
+                if is_selected || before.as_ref().is_some_and(selects) {
+                    self.dirty.pods.insert((pod.created, pod_key.clone()));
+                }
+            }
+            if count > 0 {
+                self.selected_pods.insert(key.clone(), count);
+            } else {
+                self.selected_pods.remove(&key);
+            }
             self.dirty.names = true;
-            self.dirty.namespaces.insert(key.0.clone());
+            self.dirty.service_names.insert(key.clone());
             self.dirty.services.insert(key);
         }
+    }
+
+    /// Replaces the service names that custom resources configure. Each entry is the resource's
+    /// namespace and the lowercase service name.
+    pub(super) fn set_configured_names(&mut self, names: BTreeSet<(String, String)>) {
+        self.dirty.names |= names != self.configured_names;
+        self.configured_names = names;
     }
 
     /// Applies a watch event for namespaces.
@@ -143,7 +206,7 @@ impl View {
             // A pod may be seen before its node, so reconcile all pods when a node's locality
             // appears or changes. A deleted node leaves the locality of its pods unchanged.
             let now = self.nodes.known.get(&key);
-            self.dirty.all_pods |= now.is_some_and(|now| *now != before.flatten());
+            self.dirty.all_pods |= now.is_some_and(|now| *now != before.unwrap_or_default());
         }
     }
 
@@ -182,6 +245,11 @@ impl View {
         mem::take(&mut self.dirty.names)
     }
 
+    /// Takes the namespace and name of each Service that changed since the previous call.
+    pub(super) fn take_changed_service_names(&mut self) -> BTreeSet<Key> {
+        mem::take(&mut self.dirty.service_names)
+    }
+
     /// Takes the set of deleted namespaces.
     pub(super) fn take_deleted_namespaces(&mut self) -> BTreeSet<String> {
         mem::take(&mut self.dirty.deleted_namespaces)
@@ -191,7 +259,7 @@ impl View {
     pub(super) fn take_services(&mut self) -> Vec<(Key, Option<Arc<Service>>)> {
         let changed = mem::take(&mut self.dirty.services);
         let service = |key: Key| {
-            let service = self.services.known.get(&key).cloned();
+            let service = self.services.known.get(&key).map(|known| Arc::clone(&known.service));
             (key, service)
         };
         changed.into_iter().map(service).collect()
@@ -208,13 +276,28 @@ impl View {
         self.pods.known.values().any(|pod| pod.is_transparent)
     }
 
-    /// Returns the Services of a namespace, by name.
-    pub(super) fn services_in_namespace(&self, namespace: &str) -> Vec<&Service> {
-        self.services.objects_in_namespace(namespace).map(|(_, service)| &**service).collect()
+    /// Returns the Services in a pod's namespace that select the pod or have one of the `names`.
+    pub(super) fn services_for_pod(&self, key: &Key, names: &BTreeSet<&str>) -> Vec<&Service> {
+        let Some(pod) = self.pods.known.get(key) else { return Vec::new() };
+        let selects = |known: &&CachedService| known.selector.selects(&pod.labels);
+        let all = self.services.objects_in_namespace(&key.0).map(|(_, known)| known);
+        let by_name = |name: &&str| self.services.known.get(&(key.0.clone(), (*name).to_owned()));
+        let named = names.iter().filter_map(by_name).filter(|known| !selects(known));
+        all.filter(selects).chain(named).map(|known| &*known.service).collect()
     }
 
     pub(super) fn services(&self) -> impl Iterator<Item = &Arc<Service>> {
-        self.services.known.values()
+        self.services.known.values().map(|known| &known.service)
+    }
+
+    /// Returns whether a Service selects at least one injected pod, in any phase.
+    pub(super) fn selects_injected_pod(&self, service: &Service) -> bool {
+        self.selected_pods.contains_key(&key(service))
+    }
+
+    /// Returns whether a custom resource in `namespace` configures the service `name`.
+    pub(super) fn is_configured(&self, namespace: &str, name: &str) -> bool {
+        self.configured_names.contains(&(namespace.to_owned(), fold(name).into_owned()))
     }
 
     /// Returns whether a namespace exists. A cached pod or Service in the namespace also counts as
@@ -231,9 +314,16 @@ impl View {
         self.namespaces.known.get(&key).is_some_and(|is_terminating| *is_terminating)
     }
 
-    /// Returns the region and zone of a node.
+    /// Returns the region and zone of a node. In Consul, a locality requires a region.
     pub(super) fn locality(&self, node: &str) -> Option<&Locality> {
-        self.nodes.known.get(&(String::new(), node.to_owned()))?.as_ref()
+        let locality = self.nodes.known.get(&(String::new(), node.to_owned()));
+        locality.filter(|locality| !locality.region.is_empty())
+    }
+
+    /// Returns the zone of a node, or an empty string.
+    pub(super) fn zone(&self, node: &str) -> &str {
+        let locality = self.nodes.known.get(&(String::new(), node.to_owned()));
+        locality.map_or("", |locality| locality.zone.as_str())
     }
 }
 
@@ -304,9 +394,18 @@ impl CompactPod {
     fn of(pod: Pod, ignores_consul: bool) -> Self {
         let created = pod.creation_timestamp().map_or(0, |time| time.0.as_second());
         let (is_ready, is_transparent) = (pod::is_ready(&pod), pod::is_transparent(&pod));
+        let labels = LabelHashes::of(pod.labels());
         let pod = strip_pod(pod, ignores_consul);
         let json = serde_json::to_vec(&pod).expect("a pod serializes to JSON");
-        Self { json: json.into(), created, is_ready, is_transparent }
+        Self { json: json.into(), created, is_ready, is_transparent, labels }
+    }
+}
+
+impl CachedService {
+    fn of(service: Service, ignores_consul: bool) -> Self {
+        let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        let selector = selector.map(LabelHashes::of).unwrap_or_default();
+        Self { service: Arc::new(strip_service(service, ignores_consul)), selector }
     }
 }
 
@@ -340,6 +439,7 @@ fn strip_pod(pod: Pod, ignores_consul: bool) -> Pod {
             host_ip: status.host_ip,
             phase: status.phase,
             pod_ip: status.pod_ip,
+            pod_ips: status.pod_ips.filter(|addresses| addresses.len() > 1),
             ..PodStatus::default()
         }
     });
@@ -352,6 +452,7 @@ fn strip_service(service: Service, ignores_consul: bool) -> Service {
         cluster_ips: spec.cluster_ips,
         ports: spec.ports,
         selector: spec.selector,
+        type_: spec.type_,
         ..ServiceSpec::default()
     });
     let mut metadata = strip_meta(service.metadata, ignores_consul);
@@ -381,10 +482,9 @@ fn strip_meta(meta: ObjectMeta, ignores_consul: bool) -> ObjectMeta {
     }
 }
 
-fn locality(node: &PartialObjectMeta<Node>) -> Option<Locality> {
-    let label = |name: &str| node.labels().get(name).cloned();
-    // In Consul, a locality requires a region.
-    Some(Locality { region: label(REGION_LABEL)?, zone: label(ZONE_LABEL).unwrap_or_default() })
+fn locality(node: &PartialObjectMeta<Node>) -> Locality {
+    let label = |name: &str| node.labels().get(name).cloned().unwrap_or_default();
+    Locality { region: label(REGION_LABEL), zone: label(ZONE_LABEL) }
 }
 
 #[cfg(test)]

@@ -6,15 +6,20 @@ use std::{collections::BTreeSet, mem, sync::Arc};
 
 use k8s_openapi::api::core::v1::Service;
 use kube::{Resource as _, ResourceExt as _};
-use lictor_api::types::claim::{EndedPod, MACHINES};
+use lictor_api::{
+    contract::SIDECAR_PROXY_SUFFIX,
+    types::claim::{EndedPod, MACHINES},
+};
 
-use super::{MAX_PODS, PlannedBatch, PodChange, Registrar};
+use super::{MAX_PODS, PlannedBatch, PodChange, RegisteredPod, Registrar};
 use crate::{
     claims,
     controllers::pods::view::{Key, View},
-    plan, pod,
+    plan::{self, InstanceSummary},
+    pod,
     registration::{self, PodContext},
     servers::Servers,
+    sync,
 };
 
 impl<S: Servers> Registrar<'_, S> {
@@ -29,6 +34,7 @@ impl<S: Servers> Registrar<'_, S> {
                 view.mark_all_dirty();
             }
         }
+        self.mark_pods_named_after_changed_services(view);
         for key in view.take_pods(MAX_PODS) {
             self.plan_pod(view, key, &mut planned);
         }
@@ -40,13 +46,47 @@ impl<S: Servers> Registrar<'_, S> {
         planned
     }
 
+    /// Queues the pods that are registered under the name of a changed Service. The existence of
+    /// that Service decides whether a pod that it does not select is an instance.
+    fn mark_pods_named_after_changed_services(&self, view: &mut View) {
+        let changed = view.take_changed_service_names();
+        if changed.is_empty() {
+            return;
+        }
+        let changed: BTreeSet<(&str, &str)> =
+            changed.iter().map(|(namespace, name)| (namespace.as_str(), name.as_str())).collect();
+        let affected = self.pods.iter().filter(|((namespace, _), known)| {
+            known.names().last().is_some_and(|EndedPod { service, .. }| {
+                let names =
+                    [Some(service.as_str()), self.naming.without_suffix(service, namespace)];
+                names
+                    .into_iter()
+                    .flatten()
+                    .any(|name| changed.contains(&(namespace.as_str(), name)))
+            })
+        });
+        view.mark_dirty(affected.map(|(key, _)| key.clone()));
+    }
+
     /// Returns the Kubernetes Services that can make their namespace the owner of a service name.
-    /// Services in namespaces excluded from injection are skipped. They have no mesh pods, and
-    /// would only prevent other namespaces from using the name.
+    /// Only Services that are part of the mesh can. Any other Service would just prevent other
+    /// namespaces from using its name.
     fn naming_services(&self, view: &View) -> Vec<Arc<Service>> {
-        let is_excluded =
-            |service: &Service| self.config.excludes(&service.namespace().unwrap_or_default());
-        view.services().filter(|service| !is_excluded(service)).cloned().collect()
+        let is_in_mesh = |service: &Service| {
+            let Some((name, namespace)) = self.naming.name_and_namespace(service) else {
+                return false;
+            };
+            // Catalog sync usually adds a suffix. The Service then does not use the plain name.
+            let is_synced = || {
+                let synced = sync::synced_name(service, self.config);
+                synced.is_some_and(|synced| synced.eq_ignore_ascii_case(&name))
+            };
+            !self.config.excludes(&namespace)
+                && (view.selects_injected_pod(service)
+                    || view.is_configured(&namespace, &name)
+                    || is_synced())
+        };
+        view.services().filter(|service| is_in_mesh(service)).cloned().collect()
     }
 
     /// Recomputes which namespace owns each service name. Returns the deleted namespaces that the
@@ -70,7 +110,7 @@ impl<S: Servers> Registrar<'_, S> {
         claims.retain(|claim| !gone.contains(&claim.namespace));
         let pods = self.pods.iter().filter(|(key, _)| view.has_namespace(&key.0));
         let registered = pods.flat_map(|(key, known)| {
-            known.names.iter().map(|pod| (pod.service.as_str(), key.0.as_str()))
+            known.names().iter().map(|pod| (pod.service.as_str(), key.0.as_str()))
         });
         self.owners = claims::compute_owners(claims, registered, &services, self.naming);
         gone
@@ -80,10 +120,14 @@ impl<S: Servers> Registrar<'_, S> {
     /// with all other pods is slow, so it is done only after the servers have rejected the pod.
     fn has_id_conflict(&self, key: &Key, uid: &str) -> bool {
         let (suffix, prefix) = (format!("-{uid}"), format!("{}-", key.1));
-        let mut own = self.pods.get(key).into_iter().flat_map(|known| &known.rows);
+        let mut own = self.pods.get(key).into_iter().flat_map(RegisteredPod::rows);
         let others = self.pods.iter().filter(|(other, _)| *other != key);
-        let mut others = others.flat_map(|(_, known)| &known.rows);
-        own.any(|row| row.id.ends_with(&suffix))
+        let mut others = others.flat_map(|(_, known)| known.rows());
+        // An identity-only pod has only the proxy's ID.
+        let has_suffix = |row: &InstanceSummary| {
+            row.id.strip_suffix(SIDECAR_PROXY_SUFFIX).unwrap_or(&row.id).ends_with(&suffix)
+        };
+        own.any(has_suffix)
             || (self.refused.contains_key(key) && others.any(|row| row.id.starts_with(&prefix)))
     }
 
@@ -91,21 +135,25 @@ impl<S: Servers> Registrar<'_, S> {
         let pod = view.get(&key);
         let uid = pod.as_ref().and_then(|pod| pod.uid()).unwrap_or_default();
         let known = self.pods.get(&key);
-        let names = known.map_or(&[][..], |known| known.names.as_slice());
+        let names = known.map(RegisteredPod::names).unwrap_or_default();
         let registered = names.iter().rfind(|name| name.uid == uid);
+        let registered = registered.map(|name| name.service.as_str());
         let has_id_conflict = self.has_id_conflict(&key, &uid);
         let desired = pod.as_ref().map(|pod| {
             let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
+            let related = claims::related_service_names(pod, registered, self.naming);
+            let services = view.services_for_pod(&key, &related);
             let context = PodContext {
-                services: &view.services_in_namespace(&key.0),
+                services: &services,
                 is_terminating: view.is_terminating(&key.0),
                 locality: node.and_then(|node| view.locality(node)),
+                zone: node.map_or("", |node| view.zone(node)),
                 foreign_nodes: &self.foreign_nodes,
                 has_id_conflict,
                 cluster: &self.config.cluster,
                 naming: self.naming,
+                supports_routes: self.supports_routes,
             };
-            let registered = registered.map(|name| name.service.as_str());
             registration::desired_state(pod, registered, context, &mut self.owners)
         });
         let desired = desired.unwrap_or_default();
@@ -117,7 +165,7 @@ impl<S: Servers> Registrar<'_, S> {
         };
         planned.claims.ended.extend(names.iter().filter(has_lost).cloned());
 
-        let rows = known.map_or(&[][..], |known| known.rows.as_slice());
+        let rows = known.map(RegisteredPod::rows).unwrap_or_default();
         let change = plan::change((&key.0, &key.1), desired.wanted, rows);
         if let Some(node) = desired.node
             && plan::node(&node, self.nodes.get(&node.name)).is_some()

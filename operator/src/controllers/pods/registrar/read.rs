@@ -13,7 +13,7 @@ use lictor_api::{
 };
 use tokio::time::Instant;
 
-use super::{MAX_CONCURRENT_NODES, Registrar};
+use super::{MAX_CONCURRENT_NODES, ROUTE_SUPPORT_INTERVAL, Registrar};
 use crate::{
     contract::VIRTUAL_NODE_SUFFIX,
     controllers::{
@@ -49,6 +49,9 @@ impl<S: Servers> Registrar<'_, S> {
             has_former |= self.cache_instances(node, instances?);
             self.stale.remove(node);
         }
+        if is_due || self.route_support_check_at.is_some_and(|at| at <= Instant::now()) {
+            self.check_route_support(view).await;
+        }
         self.has_read_all = is_due;
         if is_due {
             // Renaming the cluster is complete once a full catalog read, other than the first,
@@ -61,6 +64,24 @@ impl<S: Servers> Registrar<'_, S> {
             view.mark_dirty(self.pods.keys().cloned());
         }
         Ok(())
+    }
+
+    /// Asks the servers whether they support routes. A failure keeps the previous answer, because
+    /// pods can be registered with either answer.
+    async fn check_route_support(&mut self, view: &Mutex<View>) {
+        match self.servers.supports_routes().await {
+            Ok(supports_routes) if supports_routes == self.supports_routes => {}
+            Ok(supports_routes) => {
+                self.supports_routes = supports_routes;
+                lock(view).mark_all_dirty();
+            }
+            Err(error) => {
+                let error: &dyn std::error::Error = &error;
+                tracing::debug!(error, "failed to check whether the servers support routes");
+            }
+        }
+        self.route_support_check_at =
+            (!self.supports_routes).then(|| Instant::now() + ROUTE_SUPPORT_INTERVAL);
     }
 
     /// Caches the catalog nodes, separating this cluster's nodes from all others. Returns whether
@@ -84,7 +105,7 @@ impl<S: Servers> Registrar<'_, S> {
         self.foreign_nodes = foreign.chain(self.taken_nodes.iter().cloned()).collect();
         self.stale = self.nodes.keys().cloned().collect();
         for known in self.pods.values_mut() {
-            known.rows.retain(|row| self.nodes.contains_key(&row.node));
+            known.retain_rows(|row| self.nodes.contains_key(&row.node));
         }
         self.former.is_some() && self.nodes.values().any(|node| cluster(node) == self.former)
     }
@@ -93,7 +114,7 @@ impl<S: Servers> Registrar<'_, S> {
     /// this cluster's former name.
     fn cache_instances(&mut self, node: &NodeName, instances: Vec<Instance>) -> bool {
         for known in self.pods.values_mut() {
-            known.rows.retain(|row| row.node != *node);
+            known.retain_rows(|row| row.node != *node);
         }
         let mut has_former = false;
         let is_own = |one: &Instance| plan::is_own(&one.service, |cluster| self.is_own(cluster));
@@ -109,11 +130,13 @@ impl<S: Servers> Registrar<'_, S> {
             let key = (namespace.unwrap_or_default(), pod.unwrap_or_default());
             let known = self.pods.entry(key).or_default();
             let uid = meta(META_POD_UID).unwrap_or_default();
-            let name = EndedPod { service: service.service.to_string(), uid };
-            if service.kind == ServiceKind::Typical && !known.names.contains(&name) {
-                known.names.push(name);
-            }
-            known.rows.push(InstanceSummary::of(&instance));
+            // An identity-only pod has no instance, so the proxy must also provide the name.
+            let name = match service.kind {
+                ServiceKind::ConnectProxy => service.proxy.destination_service_name.clone(),
+                _ => service.service.to_string(),
+            };
+            known.add_name(EndedPod { service: name, uid });
+            known.add_row(InstanceSummary::of(&instance));
         }
         has_former
     }

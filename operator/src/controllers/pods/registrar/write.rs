@@ -58,7 +58,7 @@ impl<S: Servers> Registrar<'_, S> {
             self.write_claims(&planned.claims).await?;
             for key in planned.notices.keys() {
                 if let Some(known) = self.pods.get_mut(key) {
-                    known.names.retain(|name| !planned.claims.ended.contains(name));
+                    known.remove_names(&planned.claims.ended);
                 }
             }
         }
@@ -74,8 +74,7 @@ impl<S: Servers> Registrar<'_, S> {
             self.write_pods(phase, changes, &mut planned.notices).await?;
         }
         for key in planned.notices.keys() {
-            let is_empty = |known: &RegisteredPod| known.rows.is_empty() && known.names.is_empty();
-            if self.pods.get(key).is_some_and(is_empty) {
+            if self.pods.get(key).is_some_and(RegisteredPod::is_empty) {
                 self.pods.remove(key);
             }
         }
@@ -240,10 +239,11 @@ impl<S: Servers> Registrar<'_, S> {
             let known = self.pods.entry(key).or_default();
             let is_gone =
                 |row: &&InstanceSummary| !change.rows.iter().any(|now| now.node == row.node);
-            self.emptied.extend(known.rows.iter().filter(is_gone).map(|row| row.node.clone()));
-            known.rows = change.rows;
-            known.names.retain(|before| !names.contains(before));
-            known.names.extend(names);
+            self.emptied.extend(known.rows().iter().filter(is_gone).map(|row| row.node.clone()));
+            known.set_rows(change.rows);
+            for name in names {
+                known.add_name(name);
+            }
         }
     }
 
@@ -287,7 +287,7 @@ impl<S: Servers> Registrar<'_, S> {
     /// still has an instance on it.
     async fn remove_nodes(&mut self) -> Result<(), ServersError> {
         while let Some(name) = self.emptied.pop_first() {
-            let mut rows = self.pods.values().flat_map(|known| &known.rows);
+            let mut rows = self.pods.values().flat_map(RegisteredPod::rows);
             // Keep a node that is due to be reread, because the retry of a rejected pod may need
             // it.
             let is_used = self.stale.contains(&name) || rows.any(|row| row.node == name);

@@ -71,7 +71,8 @@ fn stripped_pod_has_same_desired_state() {
         "lictor.dev/connect-service": "web", "consul.hashicorp.com/service-tags": "a,b",
         "lictor.dev/connect-service-upstreams": "db:5000",
     });
-    let pod = pod("shop", "a", json!({"metadata": {"annotations": annotations}}));
+    let status = json!({"podIPs": [{"ip": "10.0.0.7"}, {"ip": "fd00::7"}]});
+    let pod = pod("shop", "a", json!({"metadata": {"annotations": annotations}, "status": status}));
     let mut view = View::default();
     view.pod(Event::Apply(pod.clone()));
     let foreign_nodes = BTreeSet::new();
@@ -80,10 +81,12 @@ fn stripped_pod_has_same_desired_state() {
             services: &[],
             is_terminating: false,
             locality: None,
+            zone: "",
             foreign_nodes: &foreign_nodes,
             has_id_conflict: false,
             cluster: "east",
             naming: Naming::Plain,
+            supports_routes: true,
         };
         let desired = desired_state(pod, None, context, &mut Owners::new());
         assert_eq!((desired.services, desired.notices), (vec!["web".to_owned()], vec![]));
@@ -105,12 +108,36 @@ fn drops_consul_annotations_when_configured() {
 }
 
 #[test]
-fn service_change_dirties_pods_in_its_namespace() {
-    let mut view = view(&[("bank", "a"), ("shop", "b"), ("shop", "c")]);
-    let service = json!({"metadata": {"namespace": "shop", "name": "web"}});
-    view.service(Event::Apply(serde_json::from_value(service).unwrap()));
+fn service_change_dirties_pods_that_the_old_or_new_selector_matches() {
+    let mut view = View::default();
+    for (namespace, color) in
+        [("bank", "blue"), ("shop", "blue"), ("shop", "green"), ("shop", "red")]
+    {
+        let labels = json!({"metadata": {"labels": {"app": "web", "color": color}}});
+        view.pod(Event::Apply(pod(namespace, color, labels)));
+    }
+    assert_eq!(view.take_pods(usize::MAX).len(), 4);
+    let service = |color: &str| -> Service {
+        let metadata = json!({"namespace": "shop", "name": "web"});
+        let spec = json!({"selector": {"app": "web", "color": color}});
+        serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap()
+    };
+    view.service(Event::Apply(service("blue")));
     assert!(view.take_owners_changed());
-    assert_eq!(view.take_pods(usize::MAX), [key("shop", "b"), key("shop", "c")]);
+    assert_eq!(view.take_pods(usize::MAX), [key("shop", "blue")]);
+    view.service(Event::Apply(service("green")));
+    assert_eq!(view.take_pods(usize::MAX), [key("shop", "blue"), key("shop", "green")]);
+    view.service(Event::Delete(service("green")));
+    assert_eq!(view.take_pods(usize::MAX), [key("shop", "green")]);
+}
+
+#[test]
+fn zone_needs_no_region() {
+    let mut view = view(&[("shop", "a")]);
+    let node = json!({"metadata": {"name": "k0", "labels": {"topology.kubernetes.io/zone": "1"}}});
+    view.node(Event::Apply(serde_json::from_value(node).unwrap()));
+    assert_eq!(view.take_pods(usize::MAX).len(), 1);
+    assert_eq!((view.zone("k0"), view.locality("k0")), ("1", None));
 }
 
 #[test]

@@ -1,0 +1,99 @@
+//! Decides which service names a pod has, and whether it is an instance of those services.
+//!
+//! The name is the pod's identity in certificates and intentions. Being an instance is separate:
+//! only instances appear in DNS and receive connections from explicit upstreams.
+
+use k8s_openapi::api::core::v1::{Pod, Service};
+use kube::ResourceExt as _;
+
+use crate::{
+    claims::{self, ClaimError, Name, Naming, Owners},
+    contract::APP_NAME_LABEL,
+    pod,
+};
+
+/// The relation of a pod to the service whose name it has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Instance,
+    /// The pod makes calls under the name, but is not an endpoint of the service.
+    IdentityOnly,
+}
+
+/// The service names of a pod, and the inputs that decide whether it may use them.
+pub(super) struct Identity<'a> {
+    pod: &'a Pod,
+    services: &'a [&'a Service],
+    naming: Naming,
+    /// The name that the pod is registered under, if its namespace still owns that name.
+    held_name: Option<&'a str>,
+    /// The Services that select the pod, without ignored Services.
+    pub(super) selecting: Vec<&'a Service>,
+    pub(super) names: Vec<Name>,
+}
+
+impl<'a> Identity<'a> {
+    pub(super) fn of(
+        pod: &'a Pod,
+        held_name: Option<&'a str>,
+        services: &'a [&'a Service],
+        naming: Naming,
+    ) -> Self {
+        let selecting = claims::selecting_services(pod, services.iter().copied());
+        let mut names = claims::names(pod, &selecting, naming);
+        // Intentions refer to the current name, so losing a Service must not rename the pod.
+        if let (Some(held_name), [name]) = (held_name, &mut names[..])
+            && selecting.is_empty()
+            && claims::annotated_name(pod).is_none()
+        {
+            held_name.clone_into(&mut name.service);
+        }
+        Self { pod, services, naming, held_name, selecting, names }
+    }
+
+    /// Returns the pod's role under `name`, or the reason why the pod may not use that name.
+    pub(super) fn role(&self, name: &Name, owners: &Owners) -> Result<Role, ClaimError> {
+        let checked = claims::check_claim(self.pod, name, &self.selecting, owners, self.naming);
+        if self.names.len() > 1 {
+            return checked.map(|()| Role::Instance);
+        }
+        match checked {
+            Ok(()) if !self.selecting.is_empty() => Ok(Role::Instance),
+            Ok(()) => Ok(self.role_without_service(&name.service)),
+            Err(_) if self.held_name == Some(name.service.as_str()) => Ok(Role::IdentityOnly),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the pod's role in its existing registration as `registered`, or `None` if it may not
+    /// keep that registration. The names of a multi-service pod are fixed, so only a single-service
+    /// pod can be registered under a name that differs from [`Self::names`].
+    pub(super) fn registered_role(&self, registered: &str, owners: &Owners) -> Option<Role> {
+        if let [name] = &self.names[..] {
+            let name = Name { service: registered.to_owned(), ..name.clone() };
+            return self.role(&name, owners).ok();
+        }
+        self.names.iter().all(|name| self.role(name, owners).is_ok()).then_some(Role::Instance)
+    }
+
+    /// Returns the role of a single-service pod that no Service selects.
+    fn role_without_service(&self, service: &str) -> Role {
+        let (pod, namespace) = (self.pod, self.pod.namespace().unwrap_or_default());
+        let gives = |name: &str| self.naming.gives(name, &namespace, service);
+        // If a Service has the name, its selector alone decides which pods are instances.
+        let has_service = self.services.iter().any(|other| {
+            gives(&other.name_any())
+                && self.naming.name_and_namespace(other).is_some_and(|(_, of)| of == namespace)
+        });
+        let is_workload = pod::workloads(pod).into_iter().any(gives) || gives(&pod.name_any());
+        // Charts put the same label on an application and on its workers, which have no port.
+        let is_labeled_server = pod.labels().get(APP_NAME_LABEL).is_some_and(|label| gives(label))
+            && !pod::service_ports(pod, None).is_empty();
+        let is_named = is_workload || is_labeled_server || claims::annotated_name(pod).is_some();
+        if is_named && !has_service && !pod::belongs_to_job(pod) {
+            Role::Instance
+        } else {
+            Role::IdentityOnly
+        }
+    }
+}

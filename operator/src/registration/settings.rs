@@ -1,0 +1,49 @@
+//! Computes the [`PodSettings`] of a pod's proxies.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{Pod, Service};
+use kube::ResourceExt as _;
+use lictor_api::types::kubernetes::PodSettings;
+
+use crate::{annotations, claims, contract::SERVICE_PORT, pod};
+
+/// Maximum length of [`PodSettings::service_ports`]. The sidecar reaches further ports only at the
+/// pod's IP address.
+const MAX_SERVICE_PORTS: usize = 1000;
+
+/// Returns the settings of the proxy for the pod's service at `index`. The pod has `count`
+/// services, and runs in `zone`.
+pub(super) fn pod_settings(
+    pod: &Pod,
+    services: &[&Service],
+    zone: &str,
+    index: usize,
+    count: usize,
+) -> PodSettings {
+    let listed = |index| Some(pod::port_at_index(pod, index)?.port);
+    let own_port = listed(index);
+    let foreign_ports: BTreeSet<u16> =
+        (0..count).filter_map(listed).filter(|port| Some(*port) != own_port).collect();
+    // All ports that a multi-service pod does not list belong to its first service.
+    let ports =
+        if index == 0 { named_ports(pod, services) } else { own_port.into_iter().collect() };
+    PodSettings {
+        transparent: pod::is_transparent(pod),
+        second_address: pod::second_address(pod),
+        node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()).unwrap_or_default(),
+        zone: zone.to_owned(),
+        service_ports: ports.difference(&foreign_ports).copied().take(MAX_SERVICE_PORTS).collect(),
+        foreign_ports: foreign_ports.into_iter().collect(),
+    }
+}
+
+/// Returns the ports that the pod's annotation or a Service names. Ignored Services count, because
+/// they give the pod no name but still route connections to it.
+fn named_ports(pod: &Pod, services: &[&Service]) -> BTreeSet<u16> {
+    let selecting = services.iter().filter(|service| claims::matches_selector(service, pod));
+    let targeted = selecting.flat_map(|service| pod::target_ports(pod, service));
+    let annotated = annotations::list(pod.annotations(), SERVICE_PORT).into_iter();
+    let annotated = annotated.take(pod::MAX_PORTS).filter_map(|port| pod::resolve_port(pod, port));
+    targeted.chain(annotated).collect()
+}

@@ -1,0 +1,133 @@
+//! Tests of identity-only pods, and of the settings that are stored with each proxy.
+
+use lictor_api::{types::kubernetes::is_identity_only, wire};
+
+use super::*;
+use crate::plan::InstanceSummary;
+
+/// Returns a pod with the ServiceAccount `web` that the Service `web` does not select.
+fn unselected_pod(kind: &str, workload: &str, extra: Value) -> Arc<Pod> {
+    let owner =
+        json!({"apiVersion": "v1", "uid": "u", "controller": true, "kind": kind, "name": workload});
+    let mut patch = json!({
+        "metadata": {"labels": {"app": "other"}, "ownerReferences": [owner]},
+        "spec": {"serviceAccountName": "web"},
+    });
+    json_patch::merge(&mut patch, &extra);
+    pod("x", "shop", patch)
+}
+
+/// Returns the pod's service name, and whether the pod is registered as identity-only.
+fn name_and_form(desired: DesiredState) -> (String, bool) {
+    assert_eq!(desired.notices, []);
+    let DesiredInstances::Instances(instances) = desired.wanted else { panic!("not registered") };
+    let proxy = instances.last().unwrap();
+    let is_only_proxy = is_identity_only(&proxy.service);
+    assert_eq!(instances.len(), if is_only_proxy { 1 } else { 2 });
+    assert_eq!(proxy.check.status == CheckStatus::Critical, is_only_proxy);
+    (proxy.service.proxy.destination_service_name.clone(), is_only_proxy)
+}
+
+fn settings(desired: DesiredState) -> Vec<PodSettings> {
+    let DesiredInstances::Instances(instances) = desired.wanted else { panic!("not registered") };
+    instances.iter().filter_map(|instance| PodSettings::of(&instance.service)).collect()
+}
+
+#[test]
+fn unselected_pod_is_an_instance_only_under_its_own_name_and_without_a_service() {
+    let labeled = json!({"metadata": {"labels": {"app.kubernetes.io/name": "web"}}});
+    let annotated = json!({"metadata": {"annotations": {"lictor.dev/connect-service": "web"}}});
+    let mut worker = labeled.clone();
+    worker["spec"] = json!({"containers": [{"name": "app"}]});
+    for (kind, workload, extra, expected) in [
+        ("StatefulSet", "web", json!({}), false),
+        ("StatefulSet", "web-v2", labeled, false),
+        ("StatefulSet", "web-v2", annotated.clone(), false),
+        ("StatefulSet", "mailer", json!({}), true),
+        ("StatefulSet", "mailer", worker, true),
+        ("Job", "web-migrate", json!({}), true),
+        ("Job", "web-migrate", annotated, true),
+        ("Job", "web", json!({}), true),
+    ] {
+        let pod = unselected_pod(kind, workload, extra.clone());
+        let form =
+            |services: &[Arc<Service>]| name_and_form(desired_with_services(&pod, None, services));
+        assert_eq!(form(&[]), ("web".to_owned(), expected), "{kind} {workload} {extra}");
+        assert_eq!(form(&[service("shop")]), ("web".to_owned(), true), "{kind} {workload} {extra}");
+    }
+}
+
+#[test]
+fn deselected_pod_keeps_its_name_while_its_namespace_owns_it() {
+    let annotation = json!({"lictor.dev/connect-service": "web"});
+    for (account, annotations) in
+        [("default", json!({})), ("runner", json!({})), ("default", annotation)]
+    {
+        let extra = json!({
+            "metadata": {"annotations": annotations}, "spec": {"serviceAccountName": account},
+        });
+        let pod = unselected_pod("StatefulSet", "blue", extra);
+        let desired = desired_with_services(&pod, Some("web"), &[service("shop")]);
+        assert_eq!(name_and_form(desired), ("web".to_owned(), true), "{account}");
+        let desired = desired_with_services(&pod, Some("web"), &[service("bank")]);
+        assert!(!desired.services.contains(&"web".to_owned()), "{account}");
+        assert!(!matches!(desired.wanted, DesiredInstances::Same(_)), "{account}");
+    }
+}
+
+#[test]
+fn deselected_pod_with_an_invalid_edit_gets_no_traffic() {
+    let extra = json!({"metadata": {"annotations": {"lictor.dev/connect-service-port": "nosuch"}}});
+    let pod = unselected_pod("StatefulSet", "web", extra);
+    let desired = desired_with_default_services(&pod, Some("web"));
+    assert_eq!(desired.wanted, DesiredInstances::Same(CheckStatus::Critical));
+}
+
+#[test]
+fn settings_list_the_ports_of_all_selecting_services() {
+    let extra = json!({
+        "metadata": {"annotations": {"lictor.dev/connect-service-port": "7000"}},
+        "spec": {"initContainers": [{"name": "lictor-redirect"}]},
+        "status": {"podIPs": [{"ip": "10.0.0.7"}, {"ip": "fd00::7"}]},
+    });
+    let ignored: Service = serde_json::from_value(json!({
+        "metadata": {
+            "name": "stats", "namespace": "shop", "labels": {"lictor.dev/service-ignore": "true"},
+        },
+        "spec": {
+            "selector": {"app": "web"}, "ports": [{"port": 9090}, {"port": 53, "protocol": "UDP"}],
+        },
+    }))
+    .unwrap();
+    let (web, nodes) = (service("shop"), BTreeSet::new());
+    let services = [&*web, &ignored];
+    let context = PodContext { zone: "eu-1", ..context(&services, &nodes) };
+    let desired = desired_state(&pod("web-0", "shop", extra), None, context, &mut Owners::new());
+    let expected = PodSettings {
+        transparent: true,
+        second_address: Some("fd00::7".parse().unwrap()),
+        node: "k0".to_owned(),
+        zone: "eu-1".to_owned(),
+        service_ports: vec![7000, 8080, 9090],
+        foreign_ports: Vec::new(),
+    };
+    assert_eq!(settings(desired), [expected]);
+}
+
+#[test]
+fn each_proxy_of_a_multi_service_pod_excludes_the_other_ports() {
+    let (pod, services) = multi_service_pod(json!({}));
+    let found = settings(desired_with_services(&pod, None, &services));
+    let ports: Vec<_> =
+        found.into_iter().map(|one| (one.service_ports, one.foreign_ports)).collect();
+    assert_eq!(ports, [(vec![8080], vec![9090]), (vec![9090], vec![8080])]);
+}
+
+#[test]
+fn summary_is_equal_after_the_servers_decode_the_registration() {
+    let [_, proxy] =
+        instances(desired_with_default_services(&pod("web-0", "shop", json!({})), None));
+    let service = wire::from_slice(&serde_json::to_vec(&proxy.service).unwrap()).unwrap();
+    let decoded = Instance { service, check: proxy.check.clone() };
+    assert_eq!(InstanceSummary::of(&decoded), InstanceSummary::of(&proxy));
+}
