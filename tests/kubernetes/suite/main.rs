@@ -120,6 +120,7 @@ const PHASES: &[Phase] = &[
                 "an invalid upstream edit keeps the previous upstreams",
             workloads::sidecar_ends_last => "a terminating pod keeps its upstreams until it exits",
             workloads::jobs_complete => "Jobs with an upstream complete",
+            identity::shared_account_gives_no_dns_record => "a shared account gives no DNS record",
             dns::killed_pod_leaves => "a killed pod leaves the catalog",
         ],
         sequence![
