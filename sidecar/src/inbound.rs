@@ -1,5 +1,5 @@
 //! Proxies connections from the mesh to the application. Verifies the client certificate, checks
-//! intentions, and connects to the application's local port.
+//! intentions, and connects to the port of the application that the client asked for.
 //!
 //! INVARIANT: unauthenticated peers can hold only limited resources, in total and per address, so
 //! one peer cannot block the listener.
@@ -21,34 +21,35 @@
 //! certificate may come from a root CA that is about to be removed, and that removal would reset
 //! any stream on the old connection.
 
+mod application;
 mod circuit_breaker;
 pub(crate) mod expose;
+pub(crate) mod plaintext;
 
 use std::{
     fmt::Display,
     io,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
+    sync::Arc,
+    time::Duration,
 };
 
-use lictor_api::{SpiffeId, error::chain, pod::PodId};
+use lictor_api::{SpiffeId, pod::PodId};
 use lictor_copy::{Group, TlsStream, bidirectional};
 use lictor_runtime::accept::{ConnectionLimiter, Slot, WhenFull};
 use rustls_pki_types::CertificateDer;
 use socket2::SockRef;
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
 
-use self::circuit_breaker::AppCircuitBreaker;
+use self::application::Application;
 use crate::{
     access_log::Record,
     config::Limits,
     control::state::{State, wait_until_set},
     net::{
-        count::ConnectionCounter,
+        count::{ConnectionCounter, ConnectionGuard},
         drain::Drain,
         listener::{Accepted, prepare, prepare_accepted, reset},
-        unix,
     },
     outcome::{Class, Outcome, Side},
     policy::{Denied, Policy},
@@ -65,9 +66,6 @@ use crate::{
     },
 };
 
-/// Timeout for connecting to the local application, unless the proxy's registration sets
-/// `local_connect_timeout_ms`.
-const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Default idle timeout. Envoy uses the same value for TCP.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -98,10 +96,7 @@ pub(crate) struct Inbound {
     /// Counts the open connections to the local application.
     open: ConnectionCounter,
     group: Group,
-    /// Address of the local application. `None` uses the address in the proxy's service
-    /// registration.
-    local_app: Option<SocketAddr>,
-    breaker: Mutex<AppCircuitBreaker>,
+    application: Application,
 }
 
 /// An inbound connection whose client has been authenticated. It is always boxed, because an async
@@ -115,6 +110,8 @@ struct AuthenticatedClient {
     /// Whether the client asked for a single-use or a reusable connection. `None` if the client
     /// does not speak the sidecar protocol `mesh/1`.
     opened: Option<Stream>,
+    /// The application port of the current stream. `None` is the default port.
+    port: Option<u16>,
     slot: Option<Slot>,
 }
 
@@ -134,8 +131,9 @@ impl Inbound {
             limits.max_connections.div_ceil(8),
             MAX_IDLE_PER_SOURCE,
         );
-        let (open, group, breaker) = (ConnectionCounter::new(), Group::unique(), Mutex::default());
-        Self { state, limits, drain, slots, handshakes, idle, open, group, local_app, breaker }
+        let (open, group) = (ConnectionCounter::new(), Group::unique());
+        let application = Application::new(Arc::clone(&state), local_app);
+        Self { state, limits, drain, slots, handshakes, idle, open, group, application }
     }
 
     /// Serves one accepted TLS connection. Each application connection that it carries gets its own
@@ -182,7 +180,7 @@ impl Inbound {
 
     /// Authorizes a client's stream and copies until both directions have ended.
     async fn proxy(&self, client: &mut AuthenticatedClient, record: &mut Record) -> Outcome {
-        let AuthenticatedClient { stream, id, peer, opened, slot, .. } = client;
+        let AuthenticatedClient { stream, id, peer, opened, port, slot, .. } = client;
         let is_framed = opened.is_some();
         let forwarded = async {
             if slot.is_none() {
@@ -191,15 +189,8 @@ impl Inbound {
             let (source, pod) = (id.service_name().unwrap_or_default(), peer.pod());
             let mut policy = self.state.policy.subscribe();
             self.wait_and_authorize(source, pod, &mut policy).await?;
-            let Some(_counted) = self.open.add(self.max_connections()) else {
-                let reason = "the service's max_inbound_connections limit is reached";
-                return Err(Outcome::because(Class::TooMany, reason));
-            };
-            self.group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
-            let mut application = Box::pin(self.dial_application(record)).await?;
-            // With zero linger, dropping the socket after an error sends a reset instead of a clean
-            // close. The call fails only on a closed socket.
-            drop(application.set_zero_linger());
+            let _counted = self.admit()?;
+            let mut application = Box::pin(self.application.connect(*port, record)).await?;
             if is_framed {
                 let sent = send_response_frame(stream, Answer::Ok).await;
                 sent.map_err(|error| Outcome::because(Class::Reset, error))?;
@@ -244,6 +235,16 @@ impl Inbound {
         }
     }
 
+    /// Counts a connection to the application, unless a connection or memory limit is reached.
+    fn admit(&self) -> Result<ConnectionGuard<'_>, Outcome> {
+        let Some(counted) = self.open.add(self.max_connections()) else {
+            let reason = "the service's max_inbound_connections limit is reached";
+            return Err(Outcome::because(Class::TooMany, reason));
+        };
+        self.group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
+        Ok(counted)
+    }
+
     /// Keeps a TLS connection open for reuse after its application connection has closed cleanly.
     /// Returns the connection once the client starts using it again. Closes it and returns `None`
     /// after a timeout, or if it may not be reused.
@@ -274,7 +275,8 @@ impl Inbound {
             now.as_ref().is_some_and(|now| Arc::ptr_eq(now, &client.identity))
         };
         match frame {
-            Some(Ok(Frame::Open(Stream::Reusable))) if is_current && client.peer.is_valid() => {
+            Some(Ok(Frame::Open(Stream::Reusable, port))) if is_current && client.peer.is_valid() => {
+                client.port = port.number();
                 client.slot =
                     client.slot.take().or_else(|| self.slots.try_take_connection_slot(from));
                 Some(client)
@@ -324,16 +326,18 @@ impl Inbound {
             };
         let (id, peer) = identify_client(chain, &identity)?;
         record.identity = Some(id.clone());
-        let opened = match first {
-            None => None,
-            Some(Frame::Open(opened @ (Stream::Single | Stream::Reusable))) => Some(opened),
+        let (opened, port) = match first {
+            None => (None, None),
+            Some(Frame::Open(opened @ (Stream::Single | Stream::Reusable), port)) => {
+                (Some(opened), port.number())
+            }
             Some(_) => {
                 drop(send_response_frame(&mut stream, Answer::Unsupported).await);
                 let reason = "the client requested an unsupported stream type";
                 return Err(Outcome::because(Class::HandshakeFailed, reason));
             }
         };
-        Ok(Box::new(AuthenticatedClient { stream, id, peer, identity, opened, slot }))
+        Ok(Box::new(AuthenticatedClient { stream, id, peer, identity, opened, port, slot }))
     }
 
     /// Returns the registered `handshake_timeout_ms`, or this sidecar's own limit.
@@ -380,67 +384,6 @@ impl Inbound {
         let admitted = authorize_client(policy.as_deref(), source, pod);
         admitted.map_err(|denied| Outcome::because(Class::Denied, denied))
     }
-
-    /// Connects to the application within the local connect timeout.
-    async fn dial_application(&self, record: &mut Record) -> Result<TcpStream, Outcome> {
-        let proxy = self.state.snapshot.borrow().proxy.clone();
-        if let Some(proxy) = &proxy {
-            record.service.clone_from(&proxy.service);
-        }
-        let configured = proxy.as_ref().map_or(0, |proxy| proxy.local_connect_timeout_ms);
-        let limit = match configured {
-            0 => LOCAL_CONNECT_TIMEOUT,
-            millis => Duration::from_millis(millis.into()),
-        };
-        let (host, port) = match (self.local_app, &proxy) {
-            (Some(address), _) => (address.ip().to_string(), address.port()),
-            (None, Some(proxy)) if !proxy.local_socket_path.is_empty() => {
-                (proxy.local_socket_path.clone(), 0)
-            }
-            (None, Some(proxy)) if proxy.local_port != 0 => {
-                let host = match proxy.local_address.as_str() {
-                    "" => "127.0.0.1",
-                    host => host,
-                };
-                (host.to_owned(), u16::try_from(proxy.local_port).unwrap_or_default())
-            }
-            _ => {
-                return Err(Outcome::because(
-                    Class::NotReady,
-                    "the application's port is not known",
-                ));
-            }
-        };
-        let is_socket = host.starts_with('/');
-        let failed = |reason: &str| {
-            let at = if is_socket { host.clone() } else { format!("{host}:{port}") };
-            Outcome::because(Class::DialFailed, format_args!("dialing {at}: {reason}"))
-        };
-        let began = Instant::now();
-        if !self.lock_circuit_breaker().allows_dial(began) {
-            return Err(failed("skipped because a recent attempt timed out"));
-        }
-        let dialing = async {
-            match is_socket {
-                true => unix::connect(&host).await.map_err(Into::into),
-                false => self.state.dns.dial(&host, port).await,
-            }
-        };
-        let dialed = timeout(limit, dialing).await;
-        match &dialed {
-            Ok(_) => self.lock_circuit_breaker().record_response(Instant::now()),
-            Err(_) => self.lock_circuit_breaker().record_timeout(began, Instant::now()),
-        }
-        let dialed = dialed.map_err(|_| failed(&format!("no response within {limit:?}")))?;
-        let stream = dialed.map_err(|error| failed(&chain(&error)))?;
-        prepare(&stream).map_err(|error| failed(&chain(&error)))?;
-        record.dst_addr = stream.peer_addr().ok();
-        Ok(stream)
-    }
-
-    fn lock_circuit_breaker(&self) -> MutexGuard<'_, AppCircuitBreaker> {
-        self.breaker.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Completes the TLS handshake. If the client speaks the sidecar protocol `mesh/1`, also reads the
@@ -454,7 +397,7 @@ async fn accept_tls_connection(
         return Ok((secured, None));
     }
     let first = FirstFrameReader::default().receive(&mut secured.stream).await?;
-    if first == Frame::Open(Stream::Reusable) {
+    if matches!(first, Frame::Open(Stream::Reusable, _)) {
         secured.stream.begin(true);
     }
     Ok((secured, Some(first)))

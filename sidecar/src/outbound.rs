@@ -10,16 +10,24 @@
 //! resets both sides, and so does the removal of the peer's root certificate. After a clean close,
 //! the TLS connection to the instance returns to the pool.
 
+mod destination;
+mod passthrough;
 pub(crate) mod redirected;
 mod replay;
+mod routes;
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use lictor_copy::{Group, bidirectional};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
-use self::replay::ReplayBuffer;
+pub(crate) use self::destination::Destination;
+use self::{destination::EndpointChooser, replay::ReplayBuffer};
 use crate::{
     access_log::Record,
     config::Limits,
@@ -40,36 +48,22 @@ pub(crate) struct Outbound {
     drain: Drain,
     open: ConnectionCounter,
     group: Group,
+    chooser: EndpointChooser,
 }
 
-/// The destination of an outbound connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Destination {
-    /// Any instance of the upstream.
-    Any,
-    /// The instance at this address.
-    Instance(IpAddr),
-    /// The upstream has just lost its last instance. Wait for a new instance. If none appears in
-    /// time, connect to the address that the application dialed.
-    Next,
-    /// The address that the application dialed before the kernel redirected the connection. The
-    /// connection bypasses the mesh.
-    Original,
-}
-
-impl Destination {
-    fn instance_address(self) -> Option<IpAddr> {
-        match self {
-            Self::Instance(address) => Some(address),
-            Self::Any | Self::Next | Self::Original => None,
-        }
-    }
+/// The reason why a connection does not go through the mesh.
+enum NotEstablished {
+    Failed(Outcome),
+    /// The pod at this address has a sidecar that cannot reach the port. Holds the bytes that were
+    /// already read from the application.
+    NoTargetPorts(SocketAddr, Vec<u8>),
 }
 
 impl Outbound {
     pub(crate) fn new(service: &str, state: Arc<State>, limits: Limits, drain: Drain) -> Self {
         let cluster = ClusterHandle::new(service, state, limits);
-        Self { cluster, drain, open: ConnectionCounter::new(), group: Group::unique() }
+        let (open, chooser) = (ConnectionCounter::new(), EndpointChooser::default());
+        Self { cluster, drain, open, group: Group::unique(), chooser }
     }
 
     /// Proxies one accepted connection and records its outcome.
@@ -115,18 +109,31 @@ impl Outbound {
         // With zero linger, dropping the socket after an error sends a reset instead of a clean
         // close. The call fails only on a closed socket.
         drop(application.set_zero_linger());
-        let bypasses_mesh = match destination {
-            Destination::Original => true,
-            Destination::Next => !Box::pin(self.cluster.wait_for_instance()).await,
-            Destination::Any | Destination::Instance(_) => false,
+        let destination = match self.resolve(destination).await {
+            Destination::Outside(to) | Destination::Plaintext(to) => {
+                return Box::pin(self.pass_through(application, to, &[], record)).await;
+            }
+            Destination::NotRedirected => {
+                let reason = "this port accepts only connections that the kernel redirected";
+                return Outcome::because(Class::Unsupported, reason);
+            }
+            Destination::UnknownPort(to) => {
+                record.dst_addr = Some(to);
+                let reason = format_args!("the Service at {} has no TCP port {}", to.ip(), to.port());
+                return Outcome::because(Class::NoEndpoints, reason);
+            }
+            in_mesh => in_mesh,
         };
-        if bypasses_mesh {
-            return Box::pin(self.pass_through(application, record)).await;
-        }
         let found = Box::pin(self.connect_to_instance(application, record, destination)).await;
         let (mut upstream, attempt) = match found {
             Ok(established) => established,
-            Err(outcome) => return outcome,
+            Err(NotEstablished::Failed(outcome)) => return outcome,
+            // COMPAT: an older caller reaches this port without mTLS, so upgrading the caller must
+            // not break the connection. A transparent pod refuses it.
+            Err(NotEstablished::NoTargetPorts(to, early_data)) => {
+                record.identity = None;
+                return Box::pin(self.pass_through(application, to, &early_data, record)).await;
+            }
         };
         let copied = tokio::select! {
             // Poll the trust check first, so that no more bytes are copied after the peer's root CA
@@ -154,6 +161,21 @@ impl Outbound {
         }
     }
 
+    /// Waits for an upstream that has lost its last instance, and applies the settings of a
+    /// Kubernetes Service to the choice of an endpoint.
+    async fn resolve(&self, destination: Destination) -> Destination {
+        match destination {
+            Destination::Next(dialed) if !Box::pin(self.cluster.wait_for_instance()).await => {
+                Destination::Outside(dialed)
+            }
+            Destination::Any | Destination::Next(_) => match self.cluster.target() {
+                Some(target) => self.chooser.choose(&target, Instant::now(), &mut rand::rng()),
+                None => Destination::Any,
+            },
+            other => other,
+        }
+    }
+
     /// Connects to an instance of the upstream, and forwards the bytes that the application has
     /// sent in the meantime.
     async fn connect_to_instance(
@@ -161,10 +183,19 @@ impl Outbound {
         application: &TcpStream,
         record: &mut Record,
         destination: Destination,
-    ) -> Result<EstablishedStream, Outcome> {
-        let (only, mut replay) = (destination.instance_address(), ReplayBuffer::new(application));
-        let established = upstream::connect(&self.cluster, only, &mut replay, record).await?;
-        *record.bytes.sent.get_mut() += replay.early_data_len();
+    ) -> Result<EstablishedStream, NotEstablished> {
+        let (only, pod_port) = match destination {
+            Destination::Instance(address) => (Some(address), None),
+            Destination::Pod(to) => (Some(to.ip()), Some(to.port())),
+            _ => (None, None),
+        };
+        let mut replay = ReplayBuffer::new(application, pod_port);
+        let found = upstream::connect(&self.cluster, only, &mut replay, record).await;
+        let established = found.map_err(|outcome| match replay.unsupported_target {
+            Some(to) => NotEstablished::NoTargetPorts(to, replay.early_data().to_vec()),
+            None => NotEstablished::Failed(outcome),
+        })?;
+        *record.bytes.sent.get_mut() += replay.early_data().len() as u64;
         Ok(established)
     }
 }

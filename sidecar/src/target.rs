@@ -4,6 +4,7 @@ use std::{
     fmt,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
+    sync::Arc,
     time::Duration,
 };
 
@@ -40,6 +41,11 @@ pub struct Target {
     /// Whether, with transparent proxying, the application may reach a specific instance by
     /// connecting to that instance's own IP address.
     pub dialed_directly: bool,
+    /// Set if the upstream is one port of a Kubernetes Service.
+    pub service_port: Option<ServicePort>,
+    /// Whether `endpoints` lists all pods of the service. With transparent proxying, a connection
+    /// to a pod's address goes to the same port of that pod.
+    pub routes_pod_addresses: bool,
     /// Timeout for connecting to one endpoint. `None` uses the sidecar's `connect_timeout`.
     pub connect_timeout: Option<Duration>,
     /// Maximum number of concurrent connections. With `None`, only the sidecar's limit applies.
@@ -50,6 +56,19 @@ pub struct Target {
     pub unsupported: Option<String>,
     /// Healthy instances.
     pub endpoints: Vec<Endpoint>,
+}
+
+/// One port of a Kubernetes Service, which transparent proxying routes to an upstream.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ServicePort {
+    pub addresses: Vec<IpAddr>,
+    pub port: u16,
+    /// False for external addresses, whose other ports may belong to other programs.
+    pub is_cluster_ip: bool,
+    /// Endpoints without a sidecar.
+    pub plaintext_endpoints: Vec<SocketAddr>,
+    /// If set, connections go to the same endpoint until this long has passed without one.
+    pub affinity: Option<Duration>,
 }
 
 /// Outlier detection settings: when a failing endpoint is ejected, and for how long.
@@ -74,6 +93,23 @@ pub struct Endpoint {
     pub spiffe_id: SpiffeId,
     /// Relative share of connections. An endpoint with weight 0 gets none.
     pub weight: u32,
+    /// Set in upstreams for Kubernetes Services and pod addresses.
+    pub pod: Option<Arc<PodEndpoint>>,
+}
+
+/// The ports and addresses of an endpoint's pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PodEndpoint {
+    /// The application port to request, unless the application dialed the pod's own address.
+    pub target_port: Option<u16>,
+    /// The application port that the endpoint uses if no port is requested.
+    pub default_port: u16,
+    /// Whether the pod's other ports belong to another endpoint.
+    pub default_port_only: bool,
+    /// The second IP address of a dual-stack pod.
+    pub second_address: Option<IpAddr>,
+    /// The identity that a renamed pod presents until it has a new certificate.
+    pub former_id: Option<Box<SpiffeId>>,
 }
 
 impl Bind {
@@ -101,6 +137,13 @@ impl fmt::Display for Bind {
     }
 }
 
+impl Endpoint {
+    /// Returns an endpoint with weight 1 that is reached at its default port.
+    pub fn new(host: String, port: u16, spiffe_id: SpiffeId) -> Self {
+        Self { host, port, spiffe_id, weight: 1, pod: None }
+    }
+}
+
 impl Default for Ejection {
     fn default() -> Self {
         Self { failures: 1, pause: Duration::from_secs(1), max_percent: 50 }
@@ -115,6 +158,8 @@ impl Target {
             bind,
             virtual_addresses: Vec::new(),
             dialed_directly: false,
+            service_port: None,
+            routes_pod_addresses: false,
             connect_timeout: None,
             max_connections: None,
             ejection: Ejection::default(),

@@ -20,8 +20,9 @@ pub mod v1 {
 /// The protocol version sent with every request.
 ///
 /// A version 1 sidecar requires every upstream to have a listening port or socket. Upstreams for
-/// transparent proxying have neither, so servers do not send them to such a sidecar.
-pub const PROTOCOL_VERSION: u32 = 2;
+/// transparent proxying have neither, so servers do not send them to such a sidecar. Version 3
+/// adds upstreams for the ports of Kubernetes Services and for pod addresses.
+pub const PROTOCOL_VERSION: u32 = 3;
 
 /// gRPC metadata key of a Kubernetes token: `authorization: Bearer <token>`.
 pub const AUTHORIZATION: &str = "authorization";

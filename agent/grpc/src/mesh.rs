@@ -149,7 +149,7 @@ impl mesh_server::Mesh for Mesh {
             shutdown: self.shutdown.clone(),
             target,
             upstreams: request.upstreams,
-            supports_transparent: request.protocol_version > 1,
+            protocol_version: request.protocol_version,
             encoder: DeltaEncoder::default(),
             not_before: Instant::now(),
             _slot: slot,
@@ -178,8 +178,8 @@ struct Watch {
     shutdown: CancellationToken,
     target: Target,
     upstreams: Vec<UpstreamRequest>,
-    /// Whether the client supports transparent proxy mode.
-    supports_transparent: bool,
+    /// The version of the mesh protocol that the client supports.
+    protocol_version: u32,
     encoder: DeltaEncoder<RandomState>,
     not_before: Instant,
     _slot: Slot,
@@ -270,7 +270,8 @@ impl Watch {
             default_allow: config.connect.default_allow,
             upstreams: &self.upstreams,
             find_query: &find_query,
-            supports_transparent: self.supports_transparent,
+            supports_transparent: self.protocol_version >= 2,
+            supports_target_ports: self.protocol_version >= 3,
             viewer: viewer.as_ref(),
         };
         let mut compiled = proxy::compile(state, topics, subject, options)?;
@@ -362,7 +363,7 @@ mod tests {
             shutdown: CancellationToken::new(),
             target: Target::Service("web".to_owned()),
             upstreams: vec![db],
-            supports_transparent: false,
+            protocol_version: 1,
             encoder: DeltaEncoder::default(),
             not_before: Instant::now(),
             _slot: ConnectionLimiter::with_connection_limits(1, 0)

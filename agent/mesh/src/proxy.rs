@@ -13,6 +13,7 @@ mod endpoints;
 mod inbound;
 mod outbound;
 mod policy;
+mod service_route;
 mod settings;
 mod transparent;
 
@@ -34,10 +35,11 @@ use lictor_core::{
 pub use self::{
     config::{
         Application, Cluster, ClusterLimits, Endpoint, ExposedPath, InboundListener, ListenAddress,
-        OutboundListener, OutlierDetection, Route, TrustBundle,
+        OutboundListener, OutlierDetection, Pod, PodEndpoint, Route, RouteMatch, ServicePort,
+        TransparentRoute, TrustBundle,
     },
     policy::{Policy, Revocations, Rule},
-    transparent::{TransparentListener, VirtualService},
+    transparent::TransparentListener,
 };
 use crate::central;
 
@@ -107,6 +109,8 @@ pub struct CompileOptions<'a> {
     pub find_query: FindQuery<'a>,
     /// Whether the proxy's version supports transparent mode.
     pub supports_transparent: bool,
+    /// Whether the proxy's version can route the ports of Kubernetes Services and pod addresses.
+    pub supports_target_ports: bool,
     /// The caller whose ACL permissions decide which endpoints are included. `None` includes all
     /// endpoints.
     pub viewer: Option<&'a Caller>,
@@ -130,8 +134,8 @@ pub fn compile(
     if let Subject::Proxy(registered) = subject {
         let mut merged = registered.proxy.clone();
         central::merge(&state.config_entries, service, &mut merged);
-        inbound = Some(inbound::compile(registered, &merged));
-        transparent = TransparentListener::compile(state, topics, ca, &merged, options);
+        inbound = Some(inbound::compile(&state.config_entries, registered, &merged));
+        transparent = TransparentListener::compile(state, topics, ca, registered, &merged, options);
     }
     Some(ProxyConfig {
         service: service.to_owned(),

@@ -1,13 +1,14 @@
 //! Translates a [`ProxyConfig`] into the `lictor.mesh.v1` stream that lictor's sidecar reads.
 
-use std::{collections::BTreeMap, hash::BuildHasher, mem, net::IpAddr, time::Duration};
+use std::{collections::BTreeMap, hash::BuildHasher, mem, time::Duration};
 
 use lictor_api::mesh::v1;
 use lictor_core::state::{catalog::revoked::RevokedPods, changed_keys};
 
 use crate::proxy::{
     Cluster, Endpoint, ExposedPath, InboundListener, ListenAddress, OutboundListener, Policy,
-    ProxyConfig, Revocations, TransparentListener, TrustBundle, VirtualService,
+    Pod, PodEndpoint, ProxyConfig, Revocations, RouteMatch, ServicePort, TransparentListener,
+    TransparentRoute, TrustBundle,
 };
 
 /// Encodes the successive configurations of one stream as deltas.
@@ -111,7 +112,7 @@ pub(crate) fn diff(
     });
     let removed = old.into_iter().flat_map(|old| old.upstreams.keys());
     let removed = removed.filter(|id| !new.upstreams.contains_key(*id)).cloned();
-    let (changed_virtual, removed_virtual) = TransparentListener::changes(
+    let (changed_routes, removed_routes) = TransparentListener::changes(
         old.and_then(|old| old.transparent.as_ref()),
         new.transparent.as_ref(),
     );
@@ -123,11 +124,9 @@ pub(crate) fn diff(
         intentions: clone_if_changed(old.map(|old| &old.intentions), &new.intentions),
         upstreams: changed
             .map(|(_, upstream)| upstream.clone())
-            .chain(changed_virtual.into_iter().map(virtual_upstream))
+            .chain(changed_routes.into_iter().map(transparent_upstream))
             .collect(),
-        removed_upstreams: removed
-            .chain(removed_virtual.iter().map(|service| virtual_upstream_id(service)))
-            .collect(),
+        removed_upstreams: removed.chain(removed_routes).collect(),
         revocations: diff_revocations(
             old.map_or(&Revocations::new(), |old| &old.revoked),
             &new.revoked,
@@ -183,7 +182,19 @@ fn proxy_message(inbound: InboundListener) -> v1::Proxy {
         exposed_paths: inbound.exposed_paths.into_iter().map(exposed_path).collect(),
         metrics_address: inbound.metrics_address.unwrap_or_default(),
         node_address: inbound.agent_address.unwrap_or_default(),
+        pod: inbound.pod.map(pod_message),
         ..v1::Proxy::default()
+    }
+}
+
+fn pod_message(pod: Pod) -> v1::Pod {
+    v1::Pod {
+        address: pod.address,
+        transparent: pod.is_transparent,
+        service_ports: pod.service_ports.into_iter().map(u32::from).collect(),
+        foreign_ports: pod.foreign_ports.into_iter().map(u32::from).collect(),
+        default_port_only: pod.default_port_only,
+        permissive: pod.is_permissive,
     }
 }
 
@@ -211,17 +222,27 @@ fn explicit_upstream(id: String, listener: OutboundListener, cluster: Cluster) -
     }
 }
 
-fn virtual_upstream(service: VirtualService) -> v1::Upstream {
-    v1::Upstream {
-        id: virtual_upstream_id(&service.cluster.service),
-        virtual_addresses: service.addresses.iter().map(IpAddr::to_string).collect(),
-        dialed_directly: service.dialed_directly,
-        ..upstream_from_cluster(service.cluster)
+fn transparent_upstream(route: TransparentRoute) -> v1::Upstream {
+    let upstream = v1::Upstream { id: route.id, ..upstream_from_cluster(route.cluster) };
+    match route.matches {
+        RouteMatch::Virtual { addresses, dialed_directly } => {
+            v1::Upstream { virtual_addresses: to_strings(&addresses), dialed_directly, ..upstream }
+        }
+        RouteMatch::PodAddresses => v1::Upstream { pod_addresses: true, ..upstream },
+        RouteMatch::ServicePort(port) => {
+            v1::Upstream { service_port: Some(service_port_message(&port)), ..upstream }
+        }
     }
 }
 
-fn virtual_upstream_id(service: &str) -> String {
-    format!("{service}:virtual")
+fn service_port_message(port: &ServicePort) -> v1::ServicePort {
+    v1::ServicePort {
+        addresses: to_strings(&port.addresses),
+        port: port.port.into(),
+        is_cluster_ip: port.is_cluster_ip,
+        plaintext_endpoints: to_strings(&port.plaintext_endpoints),
+        affinity_seconds: port.affinity_seconds,
+    }
 }
 
 /// Creates an upstream message with the service name, connection limits and endpoints of `cluster`.
@@ -244,8 +265,23 @@ fn upstream_from_cluster(cluster: Cluster) -> v1::Upstream {
 }
 
 fn endpoint_message(endpoint: Endpoint) -> v1::Endpoint {
-    let Endpoint { address, port, spiffe_id, node, weight } = endpoint;
-    v1::Endpoint { address, port: port.into(), spiffe_id, node, weight }
+    let Endpoint { address, port, spiffe_id, node, weight, pod } = endpoint;
+    let pod = pod.map(|pod| pod_endpoint_message(*pod));
+    v1::Endpoint { address, port: port.into(), spiffe_id, node, weight, pod }
+}
+
+fn pod_endpoint_message(pod: PodEndpoint) -> v1::PodEndpoint {
+    v1::PodEndpoint {
+        target_port: pod.target_port.unwrap_or_default().into(),
+        default_port: pod.default_port.into(),
+        default_port_only: pod.default_port_only,
+        second_address: pod.second_address.map(|address| address.to_string()).unwrap_or_default(),
+        former_spiffe_id: pod.former_spiffe_id.unwrap_or_default(),
+    }
+}
+
+fn to_strings(addresses: &[impl ToString]) -> Vec<String> {
+    addresses.iter().map(ToString::to_string).collect()
 }
 
 fn saturating_millis(duration: Duration) -> u32 {

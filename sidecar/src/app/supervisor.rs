@@ -2,32 +2,36 @@
 //!
 //! There is one listener per upstream, whether it comes from flags, annotations or the
 //! registration. There is also the public listener, and one listener per IP family for redirected
-//! connections. Upstream listeners open before their endpoints are known. A busy port is logged
+//! connections. A permissive pod also listens for connections without mTLS.
+//!
+//! Upstream listeners open before their endpoints are known. A busy port is logged
 //! once and retried every [`BIND_RETRY_INTERVAL`], while the other listeners keep serving.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    net::SocketAddr,
+    net::{Ipv6Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
 
-use lictor_api::{error::chain, upstream::Upstream};
+use lictor_api::{contract::PLAINTEXT_PORT, error::chain, upstream::Upstream};
 use lictor_runtime::{
     Tasks,
     accept::{ConnectionLimiter, Connections, WhenFull},
 };
+use tokio::sync::watch;
 
 use crate::{
     control::{
         snapshot::{Snapshot, bind_address},
         state::Listeners,
     },
-    inbound::Inbound,
+    inbound::{Inbound, plaintext},
     metrics,
     net::{
         listener::{Accepted, Listening, accept, open},
+        race::{BoxFuture, first_completed},
         redirect::loopbacks,
     },
     outbound::{Destination, Outbound, redirected::Redirected},
@@ -47,6 +51,8 @@ pub(crate) struct Supervisor {
     redirected: Option<Arc<Redirected>>,
     /// The IPv4 and IPv6 listeners for redirected connections.
     open_redirected: [Option<(SocketAddr, BoundListener)>; 2],
+    /// The listener for inbound connections without mTLS.
+    open_plaintext: Option<(SocketAddr, BoundListener)>,
 }
 
 /// A bound listener. Dropping it stops its accept loop.
@@ -79,6 +85,7 @@ impl Supervisor {
             open: BTreeMap::new(),
             redirected: redirects.then(redirected).map(Arc::new),
             open_redirected: [None, None],
+            open_plaintext: None,
             inbound: Arc::new(inbound),
         }
     }
@@ -88,6 +95,7 @@ impl Supervisor {
         let state = Arc::clone(&self.inbound.state);
         let mut snapshots = state.snapshot.subscribe();
         let mut own = state.local_upstreams.subscribe();
+        let mut others: Vec<_> = state.others.iter().map(|it| it.snapshot.subscribe()).collect();
         loop {
             let snapshot = Arc::clone(&snapshots.borrow_and_update());
             let wanted = desired_listeners(&own.borrow_and_update(), &snapshot);
@@ -102,8 +110,9 @@ impl Supervisor {
                 status.upstreams.insert(key, bound);
             }
             status.redirected = self.open_redirected(&snapshot);
-            let others = status.public.iter().chain(&status.redirected);
-            let mut all = others.chain(status.upstreams.values());
+            status.plaintext = self.open_plaintext();
+            let shared = status.public.iter().chain(&status.redirected).chain(&status.plaintext);
+            let mut all = shared.chain(status.upstreams.values());
             let incomplete = all.any(Result::is_err);
             state.listeners.send_if_modified(|current| {
                 let changed = *current != status;
@@ -113,6 +122,7 @@ impl Supervisor {
             tokio::select! {
                 _ = snapshots.changed() => {}
                 _ = own.changed() => {}
+                () = any_changed(&mut others) => {}
                 () = tokio::time::sleep(BIND_RETRY_INTERVAL), if incomplete => {}
             }
         }
@@ -190,6 +200,24 @@ impl Supervisor {
         }))
     }
 
+    /// Opens the listener for connections without mTLS while a service of the pod is permissive.
+    fn open_plaintext(&mut self) -> Option<Result<Bind, String>> {
+        let Inbound { state, slots, drain, .. } = &*self.inbound;
+        if self.redirected.is_none() || !plaintext::is_wanted(state) {
+            self.open_plaintext = None;
+            return None;
+        }
+        let before = state.listeners.borrow().plaintext.clone().and_then(Result::err);
+        let wanted = SocketAddr::from((Ipv6Addr::UNSPECIFIED, PLAINTEXT_PORT));
+        let inbound = Arc::clone(&self.inbound);
+        let serve = move |accepted: Accepted| Arc::clone(&inbound).serve_plaintext(accepted);
+        Some(ensure_listening(&mut self.open_plaintext, wanted, || {
+            let bound = listen(&wanted.into(), slots, &drain.public, &drain.connections, serve);
+            report_bind("plaintext", before.as_ref(), &bound);
+            bound
+        }))
+    }
+
     /// Opens the listeners for redirected connections, if configured, and updates their routes.
     fn open_redirected(&mut self, snapshot: &Snapshot) -> Vec<Result<Bind, String>> {
         let port = snapshot.proxy.as_ref().map_or(0, |proxy| proxy.redirected_port);
@@ -221,6 +249,13 @@ impl Supervisor {
         }
         opened
     }
+}
+
+/// Waits until the configuration of one of the pod's other services changes.
+async fn any_changed(snapshots: &mut [watch::Receiver<Arc<Snapshot>>]) {
+    let changes = snapshots.iter_mut().map(|it| -> BoxFuture<'_, _> { Box::pin(it.changed()) });
+    // The senders live as long as the supervisor, so the result is never an error.
+    drop(first_completed(&mut changes.collect()).await);
 }
 
 /// Makes sure that `open` listens at `wanted`. A listener at another address is closed first.

@@ -23,7 +23,7 @@ use lictor_api::mesh::v1;
 
 use crate::{
     policy::{Policy, Revocations},
-    target::{Bind, Ejection, Endpoint, Target},
+    target::{Bind, Ejection, Endpoint, PodEndpoint, ServicePort, Target},
     tls::material::{CertificateError, Roots},
 };
 
@@ -64,6 +64,8 @@ pub(crate) enum InvalidConfigItem {
     Endpoint { id: String, host: String, port: u32 },
     #[error("upstream {id:?}: endpoint {host}:{port} has no usable identity")]
     Identity { id: String, host: String, port: u32, source: lictor_api::spiffe::InvalidSpiffeId },
+    #[error("upstream {id:?}: the Service's addresses or ports are not valid")]
+    ServicePort { id: String },
     #[error("the roots cannot be used")]
     Roots(#[source] CertificateError),
 }
@@ -159,14 +161,23 @@ fn parse_target(
             }
         }
     }
+    let invalid = || InvalidConfigItem::ServicePort { id: upstream.id.clone() };
+    let service_port = upstream.service_port.map(|wire| parse_service_port(&wire).ok_or_else(invalid));
+    let mut ejection = upstream.passive_health_check.map(parse_ejection).unwrap_or_default();
+    if upstream.pod_addresses {
+        // The application chooses the pod, so there is no load balancing to eject it from.
+        ejection.max_percent = 0;
+    }
     let timeout = Duration::from_millis(upstream.connect_timeout_ms.into());
     Ok(Target {
         connect_timeout: (!timeout.is_zero()).then_some(timeout),
         max_connections: upstream.max_connections.map(|max| max as usize),
-        ejection: upstream.passive_health_check.map(parse_ejection).unwrap_or_default(),
+        ejection,
         unsupported: Some(upstream.unsupported).filter(|reason| !reason.is_empty()),
         virtual_addresses,
         dialed_directly: upstream.dialed_directly,
+        service_port: service_port.transpose()?,
+        routes_pod_addresses: upstream.pod_addresses,
         ..Target::new(upstream.service, bind, endpoints)
     })
 }
@@ -176,7 +187,8 @@ fn parse_target(
 fn parse_bind(upstream: &v1::Upstream) -> Result<Option<Bind>, InvalidConfigItem> {
     let v1::Upstream { id, bind_address: address, bind_port, bind_socket_path: path, .. } =
         upstream;
-    if !upstream.virtual_addresses.is_empty() {
+    let has_route = upstream.service_port.is_some() || upstream.pod_addresses;
+    if has_route || !upstream.virtual_addresses.is_empty() {
         return Ok(None);
     }
     if path.is_empty() {
@@ -188,6 +200,35 @@ fn parse_bind(upstream: &v1::Upstream) -> Result<Option<Bind>, InvalidConfigItem
         return Err(InvalidConfigItem::SocketPath { id: id.clone(), path: path.clone() });
     }
     Ok(Some(Bind::Unix(path.into(), upstream.bind_socket_mode)))
+}
+
+fn parse_service_port(wire: &v1::ServicePort) -> Option<ServicePort> {
+    let addresses = wire.addresses.iter().map(|address| address.parse().ok());
+    let plaintext = wire.plaintext_endpoints.iter().map(|address| address.parse().ok());
+    let affinity = Duration::from_secs(wire.affinity_seconds.into());
+    Some(ServicePort {
+        addresses: addresses.collect::<Option<_>>()?,
+        port: port_number(wire.port)?,
+        is_cluster_ip: wire.is_cluster_ip,
+        plaintext_endpoints: plaintext.collect::<Option<_>>()?,
+        affinity: (!affinity.is_zero()).then_some(affinity),
+    })
+}
+
+/// Returns `None` if a port is out of range. Such an endpoint must not fall back to its default
+/// port.
+fn parse_pod_endpoint(wire: v1::PodEndpoint) -> Option<PodEndpoint> {
+    Some(PodEndpoint {
+        target_port: Some(u16::try_from(wire.target_port).ok()?).filter(|port| *port > 0),
+        default_port: u16::try_from(wire.default_port).ok()?,
+        default_port_only: wire.default_port_only,
+        second_address: wire.second_address.parse().ok(),
+        former_id: wire.former_spiffe_id.parse().ok().map(Box::new),
+    })
+}
+
+fn port_number(port: u32) -> Option<u16> {
+    u16::try_from(port).ok().filter(|port| *port > 0)
 }
 
 fn parse_ejection(wire: v1::PassiveHealthCheck) -> Ejection {
@@ -208,17 +249,18 @@ pub(crate) fn bind_address(address: &str, port: u32) -> Option<SocketAddr> {
         "" | "localhost" => IpAddr::V4(Ipv4Addr::LOCALHOST),
         text => text.parse().ok()?,
     };
-    Some(SocketAddr::new(ip, u16::try_from(port).ok().filter(|port| *port > 0)?))
+    Some(SocketAddr::new(ip, port_number(port)?))
 }
 
 fn endpoint(id: &str, wire: v1::Endpoint) -> Result<Endpoint, InvalidConfigItem> {
     let (id, host) = (id.to_owned(), wire.address);
-    let port = match u16::try_from(wire.port) {
-        Ok(port) if port > 0 && !host.is_empty() => port,
+    let pod = wire.pod.map_or(Some(None), |pod| parse_pod_endpoint(pod).map(Some));
+    let (port, pod) = match (port_number(wire.port), pod) {
+        (Some(port), Some(pod)) if !host.is_empty() => (port, pod.map(Arc::new)),
         _ => return Err(InvalidConfigItem::Endpoint { id, host, port: wire.port }),
     };
     match wire.spiffe_id.parse() {
-        Ok(spiffe_id) => Ok(Endpoint { host, port, spiffe_id, weight: wire.weight }),
+        Ok(spiffe_id) => Ok(Endpoint { host, port, spiffe_id, weight: wire.weight, pod }),
         Err(source) => Err(InvalidConfigItem::Identity { id, host, port: wire.port, source }),
     }
 }

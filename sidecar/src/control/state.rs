@@ -57,6 +57,8 @@ pub(crate) struct Listeners {
     pub(crate) public: Option<Result<Bind, String>>,
     /// The listeners for redirected connections, one per IP family.
     pub(crate) redirected: Vec<Result<Bind, String>>,
+    /// The listener for inbound connections without mTLS, in permissive mode.
+    pub(crate) plaintext: Option<Result<Bind, String>>,
     pub(crate) upstreams: BTreeMap<UpstreamKey, Result<Bind, String>>,
 }
 

@@ -59,10 +59,7 @@ impl StaticFlags {
             .with_context(|| format!("roots {:?}", self.ca))?;
         let mut targets = Vec::new();
         if let Some(spiffe_id) = self.spiffe_id {
-            let endpoint = |(host, port)| {
-                let spiffe_id = spiffe_id.clone();
-                Endpoint { host, port, spiffe_id, weight: 1 }
-            };
+            let endpoint = |(host, port)| Endpoint::new(host, port, spiffe_id.clone());
             targets.push(Target::new(
                 spiffe_id.service_name().unwrap_or_default().to_owned(),
                 Some(self.listen.into()),

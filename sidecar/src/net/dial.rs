@@ -15,7 +15,11 @@ use std::{
 };
 
 use lictor_api::resolve::{LookupError, lookup};
-use tokio::{net::TcpStream, time::timeout};
+use nix::sys::socket::{setsockopt, sockopt::IpBindAddressNoPort};
+use tokio::{
+    net::{TcpSocket, TcpStream},
+    time::timeout,
+};
 
 use crate::net::race::{BoxFuture, first_completed};
 
@@ -120,17 +124,31 @@ async fn connect(addresses: &[IpAddr], port: u16) -> io::Result<TcpStream> {
     }
 }
 
-/// Connects to one address.
-///
-/// On loopback, an attempt completes immediately unless the application's accept queue is full. The
-/// kernel would retransmit the SYN only after a second, which is often past the connect timeout.
-/// This function retries sooner.
 async fn connect_address(address: SocketAddr) -> io::Result<TcpStream> {
-    if !address.ip().is_loopback() {
-        return TcpStream::connect(address).await;
+    match address.ip().is_loopback() {
+        true => connect_locally(address, None).await,
+        false => TcpStream::connect(address).await,
     }
+}
+
+/// Connects to an address of this machine, from the address `source` if it is set.
+///
+/// A local attempt completes immediately unless the application's accept queue is full. The kernel
+/// would retransmit the SYN only after a second, which is often past the connect timeout. This
+/// function retries sooner.
+pub(crate) async fn connect_locally(
+    address: SocketAddr,
+    source: Option<IpAddr>,
+) -> io::Result<TcpStream> {
     loop {
-        if let Ok(connected) = timeout(LOOPBACK_TIMEOUT, TcpStream::connect(address)).await {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        if let Some(source) = source {
+            // Let `connect` choose the port. `bind` would need a port that no other connection
+            // uses, and would run out of ports sooner. Some sandboxes lack this option.
+            drop(setsockopt(&socket, IpBindAddressNoPort, &true).map_err(io::Error::from));
+            socket.bind((source, 0).into())?;
+        }
+        if let Ok(connected) = timeout(LOOPBACK_TIMEOUT, socket.connect(address)).await {
             return connected;
         }
     }

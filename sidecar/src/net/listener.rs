@@ -190,6 +190,17 @@ pub(crate) fn prepare_accepted(stream: &TcpStream) -> io::Result<()> {
     if SockRef::from(stream).keepalive()? { Ok(()) } else { prepare(stream) }
 }
 
+/// Returns the address that the client dialed, or `None` if the connection was not redirected.
+pub(crate) fn original_destination(stream: &TcpStream) -> Option<SocketAddr> {
+    // Rebuild each address without its IPv6 flow label and IPv4 mapping, so that they compare.
+    let plain = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
+    let (here, socket) = (plain(stream.local_addr().ok()?), SockRef::from(stream));
+    let to = if here.is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() };
+    let to = plain(to.ok()?.as_socket()?);
+    // If the original destination is the listener's own address, the client connected directly.
+    (to != here).then_some(to)
+}
+
 /// Closes a connection with a reset, so that the peer never mistakes it for the end of the data.
 pub(crate) fn reset(stream: TcpStream) {
     // Fails only if the socket is already closed, and then there is no peer to reset.

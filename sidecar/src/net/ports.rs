@@ -35,7 +35,7 @@ const MAX_SOCKETS_PER_MESSAGE: usize = 250;
 
 /// The open listening sockets of all proxies in this process. A hot restart sends all of them to
 /// the new process.
-static OPEN_LISTENERS: Mutex<Vec<Weak<Listener>>> = Mutex::new(Vec::new());
+static OPEN_LISTENERS: Mutex<Vec<OpenListener>> = Mutex::new(Vec::new());
 /// Listening sockets that were received from the old process in a hot restart, and that this
 /// process has not put to use yet.
 static INHERITED_LISTENERS: Mutex<Vec<Port>> = Mutex::new(Vec::new());
@@ -49,6 +49,9 @@ pub(crate) struct Port {
     /// process stops accepting, and only then does this process accept connections.
     released: Option<CancellationToken>,
 }
+
+/// A listening socket and its address, which is `None` for a Unix socket.
+type OpenListener = (Weak<Listener>, Option<SocketAddr>);
 
 #[derive(Debug)]
 enum Listener {
@@ -69,8 +72,8 @@ impl Port {
             None => Listener::Tcp(TcpListener::from_std(socket.into())?),
         });
         let mut open = lock(&OPEN_LISTENERS);
-        open.retain(|port| port.strong_count() > 0);
-        open.push(Arc::downgrade(&listener));
+        open.retain(|(port, _)| port.strong_count() > 0);
+        open.push((Arc::downgrade(&listener), address.as_socket()));
         Ok(Self { listener, address, released })
     }
 
@@ -123,6 +126,13 @@ pub fn raise_file_limit() {
     }
 }
 
+/// Returns whether this process listens on `port` at any address.
+pub(crate) fn is_own(port: u16) -> bool {
+    lock(&OPEN_LISTENERS).iter().any(|(listener, address)| {
+        address.is_some_and(|address| address.port() == port) && listener.strong_count() > 0
+    })
+}
+
 /// Claims the inherited listener at `address`, if there is one.
 pub(crate) fn take_inherited(address: &SockAddr) -> Option<Port> {
     let mut received = lock(&INHERITED_LISTENERS);
@@ -132,7 +142,8 @@ pub(crate) fn take_inherited(address: &SockAddr) -> Option<Port> {
 
 /// Sends all open ports to another process.
 pub(crate) async fn send(to: &UnixStream) -> io::Result<()> {
-    let open: Vec<Arc<Listener>> = lock(&OPEN_LISTENERS).iter().filter_map(Weak::upgrade).collect();
+    let open: Vec<Arc<Listener>> =
+        lock(&OPEN_LISTENERS).iter().filter_map(|(port, _)| port.upgrade()).collect();
     for some in open.chunks(MAX_SOCKETS_PER_MESSAGE) {
         let sockets: Vec<BorrowedFd<'_>> = some.iter().map(|port| port.as_fd()).collect();
         to.async_io(Interest::WRITABLE, || send_message(to, &sockets)).await?;

@@ -3,7 +3,7 @@
 //!
 //! New outbound TCP connections are redirected to a loopback port of the same IP family. There the
 //! sidecar asks the kernel for the original destination. Optionally, inbound connections are
-//! rejected on all but the listed ports. Established connections, UDP and ICMP are not affected,
+//! rejected on all but the listed ports, or redirected to one port of the sidecar. Established connections, UDP and ICMP are not affected,
 //! except that DNS queries can be redirected.
 //!
 //! `netlink-bindings` encodes the rules. Its request chaining is not used, because it would link in
@@ -31,12 +31,14 @@ use netlink_bindings::{
 };
 use nix::{
     errno::Errno,
+    ifaddrs::getifaddrs,
     libc,
     sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket},
 };
 
 const TABLE_NAME: &CStr = c"lictor";
 const OUTGOING_CHAIN: &CStr = c"outgoing";
+const PLAINTEXT_CHAIN: &CStr = c"plaintext";
 const INCOMING_CHAIN: &CStr = c"incoming";
 /// The `nfgenmsg` header of every message: family `inet`, version 0, subsystem nf_tables.
 const NFGEN_HEADER: [u8; 4] = [libc::NFPROTO_INET as u8, 0, 0, libc::NFNL_SUBSYS_NFTABLES as u8];
@@ -92,7 +94,8 @@ impl Rules {
                  connections would be redirected back to it"
             )));
         }
-        send_netlink_batch(&self.encode(loopbacks())).map_err(|error| match error {
+        let own = if self.plaintext_port.is_some() { own_addresses()? } else { Vec::new() };
+        send_netlink_batch(&self.encode(loopbacks(), &own)).map_err(|error| match error {
             Errno::EPERM => io::Error::other("the NET_ADMIN capability is required"),
             Errno::ENOENT | Errno::EOPNOTSUPP | Errno::EPROTONOSUPPORT => io::Error::other(
                 "the kernel lacks required nf_tables features; Linux 5.2 or later is needed",
@@ -120,7 +123,7 @@ impl Rules {
         }
     }
 
-    fn encode(&self, loopbacks: &[IpAddr]) -> Vec<u8> {
+    fn encode(&self, loopbacks: &[IpAddr], own_addresses: &[IpAddr]) -> Vec<u8> {
         let mut table = Vec::new();
         PushTableAttrs::new(&mut table).push_name(TABLE_NAME);
         let mut batch = NetlinkBatch(Vec::new());
@@ -131,6 +134,7 @@ impl Rules {
         batch.add_nftables_message(libc::NFT_MSG_NEWTABLE, NLM_F_CREATE, &table);
         self.redirect_outbound(&mut batch, loopbacks);
         if !self.open_ports.is_empty() {
+            self.redirect_inbound(&mut batch, own_addresses);
             self.restrict_inbound(&mut batch);
         }
         // Request an acknowledgment, because the kernel otherwise sends no response on success. The
@@ -180,11 +184,27 @@ impl Rules {
         }
     }
 
+    /// Adds the rules that redirect inbound connections to the plaintext port, except on the open
+    /// ports. They name each of `own_addresses`, so that forwarded packets stay unchanged.
+    fn redirect_inbound(&self, batch: &mut NetlinkBatch, own_addresses: &[IpAddr]) {
+        let Some(plaintext_port) = self.plaintext_port else { return };
+        let (hook, priority) = (libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_NAT_DST);
+        batch.add_chain(PLAINTEXT_CHAIN, c"nat", hook, priority);
+        batch.accept_exempt_traffic(PLAINTEXT_CHAIN, MetaKeys::Iif);
+        for port in &self.open_ports {
+            batch.add_rule(PLAINTEXT_CHAIN, &[match_port(*port), accept_verdict()]);
+        }
+        for address in own_addresses {
+            let is_there = match_network(*address, if address.is_ipv4() { 32 } else { 128 });
+            batch.add_rule(PLAINTEXT_CHAIN, &[is_there, dnat((*address, plaintext_port).into())]);
+        }
+    }
+
     /// Adds the rules that reject inbound connections, except on the open ports.
     fn restrict_inbound(&self, batch: &mut NetlinkBatch) {
         batch.add_chain(INCOMING_CHAIN, c"filter", libc::NF_INET_LOCAL_IN, libc::NF_IP_PRI_FILTER);
         batch.accept_exempt_traffic(INCOMING_CHAIN, MetaKeys::Iif);
-        for port in &self.open_ports {
+        for port in self.open_ports.iter().chain(&self.plaintext_port) {
             batch.add_rule(INCOMING_CHAIN, &[match_port(*port), accept_verdict()]);
         }
         batch.add_rule(INCOMING_CHAIN, &[reject_with_tcp_reset()]);
@@ -372,6 +392,18 @@ pub(crate) fn loopbacks() -> &'static [IpAddr] {
     if has_ipv6 { &LOOPBACK_ADDRESSES } else { &LOOPBACK_ADDRESSES[..1] }
 }
 
+/// Returns the addresses of this thread's network namespace, except loopback and IPv6 link-local
+/// addresses.
+fn own_addresses() -> io::Result<Vec<IpAddr>> {
+    let addresses = getifaddrs()?.filter_map(|interface| {
+        let address = interface.address?;
+        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
+        let v6 = address.as_sockaddr_in6().map(|v6| v6.ip());
+        v4.or(v6.filter(|v6| !v6.is_unicast_link_local()).map(IpAddr::V6))
+    });
+    Ok(addresses.filter(|address| !address.is_loopback()).collect())
+}
+
 /// Returns the user that owns the listener on `127.0.0.1:port`, if there is one.
 fn listener_uid(port: u16) -> Option<u32> {
     let sockets = fs::read_to_string("/proc/thread-self/net/tcp").ok()?;
@@ -392,7 +424,7 @@ mod tests {
     fn batch_replaces_table_and_requests_one_ack() {
         let (excluded_users, open_ports) = (vec![5995], vec![20000]);
         let rules = Rules { port: 15001, excluded_users, open_ports, ..Rules::default() };
-        let batch = rules.encode(&LOOPBACK_ADDRESSES);
+        let batch = rules.encode(&LOOPBACK_ADDRESSES, &[]);
         let (mut at, mut kinds, mut answers) = (0, Vec::new(), 0);
         while at < batch.len() {
             let header = Nlmsghdr::new_from_slice(&batch[at..at + Nlmsghdr::len()]).unwrap();

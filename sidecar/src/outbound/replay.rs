@@ -10,7 +10,7 @@
 //! Early data is not sent ahead on a pooled connection, because such a connection may have died
 //! silently. The extra round trip costs less than a request that cannot be retried.
 
-use std::io;
+use std::{io, mem, net::SocketAddr};
 
 use lictor_copy::TlsStream;
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
@@ -18,10 +18,14 @@ use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 use crate::{
     outcome::{Class, Outcome},
     protocol::{
-        frame::{Answer, Frame, Stream},
+        frame::{Answer, Frame, Stream, TargetPort},
         handshake::{self, FirstFrameReader},
     },
-    upstream::{OpenError, StreamOpener, cluster::PARALLEL_ATTEMPT_DELAY, pool::Connection},
+    upstream::{
+        OpenError, StreamOpener,
+        cluster::{Instance, PARALLEL_ATTEMPT_DELAY},
+        pool::Connection,
+    },
 };
 
 const MAX_EARLY_DATA_BYTES: usize = 16 * 1024;
@@ -34,22 +38,39 @@ const READ_BYTES: usize = 4 * 1024;
 #[derive(Debug)]
 pub(super) struct ReplayBuffer<'a> {
     application: &'a TcpStream,
+    /// The port that the application dialed, if it dialed a pod's own address.
+    pod_port: Option<u16>,
     frame_bytes: usize,
     sent: Vec<u8>,
     has_ended: bool,
+    /// The address and target port of a pod whose sidecar does not support target ports.
+    pub(super) unsupported_target: Option<SocketAddr>,
 }
 
 impl StreamOpener for ReplayBuffer<'_> {
-    async fn open(&mut self, connected: &mut Connection) -> Result<(), OpenError> {
-        let Connection { stream, opens, is_used, .. } = connected;
+    async fn open(
+        &mut self,
+        connected: &mut Connection,
+        instance: &Instance,
+    ) -> Result<(), OpenError> {
+        let Connection { stream, opens, is_used, address, .. } = connected;
+        let port = self.target_port(instance);
+        let required = match port {
+            TargetPort::Required(port) => Some(SocketAddr::new(address.ip(), port)),
+            TargetPort::Default | TargetPort::Expected(_) => None,
+        };
         let Some(kind) = *opens else {
+            if required.is_some() {
+                self.unsupported_target = required;
+                return Err(OpenError::NoTargetPorts);
+            }
             // COMPAT: Envoy and sidecars without `mesh/1` send no response frame.
-            let sent = write_and_flush(stream, &self.sent[self.frame_bytes..]).await;
+            let sent = write_and_flush(stream, self.early_data()).await;
             return sent.map_err(OpenError::Broken);
         };
-        // Overwrite the buffered `Open` frame in place, which works because all `Open` frames have
-        // the same length.
-        self.sent[..self.frame_bytes].copy_from_slice(&Frame::Open(kind).encode());
+        let frame = Frame::Open(kind, port).encode();
+        let replaced = ..mem::replace(&mut self.frame_bytes, frame.len());
+        self.sent.splice(replaced, frame);
         if *is_used {
             return self.open_on_pooled_connection(stream).await;
         }
@@ -62,10 +83,14 @@ impl StreamOpener for ReplayBuffer<'_> {
             tokio::select! {
                 answer = first.receive(stream) => {
                     let is_unknown = matches!(answer, Ok(Frame::Answer(Answer::Unsupported)));
+                    if is_unknown && required.is_some() {
+                        self.unsupported_target = required;
+                        return Err(OpenError::NoTargetPorts);
+                    }
                     if is_unknown && kind == Stream::Reusable {
                         return Err(OpenError::Unsupported);
                     }
-                    return check_response(answer, self.early_data_len() > 0);
+                    return check_response(answer, !self.early_data().is_empty());
                 }
                 readable = self.application.readable(), if can_read_more => {
                     let before = self.sent.len();
@@ -78,14 +103,29 @@ impl StreamOpener for ReplayBuffer<'_> {
 }
 
 impl<'a> ReplayBuffer<'a> {
-    pub(super) fn new(application: &'a TcpStream) -> Self {
-        let frame = Frame::Open(Stream::Single).encode();
-        Self { application, frame_bytes: frame.len(), sent: frame.to_vec(), has_ended: false }
+    pub(super) fn new(application: &'a TcpStream, pod_port: Option<u16>) -> Self {
+        Self {
+            application,
+            pod_port,
+            frame_bytes: 0,
+            sent: Vec::new(),
+            has_ended: false,
+            unsupported_target: None,
+        }
     }
 
-    /// Returns the number of application bytes in the buffer.
-    pub(super) fn early_data_len(&self) -> u64 {
-        (self.sent.len() - self.frame_bytes) as u64
+    /// Returns the application's bytes in the buffer.
+    pub(super) fn early_data(&self) -> &[u8] {
+        &self.sent[self.frame_bytes..]
+    }
+
+    fn target_port(&self, instance: &Instance) -> TargetPort {
+        let Some(pod) = &instance.pod else { return TargetPort::Default };
+        match self.pod_port.or(pod.target_port) {
+            None => TargetPort::Default,
+            Some(port) if port == pod.default_port => TargetPort::Expected(port),
+            Some(port) => TargetPort::Required(port),
+        }
     }
 
     /// Requests a new stream on a pooled TLS connection. The application's buffered data is sent

@@ -13,13 +13,15 @@ const VERSION: u8 = 1;
 /// Size of a frame header. It holds the version, the frame kind, and the body length as a
 /// big-endian `u16`.
 const HEADER_BYTES: usize = 4;
+/// Added to the stream kind of a request with a [`TargetPort::Required`].
+const REQUIRED_PORT_FLAG: u8 = 2;
 
 /// A control message of the sidecar protocol `mesh/1`. The first byte of its body is the numeric
 /// value of the contained [`Stream`] or [`Answer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Frame {
     /// The client asks to open a stream, which carries one application connection.
-    Open(Stream),
+    Open(Stream, TargetPort),
     /// The server reports whether the stream is open.
     Answer(Answer),
 }
@@ -33,7 +35,20 @@ pub enum Stream {
     /// The connection can carry another stream once each side has sent an empty TLS record.
     Reusable = 1,
     /// An unknown stream type, sent by a newer version of the sidecar.
-    Other = 2,
+    Other = 255,
+}
+
+/// The application port that a client asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TargetPort {
+    /// The port in the server's registration.
+    Default,
+    /// A port that the client expects to be the server's default port. A server without support for
+    /// target ports ignores it.
+    Expected(u16),
+    /// Any other port. It is encoded with its own stream kinds, so that a server without support
+    /// for target ports rejects the stream instead of using the wrong port.
+    Required(u16),
 }
 
 /// The result of opening a stream. Unless it is [`Answer::Ok`], no data has reached the
@@ -73,19 +88,35 @@ pub enum Invalid {
     Kind(u8),
 }
 
-impl Frame {
-    /// Returns the wire encoding.
-    pub fn encode(self) -> [u8; HEADER_BYTES + 1] {
-        let (kind, code) = match self {
-            Self::Open(stream) => (1, stream as u8),
-            Self::Answer(answer) => (2, answer as u8),
-        };
-        [VERSION, kind, 0, 1, code]
+impl TargetPort {
+    /// Returns the port number, or `None` for the default port.
+    pub fn number(self) -> Option<u16> {
+        match self {
+            Self::Default => None,
+            Self::Expected(port) | Self::Required(port) => Some(port),
+        }
     }
 }
 
-/// Decodes the frame at the start of `bytes`. Body bytes after the first are ignored, so that later
-/// versions can add fields.
+impl Frame {
+    /// Returns the wire encoding.
+    pub fn encode(self) -> Vec<u8> {
+        let (kind, code, port) = match self {
+            Self::Open(stream, TargetPort::Required(port)) => {
+                (1, stream as u8 | REQUIRED_PORT_FLAG, Some(port))
+            }
+            Self::Open(stream, port) => (1, stream as u8, port.number()),
+            Self::Answer(answer) => (2, answer as u8, None),
+        };
+        match port.map(u16::to_be_bytes) {
+            Some([high, low]) => vec![VERSION, kind, 0, 3, code, high, low],
+            None => vec![VERSION, kind, 0, 1, code],
+        }
+    }
+}
+
+/// Decodes the frame at the start of `bytes`. Unknown bytes at the end of the body are ignored, so
+/// that later versions can add fields.
 pub fn decode(bytes: &[u8]) -> Result<Decoded, Invalid> {
     let Some((header, body)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return Ok(Decoded::Missing(HEADER_BYTES - bytes.len()));
@@ -102,9 +133,7 @@ pub fn decode(bytes: &[u8]) -> Result<Decoded, Invalid> {
         return Ok(Decoded::Missing(length - body.len()));
     }
     let frame = match (kind, body[0]) {
-        (1, 0) => Frame::Open(Stream::Single),
-        (1, 1) => Frame::Open(Stream::Reusable),
-        (1, _) => Frame::Open(Stream::Other),
+        (1, code) => decode_open(code, &body[1..length]),
         (2, 0) => Frame::Answer(Answer::Ok),
         (2, 1) => Frame::Answer(Answer::Denied),
         (2, 2) => Frame::Answer(Answer::NoApplication),
@@ -114,6 +143,19 @@ pub fn decode(bytes: &[u8]) -> Result<Decoded, Invalid> {
     Ok(Decoded::Frame(frame))
 }
 
+/// Decodes an `Open` frame from its stream kind and the rest of its body.
+fn decode_open(kind: u8, rest: &[u8]) -> Frame {
+    let port = rest.first_chunk().map(|port| u16::from_be_bytes(*port)).filter(|port| *port > 0);
+    let expected = port.map_or(TargetPort::Default, TargetPort::Expected);
+    match (kind, port) {
+        (0, _) => Frame::Open(Stream::Single, expected),
+        (1, _) => Frame::Open(Stream::Reusable, expected),
+        (2, Some(port)) => Frame::Open(Stream::Single, TargetPort::Required(port)),
+        (3, Some(port)) => Frame::Open(Stream::Reusable, TargetPort::Required(port)),
+        _ => Frame::Open(Stream::Other, TargetPort::Default),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,8 +163,8 @@ mod tests {
     #[test]
     fn wire_encoding_is_stable() {
         for (frame, bytes) in [
-            (Frame::Open(Stream::Single), [1, 1, 0, 1, 0]),
-            (Frame::Open(Stream::Reusable), [1, 1, 0, 1, 1]),
+            (Frame::Open(Stream::Single, TargetPort::Default), [1, 1, 0, 1, 0]),
+            (Frame::Open(Stream::Reusable, TargetPort::Default), [1, 1, 0, 1, 1]),
             (Frame::Answer(Answer::Ok), [1, 2, 0, 1, 0]),
             (Frame::Answer(Answer::Denied), [1, 2, 0, 1, 1]),
             (Frame::Answer(Answer::NoApplication), [1, 2, 0, 1, 2]),
@@ -136,11 +178,29 @@ mod tests {
     }
 
     #[test]
+    fn required_port_uses_stream_kinds_that_older_sidecars_reject() {
+        for (stream, port, kind) in [
+            (Stream::Single, TargetPort::Expected(8080), 0),
+            (Stream::Reusable, TargetPort::Expected(8080), 1),
+            (Stream::Single, TargetPort::Required(8080), 2),
+            (Stream::Reusable, TargetPort::Required(8080), 3),
+        ] {
+            let (frame, bytes) = (Frame::Open(stream, port), [1, 1, 0, 3, kind, 0x1f, 0x90]);
+            assert_eq!(frame.encode(), bytes);
+            assert_eq!(decode(&bytes), Ok(Decoded::Frame(frame)));
+        }
+        let unknown = Ok(Decoded::Frame(Frame::Open(Stream::Other, TargetPort::Default)));
+        for without_port in [&[1, 1, 0, 1, 3, 0x1f, 0x90][..], &[1, 1, 0, 3, 2, 0, 0], &[1, 1, 0, 1, 9]] {
+            assert_eq!(decode(without_port), unknown);
+        }
+    }
+
+    #[test]
     fn accepts_longer_bodies_and_rejects_invalid_headers() {
-        let open = [1, 1, 0, 3, 0, 7, 7];
-        assert_eq!(decode(&open), Ok(Decoded::Frame(Frame::Open(Stream::Single))));
-        assert_eq!(decode(&open[..5]), Ok(Decoded::Missing(2)));
-        assert_eq!(decode(&[1, 1, 0, 1, 9]), Ok(Decoded::Frame(Frame::Open(Stream::Other))));
+        let open = [1, 1, 0, 5, 0, 0, 80, 7, 7];
+        let frame = Frame::Open(Stream::Single, TargetPort::Expected(80));
+        assert_eq!(decode(&open), Ok(Decoded::Frame(frame)));
+        assert_eq!(decode(&open[..5]), Ok(Decoded::Missing(4)));
         for (bytes, error) in [
             (*b"GET ", Invalid::Version(b'G')),
             ([1, 1, 0, 0], Invalid::Length(0)),

@@ -30,7 +30,7 @@ use rand::{Rng, RngExt as _};
 
 use self::health::InstanceHealth;
 use crate::{
-    target::Target,
+    target::{PodEndpoint, Target},
     upstream::{handshake_limit::HandshakeLimit, pool::Pool},
 };
 
@@ -63,6 +63,7 @@ pub(crate) struct Instance {
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) spiffe_id: SpiffeId,
+    pub(crate) pod: Option<Arc<PodEndpoint>>,
     pub(crate) handshakes: HandshakeLimit,
     /// Whether the instance has rejected a handshake that offered ALPN.
     pub(crate) refuses_alpn: AtomicBool,
@@ -92,7 +93,7 @@ impl Cluster {
         let mut shares = Vec::with_capacity(target.endpoints.len());
         let mut total = 0;
         for endpoint in &target.endpoints {
-            let key = (endpoint.host.as_str(), endpoint.port, &endpoint.spiffe_id);
+            let key = (endpoint.host.as_str(), endpoint.port, &endpoint.spiffe_id, &endpoint.pod);
             let instance = match known.get(&key) {
                 Some(instance) => Arc::clone(instance),
                 None => Arc::new(Instance::new(key)),
@@ -239,14 +240,15 @@ fn is_listed(instance: &Arc<Instance>, list: &[Arc<Instance>]) -> bool {
 }
 
 /// Identifies an instance across endpoint updates.
-type InstanceKey<'a> = (&'a str, u16, &'a SpiffeId);
+type InstanceKey<'a> = (&'a str, u16, &'a SpiffeId, &'a Option<Arc<PodEndpoint>>);
 
 impl Instance {
-    fn new((host, port, spiffe_id): InstanceKey<'_>) -> Self {
+    fn new((host, port, spiffe_id, pod): InstanceKey<'_>) -> Self {
         Self {
             host: host.to_owned(),
             port,
             spiffe_id: spiffe_id.clone(),
+            pod: pod.clone(),
             handshakes: HandshakeLimit::default(),
             refuses_alpn: AtomicBool::new(false),
             refuses_reuse: AtomicBool::new(false),
@@ -257,7 +259,7 @@ impl Instance {
     }
 
     fn key(&self) -> InstanceKey<'_> {
-        (&self.host, self.port, &self.spiffe_id)
+        (&self.host, self.port, &self.spiffe_id, &self.pod)
     }
 
     fn health(&self) -> MutexGuard<'_, InstanceHealth> {

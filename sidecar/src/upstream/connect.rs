@@ -46,6 +46,7 @@ pub(crate) trait StreamOpener {
     fn open(
         &mut self,
         connected: &mut Connection,
+        instance: &Instance,
     ) -> impl Future<Output = Result<(), OpenError>> + Send;
 }
 
@@ -58,6 +59,9 @@ pub(crate) enum OpenError {
     Unopened(Outcome),
     /// The peer does not support connection reuse. Safe to retry.
     Unsupported,
+    /// The peer is an older sidecar, which reaches only its application's default port. No data has
+    /// reached the application.
+    NoTargetPorts,
     /// The pooled connection is dead. Safe to retry on a new connection.
     Stale,
     /// The connection failed before the response arrived. The application may have received data.
@@ -137,7 +141,7 @@ impl<'a> FailoverState<'a> {
         while let Some((mut connected, attempt)) = self.connect().await {
             record.dst_addr = Some(connected.address);
             record.identity = Some(attempt.instance.spiffe_id.clone());
-            let opened = opener.open(&mut connected);
+            let opened = opener.open(&mut connected, &attempt.instance);
             let outcome = match timeout_at(self.deadline, opened).await {
                 Ok(Ok(())) => {
                     attempt.succeeded(Instant::now());
@@ -147,6 +151,11 @@ impl<'a> FailoverState<'a> {
                     attempt.instance.refuses_reuse.store(true, Relaxed);
                     self.retry_without_pool(&attempt);
                     continue;
+                }
+                Ok(Err(OpenError::NoTargetPorts)) => {
+                    let reason = "the destination's sidecar is too old to reach this port; restart \
+                                  its pod";
+                    return Err(Outcome::because(Class::Unsupported, reason));
                 }
                 Ok(Err(OpenError::Stale)) => {
                     // Stop using pooled connections. Each dead one costs a timeout, so trying

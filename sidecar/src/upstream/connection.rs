@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use lictor_api::resolve::LookupError;
+use lictor_api::{SpiffeId, resolve::LookupError};
 use nix::errno::Errno;
 use rustls::AlertDescription;
 use rustls_pki_types::ServerName;
@@ -105,14 +105,22 @@ pub(crate) async fn connect(
     let permit = timeout(limit, instance.handshakes.wait()).await;
     let _permit = permit.map_err(|_| Error::TimedOut(limit))?;
     let offers = !instance.refuses_alpn.load(Relaxed);
-    match dial_and_handshake(dns, identity, &instance, timeouts, offers).await {
+    let dial = |expected, offers| {
+        dial_and_handshake(dns, identity, &instance, expected, timeouts, offers)
+    };
+    let former_id = instance.pod.as_ref().and_then(|pod| pod.former_id.as_deref());
+    let (expected, offers) = match (dial(&instance.spiffe_id, offers).await, former_id) {
         // COMPAT: other proxies may reject a handshake that offers only an unknown ALPN protocol.
-        Err(Error::Handshake(ref error)) if offers && is_alpn_rejection(error) => {
+        (Err(Error::Handshake(ref error)), _) if offers && is_alpn_rejection(error) => {
             instance.refuses_alpn.store(true, Relaxed);
-            dial_and_handshake(dns, identity, &instance, timeouts, false).await
+            (&instance.spiffe_id, false)
         }
-        other => other,
-    }
+        (Err(error), Some(former_id)) if error.class() == Class::IdentityRefused => {
+            (former_id, offers)
+        }
+        (other, _) => return other,
+    };
+    dial(expected, offers).await
 }
 
 /// Returns a TLS connection to the instance's pool after its application connection has closed
@@ -130,6 +138,7 @@ async fn dial_and_handshake(
     dns: &DnsCache,
     identity: &Arc<Identity>,
     instance: &Instance,
+    expected: &SpiffeId,
     timeouts: Timeouts,
     offers: bool,
 ) -> Result<Box<Connection>, Error> {
@@ -140,7 +149,7 @@ async fn dial_and_handshake(
     // rustls requires a server name, but the certificate verifier ignores it and checks the SPIFFE
     // ID. Pass an IP address, so that no SNI is sent.
     let name = ServerName::IpAddress(address.ip().into());
-    let config = identity.client(&instance.spiffe_id);
+    let config = identity.client(expected);
     let secured = timeout(handshake, secure(tcp, config, name, offers)).await;
     let secured = secured.map_err(|_| Error::TimedOut(handshake))?;
     let TlsConnection { mut stream, chain, is_framed } = secured.map_err(Error::Handshake)?;

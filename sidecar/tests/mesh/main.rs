@@ -4,6 +4,7 @@
 
 mod support;
 
+mod cni;
 mod control_plane;
 mod endpoints;
 mod expose;
@@ -21,5 +22,6 @@ mod redirected;
 mod renewal;
 mod reuse;
 mod settings;
+mod target_ports;
 mod transfer;
 mod unix_agent;

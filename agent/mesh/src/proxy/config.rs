@@ -3,7 +3,10 @@
 //! Ports read from a registration's free-form `Config` map are `u32` and are not validated here.
 //! The proxy reports an out-of-range port.
 
-use std::time::Duration;
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 
 use lictor_core::state::CertificateAuthority;
 
@@ -45,6 +48,23 @@ pub struct InboundListener {
     pub agent_address: Option<String>,
     /// The `IP:PORT` at which the proxy serves its metrics.
     pub metrics_address: Option<String>,
+    /// Set if the proxy runs in a Kubernetes pod. Callers may then choose the application's port.
+    pub pod: Option<Pod>,
+}
+
+/// The Kubernetes pod of a proxy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pod {
+    pub address: String,
+    pub is_transparent: bool,
+    /// Ports that the proxy also tries on 127.0.0.1.
+    pub service_ports: Vec<u16>,
+    /// Ports of the pod's other services, which this proxy refuses.
+    pub foreign_ports: Vec<u16>,
+    /// Whether the proxy forwards connections only to the application's default port.
+    pub default_port_only: bool,
+    /// Whether the proxy's ports also accept connections without mTLS.
+    pub is_permissive: bool,
 }
 
 /// The local application behind a proxy.
@@ -92,6 +112,42 @@ pub struct Route {
     pub rejection: Option<String>,
 }
 
+/// A route of a transparent proxy, from the addresses that an application dials to a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransparentRoute {
+    /// Identifies the route across updates.
+    pub id: String,
+    pub matches: RouteMatch,
+    pub cluster: Cluster,
+}
+
+/// The destinations that select a [`TransparentRoute`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RouteMatch {
+    /// Any port of a service's virtual IPs.
+    Virtual {
+        addresses: Vec<IpAddr>,
+        /// Whether the IP address of a healthy endpoint also selects that endpoint.
+        dialed_directly: bool,
+    },
+    /// Any port of the cluster's pods. The connection goes to the same pod and port.
+    PodAddresses,
+    ServicePort(ServicePort),
+}
+
+/// One port of a Kubernetes Service, for the addresses of one IP family.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServicePort {
+    pub addresses: Vec<IpAddr>,
+    pub port: u16,
+    /// False for external IPs and load balancer IPs.
+    pub is_cluster_ip: bool,
+    /// Endpoints without a sidecar. They share the connections with the cluster's endpoints.
+    pub plaintext_endpoints: Vec<SocketAddr>,
+    /// Timeout of the session affinity. Zero means no affinity.
+    pub affinity_seconds: u32,
+}
+
 /// A set of equivalent endpoints, and the limits for connections to them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
@@ -132,4 +188,20 @@ pub struct Endpoint {
     /// This endpoint's share of connections, relative to the weights of the other endpoints. An
     /// endpoint with weight zero receives no connections.
     pub weight: u32,
+    /// Set in the routes for Kubernetes Services and pod addresses.
+    pub pod: Option<Box<PodEndpoint>>,
+}
+
+/// The ports and addresses of an endpoint's pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PodEndpoint {
+    /// The application port to request. `None` requests the port that was dialed.
+    pub target_port: Option<u16>,
+    /// The application port that the endpoint uses if no port is requested.
+    pub default_port: u16,
+    pub default_port_only: bool,
+    /// The second IP address of a dual-stack pod.
+    pub second_address: Option<IpAddr>,
+    /// The identity that a renamed pod presents until it has a new certificate.
+    pub former_spiffe_id: Option<String>,
 }

@@ -1,12 +1,19 @@
 //! Selects the endpoints of a proxy's upstream from the catalog.
 
-use lictor_api::{SpiffeId, types::health::CheckStatus};
+use lictor_api::{
+    SpiffeId,
+    contract::POD_PROXY_PORT,
+    types::{catalog::NodeService, health::CheckStatus, kubernetes::PodSettings},
+};
 use lictor_core::{
     acl::{Caller, ListedAs},
     state::{CertificateAuthority, Instance, State, prepared_query::matches_query},
 };
 
-use super::{FoundQuery, config::Endpoint};
+use super::{
+    FoundQuery,
+    config::{Endpoint, PodEndpoint},
+};
 
 /// Returns the healthy mesh endpoints of a service, or those that `query` selects. Endpoints that
 /// `viewer` may not read are omitted.
@@ -66,5 +73,30 @@ pub(super) fn endpoint(
         spiffe_id: SpiffeId::service(trust_domain, datacenter, service).to_string(),
         node: instance.node.name.to_string(),
         weight,
+        pod: None,
     })
+}
+
+/// Converts the proxy of a pod to an endpoint that is reached by the pod's own address. Returns
+/// `None` for any other instance.
+pub(super) fn pod_endpoint(
+    instance: Instance<'_>,
+    trust_domain: &str,
+    datacenter: &str,
+) -> Option<Endpoint> {
+    let proxy = instance.service;
+    let pod = PodEndpoint {
+        second_address: PodSettings::of(proxy)?.second_address,
+        default_port: proxy.proxy.local_service_port,
+        default_port_only: serves_default_port_only(proxy),
+        ..PodEndpoint::default()
+    };
+    let endpoint = endpoint(instance, trust_domain, datacenter)?;
+    Some(Endpoint { weight: 1, pod: Some(Box::new(pod)), ..endpoint })
+}
+
+/// Returns whether a pod's proxy belongs to the second or a later service of the pod. The first
+/// service has all ports that the other services do not name.
+pub(super) fn serves_default_port_only(proxy: &NodeService) -> bool {
+    proxy.port != POD_PROXY_PORT
 }

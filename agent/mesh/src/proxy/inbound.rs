@@ -4,12 +4,18 @@ use std::{net::IpAddr, time::Duration};
 
 use lictor_api::{
     contract::META_POD_UID,
-    types::catalog::{ConnectProxyConfig, ExposePath, NodeService},
+    types::{
+        catalog::{ConnectProxyConfig, ExposePath, NodeService},
+        config_entry::{GLOBAL, ProxyDefaults, ServiceDefaults},
+        kubernetes::PodSettings,
+    },
 };
+use lictor_core::state::ConfigEntries;
 
 use super::{
     LOOPBACK,
-    config::{Application, ExposedPath, InboundListener},
+    config::{Application, ExposedPath, InboundListener, Pod},
+    endpoints::serves_default_port_only,
     settings::OpaqueConfig,
 };
 
@@ -18,7 +24,11 @@ const DEFAULT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Compiles the public listener of a registered proxy. `merged` is the proxy's configuration with
 /// `service-defaults` and `proxy-defaults` merged in.
-pub(super) fn compile(registered: &NodeService, merged: &ConnectProxyConfig) -> InboundListener {
+pub(super) fn compile(
+    entries: &ConfigEntries,
+    registered: &NodeService,
+    merged: &ConnectProxyConfig,
+) -> InboundListener {
     let config = OpaqueConfig(&merged.config);
     let application = compile_application(merged);
     InboundListener {
@@ -38,8 +48,29 @@ pub(super) fn compile(registered: &NodeService, merged: &ConnectProxyConfig) -> 
             .collect(),
         agent_address: None,
         metrics_address: config.non_empty_string("envoy_prometheus_bind_addr"),
+        pod: compile_pod(entries, registered),
         application,
     }
+}
+
+fn compile_pod(entries: &ConfigEntries, registered: &NodeService) -> Option<Pod> {
+    let settings = PodSettings::of(registered)?;
+    Some(Pod {
+        address: registered.address.clone(),
+        is_transparent: settings.transparent,
+        service_ports: settings.service_ports,
+        foreign_ports: settings.foreign_ports,
+        default_port_only: serves_default_port_only(registered),
+        is_permissive: is_permissive(entries, &registered.proxy.destination_service_name),
+    })
+}
+
+/// Returns whether `service` accepts connections without mTLS. Its `service-defaults` entry takes
+/// precedence over `proxy-defaults`.
+fn is_permissive(entries: &ConfigEntries, service: &str) -> bool {
+    let own = entries.find::<ServiceDefaults>(service).map(|entry| &entry.mutual_tls_mode);
+    let global = entries.find::<ProxyDefaults>(GLOBAL).map(|entry| &entry.mutual_tls_mode);
+    own.filter(|mode| !mode.is_empty()).or(global).is_some_and(|mode| mode == "permissive")
 }
 
 fn compile_application(merged: &ConnectProxyConfig) -> Application {

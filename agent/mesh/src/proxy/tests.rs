@@ -1,3 +1,4 @@
+mod kubernetes;
 mod transparent;
 
 use lictor_api::{
@@ -37,6 +38,7 @@ const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     upstreams: &[],
     find_query: &find_query,
     supports_transparent: true,
+    supports_target_ports: true,
     viewer: None,
 };
 
@@ -158,6 +160,7 @@ fn compiles_listener_application_and_upstreams() {
             spiffe_id: "spiffe://11111111-2222.consul/ns/default/dc/dc1/svc/db".to_owned(),
             node: "n1".to_owned(),
             weight: 1,
+            pod: None,
         }]
     );
     assert_eq!(compiled.roots.roots_der.len(), 1);

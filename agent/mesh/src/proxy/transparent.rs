@@ -1,18 +1,19 @@
 //! The listener of a transparent proxy, which receives connections that the kernel redirects.
 //!
-//! The listener has a route and a cluster of endpoints for every service that the proxy may connect
-//! to. Thousands of proxies may each reach thousands of services. To save memory, the listener
-//! shares the catalog and config entries with the state instead of copying them. It builds a
-//! service's cluster only when the data for that service has changed.
+//! The listener has routes for every service that the proxy may connect to: one for its virtual
+//! IPs, one for the addresses of its pods, and one for each port of the Kubernetes Services that
+//! lead to it. Thousands of proxies may each reach thousands of services. To save memory, the
+//! listener shares its data with the state instead of copying it. It builds a route only when the
+//! data for that route has changed.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_api::{
     ServiceName,
     contract::REDIRECTED_PORT,
     names,
     types::{
-        catalog::ConnectProxyConfig,
+        catalog::{ConnectProxyConfig, NodeService},
         config_entry::{
             GLOBAL, MESH, MeshConfig, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
             ServiceDefaults,
@@ -22,16 +23,19 @@ use lictor_api::{
 use lictor_core::{
     acl::{Access, Caller},
     state::{
-        CertificateAuthority, ConfigEntries, Folded, Instance, State, Topic, WatchSet,
+        CertificateAuthority, ConfigEntries, Folded, Instance, ServiceRoutes, State, Topic,
+        WatchSet,
         catalog::{fold, mesh::Mesh},
         config_entry::is_dialed_directly,
+        service_route::RouteKey,
     },
 };
 
 use super::{
     CompileOptions,
-    config::Cluster,
-    endpoints::{endpoint, is_healthy, is_visible},
+    config::{Cluster, Endpoint, RouteMatch, TransparentRoute},
+    endpoints::{endpoint, is_healthy, is_visible, pod_endpoint},
+    service_route::{self, CallerLocation, Issuer},
     settings::cluster_limits,
 };
 use crate::intention::{self, ANY};
@@ -51,16 +55,17 @@ pub struct TransparentListener {
     entries: ConfigEntries,
     /// A superset of the services that the proxy may connect to.
     mesh: Mesh,
+    supports_target_ports: bool,
+    /// Set if the proxy gets routes for the Kubernetes Services of its cluster.
+    location: Option<CallerLocation>,
+    service_routes: ServiceRoutes,
 }
 
-/// The route from a service's virtual IPs to its cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VirtualService {
-    pub addresses: Vec<IpAddr>,
-    /// Whether the application may connect to the IP address of a specific endpoint, instead of the
-    /// service's virtual IP. The proxy then forwards the connection to that endpoint.
-    pub dialed_directly: bool,
-    pub cluster: Cluster,
+/// The mesh services and Kubernetes Services whose routes must be compared.
+#[derive(Default)]
+struct Candidates {
+    services: BTreeSet<Folded<ServiceName>>,
+    kubernetes_services: BTreeSet<RouteKey>,
 }
 
 impl TransparentListener {
@@ -70,6 +75,7 @@ impl TransparentListener {
         state: &State,
         topics: &mut WatchSet,
         ca: &CertificateAuthority,
+        registered: &NodeService,
         merged: &ConnectProxyConfig,
         options: CompileOptions<'_>,
     ) -> Option<Self> {
@@ -91,6 +97,8 @@ impl TransparentListener {
             Some(services)
         };
         let mesh = state.config_entries.find::<MeshConfig>(MESH);
+        // Service routes are not filtered by ACLs, so only a pod's own credential receives them.
+        let gets_service_routes = options.supports_target_ports && options.viewer.is_none();
         Some(Self {
             port: match merged.transparent_proxy.outbound_listener_port {
                 0 => REDIRECTED_PORT,
@@ -105,89 +113,158 @@ impl TransparentListener {
             viewer: options.viewer.cloned(),
             entries: state.config_entries.clone(),
             mesh: state.catalog.mesh(services.as_ref()),
+            supports_target_ports: options.supports_target_ports,
+            location: CallerLocation::of(registered).filter(|_| gets_service_routes),
+            service_routes: state.service_routes.clone(),
         })
     }
 
-    /// Returns the services that are new or changed in `new`, and the names of the removed ones.
-    /// Both lists are sorted by name.
-    pub fn changes(old: Option<&Self>, new: Option<&Self>) -> (Vec<VirtualService>, Vec<String>) {
+    /// Returns the routes that are new or changed in `new`, and the IDs of the removed ones.
+    pub fn changes(old: Option<&Self>, new: Option<&Self>) -> (Vec<TransparentRoute>, Vec<String>) {
         let candidates = match (old, new) {
-            (Some(old), Some(new)) => new.possibly_changed_since(old),
-            _ => old.or(new).into_iter().flat_map(|it| it.mesh.services()).cloned().collect(),
+            (Some(old), Some(new)) if new.has_same_inputs(old) => new.possibly_changed_since(old),
+            _ => Candidates::all(old.into_iter().chain(new)),
         };
         let (mut changed, mut removed) = (Vec::new(), Vec::new());
-        for service in candidates {
-            let build = |listener: Option<&Self>| listener?.virtual_service(&service);
-            match (build(old), build(new)) {
-                (Some(old), None) => removed.push(old.cluster.service),
-                (old, Some(new)) if old.as_ref() != Some(&new) => changed.push(new),
-                _ => {}
-            }
+        let mut compare = |build: &dyn Fn(&Self) -> Vec<TransparentRoute>| {
+            let before = old.into_iter().flat_map(build).map(|route| (route.id.clone(), route));
+            let mut before: BTreeMap<_, _> = before.collect();
+            let now = new.into_iter().flat_map(build);
+            changed.extend(now.filter(|route| before.remove(&route.id).as_ref() != Some(route)));
+            removed.extend(before.into_keys());
+        };
+        for service in &candidates.services {
+            compare(&|listener| listener.routes_to_service(service));
+        }
+        for key in &candidates.kubernetes_services {
+            compare(&|listener| listener.routes_to_kubernetes_service(key));
         }
         (changed, removed)
     }
 
-    /// Returns `None` if the service has no virtual IP, or if the proxy may not connect to it.
-    fn virtual_service(&self, service: &Folded<ServiceName>) -> Option<VirtualService> {
-        let name = service.as_str();
-        let addresses = self.mesh.addresses(service);
-        let is_permitted =
-            intention::permits(&self.entries, &self.service, name, self.default_allow);
-        // ACL rules are case-sensitive, but `name` was converted to lower case. Check the
+    /// Returns the routes for the pod addresses and the virtual IPs of a service. The result is
+    /// empty if the proxy may not connect to the service.
+    fn routes_to_service(&self, service: &Folded<ServiceName>) -> Vec<TransparentRoute> {
+        // ACL rules are case-sensitive, but `service` was converted to lower case. Check the
         // permission against the spelling that each instance used in its registration.
         let may_read = |viewer: &Caller| {
             let instances = self.mesh.endpoints(service);
             let mut spellings = instances.filter_map(|it| it.service.mesh_destination());
             spellings.any(|spelling| viewer.may(&Access::read_service(&spelling.into())))
         };
-        if addresses.is_empty() || !is_permitted || !self.viewer.as_ref().is_none_or(may_read) {
+        if !self.may_connect_to(service) || !self.viewer.as_ref().is_none_or(may_read) {
+            return Vec::new();
+        }
+        self.pod_route(service).into_iter().chain(self.virtual_route(service)).collect()
+    }
+
+    fn may_connect_to(&self, service: &Folded<ServiceName>) -> bool {
+        intention::permits(&self.entries, &self.service, service.as_str(), self.default_allow)
+    }
+
+    fn visible_instances(
+        &self,
+        service: &Folded<ServiceName>,
+    ) -> impl Iterator<Item = Instance<'_>> {
+        self.mesh.endpoints(service).filter(|it| is_visible(self.viewer.as_ref(), it))
+    }
+
+    /// Returns `None` if the service has no pods.
+    fn pod_route(&self, service: &Folded<ServiceName>) -> Option<TransparentRoute> {
+        let instances = self.supports_target_ports.then(|| self.visible_instances(service))?;
+        let pod = |instance| pod_endpoint(instance, &self.trust_domain, &self.datacenter);
+        let pods: Vec<_> = instances.filter_map(pod).collect();
+        (!pods.is_empty()).then(|| TransparentRoute {
+            id: format!("{service}:pods"),
+            matches: RouteMatch::PodAddresses,
+            cluster: self.cluster(service.as_str(), pods),
+        })
+    }
+
+    /// Returns `None` if the service has no virtual IP.
+    fn virtual_route(&self, service: &Folded<ServiceName>) -> Option<TransparentRoute> {
+        let (name, addresses) = (service.as_str(), self.mesh.addresses(service));
+        if addresses.is_empty() {
             return None;
         }
-        let visible =
-            || self.mesh.endpoints(service).filter(|it| is_visible(self.viewer.as_ref(), it));
-        let endpoint = |instance| endpoint(instance, &self.trust_domain, &self.datacenter);
         let direct_by_entry = [(SERVICE_DEFAULTS, name), (PROXY_DEFAULTS, GLOBAL)]
             .into_iter()
             .any(|(kind, name)| is_dialed_directly(self.entries.get(kind, name).map(|it| &**it)));
         let is_direct = |it: Instance<'_>| it.service.proxy.transparent_proxy.dialed_directly;
-        Some(VirtualService {
-            addresses: addresses.to_vec(),
-            dialed_directly: direct_by_entry || visible().any(is_direct),
-            cluster: Cluster {
-                service: name.to_owned(),
-                datacenter: self.datacenter.clone(),
-                limits: cluster_limits(
-                    name,
-                    None,
-                    self.entries.find::<ServiceDefaults>(&self.service),
-                ),
-                endpoints: visible().filter(is_healthy).filter_map(endpoint).collect(),
-            },
+        let dialed_directly = direct_by_entry || self.visible_instances(service).any(is_direct);
+        let endpoint = |instance| endpoint(instance, &self.trust_domain, &self.datacenter);
+        let healthy = self.visible_instances(service).filter(is_healthy);
+        Some(TransparentRoute {
+            id: format!("{service}:virtual"),
+            matches: RouteMatch::Virtual { addresses, dialed_directly },
+            cluster: self.cluster(name, healthy.filter_map(endpoint).collect()),
         })
     }
 
-    fn possibly_changed_since(&self, before: &Self) -> BTreeSet<Folded<ServiceName>> {
-        let mut changed = self.mesh.changed_since(&before.mesh);
-        let mut affects_all = !self.has_same_inputs(before);
+    /// Returns the routes for the ports of a Kubernetes Service. The result is empty unless the
+    /// Service leads to a mesh service that the proxy may connect to.
+    fn routes_to_kubernetes_service(&self, key: &RouteKey) -> Vec<TransparentRoute> {
+        let location = self.location.as_ref().filter(|location| location.cluster == key.cluster);
+        let Some((location, stored)) = location.zip(self.service_routes.get(key)) else {
+            return Vec::new();
+        };
+        let mut allowed = stored.mesh_services.iter().filter(|name| self.may_connect_to(name));
+        let Some(first) = allowed.next() else { return Vec::new() };
+        // Logs, metrics and limits use the name of a mesh service. Prefer the Service's own name.
+        let own = allowed.find(|name| name.as_str().eq_ignore_ascii_case(&stored.route.mesh_service));
+        let name = own.unwrap_or(first).as_str();
+        let issuer = Issuer { trust_domain: &self.trust_domain, datacenter: &self.datacenter };
+        let route = |mut port: service_route::PortRoute| {
+            if self.mesh_destinations_only {
+                port.matches.plaintext_endpoints.clear();
+            }
+            let cluster = self.cluster(name, port.endpoints);
+            TransparentRoute { id: port.id, matches: RouteMatch::ServicePort(port.matches), cluster }
+        };
+        service_route::compile(&stored.route, location, issuer).into_iter().map(route).collect()
+    }
+
+    fn cluster(&self, service: &str, endpoints: Vec<Endpoint>) -> Cluster {
+        let defaults = self.entries.find::<ServiceDefaults>(&self.service);
+        Cluster {
+            service: service.to_owned(),
+            datacenter: self.datacenter.clone(),
+            limits: cluster_limits(service, None, defaults),
+            endpoints,
+        }
+    }
+
+    fn possibly_changed_since(&self, before: &Self) -> Candidates {
+        let mut configured = BTreeSet::new();
         for (kind, name) in self.entries.changed_since(&before.entries) {
-            match (&*kind, name.as_str()) {
-                (PROXY_DEFAULTS, _) | (SERVICE_INTENTIONS, ANY) => affects_all = true,
-                (SERVICE_DEFAULTS, name) if name == self.service => affects_all = true,
+            let affects_all = match (&*kind, name.as_str()) {
+                (PROXY_DEFAULTS, _) | (SERVICE_INTENTIONS, ANY) => true,
+                (SERVICE_DEFAULTS, name) if name == self.service => true,
                 (SERVICE_DEFAULTS | SERVICE_INTENTIONS, name) => {
-                    changed.insert(fold(&ServiceName::from(name)));
+                    configured.insert(fold(&ServiceName::from(name)));
+                    false
                 }
-                _ => {}
+                _ => false,
+            };
+            if affects_all {
+                return Candidates::all([before, self]);
             }
         }
-        if affects_all {
-            changed.extend(self.mesh.services().chain(before.mesh.services()).cloned());
+        let mut kubernetes_services: BTreeSet<_> =
+            self.service_routes.changed_since(&before.service_routes).collect();
+        if let Some(location) = self.location.as_ref().filter(|_| !configured.is_empty()) {
+            let routes = self.service_routes.of_cluster(&location.cluster);
+            let affected = routes.filter(|(_, it)| !it.mesh_services.is_disjoint(&configured));
+            kubernetes_services.extend(affected.map(|(key, _)| key.clone()));
         }
-        changed
+        let mut services = self.mesh.changed_since(&before.mesh);
+        services.extend(configured);
+        Candidates { services, kubernetes_services }
     }
 
     /// Returns whether two versions of this listener agree on the settings that all upstreams
-    /// depend on: the ACL permissions, the proxy's identity and the default intention policy. If
-    /// any of these settings differs, every upstream must be rebuilt.
+    /// depend on, such as the ACL permissions and the proxy's identity. If any of these settings
+    /// differs, every upstream must be rebuilt.
     fn has_same_inputs(&self, other: &Self) -> bool {
         let same_permissions = match (&self.viewer, &other.viewer) {
             (Some(viewer), Some(other)) => viewer.has_same_permissions(other),
@@ -198,5 +275,22 @@ impl TransparentListener {
             && self.trust_domain == other.trust_domain
             && self.datacenter == other.datacenter
             && self.default_allow == other.default_allow
+            && self.mesh_destinations_only == other.mesh_destinations_only
+            && self.location == other.location
+    }
+}
+
+impl Candidates {
+    /// Returns everything that any of the listeners may have a route for.
+    fn all<'a>(listeners: impl IntoIterator<Item = &'a TransparentListener>) -> Self {
+        let mut all = Self::default();
+        for listener in listeners {
+            all.services.extend(listener.mesh.services().cloned());
+            if let Some(location) = &listener.location {
+                let routes = listener.service_routes.of_cluster(&location.cluster);
+                all.kubernetes_services.extend(routes.map(|(key, _)| key.clone()));
+            }
+        }
+        all
     }
 }

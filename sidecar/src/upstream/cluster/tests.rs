@@ -15,7 +15,7 @@ fn upstream_with_endpoints(endpoints: &[(u16, u32)]) -> Arc<Target> {
     let spiffe_id = SpiffeId::service("td.consul", "dc1", "web");
     let endpoint = |&(port, weight): &(u16, u32)| {
         let (host, spiffe_id) = ("127.0.0.1".to_owned(), spiffe_id.clone());
-        Endpoint { host, port, spiffe_id, weight }
+        Endpoint { weight, ..Endpoint::new(host, port, spiffe_id) }
     };
     let bind = Some(SocketAddr::from(([127, 0, 0, 1], 5000)).into());
     Arc::new(Target::new("web".into(), bind, endpoints.iter().map(endpoint).collect()))

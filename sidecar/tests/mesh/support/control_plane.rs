@@ -111,6 +111,7 @@ impl Mesh {
             spiffe_id: self.ca.id(service).to_string(),
             node: "n".into(),
             weight: 1,
+            pod: None,
         }
     }
 

@@ -84,12 +84,14 @@ pub(crate) async fn start_third_party_proxy(
 }
 
 /// Starts an echo server that acts like an older sidecar: it speaks the sidecar protocol `mesh/1`,
-/// but does not support connection reuse.
+/// but supports neither connection reuse nor target ports.
 pub(crate) async fn start_sidecar_without_reuse(certificate: (String, String)) -> SocketAddr {
     async fn answer(mut stream: TlsStream<TcpStream>) -> io::Result<()> {
-        let mut frame = [0; 5];
-        stream.read_exact(&mut frame).await?;
-        if frame != [1, 1, 0, 1, 0] {
+        let mut header = [0; 4];
+        stream.read_exact(&mut header).await?;
+        let mut body = vec![0; header[3].into()];
+        stream.read_exact(&mut body).await?;
+        if header[..3] != [1, 1, 0] || body[0] != 0 {
             stream.write_all(&[1, 2, 0, 1, 3]).await?;
             return stream.flush().await;
         }

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use super::*;
 
 /// Returns a mesh with virtual IPs enabled and one proxy per service, each on its own node.
-fn state_with_services(services: &[&str]) -> State {
+pub(super) fn state_with_services(services: &[&str]) -> State {
     let mut state = state_with_ca();
     let feature_level = fsm::FEATURE_LEVEL;
     apply(&mut state, Command::Cluster(ClusterCommand { id: String::new(), feature_level }));
@@ -27,14 +27,14 @@ fn transparent_web_proxy() -> NodeService {
     web
 }
 
-fn intention_command(source: &str, destination: &str, action: IntentionAction) -> Command {
+pub(super) fn intention_command(source: &str, destination: &str, action: IntentionAction) -> Command {
     let (name, action) = (source.to_owned(), Some(action));
     let source = SourceIntention { name, action, ..SourceIntention::default() };
     let destination = destination.to_owned();
     Command::Intention(Box::new(IntentionCommand::Upsert { destination, source }))
 }
 
-fn upsert_entry_command(entry: Value) -> Command {
+pub(super) fn upsert_entry_command(entry: Value) -> Command {
     let entry = ConfigEntry::read(entry).unwrap();
     Command::ConfigEntry(Box::new(ConfigEntryCommand::Upsert { entry, expected: None }))
 }
@@ -47,7 +47,7 @@ fn assign_virtual_ip(last: u8, service: &str) -> Command {
 
 /// Returns a proxy's configuration, and the parts of the state that must be watched to keep it
 /// current.
-fn compile_with_topics(
+pub(super) fn compile_with_topics(
     state: &State,
     proxy: &NodeService,
     options: CompileOptions<'_>,
@@ -58,7 +58,7 @@ fn compile_with_topics(
 }
 
 /// Applies a command and returns the parts of the state whose watchers would be woken.
-fn apply_command_and_list_changed_topics(state: &mut State, command: Command) -> Vec<Topic> {
+pub(super) fn apply_command_and_list_changed_topics(state: &mut State, command: Command) -> Vec<Topic> {
     let (index, touched) = (state.index + 1, &mut ChangedTopics::default());
     fsm::apply(state, index, command, touched);
     touched.topics().cloned().collect()

@@ -1,0 +1,168 @@
+//! Selects the endpoints of a Kubernetes Service for one caller, with the rules of kube-proxy.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use lictor_api::{
+    SpiffeId,
+    contract::META_K8S_CLUSTER,
+    types::{
+        catalog::NodeService,
+        kubernetes::{EndpointState, NamedPort, PodSettings, ServiceRoute, SliceEndpoint},
+    },
+};
+
+use super::config::{Endpoint, PodEndpoint, ServicePort};
+
+/// The cluster, node and zone of a calling pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct CallerLocation {
+    pub(super) cluster: String,
+    node: String,
+    zone: String,
+}
+
+/// The parts of a SPIFFE ID that all endpoints share.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Issuer<'a> {
+    pub(super) trust_domain: &'a str,
+    pub(super) datacenter: &'a str,
+}
+
+/// The route for one port of a Service.
+pub(super) struct PortRoute {
+    pub(super) id: String,
+    pub(super) matches: ServicePort,
+    /// The endpoints that have a sidecar.
+    pub(super) endpoints: Vec<Endpoint>,
+}
+
+/// An endpoint with the target port of one Service port.
+type Backend<'a> = (&'a SliceEndpoint, u16);
+
+impl CallerLocation {
+    /// Returns `None` unless `proxy` is the registration of a pod's proxy.
+    pub(super) fn of(proxy: &NodeService) -> Option<Self> {
+        let PodSettings { node, zone, .. } = PodSettings::of(proxy)?;
+        Some(Self { cluster: proxy.meta.get(META_K8S_CLUSTER)?.clone(), node, zone })
+    }
+}
+
+/// Returns a route for each port, kind of address and IP family of a Service.
+pub(super) fn compile(
+    service: &ServiceRoute,
+    caller: &CallerLocation,
+    issuer: Issuer<'_>,
+) -> Vec<PortRoute> {
+    let mut routes = Vec::new();
+    for (is_cluster_ip, is_ipv6) in [(true, false), (true, true), (false, false), (false, true)] {
+        let all = if is_cluster_ip { &service.cluster_ips } else { &service.external_ips };
+        let addresses: Vec<IpAddr> =
+            all.iter().copied().filter(|address| address.is_ipv6() == is_ipv6).collect();
+        if addresses.is_empty() {
+            continue;
+        }
+        let kind = if is_cluster_ip { "cluster" } else { "external" };
+        let family = if is_ipv6 { "ipv6" } else { "ipv4" };
+        // `internalTrafficPolicy` does not apply to external addresses.
+        let is_node_local = service.is_node_local && is_cluster_ip;
+        for port in &service.ports {
+            let mut route = PortRoute {
+                id: format!("{}/{}:{}:{kind}-{family}", service.namespace, service.name, port.port),
+                matches: ServicePort {
+                    addresses: addresses.clone(),
+                    port: port.port,
+                    is_cluster_ip,
+                    plaintext_endpoints: Vec::new(),
+                    affinity_seconds: service.affinity_seconds,
+                },
+                endpoints: Vec::new(),
+            };
+            for backend in select(backends(service, port, is_ipv6), caller, is_node_local) {
+                match mesh_endpoint(backend, issuer) {
+                    Some(endpoint) => route.endpoints.push(endpoint),
+                    None => {
+                        route.matches.plaintext_endpoints.push((backend.0.address, backend.1).into())
+                    }
+                }
+            }
+            routes.push(route);
+        }
+    }
+    routes
+}
+
+/// Returns the endpoints of one IP family that have a target port for `port`.
+fn backends<'a>(service: &'a ServiceRoute, port: &NamedPort, is_ipv6: bool) -> Vec<Backend<'a>> {
+    // An endpoint can be in two slices while Kubernetes moves it.
+    let mut unique = BTreeMap::new();
+    for slice in &service.slices {
+        let Some(target) = slice.ports.iter().find(|target| target.name == port.name) else {
+            continue;
+        };
+        let usable = slice.endpoints.iter().filter(|endpoint| {
+            endpoint.address.is_ipv6() == is_ipv6 && endpoint.state != EndpointState::NotReady
+        });
+        unique.extend(usable.map(|it| ((it.address, target.port), (it, target.port))));
+    }
+    unique.into_values().collect()
+}
+
+/// Applies the traffic policy, readiness and topology hints.
+fn select<'a>(
+    mut backends: Vec<Backend<'a>>,
+    caller: &CallerLocation,
+    is_node_local: bool,
+) -> Vec<Backend<'a>> {
+    if is_node_local {
+        backends.retain(|(endpoint, _)| endpoint.node == caller.node);
+    }
+    let (mut ready, terminating): (Vec<_>, Vec<_>) =
+        backends.into_iter().partition(|(endpoint, _)| endpoint.state == EndpointState::Ready);
+    if ready.is_empty() {
+        return terminating;
+    }
+    if !is_node_local && !apply_hints(&mut ready, &caller.node, |it| &it.for_nodes) {
+        apply_hints(&mut ready, &caller.zone, |it| &it.for_zones);
+    }
+    ready
+}
+
+/// Keeps the endpoints whose hints name `place`. Changes nothing and returns false if an endpoint
+/// has no hints, or if no endpoint would remain.
+fn apply_hints(
+    backends: &mut Vec<Backend<'_>>,
+    place: &str,
+    hints: fn(&SliceEndpoint) -> &Vec<String>,
+) -> bool {
+    let is_near = |backend: &Backend<'_>| hints(backend.0).iter().any(|hint| hint == place);
+    let applies = backends.iter().all(|(endpoint, _)| !hints(endpoint).is_empty())
+        && backends.iter().any(is_near);
+    if applies {
+        backends.retain(is_near);
+    }
+    applies
+}
+
+/// Returns the proxy that serves a backend's target port, or `None` if the pod has no sidecar.
+fn mesh_endpoint((endpoint, target_port): Backend<'_>, issuer: Issuer<'_>) -> Option<Endpoint> {
+    let owner = endpoint.proxies.iter().find(|proxy| proxy.default_port == target_port);
+    let proxy = owner.or(endpoint.proxies.first())?;
+    let spiffe_id = |service: &str| {
+        SpiffeId::service(issuer.trust_domain, issuer.datacenter, service).to_string()
+    };
+    let former = Some(proxy.former_service.as_str()).filter(|name| !name.is_empty());
+    let pod = PodEndpoint {
+        target_port: Some(target_port),
+        default_port: proxy.default_port,
+        former_spiffe_id: former.map(spiffe_id),
+        ..PodEndpoint::default()
+    };
+    Some(Endpoint {
+        address: proxy.address.to_string(),
+        port: proxy.port,
+        spiffe_id: spiffe_id(&proxy.service),
+        node: endpoint.node.clone(),
+        weight: 1,
+        pod: Some(Box::new(pod)),
+    })
+}

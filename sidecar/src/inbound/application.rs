@@ -1,0 +1,304 @@
+//! Connects to the local application, at the port that an inbound connection asked for.
+//!
+//! INVARIANT: a client chooses only the port. The address is always that of this machine or pod.
+//!
+//! INVARIANT: a port that listens only on loopback is reachable only if the registration names it,
+//! and the sidecar's upstream ports are never reachable. A client could otherwise call other
+//! services with this pod's identity.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use lictor_api::{error::chain, mesh::v1};
+use tokio::{net::TcpStream, time::timeout};
+
+use super::circuit_breaker::AppCircuitBreaker;
+use crate::{
+    access_log::Record,
+    control::state::State,
+    net::{
+        dial::{DialError, connect_locally},
+        listener::prepare,
+        ports, unix,
+    },
+    outcome::{Class, Outcome},
+};
+
+/// Timeout for connecting to the local application, unless the proxy's registration sets
+/// `local_connect_timeout_ms`.
+const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const LOOPBACK: &str = "127.0.0.1";
+/// The source address for reaching 127.0.0.1 in a pod that has no IPv4 address. Istio uses the same
+/// address.
+const IPV6_POD_SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 6);
+/// Maximum number of ports with a circuit breaker. Clients choose the ports, so the number needs a
+/// limit.
+const MAX_CIRCUIT_BREAKERS: usize = 256;
+
+/// The local application of one proxy.
+#[derive(Debug)]
+pub(super) struct Application {
+    state: Arc<State>,
+    /// The address from the command line. `None` uses the address in the proxy's registration.
+    fixed: Option<SocketAddr>,
+    /// A circuit breaker for each port, so that one unresponsive port does not block the others.
+    breakers: Mutex<BTreeMap<u16, AppCircuitBreaker>>,
+}
+
+/// The address at which to look for the application.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Address {
+    /// A host name, an IP address or the absolute path of a Unix socket.
+    Configured(String),
+    /// The pod's own address, which is then also the source address.
+    Pod(IpAddr),
+    /// 127.0.0.1, reached from this source address.
+    Loopback { source: IpAddr },
+}
+
+/// The port and the addresses to try for one connection.
+#[derive(Debug, PartialEq, Eq)]
+struct DialPlan {
+    port: u16,
+    first: Address,
+    /// Tried if the first address refuses the connection.
+    second: Option<Address>,
+}
+
+impl Application {
+    pub(super) fn new(state: Arc<State>, fixed: Option<SocketAddr>) -> Self {
+        Self { state, fixed, breakers: Mutex::default() }
+    }
+
+    /// Connects to `port`, or to the default port, for a client of the mesh.
+    pub(super) async fn connect(
+        &self,
+        port: Option<u16>,
+        record: &mut Record,
+    ) -> Result<TcpStream, Outcome> {
+        let proxy = self.state.snapshot.borrow().proxy.clone().unwrap_or_default();
+        if !proxy.service.is_empty() {
+            record.service.clone_from(&proxy.service);
+        }
+        let plan = plan(&proxy, self.fixed, port)?;
+        if let Some(port) = port {
+            self.refuse_upstream_port(port)?;
+        }
+        self.dial(&plan, &proxy, record).await
+    }
+
+    /// Connects to the address and port that a client without mTLS has dialed.
+    pub(super) async fn connect_at(
+        &self,
+        to: SocketAddr,
+        record: &mut Record,
+    ) -> Result<TcpStream, Outcome> {
+        self.refuse_upstream_port(to.port())?;
+        let proxy = self.state.snapshot.borrow().proxy.clone().unwrap_or_default();
+        let plan = DialPlan { port: to.port(), first: Address::Pod(to.ip()), second: None };
+        self.dial(&plan, &proxy, record).await
+    }
+
+    /// Fails if an upstream listens on `port` at an address other than loopback. [`Self::dial_at`]
+    /// protects the loopback ports.
+    fn refuse_upstream_port(&self, port: u16) -> Result<(), Outcome> {
+        let listeners = self.state.listeners.borrow();
+        let mut addresses = listeners.upstreams.keys().filter_map(|key| key.bind.address());
+        match addresses.any(|address| address.port() == port && !address.ip().is_loopback()) {
+            true => Err(refusal(port, "it belongs to an upstream of the sidecar")),
+            false => Ok(()),
+        }
+    }
+
+    /// Connects within the local connect timeout.
+    async fn dial(
+        &self,
+        plan: &DialPlan,
+        proxy: &v1::Proxy,
+        record: &mut Record,
+    ) -> Result<TcpStream, Outcome> {
+        let limit = match proxy.local_connect_timeout_ms {
+            0 => LOCAL_CONNECT_TIMEOUT,
+            millis => Duration::from_millis(millis.into()),
+        };
+        let failed = |reason: &str| {
+            let at = plan.first.describe(plan.port);
+            Outcome::because(Class::DialFailed, format_args!("dialing {at}: {reason}"))
+        };
+        let began = Instant::now();
+        if !self.with_breaker(plan.port, |breaker| breaker.allows_dial(began)) {
+            return Err(failed("skipped because a recent attempt timed out"));
+        }
+        let dialing = async {
+            match (self.dial_at(&plan.first, plan.port).await, &plan.second) {
+                (Err(DialError::Connect(error)), Some(second))
+                    if error.kind() == io::ErrorKind::ConnectionRefused =>
+                {
+                    self.dial_at(second, plan.port).await
+                }
+                (dialed, _) => dialed,
+            }
+        };
+        let dialed = timeout(limit, dialing).await;
+        self.with_breaker(plan.port, |breaker| match &dialed {
+            Ok(_) => breaker.record_response(Instant::now()),
+            Err(_) => breaker.record_timeout(began, Instant::now()),
+        });
+        let dialed = dialed.map_err(|_| failed(&format!("no response within {limit:?}")))?;
+        let stream = dialed.map_err(|error| failed(&chain(&error)))?;
+        prepare(&stream).map_err(|error| failed(&chain(&error)))?;
+        // With zero linger, dropping the socket after an error sends a reset instead of a clean
+        // close. The call fails only on a closed socket.
+        drop(stream.set_zero_linger());
+        record.dst_addr = stream.peer_addr().ok();
+        Ok(stream)
+    }
+
+    async fn dial_at(&self, address: &Address, port: u16) -> Result<TcpStream, DialError> {
+        let refused = || io::Error::from(io::ErrorKind::ConnectionRefused).into();
+        match address {
+            Address::Configured(path) if path.starts_with('/') => Ok(unix::connect(path).await?),
+            Address::Configured(host) => self.state.dns.dial(host, port).await,
+            Address::Pod(address) => {
+                let to = SocketAddr::new(*address, port);
+                let stream = connect_locally(to, None).await?;
+                // Without a listener, a socket connects to itself if it gets `port` as its source.
+                if stream.local_addr()? == to { Err(refused()) } else { Ok(stream) }
+            }
+            Address::Loopback { .. } if ports::is_own(port) => Err(refused()),
+            Address::Loopback { source } => {
+                Ok(connect_locally((Ipv4Addr::LOCALHOST, port).into(), Some(*source)).await?)
+            }
+        }
+    }
+
+    fn with_breaker<T>(&self, port: u16, apply: impl FnOnce(&mut AppCircuitBreaker) -> T) -> T {
+        let mut breakers =
+            self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
+        if breakers.len() >= MAX_CIRCUIT_BREAKERS && !breakers.contains_key(&port) {
+            breakers.clear();
+        }
+        apply(breakers.entry(port).or_default())
+    }
+}
+
+impl Address {
+    fn describe(&self, port: u16) -> String {
+        match self {
+            Self::Configured(path) if path.starts_with('/') => path.clone(),
+            Self::Configured(host) => format!("{host}:{port}"),
+            Self::Pod(address) => SocketAddr::new(*address, port).to_string(),
+            Self::Loopback { .. } => format!("{LOOPBACK}:{port}"),
+        }
+    }
+}
+
+/// Decides where to connect for a client that asked for the port `requested`.
+fn plan(
+    proxy: &v1::Proxy,
+    fixed: Option<SocketAddr>,
+    requested: Option<u16>,
+) -> Result<DialPlan, Outcome> {
+    let registered_port = u16::try_from(proxy.local_port).unwrap_or_default();
+    let (host, default_port) = match fixed {
+        Some(address) => (address.ip().to_string(), address.port()),
+        None if !proxy.local_socket_path.is_empty() => {
+            (proxy.local_socket_path.clone(), registered_port)
+        }
+        None if proxy.local_address.is_empty() => (LOOPBACK.to_owned(), registered_port),
+        None => (proxy.local_address.clone(), registered_port),
+    };
+    let port = requested.unwrap_or(default_port);
+    let pod = proxy.pod.as_ref().and_then(|pod| Some((pod, pod.address.parse::<IpAddr>().ok()?)));
+    let loopback = |pod: IpAddr| Address::Loopback {
+        source: if pod.is_ipv4() { pod } else { IPV6_POD_SOURCE.into() },
+    };
+    if port != default_port {
+        let Some((pod, address)) = pod else {
+            return Err(refusal(port, "the proxy is registered for another port"));
+        };
+        if pod.default_port_only || pod.foreign_ports.contains(&port.into()) {
+            return Err(refusal(port, "it belongs to another service of this pod"));
+        }
+        let second = pod.service_ports.contains(&port.into()).then(|| loopback(address));
+        return Ok(DialPlan { port, first: Address::Pod(address), second });
+    }
+    if port == 0 && !host.starts_with('/') {
+        return Err(Outcome::because(Class::NotReady, "the application's port is not known"));
+    }
+    let (first, second) = match pod.filter(|_| host == LOOPBACK) {
+        Some((pod, address)) if pod.transparent => (Address::Pod(address), Some(loopback(address))),
+        Some((_, address)) => (Address::Configured(host), Some(Address::Pod(address))),
+        None => (Address::Configured(host), None),
+    };
+    Ok(DialPlan { port, first, second })
+}
+
+fn refusal(port: u16, reason: &str) -> Outcome {
+    Outcome::because(Class::DialFailed, format_args!("port {port} is refused, because {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pod_proxy(change: impl FnOnce(&mut v1::Pod)) -> v1::Proxy {
+        let mut pod = v1::Pod {
+            address: "10.0.0.1".to_owned(),
+            transparent: true,
+            service_ports: vec![8080, 7000],
+            foreign_ports: vec![9090],
+            ..v1::Pod::default()
+        };
+        change(&mut pod);
+        v1::Proxy { local_port: 8080, pod: Some(pod), ..v1::Proxy::default() }
+    }
+
+    /// Lists the addresses that a connection tries, each with its source if that is chosen.
+    fn tried(proxy: &v1::Proxy, port: Option<u16>) -> String {
+        let Ok(plan) = plan(proxy, None, port) else { return "refused".to_owned() };
+        let describe = |address: Address| match address {
+            Address::Loopback { source } => format!("{} from {source}", address.describe(plan.port)),
+            _ => address.describe(plan.port),
+        };
+        [plan.first].into_iter().chain(plan.second).map(describe).collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn transparent_pod_uses_loopback_only_for_named_ports() {
+        let proxy = pod_proxy(|_| {});
+        assert_eq!(tried(&proxy, None), "10.0.0.1:8080, 127.0.0.1:8080 from 10.0.0.1");
+        assert_eq!(tried(&proxy, Some(7000)), "10.0.0.1:7000, 127.0.0.1:7000 from 10.0.0.1");
+        assert_eq!(tried(&proxy, Some(6060)), "10.0.0.1:6060");
+        let ipv6 = pod_proxy(|pod| pod.address = "fd01::1".to_owned());
+        assert_eq!(tried(&ipv6, None), "[fd01::1]:8080, 127.0.0.1:8080 from 127.0.0.6");
+    }
+
+    #[test]
+    fn other_pod_tries_loopback_first_for_its_default_port() {
+        let proxy = pod_proxy(|pod| pod.transparent = false);
+        assert_eq!(tried(&proxy, Some(8080)), "127.0.0.1:8080, 10.0.0.1:8080");
+        assert_eq!(tried(&proxy, Some(6060)), "10.0.0.1:6060");
+    }
+
+    #[test]
+    fn ports_of_other_services_are_refused() {
+        assert_eq!(tried(&pod_proxy(|_| {}), Some(9090)), "refused");
+        let second = pod_proxy(|pod| pod.default_port_only = true);
+        assert_eq!(tried(&second, Some(7000)), "refused");
+        assert_ne!(tried(&second, Some(8080)), "refused");
+    }
+
+    #[test]
+    fn proxy_outside_a_pod_reaches_only_its_registered_address() {
+        let proxy = v1::Proxy { pod: None, local_address: "db.local".into(), ..pod_proxy(|_| {}) };
+        assert_eq!(tried(&proxy, None), "db.local:8080");
+        assert_eq!(tried(&proxy, Some(8080)), "db.local:8080");
+        assert_eq!(tried(&proxy, Some(22)), "refused");
+    }
+}

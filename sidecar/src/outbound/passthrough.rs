@@ -1,0 +1,87 @@
+//! Forwards an outbound connection without mTLS, to a destination that has no sidecar.
+
+use std::{convert::Infallible, net::SocketAddr, time::Duration};
+
+use lictor_api::error::chain;
+use lictor_copy::bidirectional;
+use socket2::SockRef;
+use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
+
+use super::Outbound;
+use crate::{
+    access_log::Record,
+    net::listener::prepare,
+    outcome::{Class, Outcome},
+};
+
+/// Interval at which an idle connection to a destination outside the mesh checks that both of its
+/// peers still exist.
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(30);
+
+impl Outbound {
+    /// Connects to `to`, and copies until both directions have ended. `early_data` holds the bytes
+    /// that were already read from the application.
+    pub(super) async fn pass_through(
+        &self,
+        application: &mut TcpStream,
+        to: SocketAddr,
+        early_data: &[u8],
+        record: &mut Record,
+    ) -> Outcome {
+        record.dst_addr = Some(to);
+        let is_forbidden = {
+            let snapshot = self.cluster.state.snapshot.borrow();
+            snapshot.proxy.as_ref().is_some_and(|proxy| proxy.mesh_destinations_only)
+        };
+        if is_forbidden {
+            let reason = format_args!(
+                "{to} is not a mesh service, and the mesh config entry forbids other destinations \
+                 (MeshDestinationsOnly)"
+            );
+            return Outcome::because(Class::Denied, reason);
+        }
+        let limit = self.cluster.limits.connect_timeout;
+        let connecting = async {
+            let mut destination = TcpStream::connect(to).await?;
+            prepare(&destination)?;
+            // With zero linger, dropping the socket after an error sends a reset instead of a clean
+            // close.
+            drop(destination.set_zero_linger());
+            destination.write_all(early_data).await.map(|()| destination)
+        };
+        let mut destination = match timeout(limit, connecting).await {
+            Ok(Ok(destination)) => destination,
+            Ok(Err(error)) => return Outcome::because(Class::ConnectFailed, chain(&error)),
+            Err(_) => {
+                let reason = format_args!("no response within {limit:?}");
+                return Outcome::because(Class::ConnectFailed, reason);
+            }
+        };
+        *record.bytes.sent.get_mut() += early_data.len() as u64;
+        let copied = tokio::select! {
+            // Poll the copy first, so that the byte counts are current.
+            biased;
+            copied = bidirectional(application, &mut destination, &record.bytes, self.group) => {
+                copied.map_err(Outcome::copy_failed)
+            }
+            // A connection that bypasses the mesh has no idle timeout. Its two peers decide when to
+            // close it, as they would without a sidecar.
+            never = wake_connection_periodically(record) => match never {},
+        };
+        if let Err(failed) = copied {
+            return failed;
+        }
+        for ended in [&*application, &destination] {
+            drop(SockRef::from(ended).set_linger(None));
+        }
+        Outcome::new(Class::Ok)
+    }
+}
+
+/// Reports a connection's byte counts to the metrics, and wakes the connection's task every
+/// [`LIVENESS_INTERVAL`] so that it can notice a dead peer.
+async fn wake_connection_periodically(record: &Record) -> Infallible {
+    loop {
+        drop(record.track_until_idle(LIVENESS_INTERVAL).await);
+    }
+}

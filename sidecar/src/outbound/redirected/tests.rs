@@ -1,0 +1,153 @@
+use std::net::IpAddr;
+
+use lictor_api::SpiffeId;
+
+use super::*;
+use crate::target::{Endpoint, PodEndpoint, ServicePort};
+
+fn endpoint(host: &str) -> Endpoint {
+    Endpoint::new(host.to_owned(), 20000, SpiffeId::service("td.consul", "dc1", "any"))
+}
+
+/// Returns an upstream with one IPv4 and one IPv6 virtual address, both ending in `last`.
+fn service(name: &str, last: u8, hosts: &[&str], dialed_directly: bool) -> Target {
+    let endpoints = hosts.iter().map(|host| endpoint(host)).collect();
+    let virtual_address = |first: &str| format!("{first}{last}").parse::<IpAddr>().unwrap();
+    Target {
+        virtual_addresses: ["240.0.0.", "fd00::"].map(virtual_address).into(),
+        dialed_directly,
+        ..Target::new(name.to_owned(), None, endpoints)
+    }
+}
+
+/// Returns an upstream for the Kubernetes Service port at `address`.
+fn service_port(name: &str, address: &str, is_cluster_ip: bool) -> Target {
+    let (addresses, port) = (vec![socket(address).ip()], socket(address).port());
+    let port = ServicePort { addresses, port, is_cluster_ip, ..ServicePort::default() };
+    let endpoints = vec![endpoint("10.0.0.1")];
+    Target { service_port: Some(port), ..Target::new(name.to_owned(), None, endpoints) }
+}
+
+/// Returns an upstream for the address of one pod.
+fn pod(name: &str, host: &str, pod: PodEndpoint) -> Target {
+    let endpoints = vec![Endpoint { pod: Some(Arc::new(pod)), ..endpoint(host) }];
+    Target { routes_pod_addresses: true, ..Target::new(name.to_owned(), None, endpoints) }
+}
+
+fn socket(address: &str) -> SocketAddr {
+    address.parse().unwrap()
+}
+
+fn redirected() -> Redirected {
+    let state = Arc::new(State::new(Vec::new(), true));
+    Redirected::new(state, Limits::default(), Drain::default())
+}
+
+/// Replaces the routes with a configuration that has exactly the upstreams in `targets`.
+fn set_upstreams(redirected: &Redirected, targets: Vec<Target>) {
+    let named = targets.into_iter().map(|target| (target.service.clone(), Arc::new(target)));
+    redirected.update(&Snapshot { targets: named.collect(), ..Snapshot::default() });
+}
+
+#[track_caller]
+fn assert_route(redirected: &Redirected, to: &str, service: &str, destination: Destination) {
+    let (upstream, found) = redirected.route(Some(socket(to)), Instant::now());
+    assert_eq!((&*upstream.cluster.service, found), (service, destination));
+}
+
+#[track_caller]
+fn assert_outside(redirected: &Redirected, to: &str) {
+    assert_route(redirected, to, PASSTHROUGH_SERVICE, Destination::Outside(socket(to)));
+}
+
+#[tokio::test]
+async fn routes_to_service_instance_or_original_destination() {
+    let redirected = &redirected();
+    let targets = vec![
+        service("db", 1, &["10.0.0.1", "10.0.0.2", "fd01:0::1"], true),
+        service("db-admin", 2, &["10.0.0.2"], true),
+        service("web", 3, &["10.0.0.3"], false),
+    ];
+    set_upstreams(redirected, targets);
+    assert_route(redirected, "240.0.0.1:80", "db", Destination::Any);
+    assert_route(redirected, "[fd00::3]:80", "web", Destination::Any);
+    for address in ["10.0.0.1:80", "[fd01::1]:80"] {
+        let to = socket(address);
+        assert_route(redirected, address, "db", Destination::Instance(to.ip()));
+        let (upstream, _) = redirected.route(Some(to), Instant::now());
+        assert!(upstream.cluster.pick(&[], Some(to.ip())).is_some(), "{address}");
+    }
+    // Two services share the first address, and the second does not allow direct dialing.
+    assert_outside(redirected, "10.0.0.2:80");
+    assert_outside(redirected, "10.0.0.3:80");
+    assert_eq!(redirected.route(None, Instant::now()).1, Destination::NotRedirected);
+
+    let (before, _) = redirected.route(Some(socket("240.0.0.1:80")), Instant::now());
+    set_upstreams(redirected, vec![service("db", 9, &[], false)]);
+    assert_outside(redirected, "240.0.0.1:80");
+    let (after, _) = redirected.route(Some(socket("240.0.0.9:80")), Instant::now());
+    assert!(Arc::ptr_eq(&before, &after), "the upstream keeps its state");
+}
+
+#[tokio::test]
+async fn service_ports_take_precedence_over_virtual_and_external_ips() {
+    let redirected = &redirected();
+    let targets = vec![
+        service("any-port", 1, &["10.0.0.1"], false),
+        service_port("http", "240.0.0.1:80", true),
+        service_port("admin", "240.0.0.1:9090", true),
+        service_port("a-hijacker", "240.0.0.1:80", false),
+        service_port("b-hijacker", "240.0.0.1:443", false),
+        service_port("public", "192.0.2.1:443", false),
+    ];
+    set_upstreams(redirected, targets);
+    assert_route(redirected, "240.0.0.1:80", "http", Destination::Any);
+    assert_route(redirected, "240.0.0.1:9090", "admin", Destination::Any);
+    let unknown = Destination::UnknownPort(socket("240.0.0.1:443"));
+    assert_route(redirected, "240.0.0.1:443", "admin", unknown);
+    assert_route(redirected, "192.0.2.1:443", "public", Destination::Any);
+    assert_outside(redirected, "192.0.2.1:22");
+}
+
+#[tokio::test]
+async fn pod_address_selects_the_service_that_owns_the_port() {
+    let redirected = &redirected();
+    let first = PodEndpoint { second_address: "fd01::1".parse().ok(), ..PodEndpoint::default() };
+    let second = PodEndpoint { default_port: 9090, default_port_only: true, ..first.clone() };
+    let admin = pod("admin", "10.0.0.1", second);
+    let direct = service("direct", 1, &["10.0.0.1"], true);
+    set_upstreams(redirected, vec![pod("web", "10.0.0.1", first), admin.clone(), direct]);
+    let at = |address| Destination::Pod(socket(address));
+    assert_route(redirected, "10.0.0.1:7000", "web", at("10.0.0.1:7000"));
+    assert_route(redirected, "10.0.0.1:9090", "admin", at("10.0.0.1:9090"));
+    assert_route(redirected, "[fd01::1]:7000", "web", at("10.0.0.1:7000"));
+    set_upstreams(redirected, vec![admin]);
+    assert_outside(redirected, "10.0.0.1:7000");
+}
+
+// With a paused clock, timeouts fire as soon as the runtime is idle.
+#[tokio::test(start_paused = true)]
+async fn waits_for_service_that_lost_its_last_instance() {
+    let address = "240.0.0.1:80";
+    let to = socket(address);
+    for db in [service("db", 1, &["10.0.0.1"], false), service_port("db", address, true)] {
+        let redirected = &redirected();
+        let apply = |targets| set_upstreams(redirected, targets);
+        apply(vec![db.clone()]);
+        apply(vec![]);
+        apply(vec![service("web", 3, &["10.0.0.3"], false)]);
+        assert_route(redirected, address, "db", Destination::Next(to));
+        let end = Instant::now() + Limits::default().connect_timeout;
+        assert_eq!(redirected.route(Some(to), end).1, Destination::Outside(to));
+
+        let (upstream, next) = redirected.route(Some(to), Instant::now());
+        assert!(upstream.cluster.pick(&[], None).is_none(), "a removed instance was picked");
+        assert_eq!(upstream.resolve(next).await, Destination::Outside(to));
+        let (resolved, ()) = tokio::join!(upstream.resolve(next), async { apply(vec![db]) });
+        assert!(resolved == Destination::Any && upstream.cluster.pick(&[], None).is_some());
+        assert_route(redirected, address, "db", Destination::Any);
+
+        apply(vec![service("api", 1, &["10.0.0.4"], false)]);
+        assert_route(redirected, address, "api", Destination::Any);
+    }
+}
