@@ -192,6 +192,8 @@ pub struct Inject {
     /// Namespaces in which a NetworkPolicy allows only mTLS traffic to injected pods. In other
     /// namespaces, application ports are directly reachable.
     pub closed_namespaces: Vec<String>,
+    /// Namespaces whose custom resources have the same rights as those in the release namespace.
+    pub admin_namespaces: Vec<String>,
     /// Whether services are named `NAME-NAMESPACE`. Names from pod annotations get no suffix.
     pub namespace_suffix: bool,
     /// Whether to ignore `consul.hashicorp.com/` annotations, so that Consul on Kubernetes can run
@@ -268,6 +270,9 @@ pub struct TransparentProxy {
     pub enabled: bool,
     /// Whether kubelet probes of pods with a transparent proxy go through the sidecar.
     pub overwrite_probes: bool,
+    /// Whether the CNI plugin installs the redirection rules, instead of a privileged init
+    /// container.
+    pub cni: bool,
 }
 
 /// Cluster DNS settings.

@@ -51,6 +51,9 @@ pub const INJECT_MANAGED_BY: &str = "connect-inject-managed-by";
 pub const TRANSPARENT_STATUS: &str = "transparent-proxy-status";
 /// Value of [`TRANSPARENT_STATUS`].
 pub const ENABLED: &str = "enabled";
+/// Label that the webhook sets on transparent pods to record what happened to their
+/// `prometheus.io/` annotations.
+pub const SCRAPE_STATUS: &str = "prometheus-status";
 /// Full key of the standard Kubernetes label for the program that manages an object.
 pub const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 /// Full key of the standard Kubernetes label for the name of an application.
@@ -77,7 +80,7 @@ pub const RELEASE: &str = "lictor.dev/release";
 
 /// Name of the sidecar's container.
 pub const SIDECAR: &str = "lictor-sidecar";
-/// Name of the init container that installs the redirect rules.
+/// Name of the init container that installs the redirect rules, or checks that the CNI plugin did.
 pub const REDIRECT: &str = "lictor-redirect";
 /// Name of the volume with the sidecar's token, the root CA certificates, and the pod's annotations
 /// and labels.
@@ -87,6 +90,10 @@ pub const READY_PORT: u16 = 21000;
 /// User ID of the sidecar in transparent proxy pods. Its connections are not redirected. COMPAT:
 /// same as Consul on Kubernetes.
 pub const REDIRECTING_USER: u32 = 5995;
+/// Default user of the sidecar image.
+pub const IMAGE_USER: u32 = 65532;
+/// The sysctl that sets the lowest port on which an unprivileged process can listen.
+pub const UNPRIVILEGED_PORT_SYSCTL: &str = "net.ipv4.ip_unprivileged_port_start";
 /// Sidecar ports that cannot be changed. Applications and upstreams must not use them.
 pub const FIXED_PORTS: [u16; 2] = [POD_ADMIN_PORT, POD_PROXY_PORT];
 

@@ -10,6 +10,8 @@ pub mod probes;
 pub mod prometheus;
 pub mod quantity;
 pub mod resources;
+pub mod scraping;
 pub mod sidecar;
+pub mod sysctl;
 pub mod transparent;
 pub mod validate;

@@ -4,6 +4,7 @@
 //! docs/development/internals/kubernetes.md). A flag overrides its variable. The variables that the
 //! webhook sets are constants in [`lictor_api::contract`]. The others are defined here.
 
+pub(crate) mod cni;
 mod envoy;
 mod log;
 mod pod;
@@ -45,7 +46,7 @@ use lictor_sidecar::{
 };
 
 use self::{
-    envoy::EnvoyFlags, log::LogFlags, pod::PodFlags, redirect::RedirectFlags,
+    cni::InstallCniFlags, envoy::EnvoyFlags, log::LogFlags, pod::PodFlags, redirect::RedirectFlags,
     servers::ControlFlags, standalone::StaticFlags,
 };
 
@@ -117,6 +118,10 @@ pub(crate) enum Command {
     },
     /// Install rules that redirect this machine's or pod's connections to a sidecar; requires root
     Redirect(RedirectFlags),
+    /// Check that the CNI plugin has installed this pod's redirection rules; exits with 0 or 1
+    CheckRedirect,
+    /// Install the CNI plugin on a Kubernetes node, and keep it installed until SIGTERM
+    InstallCni(InstallCniFlags),
     /// Run without servers, with certificates and endpoints from files and flags
     Static(StaticFlags),
 }

@@ -12,7 +12,7 @@ use lictor_sidecar::{Sidecar, config::Source, handover::Handover, metrics::Metri
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::flags::{Command, Flags};
+use crate::flags::{Command, Flags, cni};
 
 /// The mimalloc allocator returns memory to the system after a burst of connections. The default
 /// allocator would keep it.
@@ -23,19 +23,24 @@ fn main() -> ExitCode {
     // Disable transparent huge pages, which triple the memory use by allocating 2 MiB at a time. An
     // error is ignored, because sandboxes that reject this call have no huge pages.
     rustix::thread::disable_transparent_huge_pages(true).ok();
-    let flags = Flags::read();
-    panic_hook::install();
-    let outcome = match &flags.command {
-        Some(Command::Probe { admin }) => run_probe(*admin),
-        Some(Command::Redirect(redirect)) => redirect.run(),
-        _ => start(flags),
-    };
+    let outcome = if cni::is_plugin() { cni::run_plugin() } else { run(Flags::read()) };
     match outcome {
         Ok(code) => code,
         Err(error) => {
             print_error(&format!("lictor-sidecar: {}", chain(error.as_ref())));
             ExitCode::FAILURE
         }
+    }
+}
+
+fn run(flags: Flags) -> anyhow::Result<ExitCode> {
+    panic_hook::install();
+    match &flags.command {
+        Some(Command::Probe { admin }) => run_probe(*admin),
+        Some(Command::Redirect(redirect)) => redirect.run(),
+        Some(Command::CheckRedirect) => cni::check_redirect(),
+        Some(Command::InstallCni(install)) => install.run(&flags.log),
+        Some(Command::Static(_)) | None => start(flags),
     }
 }
 

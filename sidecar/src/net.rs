@@ -5,6 +5,7 @@ pub(crate) mod dial;
 pub(crate) mod drain;
 pub(crate) mod fetch;
 pub(crate) mod listener;
+pub(crate) mod pod_ip;
 pub(crate) mod ports;
 pub(crate) mod race;
 pub mod redirect;

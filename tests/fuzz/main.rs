@@ -11,6 +11,7 @@
 
 mod api;
 mod bootstrap;
+mod cni;
 mod dns;
 mod frames;
 mod hcl;
@@ -62,5 +63,7 @@ targets! {
     tls_records: tls_records::check_tls_records_against_rustls, ["\0\u{10}\0", "\u{3}\u{1}\0", "\u{5}\u{2}\0", "\u{6}\0\0", "\u{9}\u{2}\0", "\n\0\u{7}", "\r\0\0"];
     annotations: kubernetes::check_annotation_parsers, ["lictor.dev/", "consul.hashicorp.com/", "connect-service", "=", "\n", "\\", "\""];
     exposition: kubernetes::check_metrics_conversion, ["# HELP a ", "# TYPE a ", "# EOF\n", "info", "{", "}", "=\"", "\"", "\\", ",", " # {", " 1.5", "\r", "\n"];
+    cni_rules: cni::check_rules_annotation, ["\"openPorts\":", "[", "]", ",", "0", "65536", "\"::/0\"", "null"];
+    cni_network: cni::check_network_list_editing, ["\"plugins\":", "{\"type\":\"lictor-cni\"},", "[", "]", "{}", ",", "null", "0.2.0"];
     corefile: kubernetes::check_corefile_editing, ["# BEGIN lictor (managed by lictor-operator, do not edit)\n", "# END lictor\n", "\n}\n", "{", "\n", "consul:53 ", "\"", "#", "(a)", "import custom/*.server\n", "errors\ncache 1\nforward . 10.96.0.53\n"];
 }

@@ -164,6 +164,13 @@ pub const REDIRECTED_PORT: u16 = 15001;
 /// Port to which the kernel redirects a transparent pod's inbound connections without mTLS. The
 /// sidecar listens on it only in permissive mode. The webhook rejects transparent pods that use it.
 pub const PLAINTEXT_PORT: u16 = 15006;
+/// Variable of `lictor-sidecar redirect` that holds [`PLAINTEXT_PORT`]. The webhook does not use
+/// the flag, because older sidecar images reject unknown flags.
+pub const ENV_PLAINTEXT_PORT: &str = "LICTOR_PLAINTEXT_PORT";
+/// A pod's rules redirect UDP datagrams for this loopback address to the same port of 127.0.0.1.
+/// An unprivileged container uses this to check that the CNI plugin has installed the rules.
+pub const RULES_CHECK_ADDRESS: std::net::SocketAddrV4 =
+    std::net::SocketAddrV4::new(std::net::Ipv4Addr::new(127, 150, 0, 1), REDIRECTED_PORT);
 
 // Annotations that both the operator and the sidecar read
 

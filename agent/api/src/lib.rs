@@ -17,6 +17,7 @@ pub mod network;
 #[cfg(feature = "pattern")]
 pub mod pattern;
 pub mod pod;
+pub mod pod_rules;
 pub mod query;
 #[cfg(feature = "resolve")]
 pub mod resolve;

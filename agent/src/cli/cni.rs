@@ -2,53 +2,25 @@
 //!
 //! Nomad chains the plugin after its bridge plugin for a group with `transparent_proxy`. The plugin
 //! installs the rules that redirect the group's connections to its sidecar. It never contacts an
-//! agent. It implements versions 0.3 to 1.1 of the Container Network Interface specification.
+//! agent.
 
-use std::{
-    fs::File,
-    io::{self, Read as _},
-    net::Ipv4Addr,
-    process::ExitCode,
-    str::FromStr,
-};
+use std::{io, net::Ipv4Addr, process::ExitCode, str::FromStr};
 
 use anyhow::{Context, anyhow, bail};
-use lictor_api::{CONSUL_VERSION, contract::REDIRECTED_PORT, error::chain};
+use lictor_api::{CONSUL_VERSION, contract::REDIRECTED_PORT};
 use lictor_cli::output;
-use lictor_sidecar::redirect::Rules;
-use nix::sched::{CloneFlags, setns};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use lictor_sidecar::{
+    cni::protocol::{self, Plugin, enter_namespace, env_variable, namespace_path},
+    redirect::Rules,
+};
+use serde::{Deserialize, de::IgnoredAny};
 
 use super::redirect_traffic::resolver;
 
 /// The file name under which a container runtime looks for the plugin.
 pub const NAME: &str = "consul-cni";
-/// Versions of the CNI specification that support chained plugins.
-const CNI_VERSIONS: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
 /// The entry of `CNI_ARGS` that holds the settings.
 const SETTINGS_KEY: &str = "CONSUL_IPTABLES_CONFIG";
-/// Maximum size of the network configuration on standard input.
-const MAX_INPUT_BYTES: u64 = 1 << 20;
-/// The CNI specification reserves error codes from 100 up for plugins.
-const ERROR_CODE: u32 = 100;
-
-/// The network configuration on standard input.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct NetworkConfig {
-    cni_version: String,
-    /// The result of the previous plugins, which this plugin returns unchanged.
-    prev_result: Option<Value>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct ErrorResult<'a> {
-    cni_version: &'a str,
-    code: u32,
-    msg: String,
-}
 
 /// The redirection settings from Nomad. COMPAT: Go encodes an empty list as null.
 #[derive(Debug, Default, Deserialize)]
@@ -77,50 +49,26 @@ pub fn main() -> ExitCode {
         output::print_line(format!("CNI {NAME} plugin v{CONSUL_VERSION} (lictor)"));
         return ExitCode::SUCCESS;
     };
-    let mut config = NetworkConfig::default();
-    let result = serde_json::from_reader(io::stdin().take(MAX_INPUT_BYTES))
-        .context("reading the network configuration from standard input")
-        .and_then(|read| {
-            config = read;
-            run(&command, &config)
-        });
-    let printed = match &result {
-        Ok(None) => Ok(()),
-        Ok(Some(document)) => output::print_json(document),
-        Err(error) => output::print_json(&ErrorResult {
-            cni_version: &config.cni_version,
-            code: ERROR_CODE,
-            msg: chain(error.as_ref()),
-        }),
-    };
-    if result.is_ok() && printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let response = protocol::respond::<Nomad>(&command, io::stdin().lock());
+    let printed = response.document.as_ref().map_or(Ok(()), output::print_json);
+    if response.is_success && printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs a CNI command and returns the JSON document to print, if any.
-fn run(command: &str, config: &NetworkConfig) -> anyhow::Result<Option<Value>> {
-    match command {
-        "VERSION" => {
-            Ok(Some(json!({ "cniVersion": config.cni_version, "supportedVersions": CNI_VERSIONS })))
-        }
-        "ADD" => {
-            let previous = config.prev_result.clone();
-            let previous =
-                previous.context("prevResult is missing; chain this plugin after another")?;
-            let rules = parse_rules(&env_variable("CNI_ARGS").unwrap_or_default())?;
-            enter_namespace()?;
-            rules.apply().context("installing the redirection rules")?;
-            Ok(Some(previous))
-        }
-        "CHECK" => {
-            enter_namespace()?;
-            match Rules::are_installed().context("reading the redirection rules")? {
-                true => Ok(None),
-                false => bail!("the network namespace has no redirection rules"),
-            }
-        }
-        // The rules belong to the namespace and are deleted with it.
-        "DEL" | "GC" | "STATUS" => Ok(None),
-        _ => bail!("CNI_COMMAND {command:?} must be ADD, CHECK, DEL, GC, STATUS or VERSION"),
+struct Nomad;
+
+impl Plugin for Nomad {
+    const MAX_INPUT_BYTES: u64 = 1 << 20;
+    type RuntimeConfig = IgnoredAny;
+
+    fn add(_: &IgnoredAny) -> anyhow::Result<()> {
+        let rules = parse_rules(&env_variable("CNI_ARGS").unwrap_or_default())?;
+        enter_namespace(&namespace_path()?)?;
+        rules.apply().context("installing the redirection rules")
+    }
+
+    fn check(_: &IgnoredAny) -> anyhow::Result<()> {
+        enter_namespace(&namespace_path()?)?;
+        protocol::check_rules()
     }
 }
 
@@ -165,6 +113,7 @@ fn parse_rules(arguments: &str) -> anyhow::Result<Rules> {
             settings.exclude_outbound_cidrs,
         )?,
         open_ports,
+        plaintext_port: None,
         resolver: resolver(dns_ip.transpose()?, nonzero(settings.consul_dns_port)),
     })
 }
@@ -181,18 +130,10 @@ fn parse_list<T: FromStr>(
     texts.iter().flatten().map(|text| parse(field, expected, text)).collect()
 }
 
-fn enter_namespace() -> anyhow::Result<()> {
-    let path = env_variable("CNI_NETNS").context("CNI_NETNS is not set")?;
-    let enter = || Ok::<_, io::Error>(setns(File::open(&path)?, CloneFlags::CLONE_NEWNET)?);
-    enter().with_context(|| format!("entering the network namespace {path:?}"))
-}
-
-fn env_variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     fn cni_arguments(change: impl FnOnce(&mut Value)) -> String {
@@ -214,6 +155,7 @@ mod tests {
             excluded_ports: vec![],
             excluded_networks: vec!["10.9.0.0/16".parse().unwrap()],
             open_ports: vec![24816, 25000],
+            plaintext_port: None,
             resolver: "10.0.0.1:8600".parse().ok(),
         };
         assert_eq!(parse_rules(&cni_arguments(|_| {})).unwrap(), expected);

@@ -123,6 +123,7 @@ impl RedirectCommand {
             excluded_ports: self.exclude_outbound_port.clone(),
             excluded_networks: self.exclude_outbound_cidr.clone(),
             open_ports: [&[inbound][..], &self.exclude_inbound_port].concat(),
+            plaintext_port: None,
             resolver: resolver(self.consul_dns_ip, self.consul_dns_port),
         })
     }
@@ -244,6 +245,7 @@ mod tests {
             excluded_ports: vec![443],
             excluded_networks: vec!["10.0.0.0/8".parse().unwrap()],
             open_ports: vec![21000, 22],
+            plaintext_port: None,
             resolver: "127.0.0.1:8600".parse().ok(),
         };
         assert_eq!(rules(&more).await.unwrap(), expected);

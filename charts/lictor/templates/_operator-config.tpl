@@ -30,6 +30,9 @@
   "logLevel" $global.logLevel
   "logJson" $global.logJSON
   "resources" (include "lictor.resources" $proxy.resources | fromYaml) }}
+{{- if ($inject.cni).enabled }}
+{{- $_ := set $sidecar.transparentProxy "cni" true }}
+{{- end }}
 {{- $config := dict
   "namespace" .Release.Namespace
   "fullname" (include "lictor.fullname" .)
@@ -48,6 +51,7 @@
     "namespaceSelector" (include "lictor.namespaceSelector" . | fromYaml | include "lictor.selectorText")
     "excludedNamespaces" $inject.k8sDenyNamespaces
     "closedNamespaces" $inject.networkPolicy.namespaces
+    "adminNamespaces" .Values.crds.adminNamespaces
     "namespaceSuffix" $inject.addK8SNamespaceSuffix
     "ignoreConsulAnnotations" (not $inject.consulAnnotations)
     "allowByDefault" (eq .Values.mesh.defaultIntention "allow"))

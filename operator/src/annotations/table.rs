@@ -39,7 +39,7 @@ pub const PODS: &[Annotation] = &[
         "the namespace's label, otherwise the chart's `connectInject.default`",
         "whether the pod gets a sidecar"),
     pod_annotation("connect-service", "web",
-        "the Service that selects the pod, or a ServiceAccount named after the pod's workload",
+        "the Service that selects the pod, otherwise the pod's ServiceAccount",
         "the pod's [service name](inject.md#service-names), or one name per port: `web,web-admin`"),
     pod_annotation("kubernetes-service", "web", "",
         "the Service that names the pod, if several select it"),
@@ -48,7 +48,7 @@ pub const PODS: &[Annotation] = &[
         "application ports, by number or name: `http,admin`. With several services, list one port \
          per service, in the same order"),
     pod_annotation("connect-service-default-port", "admin", "the first port",
-        "the port that receives mesh traffic"),
+        "the port that upstreams and `NAME.virtual.consul` reach"),
     pod_annotation("connect-service-upstreams", "db:5432", "",
         "upstream services, each with its local port: `db:5432,api:8080`"),
     pod_annotation("service-tags", "v1,canary", "",
@@ -88,7 +88,8 @@ pub const PODS: &[Annotation] = &[
         "whether to add `prometheus.io/` annotations for the sidecar's metrics"),
     pod_annotation("prometheus-scrape-port", "9102", "20200", "port of the sidecar's metrics"),
     pod_annotation("prometheus-scrape-path", "/stats", "/metrics", "path of the sidecar's metrics"),
-    pod_annotation("enable-metrics-merging", "true", "false",
+    pod_annotation("enable-metrics-merging", "true",
+        "false; true for a transparent pod with `prometheus.io/scrape` whose port is closed",
         "whether the sidecar's metrics endpoint includes the application's metrics"),
     pod_annotation("service-metrics-port", "9090",
         "`prometheus.io/port`, otherwise the application's port",
@@ -139,12 +140,17 @@ pub const OTHERS: &[[&str; 3]] = &[
 ];
 
 /// Annotations and labels that the webhook sets on pods.
+#[rustfmt::skip]
 pub const WRITTEN: &[[&str; 2]] = &[
     ["connect-inject-status", "annotation and label of pods with a sidecar: `injected`"],
     ["connect-inject-managed-by", "label of pods with a sidecar: `lictor-operator`"],
     ["transparent-proxy-status", "annotation of pods that have `transparent-proxy`: `enabled`"],
     ["container-ports", "numbers of the named container ports that upstreams refer to"],
     ["sidecar-services", "service names of a multi-service pod, fixed at creation"],
+    ["redirect-rules", "rules that the [CNI plugin](cni.md) installs in a transparent pod"],
+    ["prometheus-status",
+        "label of transparent pods with `prometheus.io/scrape`: `merged`, or the reason why \
+         Prometheus cannot scrape the pod"],
 ];
 
 /// Annotations that Consul on Kubernetes sets. Manifests copied from its pods contain them.

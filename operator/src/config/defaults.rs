@@ -112,7 +112,7 @@ impl Default for Lifecycle {
 
 impl Default for TransparentProxy {
     fn default() -> Self {
-        Self { enabled: false, overwrite_probes: true }
+        Self { enabled: false, overwrite_probes: true, cni: false }
     }
 }
 

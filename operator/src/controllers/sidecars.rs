@@ -4,6 +4,8 @@
 //! later. Only a new pod can get a sidecar. The controller publishes an Event and leaves the
 //! restart to the user.
 
+mod scrapes;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -68,6 +70,7 @@ struct Container {
 }
 
 pub fn start<S: Send + Sync + 'static>(tasks: &Tasks, context: &Arc<Context<S>>) {
+    scrapes::start(tasks, context);
     let context = Arc::clone(context);
     // This notification is never awaited, because the periodic search picks up any change.
     let changed = Arc::new(Notify::new());

@@ -15,14 +15,23 @@ use lictor_api::{
         ANNOTATION_PORTS, ANNOTATIONS_FILE, ENV_EXPOSE, LICTOR_PREFIX, OPERATOR, ROOTS_CONFIG_MAP,
         ROOTS_KEY, TOKEN_FILE,
     },
+    pod_rules::RULES_ANNOTATION,
     upstream::Upstream,
 };
 use serde_json::{Map, Value, json};
 
-use super::{probes, sidecar::Sidecar, transparent::Redirect};
+use super::{
+    probes,
+    scraping::{Scrape, Status},
+    sidecar::Sidecar,
+    transparent::Redirect,
+};
 use crate::{
     config::Config,
-    contract::{INJECT_MANAGED_BY, INJECT_STATUS, INJECTED, REDIRECT, SIDECAR, VOLUME},
+    contract::{
+        INJECT_MANAGED_BY, INJECT_STATUS, INJECTED, REDIRECT, SCRAPE_STATUS, SIDECAR,
+        UNPRIVILEGED_PORT_SYSCTL, VOLUME,
+    },
 };
 
 /// Adds the sidecar and the upstream environment variables. Returns the new pod and the warnings
@@ -83,14 +92,21 @@ pub fn mutate(
             }
         }
     }
+    if let Some(port) = sidecar.unprivileged_port_start {
+        let sysctl = json!({"name": UNPRIVILEGED_PORT_SYSCTL, "value": port.to_string()});
+        array_field(object_field(spec, "securityContext"), "sysctls").push(sysctl);
+    }
     let mut warnings = sidecar.warnings;
     warnings.extend(put_redirect(&mut pod, sidecar.redirect));
+    warnings.extend(put_scrape_status(&mut pod, sidecar.scrape));
     (pod, warnings)
 }
 
-/// Inserts the redirect container after the sidecar. Returns a warning for each port that must stay
-/// open without mTLS.
+/// Inserts the redirect container after the sidecar, and sets the rules for the CNI plugin. Returns
+/// a warning for each port that must stay open without mTLS.
 fn put_redirect(pod: &mut Value, redirect: Option<Redirect>) -> Vec<String> {
+    // The plugin must never install rules that came with the manifest.
+    object_field(object_field(pod, "metadata"), "annotations").remove(RULES_ANNOTATION);
     let Some(redirect) = redirect else {
         // Remove the redirect init container, which a manifest copied from a transparent proxy pod
         // may still have.
@@ -99,9 +115,27 @@ fn put_redirect(pod: &mut Value, redirect: Option<Redirect>) -> Vec<String> {
         return Vec::new();
     };
     let probed = probes::probed_ports(pod);
-    let container = redirect.into_container(probed.keys().copied());
+    let (container, rules) = redirect.finish(probed.keys().copied());
+    if let Some(rules) = rules {
+        let pairs = object_field(object_field(pod, "metadata"), "annotations");
+        pairs.insert(RULES_ANNOTATION.to_owned(), rules.to_json().into());
+    }
     upsert_container(array_field(object_field(pod, "spec"), "initContainers"), 1, container);
     probed.into_values().flatten().collect()
+}
+
+/// Sets or removes the label [`SCRAPE_STATUS`]. Returns a warning if Prometheus cannot scrape the
+/// pod.
+fn put_scrape_status(pod: &mut Value, scrape: Option<Scrape>) -> Option<String> {
+    // A port that kubelet probes directly is open, so Prometheus also reaches it.
+    let is_open = |port: u16| probes::probed_ports(pod).contains_key(&port);
+    let scrape = scrape.filter(|it| it.status == Status::Merged || !it.port.is_some_and(is_open));
+    let labels = object_field(object_field(pod, "metadata"), "labels");
+    let key = format!("{LICTOR_PREFIX}{SCRAPE_STATUS}");
+    labels.remove(&key);
+    let status = scrape?.status;
+    labels.insert(key, status.label().into());
+    (status != Status::Merged).then(|| status.message())
 }
 
 /// Returns the subtrees of `after` that differ from `before`, as a JSON patch; empty if none does.
@@ -114,6 +148,7 @@ pub fn patch(before: &Value, after: &Value) -> Patch {
         ["spec", "volumes"],
         ["spec", "imagePullSecrets"],
         ["spec", "containers"],
+        ["spec", "securityContext"],
     ];
     let changed = subtrees.into_iter().filter_map(|[parent, child]| {
         let value = &after[parent][child];

@@ -11,33 +11,47 @@ use lictor_api::contract::LICTOR_PREFIX;
 use serde_json::{Value, json};
 
 use crate::{
-    annotations::{self, InvalidValue, parse_path},
+    annotations::{self, InvalidValue, Pairs, parse_path},
     config::Metrics,
     contract::{APP_METRICS_PATH, APP_METRICS_PORT, SERVICE_PORT},
     pod,
 };
 
-const SCRAPE_ANNOTATION: &str = "prometheus.io/scrape";
-const PORT_ANNOTATION: &str = "prometheus.io/port";
+pub(super) const SCRAPE_ANNOTATION: &str = "prometheus.io/scrape";
+pub(super) const PORT_ANNOTATION: &str = "prometheus.io/port";
 const PATH_ANNOTATION: &str = "prometheus.io/path";
+const SCHEME_ANNOTATION: &str = "prometheus.io/scheme";
 
 /// Returns the port and path of the application's metrics, or `None` if the application has no
 /// ports.
-pub fn application_metrics_endpoint(pod: &Pod) -> Result<Option<(u16, String)>, InvalidValue> {
+pub fn application_metrics_endpoint(
+    pod: &Pod,
+    metrics: &Metrics,
+) -> Result<Option<(u16, String)>, InvalidValue> {
     let pairs = pod.annotations();
     let resolve = |port: &str| pod::resolve_port(pod, port);
     let expected = "a port number or the name of a container port";
     let given = annotations::parse(pairs, APP_METRICS_PORT, expected, resolve)?;
-    let scraped = || pairs.get(PORT_ANNOTATION).and_then(|port| resolve(port));
+    // The sidecar must not merge its own endpoint.
+    let scraped = || resolve(pairs.get(PORT_ANNOTATION)?).filter(|port| *port != metrics.port);
     let served = || resolve(annotations::get(pairs, SERVICE_PORT)?.split(',').next()?.trim());
     let first = || pod::ports(pod).next().map(|(_, port)| port);
     let port = given.or_else(scraped).or_else(served).or_else(first);
 
     let given =
         annotations::parse(pairs, APP_METRICS_PATH, "a path that begins with /", parse_path)?;
-    let scraped = || pairs.get(PATH_ANNOTATION).and_then(|text| parse_path(text));
+    // Prometheus adds a missing leading slash.
+    let scraped = || {
+        let path = pairs.get(PATH_ANNOTATION).filter(|path| !path.is_empty())?;
+        parse_path(&format!("/{}", path.strip_prefix('/').unwrap_or(path)))
+    };
     let path = given.or_else(scraped).unwrap_or_else(|| "/metrics".to_owned());
     Ok(port.map(|port| (port, path)))
+}
+
+/// Returns whether Prometheus scrapes the pod over HTTPS, which the sidecar does not serve.
+pub(super) fn uses_https(pairs: &Pairs) -> bool {
+    pairs.get(SCHEME_ANNOTATION).is_some_and(|scheme| scheme == "https")
 }
 
 /// Returns the annotations that point Prometheus at the sidecar, and any warnings. `merged` is the
@@ -59,7 +73,7 @@ pub fn scrape_annotations(
     let is_scraped = [SCRAPE_ANNOTATION, PORT_ANNOTATION, PATH_ANNOTATION]
         .iter()
         .any(|name| pairs.contains_key(*name));
-    if is_scraped && merged.is_none() {
+    if is_scraped && (merged.is_none() || uses_https(pairs)) {
         let is_ours = pairs.get(PORT_ANNOTATION) == Some(&port);
         let warning = format!(
             "{PORT_ANNOTATION} still points to the application; the sidecar's metrics are on port \

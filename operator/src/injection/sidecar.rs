@@ -15,7 +15,7 @@ use lictor_api::{
         ENV_GRACEFUL_SHUTDOWN_PATH, ENV_GRACEFUL_STARTUP_PATH, ENV_IGNORE_CONSUL_ANNOTATIONS,
         ENV_LIFECYCLE, ENV_LOG_JSON, ENV_LOG_LEVEL, ENV_METRICS, ENV_METRICS_MERGE,
         ENV_METRICS_PATH, ENV_POD_UID, ENV_POST_QUANTUM, ENV_READY, ENV_SERVER_NAME, ENV_SERVERS,
-        ENV_THREADS, LICTOR_PREFIX, POD_FILES, REDIRECTED_PORT,
+        ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT, POD_FILES, REDIRECTED_PORT,
     },
     upstream::Upstream,
 };
@@ -23,6 +23,8 @@ use serde_json::{Value, json};
 
 use super::{
     probes, prometheus, resources,
+    scraping::{self, Scrape, Status},
+    sysctl,
     transparent::{self, Redirect},
     validate::{InjectionError, check_port},
 };
@@ -30,7 +32,7 @@ use crate::{
     annotations::{self, InvalidValue, Pairs, parse_path},
     config::{self, Config},
     contract::{
-        ENABLED, FIXED_PORTS, READY_PORT, REDIRECTING_USER, SIDECAR, TRANSPARENT_PROXY,
+        ENABLED, FIXED_PORTS, IMAGE_USER, READY_PORT, REDIRECTING_USER, SIDECAR, TRANSPARENT_PROXY,
         TRANSPARENT_STATUS, VOLUME,
     },
     pod,
@@ -38,8 +40,6 @@ use crate::{
 
 /// The unspecified address, for both IPv4 and IPv6.
 const UNSPECIFIED_ADDRESS: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
-/// Default user of the sidecar image.
-const IMAGE_USER: u32 = 65532;
 /// Default kubelet timeout for the sidecar's probes. It is longer than the probe command's own
 /// two-second timeout.
 const PROBE_TIMEOUT_SECONDS: u32 = 3;
@@ -71,6 +71,10 @@ pub struct Sidecar {
     pub annotations: Vec<(String, String)>,
     /// Whether the application's probes go through the sidecar ([`probes`]).
     pub takes_probes: bool,
+    /// How Prometheus reaches a transparent pod that has `prometheus.io/` annotations.
+    pub scrape: Option<Scrape>,
+    /// The value of the sysctl that lets the sidecar listen below port 1024 ([`sysctl`]).
+    pub unprivileged_port_start: Option<u16>,
     /// Warnings for the user who creates the pod.
     pub warnings: Vec<String>,
 }
@@ -84,7 +88,8 @@ pub fn sidecar(
 ) -> Result<Sidecar, InjectionError> {
     let pairs = pod.annotations();
     let boolean = |name| annotations::boolean(pairs, name);
-    let settings = effective_settings(pod, upstreams, &config.sidecar, context)?;
+    let mut settings = effective_settings(pod, upstreams, &config.sidecar, context)?;
+    let scrape = plan_scraping(pod, &mut settings)?;
     let transparent = &settings.transparent_proxy;
     let overwrites = boolean("transparent-proxy-overwrite-probes")?;
     let takes_probes = boolean("probe-localhost")? == Some(true)
@@ -94,9 +99,12 @@ pub fn sidecar(
     if has_http_probes {
         check_port(pod, upstreams, READY_PORT, " for use-proxy-health-check")?;
     }
+    let ports = upstreams.iter().map(|upstream| upstream.bind_port);
+    let ports = ports.chain([settings.metrics.port, settings.lifecycle.graceful_port]);
+    let unprivileged_port_start = sysctl::unprivileged_port_start(pod, ports)?;
 
     let merged = if settings.metrics.merging {
-        prometheus::application_metrics_endpoint(pod)?
+        prometheus::application_metrics_endpoint(pod, &settings.metrics)?
     } else {
         None
     };
@@ -134,11 +142,39 @@ pub fn sidecar(
     }
     let mut redirect = None;
     if transparent.enabled {
-        redirect = Some(Redirect::new(pod, &container, open_ports(pod, &settings))?);
+        let open = open_ports(pod, &settings);
+        redirect = Some(Redirect::new(pod, &container, open, transparent.cni)?);
         let status = |prefix: &&str| (format!("{prefix}{TRANSPARENT_STATUS}"), ENABLED.to_owned());
         annotations.extend(config.inject.prefixes().iter().map(status));
     }
-    Ok(Sidecar { container, redirect, annotations, takes_probes, warnings })
+    Ok(Sidecar {
+        container,
+        redirect,
+        annotations,
+        takes_probes,
+        scrape,
+        unprivileged_port_start,
+        warnings,
+    })
+}
+
+/// Turns on metrics merging if Prometheus cannot reach a transparent pod otherwise.
+fn plan_scraping(
+    pod: &Pod,
+    settings: &mut config::Sidecar,
+) -> Result<Option<Scrape>, InvalidValue> {
+    if !settings.transparent_proxy.enabled {
+        return Ok(None);
+    }
+    let metrics = &mut settings.metrics;
+    let scrape = scraping::plan(pod, metrics)?;
+    match scrape.map(|scrape| scrape.status) {
+        Some(Status::Merged) => (metrics.enabled, metrics.merging) = (true, true),
+        // Keep the pod's annotations, because they work once the user opens the port.
+        Some(_) => metrics.enabled = false,
+        None => {}
+    }
+    Ok(scrape)
 }
 
 /// Returns the `sidecar-services` annotation of a multi-service pod. Also overwrites a stale value
@@ -258,8 +294,10 @@ fn check_ports(
     takes_probes: bool,
 ) -> Result<(), InjectionError> {
     let (metrics, lifecycle) = (sidecar.metrics.port, sidecar.lifecycle.graceful_port);
-    let redirected = sidecar.transparent_proxy.enabled.then_some(REDIRECTED_PORT);
-    let is_own = |port: &u16| pod::public_ports(pod).chain(redirected).any(|own| own == *port);
+    let redirected: &[u16] =
+        if sidecar.transparent_proxy.enabled { &[REDIRECTED_PORT, PLAINTEXT_PORT] } else { &[] };
+    let is_own =
+        |port: &u16| redirected.contains(port) || pod::public_ports(pod).any(|own| own == *port);
     let taken = [metrics, lifecycle].into_iter().find(is_own);
     if let Some(port) = taken.or((metrics == lifecycle).then_some(metrics)) {
         return Err(InjectionError::PortTaken { container: SIDECAR.to_owned(), port, remedy: "" });
@@ -267,8 +305,8 @@ fn check_ports(
     check_port(pod, upstreams, metrics, "; set prometheus-scrape-port to change it")?;
     let remedy = "; set sidecar-proxy-lifecycle-graceful-port to change it";
     check_port(pod, upstreams, lifecycle, remedy)?;
-    if let Some(port) = redirected {
-        check_port(pod, upstreams, port, " for redirected connections")?;
+    for port in redirected {
+        check_port(pod, upstreams, *port, " for redirected connections")?;
     }
     let mut for_probes = probes::ports(pod).filter(|_| takes_probes);
     for_probes.try_for_each(|port| check_port(pod, upstreams, port, " for kubelet's probes"))
@@ -409,7 +447,7 @@ fn setting_warnings(
     if is_nameless && sidecar.startup_failure_seconds > 0 {
         setting_warnings.push(
             "the pod will not start until it has a service name: give it a ServiceAccount of its \
-             own that is named after its workload, or select it with a Service"
+             own, or select it with a Service"
                 .to_owned(),
         );
     }

@@ -1,69 +1,86 @@
-//! Builds the init container that redirects a pod's connections to its sidecar.
+//! Builds the rules that redirect a pod's connections to its sidecar, and their init container.
 //!
 //! The container runs after the sidecar starts, and exits before any application container starts.
-//! It is the only injected container with privileges: it runs as root with just `NET_ADMIN`, in the
-//! pod's network namespace.
+//! Without the CNI plugin, it installs the rules. It is then the only injected container with
+//! privileges: it runs as root with just `NET_ADMIN`, in the pod's network namespace. With the CNI
+//! plugin, it has no privileges and only checks that the plugin has installed the rules.
 
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kube::ResourceExt as _;
-use lictor_api::{contract::REDIRECTED_PORT, network::Network};
+use lictor_api::{
+    contract::{ENV_PLAINTEXT_PORT, PLAINTEXT_PORT, REDIRECTED_PORT},
+    network::Network,
+    pod_rules::{MAX_ENTRIES, PodRules},
+};
 use serde_json::{Value, json};
 
 use super::validate::InjectionError;
 use crate::{
     annotations::{self, InvalidValue, Pairs},
-    contract::{REDIRECT, REDIRECTING_USER, SIDECAR},
+    contract::{IMAGE_USER, REDIRECT, REDIRECTING_USER, SIDECAR},
 };
 
 /// Prefix of the annotations that exclude traffic from redirection.
 const EXCLUDE_PREFIX: &str = "transparent-proxy-exclude-";
+/// Maximum number of exclusions with the CNI plugin. The rest of the plugin's limit is reserved for
+/// the ports of the sidecar and of probes.
+const MAX_CNI_EXCLUSIONS: usize = MAX_ENTRIES / 2;
 
-/// An unfinished init container that redirects traffic to the sidecar. The ports that kubelet
-/// probes are added later, by `into_container`.
+/// The unfinished rules and init container of a transparent pod. The ports that kubelet probes are
+/// added later, by `finish`.
 #[derive(Debug)]
 pub struct Redirect {
     container: Value,
-    command: Vec<String>,
-    open: BTreeSet<u16>,
+    rules: PodRules,
+    uses_cni: bool,
 }
 
 impl Redirect {
-    /// Builds the container. `open` lists the sidecar's ports that must stay reachable.
+    /// Reads the pod's exclusions. `open` lists the sidecar's ports that must stay reachable.
     ///
     /// Fails if an annotation is invalid, or if a container runs as the sidecar's user.
     pub fn new(
         pod: &Pod,
         sidecar: &Value,
         open: impl Iterator<Item = u16>,
+        uses_cni: bool,
     ) -> Result<Self, InjectionError> {
         check_users(pod)?;
         let pairs = pod.annotations();
         let user = |text: &str| text.parse::<u32>().ok();
-        let mut users = parse_exclusions(pairs, "uids", "a numeric user ID", user)?;
-        users.insert(REDIRECTING_USER);
-        let ports = |name| parse_exclusions(pairs, name, "a port number", port);
-        let networks = parse_exclusions(pairs, "outbound-cidrs", "a network", network)?;
+        let mut rules = PodRules {
+            outbound_port: REDIRECTED_PORT,
+            plaintext_port: PLAINTEXT_PORT,
+            excluded_users: parse_exclusions(pairs, "uids", "a numeric user ID", user)?,
+            excluded_ports: parse_exclusions(pairs, "outbound-ports", "a port number", port)?,
+            excluded_networks: parse_exclusions(pairs, "outbound-cidrs", "a network", network)?,
+            open_ports: excluded_inbound_ports(pairs)?,
+        };
+        let count = rules.entries();
+        if uses_cni && count > MAX_CNI_EXCLUSIONS {
+            return Err(InjectionError::TooManyExclusions { count, limit: MAX_CNI_EXCLUSIONS });
+        }
+        rules.excluded_users.insert(REDIRECTING_USER);
+        rules.open_ports.extend(open);
 
-        let mut command = vec!["/lictor-sidecar".to_owned(), "redirect".to_owned()];
-        command.push(format!("--port={REDIRECTED_PORT}"));
-        command.extend(format_list_flag("exclude-uid", &users));
-        command.extend(format_list_flag("exclude-outbound-port", &ports("outbound-ports")?));
-        command.extend(format_list_flag("exclude-outbound-cidr", &networks));
+        let (user, capabilities) =
+            if uses_cni { (IMAGE_USER, json!([])) } else { (0, json!(["NET_ADMIN"])) };
         let mut container = json!({
             "name": REDIRECT,
             // Show the container's log in the pod's status on failure, so that users see missing
-            // kernel features.
+            // kernel features or a missing plugin.
             "terminationMessagePolicy": "FallbackToLogsOnError",
             "securityContext": {
-                "runAsUser": 0,
-                "runAsGroup": 0,
+                "runAsUser": user,
+                "runAsGroup": user,
                 // Overrides a pod-level `runAsNonRoot`.
-                "runAsNonRoot": false,
+                "runAsNonRoot": uses_cni,
                 "allowPrivilegeEscalation": false,
                 "readOnlyRootFilesystem": true,
-                "capabilities": {"drop": ["ALL"], "add": ["NET_ADMIN"]},
+                // An empty list replaces the capabilities in a manifest copied from another pod.
+                "capabilities": {"drop": ["ALL"], "add": capabilities},
                 "seccompProfile": {"type": "RuntimeDefault"},
             },
         });
@@ -72,18 +89,34 @@ impl Redirect {
                 container[field] = value.clone();
             }
         }
-        let open = open.chain(ports("inbound-ports")?).collect();
-        Ok(Self { container, command, open })
+        Ok(Self { container, rules, uses_cni })
     }
 
-    /// Returns the finished container spec. The ports that kubelet probes (`probed`) also stay
-    /// reachable without mTLS.
-    pub fn into_container(mut self, probed: impl Iterator<Item = u16>) -> Value {
-        self.open.extend(probed);
-        self.command.extend(format_list_flag("open-inbound-port", &self.open));
-        self.container["command"] = self.command.into();
-        self.container
+    /// Returns the container spec, and the rules for the CNI plugin if the pod uses it. The ports
+    /// that kubelet probes (`probed`) also stay reachable without mTLS.
+    pub fn finish(self, probed: impl Iterator<Item = u16>) -> (Value, Option<PodRules>) {
+        let Self { mut container, mut rules, uses_cni } = self;
+        rules.open_ports.extend(probed);
+        if uses_cni {
+            container["command"] = json!(["/lictor-sidecar", "check-redirect"]);
+            return (container, Some(rules));
+        }
+        let mut command = vec!["/lictor-sidecar".to_owned(), "redirect".to_owned()];
+        command.push(format!("--port={}", rules.outbound_port));
+        command.extend(format_list_flag("exclude-uid", &rules.excluded_users));
+        command.extend(format_list_flag("exclude-outbound-port", &rules.excluded_ports));
+        command.extend(format_list_flag("exclude-outbound-cidr", &rules.excluded_networks));
+        command.extend(format_list_flag("open-inbound-port", &rules.open_ports));
+        container["command"] = command.into();
+        let plaintext_port = rules.plaintext_port.to_string();
+        container["env"] = json!([{"name": ENV_PLAINTEXT_PORT, "value": plaintext_port}]);
+        (container, None)
     }
+}
+
+/// Returns the ports that the pod's annotation keeps reachable without mTLS.
+pub(super) fn excluded_inbound_ports(pairs: &Pairs) -> Result<BTreeSet<u16>, InvalidValue> {
+    parse_exclusions(pairs, "inbound-ports", "a port number", port)
 }
 
 /// Returns a warning for each `transparent-proxy-exclude-*` annotation. Called for pods without a

@@ -17,7 +17,8 @@ use crate::{
     annotations::{self, InvalidValue, Pairs},
     contract::{
         INJECT, INJECT_STATUS, PROXY_CONFIG, REDIRECT, REDIRECTING_USER, RESERVED_META,
-        SERVICE_DEFAULT_PORT, SERVICE_META, SERVICE_PORT, SIDECAR, TRANSPARENT_PROXY, VOLUME,
+        SERVICE_DEFAULT_PORT, SERVICE_META, SERVICE_PORT, SIDECAR, TRANSPARENT_PROXY,
+        UNPRIVILEGED_PORT_SYSCTL, VOLUME,
     },
     pod::{self, MAX_PORTS, MAX_SERVICES},
 };
@@ -104,6 +105,16 @@ pub enum InjectionError {
          the sidecar: its connections would bypass the mesh"
     )]
     SidecarUser(String),
+    #[error(
+        "transparent-proxy-exclude-*: {count} entries exceed the CNI plugin's limit of {limit}; \
+         combine addresses into larger networks"
+    )]
+    TooManyExclusions { count: usize, limit: usize },
+    #[error(
+        "the sidecar cannot listen on port {port}, because the pod sets the sysctl \
+         {UNPRIVILEGED_PORT_SYSCTL} to {value:?}: set it to {port} or less, or use a higher port"
+    )]
+    PrivilegedPort { port: u16, value: String },
     #[error("hostNetwork pods cannot have a sidecar: it would listen on the node's ports")]
     HostNetwork,
     #[error("Windows pods cannot have a sidecar: it runs on Linux only")]

@@ -5,7 +5,10 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::Args;
-use lictor_api::{contract::REDIRECTED_PORT, network::Network};
+use lictor_api::{
+    contract::{ENV_PLAINTEXT_PORT, REDIRECTED_PORT},
+    network::Network,
+};
 use lictor_sidecar::redirect::Rules;
 
 use super::integer_in_range;
@@ -35,6 +38,11 @@ pub(crate) struct RedirectFlags {
     #[arg(long, value_name = "PORT", value_delimiter = ',',
         value_parser = integer_in_range::<u16>(0..=MAX_PORT_NUMBER))]
     open_inbound_port: Vec<u16>,
+    /// Port to which inbound connections to all other ports are redirected; the sidecar listens on
+    /// it in permissive mode [default: these connections are refused]
+    #[arg(long, env = ENV_PLAINTEXT_PORT, value_name = "PORT", requires = "open_inbound_port",
+        value_parser = integer_in_range::<u16>(1..=MAX_PORT_NUMBER))]
+    plaintext_port: Option<u16>,
 }
 
 impl RedirectFlags {
@@ -46,6 +54,7 @@ impl RedirectFlags {
             excluded_ports: self.exclude_outbound_port.clone(),
             excluded_networks: self.exclude_outbound_cidr.clone(),
             open_ports: self.open_inbound_port.clone(),
+            plaintext_port: self.plaintext_port,
             resolver: None,
         };
         rules.apply().context("failed to install the redirection rules")?;

@@ -5,7 +5,7 @@
 //! response's size and duration are limited, it must be text, and [`exposition`] converts it to
 //! valid Prometheus text format.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, Uri, header};
@@ -14,7 +14,10 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::exposition;
-use crate::net::fetch::{self, Failure};
+use crate::net::{
+    fetch::{self, Failure},
+    pod_ip,
+};
 
 /// Timeout for fetching the application's metrics. It is shorter than the scrape timeout, so that
 /// the sidecar's own metrics are always delivered.
@@ -45,7 +48,8 @@ async fn fetch_metrics(address: &Uri) -> Result<Response<Bytes>, Failure> {
     headers.insert(header::HOST, origin.parse()?);
     headers.insert(header::ACCEPT, HeaderValue::from_static("text/plain;version=0.0.4"));
     let origin = Url::parse(&format!("http://{origin}"))?;
-    let response = fetch::get(addresses[0], &origin, path, &headers, MAX_RESPONSE_BYTES).await?;
+    let get = |to: SocketAddr| fetch::get(to, &origin, path, &headers, MAX_RESPONSE_BYTES);
+    let response = pod_ip::with_fallback(addresses[0], get).await?;
     if !response.status().is_success() {
         return Err(format!("status {}", response.status()).into());
     }

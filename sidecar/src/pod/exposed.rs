@@ -1,4 +1,4 @@
-//! Ports that forward kubelet's probes to an application that listens only on loopback.
+//! Ports that forward kubelet's probes to an application that kubelet cannot reach directly.
 //!
 //! Any client in the cluster can reach these ports without a certificate.
 //!
@@ -46,6 +46,7 @@ use crate::{
     net::{
         fetch::{self, Failure},
         listener::bind,
+        pod_ip,
         ports::Port,
     },
 };
@@ -162,7 +163,8 @@ async fn fetch_status(mut request: Parts, application: SocketAddr) -> Result<Sta
     request.headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     let target = request.uri.path_and_query().map_or("/", |target| target.as_str());
     let origin = probe_origin_url(&request)?;
-    Ok(fetch::get(application, &origin, target, &request.headers, 0).await?.status())
+    let get = |to: SocketAddr| fetch::get(to, &origin, target, &request.headers, 0);
+    Ok(pod_ip::with_fallback(application, get).await?.status())
 }
 
 /// Returns the origin that redirects must match to be followed. As in kubelet, this is the pod's
@@ -187,7 +189,7 @@ async fn mirror_application_port(
 ) -> Infallible {
     let mut was_free = true;
     loop {
-        while TcpStream::connect(application).await.is_err() {
+        while pod_ip::connect(application).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
         match bind(address) {
@@ -218,7 +220,7 @@ async fn serve_until_app_closes(
         let (streams, closed) = (StreamExecutor(connections.clone()), closed.clone());
         async move {
             let Accepted { stream, slot: Some(_slot), .. } = accepted else { return };
-            if TcpStream::connect(application).await.is_err() {
+            if pod_ip::connect(application).await.is_err() {
                 closed.cancel();
                 return;
             }
@@ -250,7 +252,7 @@ async fn forward_grpc_health_check(
     if request.uri().path() != GRPC_HEALTH_CHECK_PATH {
         return Err("only health checks are forwarded".into());
     }
-    let stream = TokioIo::new(TcpStream::connect(application).await?);
+    let stream = TokioIo::new(pod_ip::connect(application).await?);
     let (mut sender, connection) =
         http2::handshake::<_, _, Incoming>(streams.clone(), stream).await?;
     streams.execute(async move {

@@ -10,17 +10,21 @@ use crate::injection::{
 
 /// Injects the sidecar as the webhook does: validates the pod, computes the patch, and applies the
 /// patch to the pod.
-fn inject_with_config(pod: &Value, config: &Config) -> Value {
+fn inject_with_warnings(pod: &Value, config: &Config) -> (Value, Vec<String>) {
     let typed: Pod = serde_json::from_value(pod.clone()).unwrap();
     let Verdict::Inject(injection) = validate(&typed, false).unwrap() else { panic!("skipped") };
     let upstreams = &injection.upstreams;
     let context = AdmissionContext { servers: &config.servers.grpc, ..AdmissionContext::default() };
     let sidecar = sidecar(&typed, upstreams, config, context).unwrap();
-    let (after, _) = mutate(pod, upstreams, sidecar, config);
+    let (after, warnings) = mutate(pod, upstreams, sidecar, config);
     let mut patched = pod.clone();
     json_patch::patch(&mut patched, &patch(pod, &after)).unwrap();
     assert_eq!(patched, after, "the patch leads to the mutated pod");
-    patched
+    (patched, warnings)
+}
+
+fn inject_with_config(pod: &Value, config: &Config) -> Value {
+    inject_with_warnings(pod, config).0
 }
 
 fn inject(pod: &Value) -> Value {
@@ -103,7 +107,8 @@ fn redirect_container_follows_sidecar_and_opens_probe_ports() {
         "--exclude-outbound-cidr=10.1.2.3/32,fd00::/8",
         "--open-inbound-port=8081,8443,9090,20000,20200,20400",
     ]);
-    assert_eq!((&redirect["command"], &redirect["env"]), (&command, &Value::Null));
+    let env = json!([{"name": "LICTOR_PLAINTEXT_PORT", "value": "15006"}]);
+    assert_eq!((&redirect["command"], &redirect["env"]), (&command, &env));
     assert_eq!(redirect["securityContext"]["capabilities"]["add"], json!(["NET_ADMIN"]));
     assert_eq!(once["metadata"]["annotations"]["lictor.dev/transparent-proxy-status"], "enabled");
 
@@ -114,6 +119,113 @@ fn redirect_container_follows_sidecar_and_opens_probe_ports() {
     let env = copy["spec"]["initContainers"][0]["env"].as_array().unwrap();
     let exposed = json!({"name": "LICTOR_EXPOSE", "value": "20400=http://127.0.0.1:8080/"});
     assert!(env.contains(&exposed), "the probe still uses the sidecar: {env:?}");
+}
+
+/// Returns a transparent pod with additional annotations.
+fn transparent_pod(annotations: &[(&str, &str)]) -> Value {
+    let mut pod = sample_pod();
+    for (key, value) in [("lictor.dev/transparent-proxy", "true")].iter().chain(annotations) {
+        pod["metadata"]["annotations"][*key] = (*value).into();
+    }
+    pod
+}
+
+#[test]
+fn cni_pod_gets_rules_and_no_privileges() {
+    let mut config = Config::for_tests();
+    config.sidecar.transparent_proxy.cni = true;
+    let excluded = ("lictor.dev/transparent-proxy-exclude-outbound-ports", "5432");
+    let mut pod = transparent_pod(&[excluded, (RULES_ANNOTATION, "forged")]);
+    pod["spec"]["containers"][0]["readinessProbe"] = json!({"httpGet": {"port": "http"}});
+    let privileged = inject(&pod);
+    assert_eq!(privileged["metadata"]["annotations"][RULES_ANNOTATION], Value::Null);
+
+    for pod in [pod, privileged] {
+        let once = inject_with_config(&pod, &config);
+        assert_eq!(patch(&once, &inject_with_config(&once, &config)), Patch(vec![]));
+        let rules = once["metadata"]["annotations"][RULES_ANNOTATION].as_str().unwrap();
+        let expected = json!({
+            "outboundPort": 15001, "plaintextPort": 15006, "excludedUsers": [5995],
+            "excludedPorts": [5432], "excludedNetworks": [], "openPorts": [20000, 20200, 20400],
+        });
+        assert_eq!(serde_json::from_str::<Value>(rules).unwrap(), expected);
+        let redirect = &once["spec"]["initContainers"][1];
+        assert_eq!(redirect["command"], json!(["/lictor-sidecar", "check-redirect"]));
+        let security = &redirect["securityContext"];
+        assert_eq!(security["capabilities"], json!({"drop": ["ALL"], "add": []}));
+        assert_eq!(security["runAsUser"], 65532);
+        assert_eq!(security["runAsNonRoot"], true);
+    }
+
+    let plain = [("lictor.dev/transparent-proxy", "false"), (RULES_ANNOTATION, "forged")];
+    let plain = inject_with_config(&transparent_pod(&plain), &config);
+    assert_eq!(plain["metadata"]["annotations"][RULES_ANNOTATION], Value::Null);
+}
+
+#[test]
+fn upstream_below_port_1024_adds_sysctl() {
+    let mut pod = sample_pod();
+    let upstreams = "consul.hashicorp.com/connect-service-upstreams";
+    pod["metadata"]["annotations"][upstreams] = "api:443,web:80,db:5432".into();
+    pod["spec"]["securityContext"] = json!({"runAsUser": 1000});
+    let once = inject(&pod);
+    let sysctls = json!([{"name": "net.ipv4.ip_unprivileged_port_start", "value": "80"}]);
+    assert_eq!(once["spec"]["securityContext"], json!({"runAsUser": 1000, "sysctls": sysctls}));
+    assert_eq!(patch(&once, &inject(&once)), Patch(vec![]));
+
+    pod["spec"]["containers"][0]["ports"] = json!([{"containerPort": 53, "protocol": "UDP"}]);
+    assert_eq!(inject(&pod)["spec"]["securityContext"]["sysctls"][0]["value"], "53");
+}
+
+const SCRAPED: [(&str, &str); 2] =
+    [("prometheus.io/scrape", "true"), ("prometheus.io/port", "9090")];
+const STATUS_LABEL: &str = "lictor.dev/prometheus-status";
+
+#[test]
+fn scraped_transparent_pod_gets_merged_metrics() {
+    let pod = transparent_pod(&[SCRAPED[0], SCRAPED[1], ("prometheus.io/path", "stats")]);
+    let (once, warnings) = inject_with_warnings(&pod, &Config::for_tests());
+    assert!(warnings.is_empty(), "{warnings:?}");
+    assert_eq!(patch(&once, &inject(&once)), Patch(vec![]));
+    assert_eq!(once["metadata"]["labels"][STATUS_LABEL], "merged");
+    assert_eq!(once["metadata"]["annotations"]["prometheus.io/port"], "20200");
+    assert_eq!(once["metadata"]["annotations"]["prometheus.io/path"], "/metrics");
+    let containers = &once["spec"]["initContainers"];
+    let merge = json!({"name": "LICTOR_METRICS_MERGE", "value": "http://127.0.0.1:9090/stats"});
+    assert!(containers[0]["env"].as_array().unwrap().contains(&merge), "{containers}");
+    assert_eq!(containers[1]["command"][4], "--open-inbound-port=20000,20200");
+}
+
+#[test]
+fn annotations_stay_if_merging_is_unnecessary_or_impossible() {
+    for (annotation, status) in [
+        (("lictor.dev/transparent-proxy", "false"), None),
+        (("lictor.dev/transparent-proxy-exclude-inbound-ports", "9090"), None),
+        (("prometheus.io/scrape", "false"), None),
+        (("prometheus.io/port", "20200"), None),
+        (("lictor.dev/enable-metrics-merging", "false"), Some("opted-out")),
+        (("prometheus.io/scheme", "https"), Some("https")),
+        (("prometheus.io/port", ""), Some("no-port")),
+        (("prometheus.io/path", "/a<b"), Some("unsupported-url")),
+        (("prometheus.io/param_format", "text"), Some("unsupported-url")),
+    ] {
+        let pod = transparent_pod(&[SCRAPED[0], SCRAPED[1], annotation]);
+        let (once, warnings) = inject_with_warnings(&pod, &Config::for_tests());
+        assert_eq!(once["metadata"]["labels"][STATUS_LABEL].as_str(), status, "{annotation:?}");
+        let [before, after] =
+            [&pod, &once].map(|pod| &pod["metadata"]["annotations"]["prometheus.io/port"]);
+        assert_eq!(before, after, "{annotation:?}");
+        let is_warned = warnings.iter().any(|warning| warning.contains("exclude-inbound-ports"));
+        assert_eq!(is_warned, status.is_some(), "{annotation:?}: {warnings:?}");
+    }
+}
+
+#[test]
+fn scraped_port_that_a_probe_keeps_open_is_not_reported() {
+    let mut pod = transparent_pod(&[SCRAPED[0], SCRAPED[1], ("prometheus.io/scheme", "https")]);
+    let probe = json!({"httpGet": {"port": 9090, "scheme": "HTTPS"}});
+    pod["spec"]["containers"][0]["livenessProbe"] = probe;
+    assert_eq!(inject(&pod)["metadata"]["labels"][STATUS_LABEL], Value::Null);
 }
 
 #[test]

@@ -229,11 +229,47 @@ fn rejects_invalid_transparent_proxy_settings() {
         let error = refused((name.as_str(), value), &Value::Null);
         assert!(error.contains(expect), "{error:?} should contain {expect:?}");
     }
-    let port = ("prometheus-scrape-port", "15001");
-    assert!(refused(port, &Value::Null).contains("has port 15001"));
+    for port in [15001, 15006] {
+        let (text, expected) = (port.to_string(), format!("has port {port}"));
+        assert!(
+            refused(("prometheus-scrape-port", text.as_str()), &Value::Null).contains(&expected)
+        );
+        let spec = json!({"containers": [{"name": "app", "ports": [{"containerPort": port}]}]});
+        assert!(refused(("service-tags", ""), &spec).contains(&expected));
+    }
     let user = json!({"securityContext": {"runAsUser": 5995}});
     let error = refused(("service-tags", ""), &user);
     assert!(error.starts_with("container \"app\" runs as user 5995"), "{error}");
+}
+
+#[test]
+fn rejects_more_exclusions_than_the_cni_plugin_accepts() {
+    let ports: Vec<String> = (1..=201).map(|port| port.to_string()).collect();
+    let ports = ports.join(",");
+    let annotations = [
+        ("transparent-proxy", "true"),
+        ("transparent-proxy-exclude-outbound-ports", ports.as_str()),
+    ];
+    let mut config = Config::for_tests();
+    inject_with_config(&annotations, &config).unwrap();
+    config.sidecar.transparent_proxy.cni = true;
+    let error = inject_with_config(&annotations, &config).unwrap_err();
+    assert!(error.contains("201 entries exceed the CNI plugin's limit of 200"), "{error}");
+}
+
+#[test]
+fn keeps_own_port_sysctl_unless_it_is_too_high() {
+    let start = |name: &str, value: &str| {
+        let spec = json!({"securityContext": {"sysctls": [{"name": name, "value": value}]}});
+        let pod = pod(&[("prometheus-scrape-port", "90")], &spec);
+        let sidecar = sidecar(&pod, &[], &Config::for_tests(), AdmissionContext::default());
+        sidecar.map(|sidecar| sidecar.unprivileged_port_start).map_err(|error| error.to_string())
+    };
+    assert_eq!(start("net.ipv4.tcp_syncookies", "1"), Ok(Some(90)));
+    assert_eq!(start("net.ipv4.ip_unprivileged_port_start", "90"), Ok(None));
+    assert_eq!(start("net/ipv4/ip_unprivileged_port_start", "0"), Ok(None));
+    let error = start("net.ipv4.ip_unprivileged_port_start", "91").unwrap_err();
+    assert!(error.contains("to \"91\": set it to 90 or less"), "{error}");
 }
 
 #[test]

@@ -13,9 +13,9 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use lictor_api::mesh::v1::ExposedPath;
 use lictor_runtime::accept::Connections;
-use tokio::time::timeout;
+use tokio::{net::TcpStream, time::timeout};
 
-use crate::net::{dial::DnsCache, fetch::Failure, unix};
+use crate::net::{dial::DnsCache, fetch::Failure, pod_ip, unix};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of response bytes buffered for a client that reads slowly.
@@ -63,7 +63,7 @@ pub(super) async fn send(
         let address = &exposed.local_address;
         Ok::<_, Failure>(match address.starts_with('/') {
             true => unix::connect(address).await?,
-            false => dns.dial(address, exposed.local_port.try_into()?).await?,
+            false => dial(dns, address, exposed.local_port.try_into()?).await?,
         })
     };
     let stream = TokioIo::new(timeout(CONNECT_TIMEOUT, connect).await??);
@@ -89,6 +89,16 @@ pub(super) async fn send(
     // client's connection.
     *response.version_mut() = Version::HTTP_11;
     Ok(response.map(Either::Left))
+}
+
+/// Connects to the application. In a pod, the pod's IP address is the fallback for loopback.
+async fn dial(dns: &DnsCache, host: &str, port: u16) -> Result<TcpStream, Failure> {
+    let fallback = host.parse().ok().and_then(pod_ip::fallback);
+    let fallback = match (dns.dial(host, port).await, fallback) {
+        (Err(_), Some(address)) => address.to_string(),
+        (result, _) => return Ok(result?),
+    };
+    Ok(dns.dial(&fallback, port).await?)
 }
 
 /// Converts a request of either HTTP version to the version that the application speaks.
