@@ -17,7 +17,7 @@ umask 077
 [ "$1" = load ] || mkdir -p "$2"
 cd "$2"
 # In this order: what refers to something comes after it.
-kinds="proxy-defaults service-defaults mesh jwt-provider service-resolver service-splitter service-router inline-certificate
+kinds="mesh proxy-defaults service-defaults jwt-provider service-resolver service-splitter service-router inline-certificate
   ingress-gateway terminating-gateway api-gateway http-route tcp-route exported-services service-intentions"
 
 request() { # PATH [curl's options]

@@ -10,6 +10,7 @@ pub mod central;
 pub mod chain;
 pub mod gateway;
 pub mod intention;
+mod permissive;
 pub mod proxy;
 pub mod stream;
 pub mod validation;

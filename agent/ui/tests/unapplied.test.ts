@@ -27,7 +27,7 @@ test('the overview does not call a dev agent secure', async () => {
 
 test('an unapplied entry is marked in the editor, the list and the overview', async () => {
   await agent.ask('/v1/config', { Kind: 'service-defaults', Name: 'db', Protocol: 'http' });
-  await agent.ask('/v1/config', { Kind: 'service-defaults', Name: 'web', MutualTLSMode: 'permissive' });
+  await agent.ask('/v1/config', { Kind: 'service-defaults', Name: 'web', LocalRequestTimeoutMs: 5 });
   const page = await open(agent, '/ui/dc1/config/service-splitter/new');
   const note = page.getByRole('note');
   await note.getByText(NOT_SPLIT).waitFor();
@@ -48,7 +48,7 @@ test('an unapplied entry is marked in the editor, the list and the overview', as
   await page.getByRole('listitem').filter({ hasText: NOT_SPLIT }).getByText('Not applied', { exact: true }).waitFor();
   await shoot(page, 'overview-unapplied');
   await page.getByRole('link', { name: 'service-defaults/web' }).click();
-  await note.getByText('MutualTLSMode is stored but not applied').waitFor();
+  await note.getByText('LocalRequestTimeoutMs is stored but not applied').waitFor();
   await shoot(page, 'editor-unapplied');
   await close(page);
 });

@@ -242,3 +242,20 @@ fn rejects_chains_above_the_size_limit() {
         "Failover": {"*": {"Datacenters": datacenters}}});
     assert_eq!(apply_entries(&[resolver]).err().as_deref(), Some(text));
 }
+
+#[test]
+fn permissive_mode_can_be_enabled_only_while_the_mesh_entry_allows_it() {
+    use serde_json::json;
+    let mesh = |allows: bool| json!({"Kind": "mesh", "AllowEnablingPermissiveMutualTLS": allows});
+    for (kind, name) in [("service-defaults", "web"), ("proxy-defaults", "global")] {
+        let entry = |mode: &str| json!({"Kind": kind, "Name": name, "MutualTLSMode": mode});
+        let rejection = |entries: &[Value]| apply_entries(entries).err().unwrap_or_default();
+        let expected = "first set AllowEnablingPermissiveMutualTLS=true";
+        assert!(rejection(&[entry("permissive")]).contains(expected));
+        assert!(rejection(&[mesh(false), entry("strict"), entry("permissive")]).contains(expected));
+        assert_eq!(
+            rejection(&[mesh(true), entry("permissive"), mesh(false), entry("permissive")]),
+            ""
+        );
+    }
+}

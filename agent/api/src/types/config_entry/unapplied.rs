@@ -15,7 +15,7 @@ use super::{
     ServiceDefaults, ServiceIntentions, TCP_ROUTE, TERMINATING_GATEWAY, UpstreamSettings,
     schema::{Schema, is_empty},
 };
-use crate::names::prefix;
+use crate::{contract::META_K8S_CLUSTER, names::prefix};
 
 /// Response header of a successful write, with the entry's [`UnappliedEntry::warning`].
 pub const WARNING_HEADER: &str = "x-lictor-warning";
@@ -40,6 +40,9 @@ enum Scope {
     Kinds(&'static [&'static str]),
     /// Individual fields of `service-defaults`, `proxy-defaults` or `mesh` entries.
     Fields(&'static [Setting]),
+    /// Fields that apply only to the sidecars of Kubernetes pods. An entry from a custom resource
+    /// is meant for pods, so it gets no warning.
+    PodsOnly(&'static [Setting]),
     /// The keys of the opaque `Config` in `proxy-defaults`, except the listed keys.
     ProxyConfigExcept(&'static [&'static str]),
     /// The L7 permissions of an intention's sources.
@@ -80,7 +83,6 @@ const PEER: UpstreamSetting = ("Peer", |u| is_set(&u.peer));
 
 const NO_GATEWAYS: &str = "lictor has no gateways";
 const NO_PEERING: &str = "lictor has no peering";
-const ALWAYS_MTLS: &str = "sidecars always require mTLS";
 const TCP_ONLY: &str = "sidecars proxy TCP and do not see requests";
 const NO_ENVOY: &str = "sidecars do not use Envoy's settings";
 
@@ -131,13 +133,14 @@ const TABLE: &[Limitation] = &[
         ],
         "agents expose checks only if the proxy's registration asks for it",
     ),
-    fields(
-        &[
+    Limitation {
+        scope: Scope::PodsOnly(&[
             Service("MutualTLSMode", |e| !is_strict(&e.mutual_tls_mode)),
             Proxy("MutualTLSMode", |e| !is_strict(&e.mutual_tls_mode)),
-        ],
-        ALWAYS_MTLS,
-    ),
+            Mesh("AllowEnablingPermissiveMutualTLS", |e| e.allow_enabling_permissive_mutual_tls),
+        ]),
+        consequence: "other sidecars always require mTLS",
+    },
     fields(
         &[
             Service("MeshGateway.Mode", |e| uses_gateway(&e.mesh_gateway)),
@@ -202,10 +205,6 @@ const TABLE: &[Limitation] = &[
         ]),
         consequence: "sidecars ignore unknown keys",
     },
-    fields(
-        &[Mesh("AllowEnablingPermissiveMutualTLS", |e| e.allow_enabling_permissive_mutual_tls)],
-        ALWAYS_MTLS,
-    ),
     fields(&[Mesh("TLS", |e| is_set(&e.tls))], "sidecars always use TLS 1.3"),
     fields(&[Mesh("HTTP", |e| is_set(&e.http))], TCP_ONLY),
     fields(&[Mesh("Peering", |e| is_set(&e.peering))], NO_PEERING),
@@ -329,6 +328,13 @@ impl Limitation {
             }
             (Scope::Permissions, ConfigEntry::ServiceIntentions(entry)) => {
                 return self.permissions_warning(entry);
+            }
+            (Scope::PodsOnly(settings), _) if entry.meta(META_K8S_CLUSTER).is_none() => {
+                let path = settings.iter().find(|field| field.is_unapplied(entry))?.path();
+                return Some(format!(
+                    "{path} applies only to Kubernetes pods: {}",
+                    self.consequence
+                ));
             }
             (Scope::Fields(settings), _) => settings
                 .iter()

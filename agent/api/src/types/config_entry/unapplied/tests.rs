@@ -71,7 +71,9 @@ fn every_field_is_either_applied_or_in_the_table() {
     for limitation in TABLE {
         match limitation.scope {
             Scope::Kinds(kinds) => claims.extend(kinds.iter().map(|kind| (*kind).to_owned())),
-            Scope::Fields(settings) => claims.extend(settings.iter().map(claim)),
+            Scope::Fields(settings) | Scope::PodsOnly(settings) => {
+                claims.extend(settings.iter().map(claim));
+            }
             Scope::ProxyConfigExcept(_) => claims.push(format!("{PROXY_DEFAULTS}.Config")),
             Scope::Permissions => claims.push(SERVICE_INTENTIONS.to_owned()),
         }
@@ -124,10 +126,23 @@ fn unapplied_fields_are_named_with_their_consequence() {
     assert!(found.partial);
     assert_eq!(
         found.warning,
-        "MutualTLSMode is stored but not applied: sidecars always require mTLS; \
+        "MutualTLSMode applies only to Kubernetes pods: other sidecars always require mTLS; \
          LocalRequestTimeoutMs, UpstreamConfig.Overrides.Limits.MaxPendingRequests are stored but \
          not applied: sidecars proxy TCP and do not see requests"
     );
+}
+
+#[test]
+fn permissive_mode_warns_unless_it_comes_from_a_custom_resource() {
+    for mut entry in [
+        json!({"Kind": "service-defaults", "Name": "web", "MutualTLSMode": "permissive"}),
+        json!({"Kind": "proxy-defaults", "MutualTLSMode": "permissive"}),
+        json!({"Kind": "mesh", "AllowEnablingPermissiveMutualTLS": true}),
+    ] {
+        assert!(warning(entry.clone()).contains("applies only to Kubernetes pods"), "{entry}");
+        entry["Meta"] = json!({"k8s-cluster": "prod"});
+        assert_eq!(unapplied(entry), None);
+    }
 }
 
 #[test]
