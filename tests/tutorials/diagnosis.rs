@@ -145,7 +145,7 @@ fn explain_reports_why_connection_fails() {
     agent.cli_stdout(&["intention", "create", "-deny", "*", "walled"]);
 
     for (destination, code, expected) in [
-        ("good", 0, "web reaches good"),
+        ("good", 0, "The mesh allows web to call good"),
         ("GOOD", 0, "GOOD (as good) runs on good-node"),
         ("godo", 1, "no service godo is registered; did you mean good?"),
         ("bare", 1, "bare is registered without a sidecar"),

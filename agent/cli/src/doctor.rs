@@ -1,5 +1,6 @@
 //! `lictor doctor`: diagnoses problems with an agent and its cluster, and suggests fixes.
 
+mod bypass;
 mod facts;
 mod judge;
 
@@ -27,6 +28,7 @@ use super::{
     },
     resolve::{DnsResult, probe_name},
 };
+use bypass::OpenServices;
 use facts::{CriticalCheck, DnsProbe, DoctorFacts};
 
 /// Maximum number of ports to probe.
@@ -50,8 +52,8 @@ impl Subcommand for DoctorCommand {
         "\
 Checks the agent's address, ports, DNS, clock, disk and token permissions, and the cluster's leader,
 servers and members. Also reports join errors, critical services, expiring certificates, insecure
-settings, and config entries that are stored but not applied. In a server pod, it checks the
-operator too.
+settings, config entries that are stored but not applied, and pods whose traffic can bypass the
+mesh. In a server pod, it checks the operator too.
 
 Examples:
   lictor doctor
@@ -91,7 +93,7 @@ Exit codes: 0 if nothing is broken, 1 if something is broken, 2 if a check could
 /// # Errors
 /// Returns the reason if the agent does not respond.
 async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
-    let (ready, own, leader, members, servers, roots, unapplied, critical) = tokio::join!(
+    let (ready, own, leader, members, servers, roots, unapplied, open, critical) = tokio::join!(
         send_with_clock(client, "/v1/agent/ready"),
         fetch(client, "/v1/agent/self", &[("diagnosis", "")], ""),
         send_with_clock(client, "/v1/status/leader"),
@@ -99,6 +101,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         fetch(client, "/v1/operator/autopilot/health", &[], ""),
         fetch(client, "/v1/connect/ca/roots", &[("stale", "")], ""),
         unapplied_entries(client),
+        Box::pin(OpenServices::read(client)),
         fetch::<Vec<CriticalCheck>>(client, "/v1/health/state/critical", &[("stale", "")], ""),
     );
     check_is_agent(&ready.0)?;
@@ -113,6 +116,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         servers,
         roots,
         unapplied,
+        open_services: open,
         critical_checks: critical.unwrap_or_default(),
         ports: BTreeMap::new(),
         dns: None,

@@ -7,6 +7,7 @@ mod catalog;
 mod connection;
 mod facts;
 mod judge;
+mod pods;
 
 use std::{collections::BTreeMap, process::ExitCode, sync::Arc};
 
@@ -21,7 +22,9 @@ use super::{
     Subcommand,
     api_flags::ApiFlags,
     diagnosis::{
-        DiagnosisReport, FetchError, Finding, Verdict, check_is_agent, fetch, format_help, now,
+        FetchError, Finding, Verdict, check_is_agent, fetch, format_help,
+        mtls::MtlsModes,
+        now,
         probe::{self, SidecarProbe, is_local, is_loopback},
         reach, send, unapplied_entries,
     },
@@ -58,7 +61,9 @@ Examples:
   lictor explain -sidecar 127.0.0.1:19000 web db
       Also shows recent failures of a sidecar started with -admin-bind 127.0.0.1:19000.
 
-Exit codes: 0 if the destination is reachable, 1 if it is not, 2 if the result is unknown.",
+Exit codes: 0 if the destination is reachable, 1 if it is not, 2 if the result is unknown. The
+result is unknown for a source pod without a transparent proxy, because the catalog does not show
+its upstreams.",
         format_help!()
     );
 
@@ -78,17 +83,7 @@ Exit codes: 0 if the destination is reachable, 1 if it is not, 2 if the result i
                 vec![Finding { verdict: Verdict::Unknown, ..finding }]
             }
         };
-        let (source, destination) = (&self.source, &self.destination);
-        let report = DiagnosisReport::new(findings, |verdict, text| match verdict {
-            Verdict::Ok => format!("{source} reaches {destination}"),
-            Verdict::Warning => {
-                format!("{source} reaches {destination}, but check this first: {text}")
-            }
-            Verdict::Unknown => {
-                format!("Cannot determine whether {source} reaches {destination}: {text}")
-            }
-            Verdict::Broken => format!("{source} does not reach {destination}: {text}"),
-        });
+        let report = judge::report(findings, &self.source, &self.destination);
         report.print(&self.format)
     }
 }
@@ -102,7 +97,8 @@ impl ExplainCommand {
     async fn gather_facts(&self, client: &Client) -> Result<ExplainFacts, String> {
         let pair = [("source", &*self.source), ("destination", &*self.destination)];
         let by = [("by", "destination"), ("name", &*self.destination)];
-        let (ready, leader, names, from, to, allowed, intentions, roots, unapplied, failures) = tokio::join!(
+        let config = async { tokio::join!(unapplied_entries(client), MtlsModes::read(client)) };
+        let (ready, leader, names, from, to, allowed, intentions, roots, config, failures) = tokio::join!(
             send(client, "/v1/agent/ready", &[]),
             fetch(client, "/v1/status/leader", &[], ""),
             fetch(client, "/v1/catalog/services", &[], "'service:read'"),
@@ -111,10 +107,11 @@ impl ExplainCommand {
             fetch(client, "/v1/connect/intentions/check", &pair, ""),
             fetch(client, "/v1/connect/intentions/match", &by, ""),
             fetch(client, "/v1/connect/ca/roots", &[], ""),
-            unapplied_entries(client),
+            Box::pin(config),
             Box::pin(self.failures()),
         );
         check_is_agent(&ready)?;
+        let (unapplied, mtls) = config;
         let mut facts = ExplainFacts {
             leader,
             names,
@@ -124,6 +121,7 @@ impl ExplainCommand {
             intentions,
             roots,
             unapplied,
+            mtls,
             shown: BTreeMap::new(),
             failures,
             now: now(),

@@ -10,6 +10,7 @@ use lictor_api::types::{
 };
 use serde::Deserialize;
 
+use super::bypass::OpenServices;
 use crate::{
     diagnosis::{Fetched, probe::PortState},
     resolve::DnsResult,
@@ -36,6 +37,7 @@ pub(super) struct DoctorFacts {
     pub(super) servers: Fetched<OperatorHealth>,
     pub(super) roots: Fetched<CaRootList>,
     pub(super) unapplied: Vec<UnappliedEntry>,
+    pub(super) open_services: OpenServices,
     /// The critical health checks that the token may read. Empty if the request failed.
     pub(super) critical_checks: Vec<CriticalCheck>,
     /// Port probe results by address.
@@ -57,6 +59,8 @@ pub(super) struct CriticalCheck {
     /// Name of the checked service. Empty if the check applies to a whole node.
     pub(super) service_name: String,
     pub(super) output: String,
+    #[serde(rename = "Type")]
+    pub(super) check_type: String,
 }
 
 /// Results of looking up the `consul` service, which exists in every cluster.

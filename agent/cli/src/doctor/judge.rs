@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use lictor_api::{
-    contract::{ROLE_SERVER, TAG_ROLE},
+    contract::{K8S_CHECK_TYPE, ROLE_SERVER, SIDECAR_PROXY_SUFFIX, TAG_ROLE},
     types::agent::Member,
 };
 
@@ -34,6 +34,11 @@ const CRITICAL_DISK_SPACE_BYTES: u64 = 100 << 20;
 const CHECK_LOG_ADVICE: &str = "check the agent's log (journalctl -u consul) for join errors such \
                                 as a wrong gossip key, or pass acl.tokens.agent_recovery as -token \
                                 to show them here; see docs/operations/recovery.md";
+/// Suggested fix when servers on Kubernetes have no leader. Servers that a smaller StatefulSet
+/// removed still count as voters, and their volumes still exist.
+const RAISE_REPLICAS_ADVICE: &str = "if the chart value server.replicas was lowered, for example \
+                                     by helm rollback, raise it to its previous value again; \
+                                     otherwise find out why the other servers are not running";
 /// Advice to show when the agent fails to join a cluster. Each element pairs a substring of the
 /// join error with the advice for that error. The last element matches any error.
 const JOIN_ERROR_ADVICE: [(&str, &str); 5] = [
@@ -113,6 +118,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         findings.extend(system_resolver_finding(facts, own));
         findings.extend(operator_webhook_finding(facts, own));
     }
+    findings.extend(facts.open_services.findings());
     findings.extend(unapplied_findings(&facts.unapplied));
     findings
 }
@@ -203,6 +209,7 @@ fn leader_finding(facts: &DoctorFacts) -> Finding {
         ),
     };
     let mend = match &facts.own {
+        Ok(own) if own.diagnosis.operator.is_some() => RAISE_REPLICAS_ADVICE,
         // The cluster may be running without this server. Do not suggest `peers.json`, which would
         // create a second cluster.
         Ok(own) if !own.diagnosis.joining.is_empty() => {
@@ -281,9 +288,15 @@ fn failed_member_findings(facts: &DoctorFacts) -> Vec<Finding> {
 
 /// Warns about services with a critical health check, and quotes the output of one such check.
 /// Maintenance mode also creates a critical check, which is ignored because it is intentional.
+///
+/// The checks of pod proxies are ignored too. Such a check either repeats the check of the pod's
+/// instance, or is always critical because the pod has only an identity.
 fn critical_services_finding(facts: &DoctorFacts) -> Option<Finding> {
     let mut checks = facts.critical_checks.iter().filter(|check| {
-        !check.service_name.is_empty() && !check.check_id.starts_with("_service_maintenance")
+        let is_pod_proxy = check.check_type == K8S_CHECK_TYPE
+            && check.service_name.ends_with(SIDECAR_PROXY_SUFFIX);
+        let is_maintenance = check.check_id.starts_with("_service_maintenance");
+        !(check.service_name.is_empty() || is_maintenance || is_pod_proxy)
     });
     let services: BTreeSet<&String> = checks.clone().map(|check| &check.service_name).collect();
     let first = checks.next()?;

@@ -4,13 +4,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::{
     contract::{
-        K8S_CHECK_TYPE, META_K8S_CLUSTER, META_K8S_NAMESPACE, META_POD_NAME, SERF_CHECK_ID,
-        SIDECAR_LISTENING_CHECK,
+        K8S_CHECK_TYPE, META_K8S_NAMESPACE, META_POD_NAME, SERF_CHECK_ID, SIDECAR_LISTENING_CHECK,
     },
     names::{fold, join_host_port},
     types::{
         catalog::Upstream,
         health::{CheckServiceNode, CheckStatus, HealthCheck},
+        kubernetes::is_identity_only,
     },
     upstream::unsupported_datacenter,
 };
@@ -53,7 +53,11 @@ pub(super) fn source_service_finding(facts: &ExplainFacts) -> Finding {
 /// destination service, or warns if no such upstream is registered.
 pub(super) fn upstream_finding(facts: &ExplainFacts) -> Option<Finding> {
     let CatalogEntries { name: source, instances, endpoints } = &facts.source;
-    let (Ok(instances), Ok(proxies)) = (instances, endpoints) else { return None };
+    let (instances, proxies) = match (instances, endpoints) {
+        (Ok(instances), Ok(proxies)) => (instances, proxies),
+        (Ok(_), Err(missing)) => return Some(Finding::unknown("upstream", missing)),
+        (Err(_), _) => return None,
+    };
     let destination = &facts.destination.name;
     if proxies.is_empty() {
         return (!instances.is_empty()).then(|| {
@@ -84,10 +88,6 @@ pub(super) fn upstream_finding(facts: &ExplainFacts) -> Option<Finding> {
     }
     if proxies.iter().any(|row| row.service.proxy.mode == "transparent") {
         let text = format!("connections from {source} are redirected to its sidecar");
-        return Some(Finding::ok("upstream", text));
-    }
-    if proxies.iter().any(|row| row.service.meta.contains_key(META_K8S_CLUSTER)) {
-        let text = "pods list their upstreams in the annotation connect-service-upstreams";
         return Some(Finding::ok("upstream", text));
     }
     let text = format!("no registered sidecar of {source} has an upstream for {destination}");
@@ -177,6 +177,17 @@ pub(super) fn sidecar_health_finding(facts: &ExplainFacts) -> Finding {
         );
         let text = format!("{name} is registered without a sidecar to accept mesh connections");
         return Finding::new(Verdict::Broken, "sidecars", text, mend);
+    }
+    // The check of an identity-only proxy is always critical, which is not a failure.
+    let rows: Vec<&CheckServiceNode> =
+        rows.iter().filter(|row| !is_identity_only(&row.service)).collect();
+    if rows.is_empty() {
+        let text = format!(
+            "the pods of {name} have its identity but are not instances, so upstreams and DNS do \
+             not lead to them; transparent pods can call them by pod or Service address"
+        );
+        let mend = format!("to make them instances, select them with a Service named {name}");
+        return Finding::new(Verdict::Unknown, "sidecars", text, mend);
     }
     let causes: Vec<(String, String)> =
         rows.iter().filter_map(|row| unhealthy_cause(facts, row)).collect();

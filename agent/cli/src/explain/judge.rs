@@ -9,8 +9,8 @@ use lictor_api::{
     },
 };
 
-use super::{catalog, connection, facts::ExplainFacts};
-use crate::diagnosis::{FetchError, Finding, Verdict, unapplied_findings};
+use super::{catalog, connection, facts::ExplainFacts, pods};
+use crate::diagnosis::{DiagnosisReport, FetchError, Finding, Verdict, unapplied_findings};
 
 /// Returns a finding for each step from source to destination. Stops early if a failure makes the
 /// later steps meaningless.
@@ -23,7 +23,8 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     // inferred from the configuration.
     findings.extend(connection::connection_failure_findings(facts));
     findings.push(catalog::source_service_finding(facts));
-    findings.extend(catalog::upstream_finding(facts));
+    let upstream = pods::unknown_upstream_finding(facts);
+    findings.extend(upstream.or_else(|| catalog::upstream_finding(facts)));
     let destination = catalog::destination_service_finding(facts);
     let is_registered = destination.verdict == Verdict::Ok;
     findings.push(destination);
@@ -37,9 +38,30 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     findings.extend(catalog::duplicate_instance_finding(facts));
     findings.push(catalog::sidecar_health_finding(facts));
     findings.push(connection::intention_finding(facts));
+    findings.extend(pods::open_ports_finding(facts));
     findings.extend(connection::certificate_findings(facts));
     findings.extend(catalog::connection_path_finding(facts));
     findings
+}
+
+/// Adds the summary. It says that the source reaches the destination only if the catalog shows how
+/// the source's connections enter the mesh.
+pub(super) fn report(findings: Vec<Finding>, source: &str, destination: &str) -> DiagnosisReport {
+    let has_upstream =
+        findings.iter().any(|it| it.subject == "upstream" && it.verdict == Verdict::Ok);
+    DiagnosisReport::new(findings, |verdict, text| match verdict {
+        Verdict::Ok => format!("{source} reaches {destination}"),
+        Verdict::Warning if has_upstream => {
+            format!("{source} reaches {destination}, but check this first: {text}")
+        }
+        Verdict::Warning => {
+            format!("The mesh allows {source} to call {destination}, but check this first: {text}")
+        }
+        Verdict::Unknown => {
+            format!("Cannot determine whether {source} can call {destination}: {text}")
+        }
+        Verdict::Broken => format!("{source} does not reach {destination}: {text}"),
+    })
 }
 
 /// Returns whether a config entry is meant to affect connections from the source to the

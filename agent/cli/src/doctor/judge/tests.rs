@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::doctor::bypass::OpenServices;
 
 const NOW: i64 = 1_800_000_000;
 
@@ -48,6 +49,7 @@ fn healthy_facts() -> DoctorFacts {
         servers: Ok(from_json(json!({"Healthy": true, "FailureTolerance": 0, "Servers": servers}))),
         roots: Err(FetchError::Rejected("Connect must be enabled".to_owned())),
         unapplied: Vec::new(),
+        open_services: OpenServices::default(),
         critical_checks: Vec::new(),
         ports: BTreeMap::from([("10.0.0.1:8301".to_owned(), PortState::Open)]),
         dns: Some(DnsProbe {
@@ -314,4 +316,35 @@ fn warns_about_unapplied_entries_up_to_limit() {
         evaluate_facts(&DoctorFacts { unapplied: vec![from_json(entry); 25], ..healthy_facts() });
     assert_eq!(findings.iter().filter(|finding| finding.subject == "config entry").count(), 11);
     assert_eq!(findings.last().unwrap().text, "15 more config entries are not fully applied");
+}
+
+#[test]
+fn warns_about_traffic_that_can_bypass_the_mesh() {
+    let expected = "traffic of a, b, c, d, e and 2 more services can bypass the mesh: pods without";
+    assert_fault_is_reported(Verdict::Warning, expected, |facts| {
+        facts.open_services.not_transparent = ('a'..='g').map(String::from).collect();
+    });
+    assert_fault_is_reported(Verdict::Warning, "of db can bypass the mesh: permissive", |facts| {
+        facts.open_services.permissive = vec!["db".to_owned()];
+    });
+}
+
+#[test]
+fn pod_proxies_do_not_count_as_critical_services() {
+    let check =
+        |service: &str| json!({"Node": "n", "ServiceName": service, "Type": K8S_CHECK_TYPE});
+    assert_fault_is_reported(Verdict::Warning, "1 service is critical: web on n", |facts| {
+        let services = ["job-sidecar-proxy", "web", "web-sidecar-proxy"];
+        facts.critical_checks = from_json(json!(services.map(check)));
+    });
+}
+
+#[test]
+fn suggests_more_replicas_without_a_leader_on_kubernetes() {
+    let mut facts = healthy_facts();
+    facts.leader = Ok(String::new());
+    facts.own.as_mut().unwrap().diagnosis.operator = Some("lictor/lictor-operator".to_owned());
+    let findings = evaluate_facts(&facts);
+    let leader = findings.iter().find(|finding| finding.subject == "leader").unwrap();
+    assert!(leader.mend.contains("server.replicas"), "{leader:?}");
 }

@@ -3,12 +3,18 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use lictor_api::types::connect::{CaRoot, CaRootList};
+use lictor_api::types::{
+    connect::{CaRoot, CaRootList},
+    health::CheckServiceNode,
+};
 use serde_json::{Value, json};
 
 use super::*;
 use crate::{
-    diagnosis::probe::{Certificate, PortState, SidecarProbe},
+    diagnosis::{
+        mtls::MtlsModes,
+        probe::{Certificate, PortState, SidecarProbe},
+    },
     explain::facts::CatalogEntries,
 };
 
@@ -64,6 +70,7 @@ fn healthy_facts() -> ExplainFacts {
             roots: vec![root],
         }),
         unapplied: Vec::new(),
+        mtls: MtlsModes::default(),
         shown: BTreeMap::from([(DB.to_owned(), SidecarProbe::Certificate(certificate))]),
         failures: Vec::new(),
         now: NOW,
@@ -303,4 +310,64 @@ fn reports_only_unapplied_entries_affecting_connection() {
             "{kind}/{name}"
         );
     }
+}
+
+/// Returns the proxy of a pod. A pod without an `instance` ID has only an identity.
+fn pod_proxy(mode: &str, instance: &str) -> CheckServiceNode {
+    let status = if instance.is_empty() { "critical" } else { "passing" };
+    let check = json!({"CheckID": "c", "Status": status});
+    let mut entry = health_entry_json("db-sidecar-proxy", 21000, &check);
+    entry["Service"]["Meta"] = json!({"pod-uid": "uid"});
+    entry["Service"]["Proxy"] =
+        json!({"DestinationServiceName": "db", "DestinationServiceID": instance, "Mode": mode});
+    from_json(entry)
+}
+
+fn summary(facts: &ExplainFacts) -> String {
+    report(evaluate_facts(facts), "web", "db").summary
+}
+
+#[test]
+fn summary_claims_a_connection_only_if_the_upstream_is_known() {
+    let mut facts = healthy_facts();
+    facts.source.endpoints = Ok(vec![pod_proxy("transparent", "web")]);
+    assert_eq!(summary(&facts), "web reaches db");
+    facts.source.endpoints = Ok(vec![pod_proxy("transparent", "web"), pod_proxy("direct", "web")]);
+    let text = summary(&facts);
+    assert!(text.starts_with("Cannot determine whether web can call db: 1 of 2 pods"), "{text}");
+    assert!(text.ends_with("the Service address of db bypasses it"), "{text}");
+    facts.source.endpoints = Ok(Vec::new());
+    assert!(summary(&facts).starts_with("The mesh allows web to call db, but"));
+}
+
+#[test]
+fn reports_destination_ports_that_are_open_without_mtls() {
+    assert_fault_is_reported(Verdict::Warning, "1 of 1 pods of db have no transparent", |facts| {
+        facts.destination.endpoints = Ok(vec![pod_proxy("direct", "db")]);
+    });
+    for (own, mesh_wide, is_open) in
+        [("permissive", "", true), ("", "permissive", true), ("strict", "permissive", false)]
+    {
+        let mut facts = healthy_facts();
+        facts.mtls = from_json(json!({
+            "service_defaults": [{"Name": "DB", "MutualTLSMode": own}],
+            "proxy_defaults": [{"Name": "global", "MutualTLSMode": mesh_wide}],
+        }));
+        assert_eq!(summary(&facts), "web reaches db", "the mode applies only to pods");
+        facts.destination.endpoints = Ok(vec![pod_proxy("transparent", "db")]);
+        assert_eq!(summary(&facts).contains("permissive mode"), is_open, "{own} {mesh_wide}");
+    }
+}
+
+#[test]
+fn identity_only_proxies_are_callers_and_not_failed_instances() {
+    let mut facts = healthy_facts();
+    facts.source.instances = Ok(Vec::new());
+    facts.source.endpoints = Ok(vec![pod_proxy("transparent", "")]);
+    facts.destination.endpoints =
+        Ok(vec![pod_proxy("transparent", ""), pod_proxy("transparent", "db")]);
+    assert_eq!(summary(&facts), "web reaches db");
+    assert_fault_is_reported(Verdict::Unknown, "are not instances", |facts| {
+        facts.destination.endpoints = Ok(vec![pod_proxy("transparent", "")]);
+    });
 }
