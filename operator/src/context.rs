@@ -13,7 +13,9 @@ use kube::{
 use lictor_api::{contract::OPERATOR, names::prefix};
 use tokio::sync::watch;
 
-use crate::{claims::Owners, config::Config, injection::intentions::Intentions};
+use crate::{
+    claims::Owners, config::Config, exposure::PodExposures, injection::intentions::Intentions,
+};
 
 /// The API server's limit for an Event note.
 const MAX_NOTE_BYTES: usize = 1024;
@@ -34,6 +36,8 @@ pub struct Context<S> {
     /// a service. Includes resources that are not synced, because they may be waiting for their
     /// namespace to become the name's owner.
     pub configured_names: watch::Sender<BTreeSet<(String, String)>>,
+    /// The open ports and the Services of each registered pod.
+    pub pod_exposures: watch::Sender<PodExposures>,
     /// Shares the current intentions with the webhook.
     pub intentions: Arc<Intentions>,
     /// Whether some config entries may still carry this cluster's former name in their metadata.
@@ -50,6 +54,7 @@ impl<S> Context<S> {
             servers,
             owners: watch::Sender::new(None),
             configured_names: watch::Sender::new(BTreeSet::new()),
+            pod_exposures: watch::Sender::new(PodExposures::default()),
             intentions: Arc::default(),
             has_former_entries: AtomicBool::new(true),
         }

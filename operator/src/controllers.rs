@@ -7,6 +7,7 @@
 pub mod catalog_sync;
 pub mod config_entries;
 pub mod coredns;
+mod exposure;
 pub mod ownership;
 pub mod pods;
 pub mod roots;

@@ -26,6 +26,8 @@ use lictor_api::types::config_entry::{
 };
 use serde_json::{Value, json};
 
+use crate::config::Config;
+
 /// API group of all kinds.
 const GROUP: &str = "consul.hashicorp.com";
 /// API version of all kinds.
@@ -149,6 +151,11 @@ impl Kind {
             },
         })
     }
+}
+
+/// Returns whether custom resources in `namespace` may configure any service and the whole mesh.
+pub fn is_admin_namespace(namespace: &str, config: &Config) -> bool {
+    namespace == config.namespace || config.inject.admin_namespaces.iter().any(|it| it == namespace)
 }
 
 /// Returns the file name and YAML text of each CRD.

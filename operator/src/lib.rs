@@ -39,6 +39,7 @@ pub mod sync;
 
 // Per-pod decisions: the service name and sidecar injection.
 pub mod claims;
+pub mod exposure;
 pub mod injection;
 
 // Pod accessors.

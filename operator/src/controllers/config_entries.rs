@@ -28,16 +28,23 @@ use kube::{
 use lictor_api::types::config_entry::SERVICE_INTENTIONS;
 use lictor_runtime::Tasks;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
 
 use self::{
+    conflict::Conflict,
     entry::owner,
     objects::{Object, Objects, changes},
     owner::Owner,
     plan::{Plan, plan},
     status::{SyncFailure, conditions, has_same_content, is_same},
 };
-use super::{DEBOUNCE_INTERVAL, RESYNC_INTERVAL, backoff, count_failure};
+use super::{
+    DEBOUNCE_INTERVAL, RESYNC_INTERVAL, backoff, count_failure,
+    exposure::{self, rules::Rules},
+};
 use crate::{
     config::Config,
     context::Context,
@@ -49,15 +56,21 @@ use crate::{
 
 /// Maximum number of concurrent status updates.
 const MAX_CONCURRENT_PATCHES: usize = 8;
+/// Age in seconds below which an object's status does not report a service name without an owner.
+/// The pod controller may be about to assign the name because of this very object.
+const OWNER_GRACE_SECONDS: i64 = 3;
 
+/// Starts this controller, and the exposure controller, which depends on its data.
 pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
-    tasks.spawn_until_shutdown("controllers.config_entries", run(Arc::clone(context)));
+    let controller = Controller::new(Arc::clone(context));
+    let warn = exposure::run(Arc::clone(context), controller.rules.subscribe());
+    tasks.spawn_until_shutdown("controllers.exposure", warn);
+    tasks.spawn_until_shutdown("controllers.config_entries", run(controller));
 }
 
-async fn run<S: Servers>(context: Arc<Context<S>>) {
-    let mut owners = context.owners.subscribe();
-    let mut changes = changes(&context.client);
-    let mut controller = Controller::new(context);
+async fn run<S: Servers>(mut controller: Controller<S>) {
+    let mut owners = controller.context.owners.subscribe();
+    let mut changes = changes(&controller.context.client);
     let mut backoff = backoff();
     let mut due = Instant::now() + RESYNC_INTERVAL;
     loop {
@@ -100,12 +113,20 @@ struct Controller<S> {
     reported: BTreeMap<String, Vec<Condition>>,
     /// The intentions shared with the webhook. Dropped when this replica stops leading.
     allowed: Arc<IntentionTable>,
+    /// The settings for the exposure controller. `None` until the entries have been read.
+    rules: watch::Sender<Option<Rules>>,
 }
 
 impl<S: Servers> Controller<S> {
     fn new(context: Arc<Context<S>>) -> Self {
         let (objects, reported) = (BTreeMap::new(), BTreeMap::new());
-        Self { context, objects, reported, allowed: Arc::default() }
+        Self {
+            context,
+            objects,
+            reported,
+            allowed: Arc::default(),
+            rules: watch::Sender::new(None),
+        }
     }
 
     /// Returns the objects of all kinds that have been fully listed.
@@ -127,6 +148,15 @@ impl<S: Servers> Controller<S> {
         });
     }
 
+    /// Adds the ServiceIntentions objects to `rules`, and passes them to the exposure controller.
+    fn publish_rules(&self, mut rules: Rules) {
+        let objects = self.listed_objects().filter(|object| !object.is_terminating());
+        let intentions = objects.filter(|object| object.kind.entry == SERVICE_INTENTIONS);
+        rules.intentions =
+            intentions.filter_map(|object| Some((object.reference(), object.service()?))).collect();
+        self.rules.send_replace(Some(rules));
+    }
+
     /// Reconciles the config entries with the custom resources once. Returns whether everything was
     /// already in sync.
     async fn reconcile(&mut self) -> bool {
@@ -135,7 +165,7 @@ impl<S: Servers> Controller<S> {
         let mut outcomes: Vec<SyncOutcome> = Vec::new();
         let (mut removals, mut writes): (Vec<EntryWrite>, Vec<EntryWrite>) =
             (Vec::new(), Vec::new());
-        let mut has_former = false;
+        let (mut has_former, mut is_waiting, mut rules) = (false, false, Rules::default());
         for kind in &KINDS {
             let objects = self.objects.get(kind.name).and_then(|objects| objects.known.as_ref());
             let Some(objects) = objects else { continue };
@@ -148,18 +178,32 @@ impl<S: Servers> Controller<S> {
                     Arc::new(IntentionTable::new(found.iter().filter_map(Entry::intentions)));
                 self.context.intentions.share(&self.allowed);
             }
+            for entry in &found {
+                if let Entry::Config(entry) = entry {
+                    rules.read_mode(entry);
+                }
+            }
             let plan = plan(objects, &found, &owners, &self.context.config);
             has_former |= plan.has_former;
             let Plan { removals: gone, writes: changed, synced, refused, .. } = plan;
             removals.extend(gone.into_iter().map(|entry| (None, entry)));
             writes.extend(changed.into_iter().map(|(object, entry)| (Some(object), entry)));
             outcomes.extend(synced.into_iter().map(|object| (object, Ok(false))));
-            outcomes.extend(refused.into_iter().map(|(object, why)| (object, Err((&why).into()))));
+            for (object, why) in refused {
+                if matches!(why, Conflict::NoOwner { .. }) && is_new(&object) {
+                    is_waiting = true;
+                } else {
+                    outcomes.push((object, Err((&why).into())));
+                }
+            }
         }
         self.context.has_former_entries.store(has_former, Ordering::Relaxed);
         removals.append(&mut writes);
-        let mut is_in_sync = removals.is_empty();
-        for (object, result) in apply_writes(&self.context.servers, removals).await {
+        let mut is_in_sync = removals.is_empty() && !is_waiting;
+        for ((object, entry), result) in apply_writes(&self.context.servers, removals).await {
+            if let (Some(_), Entry::Config(entry), Ok(())) = (&object, &entry, &result) {
+                rules.read_mode(entry);
+            }
             if let Err(error) = &result
                 && !(object.is_some() && matches!(error, ServersError::Refused { .. }))
             {
@@ -172,6 +216,7 @@ impl<S: Servers> Controller<S> {
                 outcomes.extend(object.map(|object| (object, outcome)));
             }
         }
+        self.publish_rules(rules);
         is_in_sync &= outcomes.iter().all(|(_, outcome)| outcome.is_ok());
         is_in_sync &= self.update_statuses(outcomes).await;
         self.remove_legacy_finalizers().await && is_in_sync
@@ -251,6 +296,15 @@ impl<S: Servers> Controller<S> {
     }
 }
 
+/// Returns whether an object was created within [`OWNER_GRACE_SECONDS`].
+fn is_new(object: &Object) -> bool {
+    let created = object.data.creation_timestamp();
+    // The API server's clock may be ahead of this one.
+    created.is_some_and(|created| {
+        (Timestamp::now().as_second() - created.0.as_second()).abs() < OWNER_GRACE_SECONDS
+    })
+}
+
 /// Applies the writes in sequence and returns their results. Stops early if the servers are
 /// unreachable.
 ///
@@ -259,7 +313,7 @@ impl<S: Servers> Controller<S> {
 async fn apply_writes(
     servers: &impl Servers,
     mut writes: Vec<EntryWrite>,
-) -> Vec<(Option<Arc<Object>>, Result<(), ServersError>)> {
+) -> Vec<(EntryWrite, Result<(), ServersError>)> {
     let mut results = Vec::new();
     loop {
         let (mut refused, before) = (Vec::new(), results.len());
@@ -269,19 +323,19 @@ async fn apply_writes(
                 None => servers.delete_entry(&entry).await,
             };
             match result {
-                Err(error @ ServersError::Refused { .. }) => refused.push((object, entry, error)),
+                Err(error @ ServersError::Refused { .. }) => refused.push(((object, entry), error)),
                 Err(error @ ServersError::Unreachable { .. }) => {
-                    results.push((object, Err(error)));
+                    results.push(((object, entry), Err(error)));
                     return results;
                 }
-                other => results.push((object, other)),
+                other => results.push(((object, entry), other)),
             }
         }
         if refused.is_empty() || results.len() == before {
-            results.extend(refused.into_iter().map(|(object, _, error)| (object, Err(error))));
+            results.extend(refused.into_iter().map(|(write, error)| (write, Err(error))));
             return results;
         }
-        writes = refused.into_iter().map(|(object, entry, _)| (object, entry)).collect();
+        writes = refused.into_iter().map(|(write, _)| write).collect();
     }
 }
 
@@ -297,7 +351,7 @@ pub async fn remove_all(servers: &impl Servers, config: &Config) -> Result<(), S
     apply_writes(servers, own).await.into_iter().try_for_each(|(_, result)| result)
 }
 
-/// Writes an object's conditions and publishes Events for the conditions that changed. Returns the
+/// Writes an object's conditions and publishes an Event about a new failure. Returns the
 /// UID and the written conditions, or `None` if the update failed.
 async fn publish_conditions<S>(
     context: &Context<S>,
@@ -321,18 +375,11 @@ async fn publish_conditions<S>(
     if !patch_object(context, &object, json!({"status": status})).await {
         return None;
     }
-    let is_changed =
-        |condition: &&Condition| !before.iter().any(|one| has_same_content(one, condition));
-    let changed: Vec<&Condition> = now.iter().filter(is_changed).collect();
-    for condition in changed {
-        let (reason, text) = match condition.status.as_str() {
-            "False" => (condition.reason.as_str(), condition.message.clone()),
-            _ => match open_ports_warning(&object, &context.config) {
-                Some(text) if condition.r#type == "Synced" => ("PortsOpen", text),
-                _ => continue,
-            },
-        };
-        context.warn(&object.reference(), reason, "Sync", &text).await;
+    // Only the first failed condition is a cause: an object that is not synced is not effective.
+    if let Some(failed) = now.iter().find(|condition| condition.status == "False")
+        && !before.iter().any(|one| has_same_content(one, failed))
+    {
+        context.warn(&object.reference(), &failed.reason, "Sync", &failed.message).await;
     }
     Some((object.data.uid().unwrap_or_default(), now))
 }
@@ -360,21 +407,6 @@ async fn patch_object<S>(context: &Context<S>, object: &Object, change: Value) -
 fn log_failure(error: &(dyn std::error::Error + 'static), what: &str) {
     count_failure("config_entries");
     tracing::warn!(error, what, "failed to sync custom resources");
-}
-
-/// Returns a warning for a ServiceIntentions object if pods outside the mesh can reach the
-/// application ports in its namespace directly.
-fn open_ports_warning(object: &Object, config: &Config) -> Option<String> {
-    let namespace = object.namespace();
-    let is_closed = config.inject.closed_namespaces.iter().any(|closed| closed == namespace);
-    (object.kind.entry == SERVICE_INTENTIONS && !is_closed).then(|| {
-        format!(
-            "intentions apply only to connections between sidecars: any pod can reach application \
-             ports in namespace {namespace} directly, unless the applications listen on 127.0.0.1, \
-             their pods use transparent-proxy, or the chart's \
-             connectInject.networkPolicy.namespaces includes {namespace}"
-        )
-    })
 }
 
 #[cfg(test)]

@@ -188,7 +188,9 @@ async fn run<S: Servers>(
     loop {
         let started = Instant::now();
         of_services.announce(annotation_conflict_notices(&mut lock(&shared.view)));
-        of_pods.announce(registrar.reconcile_dirty_pods(&shared.view).await);
+        let notices = registrar.reconcile_dirty_pods(&shared.view).await;
+        registrar.publish_exposure(&lock(&shared.view), notices.keys(), &context.pod_exposures);
+        of_pods.announce(notices);
         histogram!(RECONCILE_DURATION).record(started.elapsed());
         if let Some(pods) = registrar.mesh_pods() {
             routes.set_mesh_pods(pods);

@@ -5,8 +5,12 @@
 //! the output of `kubectl apply`.
 
 use lictor_api::{
+    contract::META_K8S_CLUSTER,
     names::fold,
-    types::config_entry::{ConfigEntry, InvalidEntry, SERVICE_INTENTIONS, list, text},
+    types::config_entry::{
+        ConfigEntry, InvalidEntry, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER,
+        SERVICE_SPLITTER, list, text,
+    },
     wire::same_key,
 };
 use serde_json::{Map, Value};
@@ -55,21 +59,53 @@ impl Kind {
         Ok(entry)
     }
 
-    /// Returns the warning for an object that is not fully applied. `skipNodeUpdate` and `jwt` are
-    /// handled here because they never reach the servers.
+    /// Returns the warning for an object that is not fully applied, with a suggested fix.
+    /// `skipNodeUpdate` and `jwt` are handled here because they never reach the servers.
     pub fn warning(&self, object: &str, spec: &Value) -> Option<String> {
         match self.entry {
             REGISTRATION => (spec["skipNodeUpdate"] == true).then(|| {
-                "skipNodeUpdate is not applied: the object that was applied last defines the node"
+                "skipNodeUpdate is not applied: the object that was applied last defines the \
+                 node; give all objects of this node the same node fields"
                     .to_owned()
             }),
             SERVICE_INTENTIONS if requires_jwt(spec) => Some(
-                "jwt is not applied: sidecars do not verify JWTs, so all sources are denied"
+                "jwt is not applied: sidecars do not verify JWTs, so all sources are denied; \
+                 remove jwt and verify tokens in the application"
                     .to_owned(),
             ),
-            _ => Some(self.config_entry(object, spec, Map::new()).ok()?.unapplied()?.warning),
+            _ => {
+                // Entries with this key get no warning about fields that apply only to pods.
+                let meta = Map::from_iter([(META_K8S_CLUSTER.to_owned(), Value::from("any"))]);
+                let unapplied = self.config_entry(object, spec, meta).ok()?.unapplied();
+                let unapplied = unapplied.map(|it| format!("{}; {}", it.warning, self.advice()));
+                let warnings: Vec<String> =
+                    unapplied.into_iter().chain(mode_warning(spec)).collect();
+                (!warnings.is_empty()).then(|| warnings.join("; "))
+            }
         }
     }
+
+    /// Returns what to do instead of using the fields that are not applied.
+    fn advice(&self) -> &'static str {
+        match self.entry {
+            SERVICE_INTENTIONS => {
+                "give these sources action: allow, and authorize requests in the application"
+            }
+            SERVICE_RESOLVER => "select the pods with the selector of a Kubernetes Service instead",
+            SERVICE_SPLITTER => "set the replica counts behind one Kubernetes Service instead",
+            SERVICE_ROUTER => "route requests in an ingress controller or in the application",
+            _ => "remove these fields",
+        }
+    }
+}
+
+/// Warns about `mode` in a ServiceDefaults or ProxyDefaults. A pod's mode is fixed at injection.
+fn mode_warning(spec: &Value) -> Option<String> {
+    (!text(spec, "mode").is_empty()).then(|| {
+        "mode applies only to sidecars outside Kubernetes; for pods, set the annotation \
+         lictor.dev/transparent-proxy"
+            .to_owned()
+    })
 }
 
 fn requires_jwt(intentions: &Value) -> bool {

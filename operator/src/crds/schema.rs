@@ -176,7 +176,7 @@ pub struct MeshGateway {
 pub struct TransparentProxy {
     /// Port to which outbound connections are redirected.
     pub outbound_listener_port: Option<u16>,
-    /// Whether clients may connect to an instance's own IP address.
+    /// Whether clients may connect to an instance's own IP address. Pods do not need this.
     pub dialed_directly: Option<bool>,
 }
 

@@ -1,5 +1,5 @@
-//! Admission of custom resources. Warns the user of `kubectl apply` about fields that are not
-//! applied.
+//! Admission of custom resources. Warns the user of `kubectl apply` about objects and fields that
+//! will have no effect.
 //!
 //! The webhook is advisory, and the API server skips it while no operator responds. The controller
 //! makes the same checks and reports them in the object's status.
@@ -11,10 +11,13 @@ use kube::{
 };
 use serde_json::Map;
 
-use crate::{config::Config, crds::KINDS};
+use crate::{
+    config::Config,
+    crds::{KINDS, REGISTRATION, is_admin_namespace},
+};
 
-/// Admits a custom resource, with a warning if some of its fields have no effect. Rejects the
-/// resource only if it marks an Envoy extension as required.
+/// Admits a custom resource, with warnings if it or some of its fields will have no effect. Rejects
+/// the resource only if it marks an Envoy extension as required.
 pub(super) fn admit(
     request: &AdmissionRequest<DynamicObject>,
     config: &Config,
@@ -23,10 +26,23 @@ pub(super) fn admit(
     let kind = KINDS.iter().find(|kind| kind.name == request.kind.kind);
     let (Some(kind), Some(object)) = (kind, &request.object) else { return response };
     let (name, spec) = (object.name_any(), &object.data["spec"]);
+    let mut warnings = Vec::new();
+    if let Some(namespace) = request.namespace.as_deref()
+        && kind.is_mesh_wide(&kind.entry_name(&name, spec))
+        && !is_admin_namespace(namespace, config)
+    {
+        warnings.push(format!(
+            "has no effect in namespace {namespace}, because it applies to the whole mesh; create \
+             it in namespace {}, or add {namespace} to the chart value crds.adminNamespaces",
+            config.namespace
+        ));
+    }
     let entry = kind.config_entry(&name, spec, Map::new());
-    let warning = match entry.ok().and_then(|entry| entry.check_required_extensions().err()) {
-        None => kind.warning(&name, spec),
-        Some(error) => {
+    match entry.map(|entry| entry.check_required_extensions()) {
+        Err(error) if kind.entry != REGISTRATION => {
+            warnings.push(format!("has no effect until it is corrected: {error}"));
+        }
+        Ok(Err(error)) => {
             // Admit updates that leave the spec unchanged, so that labels and finalizers stay
             // editable.
             let is_unchanged =
@@ -39,10 +55,12 @@ pub(super) fn admit(
                 "BadRequest".clone_into(&mut response.result.reason);
                 return response;
             }
-            Some(error.to_string())
+            warnings.push(error.to_string());
         }
-    };
-    response.warnings = warning.map(|text| vec![format!("lictor: {} {name}: {text}", kind.name)]);
+        Ok(Ok(())) | Err(_) => warnings.extend(kind.warning(&name, spec)),
+    }
+    let named = warnings.iter().map(|text| format!("lictor: {} {name}: {text}", kind.name));
+    response.warnings = (!warnings.is_empty()).then(|| named.collect());
     response
 }
 
@@ -92,8 +110,10 @@ mod tests {
                 json!({"node": "n", "skipNodeUpdate": true}),
                 Some("defines the node"),
             ),
-            // No warning is needed for a malformed spec, because the CRD's schema rejects it.
-            ("ServiceSplitter", json!({"splits": 1}), None),
+            ("ServiceDefaults", json!({"mutualTLSMode": "permissive"}), None),
+            ("ServiceDefaults", json!({"mode": "transparent"}), Some("set the annotation")),
+            ("ServiceResolver", json!({}), Some("selector of a Kubernetes Service")),
+            ("ServiceSplitter", json!({"splits": 1}), Some("until it is corrected")),
             ("Unknown", json!({}), None),
         ] {
             let response = admit(&request(kind, &spec, None), &Config::for_tests());
@@ -102,7 +122,25 @@ mod tests {
             assert_eq!(warning.is_some(), expected.is_some(), "{spec}: {warning:?}");
             if let (Some(warning), Some(expected)) = (warning, expected) {
                 assert!(warning.starts_with(&format!("lictor: {kind} web: ")), "{warning}");
-                assert!(warning.ends_with(expected), "{warning}");
+                assert!(warning.contains(expected), "{warning}");
+            }
+        }
+    }
+
+    #[test]
+    fn warns_about_mesh_wide_objects_outside_admin_namespaces() {
+        let mut config = Config::for_tests();
+        config.inject.admin_namespaces.push("consul".to_owned());
+        let sources = json!([{"name": "*", "action": "deny"}]);
+        let deny_all = json!({"destination": {"name": "*"}, "sources": sources});
+        for (kind, spec) in
+            [("ServiceIntentions", deny_all), ("ProxyDefaults", json!({})), ("Mesh", json!({}))]
+        {
+            for (namespace, is_warned) in [("shop", true), ("lictor", false), ("consul", false)] {
+                let mut request = request(kind, &spec, None);
+                request.namespace = Some(namespace.to_owned());
+                let warnings = admit(&request, &config).warnings.unwrap_or_default().concat();
+                assert_eq!(warnings.contains("create it in namespace lictor"), is_warned, "{kind}");
             }
         }
     }

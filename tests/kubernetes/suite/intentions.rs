@@ -1,10 +1,10 @@
-//! Measures how quickly deleting an intention affects new and open connections.
+//! Tests that intentions take effect quickly, and that users learn where callers can bypass them.
 
 use std::time::{Duration, Instant};
 
 use crate::{
     chain,
-    kubectl::{Cluster, DEMO},
+    kubectl::{Cluster, DEMO, SYSTEM},
     stream::Stream,
     workloads,
 };
@@ -46,4 +46,19 @@ pub(crate) fn deletion(cluster: &Cluster) {
     cluster.apply(&chain::manifests(cluster)).unwrap_or_else(|error| panic!("{error}"));
     chain::answers(cluster);
     cluster.kubectl(&["-n", DEMO, "delete", "pod", "holder", "--wait=false"]);
+}
+
+/// The example's pods are not transparent. An Event, `doctor` and `explain` all report that.
+pub(crate) fn bypass_is_reported(cluster: &Cluster) {
+    let event = cluster.event(DEMO, "PortsOpen", "japan-app");
+    assert!(event.contains("no transparent proxy"), "{event}");
+    let lictor = |command: &[&str]| {
+        let exec = ["-n", SYSTEM, "exec", "lictor-server-0", "--", "/lictor"];
+        cluster.try_kubectl(&[&exec[..], command].concat())
+    };
+    let doctor = lictor(&["doctor"]).unwrap_or_else(|error| panic!("{error}"));
+    let bypass = doctor.lines().find(|line| line.contains("can bypass the mesh"));
+    assert!(bypass.is_some_and(|line| line.contains("corp-app")), "{doctor}");
+    let explain = lictor(&["explain", "corp-app", "japan-app"]).expect_err("the result is unknown");
+    assert!(explain.contains("Cannot determine whether corp-app can call japan-app"), "{explain}");
 }

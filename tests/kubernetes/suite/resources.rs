@@ -1,6 +1,6 @@
 //! Checks that custom resources of every kind are synced to the servers and removed on deletion.
 
-use crate::kubectl::{Cluster, SYSTEM, eventually, request};
+use crate::kubectl::{Cluster, DEMO, SYSTEM, eventually, request};
 
 /// One valid custom resource of each kind. The fields are the kind, name, spec, the servers' API
 /// path for it, and a string expected in that API's response. `N` is replaced with a version
@@ -115,4 +115,18 @@ pub(crate) fn refusals_say_why(cluster: &Cluster) {
     for [kind, .., sentence] in INVALID_RESOURCES {
         assert!(refusals.contains(sentence), "{kind}: {sentence}: {refusals}");
     }
+}
+
+/// A mesh-wide object in an application's namespace gets a warning, and is shown as not effective.
+pub(crate) fn misplaced_objects_are_reported(cluster: &Cluster) {
+    let spec = "{destination: {name: \"*\"}, sources: [{name: \"*\", action: deny}]}";
+    let manifest = resource_manifest("ServiceIntentions", "deny-all", spec);
+    let apply = ["-n", DEMO, "apply", "--warnings-as-errors", "-f", "-"];
+    let warning = cluster.run("kubectl", &apply, &manifest).expect_err("there is a warning");
+    assert!(warning.contains("create it in namespace lictor"), "{warning}");
+    let object = "serviceintentions/deny-all";
+    cluster.kubectl(&["-n", DEMO, "wait", "--for=condition=Effective=False", object]);
+    let table = cluster.kubectl(&["-n", DEMO, "get", object]);
+    assert!(table.contains("EFFECTIVE") && table.ends_with("False"), "{table}");
+    cluster.kubectl(&["-n", DEMO, "delete", object]);
 }

@@ -3,7 +3,8 @@
 //! An object may write entries for the service names that its namespace owns ([`crate::claims`]).
 //! Objects in the release namespace belong to the mesh administrators. They may also write entries
 //! for any other service, wildcard and mesh-wide entries, and may adopt entries created elsewhere.
-//! Cluster-scoped objects have the same rights.
+//! Cluster-scoped objects, and objects in the namespaces of the chart value `crds.adminNamespaces`,
+//! have the same rights.
 
 use lictor_api::types::{
     claim::{ClaimError, check_owner},
@@ -16,6 +17,7 @@ use crate::{
     claims::{self, Owners},
     config::Config,
     contract::MIGRATE_ENTRY,
+    crds::is_admin_namespace,
 };
 
 /// A reason why a custom resource may not write its config entry. The message is published in the
@@ -72,7 +74,10 @@ pub enum Conflict {
         release: String,
     },
     /// The object applies to the whole mesh, but is not in the release namespace.
-    #[error("this object applies to the whole mesh: create the object in namespace {release:?}")]
+    #[error(
+        "this object applies to the whole mesh: create the object in namespace {release:?}, or add \
+         its namespace to the chart value crds.adminNamespaces"
+    )]
     WholeMesh {
         /// The release's namespace.
         release: String,
@@ -140,7 +145,7 @@ fn check_namespace(
     config: &Config,
 ) -> Result<(), Conflict> {
     let (namespace, release) = (object.namespace().to_owned(), config.namespace.clone());
-    if object.kind.is_cluster_scoped() || namespace == release {
+    if object.kind.is_cluster_scoped() || is_admin_namespace(&namespace, config) {
         return Ok(());
     }
     if object.kind.is_mesh_wide(name) {
@@ -159,14 +164,15 @@ fn check_namespace(
 }
 
 /// Returns whether the custom resource may take over a config entry that was created outside this
-/// cluster. The resource needs the `migrate-entry` annotation, and must be cluster-scoped or in the
-/// release namespace.
+/// cluster. The resource needs the `migrate-entry` annotation, and must be cluster-scoped or in an
+/// administrators' namespace.
 fn may_adopt_entry(object: &Object, config: &Config) -> bool {
     let is_requested =
         object.data.metadata.annotations.as_ref().is_some_and(|annotations| {
             annotations::get(annotations, MIGRATE_ENTRY) == Some("true")
         });
-    is_requested && (object.kind.is_cluster_scoped() || object.namespace() == config.namespace)
+    is_requested
+        && (object.kind.is_cluster_scoped() || is_admin_namespace(object.namespace(), config))
 }
 
 #[cfg(test)]

@@ -44,7 +44,8 @@ pub fn conditions(object: &Object, refusal: Option<SyncFailure>) -> Vec<Conditio
         observed_generation: object.data.metadata.generation.unwrap_or_default(),
     };
     if let Some(SyncFailure { reason, text }) = refusal {
-        return vec![condition("Synced", false, reason, text)];
+        let effective = condition("Effective", false, "NotSynced", String::new());
+        return vec![condition("Synced", false, reason, text), effective];
     }
     let synced = condition("Synced", true, "Synced", String::new());
     let effective = match object.kind.warning(object.name(), object.spec()) {
@@ -79,17 +80,13 @@ mod tests {
                 "True",
                 "",
             ),
-            (
-                "ServiceDefaults",
-                json!({"mutualTLSMode": "permissive"}),
-                "False",
-                "MutualTLSMode is stored but not applied: sidecars always require mTLS",
-            ),
+            ("ServiceDefaults", json!({"mutualTLSMode": "permissive"}), "True", ""),
             (
                 "ServiceSplitter",
                 json!({"splits": [{"weight": 100}]}),
                 "False",
-                "service-splitter entries are stored but not applied: traffic is not split",
+                "service-splitter entries are stored but not applied: traffic is not split; set \
+                 the replica counts behind one Kubernetes Service instead",
             ),
         ] {
             let conditions = conditions(&object(kind, "shop/web", spec), None);
@@ -97,5 +94,13 @@ mod tests {
             assert_eq!(synced.status, "True");
             assert_eq!((&*effective.status, &*effective.message), (status, message));
         }
+    }
+
+    #[test]
+    fn an_object_that_is_not_synced_is_not_effective() {
+        let failure = SyncFailure { reason: "Invalid", text: String::new() };
+        let conditions = conditions(&object("Mesh", "shop/mesh", json!({})), Some(failure));
+        let shown: Vec<_> = conditions.iter().map(|it| (&*it.r#type, &*it.status)).collect();
+        assert_eq!(shown, [("Synced", "False"), ("Effective", "False")]);
     }
 }

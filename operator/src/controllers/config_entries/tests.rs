@@ -2,6 +2,7 @@
 
 use std::sync::Mutex;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use lictor_api::upstream;
 
 use super::{objects::object, *};
@@ -142,8 +143,8 @@ async fn writes_status_on_change_and_publishes_problems() {
     let status = "/serviceintentions/rules/status";
     assert_eq!(
         (fixture.take_request_count(status), fixture.take_request_count("/events")),
-        (1, 1),
-        "warns about open ports"
+        (1, 0),
+        "a synced object needs no Event"
     );
     fixture.controller.reconcile().await;
     assert_eq!((fixture.take_request_count(status), fixture.take_request_count("/events")), (0, 0));
@@ -167,6 +168,38 @@ async fn writes_status_on_change_and_publishes_problems() {
         "the namespace does not own the name"
     );
     assert_eq!(fixture.entries(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_new_object_waits_for_an_owner_without_a_warning() {
+    let mut new = Object::clone(&object("ServiceDefaults", "shop/cart", json!({})));
+    new.data.metadata.creation_timestamp = Some(Time(Timestamp::now()));
+    let mut fixture = fixture(200, &[Arc::new(new.clone())]).await;
+    assert!(!fixture.controller.reconcile().await, "the object is retried");
+    assert_eq!(fixture.take_request_count(""), 0);
+    new.data.metadata.creation_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+    fixture.set_objects(&[Arc::new(new)]);
+    fixture.controller.reconcile().await;
+    assert_eq!(fixture.take_request_count("/events"), 1);
+}
+
+#[tokio::test]
+async fn permissive_mode_is_synced_when_the_mesh_object_arrives_later() {
+    let defaults = object("ServiceDefaults", "shop/web", json!({"mutualTLSMode": "permissive"}));
+    let mut fixture = fixture(200, &[Arc::clone(&defaults)]).await;
+    let mesh = ("mesh".to_owned(), "mesh".to_owned());
+    fixture.servers().needs.insert("service-defaults/web".to_owned(), mesh);
+    fixture.controller.reconcile().await;
+    assert_eq!(fixture.controller.current_conditions(&defaults)[0].status, "False");
+    let spec = json!({"allowEnablingPermissiveMutualTLS": true});
+    let mesh = object("Mesh", "lictor/mesh", spec);
+    fixture.set_objects(&[Arc::clone(&mesh)]);
+    fixture.controller.reconcile().await;
+    for object in [defaults, mesh] {
+        let conditions = fixture.controller.current_conditions(&object);
+        let statuses: Vec<&str> = conditions.iter().map(|it| it.status.as_str()).collect();
+        assert_eq!(statuses, ["True", "True"], "{conditions:?}");
+    }
 }
 
 #[tokio::test]

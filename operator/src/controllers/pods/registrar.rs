@@ -6,6 +6,7 @@
 
 mod deregister;
 mod desired_state;
+mod exposure;
 mod read;
 mod registered_pod;
 mod write;

@@ -412,6 +412,7 @@ impl CachedService {
 fn strip_pod(pod: Pod, ignores_consul: bool) -> Pod {
     let containers = |containers: Vec<Container>| -> Vec<Container> {
         let strip = |container: Container| Container {
+            command: container.command.filter(|_| container.name == crate::contract::REDIRECT),
             name: container.name,
             ports: container.ports,
             restart_policy: container.restart_policy,

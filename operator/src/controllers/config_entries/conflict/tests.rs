@@ -87,3 +87,19 @@ fn only_release_namespace_or_former_owner_adopts_entry() {
         assert_eq!(checked.is_ok(), expect, "{resource} {owner:?} {asks}: {checked:?}");
     }
 }
+
+#[test]
+fn admin_namespaces_configure_the_mesh_and_any_service() {
+    let owners = Owners::from([("payments".to_owned(), "bank".to_owned())]);
+    let mut config = Config::for_tests();
+    config.inject.admin_namespaces.push("consul".to_owned());
+    for (kind, name) in
+        [("ServiceIntentions", "*"), ("Mesh", "mesh"), ("ServiceDefaults", "payments")]
+    {
+        for (resource, is_allowed) in [("consul/rules", true), ("shop/rules", false)] {
+            let checked =
+                may_write(&object(kind, resource, json!({})), name, None, &owners, &config);
+            assert_eq!(checked.is_ok(), is_allowed, "{resource} {name}");
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Derives the warnings from the pods and the mesh settings. Performs no I/O.
+//!
+//! A warning names no pod, so that it stays the same while pods are replaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::ObjectReference;
+
+use super::rules::Rules;
+use crate::{
+    config::Config,
+    crds::is_admin_namespace,
+    exposure::{EXCLUDE_INBOUND_PORTS, PodExposure, PodExposures},
+    registration::Notice,
+};
+
+/// Maximum number of names or ports in a warning, so that the advice fits into an Event.
+const MAX_LISTED: usize = 5;
+
+/// The pods of one service name.
+#[derive(Default)]
+struct Identity<'a> {
+    namespace: &'a str,
+    has_direct_pods: bool,
+    excluded_ports: BTreeSet<u16>,
+}
+
+/// The pods that one Kubernetes Service selects.
+#[derive(Default)]
+struct Selection<'a> {
+    uid: Option<&'a str>,
+    identities: BTreeSet<&'a str>,
+    /// Target ports that refuse the connections of a load balancer or node port.
+    blocked_ports: BTreeSet<u16>,
+}
+
+/// Returns all current warnings.
+pub(super) fn find(pods: &PodExposures, rules: &Rules, config: &Config) -> Vec<Notice> {
+    let mut identities = BTreeMap::<&str, Identity<'_>>::new();
+    let mut services = BTreeMap::<(&str, &str), Selection<'_>>::new();
+    for (namespace, pod) in pods.pods() {
+        for name in &pod.identities {
+            let identity = identities.entry(name.as_str()).or_default();
+            identity.namespace = namespace;
+            identity.has_direct_pods |= !pod.is_transparent;
+            identity.excluded_ports.extend(&pod.excluded_ports);
+        }
+        for service in &pod.services {
+            let selection = services.entry((namespace, service.name.as_str())).or_default();
+            selection.uid = service.uid.as_deref();
+            selection.identities.extend(pod.identities.iter().map(String::as_str));
+            if is_strict(pod, rules) {
+                selection.blocked_ports.extend(&service.blocked_ports);
+            }
+        }
+    }
+    let mut notices = Vec::new();
+    for (about, name) in &rules.intentions {
+        let namespace = about.namespace.as_deref().unwrap_or_default();
+        let mut add = |reason: &'static str, note: Option<String>| {
+            notices.extend(note.map(|note| Notice { about: about.clone(), reason, note }));
+        };
+        let identity = identities.get(name.as_str()).filter(|identity| {
+            identity.namespace == namespace || is_admin_namespace(namespace, config)
+        });
+        add("PortsOpen", identity.and_then(|it| open_ports_note(name, it, rules, config)));
+        let plain = name.strip_suffix(namespace).and_then(|name| name.strip_suffix('-'));
+        let service = plain.filter(|_| config.inject.namespace_suffix).unwrap_or(name.as_str());
+        let selection = services.get(&(namespace, service));
+        add("OtherIdentity", selection.and_then(|it| other_identity_note(name, service, it)));
+    }
+    notices.extend(services.iter().filter_map(|(key, it)| blocked_ports_notice(*key, it)));
+    notices
+}
+
+fn is_strict(pod: &PodExposure, rules: &Rules) -> bool {
+    !pod.identities.iter().any(|name| rules.is_permissive(name))
+}
+
+/// Explains why callers can bypass the intentions of a service, if they can.
+fn open_ports_note(
+    name: &str,
+    identity: &Identity<'_>,
+    rules: &Rules,
+    config: &Config,
+) -> Option<String> {
+    let namespace = identity.namespace;
+    if config.inject.closed_namespaces.iter().any(|closed| closed == namespace) {
+        return None;
+    }
+    let cause = if identity.has_direct_pods {
+        format!(
+            "its pods have no transparent proxy; set the annotation lictor.dev/transparent-proxy: \
+             \"true\", add {namespace} to the chart value connectInject.networkPolicy.namespaces, \
+             or let the application listen only on 127.0.0.1"
+        )
+    } else if rules.is_permissive(name) {
+        "it is in permissive mode; set mutualTLSMode: strict in its ServiceDefaults once all \
+         callers have a sidecar"
+            .to_owned()
+    } else if identity.excluded_ports.is_empty() {
+        return None;
+    } else {
+        format!(
+            "these ports bypass its sidecar: {}; to close them, remove them from the annotation \
+             {EXCLUDE_INBOUND_PORTS} and from probes that kubelet sends directly",
+            list(&identity.excluded_ports)
+        )
+    };
+    Some(format!("any pod can connect to {name} without mTLS or intentions, because {cause}"))
+}
+
+/// Warns if intentions for `name` do not cover the pods of the Service with that name.
+fn other_identity_note(name: &str, service: &str, selection: &Selection<'_>) -> Option<String> {
+    (!selection.identities.contains(name)).then(|| {
+        let actual = list(&selection.identities);
+        format!(
+            "these intentions do not apply to calls to Service {service}, because intentions name \
+             the identity of pods and its pods have the identity {actual}; put the sources into \
+             the ServiceIntentions for {actual}"
+        )
+    })
+}
+
+fn blocked_ports_notice(
+    (namespace, name): (&str, &str),
+    selection: &Selection<'_>,
+) -> Option<Notice> {
+    if selection.blocked_ports.is_empty() {
+        return None;
+    }
+    let about = ObjectReference {
+        api_version: Some("v1".to_owned()),
+        kind: Some("Service".to_owned()),
+        namespace: Some(namespace.to_owned()),
+        name: Some(name.to_owned()),
+        uid: selection.uid.map(str::to_owned),
+        ..ObjectReference::default()
+    };
+    let note = format!(
+        "connections through this Service's load balancer or node ports are refused, because its \
+         transparent pods require mTLS on these target ports: {}; list the ports in the pod \
+         annotation lictor.dev/{EXCLUDE_INBOUND_PORTS}, set mutualTLSMode: permissive in the \
+         ServiceDefaults for {}, or use an ingress controller with a sidecar",
+        list(&selection.blocked_ports),
+        list(&selection.identities)
+    );
+    Some(Notice { about, reason: "ExternalTrafficRefused", note })
+}
+
+fn list<T: ToString>(items: &BTreeSet<T>) -> String {
+    let first: Vec<String> = items.iter().take(MAX_LISTED).map(T::to_string).collect();
+    match items.len() - first.len() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests;

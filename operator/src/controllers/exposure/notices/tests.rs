@@ -1,0 +1,125 @@
+//! Tests that each warning appears only where it is true.
+
+use k8s_openapi::api::core::v1::{Pod, Service};
+use lictor_api::{
+    pod_rules::{PodRules, RULES_ANNOTATION},
+    types::config_entry::ConfigEntry,
+};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::contract::REDIRECT;
+
+/// A cluster with at most one pod. The pod is in namespace `shop` and has the identity `db`.
+struct Cluster {
+    pods: PodExposures,
+    rules: Rules,
+    config: Config,
+}
+
+impl Cluster {
+    /// Creates a cluster with one ServiceIntentions object in `namespace`.
+    fn with_intentions(namespace: &str, destination: &str) -> Self {
+        let about = ObjectReference { namespace: Some(namespace.to_owned()), ..<_>::default() };
+        let mut rules = Rules::default();
+        rules.intentions.push((about, destination.to_owned()));
+        Self { pods: PodExposures::default(), rules, config: Config::for_tests() }
+    }
+
+    /// Sets the pod, which the Service `db-rw` of the given type selects at port 5432.
+    fn set_pod(&mut self, pod: Value, service_type: &str) {
+        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let spec = json!({"type": service_type, "ports": [{"port": 80, "targetPort": 5432}]});
+        let service = json!({"metadata": {"name": "db-rw"}, "spec": spec});
+        let service: Service = serde_json::from_value(service).unwrap();
+        let key = ("shop".to_owned(), "db-0".to_owned());
+        self.pods.set(&key, Some(PodExposure::of(&pod, &["DB"], &[&service])));
+    }
+
+    fn set_mode(&mut self, kind: &str, name: &str, mode: &str) {
+        let entry = json!({"Kind": kind, "Name": name, "MutualTLSMode": mode});
+        self.rules.read_mode(&ConfigEntry::read(entry).unwrap());
+    }
+
+    /// Returns all warnings as `REASON: NOTE` lines.
+    fn warnings(&self) -> String {
+        let notices = find(&self.pods, &self.rules, &self.config);
+        let lines: Vec<_> =
+            notices.iter().map(|it| format!("{}: {}", it.reason, it.note)).collect();
+        lines.join("\n")
+    }
+
+    fn assert_only_warning(&self, reason: &str, part: &str) {
+        let text = self.warnings();
+        assert!(text.starts_with(reason) && text.contains(part) && !text.contains('\n'), "{text}");
+    }
+}
+
+fn direct_pod() -> Value {
+    json!({"spec": {"containers": [{"name": "app", "ports": [{"containerPort": 5432}]}]}})
+}
+
+/// Returns a transparent pod in which the ports in the list `open` bypass the sidecar.
+fn transparent_pod(open: &str) -> Value {
+    let mut pod = direct_pod();
+    let command = ["redirect".to_owned(), format!("--open-inbound-port={open}")];
+    pod["spec"]["initContainers"] = json!([{"name": REDIRECT, "command": command}]);
+    pod
+}
+
+#[test]
+fn ports_are_reported_only_while_they_are_open() {
+    let mut cluster = Cluster::with_intentions("shop", "db");
+    assert_eq!(cluster.warnings(), "", "there are no pods");
+    cluster.set_pod(transparent_pod("20000,20200"), "ClusterIP");
+    assert_eq!(cluster.warnings(), "");
+    cluster.set_mode("proxy-defaults", "global", "permissive");
+    cluster.assert_only_warning("PortsOpen", "permissive mode");
+    cluster.set_mode("service-defaults", "db", "strict");
+    assert_eq!(cluster.warnings(), "");
+
+    let mut excluding = transparent_pod("5432,9187,20000");
+    excluding["metadata"] =
+        json!({"annotations": {"lictor.dev/transparent-proxy-exclude-inbound-ports": "9187"}});
+    cluster.set_pod(excluding, "ClusterIP");
+    cluster.assert_only_warning("PortsOpen", "bypass its sidecar: 5432, 9187;");
+    cluster.set_pod(direct_pod(), "ClusterIP");
+    cluster.assert_only_warning("PortsOpen", "no transparent proxy");
+    cluster.config.inject.closed_namespaces.push("shop".to_owned());
+    assert_eq!(cluster.warnings(), "");
+}
+
+#[test]
+fn only_admin_namespaces_learn_about_pods_of_other_namespaces() {
+    for (namespace, is_told) in [("lictor", true), ("bank", false)] {
+        let mut cluster = Cluster::with_intentions(namespace, "db");
+        cluster.set_pod(direct_pod(), "ClusterIP");
+        assert_eq!(cluster.warnings().starts_with("PortsOpen"), is_told, "{namespace}");
+    }
+}
+
+#[test]
+fn intentions_for_a_service_with_pods_of_another_identity_are_reported() {
+    let mut cluster = Cluster::with_intentions("shop", "db-rw");
+    assert_eq!(cluster.warnings(), "");
+    cluster.set_pod(transparent_pod("20000"), "ClusterIP");
+    cluster.assert_only_warning("OtherIdentity", "its pods have the identity db;");
+}
+
+#[test]
+fn external_services_are_reported_only_while_their_target_port_requires_mtls() {
+    for service_type in ["LoadBalancer", "NodePort"] {
+        let mut cluster = Cluster::with_intentions("shop", "other");
+        let rules = PodRules { open_ports: [5432].into(), ..PodRules::default() };
+        let mut with_plugin = transparent_pod("");
+        with_plugin["metadata"] = json!({"annotations": {RULES_ANNOTATION: rules.to_json()}});
+        for open in [direct_pod(), transparent_pod("5432,20000"), with_plugin] {
+            cluster.set_pod(open, service_type);
+            assert_eq!(cluster.warnings(), "");
+        }
+        cluster.set_pod(transparent_pod("20000"), service_type);
+        cluster.assert_only_warning("ExternalTrafficRefused", "target ports: 5432;");
+        cluster.set_mode("service-defaults", "db", "permissive");
+        assert_eq!(cluster.warnings(), "");
+    }
+}

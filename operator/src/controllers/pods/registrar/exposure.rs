@@ -1,0 +1,37 @@
+//! Passes summaries of the reconciled pods to the exposure controller.
+
+use std::collections::BTreeSet;
+
+use tokio::sync::watch;
+
+use super::Registrar;
+use crate::{
+    controllers::pods::view::{Key, View},
+    exposure::{PodExposure, PodExposures},
+};
+
+impl<S> Registrar<'_, S> {
+    /// Updates the summaries of the given pods.
+    pub(in crate::controllers::pods) fn publish_exposure<'k>(
+        &self,
+        view: &View,
+        pods: impl Iterator<Item = &'k Key>,
+        shared: &watch::Sender<PodExposures>,
+    ) {
+        shared.send_if_modified(|shared| {
+            let mut is_changed = false;
+            for key in pods {
+                is_changed |= shared.set(key, self.exposure(view, key));
+            }
+            is_changed
+        });
+    }
+
+    /// Returns `None` if the pod is deleted or has no proxy in the catalog.
+    fn exposure(&self, view: &View, key: &Key) -> Option<PodExposure> {
+        let proxies = self.pods.get(key)?.rows().iter().filter_map(|row| row.proxy.as_deref());
+        let identities: Vec<&str> = proxies.map(|proxy| proxy.endpoint.service.as_str()).collect();
+        let pod = view.get(key).filter(|_| !identities.is_empty())?;
+        Some(PodExposure::of(&pod, &identities, &view.services_for_pod(key, &BTreeSet::new())))
+    }
+}
