@@ -11,6 +11,7 @@ use crate::{helm, read, root};
 /// are validated but have no effect.
 const DRY_RUN_SHELL_FUNCTIONS: &str = r#"
 jq() { cat > /dev/null; }
+deploy/from-consul-k8s.sh() { test $# = 4; }
 lictor() { mkdir -p cluster/server-1; }
 kubectl() { command kubectl --help=true "$@" > /dev/null; }
 render() { command helm template lictor "$CHART" --kube-version=1.33.0 "$@" > /dev/null; }
