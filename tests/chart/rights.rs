@@ -182,7 +182,11 @@ fn cleanup_permissions_survive_uninstall() {
 #[test]
 #[ignore = "needs helm"]
 fn servers_have_exactly_required_permissions() {
-    let one = ["configmaps lictor-roots: create patch", "tokenreviews: create"];
+    let one = [
+        "configmaps lictor-roots: create list patch watch",
+        "statefulsets/scale lictor-server: get",
+        "tokenreviews: create",
+    ];
     assert_permissions("default", "lictor-server", &one);
     assert_permissions("ha", "lictor-server", &[&one[..], &["pods: list"]].concat());
 }

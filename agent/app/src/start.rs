@@ -215,7 +215,7 @@ impl Running {
             forwarder,
             local,
             acl,
-            logins: Arc::new(Logins::new(own.clone())),
+            logins: Arc::new(Logins::new(own.clone()).with_kubernetes(kubernetes.clone())),
             dns: Arc::new(ArcSwap::from_pointee(zone)),
             tls,
             kubernetes,

@@ -373,6 +373,7 @@ impl LeaderTasks {
                 });
             }
         }
+        agent.start_kubernetes_acl_tasks(term);
         if let Some(authority) = agent.authority().filter(|_| config.connect.enabled).cloned() {
             let ending = until.clone();
             term.restart("leader.roots", move || prune::run(authority.clone(), ending.clone()));

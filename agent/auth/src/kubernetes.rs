@@ -1,37 +1,35 @@
-//! The servers' Kubernetes client. It reviews pod tokens and writes the ConfigMap with the mesh's
-//! root certificates. The servers may run inside or outside the cluster.
+//! The servers' Kubernetes client. It reviews pod tokens, and maintains the ConfigMap with the
+//! mesh's root certificates and the Secret with the first management token. The servers may run
+//! inside or outside the cluster.
 //!
-//! INVARIANT: a token is accepted only after the API server has reviewed it for lictor's audience,
-//! and for at most [`reviews::REVIEW_TTL`] after the review. Tokens never appear in logs or errors,
-//! and only their SHA-256 is cached.
+//! INVARIANT: a token identifies a sidecar or the operator only after the API server has reviewed
+//! it for lictor's audience, and for at most [`reviews::REVIEW_TTL`] after the review. Tokens never
+//! appear in logs or errors, and only their SHA-256 is cached.
 //!
-//! See the Kubernetes documentation on TokenReview v1 and "Bound service account tokens". Watching
-//! resources is the operator's job.
+//! See the Kubernetes documentation on TokenReview v1 and "Bound service account tokens".
 
 mod api_server;
 mod claims;
+mod config_map;
 mod identity;
 pub mod pods;
 mod reviews;
 pub mod secret;
+mod token_secret;
 
 pub use api_server::{Connect, connect};
 pub use claims::is_well_formed;
 pub use identity::{Identity, Pod, Refusal, service_account};
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, SystemTime},
-};
+use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest;
 use k8s_openapi::api::{
-    authentication::v1::{TokenReview, TokenReviewSpec},
-    core::v1::ConfigMap,
+    apps::v1::StatefulSet,
+    authentication::v1::{TokenReview, TokenReviewSpec, TokenReviewStatus},
 };
-use kube::api::{Api, Patch, PatchParams, PostParams};
-use lictor_config::runtime::Kubernetes as Settings;
-use serde_json::json;
+use kube::api::{Api, PostParams};
+use lictor_config::runtime::{Kubernetes as Settings, KubernetesAcl};
 
 use reviews::{ReviewCache, ReviewPermits, TokenHash};
 
@@ -118,9 +116,11 @@ impl Kubernetes {
         if let Some(reviewed) = self.reviewed.get(&key) {
             return Ok(reviewed?);
         }
-        let review = self.review(token, self.reviewed.is_known(&key));
+        let audience = &self.settings.audience;
+        let review = self.review(token, Some(audience.clone()), self.reviewed.is_known(&key));
         let review = tokio::time::timeout(REQUEST_TIMEOUT, review);
-        let reviewed = review.await.map_err(|_| KubernetesError::Timeout)??;
+        let status = review.await.map_err(|_| KubernetesError::Timeout)??;
+        let reviewed = Identity::reviewed(status, audience);
         self.reviewed.insert(key, reviewed.clone());
         Ok(reviewed?)
     }
@@ -148,39 +148,45 @@ impl Kubernetes {
         &self.settings.roots_config_map
     }
 
-    /// Writes a ConfigMap in the servers' namespace. The server-side apply is forced because lictor
-    /// owns the ConfigMap.
-    pub async fn apply_config_map(
-        &self,
-        name: &str,
-        data: [(&'static str, &str); 2],
-    ) -> Result<(), KubernetesError> {
-        let map = json!({
-            "apiVersion": "v1",
-            "kind": "ConfigMap",
-            "metadata": { "name": name, "namespace": self.settings.namespace },
-            "data": BTreeMap::from_iter(data),
-        });
-        let api = Api::<ConfigMap>::namespaced(self.client.clone(), &self.settings.namespace);
-        let (parameters, map) = (PatchParams::apply(FIELD_MANAGER).force(), Patch::Apply(map));
-        let written = api.patch(name, &parameters, &map);
-        let written = tokio::time::timeout(REQUEST_TIMEOUT, written).await;
-        let written = written.map_err(|_| KubernetesError::Timeout)?;
-        written.map(drop).map_err(|error| KubernetesError::Api(Box::new(error)))
+    /// Returns the settings for the first management token and the auth method.
+    pub fn acl_settings(&self) -> &KubernetesAcl {
+        &self.settings.acl
     }
 
-    /// Sends a TokenReview to the API server.
+    /// Returns the number of pods that a StatefulSet in the servers' namespace should have.
+    pub async fn desired_replicas(&self, stateful_set: &str) -> Result<u32, KubernetesError> {
+        let api = Api::<StatefulSet>::namespaced(self.client.clone(), &self.settings.namespace);
+        let scale = with_timeout(api.get_scale(stateful_set)).await?;
+        // The API server omits the field if it is 0.
+        let replicas = scale.spec.and_then(|spec| spec.replicas).unwrap_or(0);
+        Ok(u32::try_from(replicas).unwrap_or(0))
+    }
+
+    /// Reviews the token of a login. The token may be for lictor's audience, or for the API server
+    /// like the token that every pod has by default.
+    pub(crate) async fn review_login(
+        &self,
+        token: &str,
+    ) -> Result<TokenReviewStatus, KubernetesError> {
+        let audience = &self.settings.audience;
+        let is_for_lictor = claims::check(token, audience, SystemTime::now()).is_ok();
+        self.review(token, is_for_lictor.then(|| audience.clone()), false).await
+    }
+
+    /// Sends a TokenReview to the API server. Without `audience`, the token must be for the API
+    /// server itself.
     async fn review(
         &self,
         token: &str,
+        audience: Option<String>,
         is_known: bool,
-    ) -> Result<Result<Identity, Refusal>, KubernetesError> {
+    ) -> Result<TokenReviewStatus, KubernetesError> {
         let permit = self.permits.acquire(is_known).await;
         let _permit = permit.map_err(|_| KubernetesError::Timeout)?;
         let review = TokenReview {
             spec: TokenReviewSpec {
                 token: Some(token.to_owned()),
-                audiences: Some(vec![self.settings.audience.clone()]),
+                audiences: audience.map(|audience| vec![audience]),
             },
             ..TokenReview::default()
         };
@@ -188,6 +194,18 @@ impl Kubernetes {
             .create(&PostParams::default(), &review)
             .await
             .map_err(|error| KubernetesError::Api(Box::new(error)))?;
-        Ok(Identity::reviewed(review.status.unwrap_or_default(), &self.settings.audience))
+        Ok(review.status.unwrap_or_default())
     }
 }
+
+/// Waits for a request to the API server, for at most [`REQUEST_TIMEOUT`].
+async fn with_timeout<T>(
+    request: impl Future<Output = Result<T, kube::Error>>,
+) -> Result<T, KubernetesError> {
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, request).await;
+    let response = response.map_err(|_| KubernetesError::Timeout)?;
+    response.map_err(|error| KubernetesError::Api(Box::new(error)))
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -29,6 +29,7 @@ pub use kubernetes::Account;
 
 use lictor_transport::dial::{Dialer, guard::Own};
 
+use crate::kubernetes::Kubernetes;
 use keys::Keys;
 use proxy::Proxies;
 
@@ -63,6 +64,8 @@ pub struct Verified {
 enum Settings {
     Jwt(Box<jwt::Settings>),
     Kubernetes(Box<kubernetes::Settings>),
+    /// A `kubernetes` auth method for the cluster in the agent's configuration.
+    OwnCluster,
 }
 
 /// Verifies credentials against auth methods.
@@ -70,6 +73,7 @@ pub struct Logins {
     dialer: Dialer,
     proxies: Proxies,
     permits: Semaphore,
+    own_cluster: Option<Arc<Kubernetes>>,
     /// Signing keys by auth method name, with the method's modify index.
     keys: Mutex<HashMap<String, (u64, Arc<Keys>)>>,
 }
@@ -78,9 +82,10 @@ impl Settings {
     fn read(method: &AuthMethod) -> Result<Self, LoginError> {
         match method.method_type.as_str() {
             "jwt" => Ok(Self::Jwt(Box::new(jwt::Settings::read(decode(method)?)?))),
-            "kubernetes" => {
-                Ok(Self::Kubernetes(Box::new(kubernetes::Settings::read(decode(method)?)?)))
-            }
+            "kubernetes" => match decode::<kubernetes::Config>(method)? {
+                config if config.is_own_cluster() => Ok(Self::OwnCluster),
+                config => Ok(Self::Kubernetes(Box::new(kubernetes::Settings::read(config)?))),
+            },
             other => Err(LoginError::Method(format!(
                 "invalid Type {other:?}, expected \"jwt\" or \"kubernetes\""
             ))),
@@ -115,7 +120,7 @@ fn decode<T: DeserializeOwned>(method: &AuthMethod) -> Result<T, LoginError> {
 pub fn check(method: &AuthMethod) -> Result<Verified, LoginError> {
     Ok(match Settings::read(method)? {
         Settings::Jwt(settings) => settings.verified(&serde_json::Map::new())?,
-        Settings::Kubernetes(_) => Account::default().verified(),
+        Settings::Kubernetes(_) | Settings::OwnCluster => Account::default().verified(),
     })
 }
 
@@ -124,7 +129,29 @@ impl Logins {
     pub fn new(own: Own) -> Self {
         let permits = Semaphore::new(MAX_LOGINS);
         let proxies = Proxies::read(|name| std::env::var(name).ok());
-        Self { dialer: Dialer::new(own), proxies, permits, keys: Mutex::default() }
+        let dialer = Dialer::new(own);
+        Self { dialer, proxies, permits, own_cluster: None, keys: Mutex::default() }
+    }
+
+    /// Sets the cluster that reviews the tokens of `kubernetes` auth methods without a host.
+    pub fn with_kubernetes(self, own_cluster: Option<Arc<Kubernetes>>) -> Self {
+        Self { own_cluster, ..self }
+    }
+
+    /// Checks that this server can verify logins with an auth method.
+    ///
+    /// # Errors
+    /// [`LoginError::Method`] for a `kubernetes` auth method without a host outside Kubernetes.
+    pub fn check_usable(&self, method: &AuthMethod) -> Result<(), LoginError> {
+        match Settings::read(method)? {
+            Settings::OwnCluster => self.own_cluster().map(|_| ()),
+            Settings::Jwt(_) | Settings::Kubernetes(_) => Ok(()),
+        }
+    }
+
+    fn own_cluster(&self) -> Result<&Kubernetes, LoginError> {
+        let missing = || LoginError::Method("Config.Host is required".to_owned());
+        self.own_cluster.as_deref().ok_or_else(missing)
     }
 
     /// Verifies a credential. The identity provider may be in an `allowed` network even if outbound
@@ -144,6 +171,9 @@ impl Logins {
                     self.keys(method).verify(&settings, credential, peers).await
                 }
                 Settings::Kubernetes(settings) => settings.verify(credential, peers).await,
+                Settings::OwnCluster => {
+                    kubernetes::verify_in_own_cluster(self.own_cluster()?, credential).await
+                }
             }
         };
         let late = || LoginError::Unverified(format!("no response within {LOGIN_TIMEOUT:?}"));

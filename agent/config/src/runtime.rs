@@ -336,6 +336,22 @@ pub struct Kubernetes {
     pub operator_service_account: String,
     /// API server settings for servers outside the cluster. `None` uses the in-cluster settings.
     pub api_server: Option<ApiServer>,
+    /// The ACL objects that the leader creates for this cluster.
+    pub acl: KubernetesAcl,
+}
+
+/// Settings for the first management token and the auth method of a Kubernetes cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KubernetesAcl {
+    /// The Secret with the first management token. `key: kubernetes.bootstrap_token_secret`
+    pub token_secret: Option<String>,
+    /// Key of the token in that Secret. `key: kubernetes.bootstrap_token_key`
+    pub token_key: String,
+    /// Whether the Secret's token is also added after ACLs have been bootstrapped.
+    /// `key: kubernetes.enforce_bootstrap_token`
+    pub enforces_token: bool,
+    /// Name of the auth method for the cluster's ServiceAccounts. `key: kubernetes.auth_method`
+    pub auth_method: Option<String>,
 }
 
 impl Kubernetes {

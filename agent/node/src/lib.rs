@@ -36,6 +36,7 @@ pub mod certificates;
 pub mod data_dir;
 pub mod events;
 pub mod gauges;
+mod kubernetes;
 pub mod pools;
 pub mod response_cache;
 pub mod security_warnings;

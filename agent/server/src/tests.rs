@@ -1,6 +1,7 @@
 //! Tests of writes, reads and elections, with several in-process servers connected by real sockets.
 
 mod reconcile;
+mod scale_down;
 mod simulation;
 mod snapshots;
 

@@ -57,6 +57,20 @@
 {{- $_ := set $config "retry_join" (list $pods) }}
 {{- /* A failed server stays a voter, because its pod returns under the same name. */}}
 {{- $_ := set $config "autopilot" (dict "min_quorum" $replicas) }}
+{{- /* A scale-down keeps the volumes, and their servers may return at any later time. */}}
+{{- $_ := set $config "server_rejoin_age_max" "87600h" }}
+{{- end }}
+{{- with include "lictor.bootstrapTokenSecret" . }}
+{{- $_ := set $config.kubernetes "bootstrap_token_secret" . }}
+{{- with $global.acls.bootstrapToken.secretKey }}
+{{- $_ := set $config.kubernetes "bootstrap_token_key" . }}
+{{- end }}
+{{- if $global.acls.bootstrapToken.secretName }}
+{{- $_ := set $config.kubernetes "enforce_bootstrap_token" true }}
+{{- end }}
+{{- end }}
+{{- if $global.acls.authMethod.enabled }}
+{{- $_ := set $config.kubernetes "auth_method" $global.acls.authMethod.name }}
 {{- end }}
 {{- with .Values.connectInject.audience }}
 {{- $_ := set $config.kubernetes "audience" . }}
@@ -97,6 +111,9 @@ and a token. */}}
     "service_account_jwt" "%[2]q") }}
 {{- with .Values.connectInject.audience }}
 {{- $_ := set $config.kubernetes "audience" . }}
+{{- end }}
+{{- if .Values.global.acls.authMethod.enabled }}
+{{- $_ := set $config.kubernetes "auth_method" .Values.global.acls.authMethod.name }}
 {{- end }}
 {{- toPrettyJson $config | replace "\"%" "%" | replace "]q\"" "]q" }}
 {{- end }}

@@ -11,6 +11,21 @@ podAntiAffinity:
           matchLabels: {{- include "lictor.selector" (list . "server") | nindent 12 }}
 {{- end }}
 
+{{/* Name of the Secret in which the servers keep the first management token. Empty if they keep none. The chart has no
+default for manageSystemACLs, so that value is true only if the user has set it. */}}
+{{- define "lictor.bootstrapTokenSecret" -}}
+{{- $acls := .Values.global.acls }}
+{{- if not (include "lictor.on" (list . .Values.server.enabled)) }}
+{{- if $acls.storeBootstrapToken }}
+{{- fail "global.acls.storeBootstrapToken needs servers in this cluster: remove the value, and run `lictor acl bootstrap` on an external server" }}
+{{- end }}
+{{- else if $acls.bootstrapToken.secretName }}
+{{- $acls.bootstrapToken.secretName }}
+{{- else if or $acls.storeBootstrapToken (eq (toString $acls.manageSystemACLs) "true") }}
+{{- include "lictor.fullname" . }}-bootstrap-acl-token
+{{- end }}
+{{- end }}
+
 {{/* Sources of the projected volume with the servers' keys: ca.pem, server.pem, server-key.pem and gossip.json.
 gossip.json is omitted if the values supply the gossip key. Files that the values do not supply come from the Secret that
 the operator creates, and the pods wait for that Secret. */}}

@@ -45,8 +45,17 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "lictor.labels" (list . "server") | nindent 4 }}
 rules:
-  # Server-side apply recreates the ConfigMap if it was deleted.
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, patch]}
+  # The leader watches the ConfigMap. Server-side apply recreates it if it was deleted.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, list, patch, watch]}
+  {{- if not $elsewhere }}
+  # A terminating server detects a scale-down. A single server has this rule too, because a rollback to one server
+  # replaces this Role before the other servers terminate.
+  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [{{ $name }}], verbs: [get]}
+  {{- end }}
+  {{- with include "lictor.bootstrapTokenSecret" . }}
+  # Read the first management token, and store a new one if there is none.
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ . | quote }}], verbs: [create, get, patch]}
+  {{- end }}
   {{- if gt (int .Values.server.replicas) 1 }}
   # Look up the addresses of the other servers.
   - {apiGroups: [""], resources: [pods], verbs: [list]}

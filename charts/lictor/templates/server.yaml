@@ -59,6 +59,7 @@ spec:
       securityContext:
         {{- toYaml $security | nindent 8 }}
         fsGroupChangePolicy: OnRootMismatch
+      # Covers the preStop hook, and up to 20 seconds in which surplus servers leave Raft after a scale-down.
       terminationGracePeriodSeconds: 30
       {{- $defaults := dict }}
       {{- if $many }}
@@ -79,9 +80,6 @@ spec:
             {{- else }}
             - -config-file=/etc/lictor-keys/gossip.json
             {{- end }}
-            {{- if $global.acls.bootstrapToken.secretName }}
-            - '-hcl=acl { tokens { initial_management = "$(ACL_BOOTSTRAP_TOKEN)" } }'
-            {{- end }}
             {{- range .extraVolumes }}
             {{- if .load }}
             - -config-dir=/consul/userconfig/{{ .name }}
@@ -95,9 +93,6 @@ spec:
             # The Unix socket makes `kubectl exec` users administrators. Loopback access alone grants nothing.
             - {name: CONSUL_HTTP_ADDR, value: "unix:///data/http.sock"}
             {{- with include "lictor.secretVariable" (list "GOSSIP_KEY" $global.gossipEncryption "key") }}
-            {{- . | nindent 12 }}
-            {{- end }}
-            {{- with include "lictor.secretVariable" (list "ACL_BOOTSTRAP_TOKEN" $global.acls.bootstrapToken "token") }}
             {{- . | nindent 12 }}
             {{- end }}
             {{- range $key, $value := .extraEnvironmentVars }}

@@ -1,4 +1,5 @@
-//! Tests the three servers: voters, certificates, a rolling restart under load and a lost volume.
+//! Tests the three servers: voters, certificates, a rolling restart under load, a lost volume, a
+//! scale-down, the roots ConfigMap and logins.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,11 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
     chain, install,
-    kubectl::{Cluster, SYSTEM, eventually},
+    kubectl::{Cluster, DEMO, SYSTEM, eventually, request},
     stream::Stream,
 };
 
@@ -220,4 +221,74 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     assert_eq!(now.intersection(&voters).count(), 2, "one voter is new: {voters:?}, {now:?}");
     wait_for_all_writes(cluster, leader, &keys);
     assert!(lost.elapsed() < Duration::from_secs(120), "it takes less than two minutes");
+}
+
+/// Lowers the replicas and changes the pod template at once, as `helm rollback` does, so that all
+/// three pods terminate together. The surplus servers then return with their old volumes.
+pub(crate) fn scale_down_keeps_leader(cluster: &Cluster) {
+    let (_, voters) = wait_for_three_voters(cluster, 30);
+    let stateful_set = ["-n", SYSTEM, "patch", "statefulset", "lictor-server", "-p"];
+    let patch = |spec: Value| {
+        let patch = json!({"spec": spec}).to_string();
+        cluster.kubectl(&[&stateful_set[..], &[patch.as_str()]].concat())
+    };
+    let before = pod_uids_and_addresses(cluster);
+    patch(json!({"replicas": 1, "template": {"metadata": {"annotations": {"suite": "fewer"}}}}));
+    eventually("the restarted server accepts writes alone", 60, || {
+        let pods = pod_uids_and_addresses(cluster);
+        if !pods.is_disjoint(&before) {
+            return Err(format!("old pods are still there: {pods:?}"));
+        }
+        run_lictor(cluster, SERVER_PODS[0], &["kv", "put", "rolling/alone", "alone"])
+    });
+    patch(json!({"replicas": 3}));
+    assert_eq!(wait_for_three_voters(cluster, 90).1, voters, "the same servers vote again");
+    for pod in SERVER_PODS {
+        wait_for_all_writes(cluster, pod, &["alone"]);
+    }
+    let ready = ["rollout", "status", "statefulset/lictor-server", "--timeout=60s"];
+    cluster.kubectl(&[&["-n", SYSTEM], &ready[..]].concat());
+}
+
+/// The servers restore the roots ConfigMap, and the operator restores its copies.
+pub(crate) fn roots_are_restored(cluster: &Cluster) {
+    let read = |namespace: &str| {
+        let roots = "jsonpath={.data.roots\\.pem}";
+        cluster.try_kubectl(&["-n", namespace, "get", "configmap", "lictor-roots", "-o", roots])
+    };
+    let roots = read(SYSTEM).unwrap_or_else(|error| panic!("{error}"));
+    assert!(roots.contains("BEGIN CERTIFICATE"), "{roots}");
+    let edit = ["patch", "configmap", "lictor-roots", "-p", r#"{"data":{"roots.pem":""}}"#];
+    let delete = ["delete", "configmap", "lictor-roots", "--wait=false"];
+    for change in [&edit[..], &delete[..]] {
+        for namespace in [SYSTEM, DEMO] {
+            cluster.kubectl(&[&["-n", namespace], change].concat());
+            eventually("the roots are restored", 5, || match read(namespace)? {
+                found if found == roots => Ok(()),
+                found => Err(format!("{namespace} has {found:?}")),
+            });
+        }
+    }
+}
+
+/// An auth method without a host accepts this cluster's ServiceAccount tokens, and grants nothing
+/// without a binding rule.
+pub(crate) fn service_accounts_log_in(cluster: &Cluster) {
+    let acl = |arguments: &str| {
+        let command: Vec<&str> = ["acl"].into_iter().chain(arguments.split(' ')).collect();
+        run_lictor(cluster, SERVER_PODS[0], &command).unwrap_or_else(|error| panic!("{error}"))
+    };
+    let log_in = |flags: &[&str]| {
+        let token = cluster.kubectl(&[&["-n", DEMO, "create", "token", "default"], flags].concat());
+        let body = json!({"AuthMethod": "suite", "BearerToken": token}).to_string();
+        let response = cluster.client(&request("POST", "/v1/acl/login", "", &body));
+        response.split(' ').nth(1).unwrap_or_default().to_owned()
+    };
+    acl("auth-method create -name suite -type kubernetes");
+    assert_eq!(log_in(&[]), "403", "no binding rule matches");
+    acl("binding-rule create -method suite -bind-type service -bind-name suite-login");
+    assert_eq!(log_in(&[]), "200");
+    assert_eq!(log_in(&["--audience=lictor"]), "200");
+    assert_eq!(log_in(&["--audience=other"]), "403");
+    acl("auth-method delete -name suite");
 }

@@ -1,13 +1,15 @@
 //! The `kubernetes` auth method: the configured API server reviews a ServiceAccount token (Consul
 //! "Kubernetes auth method"). An annotation on the ServiceAccount may override the service name.
 //!
-//! The auth method can point to any cluster. It is independent of the cluster in
-//! [`crate::kubernetes`].
+//! An auth method with a host can point to any cluster. An auth method without any settings uses
+//! the servers' own cluster, through the client in [`crate::kubernetes`].
+//!
+//! INVARIANT: the servers' own credentials are never sent to a host that an auth method names.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
-use lictor_api::Secret;
+use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, TokenReviewStatus};
+use lictor_api::{Secret, error::chain};
 use rustls::ClientConfig;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -17,7 +19,7 @@ use super::{
     LoginError, Verified,
     peer::{self, PeerClient},
 };
-use crate::kubernetes::{Refusal, is_well_formed, service_account};
+use crate::kubernetes::{Kubernetes, Refusal, is_well_formed, service_account};
 
 /// ServiceAccount annotation that overrides the service name.
 const SERVICE_NAME_ANNOTATION: &str = "consul.hashicorp.com/service-name";
@@ -31,6 +33,13 @@ pub(super) struct Config {
     ca: String,
     #[serde(rename = "ServiceAccountJWT")]
     token: Secret,
+}
+
+impl Config {
+    /// Returns whether the auth method is for the servers' own cluster.
+    pub(super) fn is_own_cluster(&self) -> bool {
+        self.host.is_empty() && self.ca.is_empty() && self.token.is_empty()
+    }
 }
 
 /// Validated address and credentials of the API server.
@@ -53,6 +62,41 @@ struct ServiceAccount {
     namespace: String,
     name: String,
     uid: String,
+}
+
+impl ServiceAccount {
+    /// Extracts the ServiceAccount from the status of a TokenReview.
+    fn from_review(status: TokenReviewStatus) -> Result<Self, LoginError> {
+        if status.authenticated != Some(true) {
+            return Err(refuse(Refusal::NotAuthenticated));
+        }
+        let user = status.user.unwrap_or_default();
+        let name = user.username.unwrap_or_default();
+        let (namespace, name) =
+            service_account(&name).ok_or_else(|| refuse(Refusal::NotAServiceAccount))?;
+        let uid = user.uid.unwrap_or_default();
+        Ok(Self { namespace: namespace.to_owned(), name: name.to_owned(), uid })
+    }
+}
+
+fn refuse(refusal: Refusal) -> LoginError {
+    LoginError::Refused(refusal.to_string())
+}
+
+/// Reviews a token with the servers' own cluster.
+///
+/// Annotations on the ServiceAccount have no effect here, so the servers need no permission to read
+/// ServiceAccounts.
+pub(super) async fn verify_in_own_cluster(
+    cluster: &Kubernetes,
+    token: &str,
+) -> Result<Verified, LoginError> {
+    if !is_well_formed(token) {
+        return Err(refuse(Refusal::NotAToken));
+    }
+    let status = cluster.review_login(token).await;
+    let status = status.map_err(|error| LoginError::Unverified(chain(&error)))?;
+    Ok(Account { serviceaccount: ServiceAccount::from_review(status)? }.verified())
 }
 
 impl Settings {
@@ -83,7 +127,6 @@ impl Settings {
         token: &str,
         peers: PeerClient<'_>,
     ) -> Result<Verified, LoginError> {
-        let refuse = |refusal: Refusal| LoginError::Refused(refusal.to_string());
         let unverified = |error: serde_json::Error| LoginError::Unverified(error.to_string());
         // Reject malformed tokens without contacting the API server.
         if !is_well_formed(token) {
@@ -95,24 +138,16 @@ impl Settings {
         let path = ["apis", "authentication.k8s.io", "v1", "tokenreviews"];
         let review = self.send(&path, Some(review), peers).await?;
         let review: TokenReview = serde_json::from_slice(&review).map_err(unverified)?;
-        let status = review.status.unwrap_or_default();
-        if status.authenticated != Some(true) {
-            return Err(refuse(Refusal::NotAuthenticated));
-        }
-        let user = status.user.unwrap_or_default();
-        let name = user.username.unwrap_or_default();
-        let (namespace, name) =
-            service_account(&name).ok_or_else(|| refuse(Refusal::NotAServiceAccount))?;
+        let mut serviceaccount = ServiceAccount::from_review(review.status.unwrap_or_default())?;
+        let (namespace, name) = (serviceaccount.namespace.as_str(), serviceaccount.name.as_str());
         let path = ["api", "v1", "namespaces", namespace, "serviceaccounts", name];
         let object = self.send(&path, None, peers).await?;
         let mut object: ServiceAccountObject =
             serde_json::from_slice(&object).map_err(unverified)?;
         let service = object.metadata.annotations.remove(SERVICE_NAME_ANNOTATION);
-        let serviceaccount = ServiceAccount {
-            namespace: namespace.to_owned(),
-            name: service.filter(|name| !name.is_empty()).unwrap_or_else(|| name.to_owned()),
-            uid: user.uid.unwrap_or_default(),
-        };
+        if let Some(service) = service.filter(|name| !name.is_empty()) {
+            serviceaccount.name = service;
+        }
         Ok(Account { serviceaccount }.verified())
     }
 

@@ -152,7 +152,8 @@ fn rejects_invalid_auth_method_config() {
             json!({"JWKSURL": "https://x", "ClaimMappings": {"a": "x", "b": "x"}}),
             "multiple mappings for key \"x\"",
         ),
-        ("kubernetes", json!({}), "Config.Host is required"),
+        ("kubernetes", json!({"CACert": "x"}), "Config.Host is required"),
+        ("kubernetes", json!({"Host": "https://x"}), "Config.CACert is required"),
         (
             "kubernetes",
             json!({"Host": "https://x", "CACert": "x"}),
@@ -353,4 +354,36 @@ async fn verifies_service_account_token_with_api_server() {
         matches!(&refused, LoginError::Unverified(text) if text.contains("tls: ")),
         "{refused}"
     );
+}
+
+#[tokio::test]
+async fn auth_method_without_host_uses_own_cluster() {
+    let own = method("kubernetes", json!({}));
+    let error = Logins::new(Own::default()).check_usable(&own).unwrap_err().to_string();
+    assert!(error.contains("Config.Host is required"), "{error}");
+
+    let user = json!({"username": "system:serviceaccount:shop:web", "uid": "u-1"});
+    let accepted = json!({"spec": {}, "status": {"authenticated": true, "user": user}});
+    let rejected = json!({"spec": {}, "status": {"authenticated": false}});
+    let (cluster, requests) = crate::kubernetes::tests::scripted(&[
+        (201, accepted.clone()),
+        (201, accepted),
+        (201, rejected),
+    ]);
+    let logins = Logins::new(Own::default()).with_kubernetes(Some(Arc::new(cluster)));
+    logins.check_usable(&own).unwrap();
+    let token = |audience: &str| {
+        let claims = json!({"iss": "https://k", "aud": audience, "exp": u32::MAX});
+        format!("e30.{}.c2ln", BASE64_URL_SAFE_NO_PAD.encode(claims.to_string()))
+    };
+    for (audience, reviewed_for) in [("lictor", json!(["lictor"])), ("https://k", Value::Null)] {
+        let verified = logins.verify(&own, &token(audience), &[]).await.unwrap();
+        let fields = json!({"serviceaccount": {"namespace": "shop", "name": "web", "uid": "u-1"}});
+        assert_eq!(verified.fields, fields);
+        assert_eq!(requests.try_recv().unwrap().body["spec"]["audiences"], reviewed_for);
+    }
+    for credential in ["no token".to_owned(), token("vault")] {
+        let refused = logins.verify(&own, &credential, &[]).await;
+        assert!(matches!(refused, Err(LoginError::Refused(_))), "{credential}: {refused:?}");
+    }
 }

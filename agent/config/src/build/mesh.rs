@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::{
     ConfigError,
-    runtime::{Acl, ApiServer, AutoEncrypt, Connect, Kubernetes},
+    runtime::{Acl, ApiServer, AutoEncrypt, Connect, Kubernetes, KubernetesAcl},
     source::{CaConfigSource, KubernetesSource, Source},
 };
 
@@ -127,7 +127,31 @@ pub(super) fn kubernetes(
             .unwrap_or_else(|| ROOTS_CONFIG_MAP.to_owned()),
         operator_service_account,
         api_server: api_server(source)?,
+        acl: kubernetes_acl(source)?,
     }))
+}
+
+fn kubernetes_acl(source: &KubernetesSource) -> Result<KubernetesAcl, ConfigError> {
+    let name = |key: &str, value: &Option<String>, max_bytes: usize, punctuation: &str| {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || punctuation.contains(c);
+        match value.clone().filter(|text| !text.is_empty()) {
+            Some(text) if text.len() > max_bytes || !text.chars().all(is_allowed) => {
+                let problem = format!(
+                    "{text:?} is not valid: use at most {max_bytes} letters, digits and \
+                     characters of {punctuation:?}"
+                );
+                Err(ConfigError::invalid(&format!("kubernetes.{key}"), problem))
+            }
+            valid => Ok(valid),
+        }
+    };
+    let token_key = name("bootstrap_token_key", &source.bootstrap_token_key, 253, "-_.")?;
+    Ok(KubernetesAcl {
+        token_secret: name("bootstrap_token_secret", &source.bootstrap_token_secret, 253, "-.")?,
+        token_key: token_key.unwrap_or_else(|| "token".to_owned()),
+        enforces_token: source.enforce_bootstrap_token.unwrap_or(false),
+        auth_method: name("auth_method", &source.auth_method, 128, "-_")?,
+    })
 }
 
 /// Returns the Kubernetes API server settings for servers that run outside the cluster. Returns

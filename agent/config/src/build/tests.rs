@@ -213,6 +213,8 @@ fn external_kubernetes_requires_host_ca_and_token() {
         (others.to_owned(), "must be set together"),
         (format!(r#","host":"http://k8s.example"{others}"#), "kubernetes.host \"http://k8s"),
         (format!(r#","host":"https://k8s.example/x"{others}"#), "is not of the form https://HOST"),
+        (r#","auth_method":"a b""#.to_owned(), "kubernetes.auth_method \"a b\" is not valid"),
+        (r#","bootstrap_token_secret":"a/b""#.to_owned(), "kubernetes.bootstrap_token_secret"),
     ] {
         let error = built(&keys).unwrap_err().to_string();
         assert!(error.contains(words), "{keys}: {error}");

@@ -108,6 +108,27 @@ section! {
             default: "none", bounds: "required; `namespace/name`", reload: Restart,
             example: r#""mesh-system/operator""#
         },
+        /// Secret in `namespace` that holds the first management token. The leader bootstraps ACLs
+        /// with that token, and stores a new token first if the Secret has none.
+        bootstrap_token_secret: Option<String> {
+            default: "none", bounds: "the name of a Secret", reload: Restart,
+            example: r#""mesh-bootstrap-acl-token""#
+        },
+        /// Key of the token in `bootstrap_token_secret`.
+        bootstrap_token_key: Option<String> {
+            default: "token", bounds: "a key of a Secret", reload: Restart, example: r#""root""#
+        },
+        /// Makes the token in `bootstrap_token_secret` a management token even if ACLs are already
+        /// bootstrapped.
+        enforce_bootstrap_token: Option<bool> {
+            default: "false", bounds: "none", reload: Restart, example: "true"
+        },
+        /// Name of an auth method for this cluster's ServiceAccounts. The leader creates the auth
+        /// method if it is missing.
+        auth_method: Option<String> {
+            default: "none", bounds: "up to 128 letters, digits, `-` and `_`", reload: Restart,
+            example: r#""kubernetes""#
+        },
         /// Address of the cluster's API server.
         host: Option<String> {
             default: "the in-cluster address", bounds: "`https://HOST[:PORT]`", reload: Restart,

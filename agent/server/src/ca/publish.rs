@@ -1,8 +1,9 @@
 //! Publishes the mesh's roots in a Kubernetes ConfigMap. The leader writes it whenever the roots
 //! change.
 //!
-//! The ConfigMap is also rewritten periodically to revert outside edits. The chart renders it
-//! empty, so tools that replace objects clear it each time they apply the chart.
+//! The leader also watches the ConfigMap, and rewrites it after a deletion or an outside edit. The
+//! chart renders it empty, so tools that replace objects clear it each time they apply the chart.
+//! The operator cannot restore the ConfigMap, because its trust in the servers comes from there.
 
 use std::{collections::BTreeSet, mem, time::Duration};
 
@@ -15,8 +16,12 @@ use crate::Server;
 
 /// Delay before retrying a failed write of the roots ConfigMap.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// How often the ConfigMap is rewritten when the roots have not changed.
+/// How often the ConfigMap is rewritten when nothing has changed. This also replaces a watch whose
+/// connection has died silently.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+/// Delay between an outside change and the rewrite. It limits the write rate if another client
+/// keeps changing the ConfigMap, and lets an uninstall remove the servers' permissions first.
+const RESTORE_DELAY: Duration = Duration::from_secs(1);
 
 /// The data that the leader publishes in the Kubernetes ConfigMap of root certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +66,7 @@ pub async fn run(kubernetes: &Kubernetes, server: &Server, shutdown: Cancellatio
                 Err(_) => return shutdown.cancelled().await,
             },
             next = changed, if leads => next,
-            () = tokio::time::sleep(REFRESH_INTERVAL), if leads && written.is_some() => {
+            () = wait_until_outdated(kubernetes, &name, written.clone()), if leads => {
                 written = None;
                 continue;
             }
@@ -83,6 +88,32 @@ pub async fn run(kubernetes: &Kubernetes, server: &Server, shutdown: Cancellatio
                 }
             }
         }
+    }
+}
+
+/// Completes when the ConfigMap must be written again although the roots have not changed. Never
+/// completes if nothing was written yet.
+async fn wait_until_outdated(kubernetes: &Kubernetes, name: &str, written: Option<ConfigMapData>) {
+    let Some(written) = written else { return std::future::pending().await };
+    let changed = async {
+        let entries = written.config_map_entries();
+        loop {
+            match Box::pin(kubernetes.watch_config_map(name, entries)).await {
+                Ok(true) => break,
+                Ok(false) => {}
+                // Roles from older charts do not allow the watch. The periodic rewrite covers them.
+                Err(error) if error.status() == Some(403) => std::future::pending().await,
+                Err(error) => {
+                    let error: &dyn std::error::Error = &error;
+                    tracing::debug!(config_map = name, error, "failed to watch the roots");
+                }
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        tracing::info!(config_map = name, "roots were changed or deleted, restoring them");
+    };
+    if tokio::time::timeout(REFRESH_INTERVAL, changed).await.is_ok() {
+        tokio::time::sleep(RESTORE_DELAY).await;
     }
 }
 

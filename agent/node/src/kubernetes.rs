@@ -1,0 +1,57 @@
+//! Connects the server's Kubernetes tasks to the agent's components.
+
+use futures_util::future::BoxFuture;
+use lictor_cluster::acl;
+use lictor_runtime::Tasks;
+use lictor_server::{
+    kubernetes_acl::{self, BootstrapToken},
+    scale_down,
+};
+
+use crate::Agent;
+
+impl Agent {
+    /// Starts the leader tasks that create the first management token and the auth method, if the
+    /// `kubernetes` block asks for them. `term` ends on loss of leadership.
+    pub fn start_kubernetes_acl_tasks(&self, term: &Tasks) {
+        let (Some(role), Some(kubernetes)) = (&self.role, &self.kubernetes) else { return };
+        let settings = kubernetes.acl_settings();
+        if let Some(secret) = &settings.token_secret {
+            let task = BootstrapToken {
+                server: role.server.clone(),
+                secret: secret.clone(),
+                key: settings.token_key.clone(),
+                is_enforced: settings.enforces_token,
+                initial: role.initial_tokens.clone(),
+                hash: acl::hash,
+            };
+            let kubernetes = kubernetes.clone();
+            term.restart_until_shutdown("leader.bootstrap_token", move || {
+                task.clone().run(kubernetes.clone())
+            });
+        }
+        if let Some(name) = settings.auth_method.clone() {
+            let server = role.server.clone();
+            term.restart_until_shutdown("leader.auth_method", move || {
+                kubernetes_acl::maintain_auth_method(server.clone(), name.clone())
+            });
+        }
+    }
+
+    /// Delays a server's shutdown while its StatefulSet is scaled down, until the surplus servers
+    /// have left Raft. Returns immediately on any other agent.
+    pub fn finish_scale_down(&self) -> BoxFuture<'_, ()> {
+        // Boxed so that calling crates do not compile this large future again.
+        Box::pin(async move {
+            let (Some(server), Some(kubernetes)) = (self.server(), &self.kubernetes) else {
+                return;
+            };
+            let pod = self.config.load().node_name.clone();
+            let leave_gossip = Box::pin(async move {
+                self.leaving.cancel();
+                self.pools.leave().await;
+            });
+            scale_down::finish(server, kubernetes, &self.node_id, &pod, leave_gossip).await;
+        })
+    }
+}

@@ -1,0 +1,207 @@
+//! Leader tasks that set up ACLs in Kubernetes: the first management token, which is kept in a
+//! Secret, and an auth method for the cluster's ServiceAccounts.
+//!
+//! INVARIANT: ACLs are bootstrapped only with a token that was read from the Secret. An
+//! interruption therefore never leaves a management token that nobody knows.
+
+use std::{sync::Arc, time::Duration};
+
+use lictor_api::{
+    GoDuration, Secret,
+    error::chain,
+    types::acl::{ANONYMOUS_ACCESSOR, AuthMethod, GLOBAL_MANAGEMENT_ID, Link, Token},
+};
+use lictor_auth::kubernetes::{Kubernetes, KubernetesError};
+use lictor_core::{
+    fsm::{AclCommand, Command},
+    state::{
+        State, Topic, WatchSet,
+        acl::{SecretHash, StoredToken},
+    },
+};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use crate::{Server, ServerError, tokens::InitialTokens};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between reads of the Secret, which an administrator may create or replace at any time.
+const REREAD_INTERVAL: Duration = Duration::from_secs(30);
+/// Lifetime of the tokens from logins. Pods rarely log out, so their tokens must expire.
+const LOGIN_TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
+
+/// Storage for a token, addressed by the name of a Secret and a key in it.
+pub trait TokenStore: Send + Sync {
+    /// Returns the stored token, if there is one.
+    fn read(
+        &self,
+        secret: &str,
+        key: &str,
+    ) -> impl Future<Output = Result<Option<Secret>, KubernetesError>> + Send;
+
+    /// Stores `token` unless a token is already stored.
+    fn store_if_absent(
+        &self,
+        secret: &str,
+        key: &str,
+        token: &Secret,
+    ) -> impl Future<Output = Result<(), KubernetesError>> + Send;
+}
+
+impl TokenStore for Kubernetes {
+    async fn read(&self, secret: &str, key: &str) -> Result<Option<Secret>, KubernetesError> {
+        Box::pin(self.read_token(secret, key)).await
+    }
+
+    async fn store_if_absent(
+        &self,
+        secret: &str,
+        key: &str,
+        token: &Secret,
+    ) -> Result<(), KubernetesError> {
+        Box::pin(self.store_token_if_absent(secret, key, token)).await
+    }
+}
+
+/// The task that bootstraps ACLs with the token in a Secret.
+#[derive(Clone)]
+pub struct BootstrapToken {
+    pub server: Arc<Server>,
+    /// Name of the Secret.
+    pub secret: String,
+    /// Key of the token in the Secret.
+    pub key: String,
+    /// Whether the Secret's token is also added after ACLs have been bootstrapped.
+    pub is_enforced: bool,
+    /// The tokens from the configuration, which must be created before ACLs are bootstrapped.
+    pub initial: InitialTokens,
+    pub hash: fn(&str) -> SecretHash,
+}
+
+/// A reason why the Secret holds no working token.
+#[derive(Debug, thiserror::Error)]
+enum SetupError {
+    #[error(transparent)]
+    Kubernetes(#[from] KubernetesError),
+    #[error(transparent)]
+    Server(#[from] ServerError),
+    #[error("the Secret lost its token right after the token was stored")]
+    NotStored,
+    #[error(
+        "ACLs are already bootstrapped, so no token is created; store an existing management \
+         token in the Secret"
+    )]
+    AlreadyBootstrapped,
+    #[error(
+        "ACLs are already bootstrapped, and the token in the Secret was deleted or belongs to \
+         another cluster; store an existing management token in the Secret"
+    )]
+    UnknownToken,
+}
+
+impl BootstrapToken {
+    /// Runs until the future is dropped on loss of leadership.
+    pub async fn run(self, store: Arc<Kubernetes>) {
+        self.wait_for_initial_tokens().await;
+        let mut last_error = String::new();
+        loop {
+            let result = self.reconcile(&*store).await;
+            let pause = match &result {
+                Ok(()) | Err(SetupError::AlreadyBootstrapped | SetupError::UnknownToken) => {
+                    REREAD_INTERVAL
+                }
+                Err(_) => RETRY_INTERVAL,
+            };
+            let error = result.err().map(|error| chain(&error)).unwrap_or_default();
+            if !error.is_empty() && error != last_error {
+                tracing::warn!(target: "agent.server", secret = self.secret, error, "failed to keep the management token in its Secret");
+            }
+            last_error = error;
+            sleep(pause).await;
+        }
+    }
+
+    /// Waits for [`crate::tokens`], which stops creating initial tokens once ACLs are bootstrapped.
+    async fn wait_for_initial_tokens(&self) {
+        let created = self.server.store().wait_for(|state: &State, topics: &mut WatchSet| {
+            topics.add(Topic::Acl);
+            let anonymous = state.acl.token(ANONYMOUS_ACCESSOR);
+            let mut configured = self.initial.others.iter().chain(&self.initial.management);
+            let are_created = anonymous.is_some_and(|stored| stored.token.create_index != 0)
+                && configured.all(|it| state.acl.token_by_secret(&it.secret_hash).is_some());
+            (are_created || state.acl.bootstrap_index() != 0).then_some(())
+        });
+        created.await;
+    }
+
+    async fn reconcile(&self, store: &impl TokenStore) -> Result<(), SetupError> {
+        let secret_id = self.read_or_create_token(store).await?;
+        let secret_hash = (self.hash)(secret_id.expose());
+        let state = self.server.store().snapshot();
+        if state.acl.token_by_secret(&secret_hash).is_some() {
+            return Ok(());
+        }
+        let reset = state.acl.bootstrap_index();
+        drop(state);
+        if reset != 0 && !self.is_enforced {
+            return Err(SetupError::UnknownToken);
+        }
+        let token = Token {
+            accessor_id: Uuid::new_v4().to_string(),
+            secret_id,
+            description: "Initial Management Token".to_owned(),
+            policies: vec![Link { id: GLOBAL_MANAGEMENT_ID.to_owned(), name: String::new() }],
+            create_time: jiff::Timestamp::now().to_string(),
+            ..Token::default()
+        };
+        let token = Box::new(StoredToken { token, secret_hash, expires: None });
+        self.server.propose(Command::Acl(AclCommand::Bootstrap { token, reset })).await?;
+        tracing::info!(target: "agent.server", secret = self.secret, "the token in the Secret is now a management token");
+        Ok(())
+    }
+
+    async fn read_or_create_token(&self, store: &impl TokenStore) -> Result<Secret, SetupError> {
+        if let Some(token) = store.read(&self.secret, &self.key).await? {
+            return Ok(token);
+        }
+        if self.server.store().snapshot().acl.bootstrap_index() != 0 {
+            return Err(SetupError::AlreadyBootstrapped);
+        }
+        let token = Secret::new(Uuid::new_v4().to_string());
+        store.store_if_absent(&self.secret, &self.key, &token).await?;
+        // Read the token back, because another client may have stored its token first.
+        store.read(&self.secret, &self.key).await?.ok_or(SetupError::NotStored)
+    }
+}
+
+/// Creates the auth method `name` for the servers' own cluster whenever it is missing. Runs until
+/// the future is dropped on loss of leadership.
+///
+/// An existing auth method is left unchanged. No binding rule is created, so a login grants nothing
+/// until an administrator adds one.
+pub async fn maintain_auth_method(server: Arc<Server>, name: String) {
+    loop {
+        let missing = server.store().wait_for(|state: &State, topics: &mut WatchSet| {
+            topics.add(Topic::Acl);
+            state.acl.auth_method(&name).is_none().then_some(())
+        });
+        missing.await;
+        let method = AuthMethod {
+            name: name.clone(),
+            method_type: "kubernetes".to_owned(),
+            description: "ServiceAccounts of the servers' Kubernetes cluster".to_owned(),
+            max_token_ttl: GoDuration(LOGIN_TOKEN_TTL),
+            ..AuthMethod::default()
+        };
+        match server.propose(Command::Acl(AclCommand::SetAuthMethod(method))).await {
+            Ok(_) => tracing::info!(target: "agent.server", method = name, "auth method created"),
+            Err(error) => {
+                tracing::warn!(target: "agent.server", method = name, %error, "failed to create the auth method, retrying");
+            }
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests;
