@@ -35,6 +35,10 @@ annotations:
       description: Monitors, alert rules and dashboards for the Prometheus Operator and Grafana.
     - kind: added
       description: A transparent proxy, off by default. Enable it per pod, per namespace or for the whole cluster.
+    - kind: added
+      description: Values for a CNI plugin, a Secret with the first ACL token and a Kubernetes auth method.
+    - kind: added
+      description: Harmless values of Consul's chart are accepted with a note. The notes list the defaults that differ.
     - kind: removed
       description: The install and uninstall Jobs. The operator does their work.
   artifacthub.io/crds: |

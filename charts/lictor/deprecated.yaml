@@ -30,3 +30,7 @@ server.keysSecret:
   schema: {type: string, maxLength: 253, pattern: "^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$"}
 # Audience of the ServiceAccount tokens that sidecars and the operator present to the servers.
 connectInject.audience: {use: the default audience, schema: {type: string, minLength: 1}}
+# Names from other versions of Consul's chart.
+global.bootstrapACLs: {use: global.acls.manageSystemACLs, default: null, schema: {type: [boolean, "null"]}}
+global.dualStack.defaultEnabled: {use: global.dualStack.enabled, default: false, schema: {type: [boolean, "null"]}}
+fullnameOverride: {use: global.name, default: "", schema: {$ref: "#/definitions/name"}}

@@ -1,96 +1,118 @@
-# Unsupported keys, mostly from Consul's chart. If the values set any of them, Helm fails and lists each one with the
-# reason given here. The values null, false, "", "-", [] and {} are accepted, and so is any key in a block that has
-# `enabled: false`. deprecated.yaml lists the older keys that still work.
+# Keys that this chart does not support, mostly from Consul's chart. deprecated.yaml lists the older keys that still work.
+#
+# An entry is a reason, or {except: [VALUES], reason: REASON}. A plain entry applies unless its key is null, false, 0,
+# "", "-", [] or {}. An entry with `except` applies to every value but null and the listed ones. No entry applies inside
+# a block that has `enabled: false`.
 
-# Keys that have another name in this chart.
-renamed:
-  connectInject.metricsAddress: connectInject.metrics.address
-  server.image: global.image
-  server.logLevel: global.logLevel
-  server.extraLabels: global.extraLabels
-  connectInject.image: global.imageK8S
-  connectInject.imageConsul: global.imageConsulDataplane
-  connectInject.logLevel: global.logLevel
-  connectInject.extraLabels: global.extraLabels
-  connectInject.disruptionBudget.minAvailable: connectInject.disruptionBudget.maxUnavailable
-  syncCatalog.image: global.imageK8S
-  syncCatalog.logLevel: global.logLevel
-  syncCatalog.extraLabels: global.extraLabels
-  syncCatalog.annotations: connectInject.annotations
-  syncCatalog.affinity: connectInject.affinity
-  syncCatalog.nodeSelector: connectInject.nodeSelector
-  syncCatalog.priorityClassName: connectInject.priorityClassName
-  syncCatalog.resources: connectInject.resources
-  syncCatalog.tolerations: connectInject.tolerations
-
-# Keys that accept only the given value.
-always:
-  global.tls.enabled: true
-  global.tls.verify: true
-  global.tls.httpsOnly: true
-  global.acls.manageSystemACLs: true
-  server.connect: true
-  server.ports.serflan.port: 8301
-  ui.metrics.provider: prometheus
-  connectInject.sidecarProxy.lifecycle.defaultEnabled: true
-  syncCatalog.toConsul: true
-
-# Keys of unsupported features, with the reason or the alternative.
-never:
+# Ignoring these keys would weaken security or remove a feature. Helm fails and lists all that are in use.
+rejected:
+  global.peering.enabled: cluster peering is not supported; remove the value if this cluster has no peers
+  global.federation.enabled: the chart does not support federation between datacenters; remove the value to run a separate datacenter
+  global.acls.createReplicationToken: the chart does not support federation between datacenters; remove the value
+  global.acls.replicationToken.secretName: the chart does not support federation between datacenters; remove the value
+  global.adminPartitions.enabled: admin partitions are a Consul Enterprise feature; install one release in each cluster and remove the value
+  global.acls.partitionToken.secretName: admin partitions are a Consul Enterprise feature; remove the value
+  global.enableConsulNamespaces: Consul namespaces are a Consul Enterprise feature; use connectInject.addK8SNamespaceSuffix to keep equal service names apart
+  global.secretsBackend.vault.enabled: Vault is not supported; use Kubernetes Secrets
+  global.cloud.enabled: the HashiCorp Cloud Platform is not supported; remove the value
+  global.generateManifests: "use `helm template` or the manifests in deploy/kubernetes"
+  global.metrics.datadog.enabled: use server.extraConfig.telemetry.dogstatsd_addr
+  global.metrics.enableTelemetryCollector: there is no telemetry collector; use monitoring.monitors to let Prometheus scrape the pods
+  telemetryCollector.enabled: there is no telemetry collector; use monitoring.monitors to let Prometheus scrape the pods
   server.quotas: use server.extraConfig.limits.quotas
   server.egress: use server.networkPolicy.egress
+  server.exposeGossipAndRPCPorts: the servers cannot use host ports; see docs/kubernetes/vms.md to share a mesh with VMs
+  server.exposeService.enabled: use extraObjects to add a Service that selects the server pods
+  server.extraContainers: use extraObjects to run the containers in separate pods
+  server.auditLogs.enabled: audit logs are a Consul Enterprise feature; remove the value if you can do without them
+  server.snapshotAgent.enabled: the servers save snapshots themselves; set server.extraConfig.snapshot.interval, for example to 1h
+  client.snapshotAgent.enabled: the servers save snapshots themselves; set server.extraConfig.snapshot.interval, for example to 1h
+  externalServers.useSystemRoots: the servers' certificates come from the mesh CA; use externalServers.caCert
+  externalServers.https.useSystemRoots: the servers' certificates come from the mesh CA; use externalServers.caCert
+  externalServers.https.address: use externalServers.hosts
+  externalServers.https.port: use externalServers.httpsPort
+  externalServers.https.tlsServerName: use externalServers.tlsServerName
+  dns.proxy.enabled: there is no DNS proxy; forward queries to the servers as described in docs/kubernetes/dns.md
+  syncCatalog.toConsul: {except: [true], reason: "catalog sync only copies Services to the catalog; set syncCatalog.enabled to false to stop that"}
+  syncCatalog.toK8S: catalog sync creates no Kubernetes Services; use dns.coredns.manage to let pods resolve catalog services through DNS
+  syncCatalog.k8sSourceNamespace: use syncCatalog.k8sAllowNamespaces
+  syncCatalog.ingress.enabled: catalog sync registers only Services; annotate the ingress controller's Service instead
+  connectInject.aclBindingRuleSelector:
+    except: ["", serviceaccount.name!=default]
+    reason: sidecars use no binding rule; use connectInject.k8sAllowNamespaces or connectInject.namespaceSelector to limit which pods join the mesh
+  connectInject.cni.multus: Multus is not supported; remove the value to chain the plugin to the default network
+  connectInject.metricsAddress: use connectInject.metrics.address
   connectInject.networkPolicy.ports: use connectInject.networkPolicy.ingress
-  global.peering.enabled: cluster peering is not supported
-  global.adminPartitions.enabled: admin partitions are a Consul Enterprise feature and are not supported
-  global.enableConsulNamespaces: Consul namespaces are a Consul Enterprise feature and are not supported
-  global.enablePodSecurityPolicies: Kubernetes has removed PodSecurityPolicy; the chart's pods meet the Pod Security level "restricted"
-  global.secretsBackend.vault.enabled: Vault is not supported; use Kubernetes Secrets
-  global.acls.createReplicationToken: the chart does not support federation between datacenters
-  global.acls.replicationToken.secretName: the chart does not support federation between datacenters
-  global.acls.partitionToken.secretName: admin partitions are a Consul Enterprise feature and are not supported
-  global.federation.enabled: the chart does not support federation between datacenters
+  apiGateway.enabled: gateways are not supported; use an ingress controller with a sidecar
+  ingressGateways.enabled: gateways are not supported; use an ingress controller with a sidecar
+  meshGateway.enabled: gateways are not supported; remove the value if no traffic crosses datacenters
+  terminatingGateways.enabled: gateways are not supported; let pods call external services directly
+
+# These keys are accepted and have no effect. The install notes list each one in use with its reason.
+ignored:
+  nameOverride: use global.name
+  global.tls.enabled: {except: [true], reason: "TLS is always on; clients must use HTTPS on port 8501"}
+  global.tls.httpsOnly: {except: [true], reason: "port 8500 is closed; clients must use HTTPS on port 8501"}
+  global.tls.verify: {except: [true], reason: the servers always verify each other's certificates}
+  global.gossipEncryption.enabled: {except: [true], reason: gossip is always encrypted}
+  global.imageEnvoy: lictor uses its own sidecar instead of Envoy
+  global.enablePodSecurityPolicies: Kubernetes has removed PodSecurityPolicy; use Pod Security admission
+  global.enterpriseLicense: lictor needs no license
+  global.trustedCAs: the chart's components trust only the mesh CA
+  global.consulSidecarContainer: use connectInject.sidecarProxy.resources
+  global.lifecycleSidecarContainer: use connectInject.sidecarProxy.resources
   global.metrics.enableHostMetrics: use node_exporter for host metrics
-  global.metrics.enableTelemetryCollector: there is no telemetry collector; use monitoring.monitors to let Prometheus scrape the pods
   global.metrics.prefixFilter.allowList: use server.extraConfig.telemetry.prefix_filter
   global.metrics.prefixFilter.blockList: use server.extraConfig.telemetry.prefix_filter
-  global.metrics.datadog.enabled: use server.extraConfig.telemetry.dogstatsd_addr
-  global.generateManifests: "use `helm template` or the manifests in deploy/kubernetes"
-  global.trustedCAs: the chart's components verify the servers only with the mesh CA
+  server.image: use global.image for a lictor image
+  server.logLevel: use global.logLevel
+  server.connect: {except: [true], reason: "the servers always support the mesh; set connectInject.enabled to false to inject no sidecars"}
+  server.ports.serflan.port: {except: [8301], reason: the gossip port is always 8301}
+  server.enterpriseLicense: lictor needs no license
   server.enableAgentDebug: use server.extraConfig.enable_debug
-  server.exposeGossipAndRPCPorts: the servers cannot use host ports
-  server.exposeService.enabled: use extraObjects to add a Service that selects the server pods
+  server.disableFsGroupSecurityContext: use global.openshift.enabled
   server.service.annotations: use extraObjects to add a Service with your annotations
-  server.serviceAccount.annotations: ServiceAccount annotations are not supported
+  server.serviceAccount.annotations: annotate the ServiceAccount with kubectl
   server.containerSecurityContext.server: the server container already meets the Pod Security level "restricted"
-  server.extraContainers: use extraObjects to run the containers in separate pods
-  server.snapshotAgent.enabled: "the servers save snapshots themselves; set server.extraConfig.snapshot.interval, for example to 1h"
-  server.auditLogs.enabled: audit logs are a Consul Enterprise feature and are not supported
-  externalServers.useSystemRoots: the servers' certificates come from the mesh CA; use externalServers.caCert
-  client.enabled: lictor needs no client agents on Kubernetes nodes
-  dns.enableRedirection: use dns.coredns.manage to forward the domain from cluster DNS
-  dns.proxy.enabled: the servers answer DNS queries without a proxy
-  syncCatalog.toK8S: use dns.coredns.manage to let pods resolve catalog services through DNS
-  syncCatalog.k8sSourceNamespace: use syncCatalog.k8sAllowNamespaces
-  syncCatalog.ingress.enabled: catalog sync registers only Services, not Ingresses
-  syncCatalog.serviceAccount.annotations: ServiceAccount annotations are not supported
-  connectInject.cni.multus: Multus is not supported; remove the value to chain the plugin to the default network
-  connectInject.consulNode.meta: custom metadata on catalog nodes is not supported
+  client: there are no client agents; applications that call the agent at their node's IP must call the servers' Service instead
+  dns.enableRedirection: sidecars do not redirect DNS queries; dns.coredns.manage lets all pods resolve the mesh domain
+  ui.metrics.provider: {except: [prometheus], reason: the UI reads metrics only from Prometheus}
+  ui.service.port.http: the UI serves only HTTPS; use ui.service.port.https
+  ui.service.nodePort.http: the UI serves only HTTPS; use ui.service.nodePort.https
+  syncCatalog.image: catalog sync runs in the operator; use global.imageK8S for a lictor image
+  syncCatalog.logLevel: use global.logLevel
+  syncCatalog.extraLabels: catalog sync runs in the operator; use connectInject.extraLabels
+  syncCatalog.annotations: catalog sync runs in the operator; use connectInject.annotations
+  syncCatalog.affinity: catalog sync runs in the operator; use connectInject.affinity
+  syncCatalog.nodeSelector: catalog sync runs in the operator; use connectInject.nodeSelector
+  syncCatalog.priorityClassName: catalog sync runs in the operator; use connectInject.priorityClassName
+  syncCatalog.resources: catalog sync runs in the operator; use connectInject.resources
+  syncCatalog.tolerations: catalog sync runs in the operator; use connectInject.tolerations
+  syncCatalog.serviceAccount.annotations: annotate the operator's ServiceAccount with kubectl
+  connectInject.image: use global.imageK8S for a lictor image
+  connectInject.imageConsul: use global.imageConsulDataplane for a lictor image
+  connectInject.imageEnvoy: lictor uses its own sidecar instead of Envoy
   connectInject.envoyExtraArgs: lictor uses its own sidecar instead of Envoy
-  connectInject.serviceAccount.annotations: ServiceAccount annotations are not supported
-  connectInject.sidecarProxy.lifecycle.defaultStartupGracePeriodSeconds: the application already waits until its sidecar is ready
-  meshGateway.enabled: gateways are not supported
-  ingressGateways.enabled: gateways are not supported
-  terminatingGateways.enabled: gateways are not supported
+  connectInject.logLevel: use global.logLevel
+  connectInject.apiGateway: gateways are not supported, so Gateway resources get no pods; use an ingress controller with a sidecar
+  connectInject.centralConfig: use a ProxyDefaults resource to set the default protocol and proxy configuration
+  connectInject.certs: the operator issues the webhook's certificate
+  connectInject.caBundle: the operator issues the webhook's certificate
+  connectInject.healthChecks: the catalog always follows the readiness of pods
+  connectInject.consulNode.meta: catalog nodes have no custom metadata
+  connectInject.disruptionBudget.minAvailable: use connectInject.disruptionBudget.maxUnavailable
+  connectInject.serviceAccount.annotations: annotate the operator's ServiceAccount with kubectl
+  connectInject.sidecarProxy.lifecycle.defaultEnabled: {except: [true], reason: a sidecar always starts before its application and stops after it}
+  connectInject.sidecarProxy.lifecycle.defaultStartupGracePeriodSeconds: the application always waits until its sidecar is ready
   prometheus.enabled: the chart does not install Prometheus; use monitoring.monitors with your own Prometheus
-  telemetryCollector.enabled: there is no telemetry collector; use monitoring.monitors to let Prometheus scrape the pods
+  grafana.enabled: the chart does not install Grafana; use monitoring.dashboards with your own Grafana
 
-# Keys that are accepted and ignored. They configure Consul components that lictor does not need, mostly Jobs.
+# These keys are ignored too. They configure Consul components that lictor does not need, mostly Jobs.
 unneeded:
   - controller
   - global.argocd
   - global.consulAPITimeout
   - global.crds
-  - global.enterpriseLicense
   - global.experiments
   - global.generateManifestsStorage
   - global.generateManifestsStorageClassName
@@ -111,21 +133,22 @@ unneeded:
   - global.tls.annotations
   - global.tls.logLevel
   - externalServers.skipServerWatch
-  - ui.service.nodePort.http
-  - ui.service.port.http
   - syncCatalog.aclSyncToken
   - syncCatalog.cleanupNodeOnRemoval
   - syncCatalog.consulNamespaces
   - syncCatalog.consulWriteInterval
   - syncCatalog.k8sPrefix
   - syncCatalog.metrics
-  - connectInject.aclBindingRuleSelector
   - connectInject.aclInjectToken
-  - connectInject.apiGateway
+  - connectInject.cleanupController
+  - connectInject.cni.autorotateToken
+  - connectInject.cni.resourceQuota
+  - connectInject.cni.tokenExpiration
   - connectInject.consulNamespaces
   - connectInject.dataplaneAsSidecarInitContainer
   - connectInject.globalConfigACLToken
   - connectInject.initContainer
   - connectInject.metrics.defaultMergedMetricsPort
   - connectInject.overrideAuthMethodName
+  - connectInject.prepareDataplanesUpgrade
   - webhookCertManager

@@ -2,9 +2,11 @@
 # refused.yaml lists the keys of Consul's chart that are rejected or ignored. Values that Consul's chart takes as a YAML
 # string, such as affinity, tolerations and annotations, accept either a string or plain YAML.
 #
-# All of the chart's pods meet the Pod Security level "restricted", so you can enforce that level in its namespace.
+# The chart's pods meet the Pod Security level "restricted", so you can enforce that level in its namespace. The only
+# exception is the optional CNI plugin.
 #
-# values.schema.json is generated from this file. Types come from the defaults, and constraints from the @schema lines.
+# values.schema.json and values.index.json are generated from this file. Types come from the defaults, and constraints
+# from the @schema lines.
 
 global:
   # Default for every `enabled` value that is set to "-". If this is false, enable each component that you need.
@@ -13,8 +15,9 @@ global:
   # separate installation with its own data.
   # @schema name
   name: ""
-  # Datacenter name, as in NAME.service.DATACENTER.DOMAIN. It cannot be changed after installation.
-  # @schema {minLength: 1, maxLength: 63, pattern: "^[a-z0-9]([-_a-z0-9]*[a-z0-9])?$"}
+  # Datacenter name, as in NAME.service.DATACENTER.DOMAIN. It is converted to lowercase, and cannot be changed after
+  # installation.
+  # @schema {minLength: 1, maxLength: 63, pattern: "^[A-Za-z0-9]([-_A-Za-z0-9]*[A-Za-z0-9])?$"}
   datacenter: dc1
   # DNS domain for service discovery. It cannot be changed after installation.
   # @schema {pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$"}
@@ -24,7 +27,7 @@ global:
   # Tag of the three images. If empty, the chart's appVersion is used.
   imageTag: ""
   # Full reference of the server image, such as registry.example/lictor@sha256:DIGEST. It overrides imageRegistry and
-  # imageTag.
+  # imageTag. Consul's images are ignored in this value and the next two.
   image: ""
   # Full reference of the operator image. It overrides imageRegistry and imageTag.
   imageK8S: ""
@@ -38,7 +41,7 @@ global:
   # @schema pullSecrets
   imagePullSecrets: []
   # Log level of the servers, the operator and the sidecars: trace, debug, info, warn or error.
-  # @schema [trace, debug, info, warn, error]
+  # @schema [trace, debug, info, warn, error, TRACE, DEBUG, INFO, WARN, ERROR]
   logLevel: info
   logJSON: false
   # Additional labels for all of the chart's objects and pods.
@@ -69,6 +72,10 @@ global:
     # Lets client agents outside the Kubernetes cluster request their TLS certificates from the servers.
     enableAutoEncrypt: false
   acls:
+    # ACLs are always on. As in Consul's chart, true keeps the initial management token in a Secret; see
+    # storeBootstrapToken.
+    # @schema [true, false, null]
+    manageSystemACLs: null
     # Secret with the initial ACL management token, which has all permissions. secretKey defaults to "token". See
     # docs/kubernetes/tokens.md.
     bootstrapToken:
@@ -109,7 +116,6 @@ server:
   # Number of servers: 1, 3 or 5. Three servers tolerate one failure, and five tolerate two. You can raise the number at
   # any time, and the new servers join one by one. To lower it, follow docs/kubernetes/upgrade.md, or the remaining
   # servers lose their quorum.
-  # @schema [1, 3, 5]
   replicas: 1
   # Number of servers that must be running before the first leader election. 0 means all replicas.
   bootstrapExpect: 0
@@ -152,6 +158,9 @@ server:
   extraVolumes: []
   # @schema texts
   extraEnvironmentVars: {}
+  # Additional labels for the servers' objects and pods.
+  # @schema texts
+  extraLabels: {}
   # During an upgrade, server pods whose ordinal is below this number keep their old version. Lower the number to
   # continue the upgrade.
   updatePartition: 0
@@ -249,6 +258,7 @@ ui:
       https: 443
     # Node port for the types NodePort and LoadBalancer. With 0, Kubernetes assigns a port.
     nodePort:
+      # @schema {type: [integer, string], pattern: "^[0-9]+$"}
       https: 0
     # @schema yaml
     annotations: null
@@ -290,7 +300,8 @@ ui:
 # Sidecar injection, and the operator that performs it. Pod settings in this block, such as replicas, resources and
 # affinity, apply to the operator's pods.
 connectInject:
-  # If false, no pod gets a sidecar, regardless of its annotations.
+  # If false, no pod gets a sidecar, regardless of its annotations. "-" follows global.enabled.
+  # @schema switch
   enabled: true
   # If true, every pod gets a sidecar unless the pod or its namespace opts out with "false". If false, a pod gets a
   # sidecar only if its annotation or its namespace's label lictor.dev/connect-inject is "true". The prefix
@@ -309,7 +320,7 @@ connectInject:
   k8sAllowNamespaces: ["*"]
   # Namespaces whose pods never get a sidecar. If connectInject.default is true, list the namespaces of your storage
   # provisioners here. Otherwise the servers wait for their volumes, while the provisioners wait for the servers.
-  # @schema {items: {$ref: "#/definitions/namespace"}}
+  # @schema {items: {anyOf: [{const: ""}, {$ref: "#/definitions/namespace"}]}}
   k8sDenyNamespaces: [local-path-storage, longhorn-system, openebs, rook-ceph, gke-managed-cim, gmp-system]
   # If false, lictor ignores annotations with the prefix consul.hashicorp.com/. Use this while Consul runs in the same
   # cluster.
@@ -325,9 +336,11 @@ connectInject:
   addK8SNamespaceSuffix: false
   transparentProxy:
     # Enables the transparent proxy for injected pods, unless a pod or its namespace overrides this. Such a pod calls
-    # services by their Kubernetes names and accepts connections only through the mesh. It gets an init container that
-    # needs NET_ADMIN. See docs/kubernetes/transparent.md.
-    defaultEnabled: false
+    # services by their Kubernetes names and accepts connections only through the mesh. Without connectInject.cni, it
+    # gets an init container that needs NET_ADMIN. If null, the transparent proxy is off, and the install notes say that
+    # this differs from Consul. See docs/kubernetes/transparent.md.
+    # @schema [true, false, null]
+    defaultEnabled: null
     # Sends kubelet's probes through the sidecar in pods that use the transparent proxy. If false, the probed ports stay
     # open to all clients without mTLS.
     defaultOverwriteProbes: true
@@ -345,7 +358,7 @@ connectInject:
     # @schema {maxLength: 63, pattern: "^([a-z0-9]([-a-z0-9]*[a-z0-9])?)?$"}
     namespace: ""
     # Log level of the plugin. If empty, global.logLevel is used.
-    # @schema ["", trace, debug, info, warn, error]
+    # @schema ["", trace, debug, info, warn, error, TRACE, DEBUG, INFO, WARN, ERROR]
     logLevel: ""
     # @schema resources
     resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {memory: 64Mi}}
@@ -447,6 +460,9 @@ connectInject:
   priorityClassName: ""
   # @schema yaml
   annotations: null
+  # Additional labels for the operator's objects and pods.
+  # @schema texts
+  extraLabels: {}
 
 mesh:
   # Action for a connection that no intention matches: deny or allow.
@@ -456,6 +472,8 @@ mesh:
 # Catalog sync registers Kubernetes Services in the catalog, even if their pods have no sidecar. See
 # docs/kubernetes/sync.md.
 syncCatalog:
+  # true, false, or "-" to follow global.enabled.
+  # @schema switch
   enabled: false
   # Whether to sync Services that lack the annotation service-sync.
   default: true
@@ -484,6 +502,10 @@ crds:
   install: true
   # Keeps the CRDs after `helm uninstall`. Deleting a CRD also deletes its custom resources, such as intentions.
   keep: true
+  # Further namespaces whose custom resources may configure any service and the whole mesh, like those in the chart's
+  # namespace. Anyone who can write custom resources there controls all intentions.
+  # @schema {items: {$ref: "#/definitions/namespace"}}
+  adminNamespaces: []
 
 # Objects for the Prometheus Operator and Grafana.
 monitoring:

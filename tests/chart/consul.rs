@@ -1,73 +1,223 @@
-//! Checks that each value of Consul's Helm chart either has the same meaning in this chart or is
-//! rejected with advice.
+//! Checks that each value of Consul's Helm chart works, is ignored with a note, or is rejected with
+//! advice.
+
+use serde_yaml::Value;
 
 use crate::{
-    helm, read, rejection, run,
-    schema_file::{keys, refused},
+    helm,
+    objects::{objects, pod, title},
+    read, rejection, render_values, run,
+    schema_file::{deprecated, keys},
 };
 
-/// Returns whether two dotted paths of chart values are equal, or one is nested in the other. For
-/// example, `server` overlaps `server.image`.
-fn value_paths_overlap(path: &str, known: &str) -> bool {
-    let is_inside = |inner: &str, outer: &str| {
-        inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-    };
-    is_inside(path, known) || is_inside(known, path)
+/// Values that must not change any rendered object, with the key that their note names.
+const HARMLESS_VALUES: [(&str, &str); 22] = [
+    ("global.image", "hashicorp/consul:1.19.2"),
+    ("global.imageK8S", "mirror.example:5000/consul-k8s-control-plane-dev@sha256:00"),
+    ("global.imageConsulDataplane", "consul-dataplane/release-default:local"),
+    ("global.imageEnvoy", "envoyproxy/envoy:v1.23.1"),
+    ("global.tls.enabled", "false"),
+    ("global.acls.manageSystemACLs", "false"),
+    ("global.enterpriseLicense", "{secretName: null}"),
+    ("server.enterpriseLicense", "{secretName: license}"),
+    ("server.image", "consul:1.8.0"),
+    ("server.logLevel", "debug"),
+    ("server.connect", "false"),
+    ("client", "{enabled: true, grpc: true}"),
+    ("controller", "{enabled: true}"),
+    ("dns.enableRedirection", "true"),
+    ("prometheus.enabled", "true"),
+    ("ui.metrics.enabled", "true"),
+    ("ui.service.nodePort.http", "30080"),
+    ("meshGateway", "{replicas: 2}"),
+    ("connectInject.logLevel", "trace"),
+    ("connectInject.envoyExtraArgs", "--log-level debug"),
+    ("connectInject.centralConfig", "{enabled: true, defaultProtocol: http}"),
+    ("connectInject.apiGateway", "{manageExternalCRDs: true}"),
+];
+
+/// Returns the pod template of the servers.
+fn server_pod(render: &str) -> Value {
+    let objects = objects(render);
+    let servers = objects.iter().find(|object| title(object) == "StatefulSet/lictor-server");
+    servers.and_then(pod).expect("the chart has servers").clone()
 }
 
-/// Checks that this chart supports or explicitly rejects each key in `consul-keys.txt`. That file
-/// lists the keys of Consul's chart 2.1.0-dev. For a feature that is rejected or off by default,
-/// the file lists only the key that enables the feature.
+/// `consul-keys.txt` lists the keys of all versions of Consul's chart up to 2.1.0-dev. For a block
+/// that this chart does not support, the file may list only one key.
 #[test]
+#[ignore = "needs helm"]
 fn every_consul_chart_key_is_known() {
-    let (_, mut known) = keys();
-    known.extend(refused().into_iter().map(|(key, _)| key));
-    let unknown: Vec<_> = read("tests/chart/consul-keys.txt")
-        .lines()
-        .filter(|key| !known.iter().any(|known| value_paths_overlap(key, known)))
-        .map(str::to_owned)
-        .collect();
-    assert_eq!(unknown, [""; 0]);
+    let helm = helm();
+    let (_, mut supported) = keys();
+    supported.extend(deprecated().into_keys());
+    let is_supported = |key: &&str| {
+        let mut rests = supported.iter().filter_map(|known| key.strip_prefix(known.as_str()));
+        rests.any(|rest| rest.is_empty() || rest.starts_with('.'))
+    };
+    let all = read("tests/chart/consul-keys.txt");
+    let others = all.lines().filter(|key| !is_supported(key));
+    let settings: Vec<_> = others.map(|key| format!("{key}=true")).collect();
+    assert!(settings.len() > 100, "{settings:?}");
+    let rejection = rejection(&helm, &settings.iter().map(String::as_str).collect::<Vec<_>>());
+    assert!(rejection.contains("meshGateway.enabled: gateways"), "{rejection}");
+    assert!(!rejection.contains("unknown key"), "{rejection}");
 }
 
 #[test]
 #[ignore = "needs helm"]
-fn unsupported_values_are_reported_together_with_advice() {
+fn all_errors_are_reported_together_with_advice() {
     let helm = helm();
-    let rejection = rejection(
-        &helm,
-        &[
-            "global.tls.enabled=false",
-            "global.federation.enabled=true",
-            "server.affinity=\"a: {{ template \\\"consul.name\\\" . }}\"",
-            "server.logLevel=\"debug\"",
-            "ui.metrics.provider=\"datadog\"",
-            "global.imageK8S=\"hashicorp/consul-k8s-control-plane:1.8.1\"",
-        ],
-    );
+    let values = r#"
+global:
+  imageEnvoy: envoyproxy/envoy:v1.23.1
+  logjson: true
+  federation: {enabled: true}
+  secretsBackend: {vault: {enabled: true}}
+  tls: {caCert: {secretName: ca}}
+server:
+  replicas: 2
+  bootstrapExpect: 1
+  extraConfig: {datacenter: west, ports: {http: 80}}
+  annotations: 'owner: {{ template "consul.fullname" . }}'
+client: {enabled: true, snapshotAgent: {enabled: true}}
+connectInject:
+  aclBindingRuleSelector: serviceaccount.namespace==shop
+  cni: {enabled: true, multus: true}
+syncCatalog: {enabled: true, toConsul: false}
+ui: {ingress: {enabled: true}}
+apiGateway: {enabled: true}
+"#;
+    let rejection = render_values(&helm, values).expect_err("the values are not supported");
     for line in [
-        "global.tls.enabled is always true",
-        "global.federation.enabled: the chart does not support federation between datacenters",
-        "server.affinity selects pods by labels of Consul's chart",
-        "server.logLevel has another name in this chart: use global.logLevel",
-        "ui.metrics.provider is always prometheus",
-        "global.imageK8S: hashicorp/consul-k8s-control-plane:1.8.1 is a Consul image",
+        "global.logjson: unknown key; did you mean logJSON?",
+        "global.federation.enabled: the chart does not support federation",
+        "global.secretsBackend.vault.enabled: Vault is not supported; use Kubernetes Secrets",
+        "set global.tls.caCert together with global.tls.caKey",
+        "server.replicas is 2: use 1, 3 or 5",
+        "server.bootstrapExpect is less than server.replicas",
+        "server.extraConfig cannot set datacenter",
+        "server.extraConfig cannot set ports",
+        "server.annotations: `template \"consul.fullname\"` exists only in Consul's chart",
+        "client.snapshotAgent.enabled: the servers save snapshots themselves",
+        "connectInject.aclBindingRuleSelector: sidecars use no binding rule",
+        "connectInject.cni.multus: Multus is not supported",
+        "syncCatalog.toConsul: ",
+        "ui.ingress.enabled needs ui.ingress.hosts",
+        "apiGateway.enabled: gateways are not supported",
     ] {
         assert!(rejection.contains(line), "{line:?} is not in {rejection}");
+    }
+    assert!(!rejection.contains("imageEnvoy"), "{rejection}");
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn harmless_values_are_ignored_with_a_comment() {
+    let helm = helm();
+    let expected = objects(&run(&helm, "template", "default", &[]).expect("valid defaults"));
+    for (path, value) in HARMLESS_VALUES {
+        let nest = |inner: String, key: &str| format!("{{{key}: {inner}}}");
+        let values = path.rsplit('.').fold(value.to_owned(), nest);
+        let render = render_values(&helm, &values).expect(path);
+        assert!(objects(&render) == expected, "{path} changes an object");
+        let mut notes = render.lines().take_while(|line| !line.starts_with("# Defaults that"));
+        assert!(notes.any(|line| line.starts_with("#   - ") && line.contains(path)), "{path}");
     }
 }
 
 #[test]
 #[ignore = "needs helm"]
-fn unsupported_values_without_effect_are_accepted() {
+fn disabled_features_need_no_note() {
     let helm = helm();
-    let settings = [
-        "--set-json=client={\"enabled\":false,\"grpc\":true}",
-        "--set-json=syncCatalog={\"enabled\":false,\"toK8S\":true}",
-        "--set-json=server.image=null",
-        "--set-json=global.tls.enabled=true",
-    ];
-    run(&helm, "template", "default", &settings).expect("the values enable no unsupported feature");
+    let values = "
+client: {enabled: false, grpc: true}
+meshGateway: {enabled: false, replicas: 2}
+syncCatalog: {enabled: false, toK8S: true}
+server: {image: null}
+global: {tls: {enabled: true}}
+connectInject: {aclBindingRuleSelector: serviceaccount.name!=default}
+";
+    let render = render_values(&helm, values).expect("the values enable no unsupported feature");
+    assert!(!render.contains("# Notes on your values"));
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn lictor_images_are_used_from_any_registry() {
+    let helm = helm();
+    for image in ["consul.example/mesh:1", "r.example/consul/server:1", "r.example/consul-lictor"] {
+        let render = render_values(&helm, &format!("global: {{image: '{image}'}}")).expect(image);
+        assert_eq!(server_pod(&render)["spec"]["containers"][0]["image"], image);
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn consul_forms_render_like_the_documented_forms() {
+    let helm = helm();
+    let consul = r#"
+fullnameOverride: mesh
+global: {datacenter: West, logLevel: DEBUG, bootstrapACLs: true, dualStack: {defaultEnabled: true}}
+server:
+  resources: "limits: {memory: 1Gi}"
+  affinity: |
+    podAntiAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - topologyKey: rack
+          labelSelector:
+            matchLabels:
+              app: {{ template "consul.name" . }}
+              release: "{{ .Release.Name }}"
+              component: server
+dns: {enabled: "false"}
+ui: {service: {type: NodePort, nodePort: {https: "30443"}}}
+connectInject: {enabled: "-", k8sDenyNamespaces: [""]}
+syncCatalog: {enabled: "-"}
+"#;
+    let documented = "
+global:
+  name: mesh
+  datacenter: west
+  logLevel: debug
+  acls: {manageSystemACLs: true}
+  dualStack: {enabled: true}
+server:
+  resources: {requests: null, limits: {memory: 1Gi}}
+  affinity:
+    podAntiAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - topologyKey: rack
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: lictor
+              app.kubernetes.io/instance: lictor
+              app.kubernetes.io/component: server
+dns: {enabled: false}
+ui: {service: {type: NodePort, nodePort: {https: 30443}}}
+connectInject: {k8sDenyNamespaces: []}
+syncCatalog: {enabled: true}
+";
+    let [consul, documented] =
+        [consul, documented].map(|values| objects(&render_values(&helm, values).expect(values)));
+    assert_eq!(consul, documented);
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn component_labels_override_global_labels() {
+    let helm = helm();
+    let values = "
+global: {extraLabels: {team: platform, tier: all}}
+server: {extraLabels: {tier: data}}
+connectInject: {extraLabels: {role: webhook}}
+";
+    let render = render_values(&helm, values).expect("the labels are valid");
+    let pod = server_pod(&render);
+    let labels = &pod["metadata"]["labels"];
+    assert_eq!(labels["team"], "platform");
+    assert_eq!(labels["tier"], "data");
+    assert!(labels["role"].is_null() && render.contains("role: \"webhook\""));
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Renders the Helm chart with a real `helm`, without a cluster.
 //!
 //! INVARIANT: a render depends only on the values. Golden renders are in `deploy/kubernetes` and
-//! `tests/golden/chart`. `UPDATE_GOLDEN=1` rewrites them and `values.schema.json`. The suite in
-//! `tests/kubernetes` checks that the chart works on a cluster.
+//! `tests/golden/chart`. `UPDATE_GOLDEN=1` rewrites them and the chart's generated JSON files. The
+//! suite in `tests/kubernetes` checks that the chart works on a cluster.
 
 mod consistency;
 mod consul;
@@ -10,6 +10,7 @@ mod docs;
 mod goldens;
 mod lifecycle;
 mod monitoring;
+mod notes;
 mod objects;
 mod platforms;
 mod pod_security;
@@ -79,6 +80,13 @@ fn run(helm: &Path, verb: &str, set: &str, arguments: &[&str]) -> Result<String,
     // depend on the Helm version.
     let text = text(output.stdout).replace("\n\n---\n", "\n---\n");
     Ok(text.trim_end().to_owned() + "\n")
+}
+
+/// Renders the chart with values in YAML. Returns stdout on success and stderr on failure.
+fn render_values(helm: &Path, values: &str) -> Result<String, String> {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, values).expect("the file is writable");
+    run(helm, "template", "default", &[&format!("--values={}", file.path().display())])
 }
 
 /// Renders with `--set-json` settings that must be rejected, and returns helm's error.

@@ -59,7 +59,7 @@ fn deprecated_values_render_like_their_replacements() {
         &format!(r#"connectInject={{"replicas":3,"resources":{resources}}}"#),
         r#"connectInject.k8sDenyNamespaces=["build","ci"]"#,
     ];
-    assert_eq!(render_chart(&helm, &deprecated), render_chart(&helm, &current));
+    assert_eq!(objects(&render_chart(&helm, &deprecated)), objects(&render_chart(&helm, &current)));
 }
 
 #[test]
@@ -74,8 +74,8 @@ fn replacement_overrides_deprecated_value() {
         "server.networkPolicy=false",
     ];
     assert_eq!(
-        render_chart(&helm, &[&deprecated[..], &current].concat()),
-        render_chart(&helm, &current)
+        objects(&render_chart(&helm, &[&deprecated[..], &current].concat())),
+        objects(&render_chart(&helm, &current))
     );
 }
 
@@ -114,15 +114,10 @@ fn own_keys_secret_disables_key_generation() {
 #[ignore = "needs helm"]
 fn invalid_deprecated_values_are_rejected_by_key() {
     let helm = helm();
-    let settings = [
-        "operator.replicas=0",
-        "operator.surprise=1",
-        r#"server.storage.size="big""#,
-        r#"server.networkPolicy="yes""#,
-    ];
+    let settings =
+        ["operator.replicas=0", r#"server.storage.size="big""#, r#"server.networkPolicy="yes""#];
     let rejection = rejection(&helm, &settings);
-    for key in ["/operator/replicas", "'surprise'", "/server/storage/size", "/server/networkPolicy"]
-    {
+    for key in ["/operator/replicas", "/server/storage/size", "/server/networkPolicy"] {
         assert!(rejection.contains(key), "{key}: {rejection}");
     }
 }

@@ -1,14 +1,15 @@
-//! Checks that `values.schema.json` rejects unknown keys and invalid values, and names the key in
-//! the error.
+//! Checks that the chart rejects unknown keys and invalid values, and names the key in the error.
 
 use crate::{
-    helm, rejection, run,
+    helm,
+    objects::objects,
+    rejection, run,
     schema_file::{empty_keys, keys},
 };
 
 /// Converts a dotted key to the JSON pointer that helm prints in errors.
 fn json_pointer(key: &str) -> String {
-    if key.is_empty() { String::new() } else { format!("/{}", key.replace('.', "/")) }
+    format!("/{}", key.replace('.', "/"))
 }
 
 #[test]
@@ -16,14 +17,13 @@ fn json_pointer(key: &str) -> String {
 fn rejects_unknown_keys_at_every_level() {
     let helm = helm();
     let (mut blocks, _) = keys();
-    let mut settings: Vec<_> = blocks.iter().map(|block| format!("{block}.surprise=1")).collect();
-    settings.push("surprise=1".to_owned());
-    blocks.push(String::new());
+    blocks.extend(["operator", "server.storage", "server.resources"].map(str::to_owned));
+    let mut paths: Vec<_> = blocks.iter().map(|block| format!("{block}.surprise")).collect();
+    paths.push("surprise".to_owned());
+    let settings: Vec<_> = paths.iter().map(|path| format!("{path}=1")).collect();
     let rejection = rejection(&helm, &settings.iter().map(String::as_str).collect::<Vec<_>>());
-    for block in blocks {
-        let line =
-            format!("at '{}': additional properties 'surprise' not allowed", json_pointer(&block));
-        assert!(rejection.contains(&line), "{block}: {rejection}");
+    for path in paths {
+        assert!(rejection.contains(&format!("  {path}: unknown key")), "{path}: {rejection}");
     }
 }
 
@@ -54,7 +54,6 @@ fn rejects_values_out_of_range() {
         ("global.imagePullPolicy", "\"Sometimes\""),
         ("server.storage", "\"big\""),
         ("server.persistentVolumeClaimRetentionPolicy.whenDeleted", "\"Maybe\""),
-        ("server.replicas", "2"),
         ("connectInject.replicas", "0"),
         ("connectInject.failurePolicy", "\"Retry\""),
         ("connectInject.metrics.address", "\"10.0.0.1\""),
@@ -85,4 +84,20 @@ fn null_values_are_treated_as_unset() {
     let render = run(&helm, "template", "default", &settings).expect("none of them is needed");
     let null = render.lines().find(|line| line.contains("null"));
     assert_eq!(null, None, "neither objects nor settings have it");
+}
+
+/// An upgrade that reuses the values of an older chart lacks the blocks that were added since.
+#[test]
+#[ignore = "needs helm"]
+fn missing_blocks_get_their_defaults() {
+    let helm = helm();
+    let expected = objects(&run(&helm, "template", "default", &[]).expect("valid defaults"));
+    let (blocks, _) = keys();
+    for depth in 0..3 {
+        let blocks = blocks.iter().filter(|block| block.matches('.').count() == depth);
+        let settings: Vec<_> = blocks.map(|block| format!("--set-json={block}=null")).collect();
+        let settings: Vec<_> = settings.iter().map(String::as_str).collect();
+        let render = run(&helm, "template", "default", &settings).expect("defaults are restored");
+        assert!(objects(&render) == expected, "{settings:?}");
+    }
 }

@@ -1,8 +1,9 @@
-//! Generates `values.schema.json`.
+//! Generates `values.schema.json` and `values.index.json`.
 //!
 //! Types come from the defaults in `values.yaml`, and constraints from the `@schema` comments above
-//! them. The schema also allows the keys of `deprecated.yaml`, and those of `refused.yaml` so that
-//! the templates can reject them with a reason.
+//! them. The schema also describes the keys of `deprecated.yaml`. It allows unknown and missing
+//! keys, because a schema error would hide the errors that the templates report. The templates
+//! check those keys against the index, because Helm lets them read neither of the other two files.
 //!
 //! `@schema` takes the name of a schema in `definitions.json`, a list of allowed values, or JSON
 //! Schema keywords that apply in addition to the default's type.
@@ -27,6 +28,44 @@ fn schema_file_is_up_to_date() {
     goldens::check("charts/lictor/values.schema.json", &format!("{schema}\n"));
 }
 
+#[test]
+fn index_file_is_up_to_date() {
+    let text = read("charts/lictor/values.yaml");
+    let values: Yaml = serde_yaml::from_str(&text).expect("values are YAML");
+    let comments = comments_by_key(&text);
+    let required = comments.iter().filter(|(path, comment)| {
+        let value = path.split('.').fold(&values, |block, key| &block[key]);
+        is_required(value, comment.schema.is_some())
+    });
+    let required: Vec<&String> = required.map(|(path, _)| path).collect();
+    let schema = generate_schema();
+    let mut blocks = BTreeMap::new();
+    collect_blocks(&schema, &schema, "", &mut blocks);
+    let index = json!({"blocks": blocks, "required": required, "defaults": values});
+    let index = serde_json::to_string_pretty(&index).expect("an index is JSON");
+    goldens::check("charts/lictor/values.index.json", &format!("{index}\n"));
+}
+
+/// Collects the allowed keys of each mapping in `schema`, by the path of the mapping.
+fn collect_blocks(
+    root: &Value,
+    schema: &Value,
+    path: &str,
+    blocks: &mut BTreeMap<String, Vec<String>>,
+) {
+    let schema = match schema["$ref"].as_str() {
+        Some(name) => root.pointer(name.trim_start_matches('#')).expect(name),
+        None => schema,
+    };
+    let schema = schema["anyOf"].get(1).unwrap_or(schema);
+    let Some(properties) = schema["properties"].as_object() else { return };
+    blocks.insert(path.to_owned(), properties.keys().cloned().collect());
+    for (key, child) in properties {
+        let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
+        collect_blocks(root, child, &path, blocks);
+    }
+}
+
 fn generate_schema() -> Value {
     let text = read("charts/lictor/values.yaml");
     let values: Yaml = serde_yaml::from_str(&text).expect("values are YAML");
@@ -40,9 +79,6 @@ fn generate_schema() -> Value {
         leaf["description"] = format!("Deprecated: use {replacement}.").into();
         add_deprecated_key(&mut schema, &path.split('.').collect::<Vec<_>>(), leaf);
     }
-    for (path, why) in refused() {
-        allow_unsupported_key(&mut schema, &path.split('.').collect::<Vec<_>>(), &why);
-    }
     schema["definitions"] = serde_json::from_str(include_str!("definitions.json")).expect("JSON");
     schema
 }
@@ -50,28 +86,6 @@ fn generate_schema() -> Value {
 /// Returns the entries of `deprecated.yaml`, by key.
 pub(crate) fn deprecated() -> BTreeMap<String, Yaml> {
     serde_yaml::from_str(&read("charts/lictor/deprecated.yaml")).expect("it is YAML")
-}
-
-/// Returns the keys of `refused.yaml`, each with its description for the schema.
-pub(crate) fn refused() -> Vec<(String, String)> {
-    let refused: BTreeMap<String, Yaml> =
-        serde_yaml::from_str(&read("charts/lictor/refused.yaml")).expect("it is YAML");
-    let text = |value: &Yaml| match value {
-        Yaml::String(text) => text.clone(),
-        value => serde_json::to_string(value).expect("a scalar"),
-    };
-    let mut all = Vec::new();
-    for (kind, begin) in [
-        ("renamed", "Rejected: the key is named "),
-        ("always", "Rejected unless "),
-        ("never", "Rejected: "),
-    ] {
-        let keys = refused[kind].as_mapping().expect("keys with a reason");
-        all.extend(keys.iter().map(|(key, why)| (text(key), format!("{begin}{}.", text(why)))));
-    }
-    let unneeded = refused["unneeded"].as_sequence().expect("keys");
-    all.extend(unneeded.iter().map(|key| (text(key), "Without effect.".to_owned())));
-    all
 }
 
 /// Returns the paths of all chart values in two lists: the mappings with nested values, and the
@@ -148,15 +162,7 @@ fn schema_for_value(
                 let key = key.as_str().expect("keys are strings");
                 if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
             };
-            add(json!({"type": "object", "additionalProperties": false}));
-            let needed = values.iter().filter(|&(key, value)| {
-                let comment = comments.get(&at(key));
-                is_required(value, comment.is_some_and(|comment| comment.schema.is_some()))
-            });
-            let needed: Vec<_> = needed.map(|(key, _)| key).collect();
-            if !needed.is_empty() {
-                add(json!({"required": needed}));
-            }
+            add(json!({"type": "object"}));
             let properties = values.iter().map(|(key, value)| {
                 let name = key.as_str().unwrap_or_default().to_owned();
                 (name, Value::Object(schema_for_value(value, &at(key), comments)))
@@ -180,7 +186,7 @@ fn schema_for_value(
     schema
 }
 
-/// Returns whether the templates require a value, so that it must not be `null`.
+/// Returns whether the templates require a value, so that its default replaces `null`.
 fn is_required(value: &Yaml, has_schema: bool) -> bool {
     match value {
         Yaml::Null => false,
@@ -209,7 +215,7 @@ fn add_deprecated_key(schema: &mut Value, path: &[&str], leaf: Value) {
 /// Returns the `properties` of the schema of a mapping. If the schema describes a scalar, it is
 /// first extended to also allow a mapping.
 fn schema_properties(schema: &mut Value) -> &mut Value {
-    let block = json!({"type": "object", "additionalProperties": false, "properties": {}});
+    let block = json!({"type": "object", "properties": {}});
     if schema.is_null() {
         *schema = block;
     } else if schema.get("properties").is_none() && schema.get("anyOf").is_none() {
@@ -217,22 +223,4 @@ fn schema_properties(schema: &mut Value) -> &mut Value {
     }
     let schema = if schema.get("anyOf").is_some() { &mut schema["anyOf"][1] } else { schema };
     &mut schema["properties"]
-}
-
-/// Adds an unsupported chart value to the JSON schema. The value then passes schema validation, and
-/// the chart's templates can reject it with a more helpful message.
-fn allow_unsupported_key(schema: &mut Value, path: &[&str], why: &str) {
-    let free = json!({"type": ["object", "null"]});
-    if *schema == free {
-        return;
-    }
-    let properties = schema_properties(schema);
-    let (key, rest) = path.split_first().expect("paths have keys");
-    let is_known = properties.get(*key).is_some();
-    assert!(!(is_known && rest.is_empty()), "{key} is a value, and refused: {why}");
-    match rest {
-        [] => properties[*key] = json!({"description": why}),
-        _ if is_known => allow_unsupported_key(&mut properties[*key], rest, why),
-        _ => properties[*key] = free,
-    }
 }

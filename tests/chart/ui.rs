@@ -25,7 +25,6 @@ fn rejects_incomplete_ingress_and_metrics_settings() {
     let helm = helm();
     for (setting, says) in [
         ("ui.ingress.enabled=true", "needs ui.ingress.hosts"),
-        ("ui.metrics.enabled=true", "needs ui.metrics.baseURL"),
         ("ui.metrics.baseURL=\"prometheus:9090\"", "/ui/metrics/baseURL"),
         ("ui.ingress.hosts=[{\"host\":\"a\",\"path\":\"/ui\"}]", "'path' not allowed"),
     ] {

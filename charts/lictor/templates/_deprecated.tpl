@@ -1,7 +1,7 @@
 {{/* Support for the values in deprecated.yaml. */}}
 
-{{/* Copies deprecated values to their replacements in .Values, which all templates share, and lists the ones in use in
-.Values.deprecatedInUse. It has to run before any template reads a value. */}}
+{{/* Copies deprecated values to their replacements in .Values, which all templates share. It has to run before any
+template reads a value. */}}
 {{- define "lictor.applyDeprecated" -}}
 {{- $values := .Values.AsMap }}
 {{- $table := .Files.Get "deprecated.yaml" | fromYaml }}
@@ -27,10 +27,9 @@
 {{- if kindIs "bool" $values.server.networkPolicy }}
 {{- $_ := set $values.server "networkPolicy" (dict "enabled" false) }}
 {{- end }}
-{{- $notes := list }}
 {{- range $path, $value := $given }}
 {{- $row := get $table $path }}
-{{- $notes = append $notes (printf "%s: use %s" $path $row.use) }}
+{{- include "lictor.note" (list $ (printf "%s still works, but is deprecated: use %s" $path $row.use)) }}
 {{- if hasKey $row "default" }}
 {{- $keys := splitList "." $row.use }}
 {{- $parent := $values }}
@@ -50,5 +49,4 @@
 {{- with $values.connectInject.excludedNamespaces }}
 {{- $_ := set $values.connectInject "k8sDenyNamespaces" (concat ($values.connectInject.k8sDenyNamespaces | default list) . | uniq) }}
 {{- end }}
-{{- $_ := set $values "deprecatedInUse" $notes }}
 {{- end }}

@@ -20,7 +20,9 @@ app.kubernetes.io/component: {{ index . 1 }}
 {{/* Labels of pods: (list . "component"). */}}
 {{- define "lictor.podLabels" -}}
 {{ include "lictor.selector" . }}
-{{- range $key, $value := (index . 0).Values.global.extraLabels }}
+{{- $values := (index . 0).Values }}
+{{- $own := get (dict "server" $values.server.extraLabels "operator" $values.connectInject.extraLabels) (index . 1) }}
+{{- range $key, $value := mergeOverwrite dict ($values.global.extraLabels | default dict) ($own | default dict) }}
 {{ $key }}: {{ $value | quote }}
 {{- end }}
 {{- end }}

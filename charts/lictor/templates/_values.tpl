@@ -1,4 +1,4 @@
-{{/* Helpers that validate and read values: unsupported keys, "-" defaults and YAML strings. */}}
+{{/* Helpers that read values and collect messages about them. */}}
 
 {{/* The value at a path, as JSON: (list . "a.b.c"). Empty if the value is missing or a parent block is disabled. */}}
 {{- define "lictor.at" -}}
@@ -20,59 +20,44 @@
 {{- if $found }}{{ toJson $at }}{{ end }}
 {{- end }}
 
-{{/* "true" if the value at a path is set and is not empty, false, 0 or "-": (list . "a.b.c"). */}}
-{{- define "lictor.asks" -}}
-{{- if not (has (include "lictor.at" .) (list "" "null" "false" "0" "\"\"" "\"-\"" "[]" "{}")) }}true{{ end }}
+{{/* "true" unless the value at a path is missing, empty, false, 0, "-" or a disabled block: (list . "a.b.c"). */}}
+{{- define "lictor.isSet" -}}
+{{- $isEmpty := has (include "lictor.at" .) (list "" "null" "false" "0" "\"\"" "\"-\"" "[]" "{}") }}
+{{- $isDisabled := eq (include "lictor.at" (list (index . 0) (printf "%s.enabled" (index . 1)))) "false" }}
+{{- if not (or $isEmpty $isDisabled) }}true{{ end }}
 {{- end }}
 
-{{/* Fails with a list of all unsupported values: keys in refused.yaml, Consul images and Consul's label selectors. */}}
-{{- define "lictor.refuse" -}}
-{{- $refused := .Files.Get "refused.yaml" | fromYaml }}
-{{- $found := list }}
-{{- range $path, $name := $refused.renamed }}
-{{- if include "lictor.asks" (list $ $path) }}
-{{- $found = append $found (printf "%s has another name in this chart: use %s" $path $name) }}
-{{- end }}
-{{- end }}
-{{- range $path, $only := $refused.always }}
-{{- if not (has (include "lictor.at" (list $ $path)) (list "" "null" (toJson $only))) }}
-{{- $found = append $found (printf "%s is always %v" $path $only) }}
-{{- end }}
-{{- end }}
-{{- range $path, $why := $refused.never }}
-{{- if include "lictor.asks" (list $ $path) }}
-{{- $found = append $found (printf "%s: %s" $path $why) }}
-{{- end }}
-{{- end }}
-{{- range $key := list "image" "imageK8S" "imageConsulDataplane" }}
-{{- $image := get $.Values.global $key | toString }}
-{{- if regexMatch "(^|/)consul(-enterprise|-k8s-control-plane|-dataplane)?([:@]|$)" $image }}
-{{- $found = append $found (printf "global.%s: %s is a Consul image: remove the value or use a lictor image" $key $image) }}
-{{- end }}
-{{- end }}
-{{- range $path := list "server.affinity" "server.topologySpreadConstraints" "connectInject.affinity" }}
-{{- if contains "consul.name" (include "lictor.at" (list $ $path)) }}
-{{- $found = append $found (printf "%s selects pods by labels of Consul's chart: remove the value, because the pods spread across nodes by default" $path) }}
-{{- end }}
-{{- end }}
-{{- with $found }}
-{{- fail (printf "these values are not supported; change or remove them:\n  %s\n" (join "\n  " .)) }}
-{{- end }}
+{{/* Adds a message to the error with which the render fails after all checks: (list . "message"). */}}
+{{- define "lictor.reject" -}}
+{{- $report := (index . 0).Values.report }}
+{{- $_ := set $report "errors" (append $report.errors (index . 1)) }}
 {{- end }}
 
-{{/* Fails unless either in-cluster servers or external servers are configured. */}}
-{{- define "lictor.checkServers" -}}
-{{- $here := include "lictor.on" (list . .Values.server.enabled) }}
-{{- $external := .Values.externalServers }}
-{{- if and $here $external.enabled }}
-{{- fail "server.enabled and externalServers.enabled are both on: turn off one of them" }}
-{{- else if not (or $here (and $external.enabled $external.hosts)) }}
-{{- fail "there are no servers: turn on server.enabled, or externalServers.enabled with externalServers.hosts" }}
-{{- else if and $external.enabled (not $external.k8sAuthMethodHost) }}
-{{- fail "externalServers.k8sAuthMethodHost is missing: set it to the URL at which the servers reach this cluster's API server, as https://HOST:PORT" }}
+{{/* Adds a message to the install notes and to the output of `helm template`: (list . "message"). */}}
+{{- define "lictor.note" -}}
+{{- $report := (index . 0).Values.report }}
+{{- $_ := set $report "notes" (append $report.notes (index . 1)) }}
 {{- end }}
-{{- if and .Values.dns.coredns.manage (not (and $here (include "lictor.on" (list . .Values.dns.enabled)))) }}
-{{- fail "dns.coredns.manage needs server.enabled and dns.enabled, because cluster DNS forwards queries only to servers in this cluster" }}
+
+{{/* Restores the defaults that the templates need. They are missing if the user sets a key to null, or if an upgrade
+reuses the values of an older chart. */}}
+{{- define "lictor.restoreDefaults" -}}
+{{- $index := .Files.Get "values.index.json" | fromJson }}
+{{- range $path := $index.required }}
+{{- $keys := splitList "." $path }}
+{{- $block := $.Values.AsMap }}
+{{- $defaults := $index.defaults }}
+{{- range initial $keys }}
+{{- $block = get $block . }}
+{{- $defaults = get $defaults . }}
+{{- end }}
+{{- if kindIs "invalid" (index $block (last $keys)) }}
+{{- $default := get $defaults (last $keys) }}
+{{- $_ := set $block (last $keys) $default }}
+{{- if not (kindIs "map" $default) }}
+{{- include "lictor.note" (list $ (printf "%s has no value, so the default %s applies" $path (toJson $default))) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 
@@ -129,10 +114,18 @@ Pass "slice" for a list. An empty value renders as nothing. */}}
 {{- toYaml $names }}
 {{- end }}
 
-{{/* Container resources as YAML, without null entries. Numbers become strings, as Kubernetes stores them. */}}
+{{/* Container resources as YAML, without null entries. Numbers become strings, as Kubernetes stores them. Older
+versions of Consul's chart take resources as a YAML string. */}}
 {{- define "lictor.resources" -}}
+{{- $resources := . }}
+{{- if kindIs "string" . }}
+{{- $resources = fromYaml . }}
+{{- if omit $resources "requests" "limits" }}
+{{- fail (printf "resources must be a YAML map with the keys requests and limits: %q" .) }}
+{{- end }}
+{{- end }}
 {{- $kept := dict }}
-{{- range $kind, $quantities := . }}
+{{- range $kind, $quantities := $resources }}
 {{- range $name, $quantity := $quantities }}
 {{- if $quantity }}
 {{- $_ := set $kept $kind (merge (dict $name (toJson $quantity | trimAll "\"")) (get $kept $kind | default dict)) }}

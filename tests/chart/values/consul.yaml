@@ -1,11 +1,10 @@
-# What a usual production installation gives to Consul's chart, after the changes that ours asks for: what it refuses is a
-# comment here, with what replaces it below.
+# Typical production values for Consul's chart. The one value that this chart rejects is commented out.
 global:
   name: consul
   datacenter: dc1
-  # image: hashicorp/consul:1.21.4
-  # imageK8S: hashicorp/consul-k8s-control-plane:1.8.1
-  # imageConsulDataplane: hashicorp/consul-dataplane:1.8.1
+  image: hashicorp/consul:1.21.4
+  imageK8S: hashicorp/consul-k8s-control-plane:1.8.1
+  imageConsulDataplane: hashicorp/consul-dataplane:1.8.1
   imagePullPolicy: IfNotPresent
   imagePullSecrets:
     - name: registry
@@ -76,7 +75,7 @@ client:
   enabled: false
 dns:
   enabled: true
-  # enableRedirection: true
+  enableRedirection: true
   coredns: {manage: true}
 ui:
   enabled: true
