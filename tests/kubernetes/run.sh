@@ -1,11 +1,12 @@
 #!/bin/bash
 # The Kubernetes suite, from a checkout to the verdict: images, a cluster, a real helm install, the claims.
 #
-# usage: tests/kubernetes/run.sh         as root; makes a single-node cluster and takes it away again
+# usage: tests/kubernetes/run.sh         as root; makes a two-node cluster and takes it away again
 #        KUBECONFIG=FILE LICTOR_REGISTRY=REGISTRY [LICTOR_TOOLS_IMAGE=IMAGE] tests/kubernetes/run.sh
 #                                        on a cluster that can pull REGISTRY/lictor:VERSION and so on
 #        LICTOR_KEEP=1                   leaves the cluster and what a failed step left in it
 #        LICTOR_PROFILE=dev              packs debug binaries
+#        LICTOR_STEPS='NAME...'          runs only these steps, on the cluster of KUBECONFIG; see suite/main.rs
 # Arguments are the test program's: drills.sh names another test.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -19,8 +20,10 @@ if [ -z "${KUBECONFIG:-}" ]; then
     "$here/cluster" down; rm -rf "$work"
   }
   trap finish EXIT
-  "$here/../../deploy/images.sh" "$work/images"
-  settings=$("$here/cluster" up); eval "$settings"
+  nice "$here/../../deploy/images.sh" "$work/images" & images=$!
+  settings=$("$here/cluster" up) || { wait $images; exit 1; }
+  eval "$settings"
+  wait $images
   "$here/cluster" load "$work"/images/*.tar
 fi
 cd "$here/../.."

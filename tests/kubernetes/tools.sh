@@ -20,6 +20,7 @@ for pair in containerd:containerd runc:runc /usr/lib/cni/bridge:containernetwork
   ip:iproute2 nsenter:util-linux; do
   command -v "${pair%:*}" >/dev/null || missing="$missing ${pair#*:}"
 done
+compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing="$missing postgresql"
 if [ -n "$missing" ]; then
   [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null ||
     { echo "tools.sh: these Debian packages are missing and only root can install them:$missing" >&2; exit 1; }

@@ -1,0 +1,37 @@
+#!/bin/bash
+# Builds the image localhost/lictor-test-programs:1, which has busybox, etcd and PostgreSQL from the host's packages.
+#
+# usage: programs-image.sh OUT.tar
+set -euo pipefail
+out=$1
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+root=$work/root
+mkdir -p "$root"/{bin,etc,tmp}
+
+# Copies files and their shared libraries to the same paths in the image.
+add() {
+  { printf '%s\n' "$@"; ldd "$@" | grep -o '[[:space:]]/[^ ]*' | tr -d '[:blank:]'; } | sort -u |
+    xargs cp --dereference --parents --no-clobber --target-directory "$root"
+}
+
+cp "$(command -v busybox)" "$root/bin/busybox"
+for applet in $(busybox --list); do [ "$applet" = busybox ] || ln -s busybox "$root/bin/$applet"; done
+etcd=$(command -v etcd)
+postgres=$(printf '%s\n' /usr/lib/postgresql/*/bin/initdb | sort -V | tail -n 1)
+postgres=${postgres%/bin/initdb}
+add "$etcd" "$postgres"/bin/{initdb,postgres,psql} "$postgres"/lib/{dict_snowball,plpgsql}.so
+mkdir -p "$root/usr/share/postgresql"
+tar -c -C /usr/share/postgresql --exclude=man --exclude=tsearch_data/* "${postgres##*/}" | tar -x -C "$root/usr/share/postgresql"
+cp --parents /usr/share/zoneinfo/UTC "$root"
+# initdb needs a name for its user ID.
+echo 'postgres:x:10001:10001::/tmp:/bin/sh' > "$root/etc/passwd"
+
+# The archive has the format of `docker save`. Writing it directly is several times faster than buildah.
+image=localhost/lictor-test-programs:1
+tar -c -f "$work/layer.tar" -C "$root" .
+jq -n --arg architecture "$(dpkg --print-architecture)" --arg path "PATH=/bin:${etcd%/*}:$postgres/bin" \
+  --arg layer "sha256:$(openssl dgst -sha256 -r "$work/layer.tar" | cut -d ' ' -f 1)" \
+  '{os: "linux", $architecture, config: {Env: [$path]}, rootfs: {type: "layers", diff_ids: [$layer]}}' > "$work/config.json"
+jq -n --arg image "$image" '[{Config: "config.json", RepoTags: [$image], Layers: ["layer.tar"]}]' > "$work/manifest.json"
+tar -c -f "$out" -C "$work" manifest.json config.json layer.tar
