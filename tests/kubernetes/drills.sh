@@ -7,6 +7,7 @@
 #                                                           a connection: 4000 for 2,000 new ones a second
 #        LICTOR_OLD_IMAGES=DIR                              what deploy/images.sh of commit 48c6b90 has written:
 #                                                           drill first-version upgrades from there
+#        LICTOR_PREVIOUS_IMAGES=DIR                         the same for commit 20595ecb and drill previous-version
 set -euo pipefail
 export LICTOR_DRILL_ROUNDS=${1:-20} LICTOR_DRILLS="${*:2}"
 exec "$(dirname "$0")/run.sh" --ignored --exact drills::rounds

@@ -15,6 +15,7 @@ mod faults;
 mod instances;
 mod releases;
 mod traffic;
+mod versions;
 
 use std::{collections::BTreeMap, env, time::Instant};
 
@@ -54,7 +55,7 @@ type Drill = fn(&mut Stage<'_>) -> Option<LossWindow>;
 
 /// Name, description and function of each drill. A drill injects one fault while calls run through
 /// the mesh.
-const DRILLS: [(&str, &str, Drill); 23] = [
+const DRILLS: [(&str, &str, Drill); 24] = [
     ("roots", "the mesh gets a new root, and every application is restarted", faults::roots),
     ("away", "no operator runs, and a pod is killed", faults::away),
     ("operator", "the operator that leads is killed", faults::operator),
@@ -77,7 +78,8 @@ const DRILLS: [(&str, &str, Drill); 23] = [
     ("reinstall", "helm uninstall, and helm install", releases::reinstall),
     ("namespace", "the namespace is deleted, and another mesh founded", releases::namespace),
     ("external", "the servers are outside of the cluster for a while", external::external),
-    ("first-version", "upgrade of the chart's first version, and back", releases::first_version),
+    ("first-version", "upgrade from the chart's first version", versions::first_version),
+    ("previous-version", "upgrade from the previous version", versions::previous_version),
 ];
 
 /// Names of the fault scenarios (drills) that the main suite runs. Together they take less than

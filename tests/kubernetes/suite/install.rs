@@ -5,14 +5,17 @@ use std::collections::BTreeSet;
 
 use crate::{
     chain, identity,
-    kubectl::{Cluster, DEMO, SYSTEM, eventually},
+    kubectl::{Cluster, DEMO, RESTRICTED_LABEL, SYSTEM, eventually},
     workloads,
 };
 
 /// Chart values for the suite: three servers, metrics, cluster DNS and opt-in catalog sync.
-const CHART_VALUES: &str = "server.replicas=3,global.metrics.enabled=true,\
+pub(crate) const CHART_VALUES: &str = "server.replicas=3,global.metrics.enabled=true,\
                       global.metrics.enableAgentMetrics=true,syncCatalog.enabled=true,\
                       syncCatalog.default=false,dns.coredns.manage=true";
+/// The CNI directories of each node of the test cluster.
+const CNI_BIN_DIR: &str = "/run/cni/bin";
+pub(crate) const CNI_NET_DIR: &str = "/run/cni/net.d";
 /// The objects that `helm uninstall` keeps according to `docs/kubernetes/uninstall.md`. Each entry
 /// is a prefix of a line that `list_cluster_objects` returns. Kubernetes creates the APIService for
 /// the CRDs.
@@ -37,22 +40,28 @@ pub(crate) struct Before {
 /// Creates the namespaces and the client pod, and records the cluster's state.
 pub(crate) fn prepare(cluster: &Cluster) -> Before {
     for namespace in [SYSTEM, DEMO] {
-        cluster.kubectl(&["create", "namespace", namespace]);
-        let label = "pod-security.kubernetes.io/enforce=restricted";
-        cluster.kubectl(&["label", "namespace", namespace, label]);
-        eventually("the namespace has its default objects", 30, || {
-            cluster.try_kubectl(&[
-                "-n",
-                namespace,
-                "get",
-                "serviceaccount/default",
-                "configmap/kube-root-ca.crt",
-            ])
-        });
+        create_restricted_namespace(cluster, namespace);
     }
     workloads::apply_client(cluster);
     let objects = list_cluster_objects(cluster).unwrap_or_else(|error| panic!("{error}"));
     Before { objects, corefile: read_corefile(cluster) }
+}
+
+/// Creates the namespaces and the client pod, unless an earlier run has created them.
+pub(crate) fn prepare_if_missing(cluster: &Cluster) {
+    for namespace in [SYSTEM, DEMO] {
+        if cluster.try_kubectl(&["get", "namespace", namespace]).is_err() {
+            create_restricted_namespace(cluster, namespace);
+        }
+    }
+    workloads::apply_client(cluster);
+}
+
+fn create_restricted_namespace(cluster: &Cluster, namespace: &str) {
+    cluster.kubectl(&["create", "namespace", namespace]);
+    cluster.kubectl(&["label", "namespace", namespace, RESTRICTED_LABEL]);
+    let defaults = ["-n", namespace, "get", "serviceaccount/default", "configmap/kube-root-ca.crt"];
+    eventually("the namespace has its default objects", 30, || cluster.try_kubectl(&defaults));
 }
 
 /// Lists the kind, namespace and name of all objects, except for transient ones.
@@ -124,11 +133,19 @@ pub(crate) fn helm_test(cluster: &Cluster) {
     run_helm(cluster, &["test", "lictor", "--timeout=90s"]);
 }
 
-/// Runs `helm upgrade` with a change that restarts every pod of the release.
+/// Runs `helm upgrade` with a change that restarts every pod of the release. The upgrade also
+/// enables the CNI plugin, which saves the later steps an upgrade of their own.
 pub(crate) fn upgrade(cluster: &Cluster) {
-    let change = "global.extraLabels.suite=upgraded";
+    let mut changes = "global.extraLabels.suite=upgraded".to_owned();
+    if cluster.is_test_cluster() {
+        // The release's namespace is `restricted`, which does not allow the plugin's volumes.
+        changes += &format!(
+            ",connectInject.cni.enabled=true,connectInject.cni.namespace=kube-system,\
+             connectInject.cni.cniBinDir={CNI_BIN_DIR},connectInject.cni.cniNetDir={CNI_NET_DIR}"
+        );
+    }
     let arguments = ["upgrade", "lictor", "charts/lictor", "--reset-then-reuse-values", "--set"];
-    run_helm(cluster, &[&arguments[..], &[change, "--wait", "--timeout=4m"]].concat());
+    run_helm(cluster, &[&arguments[..], &[changes.as_str(), "--wait", "--timeout=4m"]].concat());
 }
 
 /// Reinstalls while the old operator is still cleaning up. The cleanup must not affect the new

@@ -21,6 +21,26 @@ pub(crate) const EVIL: &str = "lictor-evil";
 pub(crate) const SHOP: &str = "lictor-shop";
 /// Namespace that enforces no Pod Security, because its pods need NET_ADMIN.
 pub(crate) const TRANSPARENT: &str = "lictor-transparent";
+/// Namespace outside the mesh, with the same Services and pods as [`MESH`].
+pub(crate) const PLAIN: &str = "lictor-plain";
+/// Transparent namespace whose Services must behave like those of [`PLAIN`].
+pub(crate) const MESH: &str = "lictor-mesh";
+/// Transparent namespace of etcd and PostgreSQL.
+pub(crate) const PROGRAMS: &str = "lictor-programs";
+/// Transparent namespace that enforces the Pod Security level `restricted`.
+pub(crate) const RESTRICTED: &str = "lictor-restricted";
+/// Transparent namespace whose pods keep calling each other during an upgrade.
+pub(crate) const UPGRADE: &str = "lictor-upgrade";
+const ALL_NAMESPACES: [&str; 10] =
+    [SYSTEM, DEMO, EVIL, SHOP, TRANSPARENT, PLAIN, MESH, PROGRAMS, RESTRICTED, UPGRADE];
+
+/// The namespace labels that give every pod a transparent proxy.
+pub(crate) const TRANSPARENT_LABELS: [&str; 2] =
+    ["lictor.dev/connect-inject=true", "lictor.dev/transparent-proxy=true"];
+/// The namespace label that enforces the Pod Security level `restricted`.
+pub(crate) const RESTRICTED_LABEL: &str = "pod-security.kubernetes.io/enforce=restricted";
+/// The Secret in [`DEMO`] that keeps the management token for later runs of single steps.
+const TOKEN_SECRET: &str = "suite-token";
 
 /// The cluster under test and its image sources.
 pub(crate) struct Cluster {
@@ -47,9 +67,16 @@ impl Cluster {
         Self {
             registry: text("LICTOR_REGISTRY", "localhost"),
             tools: text("LICTOR_TOOLS_IMAGE", "localhost/lictor-test-tools:1"),
-            keep: std::env::var_os("LICTOR_KEEP").is_some(),
+            keep: ["LICTOR_KEEP", "LICTOR_STEPS"]
+                .iter()
+                .any(|name| std::env::var_os(name).is_some()),
             token: OnceLock::new(),
         }
+    }
+
+    /// Returns whether `tests/kubernetes/cluster` has created the cluster.
+    pub(crate) fn is_test_cluster(&self) -> bool {
+        std::env::var_os("LICTOR_KUBE_DIR").is_some()
     }
 
     /// Runs `program` with `input` on stdin. Returns stdout on success, and all output on failure.
@@ -108,14 +135,54 @@ impl Cluster {
         self.kubectl(&["-n", DEMO, "exec", "client", "--", "sh", "-c", &line])
     }
 
+    /// Runs a shell command in the container `app` of a pod or workload.
+    pub(crate) fn exec(&self, namespace: &str, pod: &str, line: &str) -> Result<String, String> {
+        self.try_kubectl(&["-n", namespace, "exec", pod, "-c", "app", "--", "sh", "-c", line])
+    }
+
+    /// Asserts that `address`, given as `HOST:PORT`, refuses a client outside the mesh.
+    pub(crate) fn assert_refuses_plaintext(&self, address: &str) {
+        let response = self.client(&format!("timeout 10 wget -qO- http://{address}"));
+        assert!(response.contains("Connection refused"), "{address}: {response}");
+    }
+
+    /// Creates an empty namespace with `labels`, and waits until pods can start in it. Deletes a
+    /// namespace of that name first, so that a step can run again after a failure.
+    pub(crate) fn recreate_namespace(&self, name: &str, labels: &[&str]) {
+        self.kubectl(&["delete", "namespace", name, "--ignore-not-found", "--timeout=120s"]);
+        self.kubectl(&["create", "namespace", name]);
+        if !labels.is_empty() {
+            self.kubectl(&[&["label", "namespace", name], labels].concat());
+        }
+        eventually("the namespace has its default objects", 30, || {
+            self.try_kubectl(&[
+                "-n",
+                name,
+                "get",
+                "serviceaccount/default",
+                "configmap/lictor-roots",
+            ])
+        });
+    }
+
     /// Returns the management token. The first call bootstraps ACLs from a server's pod.
     pub(crate) fn token(&self) -> &str {
         self.token.get_or_init(|| {
-            let command = "exec lictor-server-1 -- /lictor acl bootstrap -format=json";
-            let command: Vec<&str> = ["-n", SYSTEM].into_iter().chain(command.split(' ')).collect();
-            let made: Value = serde_json::from_str(&self.kubectl(&command)).expect("a token");
-            made["SecretID"].as_str().expect("its secret").to_owned()
+            let field = "go-template={{.data.token | base64decode}}";
+            let saved = self.try_kubectl(&["-n", DEMO, "get", "secret", TOKEN_SECRET, "-o", field]);
+            saved.unwrap_or_else(|_| self.bootstrap_acls())
         })
+    }
+
+    fn bootstrap_acls(&self) -> String {
+        let command = "exec lictor-server-1 -- /lictor acl bootstrap -format=json";
+        let command: Vec<&str> = ["-n", SYSTEM].into_iter().chain(command.split(' ')).collect();
+        let made: Value = serde_json::from_str(&self.kubectl(&command)).expect("a token");
+        let token = made["SecretID"].as_str().expect("its secret");
+        let save = ["create", "secret", "generic", TOKEN_SECRET, "--from-file=token=/dev/stdin"];
+        let saved = self.run("kubectl", &[&["-n", DEMO], &save[..]].concat(), token);
+        saved.unwrap_or_else(|error| panic!("{error}"));
+        token.to_owned()
     }
 
     /// Waits for an Event about an object and returns its message.
@@ -153,7 +220,9 @@ impl Cluster {
                 let _: std::fmt::Result = writeln!(text, "{line}");
             }
         };
-        for namespace in [SYSTEM, DEMO, EVIL, SHOP, TRANSPARENT] {
+        let exists = |name: &&str| self.try_kubectl(&["get", "namespace", name]).is_ok();
+        let namespaces: Vec<&str> = ALL_NAMESPACES.into_iter().filter(exists).collect();
+        for &namespace in &namespaces {
             show(&["-n", namespace, "get", "pods,services", "-o", "wide"]);
             show(&["-n", namespace, "get", "events", "--sort-by=.lastTimestamp"]);
         }
@@ -166,7 +235,7 @@ impl Cluster {
         }
         let injected = "lictor.dev/connect-inject-status=injected";
         let sidecars = ["-c", "lictor-sidecar", "--max-log-requests=50", "--prefix", "--tail=5"];
-        for namespace in [DEMO, EVIL, SHOP, TRANSPARENT] {
+        for namespace in namespaces.into_iter().filter(|name| *name != SYSTEM) {
             show(&[&["-n", namespace, "logs", "-l", injected], &sidecars[..]].concat());
         }
         text
@@ -187,8 +256,8 @@ impl Drop for Cluster {
                 "",
             ));
             let quietly = ["--wait=false", "--ignore-not-found"];
-            let namespaces = ["delete", "namespace", SYSTEM, DEMO, EVIL, SHOP, TRANSPARENT];
-            drop(self.try_kubectl(&[&namespaces[..], &quietly[..]].concat()));
+            let delete = ["delete", "namespace"];
+            drop(self.try_kubectl(&[&delete[..], &ALL_NAMESPACES[..], &quietly[..]].concat()));
             let definitions = ["delete", "crd", "-l", "app.kubernetes.io/name=lictor"];
             drop(self.try_kubectl(&[&definitions[..], &quietly[..]].concat()));
         }

@@ -109,13 +109,13 @@ const PHASES: &[Phase] = &[
         dns::not_ready_leaves =>
             "a pod that is not ready leaves DNS and its callers within two seconds",
         identity::tokens => "pods need a token to write and cannot bootstrap ACLs",
+        workloads::replicas_share_the_load => "three replicas share the load",
     ]],
     &[
         sequence![
             upstreams::lead_to_each_service_of_a_pod =>
                 "each service of a pod has a container and intentions of its own",
             upstreams::may_be_prepared_queries => "an upstream may be a prepared query",
-            workloads::replicas_share_the_load => "three replicas share the load",
             workloads::bad_edit_changes_nothing =>
                 "an invalid upstream edit keeps the previous upstreams",
             workloads::sidecar_ends_last => "a terminating pod keeps its upstreams until it exits",

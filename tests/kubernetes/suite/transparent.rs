@@ -42,8 +42,7 @@ fn kubectl(cluster: &Cluster, arguments: &[&str]) -> String {
 
 /// Runs a shell command in the pod `reader`.
 fn run_in_reader_pod(cluster: &Cluster, line: &str) -> Result<String, String> {
-    let exec = ["-n", TRANSPARENT, "exec", "reader", "-c", "app", "--", "sh", "-c", line];
-    cluster.try_kubectl(&exec)
+    cluster.exec(TRANSPARENT, "reader", line)
 }
 
 /// With an intention, the pod `reader` reaches the service `library` under each of its names, and

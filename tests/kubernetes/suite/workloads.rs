@@ -34,7 +34,7 @@ spec:
       imagePullPolicy: IfNotPresent
       command: [sh, -c, {line:?}]
       ports: [{{name: http, containerPort: 8080}}]
-      readinessProbe: {{exec: {{command: [sh, -c, {probe:?}]}}, periodSeconds: 1, failureThreshold: 1}}
+      readinessProbe: {{exec: {{command: [sh, -c, {probe:?}]}}, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 1}}
       volumeMounts: [{{name: tmp, mountPath: /tmp}}]
       securityContext: {{allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {{drop: [ALL]}}}}
 "#,
@@ -126,7 +126,7 @@ pub(crate) fn apply_caller(cluster: &Cluster) {
 
 /// Runs a shell command in the caller's pod.
 pub(crate) fn in_caller(cluster: &Cluster, line: &str) -> Result<String, String> {
-    cluster.try_kubectl(&["-n", DEMO, "exec", "caller", "-c", "app", "--", "sh", "-c", line])
+    cluster.exec(DEMO, "caller", line)
 }
 
 /// With three replicas of a service, DNS lists all three pods and calls reach each pod. This step

@@ -1,57 +1,25 @@
 //! Scenarios that upgrade, uninstall and reinstall the Helm release under load. Running
 //! applications, data and intentions must survive.
 
-use std::{env, time::Duration};
+use std::time::Duration;
 
 use super::{
-    CHAIN, LossWindow, Stage,
+    LossWindow, Stage,
     callers::now,
-    complete,
     faults::{all_have_other_certificates, certificates, node},
-    restart,
-    traffic::Traffic,
 };
 use crate::{
-    chain, docs, install,
-    kubectl::{Cluster, DEMO, SYSTEM, eventually},
+    docs, install,
+    kubectl::{Cluster, RESTRICTED_LABEL, SYSTEM, eventually},
 };
 
 /// How long traffic keeps running while the Helm release is uninstalled.
 pub(super) const AWAY: Duration = Duration::from_secs(10);
-/// The Git commit of the oldest chart version that the upgrade test installs. It is the last commit
-/// with the original layout of `values.yaml`.
-const OLDEST_CHART_COMMIT: &str = "48c6b90";
-/// A preStop hook that delays an application's exit by three seconds. Applications need it with the
-/// oldest supported sidecar version. That version forwards client data without checking that the
-/// application still listens, so it loses calls to terminating pods.
-const PRE_STOP_HOOK: &str = "lifecycle: {preStop: {sleep: {seconds: 3}}}";
-/// Shell script that loads the images of `OLDEST_CHART_COMMIT` as `localhost/old/NAME`, because the
-/// current images may have the same tag.
-const LOAD_OLD_IMAGES_SCRIPT: &str = r#"
-images="ctr -a $LICTOR_KUBE_DIR/run/containerd.sock -n k8s.io images"
-rename() {
-  for name in lictor lictor-sidecar lictor-operator; do
-    $images tag --force "$1$name:0.1.0" "$2$name:0.1.0" || :
-  done
-}
-rename localhost/ localhost/today/
-tests/kubernetes/cluster load "$LICTOR_OLD_IMAGES"/*.tar
-rename localhost/ localhost/old/
-rename localhost/today/ localhost/"#;
 
-fn run_helm(cluster: &Cluster, arguments: &[&str]) {
+pub(super) fn run_helm(cluster: &Cluster, arguments: &[&str]) {
     let wait = ["-n", SYSTEM, "--wait", "--timeout=5m"];
     let done = cluster.run("helm", &[arguments, &wait[..]].concat(), "");
     done.unwrap_or_else(|error| panic!("{error}"));
-}
-
-/// Upgrades the installed release to this version.
-fn upgrade_to_current_chart(cluster: &Cluster) {
-    let values = format!(
-        "global.imageRegistry={},dns.coredns.manage=true,server.replicas=3",
-        cluster.registry
-    );
-    run_helm(cluster, &["upgrade", "lictor", "charts/lictor", "--set", &values]);
 }
 
 fn run_in_server_pod(cluster: &Cluster, command: &[&str]) -> Result<String, String> {
@@ -127,8 +95,7 @@ pub(super) fn namespace(stage: &mut Stage<'_>) -> Option<LossWindow> {
     recycle_released_volumes(cluster);
     let from = now();
     cluster.kubectl(&["create", "namespace", SYSTEM]);
-    let label = "pod-security.kubernetes.io/enforce=restricted";
-    cluster.kubectl(&["label", "namespace", SYSTEM, label]);
+    cluster.kubectl(&["label", "namespace", SYSTEM, RESTRICTED_LABEL]);
     install::install(cluster);
     // The new roots arrive through a mounted ConfigMap, which kubelet refreshes every 60 to 90
     // seconds.
@@ -143,7 +110,7 @@ pub(super) fn namespace(stage: &mut Stage<'_>) -> Option<LossWindow> {
 
 /// Empties and frees the volumes of deleted PersistentVolumeClaims, because the cluster that
 /// `run.sh` creates has no volume provisioner.
-fn recycle_released_volumes(cluster: &Cluster) {
+pub(super) fn recycle_released_volumes(cluster: &Cluster) {
     let Some(node) = node() else { return };
     let released = "jsonpath={.items[?(@.status.phase==\"Released\")].metadata.name}";
     for volume in cluster.kubectl(&["get", "pv", "-o", released]).split_whitespace() {
@@ -154,48 +121,4 @@ fn recycle_released_volumes(cluster: &Cluster) {
         let free = r#"[{"op": "remove", "path": "/spec/claimRef"}]"#;
         cluster.kubectl(&["patch", "pv", volume, "--type=json", "-p", free]);
     }
-}
-
-/// Upgrades from the chart's first version and rolls back. Old sidecars must work with new servers,
-/// and new sidecars must work with old servers.
-pub(super) fn first_version(stage: &mut Stage<'_>) -> Option<LossWindow> {
-    if env::var_os("LICTOR_OLD_IMAGES").is_none() || node().is_none() {
-        println!("    skipped: this drill needs LICTOR_OLD_IMAGES and the cluster of run.sh");
-        return None;
-    }
-    let cluster = stage.cluster;
-    let shell = |script: &str| {
-        let done = cluster.run("bash", &["-euo", "pipefail", "-c", script], "");
-        done.unwrap_or_else(|error| panic!("{error}"))
-    };
-    uninstall(cluster);
-    cluster.kubectl(&["-n", SYSTEM, "delete", "pvc", "--all"]);
-    cluster.kubectl(&["delete", "crd", "-l", "app.kubernetes.io/name=lictor"]);
-    recycle_released_volumes(cluster);
-    shell(LOAD_OLD_IMAGES_SCRIPT);
-    let folder = tempfile::tempdir().expect("a temporary directory can be created");
-    let folder = folder.path().display();
-    shell(&format!("git archive {OLDEST_CHART_COMMIT} charts/lictor | tar -x -C {folder}"));
-    let values = "global.image.registry=localhost/old,dns.coredns.manage=true,server.replicas=3";
-    run_helm(cluster, &["install", "lictor", &format!("{folder}/charts/lictor"), "--set", values]);
-
-    stage.traffic.end();
-    let probe = "readinessProbe:";
-    let with_hook = format!("{PRE_STOP_HOOK}\n          {probe}");
-    let example = cluster.apply(&chain::manifests(cluster).replace(probe, &with_hook));
-    example.unwrap_or_else(|error| panic!("{error}"));
-    restart(cluster, DEMO, &CHAIN);
-    stage.traffic = Traffic::start(cluster);
-    let value = store(cluster);
-    upgrade_to_current_chart(cluster);
-    holds(cluster, &value);
-    restart(cluster, DEMO, &CHAIN[..2]);
-    complete(cluster);
-    run_helm(cluster, &["rollback", "lictor", "1"]);
-    holds(cluster, &value);
-    stage.traffic.go_on(AWAY);
-    upgrade_to_current_chart(cluster);
-    holds(cluster, &value);
-    restart(cluster, DEMO, &CHAIN);
-    None
 }
