@@ -43,11 +43,11 @@ def heartbeats():
         time.sleep(10)
 
 
-def pod(n):
+def pod(n, app="scale"):
     request("POST", f"/api/v1/namespaces/{SPACE}/pods", {
         "metadata": {
             "name": f"scale-{n}",
-            "labels": {"app": "scale", "lictor.dev/connect-inject-status": "injected"},
+            "labels": {"app": app, "lictor.dev/connect-inject-status": "injected"},
             "annotations": {"lictor.dev/service-tags": "$POD_NAME"},
         },
         "spec": {
@@ -168,10 +168,15 @@ def clean_up():
     until("the namespace is gone", 300, lambda: not json.loads(request("GET", spaces))["items"])
 
 
-signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
-replicas = json.loads(request("GET", OPERATOR))["spec"]["replicas"]
-try:
-    measure()
-finally:
-    scale(replicas)
-    clean_up()
+def run(measurement):
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
+    replicas = json.loads(request("GET", OPERATOR))["spec"]["replicas"]
+    try:
+        measurement()
+    finally:
+        scale(replicas)
+        clean_up()
+
+
+if __name__ == "__main__":
+    run(measure)

@@ -3,9 +3,11 @@
 #
 # usage: tests/kubernetes/scale.sh [PODS]      1000 by default; on the cluster of KUBECONFIG, with lictor installed
 #                                              in namespace lictor as docs/kubernetes/install.md says
+#        tests/kubernetes/scale.sh PODS SERVICES   spreads the pods over Services and measures routes instead
 #
 # Prints how long a new leader takes for them and in how many transactions, the operator's memory, and how soon a
-# pod that is not ready any more is out of DNS. Ends within 15 minutes and removes what it has made.
+# pod that is not ready any more is out of DNS. With SERVICES, prints how soon a real sidecar uses a changed
+# EndpointSlice, and the memory of the operator and of two sidecars. Ends within 15 minutes and removes what it has made.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d)
@@ -23,4 +25,5 @@ port() {
 kubectl proxy --port=0 > "$work/api" 2>&1 &
 kubectl -n lictor port-forward pod/lictor-server-0 :8600 > "$work/dns" 2>&1 &
 api=$(port "$work/api"); dns=$(port "$work/dns")
-timeout -k 60 900 python3 -B "$here/scale.py" "$api" "$dns" "${1:-1000}"
+program=scale.py; [ $# -lt 2 ] || program=scale_routes.py
+timeout -k 60 900 python3 -B "$here/$program" "$api" "$dns" "${1:-1000}" "${@:2}"
