@@ -162,6 +162,10 @@ fn rejects_invalid_server_settings() {
     let helm = helm();
     for (setting, says) in [
         ("--set=server.enabled=false", "there are no servers"),
+        (
+            "--set=server.enabled=false,global.acls.storeBootstrapToken=true",
+            "storeBootstrapToken needs servers in this cluster",
+        ),
         ("--set=externalServers.enabled=true", "turn off one of them"),
         (
             "--set=server.enabled=false,externalServers.enabled=true,externalServers.hosts={a}",

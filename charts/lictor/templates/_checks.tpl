@@ -110,6 +110,8 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- end }}
 {{- if $inCluster }}
 {{- include "lictor.checkInClusterServers" . }}
+{{- else if .Values.global.acls.storeBootstrapToken }}
+{{- include "lictor.reject" (list . "global.acls.storeBootstrapToken needs servers in this cluster: remove the value, and run `lictor acl bootstrap` on an external server") }}
 {{- end }}
 {{- end }}
 
