@@ -275,7 +275,9 @@ impl Inbound {
             now.as_ref().is_some_and(|now| Arc::ptr_eq(now, &client.identity))
         };
         match frame {
-            Some(Ok(Frame::Open(Stream::Reusable, port))) if is_current && client.peer.is_valid() => {
+            Some(Ok(Frame::Open(Stream::Reusable, port)))
+                if is_current && client.peer.is_valid() =>
+            {
                 client.port = port.number();
                 client.slot =
                     client.slot.take().or_else(|| self.slots.try_take_connection_slot(from));

@@ -15,6 +15,7 @@
 mod app;
 
 // Layer: inbound and outbound proxying, hot restart, and Kubernetes support.
+pub mod cni;
 pub mod handover;
 mod inbound;
 mod outbound;
@@ -56,5 +57,5 @@ pub use net::{ports::raise_file_limit, redirect};
 pub use pod::{annotations, token};
 pub use policy::Policy;
 pub use protocol::frame;
-pub use target::{Bind, Ejection, Endpoint, Target};
+pub use target::{Bind, Ejection, Endpoint, PodEndpoint, ServicePort, Target};
 pub use tls::material::{CertificateError, Leaf, LeafSummary, Roots};

@@ -119,7 +119,8 @@ impl Outbound {
             }
             Destination::UnknownPort(to) => {
                 record.dst_addr = Some(to);
-                let reason = format_args!("the Service at {} has no TCP port {}", to.ip(), to.port());
+                let reason =
+                    format_args!("the Service at {} has no TCP port {}", to.ip(), to.port());
                 return Outcome::because(Class::NoEndpoints, reason);
             }
             in_mesh => in_mesh,

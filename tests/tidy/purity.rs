@@ -18,7 +18,14 @@ const DETERMINISTIC_MODULES: [(&str, &[&str]); 11] = [
     ("agent/transport/src", &["dial/guard"]),
     (
         "sidecar/src",
-        &["control/snapshot", "outbound/destination", "policy", "protocol/frame", "target", "upstream/cluster"],
+        &[
+            "control/snapshot",
+            "outbound/destination",
+            "policy",
+            "protocol/frame",
+            "target",
+            "upstream/cluster",
+        ],
     ),
     (
         "operator/src",

@@ -6,8 +6,8 @@ use lictor_api::mesh::v1;
 use lictor_core::state::{catalog::revoked::RevokedPods, changed_keys};
 
 use crate::proxy::{
-    Cluster, Endpoint, ExposedPath, InboundListener, ListenAddress, OutboundListener, Policy,
-    Pod, PodEndpoint, ProxyConfig, Revocations, RouteMatch, ServicePort, TransparentListener,
+    Cluster, Endpoint, ExposedPath, InboundListener, ListenAddress, OutboundListener, Pod,
+    PodEndpoint, Policy, ProxyConfig, Revocations, RouteMatch, ServicePort, TransparentListener,
     TransparentRoute, TrustBundle,
 };
 

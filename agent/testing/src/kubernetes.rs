@@ -54,6 +54,10 @@ impl Service<Request<Body>> for ApiServer {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         Box::pin(async move {
             let body = request.into_body().collect().await.unwrap().to_bytes();
+            // Only reads and watches have no body. They stay unanswered.
+            if body.is_empty() {
+                return std::future::pending().await;
+            }
             let mut object: Value = serde_json::from_slice(&body).unwrap();
             if let Some(token) = object["spec"]["token"].as_str() {
                 object["status"] = token_review_status(token);

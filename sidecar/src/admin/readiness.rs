@@ -107,7 +107,12 @@ impl Handle {
         let missing = || self.proxies().find_map(|proxy| proxy.unmet_condition());
         let closed = || {
             let listeners = self.0.listeners.borrow();
-            listeners.redirected.iter().chain(&listeners.plaintext).find_map(|bound| bound.as_ref().err()).cloned()
+            listeners
+                .redirected
+                .iter()
+                .chain(&listeners.plaintext)
+                .find_map(|bound| bound.as_ref().err())
+                .cloned()
         };
         refused.or_else(missing).or_else(closed)
     }

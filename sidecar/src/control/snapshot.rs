@@ -162,7 +162,8 @@ fn parse_target(
         }
     }
     let invalid = || InvalidConfigItem::ServicePort { id: upstream.id.clone() };
-    let service_port = upstream.service_port.map(|wire| parse_service_port(&wire).ok_or_else(invalid));
+    let service_port =
+        upstream.service_port.map(|wire| parse_service_port(&wire).ok_or_else(invalid));
     let mut ejection = upstream.passive_health_check.map(parse_ejection).unwrap_or_default();
     if upstream.pod_addresses {
         // The application chooses the pod, so there is no load balancing to eject it from.

@@ -178,8 +178,7 @@ impl Application {
     }
 
     fn with_breaker<T>(&self, port: u16, apply: impl FnOnce(&mut AppCircuitBreaker) -> T) -> T {
-        let mut breakers =
-            self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
         if breakers.len() >= MAX_CIRCUIT_BREAKERS && !breakers.contains_key(&port) {
             breakers.clear();
         }
@@ -263,7 +262,9 @@ mod tests {
     fn tried(proxy: &v1::Proxy, port: Option<u16>) -> String {
         let Ok(plan) = plan(proxy, None, port) else { return "refused".to_owned() };
         let describe = |address: Address| match address {
-            Address::Loopback { source } => format!("{} from {source}", address.describe(plan.port)),
+            Address::Loopback { source } => {
+                format!("{} from {source}", address.describe(plan.port))
+            }
             _ => address.describe(plan.port),
         };
         [plan.first].into_iter().chain(plan.second).map(describe).collect::<Vec<_>>().join(", ")

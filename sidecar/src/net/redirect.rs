@@ -18,7 +18,7 @@ use std::{
     os::fd::AsRawFd as _,
 };
 
-use lictor_api::network::Network;
+use lictor_api::{contract::RULES_CHECK_ADDRESS, network::Network};
 use netlink_bindings::{
     builtin::Nlmsghdr,
     consts::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REQUEST},
@@ -149,6 +149,14 @@ impl Rules {
     /// family.
     fn redirect_outbound(&self, batch: &mut NetlinkBatch, loopbacks: &[IpAddr]) {
         batch.add_chain(OUTGOING_CHAIN, c"nat", libc::NF_INET_LOCAL_OUT, libc::NF_IP_PRI_NAT_DST);
+        if self.plaintext_port.is_some() {
+            // This rule lets `cni::verify` detect the rules of a pod without privileges.
+            let (address, port) = (*RULES_CHECK_ADDRESS.ip(), RULES_CHECK_ADDRESS.port());
+            let is_udp = match_meta(MetaKeys::L4Proto, CmpOps::Eq, &[libc::IPPROTO_UDP as u8]);
+            let to_loopback = dnat((Ipv4Addr::LOCALHOST, port).into());
+            let parts = [is_udp, match_network(address.into(), 32), match_port(port), to_loopback];
+            batch.add_rule(OUTGOING_CHAIN, &parts);
+        }
         for user in &self.excluded_users {
             let is_of_user = match_meta(MetaKeys::Skuid, CmpOps::Eq, &user.to_ne_bytes());
             batch.add_rule(OUTGOING_CHAIN, &[is_of_user, accept_verdict()]);

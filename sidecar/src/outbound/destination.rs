@@ -53,7 +53,11 @@ impl EndpointChooser {
         }
         let drawn = endpoint_at(target, service, rng.random_range(0..count));
         let Some(timeout) = service.affinity else {
-            return if matches!(drawn, Destination::Plaintext(_)) { drawn } else { Destination::Any };
+            return if matches!(drawn, Destination::Plaintext(_)) {
+                drawn
+            } else {
+                Destination::Any
+            };
         };
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = last.filter(|(endpoint, at)| {
@@ -91,8 +95,10 @@ mod tests {
 
     fn service(pods: u8, plaintext: &[SocketAddr], affinity: Option<Duration>) -> Target {
         let id = SpiffeId::service("td.consul", "dc1", "web");
-        let pods = (1..=pods).map(|last| Endpoint::new(format!("10.0.0.{last}"), 20000, id.clone()));
-        let port = ServicePort { plaintext_endpoints: plaintext.into(), affinity, ..<_>::default() };
+        let pods =
+            (1..=pods).map(|last| Endpoint::new(format!("10.0.0.{last}"), 20000, id.clone()));
+        let port =
+            ServicePort { plaintext_endpoints: plaintext.into(), affinity, ..<_>::default() };
         Target { service_port: Some(port), ..Target::new("web".to_owned(), None, pods.collect()) }
     }
 

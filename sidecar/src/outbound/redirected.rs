@@ -83,7 +83,8 @@ impl Redirected {
     fn route(&self, to: Option<SocketAddr>, now: Instant) -> (Arc<Outbound>, Destination) {
         let routes = self.routes.borrow();
         let outside = (&self.original, to.map_or(Destination::NotRedirected, Destination::Outside));
-        let (upstream, destination) = to.and_then(|to| routes.table.find(to, now)).unwrap_or(outside);
+        let (upstream, destination) =
+            to.and_then(|to| routes.table.find(to, now)).unwrap_or(outside);
         (Arc::clone(upstream), destination)
     }
 }

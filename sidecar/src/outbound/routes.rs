@@ -85,9 +85,10 @@ impl RoutingTable {
     /// Adds routes for a removed upstream. They apply only during the upstream's grace period.
     pub(super) fn add_vacant(&mut self, target: &Target, upstream: &Arc<Outbound>) {
         let virtual_ips = target.virtual_addresses.iter().map(|address| (*address, ANY_PORT));
-        let ports = target.service_port.iter().flat_map(|service| {
-            service.addresses.iter().map(|address| (*address, service.port))
-        });
+        let ports = target
+            .service_port
+            .iter()
+            .flat_map(|service| service.addresses.iter().map(|address| (*address, service.port)));
         for key in virtual_ips.chain(ports) {
             self.insert(key, RouteKind::Vacant, upstream);
         }
@@ -109,7 +110,11 @@ impl RoutingTable {
 
     /// Returns the upstream and destination for a connection to `to` that arrives at `now`, or
     /// `None` if the address is outside the mesh.
-    pub(super) fn find(&self, to: SocketAddr, now: Instant) -> Option<(&Arc<Outbound>, Destination)> {
+    pub(super) fn find(
+        &self,
+        to: SocketAddr,
+        now: Instant,
+    ) -> Option<(&Arc<Outbound>, Destination)> {
         let matching = [to.port(), ANY_PORT].map(|port| self.0.get(&(to.ip(), port)));
         let route = matching.into_iter().flatten().min_by_key(|route| route.kind)?;
         let upstream = route.upstream.as_ref()?;

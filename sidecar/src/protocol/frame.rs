@@ -190,7 +190,9 @@ mod tests {
             assert_eq!(decode(&bytes), Ok(Decoded::Frame(frame)));
         }
         let unknown = Ok(Decoded::Frame(Frame::Open(Stream::Other, TargetPort::Default)));
-        for without_port in [&[1, 1, 0, 1, 3, 0x1f, 0x90][..], &[1, 1, 0, 3, 2, 0, 0], &[1, 1, 0, 1, 9]] {
+        for without_port in
+            [&[1, 1, 0, 1, 3, 0x1f, 0x90][..], &[1, 1, 0, 3, 2, 0, 0], &[1, 1, 0, 1, 9]]
+        {
             assert_eq!(decode(without_port), unknown);
         }
     }

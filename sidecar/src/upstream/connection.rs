@@ -105,9 +105,8 @@ pub(crate) async fn connect(
     let permit = timeout(limit, instance.handshakes.wait()).await;
     let _permit = permit.map_err(|_| Error::TimedOut(limit))?;
     let offers = !instance.refuses_alpn.load(Relaxed);
-    let dial = |expected, offers| {
-        dial_and_handshake(dns, identity, &instance, expected, timeouts, offers)
-    };
+    let dial =
+        |expected, offers| dial_and_handshake(dns, identity, &instance, expected, timeouts, offers);
     let former_id = instance.pod.as_ref().and_then(|pod| pod.former_id.as_deref());
     let (expected, offers) = match (dial(&instance.spiffe_id, offers).await, former_id) {
         // COMPAT: other proxies may reject a handshake that offers only an unknown ALPN protocol.

@@ -60,7 +60,8 @@ impl Pods {
     async fn start(machines: &TestNamespaces) -> Self {
         let IpFamilyAddresses { here, there, .. } = machines.families[0];
         let default_port = serve(listen(Ipv4Addr::UNSPECIFIED.into()), "default");
-        let pair = SidecarPair::start_with_app("caller", "db", (LOOPBACK, default_port).into()).await;
+        let pair =
+            SidecarPair::start_with_app("caller", "db", (LOOPBACK, default_port).into()).await;
         let pods = Self {
             relay: TcpRelay::with_listener(machines.run_remotely(|| listen(there)), pair.public),
             pair,
@@ -135,7 +136,8 @@ async fn service_ports_reach_their_target_ports_from_the_pod_address() {
     }
     assert_eq!(call((CLUSTER_IP, 83)).await, None, "the Service has no such port");
     assert_eq!(call((CLUSTER_IP, 1)).await, None, "the target port is the sidecar's");
-    let refused = || async { pods.pair.closed_connection_count("inbound", "dial_failed").await > 0.0 };
+    let refused =
+        || async { pods.pair.closed_connection_count("inbound", "dial_failed").await > 0.0 };
     eventually("the destination counts the refusal", refused).await;
 
     pods.pair.server.mesh.set_intentions("db", false, &[]);
@@ -183,7 +185,10 @@ async fn older_sidecar_never_gets_a_connection_for_another_port() {
     let machines = TestNamespaces::new();
     let pods = Pods::start(&machines).await;
     let IpFamilyAddresses { here, there, .. } = machines.families[0];
-    let older = start_sidecar_without_reuse(pods.pair.server.mesh.ca.leaf(&[pods.pair.server.mesh.ca.id("db").to_string()])).await;
+    let older = start_sidecar_without_reuse(
+        pods.pair.server.mesh.ca.leaf(&[pods.pair.server.mesh.ca.id("db").to_string()]),
+    )
+    .await;
     let older = TcpRelay::with_listener(machines.run_remotely(|| listen(there)), older);
     let open_port = serve(machines.run_remotely(|| listen(there)), "open");
     pods.add_service_port(82, pods.endpoint(older.address, 1));
@@ -201,7 +206,9 @@ async fn permissive_mode_opens_and_closes_the_pods_ports() {
     let (pods, here) = (Pods::start(&machines).await, machines.families[0].here);
     let (excluded_users, open_ports) = (vec![ROOT_UID], vec![20000]);
     let plaintext_port = Some(PLAINTEXT_PORT);
-    Rules { port: 15001, excluded_users, open_ports, plaintext_port, ..<_>::default() }.apply().unwrap();
+    Rules { port: 15001, excluded_users, open_ports, plaintext_port, ..<_>::default() }
+        .apply()
+        .unwrap();
     let connect = |port| machines.run_remotely(|| connect_as(ROOT_UID, (here, port).into()));
     let call = |port| exchange_on_connection(async move { connect(port) }, b"hi");
     let is_refused =
@@ -226,7 +233,10 @@ async fn permissive_mode_opens_and_closes_the_pods_ports() {
     open.read_exact(&mut [0; 7]).await.unwrap();
 
     set_permissive(false);
-    let ended = exchange_on_connection(async { open.read_to_end(&mut Vec::new()).await.map(|_| open) }, b"");
+    let ended = exchange_on_connection(
+        async { open.read_to_end(&mut Vec::new()).await.map(|_| open) },
+        b"",
+    );
     assert_eq!(ended.await.unwrap_err().kind(), ErrorKind::ConnectionReset);
     eventually("the port is closed again", || async { is_refused() }).await;
 }

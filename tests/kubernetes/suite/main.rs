@@ -26,6 +26,7 @@ mod install;
 mod intentions;
 mod kubectl;
 mod metrics;
+mod migration;
 mod operator;
 mod programs;
 mod resources;
@@ -89,6 +90,9 @@ const PHASES: &[Phase] = &[
             admission::unknown_annotations_are_named =>
                 "an annotation without effect causes a warning",
             resources::refusals_say_why => "invalid custom resources are rejected with a reason",
+            resources::misplaced_objects_are_reported =>
+                "mesh-wide resources in the wrong namespace cause a warning",
+            intentions::bypass_is_reported => "open ports and calls past the mesh are reported",
         ],
         sequence![
             admission::labeled_namespace_injects =>
@@ -109,6 +113,8 @@ const PHASES: &[Phase] = &[
         dns::not_ready_leaves =>
             "a pod that is not ready leaves DNS and its callers within two seconds",
         identity::tokens => "pods need a token to write and cannot bootstrap ACLs",
+        servers::service_accounts_log_in => "a ServiceAccount token is exchanged for an ACL token",
+        servers::roots_are_restored => "a deleted roots ConfigMap is restored within seconds",
         workloads::replicas_share_the_load => "three replicas share the load",
     ]],
     &[
@@ -171,6 +177,8 @@ const PHASES: &[Phase] = &[
         ],
     ],
     &[sequence![
+        servers::scale_down_keeps_leader => "lowering server.replicas keeps a leader",
+        migration::adopts_crds => "moving from Consul adopts its CRDs, and intentions hold",
         operator::deleted_keys_are_back => "deleted server keys are recreated",
         chain::goes_on_without_servers => "sidecars keep serving without the servers",
         drills::essential => "no call fails during kills, restarts and CA rotation",

@@ -80,9 +80,10 @@ pub(super) fn compile(
             for backend in select(backends(service, port, is_ipv6), caller, is_node_local) {
                 match mesh_endpoint(backend, issuer) {
                     Some(endpoint) => route.endpoints.push(endpoint),
-                    None => {
-                        route.matches.plaintext_endpoints.push((backend.0.address, backend.1).into())
-                    }
+                    None => route
+                        .matches
+                        .plaintext_endpoints
+                        .push((backend.0.address, backend.1).into()),
                 }
             }
             routes.push(route);

@@ -211,7 +211,8 @@ impl TransparentListener {
         let mut allowed = stored.mesh_services.iter().filter(|name| self.may_connect_to(name));
         let Some(first) = allowed.next() else { return Vec::new() };
         // Logs, metrics and limits use the name of a mesh service. Prefer the Service's own name.
-        let own = allowed.find(|name| name.as_str().eq_ignore_ascii_case(&stored.route.mesh_service));
+        let own =
+            allowed.find(|name| name.as_str().eq_ignore_ascii_case(&stored.route.mesh_service));
         let name = own.unwrap_or(first).as_str();
         let issuer = Issuer { trust_domain: &self.trust_domain, datacenter: &self.datacenter };
         let route = |mut port: service_route::PortRoute| {
@@ -219,7 +220,11 @@ impl TransparentListener {
                 port.matches.plaintext_endpoints.clear();
             }
             let cluster = self.cluster(name, port.endpoints);
-            TransparentRoute { id: port.id, matches: RouteMatch::ServicePort(port.matches), cluster }
+            TransparentRoute {
+                id: port.id,
+                matches: RouteMatch::ServicePort(port.matches),
+                cluster,
+            }
         };
         service_route::compile(&stored.route, location, issuer).into_iter().map(route).collect()
     }

@@ -133,7 +133,8 @@ fn port_of_a_second_service_uses_that_services_proxy() {
     let targets = [("admin", 9090), ("debug", 6060)];
     let slices = vec![slice("api-1", &targets, vec![pod])];
     let service = ServiceRoute { ports: ports(&targets), slices, ..api(Vec::new()) };
-    let expected = ["10.96.0.1:9090 -> api-admin@10.1.0.1:9090", "10.96.0.1:6060 -> api@10.1.0.1:6060"];
+    let expected =
+        ["10.96.0.1:9090 -> api-admin@10.1.0.1:9090", "10.96.0.1:6060 -> api@10.1.0.1:6060"];
     assert_eq!(routes_of(service), expected);
 }
 
@@ -178,8 +179,10 @@ fn node_local_policy_applies_to_cluster_ips_only() {
         external_ips: vec![[192, 0, 2, 1].into()],
         ..api(vec![endpoint(1, "api"), remote])
     };
-    let expected =
-        ["10.96.0.1:80 -> api@10.1.0.1:8080", "192.0.2.1:80 -> api@10.1.0.1:8080 api@10.1.0.2:8080"];
+    let expected = [
+        "10.96.0.1:80 -> api@10.1.0.1:8080",
+        "192.0.2.1:80 -> api@10.1.0.1:8080 api@10.1.0.2:8080",
+    ];
     assert_eq!(routes_of(service), expected);
 }
 

@@ -27,7 +27,11 @@ fn transparent_web_proxy() -> NodeService {
     web
 }
 
-pub(super) fn intention_command(source: &str, destination: &str, action: IntentionAction) -> Command {
+pub(super) fn intention_command(
+    source: &str,
+    destination: &str,
+    action: IntentionAction,
+) -> Command {
     let (name, action) = (source.to_owned(), Some(action));
     let source = SourceIntention { name, action, ..SourceIntention::default() };
     let destination = destination.to_owned();
@@ -58,7 +62,10 @@ pub(super) fn compile_with_topics(
 }
 
 /// Applies a command and returns the parts of the state whose watchers would be woken.
-pub(super) fn apply_command_and_list_changed_topics(state: &mut State, command: Command) -> Vec<Topic> {
+pub(super) fn apply_command_and_list_changed_topics(
+    state: &mut State,
+    command: Command,
+) -> Vec<Topic> {
     let (index, touched) = (state.index + 1, &mut ChangedTopics::default());
     fsm::apply(state, index, command, touched);
     touched.topics().cloned().collect()
