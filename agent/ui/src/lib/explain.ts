@@ -3,6 +3,7 @@
 
 import { byVerdict, type Finding } from './findings';
 import { plural, word } from './format';
+import { isPod, withoutIdentityOnly } from './instance';
 import { ANY, fold, sentence, type Decision } from './mesh';
 import type { Instance, Roots, Upstream } from './types';
 import type { UnappliedEntry } from './unapplied';
@@ -29,7 +30,9 @@ export const isPassing = (one: Instance) => one.Checks.every((check) => check.St
 export const isHealthy = (one: Instance) => one.Checks.every((check) => check.Status !== 'critical');
 
 export function explain(facts: Facts): Finding[] {
-  const { source, destination, callers, endpoints, instances, decision } = facts;
+  const { source, destination, callers, instances, decision } = facts;
+  const endpoints = facts.endpoints && withoutIdentityOnly(facts.endpoints);
+  const hasOnlyIdentityOnlyPods = !!facts.endpoints?.length && !endpoints?.length;
   const steps: Finding[] = [];
   const add = (verdict: Finding['verdict'], subject: string, text: string, mend = '') => {
     steps.push({ verdict, subject, text, mend });
@@ -42,11 +45,17 @@ export function explain(facts: Facts): Finding[] {
     add('ok', 'source', `${source} has ${plural(callers.length, 'sidecar')}`);
     const upstreams = callers.flatMap((one) => one.Service.Proxy?.Upstreams ?? []);
     const port = upstreams.find((one) => fold(one.DestinationName) === fold(destination));
-    if (port) add('ok', 'upstream', `${local(port)} forwards to ${destination}`);
+    const pods = callers.filter((one) => isPod(one.Service));
+    // Such a pod lists its upstreams in an annotation, which the catalog does not show.
+    const direct = pods.filter((one) => one.Service.Proxy?.Mode !== 'transparent').length;
+    if (direct) {
+      const count = `${direct} of ${plural(pods.length, 'pod')} of ${source} ${direct === 1 ? 'has' : 'have'}`;
+      const text = `${count} no transparent proxy, and the catalog does not show the upstreams of such a pod; a call to the Service address of ${destination} bypasses the mesh`;
+      const mend = `check that the annotation connect-service-upstreams of ${source} lists ${destination}, or set the annotation lictor.dev/transparent-proxy: "true"`;
+      add('unknown', 'upstream', text, mend);
+    } else if (port) add('ok', 'upstream', `${local(port)} forwards to ${destination}`);
     else if (callers.some((one) => one.Service.Proxy?.Mode === 'transparent')) {
       add('ok', 'upstream', `transparent proxy redirects connections from ${source} to its sidecar`);
-    } else if (callers.some((one) => one.Service.Meta['k8s-cluster'])) {
-      add('ok', 'upstream', 'pods declare their upstreams in the connect-service-upstreams annotation');
     } else {
       const text = `no sidecar of ${source} has an upstream for ${destination}`;
       add('warning', 'upstream', text, `add destination_name = "${destination}" to its upstreams`);
@@ -54,12 +63,16 @@ export function explain(facts: Facts): Finding[] {
   }
   const healthy = instances?.filter(isHealthy).length;
   if (!instances) add('unknown', 'destination', hidden);
+  else if (!instances.length && hasOnlyIdentityOnlyPods) add('ok', 'destination', `${destination} has sidecars only`);
   else if (!instances.length) add('broken', 'destination', `no service ${destination} is registered`, 'lictor services register');
   else if (!healthy) add('broken', 'destination', `every instance of ${destination} is critical`, 'read the output of its health checks');
   else add('ok', 'destination', `${healthy} of ${plural(instances.length, 'instance')} of ${destination} ${healthy === 1 ? 'is' : 'are'} healthy`);
   const ready = endpoints?.filter(isHealthy).length;
   if (!endpoints) add('unknown', 'sidecars', hidden);
-  else if (endpoints.length) {
+  else if (hasOnlyIdentityOnlyPods) {
+    const text = `the pods of ${destination} have its identity but are not instances, so upstreams and DNS do not lead to them; transparent pods can call them by pod or Service address`;
+    add('unknown', 'sidecars', text, `to make them instances, select them with a Service named ${destination}`);
+  } else if (endpoints.length) {
     const text = `${ready} of ${plural(endpoints.length, 'sidecar')} of ${destination} ${ready === 1 ? 'is' : 'are'} healthy`;
     add(ready ? 'ok' : 'broken', 'sidecars', text, ready ? '' : 'start it: lictor connect proxy -sidecar-for ID');
   } else if (instances?.length) {

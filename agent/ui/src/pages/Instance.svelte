@@ -2,7 +2,7 @@
 <script lang="ts">
   import { path } from '../lib/api';
   import { keyOf } from '../lib/format';
-  import { addressOf, instanceChecks, worstStatus } from '../lib/instance';
+  import { addressOf, isIdentityOnly, serviceStatus } from '../lib/instance';
   import { live } from '../lib/live.svelte';
   import { isProxy } from '../lib/mesh';
   import { to } from '../lib/router.svelte';
@@ -36,7 +36,7 @@
 
   const intentions = live<Intention[]>(() => (upstreams.length ? '/v1/connect/intentions' : undefined));
 
-  const statusOf = ({ ID }: Service) => (checks.value ? worstStatus(instanceChecks(checks.value, ID)) : 'unknown');
+  const statusOf = (one: Service) => serviceStatus(one, checks.value);
 </script>
 
 {#snippet upstreamSection(proxy: Service)}
@@ -87,7 +87,12 @@
           </dl>
           <section>
             <h2>Health checks</h2>
-            {#if shownChecks?.length}
+            {#if isIdentityOnly(service)}
+              <p class="quiet">
+                This pod has the identity of {service.Proxy?.DestinationServiceName} but is not an instance of it. Its check is always critical, which
+                keeps the pod out of DNS and upstreams. This is not a failure.
+              </p>
+            {:else if shownChecks?.length}
               <Checks checks={shownChecks} />
             {:else if shownChecks}
               <p class="quiet">This instance has no health checks.</p>

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { path } from '../lib/api';
   import { plural } from '../lib/format';
-  import { instanceChecks, worstStatus } from '../lib/instance';
+  import { serviceStatus } from '../lib/instance';
   import { live, send } from '../lib/live.svelte';
   import { liveMembers, versionOf } from '../lib/members';
   import { router, to, toInstance } from '../lib/router.svelte';
@@ -27,10 +27,6 @@
   const own = $derived((checks.value ?? []).filter((check) => !check.ServiceID));
   /** An agent that is alive writes its node again. */
   const isGone = $derived(own.some((check) => check.CheckID === 'serfHealth' && check.Status !== 'passing'));
-
-  function stateOf(service: Instance['Service']) {
-    return checks.value ? worstStatus(instanceChecks(checks.value, service.ID)) : 'unknown';
-  }
 
   async function remove() {
     await send('/v1/catalog/deregister', { method: 'PUT', body: { Node: name, Datacenter: router.datacenter } });
@@ -60,11 +56,11 @@
                 label="Instances"
                 rows={Services}
                 key={(one) => one.ID}
-                columns={[{ title: 'Instance' }, { title: 'Status', width: '7rem' }, { title: 'Service', class: 'wide' }, { title: 'Port', width: '4rem', class: 'number' }]}
+                columns={[{ title: 'Instance' }, { title: 'Status', width: '8rem' }, { title: 'Service', class: 'wide' }, { title: 'Port', width: '4rem', class: 'number' }]}
               >
                 {#snippet row(one)}
                   <td class="cut"><a href={toInstance(one.Service, name, one.ID)}>{one.ID}</a></td>
-                  <td><State state={stateOf(one)} /></td>
+                  <td><State state={serviceStatus(one, checks.value)} /></td>
                   <td class="wide cut"><a href={to('services', one.Service, 'instances')}>{one.Service}</a></td>
                   <td class="number">{one.Port || '–'}</td>
                 {/snippet}

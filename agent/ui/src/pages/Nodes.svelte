@@ -1,5 +1,6 @@
 <script lang="ts">
   import { FAILING } from '../lib/findings';
+  import { withoutPodProxyChecks } from '../lib/instance';
   import { live } from '../lib/live.svelte';
   import { liveMembers, versionOf } from '../lib/members';
   import { router, to } from '../lib/router.svelte';
@@ -23,7 +24,7 @@
   /** What fails by node: its own checks make it critical, those of its services do not. */
   const failing = $derived.by(() => {
     const found = new Map<string, { own: boolean; services: Set<string> }>();
-    for (const check of checks.value ?? []) {
+    for (const check of withoutPodProxyChecks(checks.value ?? [])) {
       const of = found.get(check.Node) ?? { own: false, services: new Set<string>() };
       if (check.ServiceID) of.services.add(check.ServiceName);
       else of.own = true;

@@ -4,6 +4,7 @@
   import { changes, failures, noticed, type Failure } from '../lib/changes.svelte';
   import { FAILING, findings } from '../lib/findings';
   import { count, keyOf, plural, span, until } from '../lib/format';
+  import { withoutPodProxyChecks } from '../lib/instance';
   import { link } from '../lib/link.svelte';
   import { live, type Live } from '../lib/live.svelte';
   import { edges, fold, isProxy, otherwise, sentence, worst } from '../lib/mesh';
@@ -44,7 +45,7 @@
 
   const all = $derived(services.value?.filter((one) => !isProxy(one)) ?? []);
   const rank = (check: Check) => Number(check.Status !== 'critical');
-  const broken = $derived([...(checks.value ?? [])].sort((a, b) => rank(a) - rank(b)));
+  const broken = $derived(withoutPodProxyChecks(checks.value ?? []).sort((a, b) => rank(a) - rank(b)));
   const found = $derived(findings(own.value, servers.value, roots.value, link.now));
   const unapplied = $derived(report.value?.Entries ?? []);
   /** The agent reports no insecure settings in dev mode, and none for listeners on loopback. */

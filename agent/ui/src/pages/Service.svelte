@@ -2,7 +2,7 @@
   import { path } from '../lib/api';
   import { isPassing } from '../lib/explain';
   import { keyOf, plural, word } from '../lib/format';
-  import { addressOf, worstStatus } from '../lib/instance';
+  import { addressOf, isIdentityOnly, withoutIdentityOnly, worstStatus } from '../lib/instance';
   import { live } from '../lib/live.svelte';
   import { edges, fold, isProxy, otherwise, SIDECAR } from '../lib/mesh';
   import { router, to, toInstance, toQuery } from '../lib/router.svelte';
@@ -44,8 +44,10 @@
   let filter = $state('');
   let open = $state<Record<string, boolean>>({});
 
+  const all = $derived(withoutIdentityOnly(instances.value ?? []));
+  const hasIdentityOnlyPods = $derived([...(instances.value ?? []), ...(proxies.value ?? [])].some((one) => isIdentityOnly(one.Service)));
   const rows = $derived(
-    (instances.value ?? [])
+    all
       .filter((one) => `${one.Node.Node} ${one.Service.ID} ${address(one)} ${one.Service.Tags}`.toLowerCase().includes(filter.toLowerCase()))
       .sort((a, b) => Number(isPassing(a)) - Number(isPassing(b))),
   );
@@ -80,8 +82,8 @@
     {#if board}<a class="button" href={board} target="_blank" rel="noreferrer">Dashboard</a>{/if}
   {/snippet}
   {#snippet about()}
-    {#if instances.value?.length}
-      {instances.value.filter(isPassing).length} of {plural(instances.value.length, 'instance')} passing{#if tags.length}, tagged {tags.join(', ')}{/if}
+    {#if all.length}
+      {all.filter(isPassing).length} of {plural(all.length, 'instance')} passing{#if tags.length}, tagged {tags.join(', ')}{/if}
     {/if}
   {/snippet}
   <nav class="tabs" aria-label="About {name}">
@@ -92,8 +94,10 @@
 
   {#if shown === 'instances'}
     <Wait answer={instances}>
-      {#snippet children(all)}
-        {#if !all.length}
+      {#snippet children(_all)}
+        {#if !all.length && hasIdentityOnlyPods}
+          <p class="quiet">{name} has only identity-only pods, such as Jobs. They can call other services, but they are not instances.</p>
+        {:else if !all.length}
           <Empty title="No instance of {name} is {instances.isPart ? 'visible to your token' : 'registered'}" command={`lictor services register -name ${word(name)} -port 8080`}>
             The service may have been deregistered, or the name may be misspelled. To register an instance, run:
           </Empty>
@@ -133,12 +137,12 @@
     </Wait>
   {:else if shown === 'topology'}
     <Wait answer={services}>
-      {#snippet children(all)}
+      {#snippet children(summaries)}
         {#if around.length}
           {#if around.length <= MAX_SERVICES}
             <div class="pane">
               <Picture
-                services={new Map(all.map((one) => [fold(one.Name), one]))}
+                services={new Map(summaries.map((one) => [fold(one.Name), one]))}
                 edges={around}
                 focus={name}
                 choose={({ from, to: called }) => document.getElementById(keyOf(from, called))?.scrollIntoView({ block: 'center' })}

@@ -11,6 +11,7 @@
     unknown: 'warn',
     maintenance: 'warn',
     left: 'none',
+    'identity only': 'none',
     none: 'none',
   };
   const kind = $derived(KINDS[state] ?? 'bad');

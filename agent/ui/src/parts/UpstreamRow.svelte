@@ -2,6 +2,7 @@
 <script lang="ts">
   import { path } from '../lib/api';
   import { isHealthy, local } from '../lib/explain';
+  import { withoutIdentityOnly } from '../lib/instance';
   import { live, type Live } from '../lib/live.svelte';
   import { decide, otherwise, outcome } from '../lib/mesh';
   import { write } from '../lib/route';
@@ -46,7 +47,7 @@
   {#if isQuery || endpoints.error || (endpoints.isPart && !endpoints.value?.length)}
     <State state="unknown" />
   {:else if endpoints.value}
-    {const total = $derived(endpoints.value.length)}
+    {const total = $derived(withoutIdentityOnly(endpoints.value).length)}
     <State state={!healthy ? 'critical' : healthy < total ? 'warning' : 'passing'} word={total ? `${healthy} of ${total}` : 'none'} />
   {/if}
 </td>
