@@ -43,14 +43,12 @@ use crate::{
     claims::{self, Owners},
     config::{Config, NodePortSyncType, SyncCatalog},
     contract::{
-        KUBERNETES, META_EXTERNAL_SOURCE, RESERVED_META, SERVICE_META, SERVICE_TAGS, SYNC,
-        SYNC_NAME, SYNC_PORT, SYNC_WEIGHT,
+        KUBERNETES, META_EXTERNAL_SOURCE, RESERVED_META, SERVICE_META, SERVICE_NAME_LABEL,
+        SERVICE_TAGS, SYNC, SYNC_NAME, SYNC_PORT, SYNC_WEIGHT,
     },
     plan::Instance,
 };
 
-/// EndpointSlice label that names its Service.
-const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 /// The default Service type.
 const CLUSTER_IP: &str = "ClusterIP";
 
@@ -135,7 +133,7 @@ pub fn desired(found: &SyncInputs, owners: &Owners, config: &Config) -> DesiredS
     let mut sorted: Vec<_> = found.slices.iter().collect();
     sorted.sort_by_key(|slice| slice.name_any());
     for slice in sorted {
-        let service = slice.labels().get(SERVICE_LABEL).cloned().unwrap_or_default();
+        let service = slice.labels().get(SERVICE_NAME_LABEL).cloned().unwrap_or_default();
         slices.entry((slice.namespace().unwrap_or_default(), service)).or_default().push(slice);
     }
     // If several Services produce the same instance ID, the first wins, so the order must be

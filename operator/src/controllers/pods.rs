@@ -35,7 +35,7 @@ pub use self::registrar::{clear, clear_node, reasons};
 use self::{
     addresses::Addresses,
     registrar::{Claims, Registrar},
-    view::{Key, View},
+    view::View,
 };
 use super::{MAX_RETRY_INTERVAL, routes};
 use crate::{
@@ -48,7 +48,7 @@ use crate::{
     plan,
     registration::Notice,
     servers::Servers,
-    watch::follow,
+    watch::{cache::Key, follow},
 };
 
 /// Minimum time between reconciliations, so that changes are batched. The first change after an

@@ -39,11 +39,11 @@ impl<V: PartialEq> ObjectCache<V> {
                 Vec::new()
             }
             Event::InitApply(object) => {
-                self.listed.insert(key(&object));
+                self.listed.insert(object_key(&object));
                 self.put(object, keep)
             }
             Event::Apply(object) => self.put(object, keep),
-            Event::Delete(object) => self.remove([key(&object)]),
+            Event::Delete(object) => self.remove([object_key(&object)]),
             Event::InitDone => {
                 self.is_synced = true;
                 let listed = mem::take(&mut self.listed);
@@ -56,7 +56,7 @@ impl<V: PartialEq> ObjectCache<V> {
 
     /// Caches an object. Returns its key and previous value if the cached value changed.
     fn put<K: Resource>(&mut self, object: K, keep: impl Fn(K) -> V) -> Vec<(Key, Option<V>)> {
-        let key = key(&object);
+        let key = object_key(&object);
         let before = self.known.insert(key.clone(), keep(object));
         if before.as_ref() == self.known.get(&key) { Vec::new() } else { vec![(key, before)] }
     }
@@ -67,7 +67,14 @@ impl<V: PartialEq> ObjectCache<V> {
     }
 }
 
-fn key(object: &impl Resource) -> Key {
+impl<V> ObjectCache<V> {
+    pub(crate) fn objects_in_namespace(&self, namespace: &str) -> impl Iterator<Item = (&Key, &V)> {
+        let first = (namespace.to_owned(), String::new());
+        self.known.range(first..).take_while(move |((of, _), _)| of == namespace)
+    }
+}
+
+pub(crate) fn object_key(object: &impl Resource) -> Key {
     let meta = object.meta();
     (meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default())
 }

@@ -37,7 +37,7 @@ use super::{
     Notices,
     addresses::{Addresses, cluster_ips_by_service},
     lock,
-    view::{Key, View},
+    view::View,
 };
 use crate::{
     claims::{Naming, Owners},
@@ -46,6 +46,7 @@ use crate::{
     metrics::INSTANCES,
     plan::Change,
     servers::{Servers, ServersError},
+    watch::cache::Key,
 };
 
 /// Maximum number of pods per reconciliation. Limits how long an urgent change waits.

@@ -16,9 +16,7 @@ use std::{
 use k8s_openapi::api::core::v1::{
     Container, Namespace, Node, Pod, PodCondition, PodSpec, PodStatus, Service, ServiceSpec,
 };
-use kube::{
-    Resource, ResourceExt as _, api::ObjectMeta, core::PartialObjectMeta, runtime::watcher::Event,
-};
+use kube::{ResourceExt as _, api::ObjectMeta, core::PartialObjectMeta, runtime::watcher::Event};
 use lictor_api::{
     contract::{CONSUL_PREFIX, LICTOR_PREFIX},
     names::fold,
@@ -30,10 +28,8 @@ use crate::{
     annotations::remove_consul_keys,
     contract::{REGION_LABEL, ZONE_LABEL},
     pod,
+    watch::cache::{Key, ObjectCache, object_key},
 };
-
-/// Namespace and name of an object. The namespace is empty for cluster-scoped objects.
-pub(super) type Key = (String, String);
 
 /// Sort key that puts a pod at the front of the reconciliation queue.
 const URGENT_SORT_KEY: i64 = i64::MIN;
@@ -71,16 +67,6 @@ struct DirtySet {
     /// Whether the owner of any service name may have changed.
     names: bool,
     deleted_namespaces: BTreeSet<String>,
-}
-
-/// The cached objects of one kind.
-#[derive(Debug)]
-struct ObjectCache<V> {
-    known: BTreeMap<Key, V>,
-    /// Keys of the objects received so far from the list request that is in progress.
-    listed: BTreeSet<Key>,
-    /// Whether the initial list is complete.
-    is_synced: bool,
 }
 
 /// The compact form of a cached pod.
@@ -292,7 +278,7 @@ impl View {
 
     /// Returns whether a Service selects at least one injected pod, in any phase.
     pub(super) fn selects_injected_pod(&self, service: &Service) -> bool {
-        self.selected_pods.contains_key(&key(service))
+        self.selected_pods.contains_key(&object_key(service))
     }
 
     /// Returns whether a custom resource in `namespace` configures the service `name`.
@@ -325,66 +311,6 @@ impl View {
         let locality = self.nodes.known.get(&(String::new(), node.to_owned()));
         locality.map_or("", |locality| locality.zone.as_str())
     }
-}
-
-impl<V> Default for ObjectCache<V> {
-    fn default() -> Self {
-        Self { known: BTreeMap::new(), listed: BTreeSet::new(), is_synced: false }
-    }
-}
-
-impl<V: PartialEq> ObjectCache<V> {
-    /// Applies a watch event. Returns the keys that changed, with their previous values.
-    fn apply<K: Resource>(
-        &mut self,
-        event: Event<K>,
-        keep: impl Fn(K) -> V,
-    ) -> Vec<(Key, Option<V>)> {
-        match event {
-            Event::Init => {
-                self.listed.clear();
-                Vec::new()
-            }
-            Event::InitApply(object) => {
-                self.listed.insert(key(&object));
-                self.put(object, keep)
-            }
-            Event::Apply(object) => self.put(object, keep),
-            Event::Delete(object) => self.remove([key(&object)]),
-            Event::InitDone => {
-                self.is_synced = true;
-                let listed = mem::take(&mut self.listed);
-                let gone = self.known.keys().filter(|key| !listed.contains(*key));
-                let gone: Vec<Key> = gone.cloned().collect();
-                self.remove(gone)
-            }
-        }
-    }
-
-    /// Caches an object. Returns its key and previous value if the cached value changed.
-    fn put<K: Resource>(&mut self, object: K, keep: impl Fn(K) -> V) -> Vec<(Key, Option<V>)> {
-        let key = key(&object);
-        let before = self.known.insert(key.clone(), keep(object));
-        if before.as_ref() == self.known.get(&key) { Vec::new() } else { vec![(key, before)] }
-    }
-
-    fn remove(&mut self, keys: impl IntoIterator<Item = Key>) -> Vec<(Key, Option<V>)> {
-        let known = keys.into_iter().filter_map(|key| self.known.remove_entry(&key));
-        known.map(|(key, before)| (key, Some(before))).collect()
-    }
-}
-
-impl<V> ObjectCache<V> {
-    /// Returns the objects of a namespace.
-    fn objects_in_namespace(&self, namespace: &str) -> impl Iterator<Item = (&Key, &V)> {
-        let first = (namespace.to_owned(), String::new());
-        self.known.range(first..).take_while(move |((of, _), _)| of == namespace)
-    }
-}
-
-fn key(object: &impl Resource) -> Key {
-    let meta = object.meta();
-    (meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default())
 }
 
 // === Stripping unused fields ===

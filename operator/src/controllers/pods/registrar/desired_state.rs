@@ -14,12 +14,13 @@ use lictor_api::{
 use super::{MAX_PODS, PlannedBatch, PodChange, RegisteredPod, Registrar};
 use crate::{
     claims,
-    controllers::pods::view::{Key, View},
+    controllers::pods::view::View,
     plan::{self, InstanceSummary},
     pod,
     registration::{self, PodContext},
     servers::Servers,
     sync,
+    watch::cache::Key,
 };
 
 impl<S: Servers> Registrar<'_, S> {

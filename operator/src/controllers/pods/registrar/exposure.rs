@@ -6,8 +6,9 @@ use tokio::sync::watch;
 
 use super::Registrar;
 use crate::{
-    controllers::pods::view::{Key, View},
+    controllers::pods::view::View,
     exposure::{PodExposure, PodExposures},
+    watch::cache::Key,
 };
 
 impl<S> Registrar<'_, S> {

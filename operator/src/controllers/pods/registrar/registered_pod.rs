@@ -9,11 +9,9 @@ use std::{
 use lictor_api::{pod::PodId, types::claim::EndedPod};
 
 use crate::{
-    controllers::{
-        pods::view::Key,
-        routes::mesh_pod::{MeshPod, MeshPods},
-    },
+    controllers::routes::mesh_pod::{MeshPod, MeshPods},
     plan::InstanceSummary,
+    watch::cache::Key,
 };
 
 #[derive(Default)]
