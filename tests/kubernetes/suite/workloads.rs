@@ -72,8 +72,8 @@ pub(crate) fn apply_client(cluster: &Cluster) {
     cluster.kubectl(&["-n", DEMO, "wait", "--for=condition=Ready", "pod/client", "--timeout=90s"]);
 }
 
-/// Creates the pod `holder`, an instance of `corp-app` that never becomes ready. The pod can call
-/// upstreams as `corp-app`, but receives no calls.
+/// Creates `holder`, an identity-only pod of `corp-app` that no Service selects and that never
+/// becomes ready. The pod can call upstreams as `corp-app`, but receives no calls.
 pub(crate) fn apply_holder(cluster: &Cluster) {
     let upstream = inject(
         ", lictor.dev/connect-service: corp-app, lictor.dev/connect-service-upstreams: \"japan-app:5000\"",
