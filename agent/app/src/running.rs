@@ -92,7 +92,7 @@ impl Running {
         self.agent.pools.leave().await;
         self.drain_rpcs().await;
         if let Some(server) = self.agent.server() {
-            server.leave(&self.agent.node_id).await;
+            server.leave_raft(&self.agent.node_id).await;
         }
         if left.is_some_and(|left| left.send(()).is_err()) {
             tracing::debug!("the client that requested the leave has disconnected");

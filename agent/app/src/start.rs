@@ -39,7 +39,7 @@ use lictor_runtime::{Tasks, dedicated::DedicatedRuntime, driver_watchdog::start_
 use lictor_server::{
     Server,
     ca::{
-        Authority,
+        MeshCa,
         at_rest::{EncryptionKeyError, KeyEncryption},
         install_crypto_provider,
         server_tls::ListenerTls,
@@ -309,7 +309,7 @@ async fn start_server(
     cluster: &DedicatedRuntime,
 ) -> Result<ServerRole, StartError> {
     let encryption = load_ca_key_encryption(config)?;
-    let source = replication::Source::of(config);
+    let source = replication::AclReplicationSource::from_config(config);
     let initial_tokens = match &source {
         // Create no initial tokens, because this datacenter replicates its tokens from the primary
         // datacenter.
@@ -335,9 +335,9 @@ async fn start_server(
     let consensus = cluster.enter(Consensus::start(settings, store.clone())).await?;
     let hold_timeout = config.performance.rpc_hold_timeout;
     let server = Arc::new(Server::new(store.clone(), consensus, peers.clone(), hold_timeout));
-    let authority = Authority::new(server.clone(), config.datacenter.clone());
+    let authority = MeshCa::new(server.clone(), config.datacenter.clone());
     let authority = Arc::new(authority.with_key_encryption(encryption));
-    let replication = Arc::new(replication::Progress::new(source.as_ref()));
+    let replication = Arc::new(replication::AclReplicationProgress::new(source.as_ref()));
     let (reads, writes) = Default::default();
     Ok(ServerRole { server, authority, initial_tokens, replication, reads, writes })
 }

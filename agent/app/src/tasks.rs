@@ -17,9 +17,9 @@ use lictor_node::{Agent, ServerRole, certificates};
 use lictor_runtime::{Tasks, dedicated::DedicatedRuntime};
 use lictor_server::{
     Server, autopilot, bootstrap,
-    ca::{prune, publish},
+    ca::{prune, publish::publish_roots_to_config_map},
     consistency_check, coordinates, leader, no_leader, reconcile,
-    replication::{self, Replication},
+    replication::{self, AclReplicationTask},
     sessions, snapshots, tokens, ttl_checks,
 };
 use lictor_transport::{
@@ -85,7 +85,7 @@ impl BackgroundTasks {
             // listeners again.
             self.spawn_restartable("tls.listeners", move |until| {
                 let (tls, settings) = (tls.clone(), settings.clone());
-                async move { tls.serve_issued(&settings, until).await }
+                async move { tls.serve_auto_encrypt_certificate(&settings, until).await }
             });
             // Safe to restart after a panic: the task requests a new certificate immediately.
             self.spawn_restartable("tls.auto_encrypt", move |until| {
@@ -156,14 +156,18 @@ impl BackgroundTasks {
             self.spawn_restartable("raft.bootstrap", move |until| {
                 let (server, own) = (server.clone(), own.clone());
                 async move {
-                    bootstrap::run(server, own, expect, until.clone()).await;
+                    bootstrap::bootstrap_when_servers_are_known(server, own, expect, until.clone())
+                        .await;
                     until.cancelled().await;
                 }
             });
         }
         let leader_tasks = LeaderTasks { server: server.clone(), agent: agent.clone() };
-        let leading =
-            leader::run(server.clone(), move |term| leader_tasks.start(term), tasks.clone());
+        let leading = leader::supervise_leader_tasks(
+            server.clone(),
+            move |term| leader_tasks.start(term),
+            tasks.clone(),
+        );
         // If this task fails, the agent stops and another server takes over. Without the task, the
         // leader-only tasks would keep running after this server loses leadership.
         tasks.spawn("leader", leading);
@@ -181,7 +185,7 @@ impl BackgroundTasks {
         // Safe to restart after a panic: the task creates the CA only if none exists.
         self.spawn_restartable("connect.ca", move |until| {
             let (authority, settings) = (authority.clone(), settings.clone());
-            async move { authority.run(&settings, until).await }
+            async move { authority.maintain_ca(&settings, until).await }
         });
         if config.auto_encrypt.allow_tls {
             let (rpc, store) = (agent.tls.rpc.clone(), agent.store.clone());
@@ -195,7 +199,7 @@ impl BackgroundTasks {
         self.spawn_restartable("tls.listeners", move |until| {
             let (tls, authority, config) = (tls.clone(), authority.clone(), config.clone());
             async move {
-                tls.run(&authority, &config, until.clone()).await;
+                tls.serve_mesh_certificate(&authority, &config, until.clone()).await;
                 until.cancelled().await;
             }
         });
@@ -204,7 +208,7 @@ impl BackgroundTasks {
             // Safe to restart after a panic: the task writes the CA roots to Kubernetes again.
             self.spawn_restartable("kubernetes.roots", move |until| {
                 let (kubernetes, server) = (kubernetes.clone(), server.clone());
-                async move { publish::run(&kubernetes, &server, until).await }
+                async move { publish_roots_to_config_map(&kubernetes, &server, until).await }
             });
         }
     }
@@ -320,63 +324,57 @@ impl LeaderTasks {
         let Self { server, agent } = self;
         let (config, until) = (agent.config.load_full(), term.shutdown().clone());
         let (leading, ending) = (server.clone(), until.clone());
-        term.restart("leader.sessions", move || sessions::run(leading.clone(), ending.clone()));
+        term.restart("leader.sessions", move || {
+            sessions::expire_sessions_and_lock_delays(leading.clone(), ending.clone())
+        });
         if let Some(pool) = agent.pools.lan.clone() {
             let (leading, ending) = (server.clone(), until.clone());
             term.restart("leader.coordinates", move || {
-                coordinates::run(leading.clone(), pool.clone(), ending.clone())
+                coordinates::copy_coordinates_to_catalog(
+                    leading.clone(),
+                    pool.clone(),
+                    ending.clone(),
+                )
             });
         }
         let members = agent.pools.lan_members(&config, &agent.node_id);
         let (leading, present, ending) = (server.clone(), members.clone(), until.clone());
         term.restart("leader.reconcile", move || {
-            reconcile::run(leading.clone(), present.clone(), ending.clone())
+            reconcile::sync_gossip_members_to_catalog(
+                leading.clone(),
+                present.clone(),
+                ending.clone(),
+            )
         });
-        let cluster = autopilot::Cluster {
-            this: agent.node_id.clone(),
+        let cluster = autopilot::AutopilotInputs {
+            leader_id: agent.node_id.clone(),
             datacenter: config.datacenter.clone(),
             members,
             defaults: config.autopilot.into(),
         };
         let (leading, ending) = (server.clone(), until.clone());
         term.restart("raft.autopilot", move || {
-            autopilot::run(leading.clone(), cluster.clone(), ending.clone())
+            autopilot::manage_raft_membership(leading.clone(), cluster.clone(), ending.clone())
         });
         let (leading, ending) = (server.clone(), until.clone());
         term.restart("leader.comparison", move || {
-            consistency_check::run(leading.clone(), ending.clone())
+            consistency_check::compare_state_checksums_periodically(leading.clone(), ending.clone())
         });
         let (leading, ending) = (server.clone(), until.clone());
-        term.restart("leader.ttl_checks", move || ttl_checks::run(leading.clone(), ending.clone()));
+        term.restart("leader.ttl_checks", move || {
+            ttl_checks::expire_virtual_node_ttl_checks(leading.clone(), ending.clone())
+        });
         let (leading, ending) = (server.clone(), until.clone());
         term.restart("leader.restores", move || {
             snapshots::discard_stalled_restores(leading.clone(), ending.clone())
         });
-        if let Some(role) = agent.role.as_ref().filter(|_| agent.acl.is_enabled()) {
-            let initial = role.initial_tokens.clone();
-            let (leading, ending) = (server.clone(), until.clone());
-            term.restart("leader.tokens", move || {
-                tokens::run(leading.clone(), initial.clone(), ending.clone())
-            });
-            if let Some(source) = replication::Source::of(&config) {
-                let following = Arc::new(Replication {
-                    server: server.clone(),
-                    forwarder: agent.forwarder.clone(),
-                    acl: agent.acl.clone(),
-                    source,
-                    progress: role.replication.clone(),
-                });
-                let ending = until.clone();
-                term.restart("leader.replication", move || {
-                    let (following, ending) = (following.clone(), ending.clone());
-                    async move { following.run(ending).await }
-                });
-            }
-        }
+        self.start_acl_tasks(term);
         agent.start_kubernetes_acl_tasks(term);
         if let Some(authority) = agent.authority().filter(|_| config.connect.enabled).cloned() {
             let ending = until.clone();
-            term.restart("leader.roots", move || prune::run(authority.clone(), ending.clone()));
+            term.restart("leader.roots", move || {
+                prune::prune_old_roots_periodically(authority.clone(), ending.clone())
+            });
         }
         let (leading, ending) = (server.clone(), until.clone());
         let entries = config.connect.bootstrap_entries.clone();
@@ -386,7 +384,37 @@ impl LeaderTasks {
         if let Some(settings) = config.snapshots.clone() {
             let leading = server.clone();
             term.restart("leader.snapshots", move || {
-                snapshots::run(leading.clone(), settings.clone(), until.clone())
+                snapshots::save_snapshots_on_schedule(
+                    leading.clone(),
+                    settings.clone(),
+                    until.clone(),
+                )
+            });
+        }
+    }
+
+    /// Starts the tasks that maintain ACL tokens and replicate ACL data, if ACLs are enabled.
+    fn start_acl_tasks(&self, term: &Tasks) {
+        let Self { server, agent } = self;
+        let Some(role) = agent.role.as_ref().filter(|_| agent.acl.is_enabled()) else { return };
+        let (config, until) = (agent.config.load_full(), term.shutdown());
+        let initial = role.initial_tokens.clone();
+        let (leading, ending) = (server.clone(), until.clone());
+        term.restart("leader.tokens", move || {
+            tokens::maintain_acl_tokens(leading.clone(), initial.clone(), ending.clone())
+        });
+        if let Some(source) = replication::AclReplicationSource::from_config(&config) {
+            let following = Arc::new(AclReplicationTask {
+                server: server.clone(),
+                forwarder: agent.forwarder.clone(),
+                acl: agent.acl.clone(),
+                source,
+                progress: role.replication.clone(),
+            });
+            let ending = until.clone();
+            term.restart("leader.replication", move || {
+                let (following, ending) = (following.clone(), ending.clone());
+                async move { following.replicate_until_cancelled(ending).await }
             });
         }
     }

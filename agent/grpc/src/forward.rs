@@ -73,7 +73,7 @@ impl forward_server::Forward for Forward {
         if self.api.agent.leaving.is_cancelled() {
             return Err(leaving());
         }
-        if self.api.agent.server().is_some_and(|server| server.is_stalled()) {
+        if self.api.agent.server().is_some_and(|server| server.is_stalled_by_full_disk()) {
             return Err(Status::failed_precondition("the disk of this server is full"));
         }
         let _in_flight = self.api.agent.calls.token();
@@ -323,7 +323,9 @@ async fn next_view(watch: Option<ViewStream>) -> NextStreamItem {
         () = leaving.cancelled() => {
             return Some((Err(Status::unavailable("this server is leaving")), None));
         }
-        () = watch.server.lost_leader() => return Some((Err(lost_leader_status(&watch.server)), None)),
+        () = watch.server.wait_for_leader_loss() => {
+            return Some((Err(lost_leader_status(&watch.server)), None));
+        }
         changed = changed => changed,
     };
     let update = match changed {

@@ -25,7 +25,7 @@ use lictor_http::{Api, HttpError};
 use lictor_node::Agent;
 use lictor_server::{
     Server,
-    peer_service::{self, check_cluster},
+    peer_service::{self, check_cluster_id_header},
 };
 use lictor_transport::MAX_REQUEST_BYTES;
 use tokio_util::sync::CancellationToken;
@@ -50,9 +50,9 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
     let mesh = mesh.max_decoding_message_size(MAX_CONFIGURATION_BYTES);
     let within_cluster = |code| {
         let server = server.clone();
-        move |request| check_cluster(&server, &request, code).map(|()| request)
+        move |request| check_cluster_id_header(&server, &request, code).map(|()| request)
     };
-    peer_service::routes(server)
+    peer_service::server_to_server_routes(server)
         .add_service(InterceptedService::new(forward, within_cluster(Code::FailedPrecondition)))
         // The mesh service reports a cluster ID mismatch as UNAVAILABLE, which makes a sidecar
         // retry. FAILED_PRECONDITION would make the sidecar exit.

@@ -39,7 +39,7 @@ use lictor_server::{
     Server,
     ca::{
         CaError,
-        sign::{RequestError, check_service_name},
+        sign::{CertificateRequestError, check_service_name},
     },
 };
 use lictor_transport::listener;
@@ -221,7 +221,7 @@ impl Watch {
             });
             tokio::select! {
                 changed = changed => break changed?,
-                () = server.lost_leader() => {
+                () = server.wait_for_leader_loss() => {
                     let reason = "this server has lost contact with the leader";
                     return Err(Status::unavailable(reason));
                 }
@@ -328,7 +328,7 @@ fn status(error: CaError) -> Status {
     match &error {
         CaError::NotInitialized | CaError::Server(_) => Status::unavailable(error.to_string()),
         CaError::RateLimited => Status::resource_exhausted(error.to_string()),
-        CaError::Request(RequestError::OtherIdentity(..)) => {
+        CaError::Request(CertificateRequestError::OtherIdentity(..)) => {
             Status::permission_denied(error.to_string())
         }
         CaError::Request(_) | CaError::ServiceName(_) => {

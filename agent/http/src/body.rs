@@ -181,7 +181,7 @@ pub(super) async fn receive_archive<B: Body<Data = Bytes> + Unpin>(
     };
     let failed = |error| HttpError::Archive(ArchiveError::from_write_error(error));
     let mut chunks = ChunkReader::new(incoming, size).map_err(too_large)?;
-    let mut file = fs::File::from_std(archive::unnamed_file(directory).map_err(failed)?);
+    let mut file = fs::File::from_std(archive::create_unlinked_file(directory).map_err(failed)?);
     while let Some(chunk) = chunks.next().await.map_err(too_large)? {
         file.write_all(&chunk).await.map_err(failed)?;
     }

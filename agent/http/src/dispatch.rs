@@ -24,7 +24,7 @@ use lictor_api::{
     wire,
 };
 use lictor_node::Agent;
-use lictor_server::{archive::UploadedArchive, replication::Source};
+use lictor_server::{archive::UploadedArchive, replication::AclReplicationSource};
 use lictor_telemetry::metrics;
 use lictor_transport::MAX_REQUEST_BYTES;
 use tokio::task;
@@ -320,7 +320,7 @@ fn primary_datacenter_for_write(agent: &Agent, route: &Route, request: &Request)
         return None;
     }
     let config = agent.config.load();
-    let source = Source::of(&config)?;
+    let source = AclReplicationSource::from_config(&config)?;
     let is_here = request.datacenter().is_none_or(|named| named == config.datacenter);
     if !is_here || agent.acl.tokens().replication_token().is_none() {
         return None;
@@ -350,7 +350,7 @@ fn target_datacenter(agent: &Agent, route: &Route, request: &Request) -> Option<
     let requested = request.datacenter().unwrap_or(own_datacenter);
     match agent.server() {
         // A follower with a full disk has stale state, so it forwards to another server.
-        Some(server) if requested == own_datacenter && !server.is_stalled() => None,
+        Some(server) if requested == own_datacenter && !server.is_stalled_by_full_disk() => None,
         Some(_) => Some(requested.to_owned()),
         // A client agent only knows its own datacenter's servers, which forward the request again.
         None => Some(own_datacenter.clone()),

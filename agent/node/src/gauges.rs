@@ -80,7 +80,7 @@ fn update_server(server: &Server) {
     metrics::RAFT_LAST_INDEX.set(consensus.last_index() as f64);
     metrics::RAFT_PEERS.set(consensus.peers().len() as f64);
     metrics::SERVER_IS_LEADER.set(bool_to_gauge(server.is_leader()));
-    metrics::SESSION_TTL_ACTIVE.set(server.active_ttls() as f64);
+    metrics::SESSION_TTL_ACTIVE.set(server.active_session_ttl_count() as f64);
     let report = server.autopilot().load();
     metrics::AUTOPILOT_HEALTHY
         .set(report.as_ref().map(|report| bool_to_gauge(report.is_healthy())));

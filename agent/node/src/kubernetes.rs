@@ -4,7 +4,7 @@ use futures_util::future::BoxFuture;
 use lictor_cluster::acl;
 use lictor_runtime::Tasks;
 use lictor_server::{
-    kubernetes_acl::{self, BootstrapToken},
+    kubernetes_acl::{self, BootstrapTokenTask},
     scale_down,
 };
 
@@ -17,7 +17,7 @@ impl Agent {
         let (Some(role), Some(kubernetes)) = (&self.role, &self.kubernetes) else { return };
         let settings = kubernetes.acl_settings();
         if let Some(secret) = &settings.token_secret {
-            let task = BootstrapToken {
+            let task = BootstrapTokenTask {
                 server: role.server.clone(),
                 secret: secret.clone(),
                 key: settings.token_key.clone(),
@@ -27,7 +27,7 @@ impl Agent {
             };
             let kubernetes = kubernetes.clone();
             term.restart_until_shutdown("leader.bootstrap_token", move || {
-                task.clone().run(kubernetes.clone())
+                task.clone().maintain_management_token(kubernetes.clone())
             });
         }
         if let Some(name) = settings.auth_method.clone() {
@@ -51,7 +51,14 @@ impl Agent {
                 self.leaving.cancel();
                 self.pools.leave().await;
             });
-            scale_down::finish(server, kubernetes, &self.node_id, &pod, leave_gossip).await;
+            scale_down::delay_shutdown_during_scale_down(
+                server,
+                kubernetes,
+                &self.node_id,
+                &pod,
+                leave_gossip,
+            )
+            .await;
         })
     }
 }

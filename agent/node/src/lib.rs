@@ -18,10 +18,10 @@ use lictor_local::{LocalState, RegistrationError};
 use lictor_server::{
     Server,
     ca::{
-        Authority,
+        MeshCa,
         server_tls::{ListenerFiles, ListenerTls},
     },
-    replication::Progress,
+    replication::AclReplicationProgress,
     tokens::InitialTokens,
 };
 use lictor_store::Store;
@@ -89,11 +89,11 @@ pub struct ServerRole {
     /// The interface to the replicated state.
     pub server: Arc<Server>,
     /// The mesh's certificate authority.
-    pub authority: Arc<Authority>,
+    pub authority: Arc<MeshCa>,
     /// The ACL tokens to create in a new cluster.
     pub initial_tokens: InitialTokens,
     /// The status of ACL replication from the primary datacenter.
-    pub replication: Arc<Progress>,
+    pub replication: Arc<AclReplicationProgress>,
     /// Rate limiter for read requests (`limits.request_limits`).
     pub reads: Bucket,
     /// Rate limiter for all other requests.
@@ -132,12 +132,12 @@ impl Agent {
     }
 
     /// Returns the mesh CA, or `None` on a client agent.
-    pub fn authority(&self) -> Option<&Arc<Authority>> {
+    pub fn authority(&self) -> Option<&Arc<MeshCa>> {
         self.role.as_ref().map(|role| &role.authority)
     }
 
     /// Returns the ACL replication status, or `None` on a client agent.
-    pub fn replication(&self) -> Option<&Arc<Progress>> {
+    pub fn replication(&self) -> Option<&Arc<AclReplicationProgress>> {
         self.role.as_ref().map(|role| &role.replication)
     }
 

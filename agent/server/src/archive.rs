@@ -39,7 +39,7 @@ use lictor_runtime::{files::is_disk_full, memory::memory_bytes};
 use serde::{Deserialize, Serialize};
 use tar::EntryType;
 
-pub use file::{ArchiveDraft, UNVERIFIED_FILE_SUFFIX, UploadedArchive, unnamed_file};
+pub use file::{ArchiveDraft, UNVERIFIED_FILE_SUFFIX, UploadedArchive, create_unlinked_file};
 
 /// Smallest value that [`max_state_bytes`] returns, even on a machine with little memory.
 const MIN_STATE_BYTES: u64 = 512 << 20;
@@ -131,7 +131,7 @@ impl ArchiveError {
 /// of Consul's Raft library.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct Meta {
+pub struct ArchiveMetadata {
     /// Version of the archive layout. Currently 1.
     pub version: u32,
     /// The snapshot's ID, in the form `term-index-milliseconds`, for example `3-56-1700000000123`.
@@ -151,13 +151,13 @@ pub struct Meta {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ArchivedRaftConfiguration {
-    pub servers: Vec<Member>,
+    pub servers: Vec<ArchivedRaftServer>,
 }
 
 /// A server in the recorded Raft membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct Member {
+pub struct ArchivedRaftServer {
     /// The server's voting right in Raft: 0 for a voter, 1 for a non-voter (learner).
     pub suffrage: u8,
     #[serde(rename = "ID")]
@@ -167,12 +167,12 @@ pub struct Member {
 }
 
 /// The decoded contents of a snapshot archive whose checksums have been verified.
-pub struct Archive {
-    pub meta: Meta,
+pub struct UnpackedArchive {
+    pub meta: ArchiveMetadata,
     pub state: State,
 }
 
-impl fmt::Debug for Archive {
+impl fmt::Debug for UnpackedArchive {
     /// Formats the metadata only, to keep the state out of logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Archive").field("meta", &self.meta).finish_non_exhaustive()
@@ -198,13 +198,13 @@ pub fn max_archive_bytes() -> u64 {
 pub fn pack<W: Write>(
     state: &State,
     term: u64,
-    servers: Vec<Member>,
+    servers: Vec<ArchivedRaftServer>,
     unix_millis: u64,
     to: W,
 ) -> Result<W, ArchiveError> {
     let state = state.without_pending_restore();
     let encoder = state.encoder()?;
-    let meta = Meta {
+    let meta = ArchiveMetadata {
         version: ARCHIVE_FORMAT_VERSION,
         id: format!("{term}-{}-{unix_millis}", state.index),
         index: state.index,
@@ -232,7 +232,7 @@ pub fn pack<W: Write>(
     encoder.write(&mut summed)?;
     let (_, hash) = summed.finish();
     let sums =
-        format!("{}  {META_FILE_NAME}\n{}  {STATE_FILE_NAME}\n", sha256(&meta), hash.finish());
+        format!("{}  {META_FILE_NAME}\n{}  {STATE_FILE_NAME}\n", sha256_hex(&meta), hash.finish());
     let padding = encoder.length().next_multiple_of(TAR_BLOCK_BYTES) - encoder.length();
     io::copy(&mut io::repeat(0).take(padding), tar.get_mut())?;
     tar.append(&header(CHECKSUM_FILE_NAME, sums.len() as u64)?, sums.as_bytes())?;
@@ -240,34 +240,36 @@ pub fn pack<W: Write>(
 }
 
 /// Reads and verifies a whole archive, and decodes its state.
-pub fn unpack(archive: impl Read) -> Result<Archive, ArchiveError> {
-    let (meta, state) = read_state(archive, max_state_bytes(), State::read_snapshot)?;
+pub fn unpack(archive: impl Read) -> Result<UnpackedArchive, ArchiveError> {
+    let (meta, state) =
+        read_archive_and_decode_state(archive, max_state_bytes(), State::read_snapshot)?;
     UnsupportedLevel::check(state.cluster.feature_level).map_err(ArchiveError::Level)?;
     check_meta_field("index", meta.index, state.index)?;
-    Ok(Archive { meta, state })
+    Ok(UnpackedArchive { meta, state })
 }
 
 /// Verifies an archive of any size. Unlike [`unpack`], this does not decode the state.
-pub fn verify(archive: impl Read) -> Result<Meta, ArchiveError> {
-    Ok(read_state(archive, u64::MAX, snapshot::verify)?.0)
+pub fn verify(archive: impl Read) -> Result<ArchiveMetadata, ArchiveError> {
+    Ok(read_archive_and_decode_state(archive, u64::MAX, snapshot::verify)?.0)
 }
 
 /// Reads an archive whose state is at most `max_bytes` long, and passes the state to `decode`.
 ///
 /// Archive errors take precedence over decoding errors, because a corrupt archive can cause both.
-fn read_state<T>(
+fn read_archive_and_decode_state<T>(
     archive: impl Read,
     max_bytes: u64,
     decode: fn(&mut dyn Read) -> Result<T, SnapshotError>,
-) -> Result<(Meta, T), ArchiveError> {
+) -> Result<(ArchiveMetadata, T), ArchiveError> {
     let (mut decoded, mut size) = (Err(ArchiveError::Missing(STATE_FILE_NAME)), 0);
-    let meta = read(archive, ArchiveSizeLimits::for_state_size(max_bytes), |state| {
-        let mut counted = state.take(u64::MAX);
-        decoded = decode(&mut counted).map_err(from_snapshot_error);
-        io::copy(&mut counted, &mut io::sink())?;
-        size = u64::MAX - counted.limit();
-        Ok(())
-    })?;
+    let meta =
+        read_and_verify_archive(archive, ArchiveSizeLimits::for_state_size(max_bytes), |state| {
+            let mut counted = state.take(u64::MAX);
+            decoded = decode(&mut counted).map_err(snapshot_error_to_archive_error);
+            io::copy(&mut counted, &mut io::sink())?;
+            size = u64::MAX - counted.limit();
+            Ok(())
+        })?;
     let decoded = decoded?;
     check_meta_field("size", meta.size, size)?;
     Ok((meta, decoded))
@@ -277,14 +279,14 @@ fn read_state<T>(
 ///
 /// The caller must discard the output if this function fails.
 pub fn copy_state(archive: impl Read, to: &mut dyn Write) -> Result<(), ArchiveError> {
-    read(archive, ArchiveSizeLimits::for_state_size(u64::MAX), |state| {
+    read_and_verify_archive(archive, ArchiveSizeLimits::for_state_size(u64::MAX), |state| {
         io::copy(state, to)?;
         Ok(())
     })?;
     Ok(())
 }
 
-fn from_snapshot_error(error: SnapshotError) -> ArchiveError {
+fn snapshot_error_to_archive_error(error: SnapshotError) -> ArchiveError {
     match error {
         SnapshotError::Magic => ArchiveError::Foreign,
         SnapshotError::Io(error) => ArchiveError::Read(error),
@@ -314,12 +316,12 @@ impl ArchiveSizeLimits {
 ///
 /// `consume_state` receives the state as it is decompressed. That data is unverified until this
 /// function returns.
-fn read(
+fn read_and_verify_archive(
     archive: impl Read,
     limits: ArchiveSizeLimits,
     mut consume_state: impl FnMut(&mut dyn Read) -> Result<(), ArchiveError>,
-) -> Result<Meta, ArchiveError> {
-    let mut files = read_files(archive, limits, &mut consume_state)?;
+) -> Result<ArchiveMetadata, ArchiveError> {
+    let mut files = read_archive_files(archive, limits, &mut consume_state)?;
     let mut file = |name| files.remove(name).ok_or(ArchiveError::Missing(name));
     let (meta, state, sums) =
         (file(META_FILE_NAME)?, file(STATE_FILE_NAME)?, file(CHECKSUM_FILE_NAME)?);
@@ -330,7 +332,8 @@ fn read(
             return Err(ArchiveError::Sum(name));
         }
     }
-    let meta: Meta = serde_json::from_slice(&meta.content).map_err(ArchiveError::Meta)?;
+    let meta: ArchiveMetadata =
+        serde_json::from_slice(&meta.content).map_err(ArchiveError::Meta)?;
     if meta.version > ARCHIVE_FORMAT_VERSION {
         return Err(ArchiveError::Version(meta.version));
     }
@@ -345,7 +348,7 @@ struct UnpackedFile {
 }
 
 /// Returns the files of an archive by name. The state is streamed to `consume_state`.
-fn read_files(
+fn read_archive_files(
     archive: impl Read,
     limits: ArchiveSizeLimits,
     consume_state: &mut dyn FnMut(&mut dyn Read) -> Result<(), ArchiveError>,
@@ -394,7 +397,7 @@ fn read_files(
         files.insert(name, UnpackedFile { content, sum });
     }
     // Reading to the end also verifies the checksum in the gzip trailer.
-    if !is_zero_to_the_end(unpacked)? || gzip.into_inner().read(&mut [0])? > 0 {
+    if !has_only_zero_bytes_left(unpacked)? || gzip.into_inner().read(&mut [0])? > 0 {
         return Err(ArchiveError::Trailing);
     }
     Ok(files)
@@ -420,7 +423,7 @@ fn describe_entry_type(entry_type: EntryType) -> &'static str {
 }
 
 /// Returns whether all remaining bytes of `reader` are zero.
-fn is_zero_to_the_end(mut reader: impl Read) -> io::Result<bool> {
+fn has_only_zero_bytes_left(mut reader: impl Read) -> io::Result<bool> {
     let mut buffer = [0; 8192];
     loop {
         match reader.read(&mut buffer)? {
@@ -468,7 +471,7 @@ impl Checksum for Sha256 {
     }
 }
 
-fn sha256(bytes: &[u8]) -> String {
+fn sha256_hex(bytes: &[u8]) -> String {
     let mut hash = Sha256::new();
     hash.update(bytes);
     hash.finish()

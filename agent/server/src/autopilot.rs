@@ -20,25 +20,25 @@ use lictor_api::CONSUL_VERSION;
 use lictor_consensus::Peer;
 use lictor_membership::MemberStatus;
 
-use health::Health;
-pub use leader_task::{Cluster, run};
+use health::PeerHealth;
+pub use leader_task::{AutopilotInputs, manage_raft_membership};
 
 /// The latest autopilot health report. Holds `None` unless this server is the leader.
-pub type Reports = ArcSwapOption<Report>;
+pub type LatestAutopilotReport = ArcSwapOption<AutopilotReport>;
 
 /// Autopilot's report on the health of all servers at one point in time.
 #[derive(Debug, Clone)]
-pub struct Report {
+pub struct AutopilotReport {
     /// The leader's node ID.
     pub leader: String,
     pub term: u64,
     /// The time at which autopilot evaluated the servers' health.
     pub at: Timestamp,
     /// The health of every Raft peer.
-    pub servers: Vec<Health>,
+    pub servers: Vec<PeerHealth>,
 }
 
-impl Report {
+impl AutopilotReport {
     /// Returns whether all servers are healthy.
     pub fn is_healthy(&self) -> bool {
         self.servers.iter().all(|server| server.healthy)
@@ -52,11 +52,11 @@ impl Report {
 
 /// A voter counts toward a quorum if it responded to the leader within this time. The value is much
 /// longer than the heartbeat interval, so that a busy server is not treated as dead.
-pub const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+pub const VOTER_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A server's status in gossip.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Liveness {
+pub enum GossipStatus {
     /// The server responds to probes.
     Alive,
     /// The server has stopped responding to probes.
@@ -68,8 +68,8 @@ pub enum Liveness {
     Unknown,
 }
 
-impl Liveness {
-    /// Returns Consul's name for the status.
+impl GossipStatus {
+    /// Returns Consul's name for the gossip status.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Alive => "alive",
@@ -80,7 +80,7 @@ impl Liveness {
     }
 }
 
-impl From<MemberStatus> for Liveness {
+impl From<MemberStatus> for GossipStatus {
     fn from(status: MemberStatus) -> Self {
         match status {
             MemberStatus::Alive => Self::Alive,
@@ -94,12 +94,12 @@ impl From<MemberStatus> for Liveness {
 
 /// A server of this datacenter, as the LAN gossip pool reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct GossipServer {
     pub node_id: String,
     pub node_name: String,
     /// Server RPC address.
     pub address: SocketAddr,
-    pub liveness: Liveness,
+    pub liveness: GossipStatus,
     /// The version advertised in gossip.
     pub version: String,
 }
@@ -116,47 +116,48 @@ pub struct FollowerContact {
 impl FollowerContact {
     /// Returns whether the server responded recently enough to count toward a quorum.
     pub fn is_recent(&self) -> bool {
-        self.ago.is_some_and(|ago| ago < CONTACT_TIMEOUT)
+        self.ago.is_some_and(|ago| ago < VOTER_CONTACT_TIMEOUT)
     }
 }
 
-/// The leader's view of the cluster at one point in time.
+/// The gossip status, Raft membership and replication progress of all servers, as the leader knows
+/// them at one point in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct View {
+pub struct LeaderClusterView {
     /// The leader's node ID.
-    pub this: String,
+    pub leader_id: String,
     pub term: u64,
     /// Index of the last entry in the leader's log.
     pub last_index: u64,
     /// The servers of this datacenter in the LAN pool.
-    pub members: Vec<Member>,
+    pub members: Vec<GossipServer>,
     /// The current Raft membership.
     pub peers: Vec<Peer>,
     /// Replication progress by node ID, excluding the leader.
     pub contacts: BTreeMap<String, FollowerContact>,
 }
 
-impl View {
+impl LeaderClusterView {
     /// Returns a peer's replication progress. The leader always counts as up to date.
     pub fn contact(&self, node_id: &str) -> FollowerContact {
-        if node_id == self.this {
+        if node_id == self.leader_id {
             return FollowerContact { matched: Some(self.last_index), ago: Some(Duration::ZERO) };
         }
         self.contacts.get(node_id).copied().unwrap_or_default()
     }
 
     /// Returns the gossip member with this node ID, preferring a live member if several match.
-    pub fn member(&self, node_id: &str) -> Option<&Member> {
+    pub fn member(&self, node_id: &str) -> Option<&GossipServer> {
         let of_id = || self.members.iter().filter(|member| member.node_id == node_id);
-        of_id().find(|member| member.liveness == Liveness::Alive).or_else(|| of_id().next())
+        of_id().find(|member| member.liveness == GossipStatus::Alive).or_else(|| of_id().next())
     }
 
     /// Returns the status of a node ID in gossip. The leader itself is always alive.
-    pub fn liveness(&self, node_id: &str) -> Liveness {
-        if node_id == self.this {
-            return Liveness::Alive;
+    pub fn liveness(&self, node_id: &str) -> GossipStatus {
+        if node_id == self.leader_id {
+            return GossipStatus::Alive;
         }
-        self.member(node_id).map_or(Liveness::Unknown, |member| member.liveness)
+        self.member(node_id).map_or(GossipStatus::Unknown, |member| member.liveness)
     }
 
     fn version(&self, node_id: &str) -> String {
@@ -170,11 +171,14 @@ impl View {
 }
 
 /// Returns the servers of `datacenter` among the members of the LAN pool.
-pub fn servers(members: &[lictor_membership::Member], datacenter: &str) -> Vec<Member> {
+pub fn servers_in_datacenter(
+    members: &[lictor_membership::Member],
+    datacenter: &str,
+) -> Vec<GossipServer> {
     let server = |member: &lictor_membership::Member| {
         let is_ours = member.is_server() && member.datacenter() == datacenter;
         let address = member.server_address().filter(|_| is_ours)?;
-        Some(Member {
+        Some(GossipServer {
             node_id: member.node_id().to_owned(),
             node_name: member.name.clone(),
             address,
@@ -185,7 +189,7 @@ pub fn servers(members: &[lictor_membership::Member], datacenter: &str) -> Vec<M
     members.iter().filter_map(server).collect()
 }
 
-/// Returns the size of a quorum of `voters`.
-pub fn quorum(voters: usize) -> usize {
+/// Returns how many of `voters` Raft voters form a majority.
+pub fn quorum_size(voters: usize) -> usize {
     voters / 2 + 1
 }

@@ -21,9 +21,9 @@ use uuid::Uuid;
 use super::Server;
 
 /// Delay between bootstrap attempts, during which gossip may discover more servers.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const BOOTSTRAP_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of one call to another server.
-const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+const PEER_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The next step for a server that has no Raft data.
 #[derive(Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(super) enum BootstrapError {
     #[error(transparent)]
     Local(#[from] ConsensusError),
     #[error("{0} has no UUID")]
-    Identity(String),
+    InvalidNodeId(String),
     #[error("{0} already has Raft data; its cluster will add this server")]
     AlreadyBootstrapped(String),
 }
@@ -68,7 +68,12 @@ pub fn decide_bootstrap(own: &str, expect: u32, known: &[KnownServer]) -> Bootst
 
 /// Bootstraps the cluster once enough servers are known, unless an existing cluster adds this
 /// server first.
-pub async fn run(server: Arc<Server>, own: String, expect: u32, shutdown: CancellationToken) {
+pub async fn bootstrap_when_servers_are_known(
+    server: Arc<Server>,
+    own: String,
+    expect: u32,
+    shutdown: CancellationToken,
+) {
     let mut known = server.peers().servers.changes();
     let mut last_reason = String::new();
     while !server.consensus().has_data() {
@@ -93,7 +98,7 @@ pub async fn run(server: Arc<Server>, own: String, expect: u32, shutdown: Cancel
         tokio::select! {
             () = shutdown.cancelled() => return,
             _ = known.changed() => {}
-            () = sleep(RETRY_INTERVAL) => {}
+            () = sleep(BOOTSTRAP_RETRY_INTERVAL) => {}
         }
     }
 }
@@ -113,21 +118,21 @@ pub(super) async fn attempt_bootstrap(
         return Ok(None);
     };
     ensure_no_server_has_data(server, own, &known).await?;
-    bootstrap_all(server, own, &set).await?;
+    bootstrap_selected_servers(server, own, &set).await?;
     let names: Vec<&str> = set.iter().map(|server| &*server.name).collect();
     Ok(Some(names.join(",")))
 }
 
-async fn bootstrap_all(
+async fn bootstrap_selected_servers(
     server: &Server,
     own: &str,
     set: &[KnownServer],
 ) -> Result<(), BootstrapError> {
-    let peers = set.iter().map(to_peer).collect::<Vec<_>>();
+    let peers = set.iter().map(to_voting_peer).collect::<Vec<_>>();
     let mut servers = Vec::new();
     for peer in &peers {
         let id = Uuid::parse_str(&peer.node_id);
-        let id = id.map_err(|_| BootstrapError::Identity(peer.node_name.clone()))?;
+        let id = id.map_err(|_| BootstrapError::InvalidNodeId(peer.node_name.clone()))?;
         servers.push(v1::Server {
             id: bytes::Bytes::copy_from_slice(id.as_bytes()),
             name: peer.node_name.clone(),
@@ -148,7 +153,7 @@ async fn ensure_no_server_has_data(
     known: &[KnownServer],
 ) -> Result<(), BootstrapError> {
     for other in known.iter().filter(|other| other.id != own) {
-        if raft_status(server, other).await?.has_data {
+        if request_raft_status(server, other).await?.has_data {
             return Err(BootstrapError::AlreadyBootstrapped(other.name.clone()));
         }
     }
@@ -156,7 +161,7 @@ async fn ensure_no_server_has_data(
 }
 
 /// Requests the Raft status of another server.
-pub(super) async fn raft_status(
+pub(super) async fn request_raft_status(
     server: &Server,
     other: &KnownServer,
 ) -> Result<v1::StandingResponse, BootstrapError> {
@@ -164,17 +169,17 @@ pub(super) async fn raft_status(
     call_peer(server, other, async |mut peer| peer.standing(request).await).await
 }
 
-/// Returns the feature level of the server `other`, given its Raft status response `standing`.
+/// Returns the feature level of the server `other`, which has responded with `raft_status`.
 ///
 /// Older versions do not report a level, so this function infers the level from a checksum request:
 /// versions at [`LAST_UNCHECKED_LEVEL`] implement that call, and earlier versions do not.
-pub(super) async fn feature_level(
+pub(super) async fn detect_peer_feature_level(
     server: &Server,
     other: &KnownServer,
-    standing: &v1::StandingResponse,
+    raft_status: &v1::StandingResponse,
 ) -> Result<u32, BootstrapError> {
-    if standing.feature_level > 0 {
-        return Ok(standing.feature_level);
+    if raft_status.feature_level > 0 {
+        return Ok(raft_status.feature_level);
     }
     // This request only tests whether the server implements the checksum call. The request leaves
     // the checksum format at its default value. No version uses that format, so the server does not
@@ -204,7 +209,7 @@ async fn call_peer<T>(
     let connections = &server.peers().connections;
     let connection = connections.connect(other.address, &other.datacenter).await;
     let connection = connection.map_err(|error| unreachable(error.to_string()))?;
-    match timeout(CALL_TIMEOUT, method(PeerClient::new(connection))).await {
+    match timeout(PEER_CALL_TIMEOUT, method(PeerClient::new(connection))).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => {
             Err(BootstrapError::Refused(other.name.clone(), status.message().to_owned()))
@@ -213,7 +218,7 @@ async fn call_peer<T>(
     }
 }
 
-fn to_peer(server: &KnownServer) -> Peer {
+fn to_voting_peer(server: &KnownServer) -> Peer {
     Peer {
         node_id: server.id.clone(),
         node_name: server.name.clone(),
@@ -226,7 +231,7 @@ fn to_peer(server: &KnownServer) -> Peer {
 mod tests {
     use super::*;
 
-    fn server_expecting_count(id: &str, expect: u32) -> KnownServer {
+    fn server_with_bootstrap_expect(id: &str, expect: u32) -> KnownServer {
         KnownServer {
             datacenter: "dc1".to_owned(),
             name: format!("node-{id}"),
@@ -246,17 +251,17 @@ mod tests {
 
     #[test]
     fn waits_for_expected_number_of_servers() {
-        let known = [server_expecting_count("a", 3), server_expecting_count("b", 3)];
+        let known = [server_with_bootstrap_expect("a", 3), server_with_bootstrap_expect("b", 3)];
         assert_eq!(decide_bootstrap("a", 3, &known), BootstrapDecision::Wait);
     }
 
     #[test]
-    fn only_lowest_id_initiates() {
+    fn only_server_with_lowest_id_starts_bootstrap() {
         let known = [
-            server_expecting_count("b", 3),
-            server_expecting_count("a", 3),
-            server_expecting_count("c", 3),
-            server_expecting_count("d", 3),
+            server_with_bootstrap_expect("b", 3),
+            server_with_bootstrap_expect("a", 3),
+            server_with_bootstrap_expect("c", 3),
+            server_with_bootstrap_expect("d", 3),
         ];
         assert_eq!(bootstrap_server_ids(decide_bootstrap("a", 3, &known)), ["a", "b", "c"]);
         for other in ["b", "c", "d"] {
@@ -267,9 +272,9 @@ mod tests {
     #[test]
     fn includes_servers_without_bootstrap_expect() {
         let known = [
-            server_expecting_count("c", 3),
-            server_expecting_count("a", 0),
-            server_expecting_count("b", 0),
+            server_with_bootstrap_expect("c", 3),
+            server_with_bootstrap_expect("a", 0),
+            server_with_bootstrap_expect("b", 0),
         ];
         assert_eq!(bootstrap_server_ids(decide_bootstrap("c", 3, &known)), ["c", "a", "b"]);
     }
@@ -277,9 +282,9 @@ mod tests {
     #[test]
     fn excludes_servers_with_different_bootstrap_expect() {
         let known = [
-            server_expecting_count("a", 3),
-            server_expecting_count("b", 5),
-            server_expecting_count("c", 3),
+            server_with_bootstrap_expect("a", 3),
+            server_with_bootstrap_expect("b", 5),
+            server_with_bootstrap_expect("c", 3),
         ];
         assert_eq!(decide_bootstrap("a", 3, &known), BootstrapDecision::Wait);
     }

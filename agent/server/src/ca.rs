@@ -4,7 +4,7 @@
 //! replicated, so every server can sign locally.
 //!
 //! INVARIANT: no response contains the signing key. The identity in a certificate is chosen by the
-//! caller of [`Authority::sign`], never by the certificate request.
+//! caller of [`MeshCa::sign`], never by the certificate request.
 //!
 //! See Consul "Connect certificate authority" and "Connect certificates". External CA providers and
 //! intermediates for other datacenters are deliberately not supported.
@@ -40,19 +40,19 @@ use crate::{Server, ServerError};
 use at_rest::KeyEncryption;
 use leaf::LeafCache;
 use roots::NewRoot;
-use sign::{CertificateIdentity, IssuedLeafCertificate, RequestError};
+use sign::{CertificateIdentity, CertificateRequestError, IssuedLeafCertificate};
 
 /// How long a request waits for the first leader to initialize the CA.
 const CA_INIT_TIMEOUT: Duration = Duration::from_secs(7);
 /// Delay before the leader retries a failed initialization of the CA.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const CA_INIT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Fraction of the certificate signing rate limit (`CSRMaxPerSecond`) that one service or agent may
 /// use continuously.
-const IDENTITY_RATE_SHARE: f64 = 0.1;
+const PER_IDENTITY_SIGNING_RATE_SHARE: f64 = 0.1;
 /// Fraction of the certificate signing rate limit (`CSRMaxPerSecond`) that one service or agent may
 /// use in a burst.
-const IDENTITY_BURST_SHARE: f64 = 0.5;
+const PER_IDENTITY_SIGNING_BURST_SHARE: f64 = 0.5;
 
 /// Error returned by CA operations.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +66,7 @@ pub enum CaError {
     RateLimited,
     /// The certificate request is invalid. Not retryable.
     #[error(transparent)]
-    Request(#[from] RequestError),
+    Request(#[from] CertificateRequestError),
     /// The service name cannot be used in a certificate. Not retryable.
     #[error("service name {0:?} must be 1 to 128 letters, digits, '-', '_' or '.'")]
     ServiceName(String),
@@ -116,7 +116,7 @@ pub enum CaError {
 }
 
 impl CaError {
-    fn certificate(action: &'static str) -> impl FnOnce(rcgen::Error) -> Self {
+    fn wrap_certificate_error(action: &'static str) -> impl FnOnce(rcgen::Error) -> Self {
         move |source| Self::Certificate { action, source }
     }
 }
@@ -139,23 +139,23 @@ pub struct SignedLeafCertificate {
 }
 
 /// This server's handle to the cluster's CA.
-pub struct Authority {
+pub struct MeshCa {
     server: Arc<Server>,
     datacenter: String,
-    limit: Bucket,
-    identity_limits: Buckets,
-    leaves: LeafCache,
+    total_signing_limit: Bucket,
+    per_identity_signing_limits: Buckets,
+    leaf_cache: LeafCache,
     encryption: Option<KeyEncryption>,
 }
 
-impl Authority {
+impl MeshCa {
     pub fn new(server: Arc<Server>, datacenter: impl Into<String>) -> Self {
         Self {
             server,
             datacenter: datacenter.into(),
-            limit: Bucket::default(),
-            identity_limits: Buckets::default(),
-            leaves: LeafCache::default(),
+            total_signing_limit: Bucket::default(),
+            per_identity_signing_limits: Buckets::default(),
+            leaf_cache: LeafCache::default(),
             encryption: None,
         }
     }
@@ -163,7 +163,7 @@ impl Authority {
     /// Maintains the CA until `shutdown` is cancelled. While this server is the leader, the task
     /// creates the CA if none exists. It also encrypts a plaintext signing key if encryption is
     /// configured.
-    pub async fn run(&self, config: &BuiltinCaConfig, shutdown: CancellationToken) {
+    pub async fn maintain_ca(&self, config: &BuiltinCaConfig, shutdown: CancellationToken) {
         let mut leader = self.server.consensus().leader();
         loop {
             let leads = leader.borrow_and_update().as_ref().is_some_and(|leader| leader.is_self);
@@ -185,7 +185,7 @@ impl Authority {
                     // for shutdown.
                     return shutdown.cancelled().await;
                 },
-                () = tokio::time::sleep(RETRY_INTERVAL), if retry => {}
+                () = tokio::time::sleep(CA_INIT_RETRY_INTERVAL), if retry => {}
                 // A snapshot restore or another server may store a plaintext key, which the leader
                 // must then encrypt.
                 () = self.wait_for_unencrypted_key(), if leads && !retry => {}
@@ -207,7 +207,8 @@ impl Authority {
             "" => uuid::Uuid::new_v4().to_string(),
             given => given.to_ascii_lowercase(),
         };
-        let NewRoot { root, key } = roots::create(&cluster_id, config, None, SystemTime::now())?;
+        let NewRoot { root, key } =
+            roots::create_root(&cluster_id, config, None, SystemTime::now())?;
         let id = root.id.clone();
         let created = self
             .propose(CaCommand::Initialize {
@@ -261,7 +262,7 @@ impl Authority {
         sign::check_service_name(service)?;
         let ca = self.ca_with_decrypted_key().await?;
         let spiffe_id = SpiffeId::service(&ca.trust_domain(), &self.datacenter, service);
-        let key = sign::public_key(csr_der, &spiffe_id)?;
+        let key = sign::validate_csr_and_get_public_key(csr_der, &spiffe_id)?;
         self.check_rate_limit(&ca, &spiffe_id)?;
         let identity = CertificateIdentity::Service { datacenter: &self.datacenter, service, pod };
         let issued = sign::issue_identity_certificate(&ca, &key, identity, SystemTime::now())?;
@@ -274,7 +275,7 @@ impl Authority {
         sign::check_agent_names(&request.node, &request.dns_san)?;
         let ca = self.ca_with_decrypted_key().await?;
         let id = SpiffeId::agent(&ca.trust_domain(), &self.datacenter, &request.node);
-        let key = sign::public_key(&request.csr, &id)?;
+        let key = sign::validate_csr_and_get_public_key(&request.csr, &id)?;
         self.check_rate_limit(&ca, &id)?;
         let addresses = request.ip_san.iter().map(ToString::to_string);
         let names: Vec<String> = request.dns_san.iter().cloned().chain(addresses).collect();
@@ -301,7 +302,7 @@ impl Authority {
         index: u64,
         wait: Duration,
     ) -> Result<LeafCert, CaError> {
-        self.leaves.get(self, service, index, wait).await
+        self.leaf_cache.get_or_wait_for_newer(self, service, index, wait).await
     }
 
     /// Updates the CA configuration. A new private key rotates the root. The old root cross-signs
@@ -315,7 +316,7 @@ impl Authority {
         root_pem: Option<&str>,
         force: bool,
     ) -> Result<(), CaError> {
-        check_config(&config)?;
+        check_ca_config(&config)?;
         let stored = self.current_ca().await?;
         let old = self.decrypt_signing_key(&stored);
         let signs = |pem: &str| old.as_ref().is_ok_and(|old| pem == old.signing_key.expose());
@@ -326,7 +327,7 @@ impl Authority {
         let now = SystemTime::now();
         let mut new = match root_pem {
             Some(root_pem) => roots::adopt_external_root(&stored.cluster_id, root_pem, key_pem)?,
-            None => roots::create(&stored.cluster_id, &config, Some(key_pem), now)?,
+            None => roots::create_root(&stored.cluster_id, &config, Some(key_pem), now)?,
         };
         if !force {
             new.root.intermediate_certs.push(roots::cross_sign(&*old?, &new, now)?);
@@ -348,10 +349,13 @@ impl Authority {
         // All replicas of a service share one identity. The per-identity limits let hundreds of
         // replicas start within a minute, and still leave most of the signing capacity to other
         // services.
-        let burst = (rate * IDENTITY_BURST_SHARE).max(1.0);
+        let burst = (rate * PER_IDENTITY_SIGNING_BURST_SHARE).max(1.0);
         let identity = id.to_string().to_ascii_lowercase();
-        let is_admitted = self.identity_limits.take(&identity, rate * IDENTITY_RATE_SHARE, burst)
-            && self.limit.take(rate, rate);
+        let is_admitted = self.per_identity_signing_limits.take(
+            &identity,
+            rate * PER_IDENTITY_SIGNING_RATE_SHARE,
+            burst,
+        ) && self.total_signing_limit.take(rate, rate);
         if is_admitted { Ok(()) } else { Err(CaError::RateLimited) }
     }
 
@@ -360,7 +364,7 @@ impl Authority {
     }
 }
 
-fn check_config(config: &BuiltinCaConfig) -> Result<(), CaError> {
+fn check_ca_config(config: &BuiltinCaConfig) -> Result<(), CaError> {
     const HOUR: Duration = Duration::from_secs(3600);
     let (leaf, root) = (config.leaf_cert_ttl.0, config.root_cert_ttl.0);
     if leaf < HOUR {

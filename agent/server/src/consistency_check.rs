@@ -22,7 +22,7 @@ use lictor_consensus::{Consensus, Peer};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Server, autopilot::quorum};
+use super::{Server, autopilot::quorum_size};
 use reconnects::ReconnectTracker;
 
 /// Delay before a new leader first compares the servers' state checksums, and the minimum delay
@@ -31,7 +31,7 @@ const MIN_COMPARISON_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval between state checksum comparisons when no voter has reconnected.
 const CHECKSUM_COMPARISON_INTERVAL: Duration = Duration::from_secs(600);
 /// How often the leader looks for voters that have reconnected.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const RECONNECT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of a checksum request. The server has to encode its whole state to respond.
 const CHECKSUM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Offsets that the leader adds to its applied index to choose the log index at which state
@@ -51,19 +51,22 @@ const CHECKSUM_INDEX_OFFSETS: [u64; 4] = [0, 32, 1024, 16_384];
 const MAX_CLUSTER_ID_LOG_INDEX: u64 = 100;
 
 /// Runs consistency checks until `until` is cancelled on loss of leadership.
-pub async fn run(server: Arc<Server>, until: CancellationToken) {
+pub async fn compare_state_checksums_periodically(server: Arc<Server>, until: CancellationToken) {
     let mut reconnects = ReconnectTracker::default();
     let mut earliest = Instant::now() + MIN_COMPARISON_INTERVAL;
     let mut latest = earliest;
-    while until.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
-        reconnects.observe(&reconnects::voter_statuses(&server), server.consensus().last_index());
-        let (returned, now) = (reconnects.voters_due_for_comparison(), Instant::now());
-        if now < earliest || (now < latest && returned.is_empty()) {
+    while until.run_until_cancelled(sleep(RECONNECT_POLL_INTERVAL)).await.is_some() {
+        reconnects.record_connected_voters(
+            &reconnects::connected_voter_statuses(&server),
+            server.consensus().last_index(),
+        );
+        let (reconnected, now) = (reconnects.voters_due_for_comparison(), Instant::now());
+        if now < earliest || (now < latest && reconnected.is_empty()) {
             continue;
         }
-        let compared = Box::pin(compare_server_states(&server, &returned));
+        let compared = Box::pin(compare_server_states(&server, &reconnected));
         let Some(compared) = until.run_until_cancelled(compared).await else { return };
-        reconnects.record_attempt(&returned, &compared);
+        reconnects.record_comparison(&reconnected, &compared);
         (earliest, latest) = (
             Instant::now() + MIN_COMPARISON_INTERVAL,
             Instant::now() + CHECKSUM_COMPARISON_INTERVAL,
@@ -86,14 +89,14 @@ enum ChecksumVerdict {
 }
 
 fn evaluate_checksums(servers: usize, checksums: &BTreeMap<String, u32>) -> ChecksumVerdict {
-    if checksums.len() < quorum(servers) {
+    if checksums.len() < quorum_size(servers) {
         return ChecksumVerdict::Unknown;
     }
     let count = |sum: u32| checksums.values().filter(|other| **other == sum).count();
     let most = checksums.values().copied().max_by_key(|sum| count(*sum)).unwrap_or_default();
     match count(most) {
         all if all == checksums.len() => ChecksumVerdict::Equal,
-        some if some >= quorum(servers) => {
+        some if some >= quorum_size(servers) => {
             let diverged = checksums.iter().filter(|(_, sum)| **sum != most);
             ChecksumVerdict::Diverged(most, diverged.map(|(id, _)| id.clone()).collect())
         }
@@ -102,8 +105,11 @@ fn evaluate_checksums(servers: usize, checksums: &BTreeMap<String, u32>) -> Chec
 }
 
 /// Compares the servers' state checksums, trying to include the recently reconnected voters in
-/// `returned`. Returns the IDs of the servers that were compared.
-async fn compare_server_states(server: &Server, returned: &BTreeSet<String>) -> BTreeSet<String> {
+/// `reconnected`. Returns the IDs of the servers that were compared.
+async fn compare_server_states(
+    server: &Server,
+    reconnected: &BTreeSet<String>,
+) -> BTreeSet<String> {
     let (peers, state) = (server.consensus().peers(), server.store().snapshot());
     for ahead in CHECKSUM_INDEX_OFFSETS {
         let index = server.consensus().applied_index() + ahead;
@@ -113,7 +119,7 @@ async fn compare_server_states(server: &Server, returned: &BTreeSet<String>) -> 
         let checksums = BTreeMap::from_iter(checksums.await.into_iter().flatten());
         match evaluate_checksums(peers.len(), &checksums) {
             ChecksumVerdict::Unknown => continue,
-            ChecksumVerdict::Equal if !returned.iter().all(|id| checksums.contains_key(id)) => {
+            ChecksumVerdict::Equal if !reconnected.iter().all(|id| checksums.contains_key(id)) => {
                 continue;
             }
             ChecksumVerdict::Equal => {

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Server;
 
-const WRITE_INTERVAL: Duration = Duration::from_secs(15);
+const COORDINATE_WRITE_INTERVAL: Duration = Duration::from_secs(15);
 /// A node's network coordinate is written to the catalog only if it has moved by more than this
 /// distance. Distances between coordinates are measured in seconds.
 const MIN_COORDINATE_CHANGE_SECONDS: f64 = 0.000_1;
@@ -28,7 +28,11 @@ const MAX_COORDINATES_PER_COMMAND: usize = 512;
 
 /// Periodically writes the members' network coordinates to the catalog. The task ends when `until`
 /// is cancelled on loss of leadership.
-pub async fn run(server: Arc<Server>, pool: Pool, until: CancellationToken) {
+pub async fn copy_coordinates_to_catalog(
+    server: Arc<Server>,
+    pool: Pool,
+    until: CancellationToken,
+) {
     loop {
         for batch in changed_coordinates(&server.store().snapshot(), &pool)
             .chunks(MAX_COORDINATES_PER_COMMAND)
@@ -41,7 +45,7 @@ pub async fn run(server: Arc<Server>, pool: Pool, until: CancellationToken) {
         }
         tokio::select! {
             () = until.cancelled() => return,
-            () = tokio::time::sleep(WRITE_INTERVAL) => {}
+            () = tokio::time::sleep(COORDINATE_WRITE_INTERVAL) => {}
         }
     }
 }

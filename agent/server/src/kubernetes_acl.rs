@@ -24,14 +24,14 @@ use uuid::Uuid;
 
 use crate::{Server, ServerError, tokens::InitialTokens};
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const ACL_SETUP_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between reads of the Secret, which an administrator may create or replace at any time.
-const REREAD_INTERVAL: Duration = Duration::from_secs(30);
+const SECRET_REREAD_INTERVAL: Duration = Duration::from_secs(30);
 /// Lifetime of the tokens from logins. Pods rarely log out, so their tokens must expire.
 const LOGIN_TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// Storage for a token, addressed by the name of a Secret and a key in it.
-pub trait TokenStore: Send + Sync {
+pub trait TokenSecretStore: Send + Sync {
     /// Returns the stored token, if there is one.
     fn read(
         &self,
@@ -48,7 +48,7 @@ pub trait TokenStore: Send + Sync {
     ) -> impl Future<Output = Result<(), KubernetesError>> + Send;
 }
 
-impl TokenStore for Kubernetes {
+impl TokenSecretStore for Kubernetes {
     async fn read(&self, secret: &str, key: &str) -> Result<Option<Secret>, KubernetesError> {
         Box::pin(self.read_token(secret, key)).await
     }
@@ -63,24 +63,24 @@ impl TokenStore for Kubernetes {
     }
 }
 
-/// The task that bootstraps ACLs with the token in a Secret.
+/// The leader task that bootstraps ACLs with the token in a Kubernetes Secret.
 #[derive(Clone)]
-pub struct BootstrapToken {
+pub struct BootstrapTokenTask {
     pub server: Arc<Server>,
     /// Name of the Secret.
     pub secret: String,
     /// Key of the token in the Secret.
     pub key: String,
-    /// Whether the Secret's token is also added after ACLs have been bootstrapped.
+    /// Whether the Secret's token becomes a management token even if ACLs are already bootstrapped.
     pub is_enforced: bool,
     /// The tokens from the configuration, which must be created before ACLs are bootstrapped.
     pub initial: InitialTokens,
     pub hash: fn(&str) -> SecretHash,
 }
 
-/// A reason why the Secret holds no working token.
+/// A reason why the Kubernetes Secret holds no valid management token.
 #[derive(Debug, thiserror::Error)]
-enum SetupError {
+enum BootstrapTokenError {
     #[error(transparent)]
     Kubernetes(#[from] KubernetesError),
     #[error(transparent)]
@@ -99,18 +99,20 @@ enum SetupError {
     UnknownToken,
 }
 
-impl BootstrapToken {
-    /// Runs until the future is dropped on loss of leadership.
-    pub async fn run(self, store: Arc<Kubernetes>) {
+impl BootstrapTokenTask {
+    /// Ensures that the Kubernetes Secret holds a valid management token. Runs until the future is
+    /// dropped on loss of leadership.
+    pub async fn maintain_management_token(self, store: Arc<Kubernetes>) {
         self.wait_for_initial_tokens().await;
         let mut last_error = String::new();
         loop {
-            let result = self.reconcile(&*store).await;
+            let result = self.ensure_management_token(&*store).await;
             let pause = match &result {
-                Ok(()) | Err(SetupError::AlreadyBootstrapped | SetupError::UnknownToken) => {
-                    REREAD_INTERVAL
-                }
-                Err(_) => RETRY_INTERVAL,
+                Ok(())
+                | Err(
+                    BootstrapTokenError::AlreadyBootstrapped | BootstrapTokenError::UnknownToken,
+                ) => SECRET_REREAD_INTERVAL,
+                Err(_) => ACL_SETUP_RETRY_INTERVAL,
             };
             let error = result.err().map(|error| chain(&error)).unwrap_or_default();
             if !error.is_empty() && error != last_error {
@@ -121,7 +123,8 @@ impl BootstrapToken {
         }
     }
 
-    /// Waits for [`crate::tokens`], which stops creating initial tokens once ACLs are bootstrapped.
+    /// Waits until the tokens from the configuration exist. They must be created first, because
+    /// [`crate::tokens`] stops creating them once ACLs are bootstrapped.
     async fn wait_for_initial_tokens(&self) {
         let created = self.server.store().wait_for(|state: &State, topics: &mut WatchSet| {
             topics.add(Topic::Acl);
@@ -134,7 +137,10 @@ impl BootstrapToken {
         created.await;
     }
 
-    async fn reconcile(&self, store: &impl TokenStore) -> Result<(), SetupError> {
+    async fn ensure_management_token(
+        &self,
+        store: &impl TokenSecretStore,
+    ) -> Result<(), BootstrapTokenError> {
         let secret_id = self.read_or_create_token(store).await?;
         let secret_hash = (self.hash)(secret_id.expose());
         let state = self.server.store().snapshot();
@@ -144,7 +150,7 @@ impl BootstrapToken {
         let reset = state.acl.bootstrap_index();
         drop(state);
         if reset != 0 && !self.is_enforced {
-            return Err(SetupError::UnknownToken);
+            return Err(BootstrapTokenError::UnknownToken);
         }
         let token = Token {
             accessor_id: Uuid::new_v4().to_string(),
@@ -160,17 +166,20 @@ impl BootstrapToken {
         Ok(())
     }
 
-    async fn read_or_create_token(&self, store: &impl TokenStore) -> Result<Secret, SetupError> {
+    async fn read_or_create_token(
+        &self,
+        store: &impl TokenSecretStore,
+    ) -> Result<Secret, BootstrapTokenError> {
         if let Some(token) = store.read(&self.secret, &self.key).await? {
             return Ok(token);
         }
         if self.server.store().snapshot().acl.bootstrap_index() != 0 {
-            return Err(SetupError::AlreadyBootstrapped);
+            return Err(BootstrapTokenError::AlreadyBootstrapped);
         }
         let token = Secret::new(Uuid::new_v4().to_string());
         store.store_if_absent(&self.secret, &self.key, &token).await?;
         // Read the token back, because another client may have stored its token first.
-        store.read(&self.secret, &self.key).await?.ok_or(SetupError::NotStored)
+        store.read(&self.secret, &self.key).await?.ok_or(BootstrapTokenError::NotStored)
     }
 }
 
@@ -199,7 +208,7 @@ pub async fn maintain_auth_method(server: Arc<Server>, name: String) {
                 tracing::warn!(target: "agent.server", method = name, %error, "failed to create the auth method, retrying");
             }
         }
-        sleep(RETRY_INTERVAL).await;
+        sleep(ACL_SETUP_RETRY_INTERVAL).await;
     }
 }
 

@@ -11,11 +11,15 @@ use lictor_telemetry::metrics;
 
 use super::Server;
 
-/// Calls `begin` each time this server becomes the leader, until `tasks` shuts down.
+/// Calls `start_leader_tasks` each time this server becomes the leader, until `tasks` shuts down.
 ///
-/// The tasks that `begin` starts are stopped on loss of leadership. They restart after a panic, so
-/// a leader never runs with a task missing.
-pub async fn run(server: Arc<Server>, begin: impl Fn(&Tasks), tasks: Tasks) {
+/// The leader tasks are stopped on loss of leadership. They restart after a panic, so a leader
+/// never runs with a task missing.
+pub async fn supervise_leader_tasks(
+    server: Arc<Server>,
+    start_leader_tasks: impl Fn(&Tasks),
+    tasks: Tasks,
+) {
     let (mut leader, shutdown) = (server.consensus().leader(), tasks.shutdown().clone());
     loop {
         let elected = leader.wait_for(|now| now.as_ref().is_some_and(|now| now.is_self));
@@ -33,7 +37,7 @@ pub async fn run(server: Arc<Server>, begin: impl Fn(&Tasks), tasks: Tasks) {
         metrics::RAFT_STATE_LEADER.increment();
         tracing::info!(target: "agent.server", term, "cluster leadership acquired");
         let leader_tasks = tasks.group();
-        begin(&leader_tasks);
+        start_leader_tasks(&leader_tasks);
         let deposed = leader
             .wait_for(|now| now.as_ref().is_none_or(|now| !now.is_self || Some(now.term) != term));
         let ended = tokio::select! {

@@ -60,7 +60,7 @@ use tokio::{
 };
 
 /// A leader counts as present if this server heard from it within this time.
-const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
+const LEADER_CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time that a follower waits for its own state to include a forwarded write, after the
 /// leader has committed the write.
 const FORWARDED_WRITE_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -70,7 +70,7 @@ const FORWARDED_WRITE_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// consul-template, then query the leader.
 const NO_LEADER_CONTACT_AGE: Duration = Duration::from_millis(9_223_372_036_854);
 /// Delay between attempts to reach a leader.
-const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+const LEADER_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// gRPC metadata key that marks a RESOURCE_EXHAUSTED status as caused by a full disk. Older servers
 /// ignore the key and report the error as an overload.
@@ -131,20 +131,20 @@ impl From<ConsensusError> for ServerError {
     }
 }
 
-/// One server's interface to the replicated state.
+/// One server's interface for reading and writing the cluster's replicated state.
 pub struct Server {
     store: Arc<Store>,
     consensus: Consensus,
-    leader: remote::RemoteLeader,
+    leader: remote::LeaderForwarder,
     hold_timeout: Duration,
-    clocks: Mutex<sessions::SessionTimers>,
-    autopilot: autopilot::Reports,
-    sidecar_reports: Mutex<sidecar_reports::ReportStore>,
+    session_timers: Mutex<sessions::SessionTimers>,
+    autopilot: autopilot::LatestAutopilotReport,
+    sidecar_reports: Mutex<sidecar_reports::SidecarReportStore>,
     /// Limits the number of concurrent snapshot downloads.
-    readers: Arc<Semaphore>,
+    snapshot_download_permits: Arc<Semaphore>,
     /// Allows one snapshot restore at a time. The lock is held until the restore ends, even if the
     /// client disconnects.
-    restoring: Arc<AsyncMutex<()>>,
+    restore_lock: Arc<AsyncMutex<()>>,
 }
 
 impl Server {
@@ -156,17 +156,19 @@ impl Server {
         peers: PeerDirectory,
         hold_timeout: Duration,
     ) -> Self {
-        let leader = remote::RemoteLeader::new(peers, consensus.leader());
+        let leader = remote::LeaderForwarder::new(peers, consensus.leader());
         Self {
             store,
             consensus,
             leader,
             hold_timeout,
-            clocks: Mutex::default(),
-            autopilot: autopilot::Reports::empty(),
+            session_timers: Mutex::default(),
+            autopilot: autopilot::LatestAutopilotReport::empty(),
             sidecar_reports: Mutex::default(),
-            readers: Arc::new(Semaphore::new(snapshots::MAX_READERS as usize)),
-            restoring: Arc::default(),
+            snapshot_download_permits: Arc::new(Semaphore::new(
+                snapshots::MAX_CONCURRENT_DOWNLOADS as usize,
+            )),
+            restore_lock: Arc::default(),
         }
     }
 
@@ -182,7 +184,7 @@ impl Server {
 
     /// Returns the shared cell that holds autopilot's latest health report. The cell is empty
     /// unless this server is the leader.
-    pub fn autopilot(&self) -> &autopilot::Reports {
+    pub fn autopilot(&self) -> &autopilot::LatestAutopilotReport {
         &self.autopilot
     }
 
@@ -221,11 +223,11 @@ impl Server {
     /// [`ServerError::NoLeader`], nothing was changed. After [`ServerError::LeadershipLost`], the
     /// outcome is unknown.
     pub async fn commit(&self, command: Command) -> Result<Committed, ServerError> {
-        let (started, latency) = (std::time::Instant::now(), latency_metric(&command));
+        let (started, latency) = (std::time::Instant::now(), command_latency_metric(&command));
         self.wait_for_feature_level(command.feature_level()).await?;
         check_duplicated_tags_limit(&self.store.snapshot(), &command)
             .map_err(|error| ServerError::TooLarge(error.to_string()))?;
-        let encoded = encode(&command)?;
+        let encoded = encode_command(&command)?;
         let effect = command.classify_disk_usage(&self.store.snapshot(), encoded.len());
         drop(command);
         let propose = || async {
@@ -268,7 +270,7 @@ impl Server {
             if Instant::now() >= deadline {
                 return Err(ServerError::OldServers { wanted, level });
             }
-            sleep(RETRY_INTERVAL).await;
+            sleep(LEADER_RETRY_INTERVAL).await;
         }
     }
 
@@ -279,15 +281,18 @@ impl Server {
         if consistency == Consistency::Stale || is_fresh || unguarded {
             return Ok(());
         }
-        self.catch_up(consistency).await
+        self.catch_up_with_leader(consistency).await
     }
 
-    /// The slow path of [`Self::barrier`], which confirms the read index with the leader or a
-    /// quorum.
+    /// Confirms the leader's commit index with the leader or a quorum, and waits until this server
+    /// has applied that index. This is the slow path of [`Self::barrier`].
     ///
     /// Returns a boxed future to keep blocking queries small. An `async fn` would also be compiled
     /// again in every calling crate.
-    fn catch_up(&self, consistency: Consistency) -> BoxFuture<'_, Result<(), ServerError>> {
+    fn catch_up_with_leader(
+        &self,
+        consistency: Consistency,
+    ) -> BoxFuture<'_, Result<(), ServerError>> {
         let read = move || async move {
             match self.current_leader()? {
                 leader if leader.is_self => self.consensus.barrier(consistency).await,
@@ -318,21 +323,21 @@ impl Server {
         topics: &WatchSet,
     ) -> Result<(QueryMeta, Arc<State>), ServerError> {
         metrics::RPC_QUERY.increment();
-        let consistency = self.consistency(options);
+        let consistency = self.effective_consistency(options);
         self.barrier(consistency).await?;
         let is_ahead = || options.index > 1 && options.index > self.store.snapshot().index;
         // The client's index may be ahead only because this server lags. Catch up before concluding
         // that the index comes from a rebuilt or reverted cluster.
         let is_foreign = is_ahead()
             && self.known_leader()
-            && self.catch_up(Consistency::Default).await.is_ok()
+            && self.catch_up_with_leader(Consistency::Default).await.is_ok()
             && is_ahead();
         let state = if options.index == 0 || is_foreign {
             self.store.snapshot()
         } else {
             self.wait_for_change(options, topics, consistency).await?
         };
-        Ok((self.meta(consistency, topics.index(&state)), state))
+        Ok((self.query_meta(consistency, topics.index(&state)), state))
     }
 
     /// Waits until the watched parts of the state (`topics`) change or the wait time expires, and
@@ -352,7 +357,7 @@ impl Server {
                 // queries.
                 biased;
                 state = self.store.changed_after(options.index, topics) => Ok(state),
-                () = self.lost_leader(), if !may_be_old => Err(ServerError::NoLeader),
+                () = self.wait_for_leader_loss(), if !may_be_old => Err(ServerError::NoLeader),
                 () = sleep_until(deadline) => {
                     // The wait expired without a local change. Confirm that the state is current,
                     // because a partitioned server would have missed changes.
@@ -365,7 +370,7 @@ impl Server {
 
     /// Returns the response metadata, such as the time since the last leader contact, for a read at
     /// log index `index`.
-    pub fn meta(&self, consistency: Consistency, index: u64) -> QueryMeta {
+    pub fn query_meta(&self, consistency: Consistency, index: u64) -> QueryMeta {
         let last_contact = match consistency {
             Consistency::Stale => self.consensus.last_contact().unwrap_or(NO_LEADER_CONTACT_AGE),
             Consistency::Default | Consistency::Consistent => Duration::ZERO,
@@ -382,7 +387,7 @@ impl Server {
     fn lock_session_timers(&self) -> MutexGuard<'_, sessions::SessionTimers> {
         // Poisoning is harmless: no update panics halfway, and the session task resets all timers
         // when it restarts.
-        self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.session_timers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether this server knows of a leader, which may be itself.
@@ -392,22 +397,22 @@ impl Server {
 
     /// Completes once this server has been without a leader for longer than an election takes,
     /// which means that its state may be stale. Cancel safe.
-    pub async fn lost_leader(&self) {
+    pub async fn wait_for_leader_loss(&self) {
         let mut is_cut_off = self.consensus.is_cut_off();
         while is_cut_off.wait_for(|is_cut_off| *is_cut_off).await.is_ok() {
             // Also check when this server last heard from a leader. The `is_cut_off` flag alone is
             // not enough, because it can still be set just after this server becomes the leader.
             let heard = self.consensus.last_contact();
-            if heard.is_none_or(|ago| ago > CONTACT_TIMEOUT) {
+            if heard.is_none_or(|ago| ago > LEADER_CONTACT_TIMEOUT) {
                 return;
             }
-            sleep(CONTACT_TIMEOUT).await;
+            sleep(LEADER_CONTACT_TIMEOUT).await;
         }
         // The loop ends only if Raft has stopped, which also counts as losing the leader.
     }
 
     /// Returns whether this follower is falling behind because its disk is full.
-    pub fn is_stalled(&self) -> bool {
+    pub fn is_stalled_by_full_disk(&self) -> bool {
         self.consensus.is_stalled()
     }
 
@@ -430,17 +435,17 @@ impl Server {
 
     /// Removes this server from Raft, so that it no longer counts toward the quorum. The last voter
     /// is not removed.
-    pub async fn leave(&self, own: &str) {
+    pub async fn leave_raft(&self, own_node_id: &str) {
         let voters = self.consensus.peers().iter().filter(|peer| peer.voter).count();
         if voters > 1
-            && let Err(error) = self.remove(own).await
+            && let Err(error) = self.remove_raft_peer(own_node_id).await
         {
             tracing::warn!(%error, "failed to leave Raft; the other servers will remove this server");
         }
     }
 
     /// Removes a server from Raft. If the leader removes itself, it transfers leadership first.
-    pub async fn remove(&self, node_id: &str) -> Result<(), ServerError> {
+    pub async fn remove_raft_peer(&self, node_id: &str) -> Result<(), ServerError> {
         if self.current_leader().is_ok_and(|leader| leader.is_self && leader.node_id == node_id) {
             self.transfer_leadership().await;
         }
@@ -458,7 +463,7 @@ impl Server {
 
     /// Returns the effective consistency mode. A stale read that would exceed the client's
     /// `max_stale` becomes a default read.
-    fn consistency(&self, options: &QueryOptions) -> Consistency {
+    fn effective_consistency(&self, options: &QueryOptions) -> Consistency {
         match (options.consistency, options.max_stale) {
             (Consistency::Stale, Some(limit)) => match self.consensus.last_contact() {
                 Some(age) if age <= limit => Consistency::Stale,
@@ -501,14 +506,14 @@ impl Server {
         };
         // Sleep briefly to avoid a busy loop. Requests can keep failing although a leader is known,
         // because that leader may not be ready yet or may have stopped.
-        tokio::time::sleep_until(deadline.min(Instant::now() + RETRY_INTERVAL)).await;
+        tokio::time::sleep_until(deadline.min(Instant::now() + LEADER_RETRY_INTERVAL)).await;
         if Instant::now() >= deadline { Err(ServerError::NoLeader) } else { result }
     }
 }
 
 /// Encodes a command for the Raft log. Rejects a command that is too large or cannot be decoded
 /// again, because such a log entry would stop a server permanently.
-fn encode(command: &Command) -> Result<Bytes, ServerError> {
+fn encode_command(command: &Command) -> Result<Bytes, ServerError> {
     let bytes = command.encode().expect("commands are text, numbers and maps");
     if bytes.len() > MAX_COMMAND_BYTES {
         return Err(ServerError::TooLarge(format!(
@@ -524,7 +529,7 @@ fn encode(command: &Command) -> Result<Bytes, ServerError> {
 }
 
 /// Returns the latency metric of this type of command.
-fn latency_metric(command: &Command) -> Option<&'static Sample> {
+fn command_latency_metric(command: &Command) -> Option<&'static Sample> {
     match command {
         Command::Register(_) => Some(&metrics::CATALOG_REGISTER),
         Command::Deregister(_) => Some(&metrics::CATALOG_DEREGISTER),

@@ -13,7 +13,7 @@ use lictor_api::{
         peer_server::{self, PeerServer},
     },
 };
-use lictor_consensus::{Consensus, ConsensusError, Peer as Voter};
+use lictor_consensus::{Consensus, ConsensusError, Peer as RaftPeer};
 use lictor_core::{
     fault_injection::{Bug, is_planted},
     fsm::{Command, FEATURE_LEVEL},
@@ -24,9 +24,9 @@ use uuid::Uuid;
 
 use crate::{DISK_FULL_METADATA_KEY, Server};
 
-/// Returns the services that servers call on each other.
-pub fn routes(server: &Arc<Server>) -> Routes {
-    let peer = PeerServer::new(Peer::new(server.clone()))
+/// Returns the gRPC services that servers call on each other: Raft and `lictor.server.v1.Peer`.
+pub fn server_to_server_routes(server: &Arc<Server>) -> Routes {
+    let peer = PeerServer::new(PeerService::new(server.clone()))
         .max_decoding_message_size(MAX_REQUEST_BYTES)
         .max_encoding_message_size(MAX_REQUEST_BYTES);
     Routes::new(server.consensus().service()).add_service(peer)
@@ -36,7 +36,7 @@ pub fn routes(server: &Arc<Server>) -> Routes {
 /// the header pass.
 ///
 /// A mismatch is reported with `mismatch_code`, which should be a code that makes the caller retry.
-pub fn check_cluster<T>(
+pub fn check_cluster_id_header<T>(
     server: &Server,
     request: &Request<T>,
     mismatch_code: Code,
@@ -51,12 +51,12 @@ pub fn check_cluster<T>(
 }
 
 /// The gRPC service that handles calls from the other servers of this datacenter.
-struct Peer {
+struct PeerService {
     server: Arc<Server>,
     datacenter: String,
 }
 
-impl Peer {
+impl PeerService {
     fn new(server: Arc<Server>) -> Self {
         let datacenter = server.peers().datacenter.clone();
         Self { server, datacenter }
@@ -64,12 +64,12 @@ impl Peer {
 
     fn authorize_peer_request<T>(&self, request: &Request<T>) -> Result<(), Status> {
         Caller::of(request)?.require_server(&self.datacenter)?;
-        check_cluster(&self.server, request, Code::FailedPrecondition)
+        check_cluster_id_header(&self.server, request, Code::FailedPrecondition)
     }
 }
 
 #[tonic::async_trait]
-impl peer_server::Peer for Peer {
+impl peer_server::Peer for PeerService {
     async fn propose(
         &self,
         request: Request<v1::ProposeRequest>,
@@ -101,6 +101,7 @@ impl peer_server::Peer for Peer {
         Ok(Response::new(v1::ReadIndexResponse { index: index.map_err(|e| to_grpc_status(&e))? }))
     }
 
+    /// Bootstraps a new Raft cluster that consists of the servers in the request.
     async fn found(
         &self,
         request: Request<v1::FoundRequest>,
@@ -112,6 +113,7 @@ impl peer_server::Peer for Peer {
         Ok(Response::new(v1::FoundResponse {}))
     }
 
+    /// Reports this server's Raft status, cluster ID and feature level.
     async fn standing(
         &self,
         request: Request<v1::StandingRequest>,
@@ -182,7 +184,7 @@ impl peer_server::Peer for Peer {
     }
 }
 
-fn node_id_bytes(server: &Voter) -> Option<Bytes> {
+fn node_id_bytes(server: &RaftPeer) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(Uuid::parse_str(&server.node_id).ok()?.as_bytes()))
 }
 
@@ -192,9 +194,9 @@ fn parse_server_id(bytes: &[u8]) -> Result<String, Status> {
 }
 
 /// Converts a server from a bootstrap request into a voting Raft peer.
-fn voter_from_request(server: v1::Server) -> Result<Voter, Status> {
+fn voter_from_request(server: v1::Server) -> Result<RaftPeer, Status> {
     let address = server.address.parse();
-    Ok(Voter {
+    Ok(RaftPeer {
         node_id: parse_server_id(&server.id)?,
         node_name: server.name,
         address: address.map_err(|_| Status::invalid_argument("server address"))?,

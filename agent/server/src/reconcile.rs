@@ -4,8 +4,8 @@
 //! service. The check turns critical when the member fails. A node is removed when its member
 //! leaves, or when its host reappears under another name at the same address.
 //!
-//! [`plan_catalog_reconciliation`] is pure. [`run`] applies the plan while this server is the
-//! leader.
+//! [`plan_catalog_reconciliation`] computes the catalog changes without I/O.
+//! [`sync_gossip_members_to_catalog`] applies them while this server is the leader.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -38,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Server, ServerError};
 
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(30);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const RECONCILE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of catalog changes that are proposed concurrently. Concurrent proposals can share
 /// one write to the Raft log.
 const MAX_CONCURRENT_PROPOSALS: usize = 64;
@@ -74,7 +74,7 @@ pub fn plan_catalog_reconciliation(
     };
     let mut commands: Vec<Command> = members
         .iter()
-        .filter_map(|member| plan_member(member, catalog, renamed, &absent))
+        .filter_map(|member| plan_member_catalog_change(member, catalog, renamed, &absent))
         .collect();
     let known = BTreeSet::from_iter(members.iter().map(catalog_node_key));
     for node in catalog.nodes() {
@@ -108,7 +108,7 @@ fn catalog_node_key(member: &Member) -> Folded<NodeName> {
 ///
 /// `renamed` returns the gossip address of a node's host if that host has rejoined under a new
 /// name. `absent` returns how long a node has been missing from the gossip pool or marked as left.
-fn plan_member(
+fn plan_member_catalog_change(
     member: &Member,
     catalog: &Catalog,
     renamed: impl Fn(&Node) -> Option<SocketAddr>,
@@ -148,7 +148,7 @@ fn plan_member(
 fn register_member_command(member: &Member, catalog: &Catalog, alive: bool) -> Option<Command> {
     let name = NodeName::from(member.name.as_str());
     let check = serf_check(&name, alive);
-    let service = consul_service(member);
+    let service = consul_service_of_server(member);
     let has_service = service.as_ref().is_none_or(|service| {
         let known = catalog.service(&name, CONSUL_SERVICE);
         known.is_some_and(|known| known.same_registration(service))
@@ -179,7 +179,7 @@ fn deregister_node_command(node: &NodeName) -> Command {
     Command::Deregister(DeregisterRequest { node: node.clone(), ..DeregisterRequest::default() })
 }
 
-fn consul_service(member: &Member) -> Option<NodeService> {
+fn consul_service_of_server(member: &Member) -> Option<NodeService> {
     let port = member.server_port()?;
     let meta = [("non_voter", "false"), ("raft_version", "3"), ("version", CONSUL_VERSION)];
     Some(NodeService {
@@ -224,7 +224,7 @@ impl NodeAbsenceTimes {
 }
 
 /// Reconciles the catalog with `members` until `until` is cancelled on loss of leadership.
-pub async fn run(
+pub async fn sync_gossip_members_to_catalog(
     server: Arc<Server>,
     mut members: watch::Receiver<Arc<Vec<Member>>>,
     until: CancellationToken,
@@ -243,7 +243,7 @@ pub async fn run(
             metrics::LEADER_RECONCILE.observe_since(started);
             let pause = match applied {
                 Ok(()) => RECONCILE_INTERVAL,
-                Err(_) => RETRY_INTERVAL,
+                Err(_) => RECONCILE_RETRY_INTERVAL,
             };
             // The `members` channel should never close, because the gossip pool outlives this task.
             // If the channel does close, sleep to avoid a busy loop.

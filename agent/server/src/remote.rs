@@ -30,22 +30,23 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(31);
 /// How long a forwarded proposal keeps waiting for the old leader's response after a new leader is
 /// elected.
 const OLD_LEADER_RESPONSE_GRACE: Duration = Duration::from_millis(100);
-/// Timeout of a read index request. An election may replace the leader within this time.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
-const REMOVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of a forwarded read index request or session renewal. An election may replace the leader
+/// within this time.
+const IDEMPOTENT_CALL_TIMEOUT: Duration = Duration::from_secs(2);
+const REMOVE_SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 const SIDECAR_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Client = PeerClient<Connection>;
+type LeaderClient = PeerClient<Connection>;
 
 /// A client for the current leader, used when the leader is another server.
-pub(super) struct RemoteLeader {
+pub(super) struct LeaderForwarder {
     peers: PeerDirectory,
     leaders: watch::Receiver<Option<Leader>>,
     default: ReadBatcher<Result<u64, ConsensusError>>,
     consistent: ReadBatcher<Result<u64, ConsensusError>>,
 }
 
-impl RemoteLeader {
+impl LeaderForwarder {
     pub(super) fn new(peers: PeerDirectory, leaders: watch::Receiver<Option<Leader>>) -> Self {
         Self { peers, leaders, default: ReadBatcher::default(), consistent: ReadBatcher::default() }
     }
@@ -65,7 +66,7 @@ impl RemoteLeader {
         let response = tokio::select! {
             result = timeout(PROPOSE_TIMEOUT, client.propose(request)) => match result {
                 Ok(Ok(response)) => response.into_inner(),
-                Ok(Err(status)) => return Err(self.map_status(leader.address, &status)),
+                Ok(Err(status)) => return Err(self.to_consensus_error(leader.address, &status)),
                 Err(_) => return Err(ConsensusError::LeadershipLost),
             },
             // After a new leader is elected, wait briefly, because the old leader's response may
@@ -97,10 +98,10 @@ impl RemoteLeader {
         let mut client = self.connect_peer_client(leader.address).await?;
         let request = v1::ReadIndexRequest { protocol_version: PROTOCOL_VERSION, quorum };
         let result = tokio::select! {
-            result = timeout(READ_TIMEOUT, client.read_index(request)) => result,
+            result = timeout(IDEMPOTENT_CALL_TIMEOUT, client.read_index(request)) => result,
             () = self.wait_for_newer_leader(&leader) => return Err(ConsensusError::NoLeader),
         };
-        Ok(self.idempotent_result(&leader, result)?.index)
+        Ok(self.unwrap_idempotent_response(&leader, result)?.index)
     }
 
     /// Completes when a leader with a later term is known, so that callers can stop waiting for a
@@ -128,8 +129,8 @@ impl RemoteLeader {
         let mut client = self.connect_peer_client(leader.address).await?;
         let request =
             v1::RenewSessionRequest { protocol_version: PROTOCOL_VERSION, id: id.to_owned() };
-        let result = timeout(READ_TIMEOUT, client.renew_session(request)).await;
-        Ok(self.idempotent_result(leader, result)?.renewed)
+        let result = timeout(IDEMPOTENT_CALL_TIMEOUT, client.renew_session(request)).await;
+        Ok(self.unwrap_idempotent_response(leader, result)?.renewed)
     }
 
     /// Forwards the removal of a server to the leader.
@@ -139,9 +140,9 @@ impl RemoteLeader {
         let mut client = self.connect_peer_client(leader.address).await?;
         let server = Bytes::copy_from_slice(id.as_bytes());
         let request = v1::RemoveRequest { protocol_version: PROTOCOL_VERSION, server };
-        match timeout(REMOVE_TIMEOUT, client.remove(request)).await {
+        match timeout(REMOVE_SERVER_TIMEOUT, client.remove(request)).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(status)) => Err(self.map_status(leader.address, &status)),
+            Ok(Err(status)) => Err(self.to_consensus_error(leader.address, &status)),
             Err(_) => Err(ConsensusError::LeadershipLost),
         }
     }
@@ -167,7 +168,10 @@ impl RemoteLeader {
         }
     }
 
-    async fn connect_peer_client(&self, address: SocketAddr) -> Result<Client, ConsensusError> {
+    async fn connect_peer_client(
+        &self,
+        address: SocketAddr,
+    ) -> Result<LeaderClient, ConsensusError> {
         match self.peers.connections.connect(address, &self.peers.datacenter).await {
             Ok(connection) => Ok(PeerClient::new(self.peers.servers.within_cluster(connection))
                 .max_decoding_message_size(MAX_REQUEST_BYTES)
@@ -180,20 +184,20 @@ impl RemoteLeader {
     }
 
     /// Unwraps the result of an idempotent call, mapping every failure to a retryable error.
-    fn idempotent_result<T>(
+    fn unwrap_idempotent_response<T>(
         &self,
         leader: &Leader,
         result: Result<Result<Response<T>, Status>, Elapsed>,
     ) -> Result<T, ConsensusError> {
         match result {
             Ok(Ok(response)) => return Ok(response.into_inner()),
-            Ok(Err(status)) => drop(self.map_status(leader.address, &status)),
+            Ok(Err(status)) => drop(self.to_consensus_error(leader.address, &status)),
             Err(_) => self.peers.connections.forget(leader.address),
         }
         Err(ConsensusError::NoLeader)
     }
 
-    fn map_status(&self, address: SocketAddr, status: &Status) -> ConsensusError {
+    fn to_consensus_error(&self, address: SocketAddr, status: &Status) -> ConsensusError {
         match status.code() {
             Code::FailedPrecondition => ConsensusError::NoLeader,
             Code::Aborted => ConsensusError::LeadershipLost,

@@ -3,8 +3,8 @@
 //! `acl.tokens.replication`, each datacenter keeps its own ACL data.
 //!
 //! The leader fetches the primary's lists with a blocking query, computes the differences with the
-//! pure function [`plan()`], and applies them. Every sync is a full comparison, so no state is
-//! needed to recover from an interruption.
+//! pure function [`plan_acl_changes`], and applies them. Every sync is a full comparison, so no
+//! state is needed to recover from an interruption.
 //!
 //! INVARIANT: this datacenter's local tokens are never modified. The primary's local tokens appear
 //! in its list but are not stored. Built-in objects are not stored as records.
@@ -38,7 +38,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::{Server, ServerError};
-use plan::{PrimaryAclData, plan};
+use plan::{PrimaryAclData, plan_acl_changes};
 
 /// Wait time of the blocking query that watches the primary datacenter for ACL changes.
 const BLOCKING_QUERY_WAIT: Duration = Duration::from_secs(60);
@@ -53,19 +53,19 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Go's zero time, reported for events that have not happened yet.
 const GO_ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
-/// The source and scope of ACL replication.
+/// The datacenter that ACL data is replicated from, and whether the data includes tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Source {
+pub struct AclReplicationSource {
     /// The primary datacenter.
     pub datacenter: String,
     /// Whether global tokens are replicated too.
     pub with_tokens: bool,
 }
 
-impl Source {
+impl AclReplicationSource {
     /// Returns the replication source, or `None` unless this agent is a server in a secondary
     /// datacenter with ACLs enabled.
-    pub fn of(config: &RuntimeConfig) -> Option<Self> {
+    pub fn from_config(config: &RuntimeConfig) -> Option<Self> {
         let is_secondary = config.server && config.primary_datacenter != config.datacenter;
         (is_secondary && config.acl.enabled).then(|| Self {
             datacenter: config.primary_datacenter.clone(),
@@ -74,15 +74,16 @@ impl Source {
     }
 }
 
-/// This server's replication status, as returned by `GET /v1/acl/replication`.
+/// This server's ACL replication status, as returned by `GET /v1/acl/replication`.
 #[derive(Debug)]
-pub struct Progress(Mutex<ReplicationStatus>);
+pub struct AclReplicationProgress(Mutex<ReplicationStatus>);
 
-impl Progress {
+impl AclReplicationProgress {
     /// Creates the replication status that is reported before the first sync with the primary
     /// datacenter.
-    pub fn new(source: Option<&Source>) -> Self {
-        let kind = |source: &Source| if source.with_tokens { "tokens" } else { "policies" };
+    pub fn new(source: Option<&AclReplicationSource>) -> Self {
+        let kind =
+            |source: &AclReplicationSource| if source.with_tokens { "tokens" } else { "policies" };
         Self(Mutex::new(ReplicationStatus {
             source_datacenter: source.map(|it| it.datacenter.clone()).unwrap_or_default(),
             replication_type: source.map(|it| kind(it).to_owned()).unwrap_or_default(),
@@ -109,33 +110,33 @@ enum ReplicationError {
     #[error("{path}: {status}: {text}")]
     Refused { path: String, status: u16, text: String },
     #[error("reading {path}")]
-    Unreadable { path: String, source: wire::DecodeError },
+    UndecodableResponse { path: String, source: wire::DecodeError },
     #[error(
         "failed to request {0}: the path or acl.tokens.replication contains invalid characters"
     )]
-    Malformed(String),
+    InvalidRequest(String),
     #[error("secrets of tokens are hidden: acl.tokens.replication needs acl = \"write\" in {0}")]
-    Hidden(String),
+    TokenSecretsHidden(String),
     #[error("token {accessor} expires at {time:?}, which is not a valid timestamp")]
-    Time { accessor: String, time: String },
+    InvalidExpirationTime { accessor: String, time: String },
     #[error(transparent)]
     Server(#[from] ServerError),
 }
 
-/// The ACL replication leader task.
-pub struct Replication {
+/// The leader task that copies ACL data from the primary datacenter.
+pub struct AclReplicationTask {
     pub server: Arc<Server>,
     /// Sends requests to the primary datacenter.
     pub forwarder: Arc<Forwarder>,
     /// Provides the token presented to the primary (`acl.tokens.replication`).
     pub acl: Arc<Acl>,
-    pub source: Source,
-    pub progress: Arc<Progress>,
+    pub source: AclReplicationSource,
+    pub progress: Arc<AclReplicationProgress>,
 }
 
-impl Replication {
+impl AclReplicationTask {
     /// Replicates from the primary datacenter until `until` is cancelled on loss of leadership.
-    pub async fn run(&self, until: CancellationToken) {
+    pub async fn replicate_until_cancelled(&self, until: CancellationToken) {
         tokio::select! {
             () = until.cancelled() => {}
             () = self.replicate_acls_continuously() => {}
@@ -194,10 +195,11 @@ impl Replication {
     async fn sync_with_primary(&self, seen: u64) -> Result<(u64, bool), ReplicationError> {
         let wait = format!("/v1/acl/policies?index={seen}&wait={}s", BLOCKING_QUERY_WAIT.as_secs());
         let (index, stubs): (u64, Vec<PolicyListStub>) =
-            self.get(&wait, BLOCKING_QUERY_WAIT).await?;
-        let (_, roles): (_, Vec<Role>) = self.get("/v1/acl/roles", Duration::ZERO).await?;
+            self.get_from_primary(&wait, BLOCKING_QUERY_WAIT).await?;
+        let (_, roles): (_, Vec<Role>) =
+            self.get_from_primary("/v1/acl/roles", Duration::ZERO).await?;
         let tokens = match self.source.with_tokens {
-            true => Some(self.tokens().await?),
+            true => Some(self.fetch_global_tokens().await?),
             false => None,
         };
         let state = self.server.store().snapshot();
@@ -208,12 +210,12 @@ impl Replication {
                 Some(own) => Policy::clone(&own),
                 None => {
                     let path = format!("/v1/acl/policy/{}", stub.id);
-                    self.get::<Policy>(&path, Duration::ZERO).await?.1
+                    self.get_from_primary::<Policy>(&path, Duration::ZERO).await?.1
                 }
             });
         }
         let now = u64::try_from(Timestamp::now().as_second()).unwrap_or(0);
-        let changes = plan(&state.acl, PrimaryAclData { policies, roles, tokens }, now);
+        let changes = plan_acl_changes(&state.acl, PrimaryAclData { policies, roles, tokens }, now);
         let changed = !changes.is_empty();
         let mut rejected = None;
         for change in changes {
@@ -234,21 +236,22 @@ impl Replication {
         }
     }
 
-    async fn tokens(&self) -> Result<Vec<StoredToken>, ReplicationError> {
-        let (_, tokens): (_, Vec<Token>) = self.get("/v1/acl/tokens", Duration::ZERO).await?;
+    async fn fetch_global_tokens(&self) -> Result<Vec<StoredToken>, ReplicationError> {
+        let (_, tokens): (_, Vec<Token>) =
+            self.get_from_primary("/v1/acl/tokens", Duration::ZERO).await?;
         let global = tokens.into_iter().filter(|token| !token.local);
         global.map(|token| self.to_stored_token(token)).collect()
     }
 
     fn to_stored_token(&self, token: Token) -> Result<StoredToken, ReplicationError> {
         if token.secret_id.expose() == HIDDEN_SECRET {
-            return Err(ReplicationError::Hidden(self.source.datacenter.clone()));
+            return Err(ReplicationError::TokenSecretsHidden(self.source.datacenter.clone()));
         }
         let expires = match &token.expiration_time {
             None => None,
             Some(time) => {
                 let parsed: Result<Timestamp, _> = time.parse();
-                let end = parsed.map_err(|_| ReplicationError::Time {
+                let end = parsed.map_err(|_| ReplicationError::InvalidExpirationTime {
                     accessor: token.accessor_id.clone(),
                     time: time.clone(),
                 })?;
@@ -260,7 +263,7 @@ impl Replication {
 
     /// Sends a GET request to the primary datacenter, and returns the response's index and decoded
     /// body. `longest_wait` is the maximum time that the request may block.
-    async fn get<T: DeserializeOwned>(
+    async fn get_from_primary<T: DeserializeOwned>(
         &self,
         path: &str,
         longest_wait: Duration,
@@ -274,9 +277,9 @@ impl Replication {
         let token = self.acl.tokens().replication_token().unwrap_or_default();
         let head = head.header(ACL_TOKEN, token.expose()).body(());
         let (head, ()) =
-            head.map_err(|_| ReplicationError::Malformed(path.to_owned()))?.into_parts();
+            head.map_err(|_| ReplicationError::InvalidRequest(path.to_owned()))?.into_parts();
         let request = Request::new(head, Bytes::new(), Peer::Unix);
-        let request = request.map_err(|_| ReplicationError::Malformed(path.to_owned()))?;
+        let request = request.map_err(|_| ReplicationError::InvalidRequest(path.to_owned()))?;
         let datacenter = &self.source.datacenter;
         let response =
             self.forwarder.http(datacenter, &request, longest_wait).await.map_err(|source| {
@@ -289,8 +292,9 @@ impl Replication {
             ));
         }
         let index = response.headers.get("x-consul-index").and_then(|index| index.to_str().ok());
-        let read = wire::from_slice(&response.body)
-            .map_err(|source| ReplicationError::Unreadable { path: path.to_owned(), source })?;
+        let read = wire::from_slice(&response.body).map_err(|source| {
+            ReplicationError::UndecodableResponse { path: path.to_owned(), source }
+        })?;
         Ok((index.and_then(|index| index.parse().ok()).unwrap_or(0), read))
     }
 }

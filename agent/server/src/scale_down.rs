@@ -1,5 +1,6 @@
 //! Keeps the quorum when the servers' StatefulSet is scaled down.
 //!
+//! A pod is surplus if its ordinal is not below the StatefulSet's new number of replicas.
 //! Kubernetes terminates all surplus pods at once. If the pod template changes too, as in a
 //! `helm rollback`, it also restarts a remaining pod at the same time. Every terminating server
 //! therefore keeps voting until the Raft membership no longer needs it.
@@ -23,17 +24,17 @@ use uuid::Uuid;
 
 use crate::{Server, bootstrap};
 
-/// Maximum delay of a shutdown. The pod's grace period of 30 seconds also covers the preStop hook
-/// and the rest of the shutdown.
+/// Maximum time for which a scale-down delays a server's shutdown. The pod's grace period of 30
+/// seconds must also cover the preStop hook and the rest of the shutdown.
 const SCALE_DOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// A server counts as unreachable if it does not report its Raft status within this time.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const PEER_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const SCALE_DOWN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until a scale-down no longer needs this terminating server, whose pod is `pod`. Returns
-/// immediately if the StatefulSet wants all Raft peers. Runs `leave_gossip` if this server is
-/// surplus.
-pub async fn finish(
+/// immediately if the scale-down deletes no Raft peer's pod. Runs `leave_gossip` if it deletes
+/// this server's pod.
+pub async fn delay_shutdown_during_scale_down(
     server: &Server,
     kubernetes: &Kubernetes,
     node_id: &str,
@@ -45,9 +46,14 @@ pub async fn finish(
         return;
     }
     let deadline = Instant::now() + SCALE_DOWN_TIMEOUT;
-    let Some(replicas) = Box::pin(read_replicas(kubernetes, stateful_set)).await else { return };
-    let scale_down = ScaleDown { server, node_id, pod, replicas };
-    if timeout_at(deadline, Box::pin(scale_down.run(leave_gossip))).await.is_err() {
+    let Some(replicas) = Box::pin(read_desired_replicas(kubernetes, stateful_set)).await else {
+        return;
+    };
+    let terminating = TerminatingServer { server, node_id, pod, replicas };
+    if timeout_at(deadline, Box::pin(terminating.wait_until_safe_to_exit(leave_gossip)))
+        .await
+        .is_err()
+    {
         tracing::error!(
             target: "agent.server",
             replicas,
@@ -58,11 +64,11 @@ pub async fn finish(
 }
 
 /// Returns the StatefulSet's replicas, or `None` if they cannot be read.
-async fn read_replicas(kubernetes: &Kubernetes, stateful_set: &str) -> Option<u32> {
+async fn read_desired_replicas(kubernetes: &Kubernetes, stateful_set: &str) -> Option<u32> {
     let mut replicas = kubernetes.desired_replicas(stateful_set).await;
     // Retry once, unless the API server rejected the request permanently.
     if replicas.as_ref().is_err_and(|error| error.status().is_none_or(|status| status >= 429)) {
-        sleep(POLL_INTERVAL).await;
+        sleep(SCALE_DOWN_POLL_INTERVAL).await;
         replicas = kubernetes.desired_replicas(stateful_set).await;
     }
     match replicas {
@@ -87,8 +93,9 @@ fn split_pod_name(pod: &str) -> Option<(&str, u32)> {
     Some((stateful_set, ordinal.parse().ok()?))
 }
 
-/// One terminating server's part in a scale-down. A server's node name is the name of its pod.
-pub(crate) struct ScaleDown<'a> {
+/// A server whose pod is terminating, with the StatefulSet's desired number of replicas. A server's
+/// node name is the name of its pod.
+pub(crate) struct TerminatingServer<'a> {
     pub(crate) server: &'a Server,
     pub(crate) node_id: &'a str,
     pub(crate) pod: &'a str,
@@ -96,23 +103,25 @@ pub(crate) struct ScaleDown<'a> {
 }
 
 /// The result of asking one Raft peer for its status.
-struct Probe {
+struct PeerProbeResult {
     peer: Peer,
+    /// Whether the scale-down deletes the peer's pod.
     is_surplus: bool,
     responds: bool,
     /// Whether the peer's Raft membership includes the server that asked.
     lists_caller: bool,
 }
 
-impl Probe {
+impl PeerProbeResult {
     fn is_remaining_voter(&self) -> bool {
         self.responds && self.peer.voter && !self.is_surplus
     }
 }
 
-impl ScaleDown<'_> {
-    /// Implements [`finish`] for a known number of replicas. The caller must set a timeout.
-    pub(crate) async fn run(&self, leave_gossip: BoxFuture<'_, ()>) {
+impl TerminatingServer<'_> {
+    /// Waits until this server can exit without costing the remaining servers their quorum. Runs
+    /// `leave_gossip` if this server is surplus. The caller must set a timeout.
+    pub(crate) async fn wait_until_safe_to_exit(&self, leave_gossip: BoxFuture<'_, ()>) {
         if self.replicas == 0 || !self.has_surplus_peers() {
             return;
         }
@@ -122,13 +131,13 @@ impl ScaleDown<'_> {
             "the StatefulSet was scaled down; waiting for the surplus servers to leave Raft"
         );
         // Stay in the gossip pool meanwhile, so that a remaining server can rejoin after a restart.
-        while !self.probe_peers().await.iter().any(Probe::is_remaining_voter) {
-            sleep(POLL_INTERVAL).await;
+        while !self.probe_peers().await.iter().any(PeerProbeResult::is_remaining_voter) {
+            sleep(SCALE_DOWN_POLL_INTERVAL).await;
         }
         if self.is_surplus(self.pod) {
-            tokio::join!(leave_gossip, self.wait_for_removal());
+            tokio::join!(leave_gossip, self.wait_for_surplus_server_removal());
         } else {
-            self.wait_for_removal().await;
+            self.wait_for_surplus_server_removal().await;
         }
         tracing::info!(target: "agent.server", "the scale-down no longer needs this server");
     }
@@ -144,7 +153,7 @@ impl ScaleDown<'_> {
         self.server.consensus().peers().iter().any(|peer| self.is_surplus(&peer.node_name))
     }
 
-    async fn wait_for_removal(&self) {
+    async fn wait_for_surplus_server_removal(&self) {
         loop {
             let probes = self.probe_peers().await;
             if self.may_exit(&probes) {
@@ -152,23 +161,23 @@ impl ScaleDown<'_> {
             }
             self.hand_over_leadership(&probes).await;
             self.remove_unreachable_surplus_servers(&probes).await;
-            sleep(POLL_INTERVAL).await;
+            sleep(SCALE_DOWN_POLL_INTERVAL).await;
         }
     }
 
-    fn may_exit(&self, probes: &[Probe]) -> bool {
+    fn may_exit(&self, probes: &[PeerProbeResult]) -> bool {
         if !self.is_surplus(self.pod) {
             return !self.has_surplus_peers();
         }
         // Ask the remaining servers, because a removed server may never receive the log entry that
         // removes it.
-        probes.iter().any(Probe::is_remaining_voter)
+        probes.iter().any(PeerProbeResult::is_remaining_voter)
             && probes.iter().all(|probe| probe.is_surplus || !probe.lists_caller)
     }
 
     /// Transfers leadership from a surplus server to a remaining one, because autopilot never
     /// removes the leader.
-    async fn hand_over_leadership(&self, probes: &[Probe]) {
+    async fn hand_over_leadership(&self, probes: &[PeerProbeResult]) {
         if !self.is_surplus(self.pod) || !self.server.is_leader() {
             return;
         }
@@ -188,12 +197,12 @@ impl ScaleDown<'_> {
 
     /// Removes the surplus servers that cannot leave by themselves. While they are voters, the
     /// removal of a running server would cost the quorum.
-    async fn remove_unreachable_surplus_servers(&self, probes: &[Probe]) {
+    async fn remove_unreachable_surplus_servers(&self, probes: &[PeerProbeResult]) {
         for probe in probes {
             if probe.is_surplus
                 && !probe.responds
                 && self.server.known_leader()
-                && let Err(error) = self.server.remove(&probe.peer.node_id).await
+                && let Err(error) = self.server.remove_raft_peer(&probe.peer.node_id).await
             {
                 let server = probe.peer.node_name.as_str();
                 tracing::debug!(target: "agent.server", server, %error, "failed to remove an unreachable server");
@@ -201,18 +210,18 @@ impl ScaleDown<'_> {
         }
     }
 
-    async fn probe_peers(&self) -> Vec<Probe> {
+    async fn probe_peers(&self) -> Vec<PeerProbeResult> {
         let mut probes = Vec::new();
         for peer in self.server.consensus().peers() {
-            probes.push(self.probe(peer));
+            probes.push(self.probe_peer(peer));
         }
         join_all(probes).await
     }
 
-    async fn probe(&self, peer: Peer) -> Probe {
+    async fn probe_peer(&self, peer: Peer) -> PeerProbeResult {
         let is_surplus = self.is_surplus(&peer.node_name);
         if peer.node_id == self.node_id {
-            return Probe { peer, is_surplus, responds: true, lists_caller: true };
+            return PeerProbeResult { peer, is_surplus, responds: true, lists_caller: true };
         }
         let directory = self.server.peers();
         let known = KnownServer {
@@ -223,7 +232,8 @@ impl ScaleDown<'_> {
             expect: 0,
             started: 0,
         };
-        let status = timeout(PROBE_TIMEOUT, bootstrap::raft_status(self.server, &known)).await;
+        let status =
+            timeout(PEER_PROBE_TIMEOUT, bootstrap::request_raft_status(self.server, &known)).await;
         let members = status.ok().and_then(Result::ok).map(|status| status.servers);
         let members = members.unwrap_or_default();
         let lists = |node_id: &str| {
@@ -232,6 +242,6 @@ impl ScaleDown<'_> {
         };
         // A server that has lost its volume responds too, but it is no longer the same Raft peer.
         let (responds, lists_caller) = (lists(&peer.node_id), lists(self.node_id));
-        Probe { peer, is_surplus, responds, lists_caller }
+        PeerProbeResult { peer, is_surplus, responds, lists_caller }
     }
 }

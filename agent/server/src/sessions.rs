@@ -35,17 +35,17 @@ use super::{Server, ServerError};
 
 /// A session expires after this many TTLs without a renewal. COMPAT: Consul uses the same factor. A
 /// client that renews once per TTL then keeps its session even if a renewal is delayed.
-const TTL_MULTIPLIER: u32 = 2;
+const SESSION_TTL_MULTIPLIER: u32 = 2;
 /// Delay between a session change and the next scan for expired sessions, so that one scan handles
 /// a burst of changes.
 const MIN_EXPIRY_SCAN_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before the leader retries a failed proposal to expire sessions or lock-delays.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const EXPIRATION_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of sessions that one Raft command expires. The command may also expire this many
 /// lock-delays.
 const MAX_EXPIRATIONS_PER_COMMAND: usize = 512;
 /// Maximum time between two readings of the clock that detects process pauses.
-const TICK_INTERVAL: Duration = Duration::from_secs(1);
+const CLOCK_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// If a periodic clock reading is late by more than this, the process is assumed to have been
 /// paused.
 const PROCESS_PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
@@ -84,11 +84,11 @@ struct ExpiryTimers {
 
 impl PausableClock {
     /// Returns `now` minus the total time for which the process was paused. This method must be
-    /// called at least once per [`TICK_INTERVAL`], because a longer gap between calls can be
+    /// called at least once per [`CLOCK_READ_INTERVAL`], because a longer gap between calls can be
     /// mistaken for a pause.
     fn time_excluding_pauses(&mut self, now: Instant) -> Instant {
         let unseen = self.seen.map_or(Duration::ZERO, |seen| now.saturating_duration_since(seen));
-        if unseen > TICK_INTERVAL + PROCESS_PAUSE_THRESHOLD {
+        if unseen > CLOCK_READ_INTERVAL + PROCESS_PAUSE_THRESHOLD {
             tracing::warn!(target: "agent.server", ?unseen, "this server was paused; extending session TTLs by the length of the pause");
             self.paused_for += unseen;
         }
@@ -170,7 +170,7 @@ impl SessionTimers {
     /// than the state of the previous call.
     fn sync_timers(&mut self, state: &State, now: Instant) {
         let (sessions, delays) = (state.sessions.rows(), state.kv.delays());
-        let session = |row: &Arc<Session>| (row.create_index, lifetime(row));
+        let session = |row: &Arc<Session>| (row.create_index, session_lifetime(row));
         self.sessions.sync_timers_with_rows(&self.known_sessions, sessions, now, session);
         let delay = |row: &LockDelay| (row.since, Some(row.length));
         self.delays.sync_timers_with_rows(&self.known_delays, delays, now, delay);
@@ -187,7 +187,7 @@ impl SessionTimers {
         if self.sessions.expiring.contains(&key) {
             return false;
         }
-        if let Some(lifetime) = lifetime(session) {
+        if let Some(lifetime) = session_lifetime(session) {
             self.sessions.start_expiry_timer(key, now + lifetime);
         }
         true
@@ -208,18 +208,18 @@ impl SessionTimers {
 }
 
 /// Returns how long a session lives without renewal, or `None` if it has no TTL.
-fn lifetime(session: &Session) -> Option<Duration> {
-    session.lifetime().map(|ttl| ttl * TTL_MULTIPLIER)
+fn session_lifetime(session: &Session) -> Option<Duration> {
+    session.lifetime().map(|ttl| ttl * SESSION_TTL_MULTIPLIER)
 }
 
 /// Expires sessions and lock-delays until `until` is cancelled on loss of leadership. Every timer
 /// restarts when this task starts.
-pub async fn run(server: Arc<Server>, until: CancellationToken) {
+pub async fn expire_sessions_and_lock_delays(server: Arc<Server>, until: CancellationToken) {
     *server.lock_session_timers() = SessionTimers::default();
     tokio::select! {
         () = until.cancelled() => {}
         () = read_clock_periodically(&server) => {}
-        () = expire_loop(&server) => {}
+        () = expire_timers_continuously(&server) => {}
     }
     // Clear the timers, so that they cannot affect renewals if this server becomes the leader
     // again.
@@ -230,12 +230,12 @@ pub async fn run(server: Arc<Server>, until: CancellationToken) {
 /// process. Never returns.
 async fn read_clock_periodically(server: &Server) {
     loop {
-        sleep(TICK_INTERVAL).await;
+        sleep(CLOCK_READ_INTERVAL).await;
         server.lock_session_timers().now();
     }
 }
 
-async fn expire_loop(server: &Server) {
+async fn expire_timers_continuously(server: &Server) {
     let topics = WatchSet::from(Topic::Sessions);
     loop {
         // Register the watch before reading the state, so that no change is missed. Watching the
@@ -243,10 +243,10 @@ async fn expire_loop(server: &Server) {
         // ends.
         let waiter = server.store().watch(&topics);
         let (expired, next) = {
-            let mut clocks = server.lock_session_timers();
-            let now = clocks.now();
-            clocks.sync_timers(&server.store().snapshot(), now);
-            let (expired, next) = clocks.take_due_timers(now);
+            let mut timers = server.lock_session_timers();
+            let now = timers.now();
+            timers.sync_timers(&server.store().snapshot(), now);
+            let (expired, next) = timers.take_due_timers(now);
             (expired, next.map(|next| next - now))
         };
         if !expired.sessions.is_empty() || !expired.delays.is_empty() {
@@ -280,14 +280,14 @@ async fn propose_expirations(server: &Server, expired: Expired) {
         }
         Err(error) => {
             tracing::warn!(target: "agent.server", sessions, %error, "failed to expire sessions, retrying");
-            sleep(RETRY_INTERVAL).await;
+            sleep(EXPIRATION_RETRY_INTERVAL).await;
         }
     }
 }
 
 impl Server {
     /// Returns the number of sessions with a running TTL on this leader.
-    pub fn active_ttls(&self) -> usize {
+    pub fn active_session_ttl_count(&self) -> usize {
         if self.is_leader() { self.lock_session_timers().sessions.ends.len() } else { 0 }
     }
 
@@ -323,9 +323,9 @@ impl Server {
         if !self.is_leader() {
             return Err(ConsensusError::NoLeader);
         }
-        let mut clocks = self.lock_session_timers();
-        let now = clocks.now();
-        Ok(clocks.renew_session_timer(&self.store.snapshot(), id, now))
+        let mut timers = self.lock_session_timers();
+        let now = timers.now();
+        Ok(timers.renew_session_timer(&self.store.snapshot(), id, now))
     }
 }
 

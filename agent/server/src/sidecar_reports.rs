@@ -28,7 +28,7 @@ use super::Server;
 /// A report expires after its sidecar has missed three periodic reports.
 const REPORT_LIFETIME: Duration = REPORT_PERIOD.saturating_mul(3);
 /// Approximate memory limit for all reports. Above the limit, the oldest reports are evicted.
-const MAX_TOTAL_BYTES: usize = 16 * 1024 * 1024;
+const MAX_TOTAL_REPORT_BYTES: usize = 16 * 1024 * 1024;
 /// Estimated memory that a report uses in addition to its strings and failures.
 const REPORT_OVERHEAD_BYTES: usize = 512;
 
@@ -42,10 +42,10 @@ pub struct SidecarReport {
     pub status: SidecarStatus,
 }
 
-/// A lowercase node name and a proxy's service ID.
+/// Identifies a sidecar proxy by its lowercase node name and its service ID.
 type ProxyKey = (String, String);
 
-struct StoredReport {
+struct StoredSidecarReport {
     report: SidecarReport,
     expires: Instant,
     /// Estimated memory use of this report and its key.
@@ -54,14 +54,14 @@ struct StoredReport {
 
 /// The reports of all sidecars, with limits on their age and total size.
 #[derive(Default)]
-pub(crate) struct ReportStore {
-    by_proxy: BTreeMap<ProxyKey, StoredReport>,
+pub(crate) struct SidecarReportStore {
+    by_proxy: BTreeMap<ProxyKey, StoredSidecarReport>,
     /// The keys of `by_proxy`, sorted by the expiry of their reports.
     by_expiry: BTreeSet<(Instant, ProxyKey)>,
     total_bytes: usize,
 }
 
-impl ReportStore {
+impl SidecarReportStore {
     /// Stores a report, replacing any earlier report of the same proxy.
     fn insert(&mut self, request: StoreSidecarReportRequest, now: Instant) {
         let key = (fold(&request.node).into_owned(), request.proxy_id);
@@ -70,11 +70,11 @@ impl ReportStore {
             reported_at: jiff::Timestamp::now().as_second(),
             status: truncate_status(&request.status.unwrap_or_default()),
         };
-        let (expires, bytes) = (now + REPORT_LIFETIME, estimate_bytes(&key, &report));
+        let (expires, bytes) = (now + REPORT_LIFETIME, estimate_report_bytes(&key, &report));
         self.remove(&key);
         self.total_bytes += bytes;
         self.by_expiry.insert((expires, key.clone()));
-        self.by_proxy.insert(key, StoredReport { report, expires, bytes });
+        self.by_proxy.insert(key, StoredSidecarReport { report, expires, bytes });
         self.evict_expired_and_excess(now);
     }
 
@@ -93,7 +93,7 @@ impl ReportStore {
 
     fn evict_expired_and_excess(&mut self, now: Instant) {
         while let Some((expires, key)) = self.by_expiry.first().cloned() {
-            if expires > now && self.total_bytes <= MAX_TOTAL_BYTES {
+            if expires > now && self.total_bytes <= MAX_TOTAL_REPORT_BYTES {
                 break;
             }
             self.remove(&key);
@@ -120,7 +120,7 @@ fn truncate_status(status: &SidecarStatus) -> SidecarStatus {
     }
 }
 
-fn estimate_bytes((node, proxy_id): &ProxyKey, report: &SidecarReport) -> usize {
+fn estimate_report_bytes((node, proxy_id): &ProxyKey, report: &SidecarReport) -> usize {
     let failures = report.status.failures.iter().map(|failure| {
         let texts = [&failure.service, &failure.identity, &failure.result, &failure.error];
         size_of::<ConnectionFailure>() + texts.iter().map(|text| text.len()).sum::<usize>()
@@ -147,7 +147,7 @@ impl Server {
             return self.store_sidecar_report_locally(request).map_err(unavailable);
         }
         // Free any reports that this server received while it was the leader.
-        *self.lock_sidecar_reports() = ReportStore::default();
+        *self.lock_sidecar_reports() = SidecarReportStore::default();
         self.leader.store_sidecar_report(&leader, request).await
     }
 
@@ -169,7 +169,7 @@ impl Server {
         self.lock_sidecar_reports().get(node, proxy_id, Instant::now())
     }
 
-    fn lock_sidecar_reports(&self) -> MutexGuard<'_, ReportStore> {
+    fn lock_sidecar_reports(&self) -> MutexGuard<'_, SidecarReportStore> {
         self.sidecar_reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -198,8 +198,8 @@ mod tests {
     }
 
     #[test]
-    fn truncates_long_strings_and_extra_failures() {
-        let (mut store, now) = (ReportStore::default(), Instant::now());
+    fn truncates_long_strings_and_failure_list_in_sidecar_report() {
+        let (mut store, now) = (SidecarReportStore::default(), Instant::now());
         // The character has three bytes, so the length limit falls inside a character.
         store.insert(report_with_text("proxy", &"€".repeat(1000)), now);
         let status = store.get("HOST", "proxy", now).unwrap().status;
@@ -213,8 +213,8 @@ mod tests {
     }
 
     #[test]
-    fn report_expires_three_periods_after_its_last_update() {
-        let (mut store, start) = (ReportStore::default(), Instant::now());
+    fn sidecar_report_expires_after_three_missed_updates() {
+        let (mut store, start) = (SidecarReportStore::default(), Instant::now());
         store.insert(report_with_text("silent", "old"), start);
         store.insert(report_with_text("active", "old"), start);
         store.insert(report_with_text("active", "new"), start + REPORT_PERIOD);
@@ -228,12 +228,12 @@ mod tests {
 
     #[test]
     fn evicts_oldest_reports_above_total_size_limit() {
-        let (mut store, start) = (ReportStore::default(), Instant::now());
+        let (mut store, start) = (SidecarReportStore::default(), Instant::now());
         let text = "x".repeat(MAX_REPORTED_TEXT_BYTES);
         for number in 0..2000 {
             let now = start + Duration::from_millis(number);
             store.insert(report_with_text(&number.to_string(), &text), now);
-            assert!(store.total_bytes <= MAX_TOTAL_BYTES);
+            assert!(store.total_bytes <= MAX_TOTAL_REPORT_BYTES);
         }
         // Each report has more than 16 KiB of text.
         assert!((800..1024).contains(&store.by_proxy.len()), "{}", store.by_proxy.len());

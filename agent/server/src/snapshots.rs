@@ -37,8 +37,10 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{Server, ServerError};
-use crate::archive::{self, Archive, ArchiveError, Member, Meta, UploadedArchive};
-pub use schedule::run;
+use crate::archive::{
+    self, ArchiveError, ArchiveMetadata, ArchivedRaftServer, UnpackedArchive, UploadedArchive,
+};
+pub use schedule::save_snapshots_on_schedule;
 
 /// A restore replicates the snapshot in Raft log entries of this size. The size is far below the
 /// limit for messages between servers.
@@ -48,11 +50,11 @@ const RESTORE_CHUNK_BYTES: usize = 512 << 10;
 ///
 /// The archive is generated while the client reads it. Each download therefore occupies a thread
 /// and keeps a version of the state in memory until the client has finished.
-pub const MAX_READERS: u32 = 8;
+pub const MAX_CONCURRENT_DOWNLOADS: u32 = 8;
 /// How long to wait for the outcome of a snapshot restore. The timeout is long because every server
 /// has to decode the restored state first.
 const RESTORE_OUTCOME_TIMEOUT: Duration = Duration::from_secs(120);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const ABANDON_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A snapshot restore counts as abandoned if no new chunk of its data is written to the log for
 /// this long. Chunks normally follow each other immediately.
 const RESTORE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -72,7 +74,7 @@ pub enum SnapshotError {
 pub struct CapturedServerState {
     state: Arc<State>,
     term: u64,
-    servers: Vec<Member>,
+    servers: Vec<ArchivedRaftServer>,
     unix_millis: u64,
 }
 
@@ -80,7 +82,7 @@ impl CapturedServerState {
     /// Writes the state as an archive. After an error, the output must be discarded.
     ///
     /// This call blocks, and uses about one second of CPU time per 50 MB.
-    pub fn pack<W: Write>(self, to: W) -> Result<W, ArchiveError> {
+    pub fn write_archive<W: Write>(self, to: W) -> Result<W, ArchiveError> {
         archive::pack(&self.state, self.term, self.servers, self.unix_millis, to)
     }
 }
@@ -88,31 +90,36 @@ impl CapturedServerState {
 impl Server {
     /// Reserves capacity for one archive download.
     ///
-    /// Fails with [`ServerError::Overloaded`] if [`MAX_READERS`] downloads are running, or if the
-    /// downloads would hold more memory than a restored state may use.
+    /// Fails with [`ServerError::Overloaded`] if [`MAX_CONCURRENT_DOWNLOADS`] downloads are
+    /// running, or if the downloads would hold more memory than a restored state may use.
     pub fn reserve_snapshot_download(&self) -> Result<OwnedSemaphorePermit, ServerError> {
         let bytes = self.store().snapshot().usage().kv_bytes as u64;
-        let share = (bytes * u64::from(MAX_READERS)).div_ceil(archive::max_state_bytes());
-        let share = u32::try_from(share).map_or(MAX_READERS, |share| share.clamp(1, MAX_READERS));
-        self.readers.clone().try_acquire_many_owned(share).map_err(|_| ServerError::Overloaded)
+        let share =
+            (bytes * u64::from(MAX_CONCURRENT_DOWNLOADS)).div_ceil(archive::max_state_bytes());
+        let share = u32::try_from(share)
+            .map_or(MAX_CONCURRENT_DOWNLOADS, |share| share.clamp(1, MAX_CONCURRENT_DOWNLOADS));
+        self.snapshot_download_permits
+            .clone()
+            .try_acquire_many_owned(share)
+            .map_err(|_| ServerError::Overloaded)
     }
 
     /// Captures the replicated state for saving, at the requested consistency.
-    pub async fn capture(
+    pub async fn capture_snapshot(
         &self,
         consistency: Consistency,
     ) -> Result<(QueryMeta, CapturedServerState), ServerError> {
         self.barrier(consistency).await?;
         let state = self.store().snapshot();
         let peers = self.consensus().peers();
-        let servers = peers.into_iter().map(|peer| Member {
+        let servers = peers.into_iter().map(|peer| ArchivedRaftServer {
             suffrage: u8::from(!peer.voter),
             id: peer.node_id,
             address: peer.address.to_string(),
         });
         let (servers, term) = (servers.collect(), self.consensus().term());
-        let meta = self.meta(consistency, state.index);
-        Ok((meta, CapturedServerState { state, term, servers, unix_millis: unix_millis() }))
+        let meta = self.query_meta(consistency, state.index);
+        Ok((meta, CapturedServerState { state, term, servers, unix_millis: current_unix_millis() }))
     }
 
     /// Restores a snapshot archive on every server.
@@ -123,15 +130,18 @@ impl Server {
     ///
     /// After an error, nothing was changed. The exception is [`ServerError::LeadershipLost`], where
     /// the caller must read the state to learn the outcome.
-    pub async fn restore(self: &Arc<Self>, archive: UploadedArchive) -> Result<(), SnapshotError> {
+    pub async fn restore_snapshot(
+        self: &Arc<Self>,
+        archive: UploadedArchive,
+    ) -> Result<(), SnapshotError> {
         let (server, runtime) = (self.clone(), Handle::current());
-        let restore_guard = self.restoring.clone().lock_owned().await;
+        let restore_guard = self.restore_lock.clone().lock_owned().await;
         let client_gone = CancellationToken::new();
         let _client = client_gone.clone().drop_guard();
         let restore = move || {
             let _restore_guard = restore_guard;
             // Decode the state only to verify it. Each server decodes it again from the log.
-            let Archive { meta, state } =
+            let UnpackedArchive { meta, state } =
                 archive::unpack(archive.open().map_err(ArchiveError::Read)?)?;
             let level = restore::feature_level(&state);
             drop(state);
@@ -150,7 +160,7 @@ impl Server {
 
     async fn apply_restore(
         &self,
-        meta: &Meta,
+        meta: &ArchiveMetadata,
         level: u32,
         archive: UploadedArchive,
     ) -> Result<(), SnapshotError> {
@@ -190,7 +200,7 @@ impl Server {
                     tracing::debug!(%error, "failed to discard staged restore data; the leader will discard it later");
                     return false;
                 }
-                Err(_) => sleep(RETRY_INTERVAL).await,
+                Err(_) => sleep(ABANDON_RETRY_INTERVAL).await,
             }
         }
     }
@@ -248,7 +258,7 @@ pub(super) async fn discard_restore_if_unchanged(
     staged
 }
 
-fn unix_millis() -> u64 {
+fn current_unix_millis() -> u64 {
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
 }

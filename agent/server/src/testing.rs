@@ -8,7 +8,7 @@ use lictor_store::Store;
 use crate::Server;
 
 /// Starts a single-server cluster with an in-memory log.
-pub async fn single_server() -> Arc<Server> {
+pub async fn start_single_server() -> Arc<Server> {
     let store = Arc::new(Store::default());
     let settings = RaftSettings {
         node_id: "aaaaaaaa-bbbb-4ccc-8ddd-eeeeeeeeeeee".to_owned(),

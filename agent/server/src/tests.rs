@@ -27,10 +27,10 @@ use uuid::Uuid;
 
 use super::*;
 
-const DEADLINE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One server with its RPC port.
-struct Member {
+/// An in-process server that listens for server RPC on a loopback port.
+struct TestServer {
     server: Arc<Server>,
     known: KnownServer,
     shutdown: CancellationToken,
@@ -40,12 +40,12 @@ struct Member {
 /// A test cluster whose servers discover each other through a shared in-memory server list instead
 /// of gossip.
 #[derive(Default)]
-struct Cluster {
+struct TestCluster {
     directory: Arc<Servers>,
-    members: Vec<Member>,
+    members: Vec<TestServer>,
 }
 
-impl Member {
+impl TestServer {
     async fn start(name: &str, directory: &Arc<Servers>, data_dir: Option<&Path>) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address: SocketAddr = listener.local_addr().unwrap();
@@ -67,8 +67,8 @@ impl Member {
         let consensus = Consensus::start(settings, store.clone()).await.unwrap();
         let server = Arc::new(Server::new(store, consensus, peers, Duration::from_secs(7)));
         let shutdown = CancellationToken::new();
-        let routes = crate::peer_service::routes(&server);
-        let bounds = RpcLimits { connections: 0, handshake: DEADLINE, anonymous_path: "" };
+        let routes = crate::peer_service::server_to_server_routes(&server);
+        let bounds = RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_path: "" };
         let tls = Arc::default();
         let serving = serve(listener, tls, routes, bounds, Tasks::until(shutdown.clone()));
         let known = KnownServer {
@@ -99,19 +99,19 @@ impl Member {
     }
 }
 
-impl Cluster {
+impl TestCluster {
     async fn start(names: &[&str]) -> Self {
         let mut cluster = Self::default();
         for name in names {
-            cluster.add(name).await;
+            cluster.add_server(name).await;
         }
-        let peers: Vec<Peer> = cluster.members.iter().map(Member::peer).collect();
+        let peers: Vec<Peer> = cluster.members.iter().map(TestServer::peer).collect();
         cluster.members[0].server.consensus().bootstrap(&peers).await.unwrap();
         cluster
     }
 
-    async fn add(&mut self, name: &str) -> usize {
-        self.members.push(Member::start(name, &self.directory, None).await);
+    async fn add_server(&mut self, name: &str) -> usize {
+        self.members.push(TestServer::start(name, &self.directory, None).await);
         self.publish_server_list();
         self.members.len() - 1
     }
@@ -121,7 +121,7 @@ impl Cluster {
     }
 
     /// Waits until all servers agree on the leader, and returns the leader's position in `members`.
-    async fn leader(&self) -> usize {
+    async fn wait_for_leader_index(&self) -> usize {
         let agreed = async {
             loop {
                 let leaders: Vec<Option<String>> = self
@@ -138,7 +138,7 @@ impl Cluster {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(DEADLINE, agreed).await.expect("all servers agree on a leader")
+        timeout(TEST_TIMEOUT, agreed).await.expect("all servers agree on a leader")
     }
 
     fn follower_index(&self, leader: usize) -> usize {
@@ -152,40 +152,40 @@ impl Cluster {
     }
 }
 
-fn set(key: &str, value: &str) -> Command {
+fn kv_set_command(key: &str, value: &str) -> Command {
     let value = Bytes::copy_from_slice(value.as_bytes());
     Command::Kv(KvCommand::Set { key: key.to_owned(), flags: 0, value })
 }
 
-async fn get(server: &Server, key: &str, consistency: Consistency) -> Option<Bytes> {
+async fn read_kv_value(server: &Server, key: &str, consistency: Consistency) -> Option<Bytes> {
     let options = QueryOptions { consistency, ..QueryOptions::default() };
     let topics = WatchSet::from(Topic::KvKey(key.into()));
     let (_, state) = server.query(&options, &topics).await.unwrap();
     state.kv.get(key).map(|pair| pair.value.clone())
 }
 
-/// Waits until `condition` is true, and panics if that takes longer than `DEADLINE`.
-async fn until(condition: impl Fn() -> bool) {
+/// Waits until `condition` is true, and panics if that takes longer than `TEST_TIMEOUT`.
+async fn wait_until(condition: impl Fn() -> bool) {
     let reached = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(DEADLINE, reached).await.expect("the condition to hold");
+    timeout(TEST_TIMEOUT, reached).await.expect("the condition to hold");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_to_any_server_is_readable_on_all() {
-    let cluster = Cluster::start(&["a", "b", "c"]).await;
-    cluster.leader().await;
+    let cluster = TestCluster::start(&["a", "b", "c"]).await;
+    cluster.wait_for_leader_index().await;
     for (round, consistency) in
         [Consistency::Default, Consistency::Consistent].into_iter().cycle().take(30).enumerate()
     {
         let writer = &cluster.members[round % 3].server;
         let value = format!("v{round}");
-        assert!(writer.propose(set("k", &value)).await.unwrap());
+        assert!(writer.propose(kv_set_command("k", &value)).await.unwrap());
         for reader in &cluster.members {
-            let read = get(&reader.server, "k", consistency).await.unwrap();
+            let read = read_kv_value(&reader.server, "k", consistency).await.unwrap();
             assert_eq!(read, value.as_bytes(), "{consistency:?} at {}", reader.known.name);
         }
     }
@@ -194,7 +194,7 @@ async fn write_to_any_server_is_readable_on_all() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_forwards_sidecar_report_to_leader() {
-    let cluster = Cluster::start(&["a", "b", "c"]).await;
+    let cluster = TestCluster::start(&["a", "b", "c"]).await;
     let report = lictor_api::server::v1::StoreSidecarReportRequest {
         node: "host".to_owned(),
         proxy_id: "web-proxy".to_owned(),
@@ -204,18 +204,18 @@ async fn follower_forwards_sidecar_report_to_leader() {
     // Retry, because a report is lost if the leader changes.
     let forwarded = async {
         loop {
-            let leader = cluster.leader().await;
+            let leader = cluster.wait_for_leader_index().await;
             let follower = &cluster.members[cluster.follower_index(leader)].server;
             let is_accepted = follower.submit_sidecar_report(report.clone()).await.is_ok();
             let stored = cluster.members[leader].server.sidecar_report("host", "web-proxy");
             if let Some(stored) = stored.filter(|_| is_accepted) {
                 return (stored, follower.sidecar_report("host", "web-proxy"));
             }
-            sleep(RETRY_INTERVAL).await;
+            sleep(LEADER_RETRY_INTERVAL).await;
         }
     };
     let (on_leader, on_follower) =
-        timeout(DEADLINE, Box::pin(forwarded)).await.expect("the leader stores the report");
+        timeout(TEST_TIMEOUT, Box::pin(forwarded)).await.expect("the leader stores the report");
     assert_eq!(on_leader.service, "web");
     assert!(on_follower.is_none());
     cluster.stop().await;
@@ -225,8 +225,8 @@ async fn follower_forwards_sidecar_report_to_leader() {
 /// value within `limits.kv_max_value_size`, or with a transaction that both reads and writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_forwards_large_commands_and_results() {
-    let cluster = Cluster::start(&["a", "b", "c"]).await;
-    let leader = cluster.leader().await;
+    let cluster = TestCluster::start(&["a", "b", "c"]).await;
+    let leader = cluster.wait_for_leader_index().await;
     let value = "v".repeat(5 << 20);
     let operation = |verb: KvVerb, key: &str| {
         Operation::Kv(KvOperation {
@@ -240,7 +240,7 @@ async fn follower_forwards_large_commands_and_results() {
     };
     for at in [leader, cluster.follower_index(leader)] {
         let server = &cluster.members[at].server;
-        assert!(server.propose(set("large", &value)).await.unwrap());
+        assert!(server.propose(kv_set_command("large", &value)).await.unwrap());
         let operations = vec![operation(KvVerb::Get, "large"), operation(KvVerb::Set, "small")];
         let response = server.submit(Command::Transaction(operations)).await.unwrap();
         let Response::Transaction(outcome) = response else {
@@ -248,7 +248,7 @@ async fn follower_forwards_large_commands_and_results() {
         };
         let Some(TxnResult::Kv(read)) = outcome.results.first() else { panic!("nothing was read") };
         assert_eq!(read.value.len(), value.len());
-        let refused = server.propose(set("large", &"v".repeat(MAX_COMMAND_BYTES))).await;
+        let refused = server.propose(kv_set_command("large", &"v".repeat(MAX_COMMAND_BYTES))).await;
         assert!(matches!(refused, Err(ServerError::TooLarge(_))), "{refused:?}");
     }
     cluster.stop().await;
@@ -256,37 +256,43 @@ async fn follower_forwards_large_commands_and_results() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn elects_new_leader_after_leader_stops() {
-    let mut cluster = Cluster::start(&["a", "b", "c"]).await;
-    let leader = cluster.leader().await;
-    cluster.members[leader].server.propose(set("before", "1")).await.unwrap();
+    let mut cluster = TestCluster::start(&["a", "b", "c"]).await;
+    let leader = cluster.wait_for_leader_index().await;
+    cluster.members[leader].server.propose(kv_set_command("before", "1")).await.unwrap();
     cluster.members.remove(leader).stop().await;
     cluster.publish_server_list();
     // The request waits for the election instead of failing.
-    assert!(cluster.members[0].server.propose(set("after", "2")).await.unwrap());
+    assert!(cluster.members[0].server.propose(kv_set_command("after", "2")).await.unwrap());
     for member in &cluster.members {
-        assert_eq!(get(&member.server, "before", Consistency::Default).await.unwrap(), "1");
-        assert_eq!(get(&member.server, "after", Consistency::Default).await.unwrap(), "2");
+        assert_eq!(
+            read_kv_value(&member.server, "before", Consistency::Default).await.unwrap(),
+            "1"
+        );
+        assert_eq!(
+            read_kv_value(&member.server, "after", Consistency::Default).await.unwrap(),
+            "2"
+        );
     }
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfers_leadership_without_election_timeout() {
-    let cluster = Cluster::start(&["a", "b", "c"]).await;
-    let leader = cluster.leader().await;
+    let cluster = TestCluster::start(&["a", "b", "c"]).await;
+    let leader = cluster.wait_for_leader_index().await;
     let begun = Instant::now();
     cluster.members[leader].server.transfer_leadership().await;
     assert!(!cluster.members[leader].server.is_leader());
     assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
-    assert!(cluster.members[leader].server.propose(set("k", "v")).await.unwrap());
+    assert!(cluster.members[leader].server.propose(kv_set_command("k", "v")).await.unwrap());
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn default_read_fails_without_quorum() {
-    let mut cluster = Cluster::start(&["a", "b", "c"]).await;
-    let leader = cluster.leader().await;
-    cluster.members[leader].server.propose(set("k", "v")).await.unwrap();
+    let mut cluster = TestCluster::start(&["a", "b", "c"]).await;
+    let leader = cluster.wait_for_leader_index().await;
+    cluster.members[leader].server.propose(kv_set_command("k", "v")).await.unwrap();
     let alone = cluster.members.remove(leader);
     cluster.stop().await;
     let options = QueryOptions::default();
@@ -299,7 +305,7 @@ async fn default_read_fails_without_quorum() {
             }
         }
     };
-    assert_eq!(timeout(DEADLINE, refused).await.unwrap(), ServerError::NoLeader);
+    assert_eq!(timeout(TEST_TIMEOUT, refused).await.unwrap(), ServerError::NoLeader);
     let stale = QueryOptions { consistency: Consistency::Stale, ..options };
     let (meta, _) = alone.server.query(&stale, &WatchSet::default()).await.unwrap();
     assert!(!meta.known_leader);
@@ -309,8 +315,8 @@ async fn default_read_fails_without_quorum() {
 /// A server that has never heard from a leader may lack recent writes, or have an empty state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reports_maximum_staleness_before_first_leader_contact() {
-    let mut cluster = Cluster::default();
-    let alone = cluster.add("a").await;
+    let mut cluster = TestCluster::default();
+    let alone = cluster.add_server("a").await;
     let stale = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
     let server = &cluster.members[alone].server;
     let (meta, _) = server.query(&stale, &WatchSet::default()).await.unwrap();
@@ -320,29 +326,33 @@ async fn reports_maximum_staleness_before_first_leader_contact() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_without_quorum_reports_no_leader() {
-    let mut cluster = Cluster::start(&["a", "b"]).await;
-    let leader = cluster.leader().await;
+    let mut cluster = TestCluster::start(&["a", "b"]).await;
+    let leader = cluster.wait_for_leader_index().await;
     cluster.members.remove(leader).stop().await;
-    until(|| !cluster.members[0].server.known_leader()).await;
+    wait_until(|| !cluster.members[0].server.known_leader()).await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_server_catches_up_and_becomes_voter() {
-    let mut cluster = Cluster::start(&["a", "b", "c"]).await;
-    let leader = cluster.leader().await;
+    let mut cluster = TestCluster::start(&["a", "b", "c"]).await;
+    let leader = cluster.wait_for_leader_index().await;
     for key in 0..100 {
-        cluster.members[leader].server.propose(set(&format!("k/{key}"), "v")).await.unwrap();
+        cluster.members[leader]
+            .server
+            .propose(kv_set_command(&format!("k/{key}"), "v"))
+            .await
+            .unwrap();
     }
-    let new = cluster.add("d").await;
+    let new = cluster.add_server("d").await;
     let consensus = cluster.members[leader].server.consensus();
     let learner = Peer { voter: false, ..cluster.members[new].peer() };
     consensus.add_learner(&learner).await.unwrap();
     let last = consensus.last_index();
-    until(|| cluster.members[new].server.consensus().applied_index() >= last).await;
+    wait_until(|| cluster.members[new].server.consensus().applied_index() >= last).await;
     consensus.promote(&learner.node_id).await.unwrap();
     assert_eq!(consensus.peers().iter().filter(|peer| peer.voter).count(), 4);
-    let read = get(&cluster.members[new].server, "k/99", Consistency::Default).await;
+    let read = read_kv_value(&cluster.members[new].server, "k/99", Consistency::Default).await;
     assert_eq!(read.unwrap(), "v");
     consensus.remove(&learner.node_id).await.unwrap();
     assert_eq!(consensus.peers().len(), 3);
@@ -351,10 +361,10 @@ async fn new_server_catches_up_and_becomes_voter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn does_not_bootstrap_when_another_server_has_data() {
-    let mut cluster = Cluster::start(&["a"]).await;
-    cluster.leader().await;
+    let mut cluster = TestCluster::start(&["a"]).await;
+    cluster.wait_for_leader_index().await;
     for name in ["b", "c"] {
-        cluster.add(name).await;
+        cluster.add_server(name).await;
     }
     for member in &mut cluster.members {
         member.known.expect = 3;
@@ -371,21 +381,21 @@ async fn does_not_bootstrap_when_another_server_has_data() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocking_query_on_follower_wakes_on_write() {
-    let cluster = Cluster::start(&["a", "b", "c"]).await;
-    let leader = cluster.leader().await;
+    let cluster = TestCluster::start(&["a", "b", "c"]).await;
+    let leader = cluster.wait_for_leader_index().await;
     let follower = cluster.members[cluster.follower_index(leader)].server.clone();
-    cluster.members[leader].server.propose(set("k", "1")).await.unwrap();
+    cluster.members[leader].server.propose(kv_set_command("k", "1")).await.unwrap();
     let topics = WatchSet::from(Topic::KvKey("k".into()));
     let (first, _) = follower.query(&QueryOptions::default(), &topics).await.unwrap();
     let waiting = {
         let follower = follower.clone();
-        let wait = Some(DEADLINE);
+        let wait = Some(TEST_TIMEOUT);
         let options = QueryOptions { index: first.index, wait, ..QueryOptions::default() };
         tokio::spawn(async move { follower.query(&options, &topics).await.unwrap() })
     };
-    until(|| follower.store().waiter_count() > 0).await;
-    cluster.members[leader].server.propose(set("k", "2")).await.unwrap();
-    let (meta, state) = timeout(DEADLINE, waiting).await.unwrap().unwrap();
+    wait_until(|| follower.store().waiter_count() > 0).await;
+    cluster.members[leader].server.propose(kv_set_command("k", "2")).await.unwrap();
+    let (meta, state) = timeout(TEST_TIMEOUT, waiting).await.unwrap().unwrap();
     assert_eq!(state.kv.get("k").unwrap().value, "2");
     assert!(meta.index > first.index);
     cluster.stop().await;
@@ -393,13 +403,13 @@ async fn blocking_query_on_follower_wakes_on_write() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_backs_off_from_stopped_server() {
-    let mut cluster = Cluster::start(&["a", "b", "c"]).await;
-    let leader = cluster.leader().await;
+    let mut cluster = TestCluster::start(&["a", "b", "c"]).await;
+    let leader = cluster.wait_for_leader_index().await;
     let gone = cluster.members.remove(cluster.follower_index(leader));
     let address = gone.known.address;
     gone.stop().await;
     let listener = TcpListener::bind(address).await.unwrap();
-    drop(timeout(DEADLINE, listener.accept()).await.expect("the leader reconnects").unwrap());
+    drop(timeout(TEST_TIMEOUT, listener.accept()).await.expect("the leader reconnects").unwrap());
     let mut calls = 1;
     let count = async {
         loop {
@@ -415,10 +425,10 @@ async fn leader_backs_off_from_stopped_server() {
 
 #[tokio::test]
 async fn blocking_query_waits_for_requested_time() {
-    let cluster = Cluster::start(&["a"]).await;
-    let leader = cluster.leader().await;
+    let cluster = TestCluster::start(&["a"]).await;
+    let leader = cluster.wait_for_leader_index().await;
     let server = &cluster.members[leader].server;
-    server.propose(set("k", "1")).await.unwrap();
+    server.propose(kv_set_command("k", "1")).await.unwrap();
     let topics = WatchSet::from(Topic::KvKey("k".into()));
     let (now, _) = server.query(&QueryOptions::default(), &topics).await.unwrap();
     let wait = Duration::from_secs(20 * 60);
@@ -438,16 +448,16 @@ async fn blocking_query_waits_for_requested_time() {
 }
 
 #[tokio::test]
-async fn index_ahead_of_cluster_does_not_block() {
-    let cluster = Cluster::start(&["a"]).await;
-    let leader = cluster.leader().await;
+async fn query_with_index_ahead_of_cluster_does_not_block() {
+    let cluster = TestCluster::start(&["a"]).await;
+    let leader = cluster.wait_for_leader_index().await;
     let server = &cluster.members[leader].server;
-    server.propose(set("k", "1")).await.unwrap();
+    server.propose(kv_set_command("k", "1")).await.unwrap();
     let topics = WatchSet::from(Topic::KvKey("k".into()));
     for consistency in [Consistency::Default, Consistency::Stale] {
-        let (index, wait) = (1_000_000, Some(10 * DEADLINE));
+        let (index, wait) = (1_000_000, Some(10 * TEST_TIMEOUT));
         let options = QueryOptions { index, wait, consistency, ..QueryOptions::default() };
-        let response = timeout(DEADLINE, server.query(&options, &topics)).await.unwrap();
+        let response = timeout(TEST_TIMEOUT, server.query(&options, &topics)).await.unwrap();
         assert!(response.unwrap().0.index < index, "the client gets the lower index");
     }
     cluster.stop().await;
@@ -455,14 +465,14 @@ async fn index_ahead_of_cluster_does_not_block() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn checksums_match_and_diverged_server_stops() {
-    let cluster = Cluster::start(&["a", "b", "c"]).await;
-    let leader = cluster.leader().await;
+    let cluster = TestCluster::start(&["a", "b", "c"]).await;
+    let leader = cluster.wait_for_leader_index().await;
     let writer = cluster.members[leader].server.clone();
     let writes = tokio::spawn({
         let writer = writer.clone();
         async move {
             for value in 0..200 {
-                writer.propose(set("k", &value.to_string())).await.unwrap();
+                writer.propose(kv_set_command("k", &value.to_string())).await.unwrap();
             }
         }
     });
@@ -476,7 +486,7 @@ async fn checksums_match_and_diverged_server_stops() {
     diverged.compare_checksum(index, sums[0].unwrap());
     assert!(diverged.failed().now_or_never().is_none(), "the checksum matches");
     diverged.compare_checksum(index, sums[0].unwrap() + 1);
-    let failure = timeout(DEADLINE, diverged.failed()).await.unwrap().to_string();
+    let failure = timeout(TEST_TIMEOUT, diverged.failed()).await.unwrap().to_string();
     assert!(failure.contains("differs from that of most others"), "{failure}");
     cluster.stop().await;
 }

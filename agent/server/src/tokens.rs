@@ -28,9 +28,9 @@ use tokio_util::sync::CancellationToken;
 use super::{Server, ServerError};
 
 /// Interval between checks for expired tokens.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+const TOKEN_EXPIRY_SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay before the leader retries a failed proposal to create or delete ACL tokens.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const PROPOSAL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of tokens deleted per proposal.
 const MAX_DELETIONS_PER_COMMAND: usize = 512;
 
@@ -45,7 +45,11 @@ pub struct InitialTokens {
 
 /// Creates initial tokens and deletes expired tokens until `until` is cancelled on loss of
 /// leadership.
-pub async fn run(server: Arc<Server>, initial: InitialTokens, until: CancellationToken) {
+pub async fn maintain_acl_tokens(
+    server: Arc<Server>,
+    initial: InitialTokens,
+    until: CancellationToken,
+) {
     tokio::select! {
         () = until.cancelled() => {}
         () = create_and_expire_tokens(&server, &initial) => {}
@@ -90,7 +94,7 @@ async fn create_and_expire_tokens(server: &Server, initial: &InitialTokens) {
         if let Some(anonymous) = anonymous.filter(|it| is_new && it.token.create_index == 0) {
             let mut token = Box::new((*anonymous).clone());
             token.token.create_time = jiff::Timestamp::now().to_string();
-            let insert = wrap_acl_command(AclCommand::SetToken { token, replaces: true });
+            let insert = Command::Acl(AclCommand::SetToken { token, replaces: true });
             log_failure_and_back_off(server.propose(insert).await).await;
             continue;
         }
@@ -99,7 +103,7 @@ async fn create_and_expire_tokens(server: &Server, initial: &InitialTokens) {
         let mut others = initial.others.iter().filter(|_| is_new);
         if let Some(token) = others.find(is_missing) {
             let token = Box::new(token.clone());
-            let insert = wrap_acl_command(AclCommand::SetToken { token, replaces: false });
+            let insert = Command::Acl(AclCommand::SetToken { token, replaces: false });
             log_failure_and_back_off(server.propose(insert).await).await;
             continue;
         }
@@ -107,7 +111,7 @@ async fn create_and_expire_tokens(server: &Server, initial: &InitialTokens) {
             // Storing the management token also bootstraps the ACL system, so later bootstrap
             // requests are rejected.
             let (token, reset) = (Box::new(token.clone()), state.acl.bootstrap_index());
-            let bootstrap = wrap_acl_command(AclCommand::Bootstrap { token, reset });
+            let bootstrap = Command::Acl(AclCommand::Bootstrap { token, reset });
             log_failure_and_back_off(server.propose(bootstrap).await).await;
             continue;
         }
@@ -116,14 +120,14 @@ async fn create_and_expire_tokens(server: &Server, initial: &InitialTokens) {
         if !expired.is_empty() {
             expired.truncate(MAX_DELETIONS_PER_COMMAND);
             log_failure_and_back_off(
-                server.propose(wrap_acl_command(AclCommand::DeleteTokens(expired))).await,
+                server.propose(Command::Acl(AclCommand::DeleteTokens(expired))).await,
             )
             .await;
             continue;
         }
         let timer = async {
             match state.acl.has_expiring_tokens() {
-                true => sleep(EXPIRY_INTERVAL).await,
+                true => sleep(TOKEN_EXPIRY_SCAN_INTERVAL).await,
                 false => std::future::pending().await,
             }
         };
@@ -134,15 +138,10 @@ async fn create_and_expire_tokens(server: &Server, initial: &InitialTokens) {
     }
 }
 
-/// Wraps an ACL command in a Raft command.
-fn wrap_acl_command(command: AclCommand) -> Command {
-    Command::Acl(command)
-}
-
 /// Logs a failed proposal and delays the next attempt.
 async fn log_failure_and_back_off(proposed: Result<bool, ServerError>) {
     if let Err(error) = proposed {
         tracing::warn!(target: "agent.server", %error, "failed to update ACL tokens");
-        sleep(RETRY_INTERVAL).await;
+        sleep(PROPOSAL_RETRY_INTERVAL).await;
     }
 }

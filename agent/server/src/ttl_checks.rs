@@ -30,7 +30,7 @@ const EXPIRY_SCAN_INTERVAL: Duration = Duration::from_secs(10);
 type LastCheckUpdates = BTreeMap<(NodeName, CheckId), (u64, Instant)>;
 
 /// Expires TTL checks until `until` is cancelled on loss of leadership.
-pub async fn run(server: Arc<Server>, until: CancellationToken) {
+pub async fn expire_virtual_node_ttl_checks(server: Arc<Server>, until: CancellationToken) {
     let mut reports = LastCheckUpdates::new();
     while until.run_until_cancelled(sleep(EXPIRY_SCAN_INTERVAL)).await.is_some() {
         for check in find_expired_checks(&server.store().snapshot(), &mut reports, Instant::now()) {

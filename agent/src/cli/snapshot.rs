@@ -10,12 +10,12 @@ use std::{fs::File, path::Path};
 use anyhow::Context;
 use lictor_api::{Secret, types::prepared_query::PreparedQuery};
 use lictor_core::state::State;
-use lictor_server::archive::{self, Archive};
+use lictor_server::archive::{self, UnpackedArchive};
 use serde::Serialize;
 use serde_json::Value;
 
 /// Reads and verifies a snapshot file.
-fn open(path: &Path) -> anyhow::Result<Archive> {
+fn open(path: &Path) -> anyhow::Result<UnpackedArchive> {
     let file = File::open(path).with_context(|| format!("Error opening snapshot file {path:?}"))?;
     archive::unpack(file).with_context(|| format!("Error reading snapshot file {path:?}"))
 }

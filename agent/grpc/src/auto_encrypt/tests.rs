@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use lictor_api::SpiffeId;
 use lictor_config::RuntimeConfig;
-use lictor_server::{ca::Authority, testing::single_server};
+use lictor_server::{ca::MeshCa, testing::start_single_server};
 use lictor_testing::tls::{Ca, DAY, handshake};
 use lictor_transport::tls::{
     InternalRpc,
@@ -33,8 +33,8 @@ fn request(node: &str, dns_san: &[&str]) -> SignRequest {
     }
 }
 
-async fn authority() -> Authority {
-    let authority = Authority::new(single_server().await, "dc1");
+async fn authority() -> MeshCa {
+    let authority = MeshCa::new(start_single_server().await, "dc1");
     authority.initialize_ca(&Default::default()).await.unwrap();
     authority
 }
@@ -96,7 +96,7 @@ async fn issued_certificate_authenticates_agent_as_client() {
     handshake(&client, &server).await.unwrap_err();
 }
 
-struct MeshCaIssuer<'a>(&'a Authority);
+struct MeshCaIssuer<'a>(&'a MeshCa);
 
 impl Issuer for MeshCaIssuer<'_> {
     type Error = CaError;

@@ -8,15 +8,13 @@ pub(super) mod intentions;
 use std::sync::Arc;
 
 use lictor_core::state::CertificateAuthority;
-use lictor_server::ca::Authority;
+use lictor_server::ca::MeshCa;
 
 use super::{Context, HttpError};
 
 /// Returns the CA, waiting until the first leader has initialized it. Fails if the mesh is
 /// disabled.
-async fn initialized_ca(
-    cx: &Context,
-) -> Result<(&Authority, Arc<CertificateAuthority>), HttpError> {
+async fn initialized_ca(cx: &Context) -> Result<(&MeshCa, Arc<CertificateAuthority>), HttpError> {
     if !cx.agent.config.load().connect.enabled {
         return Err(HttpError::ConnectDisabled);
     }

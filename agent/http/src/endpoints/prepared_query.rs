@@ -160,7 +160,7 @@ async fn consistent_state(
     let server = cx.server()?;
     server.barrier(consistency).await?;
     let state = server.store().snapshot();
-    Ok((server.meta(consistency, state.topic_index(&Topic::PreparedQueries)), state))
+    Ok((server.query_meta(consistency, state.topic_index(&Topic::PreparedQueries)), state))
 }
 
 /// Authorizes, validates and stores a new or updated query.

@@ -27,10 +27,10 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn save(cx: Context, request: Request) -> Result<Response, HttpError> {
     cx.authorize(&Access::Snapshot)?;
     let reader = cx.server()?.reserve_snapshot_download()?;
-    let (meta, capture) = cx.server()?.capture(request.options()?.consistency).await?;
+    let (meta, capture) = cx.server()?.capture_snapshot(request.options()?.consistency).await?;
     let parts = Parts::written_by(DOWNLOAD_CHUNK_BYTES, SEND_TIMEOUT, |to| {
         let _until_packed = reader;
-        capture.pack(to).map_err(io::Error::other)?;
+        capture.write_archive(to).map_err(io::Error::other)?;
         Ok(())
     });
     let response = Response { parts: Some(parts), ..Response::empty(StatusCode::OK) };
@@ -44,6 +44,6 @@ pub(super) async fn restore(cx: Context, request: Request) -> Result<Response, H
         Some(file) => UploadedArchive::File(file.clone()),
         None => UploadedArchive::Memory(request.body.clone()),
     };
-    cx.server()?.restore(archive).await?;
+    cx.server()?.restore_snapshot(archive).await?;
     Ok(Response::empty(StatusCode::OK))
 }

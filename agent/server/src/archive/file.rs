@@ -13,9 +13,9 @@ use bytes::Bytes;
 use rustix::fs::{MemfdFlags, memfd_create};
 use uuid::Uuid;
 
-use super::{ArchiveError, Meta, verify};
+use super::{ArchiveError, ArchiveMetadata, verify};
 
-/// Suffix of a [`ArchiveDraft`]'s temporary file, as in `backup.snap.unverified`.
+/// Suffix of an [`ArchiveDraft`]'s temporary file, as in `backup.snap.unverified`.
 pub const UNVERIFIED_FILE_SUFFIX: &str = ".unverified";
 
 /// An uploaded snapshot archive that is still compressed and has not been verified.
@@ -45,7 +45,7 @@ impl UploadedArchive {
 /// Creates an empty, unlinked file that disappears when it is closed. Performs blocking I/O.
 ///
 /// The file is created in `directory`, or in memory if `directory` is `None`.
-pub fn unnamed_file(directory: Option<&Path>) -> io::Result<File> {
+pub fn create_unlinked_file(directory: Option<&Path>) -> io::Result<File> {
     let Some(directory) = directory else {
         return Ok(memfd_create("archive", MemfdFlags::CLOEXEC)?.into());
     };
@@ -84,7 +84,7 @@ impl ArchiveDraft {
     ///
     /// After an error or a crash, any previous file at that path is intact. The exception is a
     /// failure to sync the directory, which happens after the rename.
-    pub fn verify_and_persist(mut self) -> Result<Meta, ArchiveError> {
+    pub fn verify_and_persist(mut self) -> Result<ArchiveMetadata, ArchiveError> {
         self.file.sync_all()?;
         self.file.rewind()?;
         let meta = verify(&self.file)?;

@@ -23,7 +23,8 @@ fn sample_state() -> State {
 }
 
 fn sample_archive() -> Vec<u8> {
-    let member = Member { suffrage: 0, id: "id".into(), address: "127.0.0.1:8300".into() };
+    let member =
+        ArchivedRaftServer { suffrage: 0, id: "id".into(), address: "127.0.0.1:8300".into() };
     pack(&sample_state(), 3, vec![member], 1_700_000_000_123, Vec::new()).unwrap()
 }
 
@@ -39,7 +40,7 @@ fn build_tar_gz(files: &[(&str, &[u8])]) -> Vec<u8> {
 }
 
 fn checksum_lines(files: &[(&str, &[u8])]) -> String {
-    files.iter().map(|(name, content)| format!("{}  {name}\n", sha256(content))).collect()
+    files.iter().map(|(name, content)| format!("{}  {name}\n", sha256_hex(content))).collect()
 }
 
 /// Returns the error message for an invalid archive, and checks that `unpack` and `verify` agree.
@@ -52,7 +53,7 @@ fn error_message(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn rejects_higher_feature_level() {
+fn rejects_archive_with_unsupported_feature_level() {
     let unpacked = |level| {
         let mut state = sample_state();
         state.cluster.feature_level = level;
@@ -128,11 +129,11 @@ fn detects_corruption_and_truncation() {
 #[test]
 fn rejects_invalid_archives_with_specific_errors() {
     let bytes = sample_state().to_snapshot().unwrap();
-    let meta = serde_json::to_vec(&Meta {
+    let meta = serde_json::to_vec(&ArchiveMetadata {
         version: 1,
         index: 56,
         size: bytes.len() as u64,
-        ..Meta::default()
+        ..ArchiveMetadata::default()
     })
     .unwrap();
     let with = |meta: &[u8], state: &[u8]| {
@@ -143,10 +144,11 @@ fn rejects_invalid_archives_with_specific_errors() {
     assert_eq!(error_message(b"hello"), "reading the archive");
     assert_eq!(error_message(&with(&meta, b"\x01Consul")), ArchiveError::Foreign.to_string());
     assert_eq!(error_message(&with(b"{", &bytes)), "decoding meta.json");
-    let newer = serde_json::to_vec(&Meta { version: 2, ..Meta::default() }).unwrap();
+    let newer =
+        serde_json::to_vec(&ArchiveMetadata { version: 2, ..ArchiveMetadata::default() }).unwrap();
     assert!(error_message(&with(&newer, &bytes)).contains("archive version 2 is newer than 1"));
     let naming = |index, size| {
-        let meta = Meta { version: 1, index, size, ..Meta::default() };
+        let meta = ArchiveMetadata { version: 1, index, size, ..ArchiveMetadata::default() };
         error_message(&with(&serde_json::to_vec(&meta).unwrap(), &bytes))
     };
     let size = bytes.len() as u64;
@@ -188,7 +190,7 @@ fn checks_state_size_before_reading() {
 }
 
 /// Saves an archive to `path` using two writes.
-fn save_archive_to_path(path: &Path, archive: &[u8]) -> Result<Meta, ArchiveError> {
+fn save_archive_to_path(path: &Path, archive: &[u8]) -> Result<ArchiveMetadata, ArchiveError> {
     let mut draft = ArchiveDraft::create(path)?;
     let (first, second) = archive.split_at(archive.len() / 2);
     draft.write_all(first)?;
@@ -227,7 +229,7 @@ fn saves_atomically_with_owner_only_permissions() {
 fn uploaded_archive_is_unlinked_and_can_be_reread() {
     let directory = tempfile::tempdir().unwrap();
     for directory in [None, Some(directory.path())] {
-        let mut file = unnamed_file(directory).unwrap();
+        let mut file = create_unlinked_file(directory).unwrap();
         file.write_all(&sample_archive()).unwrap();
         let received = UploadedArchive::File(file.into());
         for _ in 0..2 {
@@ -288,7 +290,7 @@ fn uncompressed_sample_archive() -> Vec<u8> {
 }
 
 #[test]
-fn rejects_special_entries_without_reading_them() {
+fn rejects_non_regular_tar_entries_without_reading_them() {
     const DECOMPRESSION_BOMB_BYTES: usize = 512 << 10;
     const MAX_READ_BYTES: usize = 64 << 10;
     let content = incompressible_bytes(DECOMPRESSION_BOMB_BYTES);
@@ -341,11 +343,11 @@ fn rejects_incorrect_entry_sizes() {
     // Build an archive whose state file is shorter than its tar header claims. The checksums match
     // the bytes that are present.
     let bytes = sample_state().to_snapshot().unwrap();
-    let meta = serde_json::to_vec(&Meta {
+    let meta = serde_json::to_vec(&ArchiveMetadata {
         version: 1,
         index: 56,
         size: bytes.len() as u64,
-        ..Meta::default()
+        ..ArchiveMetadata::default()
     })
     .unwrap();
     let sums = checksum_lines(&[(META_FILE_NAME, &meta), (STATE_FILE_NAME, &bytes)]);
@@ -379,7 +381,9 @@ fn limits_total_decompressed_size() {
     let tar = uncompressed_sample_archive();
     let read = |archive: &[u8], unpacked_bytes| {
         let limits = ArchiveSizeLimits { state_bytes: u64::MAX, unpacked_bytes };
-        read(archive, limits, |state| Ok(io::copy(state, &mut io::sink()).map(|_| ())?))
+        read_and_verify_archive(archive, limits, |state| {
+            Ok(io::copy(state, &mut io::sink()).map(|_| ())?)
+        })
     };
     assert!(read(&sample_archive(), tar.len() as u64).is_ok());
     assert!(matches!(read(&sample_archive(), tar.len() as u64 - 1), Err(ArchiveError::Read(_))));
@@ -395,11 +399,11 @@ fn limits_total_decompressed_size() {
 #[test]
 fn reads_consul_tar_layout() {
     let bytes = sample_state().to_snapshot().unwrap();
-    let meta = serde_json::to_vec(&Meta {
+    let meta = serde_json::to_vec(&ArchiveMetadata {
         version: 1,
         index: 56,
         size: bytes.len() as u64,
-        ..Meta::default()
+        ..ArchiveMetadata::default()
     })
     .unwrap();
     let sums = checksum_lines(&[(STATE_FILE_NAME, &bytes), (META_FILE_NAME, &meta)]);

@@ -15,12 +15,12 @@ use lictor_core::fault_injection::{Bug, is_planted};
 use lictor_transport::servers::KnownServer;
 use uuid::Uuid;
 
-use super::{Liveness, Member};
+use super::{GossipServer, GossipStatus};
 use crate::{Server, bootstrap};
 
 /// Maximum number of new servers whose Raft status is queried in one autopilot evaluation. The
 /// remaining servers are queried in later evaluations.
-const MAX_QUERIES_PER_ROUND: usize = 8;
+const MAX_STATUS_QUERIES_PER_EVALUATION: usize = 8;
 
 /// Decides which new servers may join Raft, and remembers the results between autopilot
 /// evaluations.
@@ -39,20 +39,21 @@ impl ServerAdmission {
         &mut self,
         server: &Server,
         peers: &[Peer],
-        mut members: Vec<Member>,
-    ) -> Vec<Member> {
-        let is_new = |member: &Member| !peers.iter().any(|peer| peer.node_id == member.node_id);
+        mut members: Vec<GossipServer>,
+    ) -> Vec<GossipServer> {
+        let is_new =
+            |member: &GossipServer| !peers.iter().any(|peer| peer.node_id == member.node_id);
         let is_present = |id: &String| members.iter().any(|member| member.node_id == *id);
         self.rejected.retain(is_present);
         self.last_queried.retain(|id, _| is_present(id));
-        let mut candidates: Vec<&Member> = members
+        let mut candidates: Vec<&GossipServer> = members
             .iter()
-            .filter(|member| member.liveness == Liveness::Alive && is_new(member))
+            .filter(|member| member.liveness == GossipStatus::Alive && is_new(member))
             .collect();
         // Start with the servers that were queried longest ago. Otherwise unresponsive servers
         // could prevent the other servers from ever being queried.
         candidates.sort_by_key(|member| self.last_queried.get(&member.node_id).copied());
-        candidates.truncate(MAX_QUERIES_PER_ROUND);
+        candidates.truncate(MAX_STATUS_QUERIES_PER_EVALUATION);
         self.round += 1;
         self.last_queried
             .extend(candidates.iter().map(|member| (member.node_id.clone(), self.round)));
@@ -66,37 +67,39 @@ impl ServerAdmission {
                 expect: 0,
                 started: 0,
             };
-            let standing = bootstrap::raft_status(server, &known).and_then(async |standing| {
-                let feature_level = bootstrap::feature_level(server, &known, &standing).await?;
-                Ok(StandingResponse { feature_level, ..standing })
-            });
-            (member, standing.await)
+            let raft_status =
+                bootstrap::request_raft_status(server, &known).and_then(async |raft_status| {
+                    let feature_level =
+                        bootstrap::detect_peer_feature_level(server, &known, &raft_status).await?;
+                    Ok(StandingResponse { feature_level, ..raft_status })
+                });
+            (member, raft_status.await)
         }));
         let level = server.store().snapshot().cluster.feature_level;
         let mut admitted = BTreeSet::new();
         for (member, response) in responses.await {
             match response {
-                Ok(standing) if standing.feature_level < level => {
-                    self.reject_old_version(member, standing.feature_level, level);
+                Ok(raft_status) if raft_status.feature_level < level => {
+                    self.reject_old_version(member, raft_status.feature_level, level);
                 }
-                Ok(standing) if may_join(&standing, own, peers) => {
+                Ok(raft_status) if raft_data_allows_join(&raft_status, own, peers) => {
                     admitted.insert(member.node_id.clone());
                 }
-                Ok(standing) => self.log_cluster_mismatch(member, &standing, own),
+                Ok(raft_status) => self.log_cluster_mismatch(member, &raft_status, own),
                 Err(error) => {
                     tracing::debug!(target: "agent.server.autopilot", node_id = member.node_id, %error, "failed to query the Raft status of a new server");
                 }
             }
         }
         members.retain(|member| {
-            member.liveness != Liveness::Alive
+            member.liveness != GossipStatus::Alive
                 || !is_new(member)
                 || admitted.contains(&member.node_id)
         });
         members
     }
 
-    fn reject_old_version(&mut self, member: &Member, its_level: u32, cluster_level: u32) {
+    fn reject_old_version(&mut self, member: &GossipServer, its_level: u32, cluster_level: u32) {
         if self.rejected.insert(member.node_id.clone()) {
             tracing::error!(
                 target: "agent.server.autopilot",
@@ -114,8 +117,8 @@ impl ServerAdmission {
     /// cluster.
     fn log_cluster_mismatch(
         &mut self,
-        member: &Member,
-        standing: &StandingResponse,
+        member: &GossipServer,
+        raft_status: &StandingResponse,
         own: Option<Uuid>,
     ) {
         if !self.rejected.insert(member.node_id.clone()) {
@@ -126,7 +129,7 @@ impl ServerAdmission {
             target: "agent.server.autopilot",
             server = member.node_name,
             address = %member.address,
-            its_cluster = text(Uuid::from_slice(&standing.cluster).ok()),
+            its_cluster = text(Uuid::from_slice(&raft_status.cluster).ok()),
             this_cluster = text(own),
             "a server with data of another cluster joined the gossip pool and was not admitted; \
              remove it from this pool (retry_join), or discard its data by moving its data \
@@ -139,14 +142,18 @@ impl ServerAdmission {
 ///
 /// Data written by older versions has no cluster ID. Such data belongs to this cluster if it lists
 /// one of this cluster's servers, because node IDs are unique.
-fn may_join(standing: &StandingResponse, own: Option<Uuid>, peers: &[Peer]) -> bool {
-    let is_ours = own.is_some_and(|own| standing.cluster == own.as_bytes()[..]);
+fn raft_data_allows_join(
+    raft_status: &StandingResponse,
+    own: Option<Uuid>,
+    peers: &[Peer],
+) -> bool {
+    let is_ours = own.is_some_and(|own| raft_status.cluster == own.as_bytes()[..]);
     let knows = |peer: &Peer| {
         let id = Uuid::parse_str(&peer.node_id).unwrap_or_default();
-        standing.servers.iter().any(|known| *known == id.as_bytes()[..])
+        raft_status.servers.iter().any(|known| *known == id.as_bytes()[..])
     };
-    let knows_us = standing.cluster.is_empty() && peers.iter().any(knows);
-    !standing.has_data || is_ours || knows_us || is_planted(Bug::IdentityUnchecked)
+    let knows_us = raft_status.cluster.is_empty() && peers.iter().any(knows);
+    !raft_status.has_data || is_ours || knows_us || is_planted(Bug::IdentityUnchecked)
 }
 
 #[cfg(test)]
@@ -168,9 +175,13 @@ mod tests {
             (true, None, vec![bytes(other), bytes(server)], true),
         ] {
             let cluster = cluster.map(bytes).unwrap_or_default();
-            let standing =
+            let raft_status =
                 StandingResponse { has_data, cluster, servers, ..StandingResponse::default() };
-            assert_eq!(may_join(&standing, Some(own), &peers), expected, "{standing:?}");
+            assert_eq!(
+                raft_data_allows_join(&raft_status, Some(own), &peers),
+                expected,
+                "{raft_status:?}"
+            );
         }
     }
 }

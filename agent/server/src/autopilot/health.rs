@@ -7,17 +7,17 @@ use std::{collections::BTreeMap, time::Duration};
 use lictor_api::types::operator::AutopilotConfiguration;
 use lictor_consensus::Peer;
 
-use super::{FollowerContact, Liveness, View, quorum};
+use super::{FollowerContact, GossipStatus, LeaderClusterView, quorum_size};
 
 /// A server counts as stuck if its Raft log is behind the leader's log and has not grown for this
 /// long.
-const STUCK_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLICATION_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The health of one Raft peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Health {
+pub struct PeerHealth {
     pub peer: Peer,
-    pub liveness: Liveness,
+    pub liveness: GossipStatus,
     /// The version advertised in gossip.
     pub version: String,
     pub contact: FollowerContact,
@@ -33,11 +33,12 @@ pub struct Health {
 /// The health history of each server, which autopilot keeps between evaluations.
 #[derive(Debug, Clone, Default)]
 pub struct ServerHealthHistory {
-    servers: BTreeMap<String, ServerHistory>,
+    servers: BTreeMap<String, PeerHealthRecord>,
 }
 
+/// The values that autopilot remembers about one Raft peer from the previous evaluation.
 #[derive(Debug, Clone, Copy)]
-struct ServerHistory {
+struct PeerHealthRecord {
     healthy: bool,
     since: Duration,
     unknown_since: Option<Duration>,
@@ -51,14 +52,14 @@ impl ServerHealthHistory {
     /// leader.
     pub fn evaluate_server_health(
         &mut self,
-        view: &View,
+        view: &LeaderClusterView,
         configuration: &AutopilotConfiguration,
         now: Duration,
-    ) -> Vec<Health> {
+    ) -> Vec<PeerHealth> {
         self.servers.retain(|id, _| view.peers.iter().any(|peer| peer.node_id == *id));
         let evaluate = |peer: &Peer| {
             let (liveness, contact) = (view.liveness(&peer.node_id), view.contact(&peer.node_id));
-            let new = ServerHistory {
+            let new = PeerHealthRecord {
                 healthy: is_healthy(view, configuration, liveness, contact),
                 since: now,
                 unknown_since: None,
@@ -66,16 +67,16 @@ impl ServerHealthHistory {
                 stuck_since: None,
             };
             let seen = self.servers.entry(peer.node_id.clone()).or_insert(new);
-            let is_stuck = seen.is_stuck(contact, view.last_index, now);
+            let is_stuck = seen.record_progress_and_detect_stall(contact, view.last_index, now);
             let healthy = new.healthy && !is_stuck;
             if seen.healthy != healthy {
                 (seen.healthy, seen.since) = (healthy, now);
             }
             seen.unknown_since = match (liveness, seen.unknown_since) {
-                (Liveness::Unknown, since) => since.or(Some(now)),
+                (GossipStatus::Unknown, since) => since.or(Some(now)),
                 _ => None,
             };
-            Health {
+            PeerHealth {
                 peer: peer.clone(),
                 liveness,
                 version: view.version(&peer.node_id),
@@ -89,9 +90,14 @@ impl ServerHealthHistory {
     }
 }
 
-impl ServerHistory {
+impl PeerHealthRecord {
     /// Records the server's progress, and returns whether it has been stalled for too long.
-    fn is_stuck(&mut self, contact: FollowerContact, last_index: u64, now: Duration) -> bool {
+    fn record_progress_and_detect_stall(
+        &mut self,
+        contact: FollowerContact,
+        last_index: u64,
+        now: Duration,
+    ) -> bool {
         let lacks_entries = contact.matched.is_none_or(|matched| matched < last_index);
         let has_moved = self.matched != contact.matched;
         self.matched = contact.matched;
@@ -99,14 +105,14 @@ impl ServerHistory {
             _ if has_moved || !lacks_entries => None,
             since => since.or(Some(now)),
         };
-        self.stuck_since.is_some_and(|since| now.saturating_sub(since) >= STUCK_TIMEOUT)
+        self.stuck_since.is_some_and(|since| now.saturating_sub(since) >= REPLICATION_STALL_TIMEOUT)
     }
 }
 
 fn is_healthy(
-    view: &View,
+    view: &LeaderClusterView,
     configuration: &AutopilotConfiguration,
-    liveness: Liveness,
+    liveness: GossipStatus,
     contact: FollowerContact,
 ) -> bool {
     let is_close = contact.matched.is_some_and(|matched| {
@@ -114,33 +120,37 @@ fn is_healthy(
     });
     let is_in_contact =
         contact.ago.is_some_and(|ago| ago <= configuration.last_contact_threshold.0);
-    liveness == Liveness::Alive && is_in_contact && is_close
+    liveness == GossipStatus::Alive && is_in_contact && is_close
 }
 
 /// Returns how many more voters may fail without an outage.
-pub fn failure_tolerance(servers: &[Health]) -> usize {
+pub fn failure_tolerance(servers: &[PeerHealth]) -> usize {
     let voters = servers.iter().filter(|server| server.peer.voter);
     let healthy = voters.clone().filter(|server| server.healthy).count();
-    healthy.saturating_sub(quorum(voters.count()))
+    healthy.saturating_sub(quorum_size(voters.count()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::autopilot::Member;
+    use crate::autopilot::GossipServer;
 
     #[test]
     fn lagging_server_without_progress_is_unhealthy() {
         let address = ([10, 0, 0, 2], 8300).into();
         let peer = Peer { node_id: "b".into(), node_name: "b".into(), address, voter: true };
-        let member = Member {
+        let member = GossipServer {
             node_id: "b".into(),
             node_name: "b".into(),
             address,
-            liveness: Liveness::Alive,
+            liveness: GossipStatus::Alive,
             version: String::new(),
         };
-        let mut view = View { members: vec![member], peers: vec![peer], ..View::default() };
+        let mut view = LeaderClusterView {
+            members: vec![member],
+            peers: vec![peer],
+            ..LeaderClusterView::default()
+        };
         let mut history = ServerHealthHistory::default();
         let mut is_healthy = |second: u64, matched: u64, last_index: u64| {
             let ago = Some(Duration::from_millis(50));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use lictor_api::types::operator::AutopilotConfiguration;
 use lictor_consensus::Peer;
 
-use super::{Liveness, Member, View, health::Health, quorum};
+use super::{GossipServer, GossipStatus, LeaderClusterView, health::PeerHealth, quorum_size};
 
 /// How long a Raft peer must be missing from the gossip pool before it counts as dead. The delay is
 /// needed because, after a restart of the whole cluster, the servers reconnect through Raft before
@@ -18,7 +18,7 @@ const MISSING_FROM_GOSSIP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A Raft membership change. The `reason` fields are used only for logging.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Action {
+pub enum MembershipChange {
     /// Add a server as a non-voter, or update the name or address of an existing peer.
     AddLearner {
         peer: Peer,
@@ -35,16 +35,16 @@ pub enum Action {
     },
 }
 
-/// Returns the next change, or `None` if no change is needed or safe right now.
+/// Returns the next Raft membership change, or `None` if no change is needed or safe right now.
 ///
 /// `servers` must have been evaluated from the same `view`. `now` is the time since this server
 /// became the leader.
-pub fn plan(
-    view: &View,
-    servers: &[Health],
+pub fn plan_membership_change(
+    view: &LeaderClusterView,
+    servers: &[PeerHealth],
     configuration: &AutopilotConfiguration,
     now: Duration,
-) -> Option<Action> {
+) -> Option<MembershipChange> {
     plan_address_update(view)
         .or_else(|| plan_left_server_removal(view))
         .or_else(|| plan_replaced_server_removal(view))
@@ -53,9 +53,9 @@ pub fn plan(
         .or_else(|| plan_voter_promotion(servers, configuration, now))
 }
 
-/// Returns an action that updates a Raft peer whose name or address has changed in gossip. The
+/// Returns a change that updates a Raft peer whose name or address has changed in gossip. The
 /// leader cannot reach the peer until the update is applied.
-fn plan_address_update(view: &View) -> Option<Action> {
+fn plan_address_update(view: &LeaderClusterView) -> Option<MembershipChange> {
     let moved = |peer: &&Peer| {
         let member = view.member(&peer.node_id).filter(|member| is_alive(member))?;
         let is_same = member.address == peer.address && member.node_name == peer.node_name;
@@ -66,18 +66,18 @@ fn plan_address_update(view: &View) -> Option<Action> {
         })
     };
     let peer = view.peers.iter().find_map(|peer| moved(&peer))?;
-    Some(Action::AddLearner { peer, reason: "its name or address changed" })
+    Some(MembershipChange::AddLearner { peer, reason: "its name or address changed" })
 }
 
-fn plan_left_server_removal(view: &View) -> Option<Action> {
-    let left = |peer: &&Peer| view.liveness(&peer.node_id) == Liveness::Left;
+fn plan_left_server_removal(view: &LeaderClusterView) -> Option<MembershipChange> {
+    let left = |peer: &&Peer| view.liveness(&peer.node_id) == GossipStatus::Left;
     plan_first_safe_removal(view, view.peers.iter().filter(left), "it left")
 }
 
-/// Returns an action that removes a Raft peer whose name or address now belongs to a server with a
+/// Returns a change that removes a Raft peer whose name or address now belongs to a server with a
 /// different node ID. This happens when a server restarts without its data, so the old node ID will
 /// never return.
-fn plan_replaced_server_removal(view: &View) -> Option<Action> {
+fn plan_replaced_server_removal(view: &LeaderClusterView) -> Option<MembershipChange> {
     let replaced = |peer: &&Peer| is_replaced(view, peer);
     plan_first_safe_removal(
         view,
@@ -86,11 +86,11 @@ fn plan_replaced_server_removal(view: &View) -> Option<Action> {
     )
 }
 
-fn is_replaced(view: &View, peer: &Peer) -> bool {
+fn is_replaced(view: &LeaderClusterView, peer: &Peer) -> bool {
     // If the address now belongs to another existing Raft peer, this peer has not been replaced.
     // Addresses may be reassigned among the servers while all of them are down.
     let is_peer = |id: &str| view.peers.iter().any(|peer| peer.node_id == id);
-    view.liveness(&peer.node_id) != Liveness::Alive
+    view.liveness(&peer.node_id) != GossipStatus::Alive
         && view.members.iter().any(|member| {
             is_alive(member)
                 && member.node_id != peer.node_id
@@ -100,10 +100,10 @@ fn is_replaced(view: &View, peer: &Peer) -> bool {
 }
 
 fn plan_dead_server_removal(
-    view: &View,
-    servers: &[Health],
+    view: &LeaderClusterView,
+    servers: &[PeerHealth],
     configuration: &AutopilotConfiguration,
-) -> Option<Action> {
+) -> Option<MembershipChange> {
     if !configuration.cleanup_dead_servers {
         return None;
     }
@@ -115,31 +115,31 @@ fn plan_dead_server_removal(
     plan_first_safe_removal(view, candidates, "it failed")
 }
 
-fn is_dead(server: &Health) -> bool {
+fn is_dead(server: &PeerHealth) -> bool {
     let is_gone = match server.liveness {
-        Liveness::Failed => true,
-        Liveness::Unknown => server.unknown_for >= MISSING_FROM_GOSSIP_TIMEOUT,
-        Liveness::Alive | Liveness::Left => false,
+        GossipStatus::Failed => true,
+        GossipStatus::Unknown => server.unknown_for >= MISSING_FROM_GOSSIP_TIMEOUT,
+        GossipStatus::Alive | GossipStatus::Left => false,
     };
     // A server that still responds to the leader is alive, whatever gossip reports.
     is_gone && !server.contact.is_recent()
 }
 
-/// Returns an action that removes the first of `candidates` that can leave Raft without a loss of
+/// Returns a change that removes the first of `candidates` that can leave Raft without a loss of
 /// quorum.
 fn plan_first_safe_removal<'a>(
-    view: &View,
+    view: &LeaderClusterView,
     mut candidates: impl Iterator<Item = &'a Peer>,
     reason: &'static str,
-) -> Option<Action> {
+) -> Option<MembershipChange> {
     let peer = candidates.find(|peer| removal_keeps_quorum(view, peer))?;
-    Some(Action::Remove { node_id: peer.node_id.clone(), reason })
+    Some(MembershipChange::Remove { node_id: peer.node_id.clone(), reason })
 }
 
 /// Returns whether the reachable voters form a quorum both before and after the peer `removed`
 /// leaves Raft.
-fn removal_keeps_quorum(view: &View, removed: &Peer) -> bool {
-    if removed.node_id == view.this {
+fn removal_keeps_quorum(view: &LeaderClusterView, removed: &Peer) -> bool {
+    if removed.node_id == view.leader_id {
         return false;
     }
     if !removed.voter {
@@ -154,17 +154,17 @@ fn removal_keeps_quorum(view: &View, removed: &Peer) -> bool {
     );
     [before, after]
         .into_iter()
-        .all(|(responding, voters)| voters > 0 && responding >= quorum(voters))
+        .all(|(responding, voters)| voters > 0 && responding >= quorum_size(voters))
 }
 
-fn plan_learner_addition(view: &View) -> Option<Action> {
+fn plan_learner_addition(view: &LeaderClusterView) -> Option<MembershipChange> {
     let is_known = |id: &str| view.peers.iter().any(|peer| peer.node_id == id);
-    let is_taken = |member: &Member| {
+    let is_taken = |member: &GossipServer| {
         view.peers.iter().any(|peer| {
             peer.address == member.address || peer.node_name.eq_ignore_ascii_case(&member.node_name)
         })
     };
-    let new = |member: &&Member| {
+    let new = |member: &&GossipServer| {
         is_alive(member)
             && !member.node_id.is_empty()
             && !is_known(&member.node_id)
@@ -179,27 +179,27 @@ fn plan_learner_addition(view: &View) -> Option<Action> {
         address: member.address,
         voter: false,
     };
-    Some(Action::AddLearner { peer, reason: "it joined" })
+    Some(MembershipChange::AddLearner { peer, reason: "it joined" })
 }
 
 fn plan_voter_promotion(
-    servers: &[Health],
+    servers: &[PeerHealth],
     configuration: &AutopilotConfiguration,
     now: Duration,
-) -> Option<Action> {
+) -> Option<MembershipChange> {
     let time = configuration.server_stabilization_time.0;
     // COMPAT: a new leader does not know how long each server has been healthy. It therefore
     // promotes healthy servers without waiting for the stabilization time.
     let time = if now < time + time / 10 { Duration::ZERO } else { time };
     let ready =
-        |server: &&Health| !server.peer.voter && server.healthy && server.stable_for >= time;
+        |server: &&PeerHealth| !server.peer.voter && server.healthy && server.stable_for >= time;
     let server = servers.iter().find(ready)?;
     let reason = "it is healthy and stable";
-    Some(Action::Promote { node_id: server.peer.node_id.clone(), reason })
+    Some(MembershipChange::Promote { node_id: server.peer.node_id.clone(), reason })
 }
 
-fn is_alive(member: &Member) -> bool {
-    member.liveness == Liveness::Alive
+fn is_alive(member: &GossipServer) -> bool {
+    member.liveness == GossipStatus::Alive
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Liveness, View};
+use super::{GossipStatus, LeaderClusterView};
 
 /// How long autopilot waits before it adds a removed server to Raft again. COMPAT: Consul's
 /// autopilot adds servers at this interval.
@@ -28,12 +28,17 @@ pub(super) struct RecentRemovals {
 impl RecentRemovals {
     /// Drops recently removed servers from `view.members`. `now` is the time since this server
     /// became the leader.
-    pub(super) fn hide_recently_removed_servers(&mut self, view: &mut View, now: Duration) {
+    pub(super) fn hide_recently_removed_servers(
+        &mut self,
+        view: &mut LeaderClusterView,
+        now: Duration,
+    ) {
         let peers: BTreeSet<_> = view.peers.iter().map(|peer| peer.node_id.clone()).collect();
         let gone = self.peers.difference(&peers);
         self.until.extend(gone.map(|id| (id.clone(), now + REJOIN_DELAY)));
         // A server that left or failed and then restarted may join without delay.
-        let has_ended = |id: &str| matches!(view.liveness(id), Liveness::Left | Liveness::Failed);
+        let has_ended =
+            |id: &str| matches!(view.liveness(id), GossipStatus::Left | GossipStatus::Failed);
         self.until.retain(|id, until| now < *until && !has_ended(id));
         view.members.retain(|member| !self.until.contains_key(&member.node_id));
         self.peers = peers;
@@ -49,7 +54,7 @@ impl RecentRemovals {
 mod tests {
     use lictor_consensus::Peer;
 
-    use super::{super::Member, *};
+    use super::{super::GossipServer, *};
 
     /// Returns whether a live server may be added in the first evaluation after its removal.
     fn may_rejoin(by_autopilot: bool) -> bool {
@@ -57,14 +62,18 @@ mod tests {
         let address = ([10, 0, 0, 1], 8300).into();
         let peer =
             Peer { node_id: node_id.clone(), node_name: node_name.clone(), address, voter: true };
-        let member = Member {
+        let member = GossipServer {
             node_id,
             node_name,
             address,
-            liveness: Liveness::Alive,
+            liveness: GossipStatus::Alive,
             version: String::new(),
         };
-        let mut view = View { members: vec![member], peers: vec![peer], ..View::default() };
+        let mut view = LeaderClusterView {
+            members: vec![member],
+            peers: vec![peer],
+            ..LeaderClusterView::default()
+        };
         let mut removed = RecentRemovals::default();
         removed.hide_recently_removed_servers(&mut view, Duration::ZERO);
         if by_autopilot {

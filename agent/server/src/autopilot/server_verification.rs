@@ -12,11 +12,11 @@ use futures_util::future::join_all;
 use lictor_consensus::Peer;
 use lictor_transport::connections::Connections;
 
-use super::{Liveness, Member};
+use super::{GossipServer, GossipStatus};
 
 /// Maximum number of members whose server certificate is verified in one autopilot evaluation. The
 /// remaining members are verified in later evaluations.
-const MAX_CHECKS_PER_ROUND: usize = 8;
+const MAX_VERIFICATIONS_PER_EVALUATION: usize = 8;
 
 /// Checks that gossip members have a server certificate, and remembers the results by node ID and
 /// address.
@@ -39,28 +39,28 @@ impl ServerVerifier {
         connections: &Connections,
         datacenter: &str,
         peers: &[Peer],
-        mut members: Vec<Member>,
-    ) -> Vec<Member> {
+        mut members: Vec<GossipServer>,
+    ) -> Vec<GossipServer> {
         if !connections.verifies_servers() {
             return members;
         }
-        let key = |member: &Member| (member.node_id.clone(), member.address);
-        let is_peer = |member: &Member| {
+        let key = |member: &GossipServer| (member.node_id.clone(), member.address);
+        let is_peer = |member: &GossipServer| {
             peers.iter().any(|it| it.node_id == member.node_id && it.address == member.address)
         };
         let present = BTreeSet::from_iter(members.iter().map(key));
         self.verified.retain(|known| present.contains(known));
         self.rejected.retain(|known, _| present.contains(known));
-        let is_unverified = |member: &&Member| {
-            let is_alive = member.liveness == Liveness::Alive;
+        let is_unverified = |member: &&GossipServer| {
+            let is_alive = member.liveness == GossipStatus::Alive;
             is_alive && !is_peer(member) && !self.verified.contains(&key(member))
         };
-        let mut candidates: Vec<&Member> = members.iter().filter(is_unverified).collect();
+        let mut candidates: Vec<&GossipServer> = members.iter().filter(is_unverified).collect();
         // Verify new members first, and then the members whose verification failed longest ago.
         // This order ensures that every member is eventually retried.
         self.round += 1;
         candidates.sort_by_key(|member| self.rejected.get(&key(member)).copied());
-        candidates.truncate(MAX_CHECKS_PER_ROUND);
+        candidates.truncate(MAX_VERIFICATIONS_PER_EVALUATION);
         let results = join_all(candidates.into_iter().map(async |member| {
             (key(member), connections.connect(member.address, datacenter).await)
         }));

@@ -15,7 +15,7 @@ use lictor_core::{
     state::{CertificateAuthority, State, Topic, WatchSet, certificate_authority::PrivateKeyPem},
 };
 
-use super::{Authority, CaError};
+use super::{CaError, MeshCa};
 
 /// Prefix of an encrypted key. It is followed by the base64 encoding of the nonce, ciphertext and
 /// tag. A new format must use a new version number.
@@ -64,7 +64,7 @@ fn is_encrypted(key: &PrivateKeyPem) -> bool {
     key.expose().starts_with(ENCRYPTED_KEY_PREFIX)
 }
 
-impl Authority {
+impl MeshCa {
     /// Sets the key used to encrypt signing keys before they are stored.
     #[must_use]
     pub fn with_key_encryption(self, encryption: Option<KeyEncryption>) -> Self {
@@ -140,9 +140,9 @@ mod tests {
     use crate::{
         ca::{
             roots,
-            tests::{config, request},
+            tests::{csr_with_uris, test_ca_config},
         },
-        testing::single_server,
+        testing::start_single_server,
     };
 
     fn test_encryption_key(byte: u8) -> Option<KeyEncryption> {
@@ -151,46 +151,44 @@ mod tests {
         Some(KeyEncryption::load(file.path()).unwrap())
     }
 
-    fn stored_signing_key(authority: &Authority) -> String {
+    fn stored_signing_key(authority: &MeshCa) -> String {
         let ca = authority.server.store().snapshot().ca.clone().unwrap();
         ca.signing_key.expose().to_owned()
     }
 
     #[tokio::test]
     async fn signing_requires_the_matching_encryption_key() {
-        let server = single_server().await;
-        let with =
-            |encryption| Authority::new(server.clone(), "dc1").with_key_encryption(encryption);
+        let server = start_single_server().await;
+        let with = |encryption| MeshCa::new(server.clone(), "dc1").with_key_encryption(encryption);
         let (plain, ours) = (with(None), with(test_encryption_key(1)));
-        plain.initialize_ca(&config()).await.unwrap();
+        plain.initialize_ca(&test_ca_config()).await.unwrap();
         let before = stored_signing_key(&plain);
         assert!(before.contains("PRIVATE KEY"));
 
-        ours.initialize_ca(&config()).await.unwrap();
+        ours.initialize_ca(&test_ca_config()).await.unwrap();
         assert!(
             stored_signing_key(&ours).starts_with(ENCRYPTED_KEY_PREFIX),
             "the plaintext key was not encrypted"
         );
         let ca = ours.current_ca().await.unwrap();
         assert_eq!(ours.decrypt_signing_key(&ca).unwrap().signing_key.expose(), before);
-        ours.sign(&request(&[]), "web", None).await.unwrap();
+        ours.sign(&csr_with_uris(&[]), "web", None).await.unwrap();
         assert!(ours.signing_error().is_none());
         assert!(matches!(plain.signing_error(), Some(CaError::KeyEncrypted)));
 
-        let without = plain.sign(&request(&[]), "web", None).await.unwrap_err();
+        let without = plain.sign(&csr_with_uris(&[]), "web", None).await.unwrap_err();
         assert!(matches!(without, CaError::KeyEncrypted), "{without}");
         let other =
-            with(test_encryption_key(2)).sign(&request(&[]), "web", None).await.unwrap_err();
+            with(test_encryption_key(2)).sign(&csr_with_uris(&[]), "web", None).await.unwrap_err();
         assert!(matches!(other, CaError::OtherEncryptionKey), "{other}");
     }
 
     #[tokio::test]
     async fn leader_encrypts_plaintext_key_stored_by_another_server() {
-        let server = single_server().await;
-        let ours =
-            Authority::new(server.clone(), "dc1").with_key_encryption(test_encryption_key(1));
+        let server = start_single_server().await;
+        let ours = MeshCa::new(server.clone(), "dc1").with_key_encryption(test_encryption_key(1));
         let stop = CancellationToken::new();
-        let settings = config();
+        let settings = test_ca_config();
         let work = async {
             ours.current_ca().await.unwrap();
             let ca = server.store().snapshot().ca.clone().unwrap();
@@ -204,30 +202,29 @@ mod tests {
             tokio::time::timeout(Duration::from_secs(10), encrypted).await.unwrap();
             stop.cancel();
         };
-        tokio::join!(ours.run(&settings, stop.clone()), work);
+        tokio::join!(ours.maintain_ca(&settings, stop.clone()), work);
     }
 
     #[tokio::test]
     async fn forced_rotation_recovers_from_lost_encryption_key() {
-        let server = single_server().await;
-        let first =
-            Authority::new(server.clone(), "dc1").with_key_encryption(test_encryption_key(1));
-        first.initialize_ca(&config()).await.unwrap();
+        let server = start_single_server().await;
+        let first = MeshCa::new(server.clone(), "dc1").with_key_encryption(test_encryption_key(1));
+        first.initialize_ca(&test_ca_config()).await.unwrap();
         assert!(stored_signing_key(&first).starts_with(ENCRYPTED_KEY_PREFIX));
         let new = || {
             let config = BuiltinCaConfig::default();
-            let new = roots::create("c", &config, None, SystemTime::now()).unwrap();
+            let new = roots::create_root("c", &config, None, SystemTime::now()).unwrap();
             new.key.expose().to_owned()
         };
-        first.update_ca_config(config(), Some(&new()), None, false).await.unwrap();
+        first.update_ca_config(test_ca_config(), Some(&new()), None, false).await.unwrap();
         assert!(stored_signing_key(&first).starts_with(ENCRYPTED_KEY_PREFIX));
 
-        let second = Authority::new(server, "dc1").with_key_encryption(test_encryption_key(2));
+        let second = MeshCa::new(server, "dc1").with_key_encryption(test_encryption_key(2));
         let refused =
-            second.update_ca_config(config(), Some(&new()), None, false).await.unwrap_err();
+            second.update_ca_config(test_ca_config(), Some(&new()), None, false).await.unwrap_err();
         assert!(matches!(refused, CaError::OtherEncryptionKey), "{refused}");
-        second.update_ca_config(config(), Some(&new()), None, true).await.unwrap();
-        second.sign(&request(&[]), "web", None).await.unwrap();
+        second.update_ca_config(test_ca_config(), Some(&new()), None, true).await.unwrap();
+        second.sign(&csr_with_uris(&[]), "web", None).await.unwrap();
     }
 
     #[test]

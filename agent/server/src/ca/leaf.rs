@@ -18,13 +18,13 @@ use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::CertificateDer;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Authority, CaError, renewal::CertificateRenewalSchedule, roots, sign};
+use super::{CaError, MeshCa, renewal::CertificateRenewalSchedule, roots, sign};
 
 /// When the cache holds this many leaf certificates, it evicts the certificates that no request is
 /// using.
 const MAX_CACHED_CERTIFICATES: usize = 4096;
 /// Delay before retrying a failed leaf certificate renewal.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const RENEWAL_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The cached leaf certificates, keyed by service name.
 #[derive(Default)]
@@ -46,10 +46,10 @@ struct CachedLeaf {
 
 impl LeafCache {
     /// Returns the cached leaf certificate of a service, or waits for a newer one. See
-    /// [`Authority::service_leaf_certificate`] for details.
-    pub(super) async fn get(
+    /// [`MeshCa::service_leaf_certificate`] for details.
+    pub(super) async fn get_or_wait_for_newer(
         &self,
-        authority: &Authority,
+        authority: &MeshCa,
         service: &str,
         index: u64,
         wait: Duration,
@@ -71,7 +71,7 @@ impl LeafCache {
             let due = async {
                 match cached.retry_at {
                     Some(at) => sleep_until(at).await,
-                    None => cached.renewal.wait().await,
+                    None => cached.renewal.wait_until_due().await,
                 }
             };
             tokio::select! {
@@ -100,11 +100,7 @@ impl LeafCache {
 impl LeafCacheSlot {
     /// Returns the cached leaf certificate of `service`, after renewing the certificate if
     /// necessary.
-    async fn get_or_renew(
-        &self,
-        authority: &Authority,
-        service: &str,
-    ) -> Result<CachedLeaf, CaError> {
+    async fn get_or_renew(&self, authority: &MeshCa, service: &str) -> Result<CachedLeaf, CaError> {
         let mut slot = self.0.lock().await;
         let now = SystemTime::now();
         if let Some(cached) = &*slot {
@@ -129,7 +125,7 @@ impl LeafCacheSlot {
             Err(error) => match &mut *slot {
                 Some(cached) if !cached.renewal.has_expired(now) => {
                     tracing::warn!(service, %error, "failed to renew leaf certificate, retrying");
-                    cached.retry_at = Some(Instant::now() + RETRY_INTERVAL);
+                    cached.retry_at = Some(Instant::now() + RENEWAL_RETRY_INTERVAL);
                     Ok(cached.clone())
                 }
                 _ => Err(error),
@@ -139,28 +135,28 @@ impl LeafCacheSlot {
 }
 
 async fn issue_leaf(
-    authority: &Authority,
+    authority: &MeshCa,
     service: &str,
     previous: u64,
 ) -> Result<CachedLeaf, CaError> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-        .map_err(CaError::certificate("generating a leaf's key"))?;
+        .map_err(CaError::wrap_certificate_error("generating a leaf's key"))?;
     let request = rcgen::CertificateParams::default()
         .serialize_request(&key)
-        .map_err(CaError::certificate("making a certificate request"))?;
+        .map_err(CaError::wrap_certificate_error("making a certificate request"))?;
     let signed = authority.sign(request.der(), service, None).await?;
     let issued = signed.issued;
     let index = authority.server.store().snapshot().index.max(previous + 1);
-    let renewal = CertificateRenewalSchedule::of(&issued, SystemTime::now());
+    let renewal = CertificateRenewalSchedule::for_certificate(&issued, SystemTime::now());
     Ok(CachedLeaf {
         leaf: Arc::new(LeafCert {
-            serial_number: roots::colon_hex(&issued.serial),
-            cert_pem: chain_pem(&issued.chain),
+            serial_number: roots::format_colon_hex(&issued.serial),
+            cert_pem: chain_to_pem(&issued.chain),
             private_key_pem: key.serialize_pem(),
             service: service.to_owned(),
             service_uri: signed.spiffe_id.to_string(),
-            valid_after: roots::rfc3339(issued.not_before),
-            valid_before: roots::rfc3339(issued.not_after),
+            valid_after: roots::format_rfc3339(issued.not_before),
+            valid_before: roots::format_rfc3339(issued.not_after),
             create_index: index,
             modify_index: index,
         }),
@@ -170,7 +166,7 @@ async fn issue_leaf(
     })
 }
 
-fn chain_pem(chain: &[CertificateDer<'_>]) -> String {
+fn chain_to_pem(chain: &[CertificateDer<'_>]) -> String {
     use base64::{Engine, engine::general_purpose::STANDARD};
     let mut pem = String::new();
     for certificate in chain {

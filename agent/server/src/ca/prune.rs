@@ -16,7 +16,7 @@ use std::{
 use lictor_core::fsm::CaCommand;
 use tokio_util::sync::CancellationToken;
 
-use super::{Authority, CaError, roots, sign};
+use super::{CaError, MeshCa, roots, sign};
 
 /// How often the leader looks for old root certificates to remove.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(3600);
@@ -26,7 +26,7 @@ const ROOT_EXPIRY_WARNING_PERIOD: Duration = DAY.saturating_mul(30);
 
 /// Periodically removes old root certificates. The task ends when `until` is cancelled on loss of
 /// leadership.
-pub async fn run(authority: Arc<Authority>, until: CancellationToken) {
+pub async fn prune_old_roots_periodically(authority: Arc<MeshCa>, until: CancellationToken) {
     loop {
         if let Err(error) = authority.prune_ca_roots(SystemTime::now()).await {
             tracing::warn!(%error, "failed to prune old roots, retrying later");
@@ -46,7 +46,7 @@ pub async fn run(authority: Arc<Authority>, until: CancellationToken) {
     }
 }
 
-impl Authority {
+impl MeshCa {
     /// Removes old root certificates and the records of deleted pods. A root or pod is removed once
     /// two leaf certificate lifetimes have passed since its rotation or deletion. If there is
     /// nothing to remove, nothing is written to the Raft log.
@@ -66,7 +66,8 @@ impl Authority {
     /// Returns the number of days until the active root expires, if it expires soon.
     pub(super) fn days_until_root_expiry(&self, now: SystemTime) -> Option<u64> {
         let state = self.server.store().snapshot();
-        let root = roots::certificate_der(&state.ca.as_ref()?.active_root()?.root_cert).ok()?;
+        let root =
+            roots::parse_pem_certificate(&state.ca.as_ref()?.active_root()?.root_cert).ok()?;
         let left = sign::certificate_expiry(&root).ok()?.duration_since(now).unwrap_or_default();
         (left < ROOT_EXPIRY_WARNING_PERIOD).then_some(left.as_secs() / DAY.as_secs())
     }

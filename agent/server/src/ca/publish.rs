@@ -15,24 +15,24 @@ use tokio_util::sync::CancellationToken;
 use crate::Server;
 
 /// Delay before retrying a failed write of the roots ConfigMap.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+const PUBLISH_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// How often the ConfigMap is rewritten when nothing has changed. This also replaces a watch whose
 /// connection has died silently.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+const CONFIG_MAP_REWRITE_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay between an outside change and the rewrite. It limits the write rate if another client
 /// keeps changing the ConfigMap, and lets an uninstall remove the servers' permissions first.
-const RESTORE_DELAY: Duration = Duration::from_secs(1);
+const DELAY_AFTER_EXTERNAL_EDIT: Duration = Duration::from_secs(1);
 
 /// The data that the leader publishes in the Kubernetes ConfigMap of root certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct ConfigMapData {
+struct RootsConfigMapData {
     roots: String,
     trust_domain: String,
 }
 
-impl ConfigMapData {
+impl RootsConfigMapData {
     /// Builds the ConfigMap data from the CA's root certificates and trust domain.
-    fn of(ca: &CertificateAuthority) -> Self {
+    fn from_ca(ca: &CertificateAuthority) -> Self {
         Self { roots: ca.bundle_pem(), trust_domain: ca.trust_domain() }
     }
 
@@ -42,10 +42,14 @@ impl ConfigMapData {
 }
 
 /// Writes the roots to the ConfigMap whenever this server is the leader. Runs until `shutdown`.
-pub async fn run(kubernetes: &Kubernetes, server: &Server, shutdown: CancellationToken) {
+pub async fn publish_roots_to_config_map(
+    kubernetes: &Kubernetes,
+    server: &Server,
+    shutdown: CancellationToken,
+) {
     let name = kubernetes.roots_config_map().to_owned();
     let mut leader = server.consensus().leader();
-    let mut written: Option<ConfigMapData> = None;
+    let mut written: Option<RootsConfigMapData> = None;
     // The status codes from the Kubernetes API server that were already logged as warnings. Each
     // code is logged as a warning only once. After the mesh is uninstalled, every write fails, and
     // repeated warnings would flood the log.
@@ -54,7 +58,7 @@ pub async fn run(kubernetes: &Kubernetes, server: &Server, shutdown: Cancellatio
         let leads = leader.borrow_and_update().as_ref().is_some_and(|leader| leader.is_self);
         let changed = server.store().wait_for(|state: &State, topics: &mut WatchSet| {
             topics.add(Topic::Roots);
-            let now = ConfigMapData::of(state.ca.as_deref()?);
+            let now = RootsConfigMapData::from_ca(state.ca.as_deref()?);
             (written.as_ref() != Some(&now)).then_some(now)
         });
         let next = tokio::select! {
@@ -66,7 +70,7 @@ pub async fn run(kubernetes: &Kubernetes, server: &Server, shutdown: Cancellatio
                 Err(_) => return shutdown.cancelled().await,
             },
             next = changed, if leads => next,
-            () = wait_until_outdated(kubernetes, &name, written.clone()), if leads => {
+            () = wait_until_rewrite_is_due(kubernetes, &name, written.clone()), if leads => {
                 written = None;
                 continue;
             }
@@ -84,7 +88,7 @@ pub async fn run(kubernetes: &Kubernetes, server: &Server, shutdown: Cancellatio
                 log_publish_failure(&name, &error, warned.insert(error.status()));
                 tokio::select! {
                     () = shutdown.cancelled() => return,
-                    () = tokio::time::sleep(RETRY_INTERVAL) => {}
+                    () = tokio::time::sleep(PUBLISH_RETRY_INTERVAL) => {}
                 }
             }
         }
@@ -93,7 +97,11 @@ pub async fn run(kubernetes: &Kubernetes, server: &Server, shutdown: Cancellatio
 
 /// Completes when the ConfigMap must be written again although the roots have not changed. Never
 /// completes if nothing was written yet.
-async fn wait_until_outdated(kubernetes: &Kubernetes, name: &str, written: Option<ConfigMapData>) {
+async fn wait_until_rewrite_is_due(
+    kubernetes: &Kubernetes,
+    name: &str,
+    written: Option<RootsConfigMapData>,
+) {
     let Some(written) = written else { return std::future::pending().await };
     let changed = async {
         let entries = written.config_map_entries();
@@ -108,12 +116,12 @@ async fn wait_until_outdated(kubernetes: &Kubernetes, name: &str, written: Optio
                     tracing::debug!(config_map = name, error, "failed to watch the roots");
                 }
             }
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            tokio::time::sleep(PUBLISH_RETRY_INTERVAL).await;
         }
         tracing::info!(config_map = name, "roots were changed or deleted, restoring them");
     };
-    if tokio::time::timeout(REFRESH_INTERVAL, changed).await.is_ok() {
-        tokio::time::sleep(RESTORE_DELAY).await;
+    if tokio::time::timeout(CONFIG_MAP_REWRITE_INTERVAL, changed).await.is_ok() {
+        tokio::time::sleep(DELAY_AFTER_EXTERNAL_EDIT).await;
     }
 }
 

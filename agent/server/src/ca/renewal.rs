@@ -23,7 +23,7 @@ pub(super) struct CertificateRenewalSchedule {
 
 impl CertificateRenewalSchedule {
     /// Schedules renewal at about 70% of the lifetime of a certificate signed at `signed`.
-    pub(super) fn of(issued: &IssuedLeafCertificate, signed: SystemTime) -> Self {
+    pub(super) fn for_certificate(issued: &IssuedLeafCertificate, signed: SystemTime) -> Self {
         let end = UNIX_EPOCH + Duration::from_secs(issued.not_after.max(0).cast_unsigned());
         let lifetime = end.duration_since(signed).unwrap_or_default();
         let due = signed + lifetime.mul_f64(rand::random_range(0.65..0.75));
@@ -42,7 +42,7 @@ impl CertificateRenewalSchedule {
     }
 
     /// Waits until the certificate is due for renewal. Cancel safe.
-    pub(super) async fn wait(&self) {
+    pub(super) async fn wait_until_due(&self) {
         loop {
             let now = SystemTime::now();
             if self.is_due(now) {
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn renewal_follows_the_wall_clock() {
+    fn certificate_renewal_and_expiry_use_wall_clock_time() {
         const HOUR: Duration = Duration::from_secs(3600);
         let signed = UNIX_EPOCH + HOUR * 500_000;
         let issued = IssuedLeafCertificate {
@@ -69,7 +69,7 @@ mod tests {
             not_before: 0,
             not_after: 500_100 * 3600,
         };
-        let renewal = CertificateRenewalSchedule::of(&issued, signed);
+        let renewal = CertificateRenewalSchedule::for_certificate(&issued, signed);
         assert!(!renewal.is_due(signed) && !renewal.is_due(signed + HOUR * 64));
         assert!(renewal.is_due(signed + HOUR * 76) && !renewal.has_expired(signed + HOUR * 99));
         assert!(renewal.has_expired(signed + HOUR * 100));

@@ -43,16 +43,18 @@ pub struct NewRoot {
 }
 
 /// Creates a root for `cluster_id`, using `key_pem` if given and a new P-256 key otherwise.
-pub fn create(
+pub fn create_root(
     cluster_id: &str,
     config: &BuiltinCaConfig,
     key_pem: Option<&str>,
     now: SystemTime,
 ) -> Result<NewRoot, CaError> {
     let key = match key_pem {
-        Some(pem) => KeyPair::from_pem(pem).map_err(CaError::certificate("reading the key"))?,
+        Some(pem) => {
+            KeyPair::from_pem(pem).map_err(CaError::wrap_certificate_error("reading the key"))?
+        }
         None => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-            .map_err(CaError::certificate("generating a root's key"))?,
+            .map_err(CaError::wrap_certificate_error("generating a root's key"))?,
     };
     let serial = rand::random_range(1..=u64::MAX >> 1);
     let params = root_certificate_params(
@@ -62,7 +64,7 @@ pub fn create(
         now + config.root_cert_ttl.0,
     )?;
     let certificate =
-        params.self_signed(&key).map_err(CaError::certificate("signing a new root"))?;
+        params.self_signed(&key).map_err(CaError::wrap_certificate_error("signing a new root"))?;
     let root = build_ca_root(cluster_id, &certificate.pem())?;
     Ok(NewRoot { root, key: PrivateKeyPem::new(key.serialize_pem()) })
 }
@@ -76,9 +78,10 @@ pub fn adopt_external_root(
     root_pem: &str,
     key_pem: &str,
 ) -> Result<NewRoot, CaError> {
-    let key = KeyPair::from_pem(key_pem).map_err(CaError::certificate("reading the key"))?;
+    let key =
+        KeyPair::from_pem(key_pem).map_err(CaError::wrap_certificate_error("reading the key"))?;
     let root = build_ca_root(cluster_id, root_pem)?;
-    let der = certificate_der(root_pem)?;
+    let der = parse_pem_certificate(root_pem)?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::BadRoot)?;
     if !parsed.is_ca() {
         return Err(CaError::Config("RootCert is not a certificate authority".to_owned()));
@@ -90,10 +93,10 @@ pub fn adopt_external_root(
     // re-encodes the name and keeps each attribute only once. To detect such a change, sign a test
     // certificate and compare the two names.
     let issuer = Issuer::from_ca_cert_pem(root_pem, &key)
-        .map_err(CaError::certificate("reading RootCert as an issuer"))?;
+        .map_err(CaError::wrap_certificate_error("reading RootCert as an issuer"))?;
     let leaf = CertificateParams::default()
         .signed_by(&key, &issuer)
-        .map_err(CaError::certificate("signing with RootCert"))?;
+        .map_err(CaError::wrap_certificate_error("signing with RootCert"))?;
     let (_, leaf) =
         x509_parser::parse_x509_certificate(leaf.der()).map_err(|_| CaError::BadRoot)?;
     if leaf.issuer().as_raw() != parsed.subject().as_raw() {
@@ -116,9 +119,9 @@ pub fn cross_sign(
 ) -> Result<String, CaError> {
     let signer = active_root_issuer(old)?;
     let key = KeyPair::from_pem(new.key.expose())
-        .map_err(CaError::certificate("reading the new root's key"))?;
+        .map_err(CaError::wrap_certificate_error("reading the new root's key"))?;
     let serial = rand::random_range(1..=u64::MAX >> 1);
-    let new_der = certificate_der(&new.root.root_cert)?;
+    let new_der = parse_pem_certificate(&new.root.root_cert)?;
     let (_, parsed) =
         x509_parser::parse_x509_certificate(&new_der).map_err(|_| CaError::BadRoot)?;
     let mut params =
@@ -130,7 +133,7 @@ pub fn cross_sign(
     params.use_authority_key_identifier_extension = true;
     let certificate = params
         .signed_by(&key, &signer)
-        .map_err(CaError::certificate("cross-signing the new root"))?;
+        .map_err(CaError::wrap_certificate_error("cross-signing the new root"))?;
     // The subject of the cross-signed certificate must match, byte for byte, the issuer of the leaf
     // certificates that the new root signs.
     let (_, signed) =
@@ -170,23 +173,23 @@ pub(super) fn active_root_issuer(
 ) -> Result<Issuer<'static, KeyPair>, CaError> {
     let root = ca.active_root().ok_or(CaError::NotInitialized)?;
     let key = KeyPair::from_pem(ca.signing_key.expose())
-        .map_err(CaError::certificate("reading the active root's key"))?;
+        .map_err(CaError::wrap_certificate_error("reading the active root's key"))?;
     Issuer::from_ca_cert_pem(&root.root_cert, key)
-        .map_err(CaError::certificate("reading the active root"))
+        .map_err(CaError::wrap_certificate_error("reading the active root"))
 }
 
 /// Parses the first certificate in a PEM string.
-pub(super) fn certificate_der(pem: &str) -> Result<CertificateDer<'static>, CaError> {
+pub(super) fn parse_pem_certificate(pem: &str) -> Result<CertificateDer<'static>, CaError> {
     CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| CaError::BadRoot)
 }
 
 /// Formats bytes as Consul prints fingerprints and serial numbers: `0a:1b`.
-pub fn colon_hex(bytes: &[u8]) -> String {
+pub fn format_colon_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
 }
 
 /// Formats Unix seconds as an RFC 3339 timestamp, for example `2030-01-01T00:00:00Z`.
-pub(super) fn rfc3339(unix_seconds: i64) -> String {
+pub(super) fn format_rfc3339(unix_seconds: i64) -> String {
     jiff::Timestamp::from_second(unix_seconds).map(|time| time.to_string()).unwrap_or_default()
 }
 
@@ -201,10 +204,10 @@ fn root_certificate_params(
     params.not_after = not_after.into();
     params.serial_number = Some(serial.into());
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, common_name(trust_domain));
+    params.distinguished_name.push(DnType::CommonName, random_root_common_name(trust_domain));
     let uri = format!("spiffe://{trust_domain}")
         .try_into()
-        .map_err(CaError::certificate("naming a root"))?;
+        .map_err(CaError::wrap_certificate_error("naming a root"))?;
     params.subject_alt_names = vec![SanType::URI(uri)];
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![
@@ -217,7 +220,7 @@ fn root_certificate_params(
 
 /// Returns a random common name for a root certificate, in the form `pri-<8 random base-36
 /// digits>.consul.ca.<first 8 characters of the trust domain>.consul`.
-fn common_name(trust_domain: &str) -> String {
+fn random_root_common_name(trust_domain: &str) -> String {
     const BASE36_DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     let random: String = (0..8)
         .map(|_| char::from(BASE36_DIGITS[rand::random_range(0..BASE36_DIGITS.len())]))
@@ -228,20 +231,20 @@ fn common_name(trust_domain: &str) -> String {
 
 /// Builds the API representation of a root.
 fn build_ca_root(cluster_id: &str, root_pem: &str) -> Result<CaRoot, CaError> {
-    let der = certificate_der(root_pem)?;
+    let der = parse_pem_certificate(root_pem)?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::BadRoot)?;
     let key = parsed.public_key().parsed().map_err(|_| CaError::BadRoot)?;
     let kind = if matches!(key, x509_parser::public_key::PublicKey::RSA(_)) { "rsa" } else { "ec" };
     let serial = parsed.raw_serial();
     Ok(CaRoot {
-        id: colon_hex(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &der).as_ref()),
+        id: format_colon_hex(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &der).as_ref()),
         name: "Consul CA Primary Cert".to_owned(),
         // An imported root's serial number may exceed 8 bytes. Only the last 8 are kept.
         serial_number: serial.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)),
-        signing_key_id: colon_hex(subject_key_id(&parsed).unwrap_or_default()),
+        signing_key_id: format_colon_hex(subject_key_id(&parsed).unwrap_or_default()),
         external_trust_domain: cluster_id.to_owned(),
-        not_before: rfc3339(parsed.validity().not_before.timestamp()),
-        not_after: rfc3339(parsed.validity().not_after.timestamp()),
+        not_before: format_rfc3339(parsed.validity().not_before.timestamp()),
+        not_after: format_rfc3339(parsed.validity().not_after.timestamp()),
         root_cert: format!("{}\n", root_pem.trim_end()),
         private_key_type: kind.to_owned(),
         private_key_bits: u32::try_from(key.key_size()).unwrap_or_default(),

@@ -31,13 +31,13 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Authority, CaError,
+    CaError, MeshCa,
     renewal::CertificateRenewalSchedule,
     sign::{self, CertificateIdentity},
 };
 
 /// Delay before retrying a failed renewal of the listeners' certificate.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+const ISSUE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The TLS configuration of all listeners. It can be replaced while they are serving.
 #[derive(Default)]
@@ -48,7 +48,7 @@ pub struct ListenerTls {
     pub rpc: Arc<InternalRpc>,
     /// The current listener settings. The tasks that install automatically issued certificates
     /// watch this channel.
-    rules: watch::Sender<ListenerSettings>,
+    settings: watch::Sender<ListenerSettings>,
 }
 
 /// The operator's TLS settings for the HTTPS and gRPC listeners.
@@ -69,7 +69,7 @@ struct ListenerSettings {
 /// TLS files that have been loaded but not yet applied to the listeners.
 pub struct ListenerFiles {
     rpc: RpcFiles,
-    rules: ListenerSettings,
+    settings: ListenerSettings,
 }
 
 impl ListenerFiles {
@@ -77,7 +77,7 @@ impl ListenerFiles {
     pub fn load(config: &RuntimeConfig) -> Result<Self, TlsError> {
         let tls = &config.tls;
         Ok(Self {
-            rules: ListenerSettings {
+            settings: ListenerSettings {
                 https_from_files: server_config_from_files("https", &tls.https)?.map(Arc::new),
                 grpc_from_files: server_config_from_files("grpc", &tls.grpc)?.map(Arc::new),
                 grpc_clients: material::client_authorities("grpc", &tls.grpc)?,
@@ -109,7 +109,7 @@ fn server_config_from_files(
 pub struct StagedTlsFiles<'a> {
     tls: &'a ListenerTls,
     rpc: StagedRpc<'a>,
-    rules: ListenerSettings,
+    settings: ListenerSettings,
 }
 
 impl StagedTlsFiles<'_> {
@@ -117,14 +117,14 @@ impl StagedTlsFiles<'_> {
     pub fn commit(self) {
         self.rpc.commit();
         for (listener, loaded) in [
-            (&self.tls.https, &self.rules.https_from_files),
-            (&self.tls.grpc, &self.rules.grpc_from_files),
+            (&self.tls.https, &self.settings.https_from_files),
+            (&self.tls.grpc, &self.settings.grpc_from_files),
         ] {
             if loaded.is_some() {
                 listener.store(loaded.clone());
             }
         }
-        self.tls.rules.send_replace(self.rules);
+        self.tls.settings.send_replace(self.settings);
     }
 }
 
@@ -143,18 +143,22 @@ impl ListenerTls {
     /// Validates loaded files without applying them. New connections use them after
     /// [`StagedTlsFiles::commit`]. A listener without files keeps its current configuration.
     pub fn stage(&self, files: ListenerFiles) -> Result<StagedTlsFiles<'_>, TlsError> {
-        let ListenerFiles { rpc, rules } = files;
-        Ok(StagedTlsFiles { tls: self, rpc: self.rpc.stage(rpc)?, rules })
+        let ListenerFiles { rpc, settings } = files;
+        Ok(StagedTlsFiles { tls: self, rpc: self.rpc.stage(rpc)?, settings })
     }
 
     /// Serves the `auto_encrypt` certificate on listeners that have no certificate file. Applies
     /// renewals and reloads until `shutdown`.
-    pub async fn serve_issued(&self, config: &RuntimeConfig, shutdown: CancellationToken) {
+    pub async fn serve_auto_encrypt_certificate(
+        &self,
+        config: &RuntimeConfig,
+        shutdown: CancellationToken,
+    ) {
         let has_listener = !config.listen.https.is_empty() || !config.listen.grpc_tls.is_empty();
-        let (mut issued, mut rules) = (self.rpc.issued(), self.rules.subscribe());
+        let (mut issued, mut settings) = (self.rpc.issued(), self.settings.subscribe());
         loop {
             let identity = issued.borrow_and_update().clone().filter(|_| has_listener);
-            let now = rules.borrow_and_update().clone();
+            let now = settings.borrow_and_update().clone();
             for (listener, from_files, clients, min_version) in [
                 (&self.https, now.https_from_files, now.clients, now.https_min_version),
                 (&self.grpc, now.grpc_from_files, now.grpc_clients, now.grpc_min_version),
@@ -166,7 +170,7 @@ impl ListenerTls {
                     listener.store(from_files);
                 } else if let Some(identity) = &identity {
                     match material::http_server(identity.clone(), clients, min_version) {
-                        Ok(settings) => listener.store(Some(Arc::new(settings))),
+                        Ok(server_config) => listener.store(Some(Arc::new(server_config))),
                         Err(error) => {
                             tracing::error!(%error, "a listener cannot use the auto_encrypt certificate");
                         }
@@ -177,15 +181,15 @@ impl ListenerTls {
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 _ = issued.changed() => {}
-                _ = rules.changed() => {}
+                _ = settings.changed() => {}
             }
         }
     }
 
     /// Issues and renews the mesh certificate for the listeners that use it. Runs until `shutdown`.
-    pub async fn run(
+    pub async fn serve_mesh_certificate(
         &self,
-        authority: &Authority,
+        authority: &MeshCa,
         config: &RuntimeConfig,
         shutdown: CancellationToken,
     ) {
@@ -199,32 +203,32 @@ impl ListenerTls {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                () = self.serve_certificate(authority, &names, https, grpc) => {}
+                () = self.serve_new_certificate_until_renewal(authority, &names, https, grpc) => {}
             }
         }
     }
 
     /// Issues a certificate and installs it on the listeners with the current TLS settings. Returns
     /// when the certificate is due for renewal.
-    async fn serve_certificate(
+    async fn serve_new_certificate_until_renewal(
         &self,
-        authority: &Authority,
+        authority: &MeshCa,
         names: &[String],
         https: bool,
         grpc: bool,
     ) {
-        let certificate = match authority.server_certificate(names).await {
+        let certificate = match authority.issue_listener_certificate(names).await {
             Ok(certificate) => certificate,
             Err(error) => {
                 tracing::warn!(%error, "failed to issue listener certificate, retrying");
-                return tokio::time::sleep(RETRY_INTERVAL).await;
+                return tokio::time::sleep(ISSUE_RETRY_INTERVAL).await;
             }
         };
-        let mut rules = self.rules.subscribe();
-        let due = authority.wait_until_due(&certificate);
+        let mut settings = self.settings.subscribe();
+        let due = authority.wait_until_renewal_is_due(&certificate);
         tokio::pin!(due);
         loop {
-            let now = rules.borrow_and_update().clone();
+            let now = settings.borrow_and_update().clone();
             let for_grpc = certificate.server_config(None, now.grpc_min_version);
             let for_https = certificate.server_config(now.clients, now.https_min_version);
             match (for_grpc, for_https) {
@@ -238,13 +242,13 @@ impl ListenerTls {
                 }
                 (Err(error), _) | (_, Err(error)) => {
                     tracing::error!(%error, "listeners cannot use the mesh's certificate");
-                    return tokio::time::sleep(RETRY_INTERVAL).await;
+                    return tokio::time::sleep(ISSUE_RETRY_INTERVAL).await;
                 }
             }
             tokio::select! {
                 () = &mut due => return,
                 // `self` owns the sender, so the channel cannot close.
-                _ = rules.changed() => {}
+                _ = settings.changed() => {}
             }
         }
     }
@@ -270,11 +274,14 @@ impl ListenerCertificate {
     }
 }
 
-impl Authority {
-    async fn server_certificate(&self, names: &[String]) -> Result<ListenerCertificate, CaError> {
+impl MeshCa {
+    async fn issue_listener_certificate(
+        &self,
+        names: &[String],
+    ) -> Result<ListenerCertificate, CaError> {
         let ca = self.ca_with_decrypted_key().await?;
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-            .map_err(CaError::certificate("generating a listener's key"))?;
+            .map_err(CaError::wrap_certificate_error("generating a listener's key"))?;
         let now = SystemTime::now();
         let issued = sign::issue_identity_certificate(
             &ca,
@@ -282,12 +289,12 @@ impl Authority {
             CertificateIdentity::Server { names },
             now,
         )?;
-        let renewal = CertificateRenewalSchedule::of(&issued, now);
+        let renewal = CertificateRenewalSchedule::for_certificate(&issued, now);
         Ok(ListenerCertificate { chain: issued.chain, key, root_id: issued.root_id, renewal })
     }
 
     /// Waits until the certificate is due for renewal or the active root changes.
-    async fn wait_until_due(&self, certificate: &ListenerCertificate) {
+    async fn wait_until_renewal_is_due(&self, certificate: &ListenerCertificate) {
         let other_root = self.server.store().wait_for(|state: &State, topics: &mut WatchSet| {
             topics.add(Topic::Roots);
             let active = state.ca.as_ref()?.active_root()?;
@@ -295,7 +302,7 @@ impl Authority {
         });
         tokio::select! {
             () = other_root => {}
-            () = certificate.renewal.wait() => {}
+            () = certificate.renewal.wait_until_due() => {}
         }
     }
 }

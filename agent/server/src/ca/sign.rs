@@ -28,7 +28,7 @@ use super::{
 };
 
 /// Maximum size of a certificate request. A P-256 request is about 300 bytes.
-const MAX_REQUEST_BYTES: usize = 16 * 1024;
+const MAX_CSR_BYTES: usize = 16 * 1024;
 /// A leaf certificate is backdated by at most its lifetime divided by this value. With this limit,
 /// clients that compute the renewal time from `not_before` still renew the certificate in time.
 const BACKDATE_DIVISOR: u32 = 8;
@@ -76,7 +76,7 @@ pub struct IssuedLeafCertificate {
 
 /// An invalid certificate request. These are client errors.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RequestError {
+pub enum CertificateRequestError {
     #[error("the certificate request is not valid PKCS #10")]
     Syntax,
     /// The request's signature is invalid, so the requester has not proven possession of the
@@ -114,35 +114,35 @@ pub fn check_agent_names(node: &str, dns_names: &[String]) -> Result<(), CaError
 }
 
 /// Validates a certificate request for the identity `expected` and returns its public key.
-pub fn public_key(
+pub fn validate_csr_and_get_public_key(
     csr_der: &[u8],
     expected: &SpiffeId,
-) -> Result<SubjectPublicKeyInfo, RequestError> {
-    if csr_der.len() > MAX_REQUEST_BYTES {
-        return Err(RequestError::Syntax);
+) -> Result<SubjectPublicKeyInfo, CertificateRequestError> {
+    if csr_der.len() > MAX_CSR_BYTES {
+        return Err(CertificateRequestError::Syntax);
     }
     let (rest, request) =
-        X509CertificationRequest::from_der(csr_der).map_err(|_| RequestError::Syntax)?;
+        X509CertificationRequest::from_der(csr_der).map_err(|_| CertificateRequestError::Syntax)?;
     if !rest.is_empty() {
-        return Err(RequestError::Syntax);
+        return Err(CertificateRequestError::Syntax);
     }
-    request.verify_signature().map_err(|_| RequestError::Signature)?;
+    request.verify_signature().map_err(|_| CertificateRequestError::Signature)?;
     let uris = requested_uris(&request);
     if uris.len() > 1 {
-        return Err(RequestError::Uris(uris.len()));
+        return Err(CertificateRequestError::Uris(uris.len()));
     }
     if let Some(uri) = uris.first()
         && uri.parse::<SpiffeId>().as_ref() != Ok(expected)
     {
         let service = expected.service_name().unwrap_or_default().to_owned();
-        return Err(RequestError::OtherIdentity((*uri).to_owned(), service));
+        return Err(CertificateRequestError::OtherIdentity((*uri).to_owned(), service));
     }
     let key = &request.certification_request_info.subject_pki;
     match key.parsed() {
         Ok(PublicKey::EC(_)) => {
-            SubjectPublicKeyInfo::from_der(key.raw).map_err(|_| RequestError::Key)
+            SubjectPublicKeyInfo::from_der(key.raw).map_err(|_| CertificateRequestError::Key)
         }
-        _ => Err(RequestError::Key),
+        _ => Err(CertificateRequestError::Key),
     }
 }
 
@@ -168,7 +168,7 @@ pub fn issue_identity_certificate(
     now: SystemTime,
 ) -> Result<IssuedLeafCertificate, CaError> {
     let root = ca.active_root().ok_or(CaError::NotInitialized)?;
-    let root_end = certificate_expiry(&roots::certificate_der(&root.root_cert)?)?;
+    let root_end = certificate_expiry(&roots::parse_pem_certificate(&root.root_cert)?)?;
     if root_end <= now {
         return Err(CaError::RootExpired);
     }
@@ -185,7 +185,7 @@ pub fn issue_identity_certificate(
     params.not_after = not_after.into();
     params.serial_number = Some(serial.clone().into());
     params.distinguished_name = DistinguishedName::new();
-    params.subject_alt_names = alternative_names(ca, identity)?;
+    params.subject_alt_names = subject_alternative_names(ca, identity)?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![
@@ -198,11 +198,11 @@ pub fn issue_identity_certificate(
         vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     let leaf = params
         .signed_by(key, &roots::active_root_issuer(ca)?)
-        .map_err(CaError::certificate("signing a certificate"))?;
+        .map_err(CaError::wrap_certificate_error("signing a certificate"))?;
 
     let mut chain = vec![leaf.der().clone()];
     for intermediate in &root.intermediate_certs {
-        let intermediate = roots::certificate_der(intermediate)?;
+        let intermediate = roots::parse_pem_certificate(intermediate)?;
         // Some clients reject a chain that contains an expired certificate, even if another path is
         // valid.
         if certificate_expiry(&intermediate)? > now {
@@ -226,7 +226,7 @@ pub(super) fn certificate_expiry(certificate: &CertificateDer<'_>) -> Result<Sys
     Ok(UNIX_EPOCH + Duration::from_secs(end))
 }
 
-fn alternative_names(
+fn subject_alternative_names(
     ca: &CertificateAuthority,
     identity: CertificateIdentity<'_>,
 ) -> Result<Vec<SanType>, CaError> {

@@ -14,24 +14,24 @@ use x509_parser::{
 };
 
 use super::*;
-use crate::testing::single_server;
+use crate::testing::start_single_server;
 
-const CLUSTER: &str = "11111111-2222-3333-4444-555555555555";
+const CLUSTER_ID: &str = "11111111-2222-3333-4444-555555555555";
 const WEB_SPIFFE_ID: &str =
     "spiffe://11111111-2222-3333-4444-555555555555.consul/ns/default/dc/dc1/svc/web";
 
-pub(super) fn config() -> BuiltinCaConfig {
-    BuiltinCaConfig { cluster_id: CLUSTER.to_owned(), ..BuiltinCaConfig::default() }
+pub(super) fn test_ca_config() -> BuiltinCaConfig {
+    BuiltinCaConfig { cluster_id: CLUSTER_ID.to_owned(), ..BuiltinCaConfig::default() }
 }
 
-async fn authority(config: &BuiltinCaConfig) -> Authority {
-    let authority = Authority::new(single_server().await, "dc1");
+async fn initialized_authority(config: &BuiltinCaConfig) -> MeshCa {
+    let authority = MeshCa::new(start_single_server().await, "dc1");
     authority.initialize_ca(config).await.unwrap();
     authority
 }
 
 /// Returns a DER-encoded certificate signing request for the given URIs.
-pub(super) fn request(uris: &[&str]) -> Vec<u8> {
+pub(super) fn csr_with_uris(uris: &[&str]) -> Vec<u8> {
     let mut params = CertificateParams::default();
     params.subject_alt_names =
         uris.iter().map(|uri| SanType::URI((*uri).try_into().unwrap())).collect();
@@ -70,19 +70,19 @@ fn openssl_verify(roots: &str, chain: &str, purpose: &str) -> String {
 
 #[tokio::test]
 async fn first_root_matches_consul_format() {
-    let authority = authority(&config()).await;
+    let authority = initialized_authority(&test_ca_config()).await;
     let ca = authority.current_ca().await.unwrap();
     let list = ca.root_list();
-    assert_eq!(list.trust_domain, format!("{CLUSTER}.consul"));
+    assert_eq!(list.trust_domain, format!("{CLUSTER_ID}.consul"));
     let [root] = &list.roots[..] else { panic!("one root expected") };
     assert!(root.active && root.id == list.active_root_id && root.id.len() == 59);
     assert_eq!((root.private_key_type.as_str(), root.private_key_bits), ("ec", 256));
-    assert_eq!(root.external_trust_domain, CLUSTER);
+    assert_eq!(root.external_trust_domain, CLUSTER_ID);
 
-    let der = roots::certificate_der(&root.root_cert).unwrap();
+    let der = roots::parse_pem_certificate(&root.root_cert).unwrap();
     let (_, parsed) = x509_parser::parse_x509_certificate(&der).unwrap();
     assert!(parsed.is_ca());
-    assert_eq!(uri_sans(&parsed), [format!("spiffe://{CLUSTER}.consul")]);
+    assert_eq!(uri_sans(&parsed), [format!("spiffe://{CLUSTER_ID}.consul")]);
     let name = parsed.subject().iter_common_name().next().unwrap().as_str().unwrap().to_owned();
     assert!(name.starts_with("pri-") && name.ends_with(".consul.ca.11111111.consul"), "{name}");
     let life = parsed.validity().not_after.timestamp() - parsed.validity().not_before.timestamp();
@@ -91,14 +91,14 @@ async fn first_root_matches_consul_format() {
 
     // Initializing again, as a second leader would, changes nothing.
     authority.initialize_ca(&BuiltinCaConfig::default()).await.unwrap();
-    assert_eq!(authority.current_ca().await.unwrap().cluster_id, CLUSTER);
+    assert_eq!(authority.current_ca().await.unwrap().cluster_id, CLUSTER_ID);
 }
 
 #[tokio::test]
 #[ignore = "needs openssl"]
 async fn leaf_has_service_identity_and_verifies() {
-    let authority = authority(&config()).await;
-    let signed = authority.sign(&request(&[WEB_SPIFFE_ID]), "web", None).await.unwrap();
+    let authority = initialized_authority(&test_ca_config()).await;
+    let signed = authority.sign(&csr_with_uris(&[WEB_SPIFFE_ID]), "web", None).await.unwrap();
     let (_, leaf) = x509_parser::parse_x509_certificate(&signed.issued.chain[0]).unwrap();
     assert_eq!(uri_sans(&leaf), [WEB_SPIFFE_ID]);
     assert!(leaf.subject().iter().next().is_none(), "the subject is empty");
@@ -130,59 +130,64 @@ async fn leaf_has_service_identity_and_verifies() {
 
 #[tokio::test]
 async fn serial_number_encodes_pod_id() {
-    let authority = authority(&config()).await;
+    let authority = initialized_authority(&test_ca_config()).await;
     let pod = PodId::of_uid("0d1b2ad7-8e6e-4a3c-9a59-0f0c0f3b2a11");
     for pod in [pod, None] {
-        let signed = authority.sign(&request(&[]), "web", pod).await.unwrap();
+        let signed = authority.sign(&csr_with_uris(&[]), "web", pod).await.unwrap();
         let (_, leaf) = x509_parser::parse_x509_certificate(&signed.issued.chain[0]).unwrap();
         assert_eq!(PodId::of_serial(leaf.raw_serial()), pod);
     }
 }
 
 #[tokio::test]
-async fn no_leaf_outlives_its_root() {
-    let config = BuiltinCaConfig { root_cert_ttl: GoDuration::from_secs(7200), ..config() };
-    let authority = authority(&config).await;
-    let signed = authority.sign(&request(&[]), "web", None).await.unwrap();
+async fn leaf_certificate_expires_no_later_than_its_root() {
+    let config = BuiltinCaConfig { root_cert_ttl: GoDuration::from_secs(7200), ..test_ca_config() };
+    let authority = initialized_authority(&config).await;
+    let signed = authority.sign(&csr_with_uris(&[]), "web", None).await.unwrap();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64;
     assert!((7190..=7200).contains(&(signed.issued.not_after - now)));
 }
 
 #[tokio::test]
-async fn rejects_requests_for_other_identities() {
-    let authority = authority(&config()).await;
+async fn rejects_csr_for_another_identity() {
+    let authority = initialized_authority(&test_ca_config()).await;
     let other = "spiffe://11111111-2222-3333-4444-555555555555.consul/ns/default/dc/dc1/svc/db";
     for uris in [&[other][..], &["spiffe://elsewhere.consul/ns/default/dc/dc1/svc/web"]] {
-        let error = authority.sign(&request(uris), "web", None).await.unwrap_err();
+        let error = authority.sign(&csr_with_uris(uris), "web", None).await.unwrap_err();
         assert!(
-            matches!(error, CaError::Request(RequestError::OtherIdentity(..))),
+            matches!(error, CaError::Request(CertificateRequestError::OtherIdentity(..))),
             "{uris:?}: {error}"
         );
     }
-    let error = authority.sign(&request(&[WEB_SPIFFE_ID, other]), "web", None).await.unwrap_err();
-    assert!(matches!(error, CaError::Request(RequestError::Uris(2))), "{error}");
-    let error = authority.sign(&request(&[]), "we/b", None).await.unwrap_err();
+    let error =
+        authority.sign(&csr_with_uris(&[WEB_SPIFFE_ID, other]), "web", None).await.unwrap_err();
+    assert!(matches!(error, CaError::Request(CertificateRequestError::Uris(2))), "{error}");
+    let error = authority.sign(&csr_with_uris(&[]), "we/b", None).await.unwrap_err();
     assert!(matches!(error, CaError::ServiceName(_)), "{error}");
 }
 
 #[tokio::test]
-async fn rejects_request_without_valid_signature() {
-    let authority = authority(&config()).await;
-    let mut tampered = request(&[]);
+async fn rejects_csr_without_valid_signature() {
+    let authority = initialized_authority(&test_ca_config()).await;
+    let mut tampered = csr_with_uris(&[]);
     *tampered.last_mut().unwrap() ^= 1;
     let error = authority.sign(&tampered, "web", None).await.unwrap_err();
     assert!(
-        matches!(error, CaError::Request(RequestError::Signature | RequestError::Syntax)),
+        matches!(
+            error,
+            CaError::Request(CertificateRequestError::Signature | CertificateRequestError::Syntax)
+        ),
         "{error}"
     );
     let error = authority.sign(b"not a request", "web", None).await.unwrap_err();
-    assert!(matches!(error, CaError::Request(RequestError::Syntax)), "{error}");
+    assert!(matches!(error, CaError::Request(CertificateRequestError::Syntax)), "{error}");
 }
 
 #[tokio::test]
 async fn rate_limits_certificate_requests() {
-    let authority = authority(&BuiltinCaConfig { csr_max_per_second: 2, ..config() }).await;
-    let csr = request(&[]);
+    let authority =
+        initialized_authority(&BuiltinCaConfig { csr_max_per_second: 2, ..test_ca_config() }).await;
+    let csr = csr_with_uris(&[]);
     let mut refused = 0;
     for _ in 0..4 {
         match authority.sign(&csr, "web", None).await {
@@ -198,8 +203,10 @@ async fn rate_limits_certificate_requests() {
 
 #[tokio::test]
 async fn one_identity_cannot_exhaust_the_rate_limit() {
-    let authority = authority(&BuiltinCaConfig { csr_max_per_second: 20, ..config() }).await;
-    let csr = request(&[]);
+    let authority =
+        initialized_authority(&BuiltinCaConfig { csr_max_per_second: 20, ..test_ca_config() })
+            .await;
+    let csr = csr_with_uris(&[]);
     let mut signed = 0;
     for _ in 0..40 {
         match authority.sign(&csr, "evil", None).await {
@@ -215,7 +222,7 @@ async fn one_identity_cannot_exhaust_the_rate_limit() {
 
 #[tokio::test]
 async fn leaf_is_cached_until_root_changes() {
-    let authority = Arc::new(authority(&config()).await);
+    let authority = Arc::new(initialized_authority(&test_ca_config()).await);
     let first = authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap();
     assert_eq!(authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap(), first);
 
@@ -226,7 +233,7 @@ async fn leaf_is_cached_until_root_changes() {
         }
     });
     let key = KeyPair::generate().unwrap().serialize_pem();
-    authority.update_ca_config(config(), Some(&key), None, false).await.unwrap();
+    authority.update_ca_config(test_ca_config(), Some(&key), None, false).await.unwrap();
     let second = waiting.await.unwrap();
     assert!(second.modify_index > first.modify_index);
     assert_ne!(second.cert_pem, first.cert_pem);
@@ -254,12 +261,15 @@ fn externally_created_root(key: &KeyPair) -> String {
 #[ignore = "needs openssl"]
 async fn new_root_is_cross_signed_by_old_root() {
     for is_foreign in [false, true] {
-        let authority = authority(&config()).await;
+        let authority = initialized_authority(&test_ca_config()).await;
         let old = authority.current_ca().await.unwrap();
         let key = KeyPair::generate().unwrap();
         let root = is_foreign.then(|| externally_created_root(&key));
         let key = key.serialize_pem();
-        authority.update_ca_config(config(), Some(&key), root.as_deref(), false).await.unwrap();
+        authority
+            .update_ca_config(test_ca_config(), Some(&key), root.as_deref(), false)
+            .await
+            .unwrap();
         let new = authority.current_ca().await.unwrap();
         assert_eq!(new.roots.len(), 2);
         assert!(!new.roots[0].active && new.roots[1].active);
@@ -276,9 +286,9 @@ async fn new_root_is_cross_signed_by_old_root() {
 
 #[tokio::test]
 async fn chain_includes_cross_signed_root_until_it_expires() {
-    let authority = authority(&config()).await;
+    let authority = initialized_authority(&test_ca_config()).await;
     let key = KeyPair::generate().unwrap().serialize_pem();
-    authority.update_ca_config(config(), Some(&key), None, false).await.unwrap();
+    authority.update_ca_config(test_ca_config(), Some(&key), None, false).await.unwrap();
     let (ca, key) =
         (authority.ca_with_decrypted_key().await.unwrap(), KeyPair::generate().unwrap());
     for (days, length) in [(0, 2), (6, 2), (8, 1)] {
@@ -297,7 +307,7 @@ async fn chain_includes_cross_signed_root_until_it_expires() {
 #[tokio::test]
 #[ignore = "needs openssl"]
 async fn leaf_of_removed_root_fails_verification() {
-    let authority = authority(&config()).await;
+    let authority = initialized_authority(&test_ca_config()).await;
     let stolen =
         authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap().cert_pem;
     let old = authority.current_ca().await.unwrap().active_root().unwrap().id.clone();
@@ -305,7 +315,7 @@ async fn leaf_of_removed_root_fails_verification() {
     assert!(error.starts_with(&format!("root {old:?} is active and cannot be removed")), "{error}");
 
     let key = KeyPair::generate().unwrap().serialize_pem();
-    authority.update_ca_config(config(), Some(&key), None, false).await.unwrap();
+    authority.update_ca_config(test_ca_config(), Some(&key), None, false).await.unwrap();
     let renewed =
         authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap().cert_pem;
     let verdict = async |leaf: &str| {
@@ -322,12 +332,12 @@ async fn leaf_of_removed_root_fails_verification() {
 
 #[tokio::test]
 async fn prunes_root_two_leaf_lifetimes_after_rotation() {
-    let authority = authority(&config()).await;
+    let authority = initialized_authority(&test_ca_config()).await;
     let first = authority.current_ca().await.unwrap();
     let key = KeyPair::generate().unwrap().serialize_pem();
     let rotation = SystemTime::now();
-    authority.update_ca_config(config(), Some(&key), None, false).await.unwrap();
-    let lives = 2 * config().leaf_cert_ttl.0;
+    authority.update_ca_config(test_ca_config(), Some(&key), None, false).await.unwrap();
+    let lives = 2 * test_ca_config().leaf_cert_ttl.0;
     let (none, index) = (Duration::ZERO, authority.current_ca().await.unwrap().roots_index);
     for later in [none, lives / 2, lives - Duration::from_secs(2)] {
         authority.prune_ca_roots(rotation + later).await.unwrap();
@@ -345,8 +355,9 @@ async fn prunes_root_two_leaf_lifetimes_after_rotation() {
 #[tokio::test]
 async fn reports_days_left_when_root_expires_soon() {
     const DAY: u64 = 86_400;
-    let config = BuiltinCaConfig { root_cert_ttl: GoDuration::from_secs(100 * DAY), ..config() };
-    let authority = authority(&config).await;
+    let config =
+        BuiltinCaConfig { root_cert_ttl: GoDuration::from_secs(100 * DAY), ..test_ca_config() };
+    let authority = initialized_authority(&config).await;
     for (days, left) in [(0, None), (69, None), (71, Some(28)), (101, Some(0))] {
         let now = SystemTime::now() + Duration::from_secs(days * DAY);
         assert_eq!(authority.days_until_root_expiry(now), left, "after {days} days");
@@ -355,16 +366,21 @@ async fn reports_days_left_when_root_expires_soon() {
 
 #[tokio::test]
 async fn imported_root_must_match_its_key() {
-    let authority = authority(&config()).await;
-    let own = roots::create(CLUSTER, &config(), None, SystemTime::now()).unwrap();
+    let authority = initialized_authority(&test_ca_config()).await;
+    let own = roots::create_root(CLUSTER_ID, &test_ca_config(), None, SystemTime::now()).unwrap();
     let other_key = KeyPair::generate().unwrap().serialize_pem();
     let error = authority
-        .update_ca_config(config(), Some(&other_key), Some(&own.root.root_cert), false)
+        .update_ca_config(test_ca_config(), Some(&other_key), Some(&own.root.root_cert), false)
         .await
         .unwrap_err();
     assert!(error.to_string().contains("RootCert does not belong to PrivateKey"), "{error}");
     authority
-        .update_ca_config(config(), Some(own.key.expose()), Some(&own.root.root_cert), false)
+        .update_ca_config(
+            test_ca_config(),
+            Some(own.key.expose()),
+            Some(&own.root.root_cert),
+            false,
+        )
         .await
         .unwrap();
     assert_eq!(authority.current_ca().await.unwrap().active_root().unwrap().id, own.root.id);
@@ -383,15 +399,17 @@ async fn rejects_root_with_repeated_subject_attribute() {
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
     let (key, root) = (read("key.pem"), read("root.pem"));
-    let authority = authority(&config()).await;
-    let error =
-        authority.update_ca_config(config(), Some(&key), Some(&root), true).await.unwrap_err();
+    let authority = initialized_authority(&test_ca_config()).await;
+    let error = authority
+        .update_ca_config(test_ca_config(), Some(&key), Some(&root), true)
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("has an attribute twice"), "{error}");
 }
 
 #[tokio::test]
 async fn rejects_out_of_range_ttls() {
-    let authority = authority(&config()).await;
+    let authority = initialized_authority(&test_ca_config()).await;
     const HOUR: u64 = 3600;
     let short = "leaf cert TTL must be greater or equal than 1h0m0s";
     let long = "leaf cert TTL must be less than 8760h0m0s";
@@ -406,7 +424,7 @@ async fn rejects_out_of_range_ttls() {
     ] {
         let (leaf_cert_ttl, root_cert_ttl) =
             (GoDuration::from_secs(leaf), GoDuration::from_secs(root));
-        let config = BuiltinCaConfig { leaf_cert_ttl, root_cert_ttl, ..config() };
+        let config = BuiltinCaConfig { leaf_cert_ttl, root_cert_ttl, ..test_ca_config() };
         let refused = authority.update_ca_config(config, None, None, false).await.err();
         let text =
             refusal.map(|text| format!("invalid certificate authority configuration: {text}"));

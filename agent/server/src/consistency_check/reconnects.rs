@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Server, autopilot::CONTACT_TIMEOUT};
+use crate::{Server, autopilot::VOTER_CONTACT_TIMEOUT};
 
 /// Maximum number of state checksum comparisons started for one reconnected voter. The limit is
 /// needed because a server that runs another version never returns a checksum.
-const MAX_ATTEMPTS: u8 = 3;
+const MAX_COMPARISONS_PER_RECONNECT: u8 = 3;
 
 /// The status of a voter that is in contact with the leader.
 pub(super) struct VoterStatus {
@@ -33,11 +33,11 @@ struct TrackedVoter {
 }
 
 /// Returns the voters that have responded to this leader recently.
-pub(super) fn voter_statuses(server: &Server) -> Vec<VoterStatus> {
+pub(super) fn connected_voter_statuses(server: &Server) -> Vec<VoterStatus> {
     let (peers, known) = (server.consensus().peers(), server.peers().servers.known());
     let mut progress = server.consensus().progress();
     progress.retain(|progress| {
-        progress.last_contact.is_some_and(|ago| ago < CONTACT_TIMEOUT)
+        progress.last_contact.is_some_and(|ago| ago < VOTER_CONTACT_TIMEOUT)
             && peers.iter().any(|peer| peer.voter && peer.node_id == progress.node_id)
     });
     let statuses = progress.into_iter().map(|progress| {
@@ -51,18 +51,18 @@ pub(super) fn voter_statuses(server: &Server) -> Vec<VoterStatus> {
 impl ReconnectTracker {
     /// Records the voters that are currently in contact. `last_index` is the leader's last log
     /// index.
-    pub(super) fn observe(&mut self, statuses: &[VoterStatus], last_index: u64) {
+    pub(super) fn record_connected_voters(&mut self, statuses: &[VoterStatus], last_index: u64) {
         self.voters.retain(|id, voter| {
             statuses.iter().any(|seen| seen.node_id == *id && seen.started == voter.started)
         });
         for &VoterStatus { ref node_id, started, matched } in statuses {
-            let returned = TrackedVoter {
+            let reconnected = TrackedVoter {
                 started,
                 missed_up_to: last_index,
                 matched,
-                attempts_left: MAX_ATTEMPTS,
+                attempts_left: MAX_COMPARISONS_PER_RECONNECT,
             };
-            self.voters.entry(node_id.clone()).or_insert(returned).matched = matched;
+            self.voters.entry(node_id.clone()).or_insert(reconnected).matched = matched;
         }
     }
 
@@ -76,17 +76,17 @@ impl ReconnectTracker {
         )
     }
 
-    /// Records a checksum comparison. `returned` lists the reconnected voters that triggered the
+    /// Records a checksum comparison. `reconnected` lists the reconnected voters that triggered the
     /// comparison, and `compared` lists the voters that reported a checksum.
-    pub(super) fn record_attempt(
+    pub(super) fn record_comparison(
         &mut self,
-        returned: &BTreeSet<String>,
+        reconnected: &BTreeSet<String>,
         compared: &BTreeSet<String>,
     ) {
         for (id, voter) in &mut self.voters {
             if compared.contains(id) {
                 voter.attempts_left = 0;
-            } else if returned.contains(id) {
+            } else if reconnected.contains(id) {
                 voter.attempts_left = voter.attempts_left.saturating_sub(1);
             }
         }
@@ -97,31 +97,39 @@ impl ReconnectTracker {
 mod tests {
     use super::*;
 
-    fn is_due(tracker: &mut ReconnectTracker, started: u64, matched: u64, last_index: u64) -> bool {
-        tracker.observe(&[VoterStatus { node_id: "b".to_owned(), started, matched }], last_index);
+    fn observe_and_check_if_due(
+        tracker: &mut ReconnectTracker,
+        started: u64,
+        matched: u64,
+        last_index: u64,
+    ) -> bool {
+        tracker.record_connected_voters(
+            &[VoterStatus { node_id: "b".to_owned(), started, matched }],
+            last_index,
+        );
         !tracker.voters_due_for_comparison().is_empty()
     }
 
     #[test]
-    fn checks_voter_once_per_restart_or_reconnect() {
+    fn compares_voter_checksum_once_per_restart_or_reconnect() {
         let (mut tracker, voter) = (ReconnectTracker::default(), BTreeSet::from(["b".to_owned()]));
-        assert!(is_due(&mut tracker, 1, 10, 10));
-        tracker.record_attempt(&voter, &voter);
-        assert!(!is_due(&mut tracker, 1, 20, 20));
-        assert!(is_due(&mut tracker, 2, 20, 20), "the voter restarted");
-        tracker.record_attempt(&voter, &voter);
-        tracker.observe(&[], 30);
-        assert!(!is_due(&mut tracker, 2, 20, 40), "the voter has not caught up");
-        assert!(is_due(&mut tracker, 2, 40, 45));
+        assert!(observe_and_check_if_due(&mut tracker, 1, 10, 10));
+        tracker.record_comparison(&voter, &voter);
+        assert!(!observe_and_check_if_due(&mut tracker, 1, 20, 20));
+        assert!(observe_and_check_if_due(&mut tracker, 2, 20, 20), "the voter restarted");
+        tracker.record_comparison(&voter, &voter);
+        tracker.record_connected_voters(&[], 30);
+        assert!(!observe_and_check_if_due(&mut tracker, 2, 20, 40), "the voter has not caught up");
+        assert!(observe_and_check_if_due(&mut tracker, 2, 40, 45));
     }
 
     #[test]
-    fn limits_attempts_for_voter_without_checksum() {
+    fn stops_comparing_voter_that_never_returns_a_checksum() {
         let mut tracker = ReconnectTracker::default();
-        for _ in 0..MAX_ATTEMPTS {
-            assert!(is_due(&mut tracker, 1, 10, 10));
-            tracker.record_attempt(&tracker.voters_due_for_comparison(), &BTreeSet::new());
+        for _ in 0..MAX_COMPARISONS_PER_RECONNECT {
+            assert!(observe_and_check_if_due(&mut tracker, 1, 10, 10));
+            tracker.record_comparison(&tracker.voters_due_for_comparison(), &BTreeSet::new());
         }
-        assert!(!is_due(&mut tracker, 1, 10, 10));
+        assert!(!observe_and_check_if_due(&mut tracker, 1, 10, 10));
     }
 }

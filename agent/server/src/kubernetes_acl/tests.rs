@@ -5,17 +5,17 @@ use std::sync::Mutex;
 use tokio::time::timeout;
 
 use super::*;
-use crate::testing::single_server;
+use crate::testing::start_single_server;
 
 #[derive(Default)]
-struct MemorySecret {
+struct InMemorySecret {
     token: Mutex<Option<Secret>>,
     /// Whether a write takes effect but its response is lost.
     loses_responses: bool,
 }
 
-impl MemorySecret {
-    fn holding(token: &str) -> Self {
+impl InMemorySecret {
+    fn with_token(token: &str) -> Self {
         Self { token: Mutex::new(Some(token.into())), loses_responses: false }
     }
 
@@ -24,7 +24,7 @@ impl MemorySecret {
     }
 }
 
-impl TokenStore for MemorySecret {
+impl TokenSecretStore for InMemorySecret {
     async fn read(&self, _: &str, _: &str) -> Result<Option<Secret>, KubernetesError> {
         Ok(self.token())
     }
@@ -40,9 +40,9 @@ fn hash(secret: &str) -> SecretHash {
     digest.as_ref().try_into().unwrap()
 }
 
-async fn new_task() -> BootstrapToken {
-    BootstrapToken {
-        server: single_server().await,
+async fn new_bootstrap_token_task() -> BootstrapTokenTask {
+    BootstrapTokenTask {
+        server: start_single_server().await,
         secret: "acl".to_owned(),
         key: "token".to_owned(),
         is_enforced: false,
@@ -51,53 +51,62 @@ async fn new_task() -> BootstrapToken {
     }
 }
 
-fn is_management_token(task: &BootstrapToken, secret: &str) -> bool {
+fn is_management_token(task: &BootstrapTokenTask, secret: &str) -> bool {
     let state = task.server.store().snapshot();
     let stored = state.acl.token_by_secret(&hash(secret));
     stored.is_some_and(|it| it.token.policies.iter().any(|link| link.id == GLOBAL_MANAGEMENT_ID))
 }
 
 #[tokio::test]
-async fn creates_token_once() {
-    let (task, secret) = (new_task().await, MemorySecret::default());
-    task.reconcile(&secret).await.unwrap();
+async fn creates_management_token_only_once() {
+    let (task, secret) = (new_bootstrap_token_task().await, InMemorySecret::default());
+    task.ensure_management_token(&secret).await.unwrap();
     let token = secret.token().unwrap();
     assert!(is_management_token(&task, token.expose()));
     let index = task.server.store().snapshot().acl.bootstrap_index();
-    task.reconcile(&secret).await.unwrap();
+    task.ensure_management_token(&secret).await.unwrap();
     assert_eq!(task.server.store().snapshot().acl.bootstrap_index(), index);
     assert_eq!(secret.token(), Some(token));
 }
 
 #[tokio::test]
 async fn interrupted_setup_continues_with_stored_token() {
-    let task = new_task().await;
-    let secret = MemorySecret { loses_responses: true, ..MemorySecret::default() };
-    assert!(matches!(task.reconcile(&secret).await, Err(SetupError::Kubernetes(_))));
+    let task = new_bootstrap_token_task().await;
+    let secret = InMemorySecret { loses_responses: true, ..InMemorySecret::default() };
+    assert!(matches!(
+        task.ensure_management_token(&secret).await,
+        Err(BootstrapTokenError::Kubernetes(_))
+    ));
     assert_eq!(task.server.store().snapshot().acl.bootstrap_index(), 0);
     let token = secret.token().unwrap();
-    task.reconcile(&secret).await.unwrap();
+    task.ensure_management_token(&secret).await.unwrap();
     assert!(is_management_token(&task, token.expose()));
 }
 
 #[tokio::test]
-async fn bootstrapped_cluster_gets_only_an_enforced_token() {
-    let mut task = new_task().await;
-    task.reconcile(&MemorySecret::holding("first")).await.unwrap();
-    let (empty, other) = (MemorySecret::default(), MemorySecret::holding("second"));
-    assert!(matches!(task.reconcile(&other).await, Err(SetupError::UnknownToken)));
+async fn bootstrapped_cluster_adds_token_from_secret_only_if_enforced() {
+    let mut task = new_bootstrap_token_task().await;
+    task.ensure_management_token(&InMemorySecret::with_token("first")).await.unwrap();
+    let (empty, other) = (InMemorySecret::default(), InMemorySecret::with_token("second"));
+    assert!(matches!(
+        task.ensure_management_token(&other).await,
+        Err(BootstrapTokenError::UnknownToken)
+    ));
     assert!(!is_management_token(&task, "second"));
 
     task.is_enforced = true;
-    assert!(matches!(task.reconcile(&empty).await, Err(SetupError::AlreadyBootstrapped)));
+    assert!(matches!(
+        task.ensure_management_token(&empty).await,
+        Err(BootstrapTokenError::AlreadyBootstrapped)
+    ));
     assert_eq!(empty.token(), None);
-    task.reconcile(&other).await.unwrap();
+    task.ensure_management_token(&other).await.unwrap();
     assert!(is_management_token(&task, "first") && is_management_token(&task, "second"));
 }
 
 #[tokio::test]
 async fn creates_auth_method_without_binding_rules() {
-    let server = single_server().await;
+    let server = start_single_server().await;
     let task = tokio::spawn(maintain_auth_method(server.clone(), "pods".to_owned()));
     let created = server.store().wait_for(|state: &State, topics: &mut WatchSet| {
         topics.add(Topic::Acl);

@@ -22,7 +22,7 @@ pub(super) struct PrimaryAclData {
 ///
 /// Deletions come first, because a name or secret may have moved to another record. Policies come
 /// before the roles and tokens that refer to them.
-pub(super) fn plan(own: &Acl, primary: PrimaryAclData, now: u64) -> Vec<AclCommand> {
+pub(super) fn plan_acl_changes(own: &Acl, primary: PrimaryAclData, now: u64) -> Vec<AclCommand> {
     let policies = own.policies();
     let policies =
         diff_acl_records(policies.iter().map(|policy| &**policy), primary.policies, |policy| {

@@ -24,7 +24,7 @@ fn apply_acl_commands(state: &mut State, commands: Vec<AclCommand>) {
     }
 }
 
-fn policy(id: &str, name: &str, rules: &str) -> AclCommand {
+fn set_policy_command(id: &str, name: &str, rules: &str) -> AclCommand {
     let (id, name, rules) = (id.to_owned(), name.to_owned(), rules.to_owned());
     let hash = format!("{name} {rules}");
     AclCommand::SetPolicy {
@@ -33,12 +33,12 @@ fn policy(id: &str, name: &str, rules: &str) -> AclCommand {
     }
 }
 
-fn role(id: &str, name: &str) -> AclCommand {
+fn set_role_command(id: &str, name: &str) -> AclCommand {
     let role = Role { id: id.into(), name: name.into(), hash: name.into(), ..Role::default() };
     AclCommand::SetRole { role, replaces: false }
 }
 
-fn token(accessor: &str, secret: &str, local: bool) -> AclCommand {
+fn set_token_command(accessor: &str, secret: &str, local: bool) -> AclCommand {
     let link = Link { id: "p1".to_owned(), name: String::new() };
     let token = Token {
         accessor_id: accessor.to_owned(),
@@ -73,35 +73,35 @@ fn replicated_ids_and_hashes(acl: &Acl) -> Vec<(String, String)> {
 }
 
 #[test]
-fn one_round_converges_and_preserves_local_tokens() {
+fn one_sync_copies_primary_data_and_keeps_local_tokens() {
     let primary = state_with_acl_commands(vec![
-        policy("p1", "b", "changed"),
-        policy("p2", "a", "exchanged its name with p1"),
-        policy("p3", "new", ""),
-        role("r2", "reader"),
-        token("t1", "one", false),
-        token("t3", "the secret of a token that is gone", false),
-        token("elsewhere", "local to the primary", true),
+        set_policy_command("p1", "b", "changed"),
+        set_policy_command("p2", "a", "exchanged its name with p1"),
+        set_policy_command("p3", "new", ""),
+        set_role_command("r2", "reader"),
+        set_token_command("t1", "one", false),
+        set_token_command("t3", "the secret of a token that is gone", false),
+        set_token_command("elsewhere", "local to the primary", true),
     ]);
     let mut secondary = state_with_acl_commands(vec![
-        policy("p1", "a", ""),
-        policy("p2", "b", ""),
-        policy("p0", "gone", ""),
-        role("r1", "reader"),
-        token("t2", "the secret of a token that is gone", false),
-        token("here", "local to the secondary", true),
+        set_policy_command("p1", "a", ""),
+        set_policy_command("p2", "b", ""),
+        set_policy_command("p0", "gone", ""),
+        set_role_command("r1", "reader"),
+        set_token_command("t2", "the secret of a token that is gone", false),
+        set_token_command("here", "local to the secondary", true),
     ]);
-    let changes = plan(&secondary.acl, primary_acl_data(&primary.acl), 0);
+    let changes = plan_acl_changes(&secondary.acl, primary_acl_data(&primary.acl), 0);
     apply_acl_commands(&mut secondary, changes);
     assert_eq!(replicated_ids_and_hashes(&secondary.acl), replicated_ids_and_hashes(&primary.acl));
     assert!(secondary.acl.token("here").is_some() && secondary.acl.token("elsewhere").is_none());
     assert!(
-        plan(&secondary.acl, primary_acl_data(&primary.acl), 0).is_empty(),
+        plan_acl_changes(&secondary.acl, primary_acl_data(&primary.acl), 0).is_empty(),
         "nothing is left to do"
     );
 
     let without_tokens = PrimaryAclData { tokens: None, ..primary_acl_data(&State::default().acl) };
-    let changes = plan(&secondary.acl, without_tokens, 0);
+    let changes = plan_acl_changes(&secondary.acl, without_tokens, 0);
     apply_acl_commands(&mut secondary, changes);
     assert!(secondary.acl.policy("p1").is_none());
     assert!(secondary.acl.token("t1").is_some(), "tokens are not replicated");
@@ -110,10 +110,10 @@ fn one_round_converges_and_preserves_local_tokens() {
 #[test]
 fn deletes_expired_token() {
     let mut primary =
-        primary_acl_data(&state_with_acl_commands(vec![token("t1", "one", false)]).acl);
+        primary_acl_data(&state_with_acl_commands(vec![set_token_command("t1", "one", false)]).acl);
     let tokens = primary.tokens.as_mut().unwrap();
     tokens.iter_mut().for_each(|stored| stored.expires = Some(100));
-    let secondary = state_with_acl_commands(vec![token("t1", "one", false)]);
-    let changes = plan(&secondary.acl, primary, 100);
+    let secondary = state_with_acl_commands(vec![set_token_command("t1", "one", false)]);
+    let changes = plan_acl_changes(&secondary.acl, primary, 100);
     assert_eq!(changes, [AclCommand::DeleteTokens(vec!["t1".to_owned()])]);
 }

@@ -16,7 +16,7 @@ fn state_with_sessions(sessions: &[(&str, &str)]) -> State {
         address: "127.0.0.1".to_owned(),
         ..RegisterRequest::default()
     };
-    apply(&mut state, Command::Register(Box::new(node)));
+    apply_command(&mut state, Command::Register(Box::new(node)));
     for (id, ttl) in sessions {
         create_session(&mut state, id, ttl);
     }
@@ -31,10 +31,10 @@ fn create_session(state: &mut State, id: &str, ttl: &str) {
         lock_delay: 15 * SECOND,
         ..Session::default()
     };
-    apply(state, Command::Session(Box::new(SessionCommand::Create(session))));
+    apply_command(state, Command::Session(Box::new(SessionCommand::Create(session))));
 }
 
-fn apply(state: &mut State, command: Command) -> fsm::Response {
+fn apply_command(state: &mut State, command: Command) -> fsm::Response {
     let index = state.index + 1;
     fsm::apply(state, index, command, &mut ChangedTopics::default())
 }
@@ -42,112 +42,121 @@ fn apply(state: &mut State, command: Command) -> fsm::Response {
 fn acquire_lock_with_session(state: &mut State, session: &str) -> fsm::Response {
     let (key, value) = ("k".to_owned(), bytes::Bytes::new());
     let session = session.to_owned();
-    apply(state, Command::Kv(KvCommand::Lock { key, flags: 0, value, session }))
+    apply_command(state, Command::Kv(KvCommand::Lock { key, flags: 0, value, session }))
 }
 
 /// Returns the IDs of the sessions that have expired at `now`.
-fn expired_session_ids(clocks: &mut SessionTimers, state: &State, now: Instant) -> Vec<String> {
-    due_expirations(clocks, state, now).sessions.into_iter().map(|(id, _)| id).collect()
+fn expired_session_ids(timers: &mut SessionTimers, state: &State, now: Instant) -> Vec<String> {
+    due_expirations(timers, state, now).sessions.into_iter().map(|(id, _)| id).collect()
 }
 
 /// Syncs the timers with `state` and returns the expirations due at `now`.
-fn due_expirations(clocks: &mut SessionTimers, state: &State, now: Instant) -> Expired {
-    clocks.sync_timers(state, now);
-    clocks.take_due_timers(now).0
+fn due_expirations(timers: &mut SessionTimers, state: &State, now: Instant) -> Expired {
+    timers.sync_timers(state, now);
+    timers.take_due_timers(now).0
 }
 
 #[test]
 fn session_expires_after_twice_its_ttl() {
     let (state, start) =
         (state_with_sessions(&[("a", "10s"), ("b", "30s"), ("c", "")]), Instant::now());
-    let mut clocks = SessionTimers::default();
-    assert_eq!(due_expirations(&mut clocks, &state, start), Expired::default());
+    let mut timers = SessionTimers::default();
+    assert_eq!(due_expirations(&mut timers, &state, start), Expired::default());
     let early = start + 20 * SECOND - Duration::from_nanos(1);
-    assert_eq!(due_expirations(&mut clocks, &state, early), Expired::default());
-    assert_eq!(clocks.take_due_timers(early).1, Some(start + 20 * SECOND));
-    assert_eq!(expired_session_ids(&mut clocks, &state, start + 20 * SECOND), ["a"]);
-    assert_eq!(expired_session_ids(&mut clocks, &state, start + 60 * SECOND), ["a", "b"]);
-    assert_eq!(expired_session_ids(&mut clocks, &state, start + 600_000 * SECOND), ["a", "b"]);
+    assert_eq!(due_expirations(&mut timers, &state, early), Expired::default());
+    assert_eq!(timers.take_due_timers(early).1, Some(start + 20 * SECOND));
+    assert_eq!(expired_session_ids(&mut timers, &state, start + 20 * SECOND), ["a"]);
+    assert_eq!(expired_session_ids(&mut timers, &state, start + 60 * SECOND), ["a", "b"]);
+    assert_eq!(expired_session_ids(&mut timers, &state, start + 600_000 * SECOND), ["a", "b"]);
 }
 
 #[test]
 fn renewal_restarts_timer_until_expiration_is_proposed() {
     let (mut state, start) = (state_with_sessions(&[("a", "10s")]), Instant::now());
-    let mut clocks = SessionTimers::default();
-    clocks.sync_timers(&state, start);
-    assert!(clocks.renew_session_timer(&state, "a", start + 19 * SECOND));
-    assert_eq!(due_expirations(&mut clocks, &state, start + 38 * SECOND), Expired::default());
-    let expired = due_expirations(&mut clocks, &state, start + 39 * SECOND);
+    let mut timers = SessionTimers::default();
+    timers.sync_timers(&state, start);
+    assert!(timers.renew_session_timer(&state, "a", start + 19 * SECOND));
+    assert_eq!(due_expirations(&mut timers, &state, start + 38 * SECOND), Expired::default());
+    let expired = due_expirations(&mut timers, &state, start + 39 * SECOND);
     assert_eq!(expired.sessions.len(), 1);
     assert!(
-        !clocks.renew_session_timer(&state, "a", start + 39 * SECOND),
+        !timers.renew_session_timer(&state, "a", start + 39 * SECOND),
         "expiration is already proposed"
     );
-    apply(&mut state, Command::Session(Box::new(SessionCommand::Expire(expired))));
-    assert_eq!(due_expirations(&mut clocks, &state, start + 40 * SECOND), Expired::default());
-    assert!(clocks.sessions.ends.is_empty());
+    apply_command(&mut state, Command::Session(Box::new(SessionCommand::Expire(expired))));
+    assert_eq!(due_expirations(&mut timers, &state, start + 40 * SECOND), Expired::default());
+    assert!(timers.sessions.ends.is_empty());
 }
 
 #[test]
 fn reused_session_id_gets_a_new_timer() {
     let (mut state, start) = (state_with_sessions(&[("a", "10s")]), Instant::now());
-    let mut clocks = SessionTimers::default();
-    clocks.sync_timers(&state, start);
-    let expired = due_expirations(&mut clocks, &state, start + 20 * SECOND);
-    apply(&mut state, Command::Session(Box::new(SessionCommand::Destroy { id: "a".into() })));
+    let mut timers = SessionTimers::default();
+    timers.sync_timers(&state, start);
+    let expired = due_expirations(&mut timers, &state, start + 20 * SECOND);
+    apply_command(
+        &mut state,
+        Command::Session(Box::new(SessionCommand::Destroy { id: "a".into() })),
+    );
     create_session(&mut state, "a", "10s");
-    apply(&mut state, Command::Session(Box::new(SessionCommand::Expire(expired))));
+    apply_command(&mut state, Command::Session(Box::new(SessionCommand::Expire(expired))));
     assert!(state.sessions.get("a").is_some(), "the expiration was for the old session");
-    assert_eq!(due_expirations(&mut clocks, &state, start + 21 * SECOND), Expired::default());
-    assert!(clocks.renew_session_timer(&state, "a", start + 22 * SECOND));
+    assert_eq!(due_expirations(&mut timers, &state, start + 21 * SECOND), Expired::default());
+    assert!(timers.renew_session_timer(&state, "a", start + 22 * SECOND));
 }
 
 #[test]
-fn renewal_before_sync_gets_full_ttl_and_leaks_no_timer() {
+fn renewing_untracked_session_gives_full_ttl_and_leaks_no_timer() {
     let (mut state, start) = (state_with_sessions(&[("a", "10s")]), Instant::now());
-    let mut clocks = SessionTimers::default();
-    assert!(clocks.renew_session_timer(&state, "a", start));
-    assert_eq!(due_expirations(&mut clocks, &state, start + 19 * SECOND), Expired::default());
-    assert_eq!(expired_session_ids(&mut clocks, &state, start + 20 * SECOND), ["a"]);
+    let mut timers = SessionTimers::default();
+    assert!(timers.renew_session_timer(&state, "a", start));
+    assert_eq!(due_expirations(&mut timers, &state, start + 19 * SECOND), Expired::default());
+    assert_eq!(expired_session_ids(&mut timers, &state, start + 20 * SECOND), ["a"]);
     create_session(&mut state, "b", "10s");
-    assert!(clocks.renew_session_timer(&state, "b", start + 20 * SECOND));
+    assert!(timers.renew_session_timer(&state, "b", start + 20 * SECOND));
     for id in ["a", "b"] {
         let destroyed = SessionCommand::Destroy { id: id.to_owned() };
-        apply(&mut state, Command::Session(Box::new(destroyed)));
-        assert!(!clocks.renew_session_timer(&state, id, start + 20 * SECOND));
+        apply_command(&mut state, Command::Session(Box::new(destroyed)));
+        assert!(!timers.renew_session_timer(&state, id, start + 20 * SECOND));
     }
-    assert_eq!(due_expirations(&mut clocks, &state, start + 60 * SECOND), Expired::default());
+    assert_eq!(due_expirations(&mut timers, &state, start + 60 * SECOND), Expired::default());
 }
 
 #[test]
 fn leader_pause_does_not_expire_sessions() {
     let (state, start) = (state_with_sessions(&[("a", "10s"), ("b", "10s")]), Instant::now());
-    let (mut clocks, mut time) = (SessionTimers::default(), PausableClock::default());
-    clocks.sync_timers(&state, time.time_excluding_pauses(start));
-    let paused = start + TICK_INTERVAL + PROCESS_PAUSE_THRESHOLD;
+    let (mut timers, mut time) = (SessionTimers::default(), PausableClock::default());
+    timers.sync_timers(&state, time.time_excluding_pauses(start));
+    let paused = start + CLOCK_READ_INTERVAL + PROCESS_PAUSE_THRESHOLD;
     assert_eq!(time.time_excluding_pauses(paused), paused, "a short delay is not a pause");
     let resumed = time.time_excluding_pauses(paused + 60 * SECOND);
-    assert_eq!(due_expirations(&mut clocks, &state, resumed), Expired::default());
-    assert!(clocks.renew_session_timer(&state, "a", resumed));
-    assert_eq!(expired_session_ids(&mut clocks, &state, resumed + 18 * SECOND), ["b"]);
+    assert_eq!(due_expirations(&mut timers, &state, resumed), Expired::default());
+    assert!(timers.renew_session_timer(&state, "a", resumed));
+    assert_eq!(expired_session_ids(&mut timers, &state, resumed + 18 * SECOND), ["b"]);
 }
 
 #[test]
 fn lock_delay_blocks_acquire_until_it_expires() {
     let (mut state, start) = (state_with_sessions(&[("a", ""), ("b", "")]), Instant::now());
-    let mut clocks = SessionTimers::default();
+    let mut timers = SessionTimers::default();
     assert_eq!(acquire_lock_with_session(&mut state, "a"), fsm::Response::Applied(true));
-    apply(&mut state, Command::Session(Box::new(SessionCommand::Destroy { id: "a".into() })));
+    apply_command(
+        &mut state,
+        Command::Session(Box::new(SessionCommand::Destroy { id: "a".into() })),
+    );
     assert_eq!(acquire_lock_with_session(&mut state, "b"), fsm::Response::Applied(false));
-    assert_eq!(due_expirations(&mut clocks, &state, start), Expired::default());
-    assert_eq!(due_expirations(&mut clocks, &state, start + 14 * SECOND), Expired::default());
-    let expired = due_expirations(&mut clocks, &state, start + 15 * SECOND);
+    assert_eq!(due_expirations(&mut timers, &state, start), Expired::default());
+    assert_eq!(due_expirations(&mut timers, &state, start + 14 * SECOND), Expired::default());
+    let expired = due_expirations(&mut timers, &state, start + 15 * SECOND);
     assert_eq!(expired.delays.len(), 1);
-    apply(&mut state, Command::Session(Box::new(SessionCommand::Expire(expired.clone()))));
+    apply_command(&mut state, Command::Session(Box::new(SessionCommand::Expire(expired.clone()))));
     assert_eq!(acquire_lock_with_session(&mut state, "b"), fsm::Response::Applied(true));
     // Expiring an older lock-delay does not affect a newer one on the same key.
-    apply(&mut state, Command::Session(Box::new(SessionCommand::Destroy { id: "b".into() })));
-    apply(&mut state, Command::Session(Box::new(SessionCommand::Expire(expired))));
+    apply_command(
+        &mut state,
+        Command::Session(Box::new(SessionCommand::Destroy { id: "b".into() })),
+    );
+    apply_command(&mut state, Command::Session(Box::new(SessionCommand::Expire(expired))));
     create_session(&mut state, "c", "");
     assert_eq!(acquire_lock_with_session(&mut state, "c"), fsm::Response::Applied(false));
 }
@@ -156,7 +165,10 @@ fn lock_delay_blocks_acquire_until_it_expires() {
 fn new_leader_restarts_all_timers() {
     let (mut state, start) = (state_with_sessions(&[("a", "10s"), ("b", "")]), Instant::now());
     acquire_lock_with_session(&mut state, "b");
-    apply(&mut state, Command::Session(Box::new(SessionCommand::Destroy { id: "b".into() })));
+    apply_command(
+        &mut state,
+        Command::Session(Box::new(SessionCommand::Destroy { id: "b".into() })),
+    );
     let mut old = SessionTimers::default();
     old.sync_timers(&state, start);
     let takeover = start + 14 * SECOND;
@@ -174,10 +186,10 @@ fn expirations_are_proposed_in_batches() {
         (0..MAX_EXPIRATIONS_PER_COMMAND + 5).map(|i| format!("{i:04}")).collect();
     let sessions: Vec<(&str, &str)> = ids.iter().map(|id| (id.as_str(), "10s")).collect();
     let (mut state, start) = (state_with_sessions(&sessions), Instant::now());
-    let mut clocks = SessionTimers::default();
-    clocks.sync_timers(&state, start);
-    let expired = due_expirations(&mut clocks, &state, start + 20 * SECOND);
+    let mut timers = SessionTimers::default();
+    timers.sync_timers(&state, start);
+    let expired = due_expirations(&mut timers, &state, start + 20 * SECOND);
     assert_eq!(expired.sessions.len(), MAX_EXPIRATIONS_PER_COMMAND);
-    apply(&mut state, Command::Session(Box::new(SessionCommand::Expire(expired))));
-    assert_eq!(due_expirations(&mut clocks, &state, start + 20 * SECOND).sessions.len(), 5);
+    apply_command(&mut state, Command::Session(Box::new(SessionCommand::Expire(expired))));
+    assert_eq!(due_expirations(&mut timers, &state, start + 20 * SECOND).sessions.len(), 5);
 }

@@ -27,10 +27,14 @@ const FILE_NAME_PREFIX: &str = "lictor-";
 const FILE_NAME_SUFFIX: &str = ".snap";
 /// Delay before a failed scheduled snapshot is retried. If the configured snapshot interval is
 /// shorter, that interval is used instead.
-const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Saves snapshots until `until` is cancelled on loss of leadership.
-pub async fn run(server: Arc<Server>, settings: Snapshots, until: CancellationToken) {
+pub async fn save_snapshots_on_schedule(
+    server: Arc<Server>,
+    settings: Snapshots,
+    until: CancellationToken,
+) {
     let mut pause = delay_until_first_save(&settings, SystemTime::now());
     loop {
         tokio::select! {
@@ -41,7 +45,7 @@ pub async fn run(server: Arc<Server>, settings: Snapshots, until: CancellationTo
         // delay the next term's leader tasks, which start only after the previous ones have ended.
         let saved = tokio::select! {
             () = until.cancelled() => return,
-            saved = save(&server, &settings) => saved,
+            saved = save_scheduled_snapshot(&server, &settings) => saved,
         };
         pause = match saved {
             Ok(path) => {
@@ -50,7 +54,7 @@ pub async fn run(server: Arc<Server>, settings: Snapshots, until: CancellationTo
             }
             Err(error) => {
                 let path = settings.path.display();
-                let pause = RETRY_INTERVAL.min(settings.interval);
+                let pause = SAVE_RETRY_INTERVAL.min(settings.interval);
                 tracing::error!(%path, error = chain(&error), ?pause, "scheduled snapshot failed, trying again");
                 pause
             }
@@ -67,11 +71,14 @@ fn delay_until_first_save(settings: &Snapshots, now: SystemTime) -> Duration {
     age.map_or(Duration::ZERO, |age| settings.interval.saturating_sub(age))
 }
 
-async fn save(server: &Server, settings: &Snapshots) -> Result<PathBuf, SnapshotError> {
-    let (meta, capture) = server.capture(Consistency::Default).await?;
+async fn save_scheduled_snapshot(
+    server: &Server,
+    settings: &Snapshots,
+) -> Result<PathBuf, SnapshotError> {
+    let (meta, capture) = server.capture_snapshot(Consistency::Default).await?;
     let settings = settings.clone();
     let (now, index) = (Timestamp::now(), meta.index);
-    let write = |draft: &mut ArchiveDraft| capture.pack(draft).map(|_| ());
+    let write = |draft: &mut ArchiveDraft| capture.write_archive(draft).map(|_| ());
     let kept = task::spawn_blocking(move || save_and_prune(&settings, write, index, now)).await;
     Ok(kept.map_err(|panic| ArchiveError::Read(io::Error::other(panic)))??)
 }

@@ -13,7 +13,7 @@ fn test_node_name(number: usize) -> String {
     format!("n{number:04}")
 }
 
-fn members(status: MemberStatus) -> Arc<Vec<lictor_membership::Member>> {
+fn gossip_members_with_status(status: MemberStatus) -> Arc<Vec<lictor_membership::Member>> {
     let member = |number| lictor_membership::Member {
         name: test_node_name(number),
         address: ([10, 0, 0, 1], 8301).into(),
@@ -26,12 +26,16 @@ fn members(status: MemberStatus) -> Arc<Vec<lictor_membership::Member>> {
 }
 
 #[tokio::test]
-async fn stale_plan_does_not_remove_rejoined_member() {
-    let cluster = Cluster::start(&["a"]).await;
-    let server = cluster.members[cluster.leader().await].server.clone();
-    let (pool, changes) = watch::channel(members(MemberStatus::Alive));
+async fn pending_deregistration_does_not_remove_rejoined_member() {
+    let cluster = TestCluster::start(&["a"]).await;
+    let server = cluster.members[cluster.wait_for_leader_index().await].server.clone();
+    let (pool, changes) = watch::channel(gossip_members_with_status(MemberStatus::Alive));
     let leading = CancellationToken::new();
-    let task = tokio::spawn(reconcile::run(server.clone(), changes, leading.clone()));
+    let task = tokio::spawn(reconcile::sync_gossip_members_to_catalog(
+        server.clone(),
+        changes,
+        leading.clone(),
+    ));
     let (first, last) = (test_node_name(0), test_node_name(NODE_COUNT - 1));
     let has = |node: &str, is_there: bool| {
         let (store, node) = (server.store(), node.to_owned());
@@ -39,7 +43,7 @@ async fn stale_plan_does_not_remove_rejoined_member() {
             topics.add(Topic::Nodes);
             (state.catalog.node(&node).is_some() == is_there).then_some(())
         });
-        timeout(DEADLINE, seen)
+        timeout(TEST_TIMEOUT, seen)
     };
     has(&last, true).await.unwrap();
     let service = NodeService { id: "web".into(), service: "web".into(), ..NodeService::default() };
@@ -51,9 +55,9 @@ async fn stale_plan_does_not_remove_rejoined_member() {
     };
     server.propose(Command::Register(Box::new(registration))).await.unwrap();
 
-    pool.send_replace(members(MemberStatus::Left));
+    pool.send_replace(gossip_members_with_status(MemberStatus::Left));
     has(&first, false).await.unwrap();
-    pool.send_replace(members(MemberStatus::Alive));
+    pool.send_replace(gossip_members_with_status(MemberStatus::Alive));
     has(&first, true).await.unwrap();
     assert!(server.store().snapshot().catalog.service(&last, "web").is_some());
     leading.cancel();

@@ -1,31 +1,31 @@
 //! Tests of servers that terminate while their StatefulSet is scaled down.
 
 use super::*;
-use crate::scale_down::ScaleDown;
+use crate::scale_down::TerminatingServer;
 
 const PODS: [&str; 3] = ["server-0", "server-1", "server-2"];
 
-/// Runs one server's part of a scale-down.
+/// Runs the shutdown logic of `member` for a StatefulSet that was scaled to `replicas`.
 ///
 /// These servers have no gossip pool, so the test takes the place of autopilot. It removes a
 /// departed server once `server-0` leads and at most `max_peers` servers are left.
-async fn terminate(member: &Member, first: &Server, replicas: u32, max_peers: usize) {
+async fn terminate_server(member: &TestServer, first: &Server, replicas: u32, max_peers: usize) {
     let (node_id, pod) = (member.known.id.as_str(), member.known.name.as_str());
     let removal = async {
-        until(|| first.is_leader() && first.consensus().peers().len() <= max_peers).await;
-        while first.remove(node_id).await.is_err() {
+        wait_until(|| first.is_leader() && first.consensus().peers().len() <= max_peers).await;
+        while first.remove_raft_peer(node_id).await.is_err() {
             tokio::task::yield_now().await;
         }
     };
-    let scale_down = ScaleDown { server: &member.server, node_id, pod, replicas };
-    let finished = Box::pin(scale_down.run(removal.boxed()));
-    timeout(DEADLINE, finished).await.expect("the scale-down ends");
+    let terminating = TerminatingServer { server: &member.server, node_id, pod, replicas };
+    let finished = Box::pin(terminating.wait_until_safe_to_exit(removal.boxed()));
+    timeout(TEST_TIMEOUT, finished).await.expect("the scale-down ends");
 }
 
-async fn start_with_leader(leader: usize) -> Cluster {
-    let cluster = Cluster::start(&PODS).await;
+async fn start_with_leader(leader: usize) -> TestCluster {
+    let cluster = TestCluster::start(&PODS).await;
     loop {
-        let current = cluster.leader().await;
+        let current = cluster.wait_for_leader_index().await;
         if current == leader {
             return cluster;
         }
@@ -39,20 +39,20 @@ fn peer_names(server: &Server) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn remaining_server_is_sole_voter_when_all_terminate_at_once() {
+async fn scale_down_to_one_leaves_one_voter_when_all_servers_terminate_at_once() {
     for leader in [0, 2] {
         let mut cluster = start_with_leader(leader).await;
         let (surplus, first) = (cluster.members.split_off(1), &cluster.members[0]);
         let exits = surplus.into_iter().map(|member| async move {
-            terminate(&member, &first.server, 1, 3).await;
+            terminate_server(&member, &first.server, 1, 3).await;
             member.stop().await;
         });
         let remaining = async {
-            terminate(first, &first.server, 1, 3).await;
+            terminate_server(first, &first.server, 1, 3).await;
             assert_eq!(peer_names(&first.server), ["server-0"]);
         };
         tokio::join!(join_all(exits), remaining);
-        assert!(first.server.propose(set("k", "v")).await.unwrap());
+        assert!(first.server.propose(kv_set_command("k", "v")).await.unwrap());
         cluster.stop().await;
     }
 }
@@ -62,10 +62,10 @@ async fn unreachable_surplus_server_is_removed_first() {
     let mut cluster = start_with_leader(1).await;
     cluster.members.pop().unwrap().stop().await;
     let (second, first) = (cluster.members.pop().unwrap(), cluster.members[0].server.clone());
-    terminate(&second, &first, 1, 2).await;
+    terminate_server(&second, &first, 1, 2).await;
     second.stop().await;
     assert_eq!(peer_names(&first), ["server-0"]);
-    assert!(first.propose(set("k", "v")).await.unwrap());
+    assert!(first.propose(kv_set_command("k", "v")).await.unwrap());
     cluster.stop().await;
 }
 
@@ -75,7 +75,7 @@ async fn restart_and_scaling_to_zero_remove_no_server() {
     let first = cluster.members[0].server.clone();
     for replicas in [0, 3, 5] {
         for member in &cluster.members {
-            terminate(member, &first, replicas, 3).await;
+            terminate_server(member, &first, replicas, 3).await;
         }
         assert_eq!(peer_names(&first).len(), 3, "{replicas} replicas");
     }

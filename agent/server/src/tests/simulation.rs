@@ -37,8 +37,8 @@ use turmoil::Sim;
 use self::faults::{Fault, ScheduledFaultEvent};
 use super::*;
 
-const PORT: u16 = 8300;
-const TICK: Duration = Duration::from_millis(5);
+const SERVER_RPC_PORT: u16 = 8300;
+const SIMULATION_TICK: Duration = Duration::from_millis(5);
 /// How long a request waits for a leader. Shorter than some elections, so that the tests also see
 /// "no leader" errors.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
@@ -74,7 +74,7 @@ impl Accept for SimulatedListener {
 }
 
 /// The state of a host that survives server restarts.
-struct Host {
+struct SimulatedHost {
     known: KnownServer,
     data: tempfile::TempDir,
     bootstrapped: AtomicBool,
@@ -88,7 +88,7 @@ struct Host {
 
 struct Simulation {
     sim: Sim<'static>,
-    hosts: Vec<Arc<Host>>,
+    hosts: Vec<Arc<SimulatedHost>>,
     random: SmallRng,
     events: VecDeque<ScheduledFaultEvent>,
     current: Option<(Fault, usize)>,
@@ -105,11 +105,11 @@ impl<T> JobHandle<T> {
 }
 
 /// Returns the simulated time. Must be called from a simulated host.
-fn now() -> Duration {
+fn simulated_time() -> Duration {
     turmoil::sim_elapsed().unwrap()
 }
 
-impl Host {
+impl SimulatedHost {
     fn server(&self) -> Option<Arc<Server>> {
         self.server.lock().unwrap().clone()
     }
@@ -120,7 +120,7 @@ impl Host {
         BootClock::Simulated(Arc::new(move || started.elapsed() + suspended()))
     }
 
-    async fn consensus(&self, directory: &Arc<Servers>, store: &Arc<Store>) -> Consensus {
+    async fn start_consensus(&self, directory: &Arc<Servers>, store: &Arc<Store>) -> Consensus {
         loop {
             let settings = RaftSettings {
                 node_id: self.known.id.clone(),
@@ -134,45 +134,52 @@ impl Host {
                 compaction: Compaction { threshold: 40, ..Compaction::default() },
                 log_writes: LogWrites::Inline,
                 boot_clock: self.boot_clock(),
-                peers: peers(directory),
+                peers: simulated_peer_directory(directory),
             };
             match Consensus::start(settings, store.clone()).await {
                 // The host has restarted, but a thread of the previous server instance has not
                 // closed the Raft log yet.
-                Err(StartError::InUse { .. }) => tokio::time::sleep(TICK).await,
+                Err(StartError::InUse { .. }) => tokio::time::sleep(SIMULATION_TICK).await,
                 started => return started.unwrap(),
             }
         }
     }
 
     /// Runs a server until the host crashes.
-    async fn run(
+    async fn run_server(
         self: Arc<Self>,
         host_index: usize,
         directory: Arc<Servers>,
         workload: SimulationWorkload,
     ) -> turmoil::Result {
         let store = Arc::new(Store::default());
-        let consensus = self.consensus(&directory, &store).await;
-        let server = Arc::new(Server::new(store, consensus, peers(&directory), HOLD_TIMEOUT));
-        let listener = turmoil::net::TcpListener::bind(("0.0.0.0", PORT)).await?;
+        let consensus = self.start_consensus(&directory, &store).await;
+        let server = Arc::new(Server::new(
+            store,
+            consensus,
+            simulated_peer_directory(&directory),
+            HOLD_TIMEOUT,
+        ));
+        let listener = turmoil::net::TcpListener::bind(("0.0.0.0", SERVER_RPC_PORT)).await?;
         let tasks = Tasks::new();
         tokio::spawn(serve(
             Listener::Other(Box::new(SimulatedListener(listener))),
             Arc::default(),
-            crate::peer_service::routes(&server),
-            RpcLimits { connections: 0, handshake: DEADLINE, anonymous_path: "" },
+            crate::peer_service::server_to_server_routes(&server),
+            RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_path: "" },
             tasks.clone(),
         ));
         let leading = server.clone();
         let begin = move |term: &Tasks| {
             let (leading, until) = (leading.clone(), term.shutdown().clone());
-            let run = move || crate::sessions::run(leading.clone(), until.clone());
+            let run = move || {
+                crate::sessions::expire_sessions_and_lock_delays(leading.clone(), until.clone())
+            };
             term.restart("leader.sessions", run);
         };
-        tokio::spawn(leader::run(server.clone(), begin, tasks));
+        tokio::spawn(leader::supervise_leader_tasks(server.clone(), begin, tasks));
         if host_index == 0 && !self.bootstrapped.swap(true, Ordering::Relaxed) {
-            let peers: Vec<Peer> = directory.known().iter().map(peer).collect();
+            let peers: Vec<Peer> = directory.known().iter().map(to_voting_peer).collect();
             server.consensus().bootstrap(&peers).await.unwrap();
         }
         *self.server.lock().unwrap() = Some(server.clone());
@@ -186,16 +193,16 @@ impl Host {
 }
 
 /// Creates a data directory, in memory if possible. The simulation does not depend on durability.
-fn data_dir() -> tempfile::TempDir {
+fn create_data_dir() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
-fn peers(directory: &Arc<Servers>) -> PeerDirectory {
+fn simulated_peer_directory(directory: &Arc<Servers>) -> PeerDirectory {
     let connections = Arc::new(Connections::over(Arc::new(SimulatedTcp)));
     PeerDirectory { connections, servers: directory.clone(), ..PeerDirectory::none("dc1") }
 }
 
-fn peer(known: &KnownServer) -> Peer {
+fn to_voting_peer(known: &KnownServer) -> Peer {
     Peer {
         node_id: known.id.clone(),
         node_name: known.name.clone(),
@@ -215,7 +222,7 @@ impl Simulation {
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
             .simulation_duration(Duration::from_secs(3600))
-            .tick_duration(TICK)
+            .tick_duration(SIMULATION_TICK)
             .min_message_latency(Duration::from_millis(1))
             .max_message_latency(Duration::from_millis(30))
             .tcp_capacity(4096)
@@ -224,16 +231,16 @@ impl Simulation {
         let (directory, mut hosts) = (Arc::new(Servers::default()), Vec::new());
         for name in ["a", "b", "c"] {
             let (jobs, queue) = mpsc::unbounded_channel();
-            hosts.push(Arc::new(Host {
+            hosts.push(Arc::new(SimulatedHost {
                 known: KnownServer {
                     datacenter: "dc1".to_owned(),
                     name: name.to_owned(),
                     id: Uuid::new_v5(&Uuid::NAMESPACE_DNS, name.as_bytes()).to_string(),
-                    address: (sim.lookup(name), PORT).into(),
+                    address: (sim.lookup(name), SERVER_RPC_PORT).into(),
                     expect: 0,
                     started: 1,
                 },
-                data: data_dir(),
+                data: create_data_dir(),
                 bootstrapped: AtomicBool::default(),
                 suspended: Arc::default(),
                 server: Mutex::default(),
@@ -245,7 +252,7 @@ impl Simulation {
         for (host_index, host) in hosts.iter().enumerate() {
             let (host, directory, workload) = (host.clone(), directory.clone(), workload.clone());
             sim.host(host.known.name.clone(), move || {
-                host.clone().run(host_index, directory.clone(), workload.clone())
+                host.clone().run_server(host_index, directory.clone(), workload.clone())
             });
         }
         let mut this = Self { sim, hosts, events: VecDeque::new(), current: None, random };
@@ -253,7 +260,7 @@ impl Simulation {
             this.servers().filter(|server| server.known_leader()).count() == 3
         });
         let from = this.now();
-        this.events = faults::plan(&mut this.random, from, until);
+        this.events = faults::random_fault_schedule(&mut this.random, from, until);
         this
     }
 
@@ -275,7 +282,7 @@ impl Simulation {
     fn step(&mut self) {
         while self.events.front().is_some_and(|event| event.at <= self.now()) {
             let event = self.events.pop_front().unwrap();
-            self.apply_event(event);
+            self.apply_fault_event(event);
         }
         self.sim.step().unwrap();
     }
@@ -288,7 +295,7 @@ impl Simulation {
     }
 
     fn run_until(&mut self, condition: &str, reached: impl Fn(&Self) -> bool) {
-        let limit = self.now() + DEADLINE;
+        let limit = self.now() + TEST_TIMEOUT;
         while !reached(self) {
             assert!(self.now() < limit, "timed out waiting until {condition}");
             self.step();
@@ -327,7 +334,7 @@ impl Simulation {
 
     /// Waits for the result of a job.
     fn wait_for_job<T>(&mut self, handle: &JobHandle<T>) -> T {
-        let limit = self.now() + DEADLINE;
+        let limit = self.now() + TEST_TIMEOUT;
         loop {
             if let Some(result) = handle.take() {
                 return result;
@@ -342,7 +349,7 @@ impl Simulation {
     /// Retries an idempotent command until it succeeds. A connection broken by a fault can lose a
     /// response even after the fault has ended.
     fn submit_until_applied(&mut self, host_index: usize, command: &Command) {
-        let limit = self.now() + DEADLINE;
+        let limit = self.now() + TEST_TIMEOUT;
         while self.submit(host_index, command.clone()) != Ok(Response::Applied(true)) {
             assert!(self.now() < limit, "a write does not succeed");
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf, process::ExitCode};
 use clap::ValueEnum;
 use lictor_cli::{Subcommand, output};
 use lictor_core::state::State;
-use lictor_server::archive::Archive;
+use lictor_server::archive::UnpackedArchive;
 use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -89,7 +89,7 @@ Examples:
     }
 }
 
-fn build_report(archive: &Archive, keys: Option<Vec<RecordStats>>) -> Report {
+fn build_report(archive: &UnpackedArchive, keys: Option<Vec<RecordStats>>) -> Report {
     let meta = &archive.meta;
     let mut stats = BTreeMap::new();
     for (kind, row) in super::records(&archive.state) {

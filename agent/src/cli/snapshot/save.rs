@@ -5,7 +5,7 @@ use std::{io::Write, path::PathBuf, process::ExitCode};
 use anyhow::Context;
 use lictor_api::client::Client;
 use lictor_cli::{Subcommand, api_flags::ApiFlags, child::ShutdownSignals, output};
-use lictor_server::archive::{ArchiveDraft, Meta};
+use lictor_server::archive::{ArchiveDraft, ArchiveMetadata};
 use serde_json::Value;
 
 /// Flags of `snapshot save`.
@@ -45,7 +45,7 @@ Examples:
 }
 
 impl SaveCommand {
-    async fn save(&self) -> anyhow::Result<Meta> {
+    async fn save(&self) -> anyhow::Result<ArchiveMetadata> {
         let client = self.api.client()?;
         let file = self.file(&client).await?;
         let response = client.download("/v1/snapshot", &[]).await;

@@ -1,5 +1,5 @@
 use lictor_http::{Peer, Request};
-use lictor_server::{archive, snapshots::MAX_READERS};
+use lictor_server::{archive, snapshots::MAX_CONCURRENT_DOWNLOADS};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
@@ -101,7 +101,7 @@ async fn limits_concurrent_archive_downloads() {
         api(&agent.running).handle(request).await
     };
     let mut slow = Vec::new();
-    for _ in 0..MAX_READERS {
+    for _ in 0..MAX_CONCURRENT_DOWNLOADS {
         slow.push(save().await);
     }
     assert!(slow.iter().all(|response| response.status == 200));

@@ -15,7 +15,7 @@ use lictor_core::{
     acl::Access,
     fsm::{AutopilotCommand, Command},
 };
-use lictor_server::autopilot::{Report, health::Health};
+use lictor_server::autopilot::{AutopilotReport, health::PeerHealth};
 
 use super::{Context, HttpError, Request, Response, forward_to_leader};
 use crate::{RequestExt, ResponseExt};
@@ -78,14 +78,16 @@ pub(crate) async fn get_autopilot_state(
 
 /// Returns the leader's latest autopilot report. Right after an election, waits for the first
 /// report.
-async fn latest_autopilot_report(cx: &Context) -> Result<std::sync::Arc<Report>, HttpError> {
+async fn latest_autopilot_report(
+    cx: &Context,
+) -> Result<std::sync::Arc<AutopilotReport>, HttpError> {
     let server = cx.server()?;
     let found = async || server.autopilot().load_full().ok_or(ConsensusError::NoLeader);
     Ok(server.retry_while_leaderless(found).await?)
 }
 
-fn to_health(report: &Report) -> OperatorHealth {
-    let server = |server: &Health| ServerHealth {
+fn to_health(report: &AutopilotReport) -> OperatorHealth {
+    let server = |server: &PeerHealth| ServerHealth {
         id: server.peer.node_id.clone(),
         name: server.peer.node_name.clone(),
         address: server.peer.address.to_string(),
@@ -106,13 +108,13 @@ fn to_health(report: &Report) -> OperatorHealth {
     }
 }
 
-fn to_state(report: &Report) -> AutopilotState {
-    let status = |server: &Health| match server.peer.voter {
+fn to_state(report: &AutopilotReport) -> AutopilotState {
+    let status = |server: &PeerHealth| match server.peer.voter {
         _ if server.peer.node_id == report.leader => "leader",
         true => "voter",
         false => "non-voter",
     };
-    let server = |server: &Health| AutopilotServer {
+    let server = |server: &PeerHealth| AutopilotServer {
         id: server.peer.node_id.clone(),
         name: server.peer.node_name.clone(),
         address: server.peer.address.to_string(),
@@ -144,13 +146,13 @@ fn to_state(report: &Report) -> AutopilotState {
 
 /// Returns the time since the server's last response, truncated to microseconds. Returns the
 /// maximum Go duration if the server has never responded to this leader.
-fn last_contact(server: &Health) -> GoDuration {
+fn last_contact(server: &PeerHealth) -> GoDuration {
     let never = Duration::from_secs(9_223_372_036);
     let ago = server.contact.ago.unwrap_or(never);
     GoDuration(Duration::from_micros(u64::try_from(ago.as_micros()).unwrap_or(u64::MAX)))
 }
 
-fn stable_since_timestamp(report: &Report, server: &Health) -> String {
+fn stable_since_timestamp(report: &AutopilotReport, server: &PeerHealth) -> String {
     let stable_for = jiff::SignedDuration::try_from(server.stable_for).unwrap_or_default();
     let since = report.at.checked_sub(stable_for).unwrap_or(report.at);
     since.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()

@@ -68,7 +68,7 @@ pub(crate) async fn remove_peer(cx: Context, request: Request) -> Result<Respons
         let (name, value) = id.map_or(("address", address), |id| ("id", Some(id)));
         return Err(HttpError::UnknownPeer { name, value: value.unwrap_or_default().to_owned() });
     };
-    server.remove(&peer.node_id).await?;
+    server.remove_raft_peer(&peer.node_id).await?;
     tracing::warn!(
         node_id = peer.node_id,
         node = peer.node_name,

@@ -16,42 +16,47 @@ fn test_node_id(n: u8) -> String {
     format!("00000000-0000-0000-0000-0000000000{n:02}")
 }
 
-fn address(n: u8) -> std::net::SocketAddr {
+fn server_address(n: u8) -> std::net::SocketAddr {
     ([10, 0, 0, n], 8300).into()
 }
 
-fn peer(n: u8, voter: bool) -> Peer {
-    Peer { node_id: test_node_id(n), node_name: format!("s{n}"), address: address(n), voter }
+fn raft_peer(n: u8, voter: bool) -> Peer {
+    Peer { node_id: test_node_id(n), node_name: format!("s{n}"), address: server_address(n), voter }
 }
 
-fn member(n: u8, liveness: Liveness) -> Member {
-    Member {
+fn gossip_server(n: u8, liveness: GossipStatus) -> GossipServer {
+    GossipServer {
         node_id: test_node_id(n),
         node_name: format!("s{n}"),
-        address: address(n),
+        address: server_address(n),
         liveness,
         version: "1.21.4".to_owned(),
     }
 }
 
 /// Returns a view with voters 1 to `voters`, all alive and up to date. Server 1 is the leader.
-fn healthy_cluster_view(voters: u8) -> View {
-    let mut view = View { this: test_node_id(1), term: 2, last_index: 1000, ..View::default() };
+fn healthy_cluster_view(voters: u8) -> LeaderClusterView {
+    let mut view = LeaderClusterView {
+        leader_id: test_node_id(1),
+        term: 2,
+        last_index: 1000,
+        ..LeaderClusterView::default()
+    };
     for n in 1..=voters {
-        view.peers.push(peer(n, true));
-        view.members.push(member(n, Liveness::Alive));
+        view.peers.push(raft_peer(n, true));
+        view.members.push(gossip_server(n, GossipStatus::Alive));
         mark_caught_up(&mut view, n);
     }
     view
 }
 
-fn mark_caught_up(view: &mut View, n: u8) {
+fn mark_caught_up(view: &mut LeaderClusterView, n: u8) {
     let contact = FollowerContact { matched: Some(1000), ago: Some(Duration::from_millis(50)) };
     view.contacts.insert(test_node_id(n), contact);
 }
 
 /// Makes server `n` unresponsive and sets its gossip status to `liveness`.
-fn disconnect(view: &mut View, n: u8, liveness: Liveness) {
+fn disconnect_server(view: &mut LeaderClusterView, n: u8, liveness: GossipStatus) {
     view.contacts
         .insert(test_node_id(n), FollowerContact { matched: Some(900), ago: Some(ONE_HOUR) });
     for member in &mut view.members {
@@ -61,21 +66,24 @@ fn disconnect(view: &mut View, n: u8, liveness: Liveness) {
     }
 }
 
-fn next_action(view: &View) -> Option<Action> {
-    next_action_with_config(view, &AutopilotConfiguration::default())
+fn next_change(view: &LeaderClusterView) -> Option<MembershipChange> {
+    next_change_with_config(view, &AutopilotConfiguration::default())
 }
 
-/// Returns the action that autopilot chooses after the cluster has matched `view` for an hour.
-fn next_action_with_config(view: &View, configuration: &AutopilotConfiguration) -> Option<Action> {
+/// Returns autopilot's next membership change after the cluster has matched `view` for an hour.
+fn next_change_with_config(
+    view: &LeaderClusterView,
+    configuration: &AutopilotConfiguration,
+) -> Option<MembershipChange> {
     let mut history = ServerHealthHistory::default();
     history.evaluate_server_health(view, configuration, Duration::ZERO);
     let servers = history.evaluate_server_health(view, configuration, ONE_HOUR);
-    plan(view, &servers, configuration, ONE_HOUR)
+    plan_membership_change(view, &servers, configuration, ONE_HOUR)
 }
 
-fn removed_node_id(action: Option<Action>) -> Option<String> {
-    match action {
-        Some(Action::Remove { node_id, .. }) => Some(node_id),
+fn removed_node_id(change: Option<MembershipChange>) -> Option<String> {
+    match change {
+        Some(MembershipChange::Remove { node_id, .. }) => Some(node_id),
         None => None,
         other => panic!("{other:?}"),
     }
@@ -84,7 +92,7 @@ fn removed_node_id(action: Option<Action>) -> Option<String> {
 #[test]
 fn healthy_cluster_needs_no_change() {
     for voters in [1, 3, 5] {
-        assert_eq!(next_action(&healthy_cluster_view(voters)), None);
+        assert_eq!(next_change(&healthy_cluster_view(voters)), None);
     }
 }
 
@@ -92,42 +100,44 @@ fn healthy_cluster_needs_no_change() {
 fn removed_server_rejoins_after_delay_or_restart() {
     let is_added = |removed: &mut RecentRemovals, liveness, second| {
         let mut without = healthy_cluster_view(2);
-        without.members.push(member(3, liveness));
+        without.members.push(gossip_server(3, liveness));
         removed.hide_recently_removed_servers(&mut without, Duration::from_secs(second));
-        matches!(next_action(&without), Some(Action::AddLearner { .. }))
+        matches!(next_change(&without), Some(MembershipChange::AddLearner { .. }))
     };
     let after_removal = || {
         let mut removed = RecentRemovals::default();
         removed.hide_recently_removed_servers(&mut healthy_cluster_view(3), Duration::ZERO);
-        assert!(!is_added(&mut removed, Liveness::Alive, 1));
+        assert!(!is_added(&mut removed, GossipStatus::Alive, 1));
         removed
     };
     let mut removed = after_removal();
-    assert!(!is_added(&mut removed, Liveness::Alive, 10));
-    assert!(is_added(&mut removed, Liveness::Alive, 11));
-    for ended in [Liveness::Left, Liveness::Failed] {
+    assert!(!is_added(&mut removed, GossipStatus::Alive, 10));
+    assert!(is_added(&mut removed, GossipStatus::Alive, 11));
+    for ended in [GossipStatus::Left, GossipStatus::Failed] {
         let mut removed = after_removal();
         assert!(!is_added(&mut removed, ended, 2));
-        assert!(is_added(&mut removed, Liveness::Alive, 3), "{ended:?}");
+        assert!(is_added(&mut removed, GossipStatus::Alive, 3), "{ended:?}");
     }
 }
 
 #[test]
 fn new_server_is_promoted_once_stable() {
     let mut view = healthy_cluster_view(3);
-    view.members.push(member(4, Liveness::Alive));
-    let added = Action::AddLearner { peer: peer(4, false), reason: "it joined" };
-    assert_eq!(next_action(&view), Some(added));
-    view.peers.push(peer(4, false));
+    view.members.push(gossip_server(4, GossipStatus::Alive));
+    let added = MembershipChange::AddLearner { peer: raft_peer(4, false), reason: "it joined" };
+    assert_eq!(next_change(&view), Some(added));
+    view.peers.push(raft_peer(4, false));
     let (configuration, mut history) =
         (AutopilotConfiguration::default(), ServerHealthHistory::default());
-    let mut step = |view: &View, seconds| {
+    let mut step = |view: &LeaderClusterView, seconds| {
         let now = Duration::from_secs(seconds);
         let servers = history.evaluate_server_health(view, &configuration, now);
-        plan(view, &servers, &configuration, now)
+        plan_membership_change(view, &servers, &configuration, now)
     };
-    let promoted =
-        Some(Action::Promote { node_id: test_node_id(4), reason: "it is healthy and stable" });
+    let promoted = Some(MembershipChange::Promote {
+        node_id: test_node_id(4),
+        reason: "it is healthy and stable",
+    });
     assert_eq!(step(&view, 100), None, "the learner never responded");
     mark_caught_up(&mut view, 4);
     assert_eq!(step(&view, 101), None);
@@ -148,9 +158,9 @@ fn new_leader_skips_stabilization_time() {
         let now = Duration::from_secs(seconds);
         let servers =
             ServerHealthHistory::default().evaluate_server_health(&view, &configuration, now);
-        plan(&view, &servers, &configuration, now)
+        plan_membership_change(&view, &servers, &configuration, now)
     };
-    assert!(matches!(at(1), Some(Action::Promote { .. })));
+    assert!(matches!(at(1), Some(MembershipChange::Promote { .. })));
     assert_eq!(at(11), None);
 }
 
@@ -161,9 +171,9 @@ fn removes_dead_voters_only_if_they_are_a_minority() {
     {
         let mut view = healthy_cluster_view(voters);
         for n in 0..dead {
-            disconnect(&mut view, voters - n, Liveness::Failed);
+            disconnect_server(&mut view, voters - n, GossipStatus::Failed);
         }
-        let first = removed_node_id(next_action(&view));
+        let first = removed_node_id(next_change(&view));
         assert_eq!(first.is_some(), removes, "{dead} of {voters}");
     }
 }
@@ -171,22 +181,22 @@ fn removes_dead_voters_only_if_they_are_a_minority() {
 #[test]
 fn respects_cleanup_dead_servers_and_min_quorum() {
     let mut view = healthy_cluster_view(5);
-    disconnect(&mut view, 5, Liveness::Failed);
+    disconnect_server(&mut view, 5, GossipStatus::Failed);
     let with = |cleanup_dead_servers, min_quorum| AutopilotConfiguration {
         cleanup_dead_servers,
         min_quorum,
         ..AutopilotConfiguration::default()
     };
-    assert_eq!(next_action_with_config(&view, &with(false, 0)), None);
-    assert_eq!(next_action_with_config(&view, &with(true, 5)), None);
+    assert_eq!(next_change_with_config(&view, &with(false, 0)), None);
+    assert_eq!(next_change_with_config(&view, &with(true, 5)), None);
     assert_eq!(
-        removed_node_id(next_action_with_config(&view, &with(true, 4))),
+        removed_node_id(next_change_with_config(&view, &with(true, 4))),
         Some(test_node_id(5))
     );
     // A server that left is removed regardless of the configuration.
-    disconnect(&mut view, 5, Liveness::Left);
+    disconnect_server(&mut view, 5, GossipStatus::Left);
     assert_eq!(
-        removed_node_id(next_action_with_config(&view, &with(false, 5))),
+        removed_node_id(next_change_with_config(&view, &with(false, 5))),
         Some(test_node_id(5))
     );
 }
@@ -194,23 +204,23 @@ fn respects_cleanup_dead_servers_and_min_quorum() {
 #[test]
 fn keeps_responsive_server_despite_gossip_failure() {
     let mut view = healthy_cluster_view(3);
-    view.members[2].liveness = Liveness::Failed;
-    assert_eq!(next_action(&view), None);
+    view.members[2].liveness = GossipStatus::Failed;
+    assert_eq!(next_change(&view), None);
     view.members.remove(2);
-    assert_eq!(next_action(&view), None);
+    assert_eq!(next_change(&view), None);
 }
 
 #[test]
 fn removes_peer_missing_from_gossip_after_one_minute() {
     let mut view = healthy_cluster_view(3);
-    disconnect(&mut view, 3, Liveness::Alive);
+    disconnect_server(&mut view, 3, GossipStatus::Alive);
     view.members.remove(2);
     let (configuration, mut history) =
         (AutopilotConfiguration::default(), ServerHealthHistory::default());
     let mut step = |seconds| {
         let now = Duration::from_secs(seconds);
         let servers = history.evaluate_server_health(&view, &configuration, now);
-        removed_node_id(plan(&view, &servers, &configuration, now))
+        removed_node_id(plan_membership_change(&view, &servers, &configuration, now))
     };
     assert_eq!(step(100), None);
     assert_eq!(step(159), None);
@@ -218,14 +228,15 @@ fn removes_peer_missing_from_gossip_after_one_minute() {
 }
 
 #[test]
-fn wiped_server_replaces_its_old_id() {
+fn server_restarted_without_data_replaces_its_old_node_id() {
     let mut view = healthy_cluster_view(3);
-    disconnect(&mut view, 3, Liveness::Failed);
+    disconnect_server(&mut view, 3, GossipStatus::Failed);
     // Gossip now lists the name of server 3 with a new node ID, and no longer lists the old ID.
-    view.members[2] = Member { node_id: test_node_id(9), ..member(3, Liveness::Alive) };
-    assert_eq!(removed_node_id(next_action(&view)), Some(test_node_id(3)));
+    view.members[2] =
+        GossipServer { node_id: test_node_id(9), ..gossip_server(3, GossipStatus::Alive) };
+    assert_eq!(removed_node_id(next_change(&view)), Some(test_node_id(3)));
     view.peers.remove(2);
-    let Some(Action::AddLearner { peer, .. }) = next_action(&view) else {
+    let Some(MembershipChange::AddLearner { peer, .. }) = next_change(&view) else {
         panic!("server was not added")
     };
     assert_eq!(
@@ -235,32 +246,38 @@ fn wiped_server_replaces_its_old_id() {
 }
 
 #[test]
-fn replacement_waits_until_old_id_is_removable() {
+fn replacement_server_is_not_added_until_old_node_id_can_be_removed() {
     let mut view = healthy_cluster_view(3);
-    disconnect(&mut view, 2, Liveness::Failed);
-    disconnect(&mut view, 3, Liveness::Failed);
-    view.members[2] = Member { node_id: test_node_id(9), ..member(3, Liveness::Alive) };
-    assert_eq!(next_action(&view), None);
+    disconnect_server(&mut view, 2, GossipStatus::Failed);
+    disconnect_server(&mut view, 3, GossipStatus::Failed);
+    view.members[2] =
+        GossipServer { node_id: test_node_id(9), ..gossip_server(3, GossipStatus::Alive) };
+    assert_eq!(next_change(&view), None);
 }
 
 #[test]
-fn address_update_takes_priority() {
+fn address_update_precedes_other_membership_changes() {
     let mut view = healthy_cluster_view(3);
-    disconnect(&mut view, 2, Liveness::Failed);
-    view.members[2].address = address(33);
-    let Some(Action::AddLearner { peer, .. }) = next_action(&view) else { panic!("not corrected") };
-    assert_eq!((peer.node_id, peer.address, peer.voter), (test_node_id(3), address(33), true));
+    disconnect_server(&mut view, 2, GossipStatus::Failed);
+    view.members[2].address = server_address(33);
+    let Some(MembershipChange::AddLearner { peer, .. }) = next_change(&view) else {
+        panic!("not corrected")
+    };
+    assert_eq!(
+        (peer.node_id, peer.address, peer.voter),
+        (test_node_id(3), server_address(33), true)
+    );
 }
 
 #[test]
 fn peer_reusing_an_address_is_not_a_replacement() {
     let mut view = healthy_cluster_view(3);
-    disconnect(&mut view, 3, Liveness::Unknown);
-    (view.peers[1].address, view.members[1].address) = (address(3), address(3));
+    disconnect_server(&mut view, 3, GossipStatus::Unknown);
+    (view.peers[1].address, view.members[1].address) = (server_address(3), server_address(3));
     let no_cleanup =
         AutopilotConfiguration { cleanup_dead_servers: false, ..AutopilotConfiguration::default() };
     assert_eq!(
-        next_action_with_config(&view, &no_cleanup),
+        next_change_with_config(&view, &no_cleanup),
         None,
         "server 3 may return at a new address"
     );
@@ -269,16 +286,16 @@ fn peer_reusing_an_address_is_not_a_replacement() {
 #[test]
 fn the_leader_never_removes_itself() {
     let mut view = healthy_cluster_view(3);
-    view.members[0].liveness = Liveness::Left;
-    assert_eq!(next_action(&view), None);
+    view.members[0].liveness = GossipStatus::Left;
+    assert_eq!(next_change(&view), None);
 }
 
 #[test]
 fn removes_dead_learner_without_quorum_check() {
     let mut view = healthy_cluster_view(2);
-    view.peers.push(peer(3, false));
-    view.members.push(member(3, Liveness::Failed));
-    assert_eq!(removed_node_id(next_action(&view)), Some(test_node_id(3)));
+    view.peers.push(raft_peer(3, false));
+    view.members.push(gossip_server(3, GossipStatus::Failed));
+    assert_eq!(removed_node_id(next_change(&view)), Some(test_node_id(3)));
 }
 
 #[test]
@@ -288,7 +305,7 @@ fn failure_tolerance_counts_healthy_voters_beyond_quorum() {
         last_contact_threshold: GoDuration(Duration::from_millis(200)),
         ..AutopilotConfiguration::default()
     };
-    let tolerance = |view: &View| {
+    let tolerance = |view: &LeaderClusterView| {
         failure_tolerance(&ServerHealthHistory::default().evaluate_server_health(
             view,
             &configuration,
@@ -296,17 +313,17 @@ fn failure_tolerance_counts_healthy_voters_beyond_quorum() {
         ))
     };
     assert_eq!(tolerance(&view), 2);
-    disconnect(&mut view, 5, Liveness::Failed);
+    disconnect_server(&mut view, 5, GossipStatus::Failed);
     assert_eq!(tolerance(&view), 1);
-    disconnect(&mut view, 4, Liveness::Failed);
-    disconnect(&mut view, 3, Liveness::Failed);
+    disconnect_server(&mut view, 4, GossipStatus::Failed);
+    disconnect_server(&mut view, 3, GossipStatus::Failed);
     assert_eq!(tolerance(&view), 0);
 }
 
 /// The state of one server in a generated cluster.
 #[derive(Debug, Clone, Copy)]
 struct GeneratedServer {
-    member: Option<Liveness>,
+    member: Option<GossipStatus>,
     peer: Option<bool>,
     responds: bool,
     renamed: bool,
@@ -314,9 +331,9 @@ struct GeneratedServer {
 
 fn server_strategy() -> impl Strategy<Value = GeneratedServer> {
     let liveness = prop_oneof![
-        4 => Just(Liveness::Alive),
-        2 => Just(Liveness::Failed),
-        1 => Just(Liveness::Left),
+        4 => Just(GossipStatus::Alive),
+        2 => Just(GossipStatus::Failed),
+        1 => Just(GossipStatus::Left),
     ];
     (proptest::option::weighted(0.9, liveness), proptest::option::weighted(0.7, any::<bool>()))
         .prop_flat_map(|(member, peer)| {
@@ -326,46 +343,46 @@ fn server_strategy() -> impl Strategy<Value = GeneratedServer> {
         })
 }
 
-fn view_with_generated_servers(servers: &[GeneratedServer]) -> View {
+fn view_with_generated_servers(servers: &[GeneratedServer]) -> LeaderClusterView {
     let mut view = healthy_cluster_view(1);
     for (n, server) in servers.iter().enumerate() {
         let n = n as u8 + 2;
         if let Some(voter) = server.peer {
-            view.peers.push(peer(n, voter));
+            view.peers.push(raft_peer(n, voter));
             if server.responds {
                 mark_caught_up(&mut view, n);
             }
         }
         if let Some(liveness) = server.member {
             let node_id = if server.renamed { test_node_id(n + 50) } else { test_node_id(n) };
-            view.members.push(Member { node_id, ..member(n, liveness) });
+            view.members.push(GossipServer { node_id, ..gossip_server(n, liveness) });
         }
     }
     view
 }
 
-fn has_quorum(view: &View) -> bool {
+fn has_quorum(view: &LeaderClusterView) -> bool {
     let voters: Vec<_> = view.peers.iter().filter(|peer| peer.voter).collect();
     let responding = voters.iter().filter(|peer| view.contact(&peer.node_id).is_recent()).count();
     responding > voters.len() / 2
 }
 
-fn apply_action_to_view(view: &mut View, action: &Action) {
-    match action {
-        Action::AddLearner { peer, .. } => {
+fn apply_change_to_view(view: &mut LeaderClusterView, change: &MembershipChange) {
+    match change {
+        MembershipChange::AddLearner { peer, .. } => {
             view.peers.retain(|known| known.node_id != peer.node_id);
             view.peers.push(peer.clone());
             let n = view.members.iter().find(|member| member.node_id == peer.node_id);
-            assert_eq!(n.unwrap().liveness, Liveness::Alive);
+            assert_eq!(n.unwrap().liveness, GossipStatus::Alive);
             let contact = FollowerContact { matched: Some(1000), ago: Some(Duration::ZERO) };
             view.contacts.insert(peer.node_id.clone(), contact);
         }
-        Action::Promote { node_id, .. } => {
+        MembershipChange::Promote { node_id, .. } => {
             let peer = view.peers.iter_mut().find(|peer| peer.node_id == *node_id).unwrap();
             assert!(!peer.voter);
             peer.voter = true;
         }
-        Action::Remove { node_id, .. } => {
+        MembershipChange::Remove { node_id, .. } => {
             let before = view.peers.len();
             view.peers.retain(|peer| peer.node_id != *node_id);
             assert_eq!(view.peers.len() + 1, before);
@@ -375,7 +392,9 @@ fn apply_action_to_view(view: &mut View, action: &Action) {
 
 proptest! {
     #[test]
-    fn plan_preserves_quorum_and_terminates(servers in proptest::collection::vec(server_strategy(), 0..8)) {
+    fn membership_changes_preserve_quorum_and_terminate(
+        servers in proptest::collection::vec(server_strategy(), 0..8),
+    ) {
         let mut view = view_with_generated_servers(&servers);
         let configuration = AutopilotConfiguration::default();
         let mut history = ServerHealthHistory::default();
@@ -383,31 +402,31 @@ proptest! {
         let (mut steps, mut now) = (0, ONE_HOUR);
         loop {
             let evaluated = history.evaluate_server_health(&view, &configuration, now);
-            let Some(action) = plan(&view, &evaluated, &configuration, now) else {
+            let Some(change) = plan_membership_change(&view, &evaluated, &configuration, now) else {
                 // Advance the time, because a new non-voter is promoted only after the
                 // stabilization time.
                 now += ONE_HOUR;
                 let evaluated = history.evaluate_server_health(&view, &configuration, now);
-                if plan(&view, &evaluated, &configuration, now).is_none() {
+                if plan_membership_change(&view, &evaluated, &configuration, now).is_none() {
                     break;
                 }
                 continue;
             };
             let had_quorum = has_quorum(&view);
-            if let Action::Remove { node_id, .. } = &action {
-                prop_assert_ne!(node_id, &view.this);
-                prop_assert_ne!(view.liveness(node_id), Liveness::Alive);
+            if let MembershipChange::Remove { node_id, .. } = &change {
+                prop_assert_ne!(node_id, &view.leader_id);
+                prop_assert_ne!(view.liveness(node_id), GossipStatus::Alive);
                 let voter = view.peers.iter().any(|peer| peer.node_id == *node_id && peer.voter);
                 prop_assert!(had_quorum || !voter);
             }
-            apply_action_to_view(&mut view, &action);
-            prop_assert!(has_quorum(&view) || !had_quorum, "{action:?}");
+            apply_change_to_view(&mut view, &change);
+            prop_assert!(has_quorum(&view) || !had_quorum, "{change:?}");
             steps += 1;
             prop_assert!(steps < 100, "planning does not terminate");
         }
         let ids: BTreeSet<_> = view.peers.iter().map(|peer| &peer.node_id).collect();
         prop_assert_eq!(ids.len(), view.peers.len());
-        prop_assert!(ids.contains(&view.this));
+        prop_assert!(ids.contains(&view.leader_id));
         // If the cluster has a quorum, autopilot eventually adds every live server with a unique
         // name to Raft.
         if has_quorum(&view) {

@@ -18,7 +18,7 @@ async fn start_member_with_certificate(
     name: &str,
     names: &[&str],
     tasks: &Tasks,
-) -> Member {
+) -> GossipServer {
     ca.issue(name, names, SystemTime::now() + DAY);
     let config = ca.config(name, true, |_| {});
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -29,11 +29,11 @@ async fn start_member_with_certificate(
         "test.rpc",
         serve(listener, tls, Routes::default(), bounds, tasks.clone()),
     );
-    Member {
+    GossipServer {
         node_id: name.to_owned(),
         node_name: name.to_owned(),
         address,
-        liveness: Liveness::Alive,
+        liveness: GossipStatus::Alive,
         version: String::new(),
     }
 }
@@ -63,7 +63,7 @@ async fn only_members_with_server_certificates_are_verified() {
             assert_eq!(verified, std::slice::from_ref(&server));
         }
         // Claiming a peer's node ID from a different address does not skip verification.
-        let stolen = Member { node_id: "server".to_owned(), ..unnamed.clone() };
+        let stolen = GossipServer { node_id: "server".to_owned(), ..unnamed.clone() };
         let (node_id, node_name) = (server.node_id.clone(), server.node_name.clone());
         let peers = [Peer { node_id, node_name, address: server.address, voter: true }];
         let verified = verifier

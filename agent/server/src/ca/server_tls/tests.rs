@@ -9,7 +9,7 @@ use rustls::{
 };
 
 use super::*;
-use crate::testing::single_server;
+use crate::testing::start_single_server;
 
 fn test_config_with_changes(edit: impl FnOnce(&mut RuntimeConfig)) -> RuntimeConfig {
     let mut config = lictor_config::build(Source::default(), true, Vec::new()).unwrap();
@@ -74,13 +74,13 @@ async fn mesh_certificate_has_server_names_and_renews_on_rotation() {
         config.listen.grpc_tls = vec!["127.0.0.1:0".parse().unwrap()];
         config.tls.auto_names = vec!["lictor-server.mesh.svc".to_owned(), "192.0.2.7".to_owned()];
     });
-    let authority = Arc::new(Authority::new(single_server().await, "dc1"));
+    let authority = Arc::new(MeshCa::new(start_single_server().await, "dc1"));
     authority.initialize_ca(&config.connect.ca).await.unwrap();
     let tls = Arc::new(ListenerTls::load(&config).unwrap());
     let stop = CancellationToken::new();
     let renewal_task = tokio::spawn({
         let (tls, authority, stop) = (tls.clone(), authority.clone(), stop.clone());
-        async move { tls.run(&authority, &config, stop).await }
+        async move { tls.serve_mesh_certificate(&authority, &config, stop).await }
     });
 
     let serving = wait_for_server_config(&tls.grpc).await;
@@ -130,13 +130,13 @@ async fn min_version_applies_to_mesh_certificate() {
         })
     };
     let config = with(MinVersion::Tls12);
-    let authority = Arc::new(Authority::new(single_server().await, "dc1"));
+    let authority = Arc::new(MeshCa::new(start_single_server().await, "dc1"));
     authority.initialize_ca(&config.connect.ca).await.unwrap();
     let tls = Arc::new(ListenerTls::load(&config).unwrap());
     let stop = CancellationToken::new();
     let renewal_task = tokio::spawn({
         let (tls, authority, stop) = (tls.clone(), authority.clone(), stop.clone());
-        async move { tls.run(&authority, &config, stop).await }
+        async move { tls.serve_mesh_certificate(&authority, &config, stop).await }
     });
     let (https, grpc) =
         (wait_for_server_config(&tls.https).await, wait_for_server_config(&tls.grpc).await);

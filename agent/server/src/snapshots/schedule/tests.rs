@@ -3,9 +3,9 @@ use std::io::Write;
 use lictor_core::state::State;
 
 use super::*;
-use crate::{archive, testing::single_server};
+use crate::{archive, testing::start_single_server};
 
-fn settings(path: &Path) -> Snapshots {
+fn snapshot_settings(path: &Path) -> Snapshots {
     Snapshots { interval: Duration::from_secs(3600), retain: 2, path: path.join("snapshots") }
 }
 
@@ -20,7 +20,7 @@ fn archive_writer(archive: &[u8]) -> impl FnOnce(&mut ArchiveDraft) -> Result<()
 #[test]
 fn keeps_newest_archives_and_unrelated_files() {
     let directory = tempfile::tempdir().unwrap();
-    let settings = settings(directory.path());
+    let settings = snapshot_settings(directory.path());
     let archive = archive::pack(&State::default(), 1, vec![], 0, Vec::new()).unwrap();
     save_and_prune(&settings, archive_writer(&archive), 99, test_timestamp(0)).unwrap();
     for name in ["lictor-mine.snap", "notes.txt"] {
@@ -50,7 +50,7 @@ fn keeps_newest_archives_and_unrelated_files() {
 #[test]
 fn future_dated_archives_are_pruned_first() {
     let directory = tempfile::tempdir().unwrap();
-    let settings = settings(directory.path());
+    let settings = snapshot_settings(directory.path());
     let archive = archive::pack(&State::default(), 1, vec![], 0, Vec::new()).unwrap();
     let save = |second| {
         save_and_prune(&settings, archive_writer(&archive), 1, test_timestamp(second)).unwrap()
@@ -64,7 +64,7 @@ fn future_dated_archives_are_pruned_first() {
 #[test]
 fn invalid_archive_does_not_replace_valid_one() {
     let directory = tempfile::tempdir().unwrap();
-    let settings = Snapshots { retain: 1, ..settings(directory.path()) };
+    let settings = Snapshots { retain: 1, ..snapshot_settings(directory.path()) };
     let archive = archive::pack(&State::default(), 1, vec![], 0, Vec::new()).unwrap();
     let good = save_and_prune(&settings, archive_writer(&archive), 1, test_timestamp(0)).unwrap();
     save_and_prune(&settings, archive_writer(b"rubbish"), 2, test_timestamp(1)).unwrap_err();
@@ -72,9 +72,9 @@ fn invalid_archive_does_not_replace_valid_one() {
 }
 
 #[test]
-fn a_new_leader_waits_for_the_rest_of_the_interval() {
+fn new_leader_waits_for_rest_of_snapshot_interval() {
     let directory = tempfile::tempdir().unwrap();
-    let settings = settings(directory.path());
+    let settings = snapshot_settings(directory.path());
     let now = SystemTime::now();
     assert_eq!(delay_until_first_save(&settings, now), Duration::ZERO);
     let archive = archive::pack(&State::default(), 1, vec![], 0, Vec::new()).unwrap();
@@ -88,9 +88,10 @@ fn a_new_leader_waits_for_the_rest_of_the_interval() {
 #[tokio::test]
 async fn saves_first_snapshot_immediately_and_stops_on_cancel() {
     let directory = tempfile::tempdir().unwrap();
-    let (server, settings) = (single_server().await, settings(directory.path()));
+    let (server, settings) = (start_single_server().await, snapshot_settings(directory.path()));
     let until = CancellationToken::new();
-    let task = tokio::spawn(run(server.clone(), settings.clone(), until.clone()));
+    let task =
+        tokio::spawn(save_snapshots_on_schedule(server.clone(), settings.clone(), until.clone()));
     let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
     while list_scheduled_archives(&settings.path).map_or(0, |files| files.len()) == 0 {
         assert!(tokio::time::Instant::now() < deadline, "nothing is saved");
@@ -107,8 +108,9 @@ async fn saves_first_snapshot_immediately_and_stops_on_cancel() {
 async fn reports_cause_when_directory_cannot_be_created() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("snapshots"), "a file").unwrap();
-    let server = single_server().await;
-    let error = save(&server, &settings(directory.path())).await.unwrap_err();
+    let server = start_single_server().await;
+    let error =
+        save_scheduled_snapshot(&server, &snapshot_settings(directory.path())).await.unwrap_err();
     assert!(
         chain(&error).contains("exists") || chain(&error).contains("directory"),
         "{}",

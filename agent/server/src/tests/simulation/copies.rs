@@ -20,9 +20,9 @@ fn leader_detects_lost_data_after_brief_partition() {
     let leader =
         (0..3).find(|host_index| host_is_leader(&sim, *host_index)).expect("a leader exists");
     let (older, third) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (data, kept) = (sim.hosts[older].data.path().to_owned(), data_dir());
+    let (data, kept) = (sim.hosts[older].data.path().to_owned(), create_data_dir());
     copy_directory(&data, kept.path());
-    sim.submit_until_applied(leader, &set("acknowledged", ""));
+    sim.submit_until_applied(leader, &kv_set_command("acknowledged", ""));
     sim.run_until("all servers have the write", |sim| {
         sim.servers().all(|it| it.store().snapshot().kv.get("acknowledged").is_some())
     });
@@ -35,7 +35,7 @@ fn leader_detects_lost_data_after_brief_partition() {
     // Append a log entry that the third server does not receive, so that it cannot win an election
     // when it reconnects.
     drop(sim.queue_job(leader, |server| async move {
-        server.consensus().propose(set("only the leader has it", "")).await
+        server.consensus().propose(kv_set_command("only the leader has it", "")).await
     }));
     sim.run_until("the leader loses its quorum", |sim| !host_is_leader(sim, leader));
     sim.end_fault(Fault::CutOff, third);

@@ -25,7 +25,7 @@ pub(super) struct ScheduledFaultEvent {
 }
 
 /// Generates random fault events between `from` and `until`.
-pub(super) fn plan(
+pub(super) fn random_fault_schedule(
     random: &mut SmallRng,
     from: Duration,
     until: Duration,
@@ -47,11 +47,11 @@ pub(super) fn plan(
 }
 
 impl Simulation {
-    pub(super) fn apply_event(&mut self, event: ScheduledFaultEvent) {
+    pub(super) fn apply_fault_event(&mut self, event: ScheduledFaultEvent) {
         match event.begins {
             Some(fault) => {
                 let host_is_leader =
-                    |host: &Arc<Host>| host.server().is_some_and(|it| it.is_leader());
+                    |host: &Arc<SimulatedHost>| host.server().is_some_and(|it| it.is_leader());
                 let leader = || self.hosts.iter().position(host_is_leader).unwrap_or_default();
                 let victim = event.victim.unwrap_or_else(leader);
                 self.begin_fault(fault, victim);

@@ -25,7 +25,11 @@ struct ReadStats {
 
 async fn write_continuously(server: Arc<Server>) {
     loop {
-        let pause = if server.propose(set("k", "v")).await.is_ok() { TICK } else { 4 * TICK };
+        let pause = if server.propose(kv_set_command("k", "v")).await.is_ok() {
+            SIMULATION_TICK
+        } else {
+            4 * SIMULATION_TICK
+        };
         tokio::time::sleep(pause).await;
     }
 }
@@ -39,7 +43,7 @@ async fn read_continuously(server: Arc<Server>, stats: Arc<ReadStats>) {
             stats.older.fetch_add(usize::from(state.index < newest), Ordering::SeqCst);
             stats.newest.fetch_max(state.index, Ordering::SeqCst);
         }
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(SIMULATION_TICK).await;
     }
 }
 
@@ -91,7 +95,7 @@ fn suspended_leader_confirms_quorum_before_reading() {
     let seen = sim.queue_job(leader, move |server| async move {
         let has_lease = || server.consensus().is_fresh();
         while !has_lease() {
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(SIMULATION_TICK).await;
         }
         suspended.store(60, Ordering::SeqCst);
         let keeps_lease = has_lease();
@@ -100,7 +104,7 @@ fn suspended_leader_confirms_quorum_before_reading() {
         let waited = begun.elapsed() > Duration::ZERO;
         // The next heartbeats renew the lease.
         while !has_lease() {
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(SIMULATION_TICK).await;
         }
         (keeps_lease, result, waited)
     });

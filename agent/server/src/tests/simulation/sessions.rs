@@ -13,12 +13,12 @@ const EXPIRY_TOLERANCE: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A client that retries a request on randomly chosen servers.
-struct Client<T> {
+struct RetryingClient<T> {
     next: Duration,
     requested: Option<(Duration, JobHandle<Result<T, ServerError>>)>,
 }
 
-impl<T: Send + 'static> Client<T> {
+impl<T: Send + 'static> RetryingClient<T> {
     fn new(next: Duration) -> Self {
         Self { next, requested: None }
     }
@@ -58,7 +58,7 @@ struct UnrenewedSession {
     created: Duration,
     gone: Option<Duration>,
     taken: Option<Duration>,
-    heir: Client<bool>,
+    heir: RetryingClient<bool>,
 }
 
 /// Returns the command that creates the session `id` on node `n`.
@@ -80,7 +80,7 @@ fn acquire_key_lock_command(key: &str, session: &str) -> Command {
 
 impl UnrenewedSession {
     fn new(id: String, requested: Duration, created: Duration) -> Self {
-        Self { id, requested, created, gone: None, taken: None, heir: Client::new(created) }
+        Self { id, requested, created, gone: None, taken: None, heir: RetryingClient::new(created) }
     }
 
     /// Asserts that the session and its lock-delay end neither early nor late on any server. Once
@@ -103,7 +103,10 @@ impl UnrenewedSession {
         }
         if self.taken == Some(now) {
             let gone = self.gone.unwrap_or(now);
-            assert!(now + TICK >= gone + LOCK_DELAY, "seed {seed}: {id}'s lock was taken early");
+            assert!(
+                now + SIMULATION_TICK >= gone + LOCK_DELAY,
+                "seed {seed}: {id}'s lock was taken early"
+            );
         }
         let Some(led_since) = led_since else { return };
         if self.gone.is_none() {
@@ -155,8 +158,9 @@ fn simulate_session_expiry(seed: u64) -> (u64, usize) {
     sim.submit(0, Command::Register(Box::new(node))).unwrap();
     sim.submit(0, create_session_command("kept", TTL)).unwrap();
     sim.submit(0, create_session_command("heir", Duration::ZERO)).unwrap();
-    let (mut renewer, mut leadership) = (Client::new(sim.now()), ElectionTracker::default());
-    let (mut idle, mut creator) = (Vec::<UnrenewedSession>::new(), Client::new(sim.now()));
+    let (mut renewer, mut leadership) =
+        (RetryingClient::new(sim.now()), ElectionTracker::default());
+    let (mut idle, mut creator) = (Vec::<UnrenewedSession>::new(), RetryingClient::new(sim.now()));
     while sim.now() < end {
         sim.step();
         let now = sim.now();

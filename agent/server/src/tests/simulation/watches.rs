@@ -49,13 +49,14 @@ fn simulate_blocking_queries(seed: u64) -> usize {
         let soon = sim.now() + Duration::from_millis(500);
         if sim.events.len() > 1 || sim.events.front().is_some_and(|end| end.at > soon) {
             value += 1;
-            let (host_index, write) = (sim.random_host_index(), set("watched", &value.to_string()));
+            let (host_index, write) =
+                (sim.random_host_index(), kv_set_command("watched", &value.to_string()));
             drop(sim.queue_job(host_index, |server| async move { server.submit(write).await }));
         }
         sim.run_for(Duration::from_millis(250));
         for host_index in 0..3 {
             drop(sim.queue_job(host_index, |server| async move {
-                server.submit(set("other", "")).await
+                server.submit(kv_set_command("other", "")).await
             }));
         }
     }
@@ -67,7 +68,7 @@ fn simulate_blocking_queries(seed: u64) -> usize {
     for _ in 0..5 {
         value += 1;
         let host_index = sim.random_host_index();
-        sim.submit_until_applied(host_index, &set("watched", &value.to_string()));
+        sim.submit_until_applied(host_index, &kv_set_command("watched", &value.to_string()));
         sim.run_for(Duration::from_millis(500));
         assert_eq!(last_seen(&seen), [value; 3], "seed {seed}");
     }
@@ -92,28 +93,31 @@ fn blocking_queries_see_last_write_with_monotonic_index() {
 
 #[test]
 fn only_partitioned_server_reports_lost_leader() {
-    const LIMIT: Duration = Duration::from_secs(5);
+    const LEADER_LOSS_TIMEOUT: Duration = Duration::from_secs(5);
     let mut sim = Simulation::start(21, Duration::ZERO, |_, _| Box::pin(async {}));
     let lost: Vec<_> = (0..3)
         .map(|host_index| {
             sim.queue_job(host_index, |server| async move {
-                server.lost_leader().await;
-                now()
+                server.wait_for_leader_loss().await;
+                simulated_time()
             })
         })
         .collect();
     // Wait longer than the time after which a server reports that it has lost its leader. The wait
     // is also long enough to elect a new leader.
-    sim.run_for(LIMIT * 2);
+    sim.run_for(LEADER_LOSS_TIMEOUT * 2);
     let leader = sim.hosts.iter().position(|host| host.server().unwrap().is_leader()).unwrap();
     let cut_off = sim.now();
     sim.begin_fault(Fault::CutOff, leader);
-    sim.run_for(LIMIT * 2);
+    sim.run_for(LEADER_LOSS_TIMEOUT * 2);
     for (host_index, lost) in lost.iter().enumerate() {
         match lost.take() {
             Some(at) if host_index == leader => {
                 let after = at - cut_off;
-                assert!((LIMIT..LIMIT * 3 / 2).contains(&after), "after {after:?}");
+                assert!(
+                    (LEADER_LOSS_TIMEOUT..LEADER_LOSS_TIMEOUT * 3 / 2).contains(&after),
+                    "after {after:?}"
+                );
             }
             other => assert!(host_index != leader && other.is_none(), "{host_index}: {other:?}"),
         }

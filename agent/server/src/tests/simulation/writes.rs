@@ -21,14 +21,14 @@ type WriteOutcomesByKey = Arc<Mutex<BTreeMap<String, WriteOutcome>>>;
 
 /// Starts a write every 200 ms until `stopped` is set, without waiting for earlier writes to
 /// finish.
-async fn write(
+async fn write_keys_periodically(
     server: Arc<Server>,
     host_index: usize,
     writes: WriteOutcomesByKey,
     stopped: Arc<AtomicBool>,
 ) {
     while !stopped.load(Ordering::Relaxed) {
-        let key = format!("{host_index}/{:?}", now());
+        let key = format!("{host_index}/{:?}", simulated_time());
         tokio::spawn(write_key_with_retry(server.clone(), key, writes.clone()));
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
@@ -64,13 +64,13 @@ fn simulate_writes(seed: u64) -> [usize; 3] {
     let (of_hosts, until) = ((writes.clone(), stopped.clone()), Duration::from_secs(25));
     let mut sim = Simulation::start(seed, until, move |host_index, server| {
         let (writes, stopped) = of_hosts.clone();
-        Box::pin(write(server, host_index, writes, stopped))
+        Box::pin(write_keys_periodically(server, host_index, writes, stopped))
     });
     sim.run_for(until);
     stopped.store(true, Ordering::Relaxed);
     sim.run_for(RECOVERY_TIME);
     // Write a marker key. A server that has applied the marker has also applied all earlier writes.
-    sim.submit_until_applied(0, &set("last", ""));
+    sim.submit_until_applied(0, &kv_set_command("last", ""));
     sim.run_until("all servers have the last write", |sim| {
         sim.servers().filter(|it| it.store().snapshot().kv.get("last").is_some()).count() == 3
     });
