@@ -82,6 +82,7 @@ data:
       "domain": "consul",
       "fullname": "lictor",
       "inject": {
+        "adminNamespaces": [],
         "allowByDefault": false,
         "allowedNamespaces": [],
         "closedNamespaces": [],
@@ -687,7 +688,7 @@ spec:
                 properties:
                   dialedDirectly:
                     description: Whether clients may connect to an instance's own
-                      IP address.
+                      IP address. Pods do not need this.
                     type: boolean
                   outboundListenerPort:
                     description: Port to which outbound connections are redirected.
@@ -1366,7 +1367,7 @@ spec:
                 properties:
                   dialedDirectly:
                     description: Whether clients may connect to an instance's own
-                      IP address.
+                      IP address. Pods do not need this.
                     type: boolean
                   outboundListenerPort:
                     description: Port to which outbound connections are redirected.
@@ -2991,6 +2992,8 @@ rules:
     resources: [roles, rolebindings]
     resourceNames: ["lictor:lictor-operator-dns", "lictor:lictor-cleanup-dns"]
     verbs: [patch, delete]
+  # Transparent proxy routes and catalog sync need the endpoints of Services.
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   # Report problems as Events.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
 ---
@@ -3119,8 +3122,11 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: lictor-0.1.0
 rules:
-  # Server-side apply recreates the ConfigMap if it was deleted.
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, patch]}
+  # The leader watches the ConfigMap. Server-side apply recreates it if it was deleted.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, list, patch, watch]}
+  # A terminating server detects a scale-down. A single server has this rule too, because a rollback to one server
+  # replaces this Role before the other servers terminate.
+  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [lictor-server], verbs: [get]}
 ---
 # Source: lictor/templates/cleanup-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -3319,7 +3325,7 @@ spec:
         app.kubernetes.io/instance: lictor
         app.kubernetes.io/component: operator
       annotations:
-        lictor.dev/config-checksum: 577c84eb9372cb9e6b843b83720ee28dc7e581fa50f956a762203bcaeca91897
+        lictor.dev/config-checksum: 73f161013fb87059adec3108721c92ea379abd30b1e7c9ddfda2305163ec80eb
     spec:
       serviceAccountName: lictor-operator
       automountServiceAccountToken: true
@@ -3435,6 +3441,7 @@ spec:
         seccompProfile:
           type: RuntimeDefault
         fsGroupChangePolicy: OnRootMismatch
+      # Covers the preStop hook, and up to 20 seconds in which surplus servers leave Raft after a scale-down.
       terminationGracePeriodSeconds: 30
       nodeSelector:
         kubernetes.io/os: linux

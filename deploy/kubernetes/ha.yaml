@@ -105,6 +105,7 @@ data:
       "domain": "consul",
       "fullname": "lictor",
       "inject": {
+        "adminNamespaces": [],
         "allowByDefault": false,
         "allowedNamespaces": [],
         "closedNamespaces": [],
@@ -281,6 +282,7 @@ data:
         "provider=k8s namespace=lictor label_selector=\"app.kubernetes.io/component=server,app.kubernetes.io/instance=lictor,app.kubernetes.io/name=lictor\""
       ],
       "server": true,
+      "server_rejoin_age_max": "87600h",
       "tls": {
         "auto": true,
         "auto_names": [
@@ -716,7 +718,7 @@ spec:
                 properties:
                   dialedDirectly:
                     description: Whether clients may connect to an instance's own
-                      IP address.
+                      IP address. Pods do not need this.
                     type: boolean
                   outboundListenerPort:
                     description: Port to which outbound connections are redirected.
@@ -1395,7 +1397,7 @@ spec:
                 properties:
                   dialedDirectly:
                     description: Whether clients may connect to an instance's own
-                      IP address.
+                      IP address. Pods do not need this.
                     type: boolean
                   outboundListenerPort:
                     description: Port to which outbound connections are redirected.
@@ -3020,6 +3022,8 @@ rules:
     resources: [roles, rolebindings]
     resourceNames: ["lictor:lictor-operator-dns", "lictor:lictor-cleanup-dns"]
     verbs: [patch, delete]
+  # Transparent proxy routes and catalog sync need the endpoints of Services.
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   # Report problems as Events.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
 ---
@@ -3148,8 +3152,11 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: lictor-0.1.0
 rules:
-  # Server-side apply recreates the ConfigMap if it was deleted.
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, patch]}
+  # The leader watches the ConfigMap. Server-side apply recreates it if it was deleted.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, list, patch, watch]}
+  # A terminating server detects a scale-down. A single server has this rule too, because a rollback to one server
+  # replaces this Role before the other servers terminate.
+  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [lictor-server], verbs: [get]}
   # Look up the addresses of the other servers.
   - {apiGroups: [""], resources: [pods], verbs: [list]}
 ---
@@ -3350,7 +3357,7 @@ spec:
         app.kubernetes.io/instance: lictor
         app.kubernetes.io/component: operator
       annotations:
-        lictor.dev/config-checksum: 577c84eb9372cb9e6b843b83720ee28dc7e581fa50f956a762203bcaeca91897
+        lictor.dev/config-checksum: 73f161013fb87059adec3108721c92ea379abd30b1e7c9ddfda2305163ec80eb
     spec:
       serviceAccountName: lictor-operator
       automountServiceAccountToken: true
@@ -3454,7 +3461,7 @@ spec:
         app.kubernetes.io/instance: lictor
         app.kubernetes.io/component: server
       annotations:
-        lictor.dev/config-checksum: bd43dfaa034d20a4f252e437ef1f8449f26154dfaa0f9422cec7e45d91116b76
+        lictor.dev/config-checksum: a3d9a284cf6a027b9b8d4ced9d0d7e90732a1eadee1c73a36229a466b56f2f8a
     spec:
       serviceAccountName: lictor-server
       automountServiceAccountToken: true
@@ -3466,6 +3473,7 @@ spec:
         seccompProfile:
           type: RuntimeDefault
         fsGroupChangePolicy: OnRootMismatch
+      # Covers the preStop hook, and up to 20 seconds in which surplus servers leave Raft after a scale-down.
       terminationGracePeriodSeconds: 30
       nodeSelector:
         kubernetes.io/os: linux

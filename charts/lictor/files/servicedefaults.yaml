@@ -179,7 +179,7 @@ spec:
                 description: Transparent proxy settings.
                 properties:
                   dialedDirectly:
-                    description: Whether clients may connect to an instance's own IP address.
+                    description: Whether clients may connect to an instance's own IP address. Pods do not need this.
                     type: boolean
                   outboundListenerPort:
                     description: Port to which outbound connections are redirected.

@@ -323,6 +323,7 @@ data:
       "domain": "mesh.example",
       "fullname": "mesh",
       "inject": {
+        "adminNamespaces": [],
         "allowByDefault": true,
         "allowedNamespaces": [
           "shop",
@@ -515,6 +516,7 @@ data:
         "provider=k8s namespace=mesh-system label_selector=\"app.kubernetes.io/component=server,app.kubernetes.io/instance=lictor,app.kubernetes.io/name=lictor\""
       ],
       "server": true,
+      "server_rejoin_age_max": "87600h",
       "telemetry": {
         "disable_hostname": true,
         "prometheus_retention_time": "1m"
@@ -628,7 +630,7 @@ rules:
     resources: [roles, rolebindings]
     resourceNames: ["mesh-system:mesh-operator-dns", "mesh-system:mesh-cleanup-dns"]
     verbs: [patch, delete]
-  # Catalog sync reads the endpoints of Services.
+  # Transparent proxy routes and catalog sync need the endpoints of Services.
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   # Report problems as Events.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
@@ -815,8 +817,11 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: lictor-0.1.0
 rules:
-  # Server-side apply recreates the ConfigMap if it was deleted.
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, patch]}
+  # The leader watches the ConfigMap. Server-side apply recreates it if it was deleted.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, list, patch, watch]}
+  # A terminating server detects a scale-down. A single server has this rule too, because a rollback to one server
+  # replaces this Role before the other servers terminate.
+  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [mesh-server], verbs: [get]}
   # Look up the addresses of the other servers.
   - {apiGroups: [""], resources: [pods], verbs: [list]}
 ---
@@ -1095,7 +1100,7 @@ spec:
         team: "platform"
         tier: "1"
       annotations:
-        lictor.dev/config-checksum: d1c5bca7d394b41ecec0504663c1158134b51b0c5663252256fc2f8a6a95a767
+        lictor.dev/config-checksum: 2a87532c773c2514e7197b775eb194629365d6f14b3297e1e3372d51589f1c85
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
         prometheus.io/path: /metrics
@@ -1215,7 +1220,7 @@ spec:
         team: "platform"
         tier: "1"
       annotations:
-        lictor.dev/config-checksum: c84bfec1fc873873c371e27a3a30a2543035af933fd054c7ea277a3e3c71b069
+        lictor.dev/config-checksum: cf7ab5b402ebc8e416a0841ea8933eae06377f69f4300cd3f868d863c5ecc133
         example.com/a: b
     spec:
       serviceAccountName: mesh-server
@@ -1233,6 +1238,7 @@ spec:
         supplementalGroups:
         - 5
         fsGroupChangePolicy: OnRootMismatch
+      # Covers the preStop hook, and up to 20 seconds in which surplus servers leave Raft after a scale-down.
       terminationGracePeriodSeconds: 30
       nodeSelector:
         kubernetes.io/os: linux

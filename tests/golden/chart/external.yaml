@@ -105,6 +105,7 @@ data:
       "domain": "consul",
       "fullname": "lictor",
       "inject": {
+        "adminNamespaces": [],
         "allowByDefault": false,
         "allowedNamespaces": [],
         "closedNamespaces": [],
@@ -290,6 +291,8 @@ rules:
     resources: [roles, rolebindings]
     resourceNames: ["mesh-system:lictor-operator-dns", "mesh-system:lictor-cleanup-dns"]
     verbs: [patch, delete]
+  # Transparent proxy routes and catalog sync need the endpoints of Services.
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   # Report problems as Events.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
 ---
@@ -420,8 +423,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: lictor-0.1.0
 rules:
-  # Server-side apply recreates the ConfigMap if it was deleted.
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, patch]}
+  # The leader watches the ConfigMap. Server-side apply recreates it if it was deleted.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, list, patch, watch]}
 ---
 # Source: lictor/templates/cleanup-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -523,7 +526,7 @@ spec:
         app.kubernetes.io/instance: lictor
         app.kubernetes.io/component: operator
       annotations:
-        lictor.dev/config-checksum: 0f89e21a5c74783aae8eb9fe4a9b2e8c0448efaa085da57b9fc5cde3647c5ad2
+        lictor.dev/config-checksum: d941066aff24472c67c70e3c4816ca471c14801ce01c2a5240dbc396ff6dadd8
         example.com/a: b
     spec:
       serviceAccountName: lictor-operator
