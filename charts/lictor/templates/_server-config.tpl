@@ -4,9 +4,6 @@
 {{- $server := .Values.server }}
 {{- $replicas := int $server.replicas }}
 {{- $expect := int $server.bootstrapExpect | default $replicas }}
-{{- if lt $expect $replicas }}
-{{- fail "server.bootstrapExpect is less than server.replicas: the servers could form two separate clusters; set it to 0" }}
-{{- end }}
 {{- $any := or (and $global.dualStack.enabled "::") "0.0.0.0" }}
 {{- $host := include "lictor.serverHost" . }}
 {{- /* Quotas limit the stored data, but pod registrations may exceed them. extraConfig can raise them. */}}
@@ -88,7 +85,6 @@
 {{- $_ := set $config "ui_config" (include "lictor.uiConfig" .Values.ui | fromJson) }}
 {{- end }}
 {{- $extra := include "lictor.yaml" (list . "server.extraConfig" $server.extraConfig "map") | fromYaml }}
-{{- include "lictor.checkExtraConfig" $extra }}
 {{- $config = mergeOverwrite $config $extra }}
 {{- include "lictor.withoutNulls" $config }}
 {{- toPrettyJson $config -}}
@@ -124,8 +120,6 @@ and a token. */}}
 {{- if and .metrics.enabled .metrics.baseURL }}
 {{- $_ := set $config "metrics_provider" "prometheus" }}
 {{- $_ := set $config "metrics_proxy" (dict "base_url" .metrics.baseURL) }}
-{{- else if eq (toString .metrics.enabled) "true" }}
-{{- fail "ui.metrics.enabled needs ui.metrics.baseURL, the address of your Prometheus" }}
 {{- end }}
 {{- with .dashboardURLTemplates.service }}
 {{- $_ := set $config "dashboard_url_templates" (dict "service" .) }}
@@ -137,30 +131,4 @@ and a token. */}}
 {{- define "lictor.serverMetrics" -}}
 {{- $metrics := .Values.global.metrics }}
 {{- if or (and $metrics.enabled $metrics.enableAgentMetrics) (and .Values.monitoring.monitors .Values.monitoring.serverToken.secretName) }}true{{ end }}
-{{- end }}
-
-{{/* Fails if `server.extraConfig` has a key that the chart's other objects rely on. The comparison ignores case and
-underscores in keys, as the agent does. */}}
-{{- define "lictor.checkExtraConfig" -}}
-{{- $fixed := dict
-  "acl.defaultpolicy" "" "acl.enabled" "" "addresses" "" "bindaddr" "global.dualStack.enabled" "bootstrap" "server.replicas"
-  "bootstrapexpect" "server.bootstrapExpect" "clientaddr" "" "datacenter" "global.datacenter" "datadir" ""
-  "disablekeyringfile" "" "domain" "global.domain" "encrypt" "global.gossipEncryption" "kubernetes" "" "nodename" ""
-  "ports" "" "retryjoin" "" "server" "" "tls.auto" "" "tls.autonames" "global.tls.serverAdditionalDNSSANs"
-  "tls.internalrpc" "global.tls.caCert" }}
-{{- range $key, $value := . }}
-{{- $keys := list $key }}
-{{- if kindIs "map" $value }}
-{{- range $inner, $_ := $value }}
-{{- $keys = append $keys (printf "%s.%s" $key $inner) }}
-{{- end }}
-{{- end }}
-{{- range $keys }}
-{{- $plain := . | lower | replace "_" "" }}
-{{- if hasKey $fixed $plain }}
-{{- $use := get $fixed $plain }}
-{{- fail (printf "server.extraConfig cannot set %s: %s" . (empty $use | ternary "the chart manages this setting" (printf "use %s" $use))) }}
-{{- end }}
-{{- end }}
-{{- end }}
 {{- end }}

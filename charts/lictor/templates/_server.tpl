@@ -15,14 +15,12 @@ podAntiAffinity:
 default for manageSystemACLs, so that value is true only if the user has set it. */}}
 {{- define "lictor.bootstrapTokenSecret" -}}
 {{- $acls := .Values.global.acls }}
-{{- if not (include "lictor.on" (list . .Values.server.enabled)) }}
-{{- if $acls.storeBootstrapToken }}
-{{- fail "global.acls.storeBootstrapToken needs servers in this cluster: remove the value, and run `lictor acl bootstrap` on an external server" }}
-{{- end }}
-{{- else if $acls.bootstrapToken.secretName }}
+{{- if include "lictor.on" (list . .Values.server.enabled) }}
+{{- if $acls.bootstrapToken.secretName }}
 {{- $acls.bootstrapToken.secretName }}
 {{- else if or $acls.storeBootstrapToken (eq (toString $acls.manageSystemACLs) "true") }}
 {{- include "lictor.fullname" . }}-bootstrap-acl-token
+{{- end }}
 {{- end }}
 {{- end }}
 
@@ -33,9 +31,6 @@ the operator creates, and the pods wait for that Secret. */}}
 {{- $ca := .Values.global.tls.caCert }}
 {{- $key := .Values.global.tls.caKey }}
 {{- $certificate := .Values.server.serverCert.secretName }}
-{{- if ne (empty $ca.secretName) (and (empty $key.secretName) (empty $certificate)) }}
-{{- fail "set global.tls.caCert together with global.tls.caKey or server.serverCert, or set none of them" }}
-{{- end }}
 {{- $own := list }}
 {{- if $ca.secretName }}
 {{- $authority := $ca.secretKey | default "tls.crt" }}

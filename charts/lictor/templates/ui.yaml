@@ -27,9 +27,6 @@ spec:
 {{- end }}
 {{- with .Values.ui.ingress }}
 {{- if .enabled }}
-{{- if not .hosts }}
-{{- fail "ui.ingress.enabled needs ui.ingress.hosts: [{host: NAME}]" }}
-{{- end }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
