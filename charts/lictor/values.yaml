@@ -114,8 +114,7 @@ server:
   # @schema switch
   enabled: "-"
   # Number of servers: 1, 3 or 5. Three servers tolerate one failure, and five tolerate two. You can raise the number at
-  # any time, and the new servers join one by one. To lower it, follow docs/kubernetes/upgrade.md, or the remaining
-  # servers lose their quorum.
+  # any time, and the new servers join one by one. To lower it, follow docs/kubernetes/upgrade.md.
   replicas: 1
   # Number of servers that must be running before the first leader election. 0 means all replicas.
   bootstrapExpect: 0
