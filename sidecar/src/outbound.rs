@@ -193,8 +193,11 @@ impl Outbound {
         let mut replay = ReplayBuffer::new(application, pod_port);
         let found = upstream::connect(&self.cluster, only, &mut replay, record).await;
         let established = found.map_err(|outcome| match replay.unsupported_target {
-            Some(to) => NotEstablished::NoTargetPorts(to, replay.early_data().to_vec()),
-            None => NotEstablished::Failed(outcome),
+            // After any other failure, the early data may have reached an application.
+            Some(to) if outcome.class == Class::Unsupported => {
+                NotEstablished::NoTargetPorts(to, replay.early_data().to_vec())
+            }
+            _ => NotEstablished::Failed(outcome),
         })?;
         *record.bytes.sent.get_mut() += replay.early_data().len() as u64;
         Ok(established)

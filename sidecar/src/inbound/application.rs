@@ -57,8 +57,8 @@ enum Address {
     Configured(String),
     /// The pod's own address, which is then also the source address.
     Pod(IpAddr),
-    /// 127.0.0.1, reached from this source address.
-    Loopback { source: IpAddr },
+    /// 127.0.0.1 in a pod. Without a `source`, the source address is also 127.0.0.1.
+    Loopback { source: Option<IpAddr> },
 }
 
 /// The port and the addresses to try for one connection.
@@ -86,8 +86,8 @@ impl Application {
             record.service.clone_from(&proxy.service);
         }
         let plan = plan(&proxy, self.fixed, port)?;
-        if let Some(port) = port {
-            self.refuse_upstream_port(port)?;
+        if proxy.pod.is_some() {
+            self.refuse_upstream_port(plan.port)?;
         }
         self.dial(&plan, &proxy, record).await
     }
@@ -172,7 +172,7 @@ impl Application {
             }
             Address::Loopback { .. } if ports::is_own(port) => Err(refused()),
             Address::Loopback { source } => {
-                Ok(connect_locally((Ipv4Addr::LOCALHOST, port).into(), Some(*source)).await?)
+                Ok(connect_locally((Ipv4Addr::LOCALHOST, port).into(), *source).await?)
             }
         }
     }
@@ -215,7 +215,7 @@ fn plan(
     let port = requested.unwrap_or(default_port);
     let pod = proxy.pod.as_ref().and_then(|pod| Some((pod, pod.address.parse::<IpAddr>().ok()?)));
     let loopback = |pod: IpAddr| Address::Loopback {
-        source: if pod.is_ipv4() { pod } else { IPV6_POD_SOURCE.into() },
+        source: Some(if pod.is_ipv4() { pod } else { IPV6_POD_SOURCE.into() }),
     };
     if port != default_port {
         let Some((pod, address)) = pod else {
@@ -232,7 +232,7 @@ fn plan(
     }
     let (first, second) = match pod.filter(|_| host == LOOPBACK) {
         Some((pod, address)) if pod.transparent => (Address::Pod(address), Some(loopback(address))),
-        Some((_, address)) => (Address::Configured(host), Some(Address::Pod(address))),
+        Some((_, address)) => (Address::Loopback { source: None }, Some(Address::Pod(address))),
         None => (Address::Configured(host), None),
     };
     Ok(DialPlan { port, first, second })
@@ -262,7 +262,7 @@ mod tests {
     fn tried(proxy: &v1::Proxy, port: Option<u16>) -> String {
         let Ok(plan) = plan(proxy, None, port) else { return "refused".to_owned() };
         let describe = |address: Address| match address {
-            Address::Loopback { source } => {
+            Address::Loopback { source: Some(source) } => {
                 format!("{} from {source}", address.describe(plan.port))
             }
             _ => address.describe(plan.port),

@@ -98,10 +98,11 @@ impl Routes {
             let Some(target) = target.filter(|_| !self.upstreams.contains_key(id)) else {
                 continue;
             };
-            let mut vacant = Target { endpoints: Vec::new(), ..Target::clone(&target) };
-            if let Some(service) = &mut vacant.service_port {
-                service.plaintext_endpoints.clear();
+            // A Service with endpoints outside the mesh still works through Kubernetes.
+            if target.service_port.as_ref().is_some_and(|it| !it.plaintext_endpoints.is_empty()) {
+                continue;
             }
+            let vacant = Target { endpoints: Vec::new(), ..Target::clone(&target) };
             upstream.cluster.update(Some(&Arc::new(vacant)));
             if !upstream.cluster.grace_period_left(Instant::now()).is_zero() {
                 self.table.add_vacant(&target, upstream);

@@ -153,9 +153,9 @@ impl<'a> FailoverState<'a> {
                     continue;
                 }
                 Ok(Err(OpenError::NoTargetPorts)) => {
-                    let reason = "the destination's sidecar is too old to reach this port; restart \
-                                  its pod";
-                    return Err(Outcome::because(Class::Unsupported, reason));
+                    let reason = "the sidecar is too old to reach this port; restart its pod";
+                    self.set_last_failure(&attempt.instance, Class::Unsupported, reason);
+                    continue;
                 }
                 Ok(Err(OpenError::Stale)) => {
                     // Stop using pooled connections. Each dead one costs a timeout, so trying

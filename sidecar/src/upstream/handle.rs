@@ -29,7 +29,8 @@ impl ClusterHandle {
     /// Replaces the endpoints. Open connections are not affected.
     pub(crate) fn update(&self, target: Option<&Arc<Target>>) {
         self.current.send_if_modified(|cluster| {
-            if cluster.as_ref().map(|cluster| &cluster.target) == target {
+            // Compare pointers, so that an equal copy replaces the old one and frees its memory.
+            if cluster.as_ref().map(|it| Arc::as_ptr(&it.target)) == target.map(Arc::as_ptr) {
                 return false;
             }
             let new = |target: &Arc<Target>| {

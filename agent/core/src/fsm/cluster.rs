@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::Response;
-use crate::state::{State, watch::Change};
+use crate::{
+    feature_level::SERVICE_ROUTES_LEVEL,
+    state::{State, watch::Change},
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterCommand {
@@ -24,6 +27,10 @@ pub(super) fn apply(
     if cluster.id.is_empty() {
         cluster.id = command.id.as_str().into();
         cluster.identified_at = index;
+    }
+    // Proxy configurations depend on this level, but no topic identifies it.
+    if cluster.feature_level < SERVICE_ROUTES_LEVEL && command.feature_level >= SERVICE_ROUTES_LEVEL {
+        change.touched.mark_everything_changed();
     }
     cluster.feature_level = cluster.feature_level.max(command.feature_level);
     state.refresh_virtual_addresses(change);

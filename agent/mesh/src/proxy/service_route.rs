@@ -1,13 +1,17 @@
 //! Selects the endpoints of a Kubernetes Service for one caller, with the rules of kube-proxy.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use lictor_api::{
     SpiffeId,
     contract::META_K8S_CLUSTER,
+    names::fold,
     types::{
         catalog::NodeService,
-        kubernetes::{EndpointState, NamedPort, PodSettings, ServiceRoute, SliceEndpoint},
+        kubernetes::{EndpointProxy, EndpointState, NamedPort, PodSettings, ServiceRoute, SliceEndpoint},
     },
 };
 
@@ -21,11 +25,13 @@ pub(super) struct CallerLocation {
     zone: String,
 }
 
-/// The parts of a SPIFFE ID that all endpoints share.
+/// The identities that a caller may connect to.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Issuer<'a> {
+pub(super) struct Identities<'a> {
     pub(super) trust_domain: &'a str,
     pub(super) datacenter: &'a str,
+    /// Lowercase service names.
+    pub(super) allowed: &'a BTreeSet<&'a str>,
 }
 
 /// The route for one port of a Service.
@@ -51,7 +57,7 @@ impl CallerLocation {
 pub(super) fn compile(
     service: &ServiceRoute,
     caller: &CallerLocation,
-    issuer: Issuer<'_>,
+    identities: Identities<'_>,
 ) -> Vec<PortRoute> {
     let mut routes = Vec::new();
     for (is_cluster_ip, is_ipv6) in [(true, false), (true, true), (false, false), (false, true)] {
@@ -77,13 +83,16 @@ pub(super) fn compile(
                 },
                 endpoints: Vec::new(),
             };
-            for backend in select(backends(service, port, is_ipv6), caller, is_node_local) {
-                match mesh_endpoint(backend, issuer) {
+            let mut backends = backends(service, port, is_ipv6);
+            // A pod that denies the caller would reset its share of the connections.
+            backends.retain(|backend| {
+                proxy_of(backend).is_none_or(|it| identities.allowed.contains(&*fold(&it.service)))
+            });
+            for backend in select(backends, caller, is_node_local) {
+                let address = (backend.0.address, backend.1).into();
+                match mesh_endpoint(backend, identities) {
                     Some(endpoint) => route.endpoints.push(endpoint),
-                    None => route
-                        .matches
-                        .plaintext_endpoints
-                        .push((backend.0.address, backend.1).into()),
+                    None => route.matches.plaintext_endpoints.push(address),
                 }
             }
             routes.push(route);
@@ -145,11 +154,15 @@ fn apply_hints(
 }
 
 /// Returns the proxy that serves a backend's target port, or `None` if the pod has no sidecar.
-fn mesh_endpoint((endpoint, target_port): Backend<'_>, issuer: Issuer<'_>) -> Option<Endpoint> {
-    let owner = endpoint.proxies.iter().find(|proxy| proxy.default_port == target_port);
-    let proxy = owner.or(endpoint.proxies.first())?;
+fn proxy_of<'a>((endpoint, target_port): &Backend<'a>) -> Option<&'a EndpointProxy> {
+    let owner = endpoint.proxies.iter().find(|proxy| proxy.default_port == *target_port);
+    owner.or(endpoint.proxies.first())
+}
+
+fn mesh_endpoint(backend: Backend<'_>, identities: Identities<'_>) -> Option<Endpoint> {
+    let ((endpoint, target_port), proxy) = (backend, proxy_of(&backend)?);
     let spiffe_id = |service: &str| {
-        SpiffeId::service(issuer.trust_domain, issuer.datacenter, service).to_string()
+        SpiffeId::service(identities.trust_domain, identities.datacenter, service).to_string()
     };
     let former = Some(proxy.former_service.as_str()).filter(|name| !name.is_empty());
     let pod = PodEndpoint {

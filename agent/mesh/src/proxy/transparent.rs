@@ -22,6 +22,7 @@ use lictor_api::{
 };
 use lictor_core::{
     acl::{Access, Caller},
+    feature_level::SERVICE_ROUTES_LEVEL,
     state::{
         CertificateAuthority, ConfigEntries, Folded, Instance, ServiceRoutes, State, Topic,
         WatchSet,
@@ -35,7 +36,7 @@ use super::{
     CompileOptions,
     config::{Cluster, Endpoint, RouteMatch, TransparentRoute},
     endpoints::{endpoint, is_healthy, is_visible, pod_endpoint},
-    service_route::{self, CallerLocation, Issuer},
+    service_route::{self, CallerLocation, Identities},
     settings::cluster_limits,
 };
 use crate::intention::{self, ANY};
@@ -97,8 +98,11 @@ impl TransparentListener {
             Some(services)
         };
         let mesh = state.config_entries.find::<MeshConfig>(MESH);
+        // An older server does not tell its sidecars to accept target ports.
+        let supports_target_ports =
+            options.supports_target_ports && state.cluster.feature_level >= SERVICE_ROUTES_LEVEL;
         // Service routes are not filtered by ACLs, so only a pod's own credential receives them.
-        let gets_service_routes = options.supports_target_ports && options.viewer.is_none();
+        let gets_service_routes = supports_target_ports && options.viewer.is_none();
         Some(Self {
             port: match merged.transparent_proxy.outbound_listener_port {
                 0 => REDIRECTED_PORT,
@@ -113,7 +117,7 @@ impl TransparentListener {
             viewer: options.viewer.cloned(),
             entries: state.config_entries.clone(),
             mesh: state.catalog.mesh(services.as_ref()),
-            supports_target_ports: options.supports_target_ports,
+            supports_target_ports,
             location: CallerLocation::of(registered).filter(|_| gets_service_routes),
             service_routes: state.service_routes.clone(),
         })
@@ -208,13 +212,13 @@ impl TransparentListener {
         let Some((location, stored)) = location.zip(self.service_routes.get(key)) else {
             return Vec::new();
         };
-        let mut allowed = stored.mesh_services.iter().filter(|name| self.may_connect_to(name));
-        let Some(first) = allowed.next() else { return Vec::new() };
+        let allowed = stored.mesh_services.iter().filter(|name| self.may_connect_to(name));
+        let allowed: BTreeSet<&str> = allowed.map(Folded::as_str).collect();
+        let Some(first) = allowed.first() else { return Vec::new() };
         // Logs, metrics and limits use the name of a mesh service. Prefer the Service's own name.
-        let own =
-            allowed.find(|name| name.as_str().eq_ignore_ascii_case(&stored.route.mesh_service));
-        let name = own.unwrap_or(first).as_str();
-        let issuer = Issuer { trust_domain: &self.trust_domain, datacenter: &self.datacenter };
+        let name = allowed.get(&*names::fold(&stored.route.mesh_service)).unwrap_or(first);
+        let (trust_domain, datacenter) = (&*self.trust_domain, &*self.datacenter);
+        let identities = Identities { trust_domain, datacenter, allowed: &allowed };
         let route = |mut port: service_route::PortRoute| {
             if self.mesh_destinations_only {
                 port.matches.plaintext_endpoints.clear();
@@ -226,7 +230,7 @@ impl TransparentListener {
                 cluster,
             }
         };
-        service_route::compile(&stored.route, location, issuer).into_iter().map(route).collect()
+        service_route::compile(&stored.route, location, identities).into_iter().map(route).collect()
     }
 
     fn cluster(&self, service: &str, endpoints: Vec<Endpoint>) -> Cluster {
@@ -282,6 +286,7 @@ impl TransparentListener {
             && self.default_allow == other.default_allow
             && self.mesh_destinations_only == other.mesh_destinations_only
             && self.location == other.location
+            && self.supports_target_ports == other.supports_target_ports
     }
 }
 

@@ -151,3 +151,13 @@ async fn waits_for_service_that_lost_its_last_instance() {
         assert_route(redirected, address, "api", Destination::Any);
     }
 }
+
+#[tokio::test]
+async fn service_that_leaves_the_mesh_is_passed_through_at_once() {
+    let redirected = &redirected();
+    let mut mixed = service_port("db", "240.0.0.1:80", true);
+    mixed.service_port.as_mut().unwrap().plaintext_endpoints = vec![socket("10.0.0.2:8080")];
+    set_upstreams(redirected, vec![mixed]);
+    set_upstreams(redirected, vec![]);
+    assert_outside(redirected, "240.0.0.1:80");
+}

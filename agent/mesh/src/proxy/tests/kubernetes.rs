@@ -8,6 +8,7 @@ use lictor_api::{
         RouteChanges, RouteUpdate, ServiceRoute, SliceEndpoint,
     },
 };
+use lictor_core::{feature_level::SERVICE_ROUTES_LEVEL, fsm::ClusterCommand};
 use proptest::prelude::*;
 
 use super::{
@@ -201,7 +202,7 @@ fn routes_need_an_intention_the_same_cluster_and_a_current_sidecar() {
     let mut state = state_with_services(&[]);
     let closed = CompileOptions { default_allow: false, ..TEST_OPTIONS };
     apply(&mut state, store_command("west", api(vec![endpoint(9, "db")])));
-    apply(&mut state, store_command("east", api(vec![endpoint(1, "db"), endpoint(2, "")])));
+    apply(&mut state, store_command("east", api(vec![endpoint(1, "db"), endpoint(2, ""), endpoint(3, "denied")])));
     apply(&mut state, intention_command("web", "api", Allow));
     assert_eq!(upstreams(&state, closed), [], "intentions name the pods, not the Service");
     apply(&mut state, intention_command("web", "db", Allow));
@@ -227,6 +228,21 @@ fn pod_addresses_are_routed_whatever_their_health() {
     assert_eq!(found[0].endpoints[0].pod.as_ref().unwrap().default_port, 8080);
     let older = CompileOptions { supports_target_ports: false, ..TEST_OPTIONS };
     assert_eq!(upstreams(&state, older), found[1..]);
+}
+
+#[test]
+fn pod_addresses_are_not_routed_until_every_server_supports_them() {
+    let mut state = state_with_ca();
+    let raise = |feature_level| Command::Cluster(ClusterCommand { id: String::new(), feature_level });
+    apply(&mut state, raise(SERVICE_ROUTES_LEVEL - 1));
+    register(&mut state, "n1", pod_proxy("db", "10.1.0.1"), CheckStatus::Passing);
+    let before = compile(&state, &caller());
+    assert!(!diff(None, &before, 1).upstreams.iter().any(|it| it.pod_addresses));
+    let (index, mut touched) = (state.index + 1, ChangedTopics::default());
+    fsm::apply(&mut state, index, raise(SERVICE_ROUTES_LEVEL), &mut touched);
+    assert!(touched.is_everything_changed());
+    let added = diff(Some(&before), &compile(&state, &caller()), 2).upstreams;
+    assert_eq!(added.iter().map(|it| &it.id).collect::<Vec<_>>(), ["db:pods"]);
 }
 
 #[test]
