@@ -271,7 +271,9 @@ pub fn related_service_names<'a>(
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let names = [annotated_name(pod), registered, Some(pod::service_account(pod))];
     let spellings = |name: &'a str| [Some(name), naming.without_suffix(name, namespace)];
-    names.into_iter().flatten().flat_map(spellings).flatten().collect()
+    let listed = annotations::list(pod.annotations(), ANNOTATION_SERVICES);
+    let listed = listed.into_iter().take(pod::MAX_SERVICES);
+    names.into_iter().flatten().chain(listed).flat_map(spellings).flatten().collect()
 }
 
 /// Returns the pod's service names: one, unless the pod was created with several. The list is

@@ -9,14 +9,23 @@ use std::{
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
 use lictor_api::{
+    contract::POD_METRICS_PORT,
+    go::parse_bool,
     names::fold,
     pod_rules::{PodRules, RULES_ANNOTATION},
 };
 
-use crate::{annotations, contract::REDIRECT, pod};
+use crate::{
+    annotations,
+    contract::REDIRECT,
+    injection::prometheus::{PORT_ANNOTATION, SCRAPE_ANNOTATION},
+    pod,
+};
 
 /// The annotation that lists the ports that bypass a transparent pod's sidecar.
 pub const EXCLUDE_INBOUND_PORTS: &str = "transparent-proxy-exclude-inbound-ports";
+/// The annotation that changes the port of the sidecar's metrics.
+const SIDECAR_METRICS_PORT: &str = "prometheus-scrape-port";
 /// The flag of the redirect container that lists all ports that bypass the sidecar.
 const OPEN_PORTS_FLAG: &str = "--open-inbound-port=";
 
@@ -36,9 +45,12 @@ pub struct PodExposure {
 pub struct SelectingService {
     pub name: String,
     pub uid: Option<String>,
-    /// The target ports of a LoadBalancer or NodePort Service that require mTLS in strict mode.
-    /// Empty for other types of Service.
+    /// The target ports that require mTLS in strict mode. Empty unless the Service accepts traffic
+    /// from outside the cluster.
     pub blocked_ports: Vec<u16>,
+    /// The ports that the Service's `prometheus.io/` annotations ask to scrape, if all of them
+    /// require mTLS in strict mode.
+    pub blocked_metrics_ports: Vec<u16>,
 }
 
 impl PodExposure {
@@ -48,15 +60,24 @@ impl PodExposure {
         let annotated = parse_ports(annotations::get(pod.annotations(), EXCLUDE_INBOUND_PORTS));
         let mut open = open_ports(pod);
         // The rules also open the sidecar's own ports, and application ports that kubelet probes.
-        let probed = pod::ports(pod).map(|(_, port)| port).filter(|port| open.contains(port));
+        let mut own = parse_ports(annotations::get(pod.annotations(), SIDECAR_METRICS_PORT));
+        own.extend(pod::public_ports(pod).chain([POD_METRICS_PORT]));
+        let targeted = selecting.iter().flat_map(|service| pod::target_ports(pod, service));
+        let targeted = targeted.filter(|port| !own.contains(port));
+        let declared = pod::ports(pod).map(|(_, port)| port);
+        let probed = declared.chain(targeted).filter(|port| open.contains(port));
         let excluded: BTreeSet<u16> = probed.chain(annotated).collect();
         open.extend(excluded.iter().copied().chain(pod::public_ports(pod)));
         let summarize = |service: &&Service| {
-            let kind = service.spec.as_ref().and_then(|spec| spec.type_.as_deref());
-            let can_block = is_transparent && matches!(kind, Some("LoadBalancer" | "NodePort"));
+            let can_block = is_transparent && is_external(service);
             let targets = pod::target_ports(pod, service);
             let blocked_ports = targets.filter(|port| can_block && !open.contains(port)).collect();
-            SelectingService { name: service.name_any(), uid: service.uid(), blocked_ports }
+            let mut blocked_metrics_ports = scraped_ports(pod, service);
+            if !is_transparent || blocked_metrics_ports.iter().any(|port| open.contains(port)) {
+                blocked_metrics_ports.clear();
+            }
+            let (name, uid) = (service.name_any(), service.uid());
+            SelectingService { name, uid, blocked_ports, blocked_metrics_ports }
         };
         Self {
             identities: identities.iter().map(|name| fold(name).into_owned()).collect(),
@@ -64,6 +85,27 @@ impl PodExposure {
             excluded_ports: excluded.into_iter().collect(),
             services: selecting.iter().map(summarize).collect(),
         }
+    }
+}
+
+/// Returns whether a Service accepts traffic from outside the cluster.
+fn is_external(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|spec| {
+        matches!(spec.type_.as_deref(), Some("LoadBalancer" | "NodePort"))
+            || spec.external_ips.as_ref().is_some_and(|addresses| !addresses.is_empty())
+    })
+}
+
+/// Returns the pod ports that Prometheus scrapes because of a Service's annotations. Without a port
+/// number, Prometheus scrapes every target port.
+fn scraped_ports(pod: &Pod, service: &Service) -> Vec<u16> {
+    let pairs = service.annotations();
+    if pairs.get(SCRAPE_ANNOTATION).and_then(|value| parse_bool(value)) != Some(true) {
+        return Vec::new();
+    }
+    match pairs.get(PORT_ANNOTATION).and_then(|port| port.parse::<u16>().ok()) {
+        Some(port) => vec![port],
+        None => pod::target_ports(pod, service).collect(),
     }
 }
 

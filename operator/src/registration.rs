@@ -5,7 +5,7 @@
 //! instance and one proxy, each with a readiness check. An identity-only pod has only the proxy
 //! ([`identity`]). Finished pods and pods without an IP address are not registered.
 //!
-//! INVARIANT: an invalid edit never takes a running pod out of service. The pod keeps its
+//! INVARIANT: an invalid edit of a running pod never takes it out of service. The pod keeps its
 //! registration for as long as it may use the name.
 
 mod identity;
@@ -26,7 +26,7 @@ use lictor_api::{
     types::{
         catalog::{ConnectProxyConfig, Locality, Node, NodeService, ServiceKind, ServicePort},
         health::CheckStatus,
-        kubernetes::{POD_SETTINGS_KEY, PodSettings},
+        kubernetes::{EndpointProxy, POD_SETTINGS_KEY, PodSettings},
     },
 };
 
@@ -67,6 +67,8 @@ pub struct PodContext<'a> {
     /// Includes every Service that selects the pod or that has one of the
     /// [`claims::related_service_names`].
     pub services: &'a [&'a Service],
+    /// The pod's proxies that are in the catalog.
+    pub registered_proxies: &'a [&'a EndpointProxy],
     /// Whether the namespace is terminating. Its objects are then deleted in any order.
     pub is_terminating: bool,
     /// Region and zone of the pod's node.
@@ -119,7 +121,8 @@ pub fn desired_state(
         }
         return desired;
     }
-    let identity = Identity::of(pod, held_name, context.services, context.naming);
+    let identity =
+        Identity::of(pod, held_name, context.registered_proxies, context.services, context.naming);
     let names = &identity.names;
     let mut notice = |reason, note| {
         desired.notices.push(Notice { about: pod.object_ref(&()), reason, note });
@@ -137,17 +140,36 @@ pub fn desired_state(
         if !name.ambiguous.is_empty() {
             notice("AmbiguousService", ambiguous_service_message(name));
         }
-        match (identity.role(name, owners), ports(pod, names, at, &identity.selecting)) {
-            (Err(refusal), _) => notice("ServiceNameTaken", refusal.to_string()),
-            (Ok(_), None) => notice("NoPort", missing_port_message(name)),
-            (Ok(role), Some(ports)) => {
-                owners.entry(fold(&name.service).into_owned()).or_insert_with(|| namespace.clone());
-                let settings = pod_settings(pod, context.services, context.zone, at, names.len());
-                let service = PodService { name, role, ports, public_port, settings };
-                instances.extend(place.instances(pod, service, context));
-                desired.services.push(name.service.clone());
+        let role = match identity.role(name, owners) {
+            Ok(role) => role,
+            Err(refusal) => {
+                notice("ServiceNameTaken", refusal.to_string());
+                continue;
             }
-        }
+        };
+        let has_annotated_ports =
+            names.len() > 1 || annotations::get(pod.annotations(), SERVICE_PORT).is_some();
+        let (role, ports) = match ports(pod, names, at, &identity.selecting) {
+            Some(ports) if has_annotated_ports || role == Role::Instance => (role, ports),
+            Some(_) => (Role::IdentityOnly, registered_default_port(context)),
+            None if has_annotated_ports => {
+                notice("NoPort", missing_port_message(name));
+                continue;
+            }
+            // Kubernetes sends no traffic to a pod that lacks the Service's named target port.
+            // Jobs and workers often share the application's labels, and need no warning.
+            None => {
+                if !pod::belongs_to_job(pod) && pod::ports(pod).next().is_some() {
+                    notice("NoPort", missing_port_message(name));
+                }
+                (Role::IdentityOnly, registered_default_port(context))
+            }
+        };
+        owners.entry(fold(&name.service).into_owned()).or_insert_with(|| namespace.clone());
+        let settings = pod_settings(pod, context.services, context.zone, at, names.len());
+        let service = PodService { name, role, ports, public_port, settings };
+        instances.extend(place.instances(pod, service, context));
+        desired.services.push(name.service.clone());
     }
     let bytes = json_size(&instances);
     if bytes > MAX_POD_RECORD_BYTES {
@@ -224,6 +246,18 @@ fn ports(
     let is_called = spec.is_some_and(|spec| spec.ports.iter().flatten().next().is_some())
         || annotations::get(pod.annotations(), SERVICE_PORT).is_some();
     (!ports.is_empty() || !is_called).then_some(ports)
+}
+
+/// Returns the ports of an identity-only pod that has no port annotation.
+///
+/// The sidecar also tries the default port on 127.0.0.1, so a container port as the default could
+/// expose a private listener. A former instance keeps its default port, because callers with stale
+/// routes and older sidecars still use it.
+fn registered_default_port(context: PodContext<'_>) -> Vec<ServicePort> {
+    let proxy = context.registered_proxies.iter().find(|proxy| proxy.port == POD_PROXY_PORT);
+    let port = proxy.map(|proxy| proxy.default_port).filter(|port| *port > 0);
+    let port = port.map(|port| ServicePort { port, default: true, ..ServicePort::default() });
+    port.into_iter().collect()
 }
 
 /// One service of a pod.

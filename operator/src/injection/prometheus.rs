@@ -17,8 +17,8 @@ use crate::{
     pod,
 };
 
-pub(super) const SCRAPE_ANNOTATION: &str = "prometheus.io/scrape";
-pub(super) const PORT_ANNOTATION: &str = "prometheus.io/port";
+pub const SCRAPE_ANNOTATION: &str = "prometheus.io/scrape";
+pub const PORT_ANNOTATION: &str = "prometheus.io/port";
 const PATH_ANNOTATION: &str = "prometheus.io/path";
 const SCHEME_ANNOTATION: &str = "prometheus.io/scheme";
 

@@ -5,6 +5,7 @@
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
+use lictor_api::types::kubernetes::EndpointProxy;
 
 use crate::{
     claims::{self, ClaimError, Name, Naming, Owners},
@@ -27,6 +28,7 @@ pub(super) struct Identity<'a> {
     naming: Naming,
     /// The name that the pod is registered under, if its namespace still owns that name.
     held_name: Option<&'a str>,
+    registered_proxies: &'a [&'a EndpointProxy],
     /// The Services that select the pod, without ignored Services.
     pub(super) selecting: Vec<&'a Service>,
     pub(super) names: Vec<Name>,
@@ -36,6 +38,7 @@ impl<'a> Identity<'a> {
     pub(super) fn of(
         pod: &'a Pod,
         held_name: Option<&'a str>,
+        registered_proxies: &'a [&'a EndpointProxy],
         services: &'a [&'a Service],
         naming: Naming,
     ) -> Self {
@@ -48,21 +51,34 @@ impl<'a> Identity<'a> {
         {
             held_name.clone_into(&mut name.service);
         }
-        Self { pod, services, naming, held_name, selecting, names }
+        Self { pod, services, naming, held_name, registered_proxies, selecting, names }
     }
 
     /// Returns the pod's role under `name`, or the reason why the pod may not use that name.
     pub(super) fn role(&self, name: &Name, owners: &Owners) -> Result<Role, ClaimError> {
         let checked = claims::check_claim(self.pod, name, &self.selecting, owners, self.naming);
-        if self.names.len() > 1 {
-            return checked.map(|()| Role::Instance);
-        }
         match checked {
-            Ok(()) if !self.selecting.is_empty() => Ok(Role::Instance),
+            Ok(()) if self.is_selected_as(&name.service) => Ok(Role::Instance),
             Ok(()) => Ok(self.role_without_service(&name.service)),
-            Err(_) if self.held_name == Some(name.service.as_str()) => Ok(Role::IdentityOnly),
+            Err(_) if self.holds(&name.service, owners) => Ok(Role::IdentityOnly),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns whether a Service makes the pod an endpoint of `service`. Any Service counts for a
+    /// single-service pod. Each name of a multi-service pod has its own Service.
+    fn is_selected_as(&self, service: &str) -> bool {
+        let namespace = self.pod.namespace().unwrap_or_default();
+        self.selecting.iter().any(|selecting| {
+            self.names.len() == 1 || self.naming.gives(&selecting.name_any(), &namespace, service)
+        })
+    }
+
+    /// Returns whether the pod is registered as `service`, and its namespace still owns that name.
+    fn holds(&self, service: &str, owners: &Owners) -> bool {
+        let is_registered = self.registered_proxies.iter().any(|proxy| proxy.service == service);
+        let is_owned = claims::owner(owners, service) == self.pod.metadata.namespace.as_deref();
+        self.held_name == Some(service) || (is_registered && is_owned)
     }
 
     /// Returns the pod's role in its existing registration as `registered`, or `None` if it may not
@@ -73,10 +89,12 @@ impl<'a> Identity<'a> {
             let name = Name { service: registered.to_owned(), ..name.clone() };
             return self.role(&name, owners).ok();
         }
-        self.names.iter().all(|name| self.role(name, owners).is_ok()).then_some(Role::Instance)
+        let roles = self.names.iter().map(|name| self.role(name, owners).ok());
+        let roles: Vec<Role> = roles.collect::<Option<_>>()?;
+        Some(if roles.contains(&Role::Instance) { Role::Instance } else { Role::IdentityOnly })
     }
 
-    /// Returns the role of a single-service pod that no Service selects.
+    /// Returns the pod's role under a name for which no Service selects it.
     fn role_without_service(&self, service: &str) -> Role {
         let (pod, namespace) = (self.pod, self.pod.namespace().unwrap_or_default());
         let gives = |name: &str| self.naming.gives(name, &namespace, service);

@@ -59,6 +59,7 @@ fn desired_with_services(
 fn context<'a>(services: &'a [&Service], foreign_nodes: &'a BTreeSet<NodeName>) -> PodContext<'a> {
     PodContext {
         services,
+        registered_proxies: &[],
         is_terminating: false,
         locality: None,
         zone: "",
@@ -231,7 +232,9 @@ fn takes_port_from_annotation_then_service_then_container() {
             &[service(ports.clone())],
         );
         let found = match &desired.wanted {
-            DesiredInstances::Instances(instances) => Ok(instances[0].service.port),
+            DesiredInstances::Instances(instances) if desired.notices.is_empty() => {
+                Ok(instances[0].service.port)
+            }
             _ => Err(desired.notices[0].reason),
         };
         assert_eq!(found, expect, "{extra} {ports}");
@@ -240,7 +243,7 @@ fn takes_port_from_annotation_then_service_then_container() {
     check(&json!({}), json!([{"port": 53, "protocol": "UDP"}]), Ok(8080));
     check(&none, json!([{"port": 80, "targetPort": 9000}]), Ok(9000));
     check(&none, json!([{"port": 80}]), Ok(80));
-    check(&none, json!([{"port": 80, "targetPort": "http"}]), Err("NoPort"));
+    check(&none, json!([{"port": 80, "targetPort": "http"}]), Ok(0));
     let init = |restart_policy: Value| {
         let ports = json!([{"name": "login", "containerPort": 4443}]);
         let container = json!({"name": "proxy", "restartPolicy": restart_policy, "ports": ports});

@@ -30,8 +30,10 @@ struct Identity<'a> {
 struct Selection<'a> {
     uid: Option<&'a str>,
     identities: BTreeSet<&'a str>,
-    /// Target ports that refuse the connections of a load balancer or node port.
+    /// Target ports that refuse the connections of a load balancer, node port or external IP.
     blocked_ports: BTreeSet<u16>,
+    /// Ports that refuse the scrapes that the Service's annotations ask for.
+    blocked_metrics_ports: BTreeSet<u16>,
 }
 
 /// Returns all current warnings.
@@ -51,6 +53,7 @@ pub(super) fn find(pods: &PodExposures, rules: &Rules, config: &Config) -> Vec<N
             selection.identities.extend(pod.identities.iter().map(String::as_str));
             if is_strict(pod, rules) {
                 selection.blocked_ports.extend(&service.blocked_ports);
+                selection.blocked_metrics_ports.extend(&service.blocked_metrics_ports);
             }
         }
     }
@@ -70,6 +73,7 @@ pub(super) fn find(pods: &PodExposures, rules: &Rules, config: &Config) -> Vec<N
         add("OtherIdentity", selection.and_then(|it| other_identity_note(name, service, it)));
     }
     notices.extend(services.iter().filter_map(|(key, it)| blocked_ports_notice(*key, it)));
+    notices.extend(services.iter().filter_map(|(key, it)| blocked_metrics_notice(*key, it)));
     notices
 }
 
@@ -122,25 +126,46 @@ fn other_identity_note(name: &str, service: &str, selection: &Selection<'_>) -> 
     })
 }
 
-fn blocked_ports_notice(
+fn service_reference(
     (namespace, name): (&str, &str),
     selection: &Selection<'_>,
-) -> Option<Notice> {
-    if selection.blocked_ports.is_empty() {
-        return None;
-    }
-    let about = ObjectReference {
+) -> ObjectReference {
+    ObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Service".to_owned()),
         namespace: Some(namespace.to_owned()),
         name: Some(name.to_owned()),
         uid: selection.uid.map(str::to_owned),
         ..ObjectReference::default()
-    };
+    }
+}
+
+fn blocked_metrics_notice(key: (&str, &str), selection: &Selection<'_>) -> Option<Notice> {
+    if selection.blocked_metrics_ports.is_empty() {
+        return None;
+    }
     let note = format!(
-        "connections through this Service's load balancer or node ports are refused, because its \
-         transparent pods require mTLS on these target ports: {}; list the ports in the pod \
-         annotation lictor.dev/{EXCLUDE_INBOUND_PORTS}, set mutualTLSMode: permissive in the \
+        "this Service's prometheus.io/scrape annotation fails from outside the mesh, because its \
+         transparent pods require mTLS on these ports: {}; move the prometheus.io annotations to \
+         the pod template so that the sidecar serves the metrics, list the metrics port in the \
+         pod annotation lictor.dev/{EXCLUDE_INBOUND_PORTS}, or set mutualTLSMode: permissive in \
+         the ServiceDefaults for {}",
+        list(&selection.blocked_metrics_ports),
+        list(&selection.identities)
+    );
+    Some(Notice { about: service_reference(key, selection), reason: "MetricsUnreachable", note })
+}
+
+fn blocked_ports_notice(key: (&str, &str), selection: &Selection<'_>) -> Option<Notice> {
+    if selection.blocked_ports.is_empty() {
+        return None;
+    }
+    let about = service_reference(key, selection);
+    let note = format!(
+        "connections through this Service's load balancer, node ports or external IPs are \
+         refused, because its transparent pods require mTLS on these target ports: {}; list the \
+         ports in the pod annotation lictor.dev/{EXCLUDE_INBOUND_PORTS}, \
+         set mutualTLSMode: permissive in the \
          ServiceDefaults for {}, or use an ingress controller with a sidecar",
         list(&selection.blocked_ports),
         list(&selection.identities)

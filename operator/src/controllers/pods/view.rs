@@ -27,6 +27,7 @@ use self::labels::LabelHashes;
 use crate::{
     annotations::remove_consul_keys,
     contract::{REGION_LABEL, ZONE_LABEL},
+    injection::prometheus::{PORT_ANNOTATION, SCRAPE_ANNOTATION},
     pod,
     watch::cache::{Key, ObjectCache, object_key},
 };
@@ -374,15 +375,19 @@ fn strip_pod(pod: Pod, ignores_consul: bool) -> Pod {
 }
 
 fn strip_service(service: Service, ignores_consul: bool) -> Service {
+    let scrape_annotations = [SCRAPE_ANNOTATION, PORT_ANNOTATION]
+        .map(|key| Some((key.to_owned(), service.annotations().get(key)?.clone())));
     let spec = service.spec.map(|spec| ServiceSpec {
         cluster_ip: spec.cluster_ip,
         cluster_ips: spec.cluster_ips,
+        external_ips: spec.external_ips,
         ports: spec.ports,
         selector: spec.selector,
         type_: spec.type_,
         ..ServiceSpec::default()
     });
     let mut metadata = strip_meta(service.metadata, ignores_consul);
+    metadata.annotations.get_or_insert_default().extend(scrape_annotations.into_iter().flatten());
     if ignores_consul {
         metadata.labels.iter_mut().for_each(remove_consul_keys);
     }

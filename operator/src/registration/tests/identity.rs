@@ -131,3 +131,42 @@ fn summary_is_equal_after_the_servers_decode_the_registration() {
     let decoded = Instance { service, check: proxy.check.clone() };
     assert_eq!(InstanceSummary::of(&decoded), InstanceSummary::of(&proxy));
 }
+
+#[test]
+fn selected_pod_without_the_named_target_port_is_identity_only() {
+    let mut named = serde_json::to_value(&*service("shop")).unwrap();
+    named["spec"]["ports"] = json!([{"port": 80, "targetPort": "public"}]);
+    let named = [Arc::new(serde_json::from_value::<Service>(named).unwrap())];
+    let selected = json!({"metadata": {"labels": {"app": "web"}}});
+    let mut worker = selected.clone();
+    worker["spec"] = json!({"containers": [{"name": "app"}]});
+    for (kind, extra, expected) in [
+        ("Job", &selected, None),
+        ("StatefulSet", &worker, None),
+        ("StatefulSet", &selected, Some("NoPort")),
+    ] {
+        let pod = unselected_pod(kind, "other", extra.clone());
+        let mut desired = desired_with_services(&pod, None, &named);
+        assert_eq!(desired.notices.pop().map(|notice| notice.reason), expected, "{kind} {extra}");
+        assert_eq!(default_port(&desired), 0);
+        assert_eq!(name_and_form(desired), ("web".to_owned(), true), "{kind} {extra}");
+    }
+    // Kubernetes makes a Job an endpoint if the target port is a number.
+    let job = unselected_pod("Job", "other", worker);
+    assert_eq!(name_and_form(desired_with_default_services(&job, None)), ("web".to_owned(), false));
+}
+
+fn default_port(desired: &DesiredState) -> u16 {
+    let DesiredInstances::Instances(instances) = &desired.wanted else { panic!("not registered") };
+    instances.last().unwrap().service.proxy.local_service_port
+}
+
+#[test]
+fn new_identity_only_pod_has_a_default_port_only_by_annotation() {
+    let annotated =
+        json!({"metadata": {"annotations": {"lictor.dev/connect-service-port": "http"}}});
+    for (extra, expected) in [(json!({}), 0), (annotated, 8080)] {
+        let pod = unselected_pod("Job", "web-migrate", extra);
+        assert_eq!(default_port(&desired_with_default_services(&pod, None)), expected);
+    }
+}

@@ -28,9 +28,15 @@ impl Cluster {
 
     /// Sets the pod, which the Service `db-rw` of the given type selects at port 5432.
     fn set_pod(&mut self, pod: Value, service_type: &str) {
+        self.set_pod_and_service(pod, &json!({"spec": {"type": service_type}}));
+    }
+
+    /// Sets the pod, and merges `patch` into the Service `db-rw`.
+    fn set_pod_and_service(&mut self, pod: Value, patch: &Value) {
         let pod: Pod = serde_json::from_value(pod).unwrap();
-        let spec = json!({"type": service_type, "ports": [{"port": 80, "targetPort": 5432}]});
-        let service = json!({"metadata": {"name": "db-rw"}, "spec": spec});
+        let spec = json!({"ports": [{"port": 80, "targetPort": 5432}]});
+        let mut service = json!({"metadata": {"name": "db-rw"}, "spec": spec});
+        json_patch::merge(&mut service, patch);
         let service: Service = serde_json::from_value(service).unwrap();
         let key = ("shop".to_owned(), "db-0".to_owned());
         self.pods.set(&key, Some(PodExposure::of(&pod, &["DB"], &[&service])));
@@ -122,4 +128,43 @@ fn external_services_are_reported_only_while_their_target_port_requires_mtls() {
         cluster.set_mode("service-defaults", "db", "permissive");
         assert_eq!(cluster.warnings(), "");
     }
+}
+
+#[test]
+fn open_target_port_is_reported_unless_it_belongs_to_the_sidecar() {
+    let mut cluster = Cluster::with_intentions("shop", "db");
+    let mut pod = transparent_pod("5432,20000,20200");
+    pod["spec"]["containers"] = json!([{"name": "app"}]);
+    let ports = json!([{"port": 5432}, {"port": 20000}, {"port": 20200}]);
+    cluster.set_pod_and_service(pod, &json!({"spec": {"ports": ports}}));
+    cluster.assert_only_warning("PortsOpen", "bypass its sidecar: 5432;");
+}
+
+#[test]
+fn service_with_external_ips_is_reported() {
+    let mut cluster = Cluster::with_intentions("shop", "other");
+    let service = json!({"spec": {"externalIPs": ["192.0.2.9"]}});
+    cluster.set_pod_and_service(transparent_pod("20000"), &service);
+    cluster.assert_only_warning("ExternalTrafficRefused", "target ports: 5432;");
+}
+
+#[test]
+fn scraped_service_is_reported_only_while_its_metrics_port_requires_mtls() {
+    let service = |scrape: &str, port: Option<&str>| {
+        let annotations = json!({"prometheus.io/scrape": scrape, "prometheus.io/port": port});
+        json!({"metadata": {"annotations": annotations}})
+    };
+    let mut cluster = Cluster::with_intentions("shop", "other");
+    for (pod, scrape) in
+        [(direct_pod(), "true"), (transparent_pod("9187"), "true"), (transparent_pod(""), "false")]
+    {
+        cluster.set_pod_and_service(pod, &service(scrape, Some("9187")));
+        assert_eq!(cluster.warnings(), "");
+    }
+    for (port, expected) in [(Some("9187"), "ports: 9187;"), (None, "ports: 5432;")] {
+        cluster.set_pod_and_service(transparent_pod("20000"), &service("true", port));
+        cluster.assert_only_warning("MetricsUnreachable", expected);
+    }
+    cluster.set_mode("service-defaults", "db", "permissive");
+    assert_eq!(cluster.warnings(), "");
 }

@@ -57,7 +57,7 @@ impl<S: Servers> Registrar<'_, S> {
         let changed: BTreeSet<(&str, &str)> =
             changed.iter().map(|(namespace, name)| (namespace.as_str(), name.as_str())).collect();
         let affected = self.pods.iter().filter(|((namespace, _), known)| {
-            known.names().last().is_some_and(|EndedPod { service, .. }| {
+            known.names().iter().any(|EndedPod { service, .. }| {
                 let names =
                     [Some(service.as_str()), self.naming.without_suffix(service, namespace)];
                 names
@@ -139,6 +139,10 @@ impl<S: Servers> Registrar<'_, S> {
         let names = known.map(RegisteredPod::names).unwrap_or_default();
         let registered = names.iter().rfind(|name| name.uid == uid);
         let registered = registered.map(|name| name.service.as_str());
+        let rows = known.map(RegisteredPod::rows).unwrap_or_default();
+        let proxies = rows.iter().filter_map(|row| row.proxy.as_deref());
+        let proxies: Vec<_> =
+            proxies.filter(|proxy| proxy.uid == uid).map(|proxy| &proxy.endpoint).collect();
         let has_id_conflict = self.has_id_conflict(&key, &uid);
         let desired = pod.as_ref().map(|pod| {
             let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
@@ -146,6 +150,7 @@ impl<S: Servers> Registrar<'_, S> {
             let services = view.services_for_pod(&key, &related);
             let context = PodContext {
                 services: &services,
+                registered_proxies: &proxies,
                 is_terminating: view.is_terminating(&key.0),
                 locality: node.and_then(|node| view.locality(node)),
                 zone: node.map_or("", |node| view.zone(node)),
@@ -166,7 +171,6 @@ impl<S: Servers> Registrar<'_, S> {
         };
         planned.claims.ended.extend(names.iter().filter(has_lost).cloned());
 
-        let rows = known.map(RegisteredPod::rows).unwrap_or_default();
         let change = plan::change((&key.0, &key.1), desired.wanted, rows);
         if let Some(node) = desired.node
             && plan::node(&node, self.nodes.get(&node.name)).is_some()

@@ -188,3 +188,62 @@ async fn synced_service_holds_its_name_only_if_it_is_synced_under_that_name() {
         assert_eq!(claimed_names(&servers), expected);
     }
 }
+
+#[tokio::test]
+async fn deselected_pod_keeps_its_default_port() {
+    let servers = MemoryServers::default();
+    for color in ["blue", "green", "red"] {
+        let (pods, services) = (vec![blue_pod(json!({}))], [service("shop", "web", color)]);
+        Leader::new(&servers).reconcile(pods, &services, all_namespaces()).await;
+        let state = servers.state();
+        let ports = state.instances.values().map(|one| one.service.proxy.local_service_port);
+        assert_eq!(ports.max(), Some(8080), "{color}");
+    }
+}
+
+#[tokio::test]
+async fn each_name_of_a_multi_service_pod_follows_its_own_service() {
+    let annotations = json!({
+        "lictor.dev/connect-service": "web,admin", "lictor.dev/sidecar-services": "web,admin",
+        "lictor.dev/connect-service-port": "8080,9090",
+    });
+    let both = [("p-admin-sidecar-proxy", CRITICAL), ("p-web-sidecar-proxy", CRITICAL)];
+    let one = [("p-admin", PASSING), ("p-admin-sidecar-proxy", PASSING), both[1]];
+    for account in ["web", "default"] {
+        let servers = MemoryServers::default();
+        let mut leader = Leader::new(&servers);
+        let pod = blue_pod(json!({
+            "metadata": {"annotations": annotations}, "spec": {"serviceAccountName": account},
+        }));
+        for (web, admin, expected) in [
+            ("blue", "blue", None),
+            ("green", "blue", Some(&one[..])),
+            ("green", "green", Some(&both[..])),
+        ] {
+            let services = [service("shop", "web", web), service("shop", "admin", admin)];
+            leader.reconcile(vec![Arc::clone(&pod)], &services, all_namespaces()).await;
+            if let Some(expected) = expected {
+                assert_catalog(&servers, expected);
+            }
+        }
+        assert!(servers.state().ended.is_empty(), "the pod never lost an identity");
+    }
+}
+
+#[tokio::test]
+async fn addresses_are_cleared_once_the_service_selects_no_injected_pod() {
+    let servers = MemoryServers::default();
+    let mut leader = Leader::new(&servers);
+    let blue = blue_pod(json!({"spec": {"initContainers": [{"name": "lictor-redirect"}]}}));
+    let metadata = json!({"name": "q", "uid": "q", "labels": {"color": "green"}});
+    let pending = blue_pod(json!({"metadata": metadata, "status": null}));
+    for (color, expected) in
+        [("blue", json!({"web": ["10.96.0.1"]})), ("green", json!({})), ("red", json!({"web": []}))]
+    {
+        let mut web = Service::clone(&service("shop", "web", color));
+        web.spec.as_mut().unwrap().cluster_ips = Some(vec!["10.96.0.1".to_owned()]);
+        let pods = vec![Arc::clone(&blue), Arc::clone(&pending)];
+        leader.reconcile(pods, &[Arc::new(web)], all_namespaces()).await;
+        assert_eq!(json!(leader.registrar.addresses(&lock(&leader.view))), expected, "{color}");
+    }
+}

@@ -79,6 +79,7 @@ fn stripped_pod_has_same_desired_state() {
     let desired_for = |pod: &Pod| {
         let context = PodContext {
             services: &[],
+            registered_proxies: &[],
             is_terminating: false,
             locality: None,
             zone: "",
@@ -180,4 +181,13 @@ fn locality_change_dirties_all_pods_once() {
     assert_eq!(view.locality("k0").map(|place| &*place.region), Some("eu"));
     view.node(node(region));
     assert!(!view.has_work());
+}
+
+#[test]
+fn stripped_service_keeps_scrape_annotations_and_external_ips() {
+    let annotations = json!({"prometheus.io/scrape": "true", "prometheus.io/port": "9187"});
+    let service =
+        json!({"metadata": {"annotations": annotations}, "spec": {"externalIPs": ["192.0.2.9"]}});
+    let service: Service = serde_json::from_value(service).unwrap();
+    assert_eq!(strip_service(service.clone(), false), service);
 }
