@@ -66,23 +66,36 @@ impl<'a> PodRegistrations<'a> {
         let has_destination = |proxy: &NodeService| {
             service.is_none_or(|service| proxy.proxy.destination_service_name == service)
         };
+        self.newest_proxy(state, has_destination)
+    }
+
+    fn newest_proxy(
+        self,
+        state: &State,
+        matches: impl Fn(&NodeService) -> bool,
+    ) -> Option<(NodeName, Arc<NodeService>)> {
         self.owned_entries(state)
             .filter(|entry| {
-                entry.service.kind == ServiceKind::ConnectProxy && has_destination(entry.service)
+                entry.service.kind == ServiceKind::ConnectProxy && matches(entry.service)
             })
             .max_by_key(|entry| (entry.service.create_index, entry.service.id.as_str()))
             .map(|entry| (entry.node.name.clone(), entry.service.clone()))
     }
 
-    /// Returns the current registration of `proxy`, or `None` if it no longer belongs to the pod.
+    /// Returns the current registration of `proxy` and its node. Renaming a pod replaces its proxy,
+    /// so the pod's newest proxy on the same public port succeeds a proxy that is gone.
     pub(super) fn follow(
         self,
         state: &State,
         node: &NodeName,
         proxy: &NodeService,
-    ) -> Option<Arc<NodeService>> {
-        let (node, proxy) = (state.catalog.node(node)?, state.catalog.service(node, &proxy.id)?);
-        self.mismatch(state, node, proxy).is_none().then(|| proxy.clone())
+    ) -> Option<(NodeName, Arc<NodeService>)> {
+        match state.catalog.node(node).zip(state.catalog.service(node, &proxy.id)) {
+            Some((host, current)) if self.mismatch(state, host, current).is_none() => {
+                Some((node.clone(), current.clone()))
+            }
+            _ => self.newest_proxy(state, |other| other.port == proxy.port),
+        }
     }
 
     /// Returns the catalog entries that have the pod's UID but do not belong to the pod. Each entry

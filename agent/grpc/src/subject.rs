@@ -5,7 +5,8 @@
 //! still serves traffic.
 //!
 //! For a pod, deregistration ends the stream. The operator deregisters a pod only after the pod is
-//! gone, so a caller that still uses its token has stolen the token.
+//! gone, so a caller that still uses its token has stolen the token. A renamed pod keeps its
+//! stream, which continues with the new proxy.
 
 use std::sync::Arc;
 
@@ -70,17 +71,12 @@ impl Target {
             }
             Self::Pod { identity, pod, node, registration } => {
                 let now = PodRegistrations::new(identity, pod).follow(state, node, registration);
-                let registration =
+                let (node, registration) =
                     now.ok_or_else(|| identity::not_registered_status(identity, pod))?;
                 let destination = registration.proxy.destination_service_name.as_str();
                 topics.add(Topic::Claim(fold(&destination.into())));
                 topics.add(Topic::Service(fold(&registration.service)));
-                Self::Pod {
-                    identity: identity.clone(),
-                    pod: pod.clone(),
-                    node: node.clone(),
-                    registration,
-                }
+                Self::Pod { identity: identity.clone(), pod: pod.clone(), node, registration }
             }
         })
     }

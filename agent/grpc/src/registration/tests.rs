@@ -194,7 +194,7 @@ fn stream_follows_pod_that_gains_and_loses_its_instance() {
     let (node, first) = owner.proxy(&state, None).unwrap();
     let destination_id = |state: &State| {
         assert_eq!(owner.service_name(state, "").as_deref(), Some("web"));
-        owner.follow(state, &node, &first).unwrap().proxy.destination_service_id.clone()
+        owner.follow(state, &node, &first).unwrap().1.proxy.destination_service_id.clone()
     };
     register(&mut state, &instance("web"));
     register(&mut state, &proxy("web"));
@@ -243,4 +243,27 @@ fn newest_instance_wins_regardless_of_node_order() {
         let requested = PodRegistrations::new(&identity, &pod).service_name(&state, "web");
         assert_eq!(requested.as_deref(), Some("web"), "the requested service takes precedence");
     }
+}
+
+#[test]
+fn stream_follows_renamed_pod_to_its_own_proxy_on_the_same_port() {
+    let mut state = state_with_claims();
+    register(&mut state, &identity_only_proxy("web"));
+    let (identity, pod) = identity();
+    let owner = PodRegistrations::new(&identity, &pod);
+    let (node, first) = owner.proxy(&state, None).unwrap();
+    let followed = |state: &State| Some(owner.follow(state, &node, &first)?.1.id.to_string());
+    let removal = json!({"Node": "n1-virtual", "ServiceID": "web-0-web-sidecar-proxy"});
+    let (index, removal) = (state.index + 1, wire::from_value(removal).unwrap());
+    fsm::apply(&mut state, index, Command::Deregister(removal), &mut ChangedTopics::default());
+    for (service, pointer, value) in [
+        ("public", "/Service/Port", json!(20001)),
+        ("payments", "/Service/Meta/pod-uid", json!("u-2")),
+        ("unclaimed", "/Service/Port", json!(first.port)),
+    ] {
+        register(&mut state, &replace_field(identity_only_proxy(service), pointer, value));
+        assert_eq!(followed(&state), None, "{service}");
+    }
+    register(&mut state, &identity_only_proxy("shop"));
+    assert_eq!(followed(&state).as_deref(), Some("web-0-shop-sidecar-proxy"));
 }
