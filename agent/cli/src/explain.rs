@@ -61,9 +61,9 @@ Examples:
   lictor explain -sidecar 127.0.0.1:19000 web db
       Also shows recent failures of a sidecar started with -admin-bind 127.0.0.1:19000.
 
-Exit codes: 0 if the destination is reachable, 1 if it is not, 2 if the result is unknown. The
-result is unknown for a source pod without a transparent proxy, because the catalog does not show
-its upstreams.",
+Exit codes: 0 if the destination is reachable, 1 if it is not, 2 if the result is unknown. A
+source pod without a transparent proxy causes a warning, because the catalog does not show its
+upstreams. Warnings do not change the exit code.",
         format_help!()
     );
 

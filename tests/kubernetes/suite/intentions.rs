@@ -59,6 +59,8 @@ pub(crate) fn bypass_is_reported(cluster: &Cluster) {
     let doctor = lictor(&["doctor"]).unwrap_or_else(|error| panic!("{error}"));
     let bypass = doctor.lines().find(|line| line.contains("can bypass the mesh"));
     assert!(bypass.is_some_and(|line| line.contains("corp-app")), "{doctor}");
-    let explain = lictor(&["explain", "corp-app", "japan-app"]).expect_err("the result is unknown");
-    assert!(explain.contains("Cannot determine whether corp-app can call japan-app"), "{explain}");
+    let explain = lictor(&["explain", "corp-app", "japan-app"]).expect("a warning exits with 0");
+    assert!(explain.contains("The mesh allows corp-app to call japan-app, but"), "{explain}");
+    assert!(explain.contains("the catalog does not show their upstreams"), "{explain}");
+    assert!(!explain.contains("corp-app reaches japan-app"), "{explain}");
 }

@@ -22,7 +22,7 @@ pub(super) fn unknown_upstream_finding(facts: &ExplainFacts) -> Option<Finding> 
         "check that the annotation connect-service-upstreams of {source} lists {destination}, or \
          set the annotation lictor.dev/transparent-proxy: \"true\""
     );
-    Some(Finding::new(Verdict::Unknown, "upstream", text, mend))
+    Some(Finding::new(Verdict::Warning, "upstream", text, mend))
 }
 
 /// Warns if the destination's pods accept connections without mTLS.

@@ -334,7 +334,8 @@ fn summary_claims_a_connection_only_if_the_upstream_is_known() {
     assert_eq!(summary(&facts), "web reaches db");
     facts.source.endpoints = Ok(vec![pod_proxy("transparent", "web"), pod_proxy("direct", "web")]);
     let text = summary(&facts);
-    assert!(text.starts_with("Cannot determine whether web can call db: 1 of 2 pods"), "{text}");
+    let warning = "The mesh allows web to call db, but check this first: 1 of 2 pods";
+    assert!(text.starts_with(warning), "{text}");
     assert!(text.ends_with("the Service address of db bypasses it"), "{text}");
     facts.source.endpoints = Ok(Vec::new());
     assert!(summary(&facts).starts_with("The mesh allows web to call db, but"));
