@@ -6,7 +6,7 @@
 use k8s_openapi::api::core::v1::Pod;
 
 use super::validate::InjectionError;
-use crate::{contract::UNPRIVILEGED_PORT_SYSCTL, pod};
+use crate::contract::UNPRIVILEGED_PORT_SYSCTL;
 
 /// The kernel's default value of [`UNPRIVILEGED_PORT_SYSCTL`].
 const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
@@ -29,11 +29,8 @@ pub fn unprivileged_port_start(
     match own.map(|sysctl| &sysctl.value) {
         Some(value) if value.trim().parse::<u16>().is_ok_and(|start| start <= port) => Ok(None),
         Some(value) => Err(InjectionError::PrivilegedPort { port, value: value.clone() }),
-        None => {
-            // Some runtimes default the sysctl to 0, and the application may depend on that.
-            let declared = pod::containers(pod).flat_map(|it| it.ports.iter().flatten());
-            let declared = declared.filter_map(|it| u16::try_from(it.container_port).ok());
-            Ok(Some(declared.fold(port, u16::min)))
-        }
+        // Some runtimes default the sysctl to 0. A higher value would take low ports away from the
+        // application.
+        None => Ok(Some(0)),
     }
 }

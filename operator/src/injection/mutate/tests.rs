@@ -169,12 +169,9 @@ fn upstream_below_port_1024_adds_sysctl() {
     pod["metadata"]["annotations"][upstreams] = "api:443,web:80,db:5432".into();
     pod["spec"]["securityContext"] = json!({"runAsUser": 1000});
     let once = inject(&pod);
-    let sysctls = json!([{"name": "net.ipv4.ip_unprivileged_port_start", "value": "80"}]);
+    let sysctls = json!([{"name": "net.ipv4.ip_unprivileged_port_start", "value": "0"}]);
     assert_eq!(once["spec"]["securityContext"], json!({"runAsUser": 1000, "sysctls": sysctls}));
     assert_eq!(patch(&once, &inject(&once)), Patch(vec![]));
-
-    pod["spec"]["containers"][0]["ports"] = json!([{"containerPort": 53, "protocol": "UDP"}]);
-    assert_eq!(inject(&pod)["spec"]["securityContext"]["sysctls"][0]["value"], "53");
 }
 
 const SCRAPED: [(&str, &str); 2] =

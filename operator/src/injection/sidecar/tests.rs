@@ -265,7 +265,7 @@ fn keeps_own_port_sysctl_unless_it_is_too_high() {
         let sidecar = sidecar(&pod, &[], &Config::for_tests(), AdmissionContext::default());
         sidecar.map(|sidecar| sidecar.unprivileged_port_start).map_err(|error| error.to_string())
     };
-    assert_eq!(start("net.ipv4.tcp_syncookies", "1"), Ok(Some(90)));
+    assert_eq!(start("net.ipv4.tcp_syncookies", "1"), Ok(Some(0)));
     assert_eq!(start("net.ipv4.ip_unprivileged_port_start", "90"), Ok(None));
     assert_eq!(start("net/ipv4/ip_unprivileged_port_start", "0"), Ok(None));
     let error = start("net.ipv4.ip_unprivileged_port_start", "91").unwrap_err();
