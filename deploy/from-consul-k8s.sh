@@ -31,7 +31,7 @@ check_preconditions() {
 # despite the annotation. `helm upgrade` reads it from the live object. An upgrade to an empty chart therefore deletes
 # everything except the annotated CRDs.
 remove_consul() {
-  local chart objects=
+  local chart objects name owner
   chart=$(chart_of "$consul" "$consul_namespace")
   if [ -z "$chart" ]; then
     # An earlier run may have removed the release. A wrong name must not hand over the CRDs of a running Consul.
@@ -40,13 +40,11 @@ remove_consul() {
     return
   fi
   [[ $chart == consul-* ]] || fail "release $consul has the chart $chart, which is not Consul's"
-  helm get manifest "$consul" -n "$consul_namespace" > "$directory/manifest.yaml"
-  if grep -q 'CustomResourceDefinition' "$directory/manifest.yaml"; then
-    objects=$(kubectl get -f "$directory/manifest.yaml" --ignore-not-found -o name)
-  fi
-  for object in $objects; do
-    [[ $object != customresourcedefinition.* ]] || kubectl annotate --overwrite "$object" helm.sh/resource-policy=keep
-  done
+  # The latest manifest may belong to a failed revision and omit CRDs, so the live objects decide.
+  objects=$(kubectl get crd -o 'jsonpath={range .items[*]}{.metadata.name} {.metadata.annotations.meta\.helm\.sh/release-namespace}/{.metadata.annotations.meta\.helm\.sh/release-name}{"\n"}{end}')
+  while read -r name owner; do
+    [ "$owner" != "$consul_namespace/$consul" ] || kubectl annotate --overwrite crd "$name" helm.sh/resource-policy=keep
+  done <<< "$objects"
   mkdir "$directory/chart"
   echo '{apiVersion: v2, name: consul-removed, version: 1.0.0}' > "$directory/chart/Chart.yaml"
   helm upgrade "$consul" "$directory/chart" -n "$consul_namespace" --reset-values

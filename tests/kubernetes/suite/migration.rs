@@ -12,6 +12,15 @@ kubectl annotate --overwrite crd -l app.kubernetes.io/name=lictor helm.sh/resour
   meta.helm.sh/release-name=consul meta.helm.sh/release-namespace=consul
 helm install consul tests/kubernetes/consul-chart -n consul --create-namespace
 ";
+/// Adds a failed revision whose manifest has no CRDs. The API server rejects the ConfigMap's name.
+const FAIL_UPGRADE: &str = r#"
+chart=$(mktemp -d)
+trap 'rm -r "$chart"' EXIT
+mkdir "$chart/templates"
+cp tests/kubernetes/consul-chart/Chart.yaml "$chart"
+echo '{apiVersion: v1, kind: ConfigMap, metadata: {name: INVALID}}' > "$chart/templates/bad.yaml"
+if helm upgrade consul "$chart" -n consul; then exit 1; fi
+"#;
 /// A CRD of the stand-in chart that other controllers use, like those of the Gateway API.
 const FOREIGN_CRD: &str = "crd/gateways.other.example.com";
 const RESOURCE: &str = "servicedefaults/migrated";
@@ -38,6 +47,7 @@ pub(crate) fn adopts_crds(cluster: &Cluster) {
         get("crd/serviceintentions.consul.hashicorp.com", path)
     };
     run_script(cluster, INSTALL_STAND_IN);
+    run_script(cluster, FAIL_UPGRADE);
     cluster.apply(MANIFEST).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(columns(), "", "the stand-in chart defines the CRDs");
     let before = uids();
