@@ -13,8 +13,8 @@ use crate::{
 /// Values that must not change any rendered object, with the key that their note names.
 const HARMLESS_VALUES: [(&str, &str); 22] = [
     ("global.image", "hashicorp/consul:1.19.2"),
-    ("global.imageK8S", "mirror.example:5000/consul-k8s-control-plane-dev@sha256:00"),
-    ("global.imageConsulDataplane", "consul-dataplane/release-default:local"),
+    ("global.imageK8S", "mirror.example:5000/consul-k8s-control-plane-fips@sha256:00"),
+    ("global.imageConsulDataplane", "envoyproxy/envoy-distroless:v1.23.1"),
     ("global.imageEnvoy", "envoyproxy/envoy:v1.23.1"),
     ("global.tls.enabled", "false"),
     ("global.acls.manageSystemACLs", "false"),
@@ -146,7 +146,14 @@ connectInject: {aclBindingRuleSelector: serviceaccount.name!=default}
 #[ignore = "needs helm"]
 fn lictor_images_are_used_from_any_registry() {
     let helm = helm();
-    for image in ["consul.example/mesh:1", "r.example/consul/server:1", "r.example/consul-lictor"] {
+    for image in [
+        "consul.example/mesh:1",
+        "r.example/consul/server:1",
+        "r.example/consul-lictor",
+        "r.example/consul-mesh:2.0",
+        "r.example/consul-operator@sha256:00",
+        "r.example/consul-k8s/server:1",
+    ] {
         let render = render_values(&helm, &format!("global: {{image: '{image}'}}")).expect(image);
         assert_eq!(server_pod(&render)["spec"]["containers"][0]["image"], image);
     }
@@ -233,4 +240,46 @@ fn extra_config_cannot_override_chart_settings() {
         let says = format!("server.extraConfig cannot set {says}");
         assert!(rejection.contains(&says), "{config}: {rejection}");
     }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn consul_selectors_are_converted_in_every_form() {
+    let helm = helm();
+    let render = |selector: &str| {
+        let term = format!("{{topologyKey: rack, labelSelector: {selector}}}");
+        let rule = format!("{{requiredDuringSchedulingIgnoredDuringExecution: [{term}]}}");
+        let values = format!("server: {{affinity: 'podAntiAffinity: {rule}'}}");
+        render_values(&helm, &values).map(|render| server_pod(&render))
+    };
+    let expression = |key: &str, values: &str| {
+        format!("{{matchExpressions: [{{key: {key}, operator: In, values: [{values}]}}]}}")
+    };
+    let labels = "{matchLabels: {app.kubernetes.io/name: lictor}}";
+    assert_eq!(render("{matchLabels: {app: consul}}"), Ok(render(labels).expect(labels)));
+    let converted = render(&expression("app.kubernetes.io/name", "lictor")).expect("a valid rule");
+    assert_eq!(render(&expression("app", "consul")), Ok(converted));
+    let error = render(&expression("app", "consul, vault")).expect_err("the list is mixed");
+    assert!(error.contains("select them in a separate term"), "{error}");
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn chart_pods_opt_out_of_consul_injection() {
+    let key = "consul.hashicorp.com/connect-inject";
+    let values = format!(
+        "{{connectInject: {{cni: {{enabled: true}}}}, server: {{annotations: {{{key}: 'false'}}}}}}"
+    );
+    let objects = objects(&render_values(&helm(), &values).expect("the values are valid"));
+    let annotations = objects.iter().filter_map(pod).map(|pod| &pod["metadata"]["annotations"]);
+    assert_eq!(annotations.map(|all| all[key].as_str()).collect::<Vec<_>>(), [Some("false"); 4]);
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn cni_plugin_needs_injection() {
+    let values = "connectInject: {enabled: false, cni: {enabled: true}}";
+    let render = render_values(&helm(), values).expect("the values are valid");
+    assert!(!render.contains("lictor-cni"));
+    assert!(render.contains("connectInject.cni.enabled is ignored"));
 }

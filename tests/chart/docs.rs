@@ -5,7 +5,7 @@ use std::{env, fs, process::Command};
 
 use harness::tools;
 
-use crate::{helm, read, root};
+use crate::{helm, read, root, run};
 
 /// Shell functions that replace `kubectl`, `helm` and other programs, so that documented commands
 /// are validated but have no effect.
@@ -49,8 +49,8 @@ fn extract_shell_commands(page: &str) -> String {
 }
 
 /// Returns the objects, labels and `lictor` commands that the page mentions but that do not exist.
-fn unknown_references(page: &str, script: &str) -> Vec<String> {
-    let (render, verbs) = (read("deploy/kubernetes/default.yaml"), read("tests/security/cli.txt"));
+fn unknown_references(page: &str, script: &str, render: &str) -> Vec<String> {
+    let verbs = read("tests/security/cli.txt");
     let words = script.split(|c: char| !(c.is_ascii_alphanumeric() || c == '-'));
     let objects = words.filter(|word| word.starts_with("lictor-"));
     // Strip the ordinal from pod names. For example, `lictor-server-0` is a pod of the StatefulSet
@@ -86,13 +86,15 @@ fn documented_commands_are_valid() {
     let reuses_values = |text: &str| text.contains(" --reuse-values");
     assert!(!reuses_values(&read("charts/lictor/templates/NOTES.txt")));
     let path = format!("{}:{}", programs.display(), env::var("PATH").unwrap_or_default());
+    let render = run(&helm, "template", "default", &["--set=connectInject.cni.enabled=true"]);
+    let render = render.expect("the values are valid");
     let pages = fs::read_dir(root().join("docs/kubernetes")).expect("there are pages");
     let pages = pages.map(|page| page.expect("a directory entry").path());
     for page in pages.filter(|page| page.extension().is_some_and(|name| name == "md")) {
         let (name, text) = (page.display(), fs::read_to_string(&page).expect("pages are UTF-8"));
         assert!(!reuses_values(&text), "{name}");
         let script = extract_shell_commands(&text);
-        assert_eq!(unknown_references(&text, &script), [""; 0], "{name}");
+        assert_eq!(unknown_references(&text, &script, &render), [""; 0], "{name}");
         let directory = tempfile::tempdir().expect("a temporary directory");
         let output = Command::new("bash")
             .args(["-euxo", "pipefail", "-c", &format!("{DRY_RUN_SHELL_FUNCTIONS}{script}")])

@@ -197,3 +197,32 @@ fn pre_stop_hook_blocks_for_five_seconds() {
         assert!(asked.elapsed() >= Duration::from_secs(5), "{path}: {response}");
     }
 }
+
+/// `helm template` reads no cluster, so the test passes the live StatefulSet to the check itself.
+#[test]
+#[ignore = "needs helm"]
+fn scale_down_needs_servers_that_leave_raft() {
+    let helm = helm();
+    let servers = objects(&run(&helm, "template", "ha", &[]).expect("the value set is valid"));
+    let servers = servers.iter().find(|object| title(object) == "StatefulSet/lictor-server");
+    let metadata = &servers.expect("the chart has servers")["spec"]["template"]["metadata"];
+    let marked = json!({"spec": {"replicas": 3, "template": {"metadata": metadata}}});
+    let unmarked = json!({"spec": {"replicas": 3, "template": {"metadata": {}}}});
+    for (live, wanted, is_rejected) in [
+        (&unmarked, 1, true),
+        (&unmarked, 0, false),
+        (&unmarked, 3, false),
+        (&unmarked, 5, false),
+        (&marked, 1, false),
+        (&json!({}), 1, false),
+    ] {
+        let call = format!("include `lictor.scaleDownError` (list (fromJson `{live}`) {wanted})");
+        let object = format!("kind: Check\nmetadata: {{name: a}}\ntext: {{{{ {call} | quote }}}}");
+        let setting = format!("--set-json=extraObjects={}", json!([object]));
+        let render = run(&helm, "template", "default", &[&setting]).expect(&call);
+        let check = objects(&render).into_iter().find(|object| title(object) == "Check/a");
+        let check = check.expect("the check is rendered");
+        let names_the_fix = text(&check["text"]).contains("upgrade with server.replicas=3 first");
+        assert_eq!(names_the_fix, is_rejected, "{call}");
+    }
+}

@@ -78,3 +78,22 @@ fn notes_list_ignored_deprecated_and_missing_values() {
         assert!(notes.contains(line), "{line:?} is not in {notes}");
     }
 }
+
+#[test]
+#[ignore = "needs helm"]
+fn template_output_lists_differing_defaults_without_notes() {
+    let helm = helm();
+    for setting in ["--set=connectInject.enabled=true", "--set=global.acls.manageSystemACLs=true"] {
+        let render = run(&helm, "template", "default", &[setting]).expect(setting);
+        assert!(render.contains("#   - The transparent proxy is off"), "{setting}");
+        assert!(!render.contains("# Notes on your values"), "{setting}");
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn notes_name_the_traffic_that_the_network_policy_blocks() {
+    let (helm, says) = (helm(), "connectInject.networkPolicy.ingress");
+    assert!(install_notes(&helm, "connectInject.networkPolicy.namespaces={shop}").contains(says));
+    assert!(!install_notes(&helm, "ui.enabled=true").contains(says));
+}

@@ -132,6 +132,7 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- include "lictor.reject" (list . "ui.ingress.enabled needs ui.ingress.hosts: [{host: NAME}]") }}
 {{- end }}
 {{- include "lictor.checkManagedSettings" . }}
+{{- include "lictor.checkScaleDown" . }}
 {{- end }}
 
 {{/* Rejects the keys in `server.extraConfig` that the chart's other objects rely on. The comparison ignores case and

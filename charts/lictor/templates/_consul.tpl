@@ -28,38 +28,92 @@
 {{- $_ := set $metrics "enabled" false }}
 {{- include "lictor.note" (list . "ui.metrics.enabled is ignored: it needs ui.metrics.baseURL, the address of your Prometheus") }}
 {{- end }}
+{{- if and $inject.cni.enabled (not $inject.enabled) }}
+{{- include "lictor.note" (list . "connectInject.cni.enabled is ignored: it needs connectInject.enabled") }}
+{{- end }}
 {{- include "lictor.dropConsulImages" . }}
 {{- include "lictor.convertConsulSelectors" . }}
 {{- include "lictor.rejectConsulTemplates" . }}
 {{- end }}
 
-{{/* Clears the image values that name a Consul or Envoy image, including mirrors and development builds. */}}
+{{/* Clears the image values that have the name of a published Consul or Envoy image, in any registry. */}}
 {{- define "lictor.dropConsulImages" -}}
+{{- $known := `^(consul(-enterprise|-k8s|-k8s-control-plane|-dataplane)?(-fips)?|envoy(-alpine|-distroless)?)([:@]|$)` }}
 {{- range $key, $binary := dict "image" "lictor" "imageK8S" "lictor-operator" "imageConsulDataplane" "lictor-sidecar" }}
 {{- $image := get $.Values.global $key | default "" }}
-{{- $isConsul := regexMatch "(^|/)((consul|envoy)([-_:@][^/]*)?$|consul-(k8s|dataplane))" $image }}
-{{- if and $isConsul (not (contains "lictor" (base $image))) }}
+{{- if contains "lictor" (base $image) }}
+{{- else if regexMatch $known (base $image) }}
 {{- $_ := set $.Values.global $key "" }}
 {{- include "lictor.note" (list $ (printf "global.%s is ignored: %q is not a lictor image, so the chart uses %q" $key $image (include "lictor.image" (list $ $binary)))) }}
+{{- else if regexMatch `(^|/)(consul|envoy)-` $image }}
+{{- include "lictor.note" (list $ (printf "global.%s is used: %q must contain %s; remove the value if it is a build of Consul or Envoy" $key $image $binary)) }}
 {{- end }}
 {{- end }}
 {{- end }}
 
 {{/* Replaces the labels of Consul's pods in scheduling rules. The rules would otherwise match no pod. */}}
 {{- define "lictor.convertConsulSelectors" -}}
-{{- $app := `(?m)^( *)app: *["']?(consul|\{\{-? *(template|include) "consul\.name" \. *-?\}\})["']? *$` }}
-{{- range list "server.affinity" "server.topologySpreadConstraints" "connectInject.affinity" }}
-{{- $block := get $.Values.AsMap (splitList "." . | first) }}
-{{- $key := splitList "." . | last }}
-{{- $rule := get $block $key }}
-{{- $text := kindIs "string" $rule | ternary $rule (toYaml $rule) }}
-{{- if regexMatch $app $text }}
-{{- $text = regexReplaceAll $app $text "${1}app.kubernetes.io/name: lictor" }}
-{{- $text = regexReplaceAll `(?m)^( *)release:.*$` $text (printf "${1}app.kubernetes.io/instance: %q" $.Release.Name) }}
-{{- $text = regexReplaceAll `(?m)^( *)component: *["']?connect-injector["']?` $text "${1}component: operator" }}
-{{- $text = regexReplaceAll `(?m)^( *)component:` $text "${1}app.kubernetes.io/component:" }}
-{{- $_ := set $block $key $text }}
-{{- include "lictor.note" (list $ (printf "%s selects Consul's pods: the chart replaced the labels with those of lictor's pods" .)) }}
+{{- range $path, $kind := dict "server.affinity" "map" "server.topologySpreadConstraints" "slice" "connectInject.affinity" "map" "connectInject.topologySpreadConstraints" "slice" }}
+{{- $block := get $.Values.AsMap (splitList "." $path | first) }}
+{{- $key := splitList "." $path | last }}
+{{- $text := get $block $key }}
+{{- $text = kindIs "string" $text | ternary $text (toYaml $text) }}
+{{- $text = regexReplaceAll `\{\{-?\s*(template|include)\s+"consul\.name"\s+[.$]\s*-?\}\}` $text "consul" }}
+{{- /* lictor.rejectConsulTemplates reports calls of Consul's other named templates. */}}
+{{- if and (contains "consul" $text) (not (regexMatch `(template|include) +"consul\.` $text)) }}
+{{- $parsed := include "lictor.yaml" (list $ $path $text $kind) | indent 2 | printf "rule:\n%s" | fromYaml }}
+{{- $original := toJson $parsed }}
+{{- include "lictor.convertNestedSelectors" (list $ $path $parsed) }}
+{{- $_ := set $block $key $parsed.rule }}
+{{- if ne $original (toJson $parsed) }}
+{{- include "lictor.note" (list $ (printf "%s selects Consul's pods: the chart replaced the labels with those of lictor's pods" $path)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Converts every labelSelector below a value in place: (list . "KEY" VALUE). */}}
+{{- define "lictor.convertNestedSelectors" -}}
+{{- $value := index . 2 }}
+{{- if or (kindIs "map" $value) (kindIs "slice" $value) }}
+{{- range $key, $child := $value }}
+{{- $isSelector := and (eq (toString $key) "labelSelector") (kindIs "map" $child) }}
+{{- include ($isSelector | ternary "lictor.convertSelector" "lictor.convertNestedSelectors") (list (index $ 0) (index $ 1) $child) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Converts a LabelSelector in place if it selects the label app=consul: (list . "KEY" SELECTOR). */}}
+{{- define "lictor.convertSelector" -}}
+{{- $root := index . 0 }}
+{{- $labels := (index . 2).matchLabels | default dict }}
+{{- $expressions := (index . 2).matchExpressions | default list }}
+{{- $isConsul := eq (toString $labels.app) "consul" }}
+{{- range $expressions }}
+{{- if and (eq (toString .key) "app") (eq (toString .operator) "In") (has "consul" (.values | default list)) }}
+{{- $isConsul = true }}
+{{- if without .values "consul" }}
+{{- include "lictor.reject" (list $root (printf "%s selects app in %v, but lictor's pods have no label app: select them in a separate term with app.kubernetes.io/name: lictor, and remove consul from this list" (index $ 1) .values)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if $isConsul }}
+{{- $keys := dict "app" "app.kubernetes.io/name" "release" "app.kubernetes.io/instance" "component" "app.kubernetes.io/component" }}
+{{- $fixed := dict "app" "lictor" "release" $root.Release.Name }}
+{{- range $key, $value := pick $labels "app" "release" "component" }}
+{{- $_ := unset $labels $key }}
+{{- $_ := set $labels (get $keys $key) (get $fixed $key | default (toString $value | replace "connect-injector" "operator")) }}
+{{- end }}
+{{- range $expressions }}
+{{- $key := toString .key }}
+{{- if hasKey $keys $key }}
+{{- $_ := set . "key" (get $keys $key) }}
+{{- if and (hasKey $fixed $key) (eq (toString .operator) "In") }}
+{{- $_ := set . "values" (list (get $fixed $key)) }}
+{{- else if .values }}
+{{- $_ := set . "values" (toJson .values | replace "connect-injector" "operator" | fromJsonArray) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -27,6 +27,13 @@ app.kubernetes.io/component: {{ index . 1 }}
 {{- end }}
 {{- end }}
 
+{{/* The user's pod annotations, and one that keeps Consul from injecting the pod during a migration:
+(list . "KEY" VALUE). */}}
+{{- define "lictor.podAnnotations" -}}
+{{- $own := include "lictor.yaml" (append . "map") | fromYaml }}
+{{- merge $own (dict "consul.hashicorp.com/connect-inject" "false") | toYaml }}
+{{- end }}
+
 {{/* All labels: (list . "component"). */}}
 {{- define "lictor.labels" -}}
 {{- $root := index . 0 -}}

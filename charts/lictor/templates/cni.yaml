@@ -1,5 +1,5 @@
 {{- with .Values.connectInject.cni }}
-{{- if .enabled }}
+{{- if and .enabled $.Values.connectInject.enabled }}
 {{- $name := printf "%s-cni" (include "lictor.fullname" $) }}
 {{- $namespace := .namespace | default $.Release.Namespace }}
 {{- $command := list "/lictor-sidecar" "install-cni" "--bin-dir=/host/cni/bin" "--net-dir=/host/cni/net.d" }}
@@ -29,6 +29,7 @@ spec:
       labels: {{- include "lictor.podLabels" (list $ "cni") | nindent 8 }}
       annotations:
         lictor.dev/connect-inject: "false"
+        consul.hashicorp.com/connect-inject: "false"
     spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: false

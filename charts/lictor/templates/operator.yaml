@@ -35,9 +35,7 @@ spec:
         prometheus.io/port: "8080"
         prometheus.io/path: /metrics
         {{- end }}
-        {{- with include "lictor.yaml" (list $ "connectInject.annotations" .annotations "map") }}
-        {{- . | nindent 8 }}
-        {{- end }}
+        {{- include "lictor.podAnnotations" (list $ "connectInject.annotations" .annotations) | nindent 8 }}
     spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: true

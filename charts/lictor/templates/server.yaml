@@ -42,9 +42,9 @@ spec:
       labels: {{- include "lictor.podLabels" (list $ "server") | nindent 8 }}
       annotations:
         lictor.dev/config-checksum: {{ sha256sum $config }}
-        {{- with include "lictor.yaml" (list $ "server.annotations" .annotations "map") }}
-        {{- . | nindent 8 }}
-        {{- end }}
+        {{- /* Later upgrades read this marker; see _scale-down.tpl. */}}
+        lictor.dev/leaves-on-scale-down: "true"
+        {{- include "lictor.podAnnotations" (list $ "server.annotations" .annotations) | nindent 8 }}
     spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: true

@@ -56,6 +56,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
   annotations:
     {{- $hook | nindent 4 }}
+    consul.hashicorp.com/connect-inject: "false"
 spec:
   restartPolicy: Never
   {{- if $injects }}

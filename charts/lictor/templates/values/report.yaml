@@ -7,10 +7,10 @@ before their parent, in reverse alphabetical order. */}}
 {{- range . }}
 #   - {{ . }}
 {{- end }}
-{{- with $.Values.report.differences }}
+{{- end }}
+{{- with .Values.report.differences }}
 # Defaults that differ from Consul's chart:
 {{- range . }}
 #   - {{ . }}
-{{- end }}
 {{- end }}
 {{- end }}
