@@ -117,6 +117,16 @@ const PHASES: &[Phase] = &[
         servers::roots_are_restored => "a deleted roots ConfigMap is restored within seconds",
         workloads::replicas_share_the_load => "three replicas share the load",
     ]],
+    // These steps start twenty pods, which would delay the pods of any other step.
+    &[
+        sequence![services::start => "the same manifests start with and without the mesh",],
+        sequence![
+            programs::start => "the manifests of etcd and PostgreSQL apply",
+            programs::postgres_checks_the_password => "PostgreSQL refuses a wrong password",
+            programs::etcd_forms_a_cluster => "three etcd members form a cluster",
+            programs::remove => "the namespace of etcd and PostgreSQL is deleted",
+        ],
+    ],
     &[
         sequence![
             upstreams::lead_to_each_service_of_a_pod =>
@@ -130,7 +140,6 @@ const PHASES: &[Phase] = &[
             dns::killed_pod_leaves => "a killed pod leaves the catalog",
         ],
         sequence![
-            services::start => "the same manifests start with and without the mesh",
             services::shapes => "every shape of Service leads to the same pods and ports",
             services::selector_switch => "calls follow a changed selector without failing",
             services::mesh::access => "intentions cover every port, and private ports stay private",
@@ -142,12 +151,6 @@ const PHASES: &[Phase] = &[
             services::mesh::permissive_mode =>
                 "callers without a sidecar are accepted only in permissive mode",
             services::remove => "the namespaces of the Service tests are deleted",
-        ],
-        sequence![
-            programs::start => "the manifests of etcd and PostgreSQL apply",
-            programs::postgres_checks_the_password => "PostgreSQL refuses a wrong password",
-            programs::etcd_forms_a_cluster => "three etcd members form a cluster",
-            programs::remove => "the namespace of etcd and PostgreSQL is deleted",
             transparent::pods_call_services_by_name =>
                 "transparent pods call services by name, and are only reachable through the mesh",
         ],

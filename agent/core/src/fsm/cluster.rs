@@ -29,7 +29,8 @@ pub(super) fn apply(
         cluster.identified_at = index;
     }
     // Proxy configurations depend on this level, but no topic identifies it.
-    if cluster.feature_level < SERVICE_ROUTES_LEVEL && command.feature_level >= SERVICE_ROUTES_LEVEL {
+    if cluster.feature_level < SERVICE_ROUTES_LEVEL && command.feature_level >= SERVICE_ROUTES_LEVEL
+    {
         change.touched.mark_everything_changed();
     }
     cluster.feature_level = cluster.feature_level.max(command.feature_level);

@@ -11,7 +11,9 @@ use lictor_api::{
     names::fold,
     types::{
         catalog::NodeService,
-        kubernetes::{EndpointProxy, EndpointState, NamedPort, PodSettings, ServiceRoute, SliceEndpoint},
+        kubernetes::{
+            EndpointProxy, EndpointState, NamedPort, PodSettings, ServiceRoute, SliceEndpoint,
+        },
     },
 };
 

@@ -195,8 +195,7 @@ fn mesh_services(pods: &MeshPods) -> MeshServices {
     services
 }
 
-/// Returns the mesh service that has the name of `service`. It is the service that the pod
-/// controller assigns the Service's cluster IPs to.
+/// Returns the mesh service that has the name of `service`.
 fn mesh_service<'a>(service: &'a CompactService, all: &MeshServices) -> Option<&'a String> {
     let registered = all.get(&service.settings.namespace)?;
     service.mesh_names.iter().find(|name| registered.contains(*name))

@@ -202,7 +202,10 @@ fn routes_need_an_intention_the_same_cluster_and_a_current_sidecar() {
     let mut state = state_with_services(&[]);
     let closed = CompileOptions { default_allow: false, ..TEST_OPTIONS };
     apply(&mut state, store_command("west", api(vec![endpoint(9, "db")])));
-    apply(&mut state, store_command("east", api(vec![endpoint(1, "db"), endpoint(2, ""), endpoint(3, "denied")])));
+    apply(
+        &mut state,
+        store_command("east", api(vec![endpoint(1, "db"), endpoint(2, ""), endpoint(3, "denied")])),
+    );
     apply(&mut state, intention_command("web", "api", Allow));
     assert_eq!(upstreams(&state, closed), [], "intentions name the pods, not the Service");
     apply(&mut state, intention_command("web", "db", Allow));
@@ -233,7 +236,8 @@ fn pod_addresses_are_routed_whatever_their_health() {
 #[test]
 fn pod_addresses_are_not_routed_until_every_server_supports_them() {
     let mut state = state_with_ca();
-    let raise = |feature_level| Command::Cluster(ClusterCommand { id: String::new(), feature_level });
+    let raise =
+        |feature_level| Command::Cluster(ClusterCommand { id: String::new(), feature_level });
     apply(&mut state, raise(SERVICE_ROUTES_LEVEL - 1));
     register(&mut state, "n1", pod_proxy("db", "10.1.0.1"), CheckStatus::Passing);
     let before = compile(&state, &caller());
