@@ -3326,6 +3326,7 @@ spec:
         app.kubernetes.io/component: operator
       annotations:
         lictor.dev/config-checksum: 73f161013fb87059adec3108721c92ea379abd30b1e7c9ddfda2305163ec80eb
+        consul.hashicorp.com/connect-inject: "false"
     spec:
       serviceAccountName: lictor-operator
       automountServiceAccountToken: true
@@ -3430,6 +3431,8 @@ spec:
         app.kubernetes.io/component: server
       annotations:
         lictor.dev/config-checksum: 0f16693397ab26dcb3c966300971d8d78b827255b0dfa6fc668c2d7ee7657233
+        lictor.dev/leaves-on-scale-down: "true"
+        consul.hashicorp.com/connect-inject: "false"
     spec:
       serviceAccountName: lictor-server
       automountServiceAccountToken: true

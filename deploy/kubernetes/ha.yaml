@@ -3358,6 +3358,7 @@ spec:
         app.kubernetes.io/component: operator
       annotations:
         lictor.dev/config-checksum: 73f161013fb87059adec3108721c92ea379abd30b1e7c9ddfda2305163ec80eb
+        consul.hashicorp.com/connect-inject: "false"
     spec:
       serviceAccountName: lictor-operator
       automountServiceAccountToken: true
@@ -3462,6 +3463,8 @@ spec:
         app.kubernetes.io/component: server
       annotations:
         lictor.dev/config-checksum: a3d9a284cf6a027b9b8d4ced9d0d7e90732a1eadee1c73a36229a466b56f2f8a
+        lictor.dev/leaves-on-scale-down: "true"
+        consul.hashicorp.com/connect-inject: "false"
     spec:
       serviceAccountName: lictor-server
       automountServiceAccountToken: true

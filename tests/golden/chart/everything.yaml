@@ -1104,6 +1104,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
         prometheus.io/path: /metrics
+        consul.hashicorp.com/connect-inject: "false"
         example.com/a: b
     spec:
       serviceAccountName: mesh-operator
@@ -1221,6 +1222,8 @@ spec:
         tier: "1"
       annotations:
         lictor.dev/config-checksum: cf7ab5b402ebc8e416a0841ea8933eae06377f69f4300cd3f868d863c5ecc133
+        lictor.dev/leaves-on-scale-down: "true"
+        consul.hashicorp.com/connect-inject: "false"
         example.com/a: b
     spec:
       serviceAccountName: mesh-server
@@ -1873,6 +1876,7 @@ metadata:
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    consul.hashicorp.com/connect-inject: "false"
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false

@@ -527,6 +527,7 @@ spec:
         app.kubernetes.io/component: operator
       annotations:
         lictor.dev/config-checksum: d941066aff24472c67c70e3c4816ca471c14801ce01c2a5240dbc396ff6dadd8
+        consul.hashicorp.com/connect-inject: "false"
         example.com/a: b
     spec:
       serviceAccountName: lictor-operator
