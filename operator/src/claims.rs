@@ -124,13 +124,15 @@ impl Naming {
         }
     }
 
-    /// Returns whether the Kubernetes name `name` in `namespace` corresponds to the catalog name
-    /// `service`. The plain name always does, because a name from an annotation has no suffix.
-    pub fn gives(self, name: &str, namespace: &str, service: &str) -> bool {
+    /// Returns whether the Kubernetes object name `name` in `namespace` corresponds to the catalog
+    /// name `service`. Equal names always match, because a service name from an annotation has no
+    /// namespace suffix.
+    pub fn matches_catalog_name(self, name: &str, namespace: &str, service: &str) -> bool {
         name == service || self.without_suffix(service, namespace) == Some(name)
     }
 
-    /// Removes the namespace suffix from a catalog name. Returns `None` if the name has none.
+    /// Returns the catalog name `service` without its `-<namespace>` suffix. Returns `None` if
+    /// namespace suffixes are disabled or `service` does not end in that suffix.
     pub fn without_suffix<'a>(self, service: &'a str, namespace: &str) -> Option<&'a str> {
         match self {
             Self::Plain => None,
@@ -245,7 +247,8 @@ pub fn selecting_services<'a>(
     found
 }
 
-/// Returns whether a Service selects a pod, even if the Service is ignored.
+/// Returns whether a Service's selector matches a pod in the same namespace, even if the Service
+/// has the `service-ignore` label.
 pub fn matches_selector(service: &Service, pod: &Pod) -> bool {
     let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     selector.is_some_and(|selector| {
@@ -255,21 +258,22 @@ pub fn matches_selector(service: &Service, pod: &Pod) -> bool {
     })
 }
 
-/// Returns the name that a single-service pod requests by annotation.
-pub fn annotated_name(pod: &Pod) -> Option<&str> {
+/// Returns the service name in the pod's `connect-service` or `kubernetes-service` annotation.
+pub fn annotated_service_name(pod: &Pod) -> Option<&str> {
     let annotation = |name| annotations::get(pod.annotations(), name);
     annotation(ANNOTATION_SERVICE).map(str::trim).or_else(|| annotation(KUBERNETES_SERVICE))
 }
 
-/// Returns the names of the Services that can affect a pod without selecting it, because they may
-/// have the pod's service name. `registered` is the name that the pod is registered under.
+/// Returns the Service names that could equal the pod's mesh service name. A Service with such a
+/// name affects the pod's registration even if it does not select the pod. `registered` is the
+/// pod's current service name in the catalog.
 pub fn related_service_names<'a>(
     pod: &'a Pod,
     registered: Option<&'a str>,
     naming: Naming,
 ) -> BTreeSet<&'a str> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let names = [annotated_name(pod), registered, Some(pod::service_account(pod))];
+    let names = [annotated_service_name(pod), registered, Some(pod::service_account(pod))];
     let spellings = |name: &'a str| [Some(name), naming.without_suffix(name, namespace)];
     let listed = annotations::list(pod.annotations(), ANNOTATION_SERVICES);
     let listed = listed.into_iter().take(pod::MAX_SERVICES);
@@ -378,12 +382,12 @@ pub fn check_claim(
         Ok(()) | Err(claim::ClaimError::Unclaimed(_)) => {}
         Err(taken) => return Err(taken.into()),
     }
-    let gives = |given: &str| naming.gives(given, &namespace, &service);
-    if selecting.iter().any(|selecting| gives(&selecting.name_any())) {
+    let matches_name = |given: &str| naming.matches_catalog_name(given, &namespace, &service);
+    if selecting.iter().any(|selecting| matches_name(&selecting.name_any())) {
         return Ok(());
     }
     let account = pod::service_account(pod);
-    if !gives(account) {
+    if !matches_name(account) {
         return Err(ClaimError::NotQualified { service, account: account.to_owned(), namespace });
     }
     if !pod::has_own_account(pod) {

@@ -36,7 +36,8 @@ pub struct Context<S> {
     /// a service. Includes resources that are not synced, because they may be waiting for their
     /// namespace to become the name's owner.
     pub configured_names: watch::Sender<BTreeSet<(String, String)>>,
-    /// The open ports and the Services of each registered pod.
+    /// For each registered pod, the ports that accept traffic without mTLS and the Services that
+    /// select the pod.
     pub pod_exposures: watch::Sender<PodExposures>,
     /// Shares the current intentions with the webhook.
     pub intentions: Arc<Intentions>,

@@ -51,8 +51,8 @@ pub const INJECT_MANAGED_BY: &str = "connect-inject-managed-by";
 pub const TRANSPARENT_STATUS: &str = "transparent-proxy-status";
 /// Value of [`TRANSPARENT_STATUS`].
 pub const ENABLED: &str = "enabled";
-/// Label that the webhook sets on transparent pods to record what happened to their
-/// `prometheus.io/` annotations.
+/// Pod label that records whether the webhook pointed a transparent proxy pod's `prometheus.io/`
+/// annotations at the sidecar, or why it could not.
 pub const SCRAPE_STATUS: &str = "prometheus-status";
 /// Full key of the standard Kubernetes label for the program that manages an object.
 pub const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
@@ -62,7 +62,7 @@ pub const APP_NAME_LABEL: &str = "app.kubernetes.io/name";
 pub const REGION_LABEL: &str = "topology.kubernetes.io/region";
 /// Full key of the standard Kubernetes label for the zone of a node.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// EndpointSlice label that names its Service.
+/// Full key of the label that holds the name of the Service that an EndpointSlice belongs to.
 pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
 /// Returns the label selector of injected pods.
@@ -90,8 +90,8 @@ pub const READY_PORT: u16 = 21000;
 /// User ID of the sidecar in transparent proxy pods. Its connections are not redirected. COMPAT:
 /// same as Consul on Kubernetes.
 pub const REDIRECTING_USER: u32 = 5995;
-/// Default user of the sidecar image.
-pub const IMAGE_USER: u32 = 65532;
+/// Default user ID of the sidecar image.
+pub const SIDECAR_IMAGE_UID: u32 = 65532;
 /// The sysctl that sets the lowest port on which an unprivileged process can listen.
 pub const UNPRIVILEGED_PORT_SYSCTL: &str = "net.ipv4.ip_unprivileged_port_start";
 /// Sidecar ports that cannot be changed. Applications and upstreams must not use them.

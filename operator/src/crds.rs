@@ -35,8 +35,8 @@ const VERSION: &str = "v1alpha1";
 /// Placeholder config entry kind for the Registration resource. A Registration creates a catalog
 /// service instance instead of a config entry.
 pub const REGISTRATION: &str = "registration";
-/// The wildcard destination of intentions.
-const EVERY_SERVICE: &str = "*";
+/// The destination name of intentions that apply to all services.
+const WILDCARD_DESTINATION: &str = "*";
 /// First line of the files in the chart.
 const GENERATED_FILE_HEADER: &str = "# Generated: cargo run -p lictor-operator --bin crdgen\n";
 
@@ -79,7 +79,7 @@ impl Kind {
 
     /// Returns whether the config entry with this name applies to all services.
     pub fn is_mesh_wide(&self, entry_name: &str) -> bool {
-        self.only_name.is_some() || entry_name == EVERY_SERVICE
+        self.only_name.is_some() || entry_name == WILDCARD_DESTINATION
     }
 
     /// Returns the API resource descriptor.

@@ -24,12 +24,13 @@ use crate::{
 
 /// The annotation that lists the ports that bypass a transparent pod's sidecar.
 pub const EXCLUDE_INBOUND_PORTS: &str = "transparent-proxy-exclude-inbound-ports";
-/// The annotation that changes the port of the sidecar's metrics.
-const SIDECAR_METRICS_PORT: &str = "prometheus-scrape-port";
+/// The pod annotation that sets the port on which the sidecar serves metrics.
+const METRICS_PORT_ANNOTATION: &str = "prometheus-scrape-port";
 /// The flag of the redirect container that lists all ports that bypass the sidecar.
 const OPEN_PORTS_FLAG: &str = "--open-inbound-port=";
 
-/// The summary of one pod. It has no pod name, so that replicas can share one value.
+/// Describes which of a pod's ports require mTLS and which Services select the pod. It omits the
+/// pod name, so that replicas can share one value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodExposure {
     /// The pod's lowercase service names.
@@ -45,22 +46,23 @@ pub struct PodExposure {
 pub struct SelectingService {
     pub name: String,
     pub uid: Option<String>,
-    /// The target ports that require mTLS in strict mode. Empty unless the Service accepts traffic
-    /// from outside the cluster.
+    /// The Service's target ports that reject external clients in strict mTLS mode. Empty unless
+    /// the Service accepts traffic from outside the cluster.
     pub blocked_ports: Vec<u16>,
-    /// The ports that the Service's `prometheus.io/` annotations ask to scrape, if all of them
-    /// require mTLS in strict mode.
+    /// The pod ports that Prometheus scrapes because of the Service's `prometheus.io/` annotations.
+    /// Empty if any of these ports is reachable without mTLS.
     pub blocked_metrics_ports: Vec<u16>,
 }
 
 impl PodExposure {
-    /// Summarizes a pod that is registered under `identities`. `selecting` are its Services.
+    /// Computes the port exposure of a pod. `identities` are its registered service names, and
+    /// `selecting` are the Services that select it.
     pub fn of(pod: &Pod, identities: &[&str], selecting: &[&Service]) -> Self {
         let is_transparent = pod::is_transparent(pod);
         let annotated = parse_ports(annotations::get(pod.annotations(), EXCLUDE_INBOUND_PORTS));
-        let mut open = open_ports(pod);
+        let mut open = ports_bypassing_sidecar(pod);
         // The rules also open the sidecar's own ports, and application ports that kubelet probes.
-        let mut own = parse_ports(annotations::get(pod.annotations(), SIDECAR_METRICS_PORT));
+        let mut own = parse_ports(annotations::get(pod.annotations(), METRICS_PORT_ANNOTATION));
         own.extend(pod::public_ports(pod).chain([POD_METRICS_PORT]));
         let targeted = selecting.iter().flat_map(|service| pod::target_ports(pod, service));
         let targeted = targeted.filter(|port| !own.contains(port));
@@ -69,10 +71,10 @@ impl PodExposure {
         let excluded: BTreeSet<u16> = probed.chain(annotated).collect();
         open.extend(excluded.iter().copied().chain(pod::public_ports(pod)));
         let summarize = |service: &&Service| {
-            let can_block = is_transparent && is_external(service);
+            let can_block = is_transparent && accepts_external_traffic(service);
             let targets = pod::target_ports(pod, service);
             let blocked_ports = targets.filter(|port| can_block && !open.contains(port)).collect();
-            let mut blocked_metrics_ports = scraped_ports(pod, service);
+            let mut blocked_metrics_ports = prometheus_scrape_ports(pod, service);
             if !is_transparent || blocked_metrics_ports.iter().any(|port| open.contains(port)) {
                 blocked_metrics_ports.clear();
             }
@@ -89,7 +91,7 @@ impl PodExposure {
 }
 
 /// Returns whether a Service accepts traffic from outside the cluster.
-fn is_external(service: &Service) -> bool {
+fn accepts_external_traffic(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| {
         matches!(spec.type_.as_deref(), Some("LoadBalancer" | "NodePort"))
             || spec.external_ips.as_ref().is_some_and(|addresses| !addresses.is_empty())
@@ -98,7 +100,7 @@ fn is_external(service: &Service) -> bool {
 
 /// Returns the pod ports that Prometheus scrapes because of a Service's annotations. Without a port
 /// number, Prometheus scrapes every target port.
-fn scraped_ports(pod: &Pod, service: &Service) -> Vec<u16> {
+fn prometheus_scrape_ports(pod: &Pod, service: &Service) -> Vec<u16> {
     let pairs = service.annotations();
     if pairs.get(SCRAPE_ANNOTATION).and_then(|value| parse_bool(value)) != Some(true) {
         return Vec::new();
@@ -110,31 +112,33 @@ fn scraped_ports(pod: &Pod, service: &Service) -> Vec<u16> {
 }
 
 /// Returns all ports that bypass the sidecar, according to the pod's redirection rules.
-fn open_ports(pod: &Pod) -> BTreeSet<u16> {
+fn ports_bypassing_sidecar(pod: &Pod) -> BTreeSet<u16> {
     let for_plugin = pod.annotations().get(RULES_ANNOTATION);
     match for_plugin.and_then(|text| serde_json::from_str::<PodRules>(text).ok()) {
         Some(rules) => rules.open_ports,
-        None => parse_ports(open_ports_flag(pod)),
+        None => parse_ports(open_ports_flag_value(pod)),
     }
 }
 
-fn open_ports_flag(pod: &Pod) -> Option<&str> {
+fn open_ports_flag_value(pod: &Pod) -> Option<&str> {
     let containers = pod.spec.as_ref()?.init_containers.as_ref()?;
     let redirect = containers.iter().find(|container| container.name == REDIRECT)?;
     redirect.command.as_ref()?.iter().find_map(|word| word.strip_prefix(OPEN_PORTS_FLAG))
 }
 
-/// Reads a comma-separated list. The webhook has already rejected invalid items.
+/// Parses a comma-separated list of port numbers. Skips invalid items, which the webhook rejects at
+/// admission.
 fn parse_ports(list: Option<&str>) -> BTreeSet<u16> {
     list.unwrap_or_default().split(',').filter_map(|port| port.trim().parse().ok()).collect()
 }
 
-/// The summaries of all registered pods, by namespace and name.
+/// The [`PodExposure`] of each registered pod, keyed by namespace and pod name.
 #[derive(Debug, Default)]
 pub struct PodExposures(BTreeMap<(String, String), Arc<PodExposure>>);
 
 impl PodExposures {
-    /// Stores a pod's summary, or removes it. Returns whether anything changed.
+    /// Stores the exposure of the pod `key`, or removes it if `summary` is `None`. Returns whether
+    /// the stored value changed.
     pub fn set(&mut self, key: &(String, String), summary: Option<PodExposure>) -> bool {
         let Some(summary) = summary else { return self.0.remove(key).is_some() };
         if self.0.get(key).is_some_and(|known| **known == summary) {
@@ -149,7 +153,7 @@ impl PodExposures {
         true
     }
 
-    /// Returns the namespace and summary of each pod.
+    /// Returns the namespace and [`PodExposure`] of each registered pod.
     pub fn pods(&self) -> impl Iterator<Item = (&str, &PodExposure)> {
         self.0.iter().map(|((namespace, _), summary)| (namespace.as_str(), &**summary))
     }

@@ -51,7 +51,7 @@ pub struct InstanceSummary {
     pub status: CheckStatus,
     /// Whether the record belongs to an identity-only pod, whose check must stay critical.
     pub is_identity_only: bool,
-    /// Set if the record is a pod's proxy.
+    /// The proxy's routing fields. `None` unless this catalog record is a pod's sidecar proxy.
     pub proxy: Option<Box<ProxySummary>>,
     /// Hash of the instance's remaining fields that the operator writes. Only a hash is kept,
     /// because full instances would dominate the operator's memory use.
@@ -62,15 +62,17 @@ pub struct InstanceSummary {
     check_index: u64,
 }
 
-/// The fields of a pod's proxy registration that routes need.
+/// The fields of a sidecar proxy's catalog record that the operator uses to compute Service routes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProxySummary {
     /// The pod's UID.
     pub uid: String,
-    /// The catalog does not store `former_service`, so that field is empty.
+    /// The proxy's service name, address and ports. Its `former_service` is always empty, because
+    /// the catalog does not store that field.
     pub endpoint: EndpointProxy,
     pub second_address: Option<IpAddr>,
-    /// Whether the pod has ports that belong to another service.
+    /// Whether the pod runs several services and some of its ports belong to another service's
+    /// proxy.
     pub has_foreign_ports: bool,
 }
 
@@ -126,22 +128,24 @@ pub fn readiness(
     }
 }
 
-/// Returns the check of an identity-only pod, which is always critical.
+/// Returns the health check for a pod that has a service's identity but is not an instance of it.
+/// The check is always critical, which keeps the pod out of DNS and upstreams.
 pub fn identity_only_check(pod: (&str, &str), node: &NodeName, id: &ServiceId) -> HealthCheck {
     let output = IDENTITY_ONLY_OUTPUT.to_owned();
     HealthCheck { output, ..readiness(pod, node, id, CheckStatus::Critical) }
 }
 
 impl Instance {
-    /// Servers without routes need an instance for every proxy, so on those servers only the check
-    /// shows that a pod is identity-only.
+    /// Returns whether this instance has the check from [`identity_only_check`]. Servers that do
+    /// not support routes require an instance for every proxy, so there only the check marks a pod
+    /// as identity-only.
     fn has_identity_only_check(&self) -> bool {
         self.check.output == IDENTITY_ONLY_OUTPUT
     }
 }
 
 impl ProxySummary {
-    fn of(entry: &NodeService) -> Option<Self> {
+    fn from_catalog_entry(entry: &NodeService) -> Option<Self> {
         if entry.kind != ServiceKind::ConnectProxy {
             return None;
         }
@@ -170,7 +174,7 @@ impl InstanceSummary {
             id: service.id.clone(),
             status: check.status,
             is_identity_only: is_identity_only(service) || instance.has_identity_only_check(),
-            proxy: ProxySummary::of(service).map(Box::new),
+            proxy: ProxySummary::from_catalog_entry(service).map(Box::new),
             digest: digest(instance),
             index: service.modify_index,
             check_index: check.modify_index,
@@ -206,7 +210,7 @@ pub fn change(pod: (&str, &str), wanted: DesiredInstances, rows: &[InstanceSumma
     let instances = match wanted {
         DesiredInstances::Nothing => Vec::new(),
         DesiredInstances::Instances(instances) => instances,
-        DesiredInstances::Same(status) => return health_change(pod, status, rows),
+        DesiredInstances::Same(status) => return plan_health_update(pod, status, rows),
     };
     let is_gone =
         |row: &&InstanceSummary| !instances.iter().any(|instance| row.matches_instance(instance));
@@ -232,7 +236,7 @@ pub fn change(pod: (&str, &str), wanted: DesiredInstances, rows: &[InstanceSumma
 }
 
 /// Returns the change that sets the health status of a pod's existing instances.
-fn health_change(pod: (&str, &str), status: CheckStatus, rows: &[InstanceSummary]) -> Change {
+fn plan_health_update(pod: (&str, &str), status: CheckStatus, rows: &[InstanceSummary]) -> Change {
     let mut change = Change::default();
     for row in rows {
         let check = match row.is_identity_only {

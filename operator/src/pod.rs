@@ -216,19 +216,19 @@ pub fn service_account(pod: &Pod) -> &str {
     spec.and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default")
 }
 
-fn controller(pod: &Pod) -> Option<&OwnerReference> {
+fn controlling_owner(pod: &Pod) -> Option<&OwnerReference> {
     pod.owner_references().iter().find(|owner| owner.controller == Some(true))
 }
 
 pub fn belongs_to_job(pod: &Pod) -> bool {
-    controller(pod).is_some_and(|owner| owner.kind == "Job")
+    controlling_owner(pod).is_some_and(|owner| owner.kind == "Job")
 }
 
 /// Returns the names of the workloads that control the pod, the most stable name first. For a
 /// ReplicaSet's pod, this is the Deployment name. For a Job's pod, it is the CronJob name (if any),
 /// followed by the Job name.
 pub fn workloads(pod: &Pod) -> Vec<&str> {
-    let Some(owner) = controller(pod) else { return Vec::new() };
+    let Some(owner) = controlling_owner(pod) else { return Vec::new() };
     let name = owner.name.as_str();
     match owner.kind.as_str() {
         "ReplicaSet" => {

@@ -31,7 +31,7 @@ use lictor_api::{
 };
 
 use self::{
-    identity::{Identity, Role},
+    identity::{PodIdentity, Role},
     settings::pod_settings,
 };
 use crate::{
@@ -64,10 +64,10 @@ pub struct Notice {
 /// Inputs to registration other than the pod itself.
 #[derive(Debug, Clone, Copy)]
 pub struct PodContext<'a> {
-    /// Includes every Service that selects the pod or that has one of the
+    /// The Services that can affect the pod: at least those that select it, and those named in
     /// [`claims::related_service_names`].
     pub services: &'a [&'a Service],
-    /// The pod's proxies that are in the catalog.
+    /// The pod's sidecar proxies that are currently registered in the catalog.
     pub registered_proxies: &'a [&'a EndpointProxy],
     /// Whether the namespace is terminating. Its objects are then deleted in any order.
     pub is_terminating: bool,
@@ -121,8 +121,13 @@ pub fn desired_state(
         }
         return desired;
     }
-    let identity =
-        Identity::of(pod, held_name, context.registered_proxies, context.services, context.naming);
+    let identity = PodIdentity::resolve(
+        pod,
+        held_name,
+        context.registered_proxies,
+        context.services,
+        context.naming,
+    );
     let names = &identity.names;
     let mut notice = |reason, note| {
         desired.notices.push(Notice { about: pod.object_ref(&()), reason, note });
@@ -140,7 +145,7 @@ pub fn desired_state(
         if !name.ambiguous.is_empty() {
             notice("AmbiguousService", ambiguous_service_message(name));
         }
-        let role = match identity.role(name, owners) {
+        let role = match identity.role_for_name(name, owners) {
             Ok(role) => role,
             Err(refusal) => {
                 notice("ServiceNameTaken", refusal.to_string());
@@ -178,7 +183,8 @@ pub fn desired_state(
         instances.clear();
     }
     if desired.services.len() < names.len()
-        && let Some(role) = registered.and_then(|name| identity.registered_role(name, owners))
+        && let Some(role) =
+            registered.and_then(|name| identity.role_in_existing_registration(name, owners))
     {
         desired.services.clear();
         desired.wanted = DesiredInstances::Same(match role {
@@ -248,7 +254,8 @@ fn ports(
     (!ports.is_empty() || !is_called).then_some(ports)
 }
 
-/// Returns the ports of an identity-only pod that has no port annotation.
+/// Returns the default port to register for an identity-only pod without a port annotation: the
+/// default port that its proxy already has in the catalog, if any.
 ///
 /// The sidecar also tries the default port on 127.0.0.1, so a container port as the default could
 /// expose a private listener. A former instance keeps its default port, because callers with stale
@@ -260,7 +267,7 @@ fn registered_default_port(context: PodContext<'_>) -> Vec<ServicePort> {
     port.into_iter().collect()
 }
 
-/// One service of a pod.
+/// The inputs for registering one of a pod's services and its proxy in the catalog.
 struct PodService<'a> {
     name: &'a Name,
     role: Role,

@@ -100,14 +100,14 @@ pub fn is_own(meta: &BTreeMap<String, String>, config: &Config) -> bool {
 pub fn synced_name(service: &Service, config: &Config) -> Option<String> {
     let (sync, pairs) = (&config.sync_catalog, service.annotations());
     let is_synced = sync.enabled
-        && is_in_scope(service, sync, &config.namespace)
+        && is_eligible_for_sync(service, sync, &config.namespace)
         && annotations::boolean(pairs, SYNC).ok().flatten().unwrap_or(sync.default);
     is_synced.then(|| catalog_name(service, pairs, sync))
 }
 
-/// Returns whether the settings allow syncing the Service. Services in the release namespace are
-/// never synced.
-fn is_in_scope(service: &Service, sync: &SyncCatalog, release: &str) -> bool {
+/// Returns whether the catalog sync settings allow the Service's namespace and type. Services in
+/// the release namespace are never synced.
+fn is_eligible_for_sync(service: &Service, sync: &SyncCatalog, release: &str) -> bool {
     let namespace = service.namespace().unwrap_or_default();
     namespace != release
         && !sync.denied_namespaces.contains(&namespace)
@@ -182,7 +182,8 @@ impl DesiredSync {
         })
     }
 
-    /// Returns whether the settings and annotations select the Service.
+    /// Returns whether the catalog sync settings and the Service's annotations enable syncing the
+    /// Service.
     fn is_synced(
         &mut self,
         service: &Arc<Service>,
@@ -190,7 +191,7 @@ impl DesiredSync {
         sync: &SyncCatalog,
         release: &str,
     ) -> bool {
-        if !is_in_scope(service, sync, release) {
+        if !is_eligible_for_sync(service, sync, release) {
             return false;
         }
         let wanted = annotations::parse(pairs, SYNC, "true or false", go::parse_bool);

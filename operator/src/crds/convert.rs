@@ -77,7 +77,8 @@ impl Kind {
                 // Entries with this key get no warning about fields that apply only to pods.
                 let meta = Map::from_iter([(META_K8S_CLUSTER.to_owned(), Value::from("any"))]);
                 let unapplied = self.config_entry(object, spec, meta).ok()?.unapplied();
-                let unapplied = unapplied.map(|it| format!("{}; {}", it.warning, self.advice()));
+                let unapplied = unapplied
+                    .map(|it| format!("{}; {}", it.warning, self.unapplied_fields_advice()));
                 let warnings: Vec<String> =
                     unapplied.into_iter().chain(mode_warning(spec)).collect();
                 (!warnings.is_empty()).then(|| warnings.join("; "))
@@ -85,8 +86,8 @@ impl Kind {
         }
     }
 
-    /// Returns what to do instead of using the fields that are not applied.
-    fn advice(&self) -> &'static str {
+    /// Returns the suggested fix that ends the warning about this kind's unapplied fields.
+    fn unapplied_fields_advice(&self) -> &'static str {
         match self.entry {
             SERVICE_INTENTIONS => {
                 "give these sources action: allow, and authorize requests in the application"
@@ -99,7 +100,8 @@ impl Kind {
     }
 }
 
-/// Warns about `mode` in a ServiceDefaults or ProxyDefaults. A pod's mode is fixed at injection.
+/// Returns a warning if a ServiceDefaults or ProxyDefaults sets `mode`, which pods ignore. A
+/// pod's proxy mode is fixed when its sidecar is injected.
 fn mode_warning(spec: &Value) -> Option<String> {
     (!text(spec, "mode").is_empty()).then(|| {
         "mode applies only to sidecars outside Kubernetes; for pods, set the annotation \

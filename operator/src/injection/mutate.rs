@@ -22,7 +22,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     probes,
-    scraping::{Scrape, Status},
+    scraping::{ScrapeDecision, Status},
     sidecar::Sidecar,
     transparent::Redirect,
 };
@@ -98,7 +98,7 @@ pub fn mutate(
     }
     let mut warnings = sidecar.warnings;
     warnings.extend(put_redirect(&mut pod, sidecar.redirect));
-    warnings.extend(put_scrape_status(&mut pod, sidecar.scrape));
+    warnings.extend(update_scrape_status_label(&mut pod, sidecar.scrape));
     (pod, warnings)
 }
 
@@ -115,7 +115,7 @@ fn put_redirect(pod: &mut Value, redirect: Option<Redirect>) -> Vec<String> {
         return Vec::new();
     };
     let probed = probes::probed_ports(pod);
-    let (container, rules) = redirect.finish(probed.keys().copied());
+    let (container, rules) = redirect.into_container_and_cni_rules(probed.keys().copied());
     if let Some(rules) = rules {
         let pairs = object_field(object_field(pod, "metadata"), "annotations");
         pairs.insert(RULES_ANNOTATION.to_owned(), rules.to_json().into());
@@ -126,7 +126,7 @@ fn put_redirect(pod: &mut Value, redirect: Option<Redirect>) -> Vec<String> {
 
 /// Sets or removes the label [`SCRAPE_STATUS`]. Returns a warning if Prometheus cannot scrape the
 /// pod.
-fn put_scrape_status(pod: &mut Value, scrape: Option<Scrape>) -> Option<String> {
+fn update_scrape_status_label(pod: &mut Value, scrape: Option<ScrapeDecision>) -> Option<String> {
     // A port that kubelet probes directly is open, so Prometheus also reaches it.
     let is_open = |port: u16| probes::probed_ports(pod).contains_key(&port);
     let scrape = scrape.filter(|it| it.status == Status::Merged || !it.port.is_some_and(is_open));
@@ -134,7 +134,7 @@ fn put_scrape_status(pod: &mut Value, scrape: Option<Scrape>) -> Option<String> 
     let key = format!("{LICTOR_PREFIX}{SCRAPE_STATUS}");
     labels.remove(&key);
     let status = scrape?.status;
-    labels.insert(key, status.label().into());
+    labels.insert(key, status.label_value().into());
     (status != Status::Merged).then(|| status.message())
 }
 

@@ -24,10 +24,10 @@ use crate::{
 };
 
 /// Prefix of the annotations that add query parameters to a scrape request.
-const PARAMETER_PREFIX: &str = "prometheus.io/param_";
+const QUERY_PARAMETER_PREFIX: &str = "prometheus.io/param_";
 
-/// What happened to the `prometheus.io/` annotations of a transparent pod. All values except
-/// `Merged` are reasons why Prometheus cannot scrape the pod.
+/// Whether the sidecar serves a transparent proxy pod's metrics to Prometheus (`Merged`). Every
+/// other value is a reason why Prometheus cannot scrape the pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
     Merged,
@@ -38,16 +38,16 @@ pub enum Status {
     LoopbackMetrics,
 }
 
-/// The outcome for one pod.
+/// The webhook's decision on how to handle one pod's `prometheus.io/` annotations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Scrape {
+pub struct ScrapeDecision {
     pub status: Status,
-    /// The port that `prometheus.io/port` named before injection.
+    /// The port in the pod's `prometheus.io/port` annotation before sidecar injection.
     pub port: Option<u16>,
 }
 
 impl Status {
-    const ALL: [Self; 6] = [
+    const VARIANTS: [Self; 6] = [
         Self::Merged,
         Self::OptedOut,
         Self::Https,
@@ -56,14 +56,15 @@ impl Status {
         Self::LoopbackMetrics,
     ];
 
-    /// Reads the label [`SCRAPE_STATUS`].
+    /// Parses the scrape status from a pod's [`SCRAPE_STATUS`] label. Returns `None` if the label
+    /// is missing or has an unknown value.
     pub fn from_labels(labels: &Pairs) -> Option<Self> {
         let label = annotations::get(labels, SCRAPE_STATUS)?;
-        Self::ALL.into_iter().find(|status| status.label() == label)
+        Self::VARIANTS.into_iter().find(|status| status.label_value() == label)
     }
 
-    /// Returns the value of the label [`SCRAPE_STATUS`].
-    pub fn label(self) -> &'static str {
+    /// Returns the value that represents this status in the pod label [`SCRAPE_STATUS`].
+    pub fn label_value(self) -> &'static str {
         match self {
             Self::Merged => "merged",
             Self::OptedOut => "opted-out",
@@ -74,7 +75,7 @@ impl Status {
         }
     }
 
-    /// Returns the text of the admission warning and of the Event.
+    /// Returns the explanation of this scrape status for admission warnings and Kubernetes Events.
     pub fn message(self) -> String {
         let fix = match self {
             Self::Merged => {
@@ -102,16 +103,20 @@ impl Status {
     }
 }
 
-/// Decides how Prometheus reaches the metrics of a transparent pod. Returns `None` if the pod's
-/// annotations need no help. `metrics` holds the pod's effective settings.
-pub fn plan(pod: &Pod, metrics: &Metrics) -> Result<Option<Scrape>, InvalidValue> {
+/// Decides whether the sidecar serves a transparent proxy pod's metrics to Prometheus. Returns
+/// `None` if `prometheus.io/scrape` is not true, or if Prometheus can already reach the scraped
+/// port without mTLS. `metrics` holds the pod's effective metrics settings.
+pub fn decide_metrics_merging(
+    pod: &Pod,
+    metrics: &Metrics,
+) -> Result<Option<ScrapeDecision>, InvalidValue> {
     let pairs = pod.annotations();
     if pairs.get(SCRAPE_ANNOTATION).and_then(|value| parse_bool(value)) != Some(true) {
         return Ok(None);
     }
     let port = pairs.get(PORT_ANNOTATION).and_then(|port| pod::resolve_port(pod, port));
     let was_merged = Status::from_labels(pod.labels()) == Some(Status::Merged);
-    if !was_merged && is_reachable(pod, port, metrics)? {
+    if !was_merged && is_reachable_without_mtls(pod, port, metrics)? {
         return Ok(None);
     }
     let is_off = |name| annotations::boolean(pairs, name).map(|value| value == Some(false));
@@ -126,16 +131,20 @@ pub fn plan(pod: &Pod, metrics: &Metrics) -> Result<Option<Scrape>, InvalidValue
     } else {
         match prometheus::application_metrics_endpoint(pod, metrics)?.filter(|_| has_port) {
             None => Status::NoPort,
-            Some((_, path)) if !is_supported_url(pairs, &path) => Status::UnsupportedUrl,
+            Some((_, path)) if !is_supported_metrics_url(pairs, &path) => Status::UnsupportedUrl,
             Some(_) => Status::Merged,
         }
     };
-    Ok(Some(Scrape { status, port }))
+    Ok(Some(ScrapeDecision { status, port }))
 }
 
-/// Returns whether the scraped port is open. Without a port, Prometheus scrapes every declared
-/// container port.
-fn is_reachable(pod: &Pod, port: Option<u16>, metrics: &Metrics) -> Result<bool, InvalidValue> {
+/// Returns whether Prometheus can connect to the pod's `port` without mTLS. If `port` is `None`,
+/// Prometheus scrapes every declared container port, and one reachable port is enough.
+fn is_reachable_without_mtls(
+    pod: &Pod,
+    port: Option<u16>,
+    metrics: &Metrics,
+) -> Result<bool, InvalidValue> {
     let excluded = transparent::excluded_inbound_ports(pod.annotations())?;
     Ok(match port {
         Some(port) if port == metrics.port => !metrics.address.is_loopback(),
@@ -144,8 +153,9 @@ fn is_reachable(pod: &Pod, port: Option<u16>, metrics: &Metrics) -> Result<bool,
     })
 }
 
-/// Returns whether the sidecar can send the request that Prometheus would send.
-fn is_supported_url(pairs: &Pairs, path: &str) -> bool {
+/// Returns whether the sidecar can fetch the application's metrics from `path`. The path must be
+/// valid in a URL, and the pod must have no `prometheus.io/param_*` annotations.
+fn is_supported_metrics_url(pairs: &Pairs, path: &str) -> bool {
     format!("http://{}{path}", Ipv4Addr::LOCALHOST).parse::<Uri>().is_ok()
-        && !pairs.keys().any(|key| key.starts_with(PARAMETER_PREFIX))
+        && !pairs.keys().any(|key| key.starts_with(QUERY_PARAMETER_PREFIX))
 }

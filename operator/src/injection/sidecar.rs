@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use super::{
     probes, prometheus, resources,
-    scraping::{self, Scrape, Status},
+    scraping::{self, ScrapeDecision, Status},
     sysctl,
     transparent::{self, Redirect},
     validate::{InjectionError, check_port},
@@ -32,8 +32,8 @@ use crate::{
     annotations::{self, InvalidValue, Pairs, parse_path},
     config::{self, Config},
     contract::{
-        ENABLED, FIXED_PORTS, IMAGE_USER, READY_PORT, REDIRECTING_USER, SIDECAR, TRANSPARENT_PROXY,
-        TRANSPARENT_STATUS, VOLUME,
+        ENABLED, FIXED_PORTS, READY_PORT, REDIRECTING_USER, SIDECAR, SIDECAR_IMAGE_UID,
+        TRANSPARENT_PROXY, TRANSPARENT_STATUS, VOLUME,
     },
     pod,
 };
@@ -71,8 +71,9 @@ pub struct Sidecar {
     pub annotations: Vec<(String, String)>,
     /// Whether the application's probes go through the sidecar ([`probes`]).
     pub takes_probes: bool,
-    /// How Prometheus reaches a transparent pod that has `prometheus.io/` annotations.
-    pub scrape: Option<Scrape>,
+    /// The handling of the pod's `prometheus.io/` annotations. `None` unless the transparent proxy
+    /// blocks the port that Prometheus scrapes.
+    pub scrape: Option<ScrapeDecision>,
     /// The value of the sysctl that lets the sidecar listen below port 1024 ([`sysctl`]).
     pub unprivileged_port_start: Option<u16>,
     /// Warnings for the user who creates the pod.
@@ -89,7 +90,7 @@ pub fn sidecar(
     let pairs = pod.annotations();
     let boolean = |name| annotations::boolean(pairs, name);
     let mut settings = effective_settings(pod, upstreams, &config.sidecar, context)?;
-    let scrape = plan_scraping(pod, &mut settings)?;
+    let scrape = configure_metrics_merging(pod, &mut settings)?;
     let transparent = &settings.transparent_proxy;
     let overwrites = boolean("transparent-proxy-overwrite-probes")?;
     let takes_probes = boolean("probe-localhost")? == Some(true)
@@ -158,16 +159,18 @@ pub fn sidecar(
     })
 }
 
-/// Turns on metrics merging if Prometheus cannot reach a transparent pod otherwise.
-fn plan_scraping(
+/// Enables metrics merging in `settings` if the transparent proxy blocks the port that Prometheus
+/// scrapes. If merging is impossible, disables sidecar metrics so that the pod keeps its
+/// `prometheus.io/` annotations.
+fn configure_metrics_merging(
     pod: &Pod,
     settings: &mut config::Sidecar,
-) -> Result<Option<Scrape>, InvalidValue> {
+) -> Result<Option<ScrapeDecision>, InvalidValue> {
     if !settings.transparent_proxy.enabled {
         return Ok(None);
     }
     let metrics = &mut settings.metrics;
-    let scrape = scraping::plan(pod, metrics)?;
+    let scrape = scraping::decide_metrics_merging(pod, metrics)?;
     match scrape.map(|scrape| scrape.status) {
         Some(Status::Merged) => (metrics.enabled, metrics.merging) = (true, true),
         // Keep the pod's annotations, because they work once the user opens the port.
@@ -426,7 +429,7 @@ fn security_context(user: Option<u32>, spec: Option<&PodSpec>) -> Value {
         "capabilities": {"drop": ["ALL"]},
         "seccompProfile": {"type": "RuntimeDefault"},
     });
-    if let Some(user) = user.or(inherits_root.then_some(IMAGE_USER)) {
+    if let Some(user) = user.or(inherits_root.then_some(SIDECAR_IMAGE_UID)) {
         context["runAsUser"] = user.into();
         context["runAsGroup"] = user.into();
     }

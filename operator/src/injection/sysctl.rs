@@ -12,9 +12,10 @@ use crate::contract::UNPRIVILEGED_PORT_SYSCTL;
 const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
 /// Returns the value of [`UNPRIVILEGED_PORT_SYSCTL`] to add so that the sidecar can listen on
-/// `ports`, or `None` if the pod needs no change.
+/// `ports`. Returns `None` if no port is below 1024 or the pod's own sysctl already allows them
+/// all.
 ///
-/// Fails if the pod sets the sysctl to a value that is too high.
+/// Fails if the pod sets the sysctl to a value above the lowest of `ports`.
 pub fn unprivileged_port_start(
     pod: &Pod,
     ports: impl Iterator<Item = u16>,

@@ -19,17 +19,17 @@ use serde_json::{Value, json};
 use super::validate::InjectionError;
 use crate::{
     annotations::{self, InvalidValue, Pairs},
-    contract::{IMAGE_USER, REDIRECT, REDIRECTING_USER, SIDECAR},
+    contract::{REDIRECT, REDIRECTING_USER, SIDECAR, SIDECAR_IMAGE_UID},
 };
 
 /// Prefix of the annotations that exclude traffic from redirection.
 const EXCLUDE_PREFIX: &str = "transparent-proxy-exclude-";
-/// Maximum number of exclusions with the CNI plugin. The rest of the plugin's limit is reserved for
-/// the ports of the sidecar and of probes.
+/// Maximum number of `transparent-proxy-exclude-*` entries for a pod that uses the CNI plugin. The
+/// rest of the plugin's limit is reserved for the ports of the sidecar and of probes.
 const MAX_CNI_EXCLUSIONS: usize = MAX_ENTRIES / 2;
 
-/// The unfinished rules and init container of a transparent pod. The ports that kubelet probes are
-/// added later, by `finish`.
+/// Builder for the traffic redirection rules and init container of a transparent proxy pod.
+/// [`Self::into_container_and_cni_rules`] adds the ports that kubelet probes.
 #[derive(Debug)]
 pub struct Redirect {
     container: Value,
@@ -38,7 +38,8 @@ pub struct Redirect {
 }
 
 impl Redirect {
-    /// Reads the pod's exclusions. `open` lists the sidecar's ports that must stay reachable.
+    /// Builds the redirection rules from the pod's `transparent-proxy-exclude-*` annotations.
+    /// `open` lists the sidecar's ports that must stay reachable without mTLS.
     ///
     /// Fails if an annotation is invalid, or if a container runs as the sidecar's user.
     pub fn new(
@@ -66,7 +67,7 @@ impl Redirect {
         rules.open_ports.extend(open);
 
         let (user, capabilities) =
-            if uses_cni { (IMAGE_USER, json!([])) } else { (0, json!(["NET_ADMIN"])) };
+            if uses_cni { (SIDECAR_IMAGE_UID, json!([])) } else { (0, json!(["NET_ADMIN"])) };
         let mut container = json!({
             "name": REDIRECT,
             // Show the container's log in the pod's status on failure, so that users see missing
@@ -92,9 +93,12 @@ impl Redirect {
         Ok(Self { container, rules, uses_cni })
     }
 
-    /// Returns the container spec, and the rules for the CNI plugin if the pod uses it. The ports
-    /// that kubelet probes (`probed`) also stay reachable without mTLS.
-    pub fn finish(self, probed: impl Iterator<Item = u16>) -> (Value, Option<PodRules>) {
+    /// Returns the spec of the redirect init container, and the redirection rules if the pod uses
+    /// the CNI plugin. The ports that kubelet probes (`probed`) stay reachable without mTLS.
+    pub fn into_container_and_cni_rules(
+        self,
+        probed: impl Iterator<Item = u16>,
+    ) -> (Value, Option<PodRules>) {
         let Self { mut container, mut rules, uses_cni } = self;
         rules.open_ports.extend(probed);
         if uses_cni {
@@ -114,7 +118,8 @@ impl Redirect {
     }
 }
 
-/// Returns the ports that the pod's annotation keeps reachable without mTLS.
+/// Returns the ports in the pod's `transparent-proxy-exclude-inbound-ports` annotation, which stay
+/// reachable without mTLS.
 pub(super) fn excluded_inbound_ports(pairs: &Pairs) -> Result<BTreeSet<u16>, InvalidValue> {
     parse_exclusions(pairs, "inbound-ports", "a port number", port)
 }

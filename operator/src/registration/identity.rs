@@ -13,16 +13,18 @@ use crate::{
     pod,
 };
 
-/// The relation of a pod to the service whose name it has.
+/// Whether a pod is an instance of a service, or only uses the service's name as its mTLS identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Instance,
-    /// The pod makes calls under the name, but is not an endpoint of the service.
+    /// The pod uses the service's name for outbound connections, but is not an endpoint of the
+    /// service.
     IdentityOnly,
 }
 
-/// The service names of a pod, and the inputs that decide whether it may use them.
-pub(super) struct Identity<'a> {
+/// A pod's mesh service names, with the Services and catalog records that determine whether the pod
+/// may use those names.
+pub(super) struct PodIdentity<'a> {
     pod: &'a Pod,
     services: &'a [&'a Service],
     naming: Naming,
@@ -34,8 +36,8 @@ pub(super) struct Identity<'a> {
     pub(super) names: Vec<Name>,
 }
 
-impl<'a> Identity<'a> {
-    pub(super) fn of(
+impl<'a> PodIdentity<'a> {
+    pub(super) fn resolve(
         pod: &'a Pod,
         held_name: Option<&'a str>,
         registered_proxies: &'a [&'a EndpointProxy],
@@ -47,35 +49,39 @@ impl<'a> Identity<'a> {
         // Intentions refer to the current name, so losing a Service must not rename the pod.
         if let (Some(held_name), [name]) = (held_name, &mut names[..])
             && selecting.is_empty()
-            && claims::annotated_name(pod).is_none()
+            && claims::annotated_service_name(pod).is_none()
         {
             held_name.clone_into(&mut name.service);
         }
         Self { pod, services, naming, held_name, registered_proxies, selecting, names }
     }
 
-    /// Returns the pod's role under `name`, or the reason why the pod may not use that name.
-    pub(super) fn role(&self, name: &Name, owners: &Owners) -> Result<Role, ClaimError> {
+    /// Returns whether the pod is an instance of the service `name` or identity-only. Fails if the
+    /// pod may not use that service name.
+    pub(super) fn role_for_name(&self, name: &Name, owners: &Owners) -> Result<Role, ClaimError> {
         let checked = claims::check_claim(self.pod, name, &self.selecting, owners, self.naming);
         match checked {
-            Ok(()) if self.is_selected_as(&name.service) => Ok(Role::Instance),
-            Ok(()) => Ok(self.role_without_service(&name.service)),
-            Err(_) if self.holds(&name.service, owners) => Ok(Role::IdentityOnly),
+            Ok(()) if self.is_endpoint_of(&name.service) => Ok(Role::Instance),
+            Ok(()) => Ok(self.role_when_unselected(&name.service)),
+            Err(_) if self.is_registered_under_owned_name(&name.service, owners) => {
+                Ok(Role::IdentityOnly)
+            }
             Err(error) => Err(error),
         }
     }
 
     /// Returns whether a Service makes the pod an endpoint of `service`. Any Service counts for a
     /// single-service pod. Each name of a multi-service pod has its own Service.
-    fn is_selected_as(&self, service: &str) -> bool {
+    fn is_endpoint_of(&self, service: &str) -> bool {
         let namespace = self.pod.namespace().unwrap_or_default();
         self.selecting.iter().any(|selecting| {
-            self.names.len() == 1 || self.naming.gives(&selecting.name_any(), &namespace, service)
+            self.names.len() == 1
+                || self.naming.matches_catalog_name(&selecting.name_any(), &namespace, service)
         })
     }
 
     /// Returns whether the pod is registered as `service`, and its namespace still owns that name.
-    fn holds(&self, service: &str, owners: &Owners) -> bool {
+    fn is_registered_under_owned_name(&self, service: &str, owners: &Owners) -> bool {
         let is_registered = self.registered_proxies.iter().any(|proxy| proxy.service == service);
         let is_owned = claims::owner(owners, service) == self.pod.metadata.namespace.as_deref();
         self.held_name == Some(service) || (is_registered && is_owned)
@@ -84,30 +90,38 @@ impl<'a> Identity<'a> {
     /// Returns the pod's role in its existing registration as `registered`, or `None` if it may not
     /// keep that registration. The names of a multi-service pod are fixed, so only a single-service
     /// pod can be registered under a name that differs from [`Self::names`].
-    pub(super) fn registered_role(&self, registered: &str, owners: &Owners) -> Option<Role> {
+    pub(super) fn role_in_existing_registration(
+        &self,
+        registered: &str,
+        owners: &Owners,
+    ) -> Option<Role> {
         if let [name] = &self.names[..] {
             let name = Name { service: registered.to_owned(), ..name.clone() };
-            return self.role(&name, owners).ok();
+            return self.role_for_name(&name, owners).ok();
         }
-        let roles = self.names.iter().map(|name| self.role(name, owners).ok());
+        let roles = self.names.iter().map(|name| self.role_for_name(name, owners).ok());
         let roles: Vec<Role> = roles.collect::<Option<_>>()?;
         Some(if roles.contains(&Role::Instance) { Role::Instance } else { Role::IdentityOnly })
     }
 
-    /// Returns the pod's role under a name for which no Service selects it.
-    fn role_without_service(&self, service: &str) -> Role {
+    /// Returns whether the pod is an instance of `service` or identity-only, given that no
+    /// Kubernetes Service for that name selects the pod.
+    fn role_when_unselected(&self, service: &str) -> Role {
         let (pod, namespace) = (self.pod, self.pod.namespace().unwrap_or_default());
-        let gives = |name: &str| self.naming.gives(name, &namespace, service);
+        let matches_name = |name: &str| self.naming.matches_catalog_name(name, &namespace, service);
         // If a Service has the name, its selector alone decides which pods are instances.
         let has_service = self.services.iter().any(|other| {
-            gives(&other.name_any())
+            matches_name(&other.name_any())
                 && self.naming.name_and_namespace(other).is_some_and(|(_, of)| of == namespace)
         });
-        let is_workload = pod::workloads(pod).into_iter().any(gives) || gives(&pod.name_any());
+        let is_workload =
+            pod::workloads(pod).into_iter().any(matches_name) || matches_name(&pod.name_any());
         // Charts put the same label on an application and on its workers, which have no port.
-        let is_labeled_server = pod.labels().get(APP_NAME_LABEL).is_some_and(|label| gives(label))
-            && !pod::service_ports(pod, None).is_empty();
-        let is_named = is_workload || is_labeled_server || claims::annotated_name(pod).is_some();
+        let is_labeled_server =
+            pod.labels().get(APP_NAME_LABEL).is_some_and(|label| matches_name(label))
+                && !pod::service_ports(pod, None).is_empty();
+        let is_named =
+            is_workload || is_labeled_server || claims::annotated_service_name(pod).is_some();
         if is_named && !has_service && !pod::belongs_to_job(pod) {
             Role::Instance
         } else {

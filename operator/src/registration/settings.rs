@@ -8,12 +8,12 @@ use lictor_api::types::kubernetes::PodSettings;
 
 use crate::{annotations, claims, contract::SERVICE_PORT, pod};
 
-/// Maximum length of [`PodSettings::service_ports`]. The sidecar reaches further ports only at the
-/// pod's IP address.
+/// Maximum length of [`PodSettings::service_ports`]. For ports beyond this limit, the sidecar
+/// connects to the application only at the pod's IP address.
 const MAX_SERVICE_PORTS: usize = 1000;
 
-/// Returns the settings of the proxy for the pod's service at `index`. The pod has `count`
-/// services, and runs in `zone`.
+/// Returns the [`PodSettings`] to store with one of a pod's proxies. The proxy belongs to the
+/// service at `index` among the pod's `count` services. `zone` is the zone of the pod's node.
 pub(super) fn pod_settings(
     pod: &Pod,
     services: &[&Service],
@@ -26,8 +26,11 @@ pub(super) fn pod_settings(
     let foreign_ports: BTreeSet<u16> =
         (0..count).filter_map(listed).filter(|port| Some(*port) != own_port).collect();
     // All ports that a multi-service pod does not list belong to its first service.
-    let ports =
-        if index == 0 { named_ports(pod, services) } else { own_port.into_iter().collect() };
+    let ports = if index == 0 {
+        annotated_and_target_ports(pod, services)
+    } else {
+        own_port.into_iter().collect()
+    };
     PodSettings {
         transparent: pod::is_transparent(pod),
         second_address: pod::second_address(pod),
@@ -38,9 +41,10 @@ pub(super) fn pod_settings(
     }
 }
 
-/// Returns the ports that the pod's annotation or a Service names. Ignored Services count, because
-/// they give the pod no name but still route connections to it.
-fn named_ports(pod: &Pod, services: &[&Service]) -> BTreeSet<u16> {
+/// Returns the ports in the pod's `connect-service-port` annotation and the target ports of all
+/// Services that select the pod. Services with the `service-ignore` label are included, because
+/// they still route connections to the pod.
+fn annotated_and_target_ports(pod: &Pod, services: &[&Service]) -> BTreeSet<u16> {
     let selecting = services.iter().filter(|service| claims::matches_selector(service, pod));
     let targeted = selecting.flat_map(|service| pod::target_ports(pod, service));
     let annotated = annotations::list(pod.annotations(), SERVICE_PORT).into_iter();

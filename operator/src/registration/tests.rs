@@ -243,7 +243,15 @@ fn takes_port_from_annotation_then_service_then_container() {
     check(&json!({}), json!([{"port": 53, "protocol": "UDP"}]), Ok(8080));
     check(&none, json!([{"port": 80, "targetPort": 9000}]), Ok(9000));
     check(&none, json!([{"port": 80}]), Ok(80));
-    check(&none, json!([{"port": 80, "targetPort": "http"}]), Ok(0));
+    // A pod that lacks the named target port and declares no ports is identity-only. Its only
+    // catalog entry is the proxy, which has no default application port.
+    let services = [service(json!([{"port": 80, "targetPort": "http"}]))];
+    let desired = desired_with_services(&pod("web-0", "shop", none.clone()), None, &services);
+    assert_eq!(desired.notices, []);
+    let DesiredInstances::Instances(entries) = &desired.wanted else { panic!("{desired:?}") };
+    let [proxy] = &entries[..] else { panic!("{desired:?}") };
+    assert!(lictor_api::types::kubernetes::is_identity_only(&proxy.service));
+    assert_eq!(proxy.service.proxy.local_service_port, 0);
     let init = |restart_policy: Value| {
         let ports = json!([{"name": "login", "containerPort": 4443}]);
         let container = json!({"name": "proxy", "restartPolicy": restart_policy, "ports": ports});

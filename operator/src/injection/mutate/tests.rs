@@ -174,17 +174,17 @@ fn upstream_below_port_1024_adds_sysctl() {
     assert_eq!(patch(&once, &inject(&once)), Patch(vec![]));
 }
 
-const SCRAPED: [(&str, &str); 2] =
+const SCRAPE_PAIRS: [(&str, &str); 2] =
     [("prometheus.io/scrape", "true"), ("prometheus.io/port", "9090")];
-const STATUS_LABEL: &str = "lictor.dev/prometheus-status";
+const SCRAPE_LABEL: &str = "lictor.dev/prometheus-status";
 
 #[test]
 fn scraped_transparent_pod_gets_merged_metrics() {
-    let pod = transparent_pod(&[SCRAPED[0], SCRAPED[1], ("prometheus.io/path", "stats")]);
+    let pod = transparent_pod(&[SCRAPE_PAIRS[0], SCRAPE_PAIRS[1], ("prometheus.io/path", "stats")]);
     let (once, warnings) = inject_with_warnings(&pod, &Config::for_tests());
     assert!(warnings.is_empty(), "{warnings:?}");
     assert_eq!(patch(&once, &inject(&once)), Patch(vec![]));
-    assert_eq!(once["metadata"]["labels"][STATUS_LABEL], "merged");
+    assert_eq!(once["metadata"]["labels"][SCRAPE_LABEL], "merged");
     assert_eq!(once["metadata"]["annotations"]["prometheus.io/port"], "20200");
     assert_eq!(once["metadata"]["annotations"]["prometheus.io/path"], "/metrics");
     let containers = &once["spec"]["initContainers"];
@@ -194,7 +194,7 @@ fn scraped_transparent_pod_gets_merged_metrics() {
 }
 
 #[test]
-fn annotations_stay_if_merging_is_unnecessary_or_impossible() {
+fn keeps_prometheus_annotations_if_metrics_merging_is_unnecessary_or_impossible() {
     for (annotation, status) in [
         (("lictor.dev/transparent-proxy", "false"), None),
         (("lictor.dev/transparent-proxy-exclude-inbound-ports", "9090"), None),
@@ -206,9 +206,9 @@ fn annotations_stay_if_merging_is_unnecessary_or_impossible() {
         (("prometheus.io/path", "/a<b"), Some("unsupported-url")),
         (("prometheus.io/param_format", "text"), Some("unsupported-url")),
     ] {
-        let pod = transparent_pod(&[SCRAPED[0], SCRAPED[1], annotation]);
+        let pod = transparent_pod(&[SCRAPE_PAIRS[0], SCRAPE_PAIRS[1], annotation]);
         let (once, warnings) = inject_with_warnings(&pod, &Config::for_tests());
-        assert_eq!(once["metadata"]["labels"][STATUS_LABEL].as_str(), status, "{annotation:?}");
+        assert_eq!(once["metadata"]["labels"][SCRAPE_LABEL].as_str(), status, "{annotation:?}");
         let [before, after] =
             [&pod, &once].map(|pod| &pod["metadata"]["annotations"]["prometheus.io/port"]);
         assert_eq!(before, after, "{annotation:?}");
@@ -218,11 +218,12 @@ fn annotations_stay_if_merging_is_unnecessary_or_impossible() {
 }
 
 #[test]
-fn scraped_port_that_a_probe_keeps_open_is_not_reported() {
-    let mut pod = transparent_pod(&[SCRAPED[0], SCRAPED[1], ("prometheus.io/scheme", "https")]);
+fn no_scrape_status_label_if_a_probe_opens_the_metrics_port() {
+    let mut pod =
+        transparent_pod(&[SCRAPE_PAIRS[0], SCRAPE_PAIRS[1], ("prometheus.io/scheme", "https")]);
     let probe = json!({"httpGet": {"port": 9090, "scheme": "HTTPS"}});
     pod["spec"]["containers"][0]["livenessProbe"] = probe;
-    assert_eq!(inject(&pod)["metadata"]["labels"][STATUS_LABEL], Value::Null);
+    assert_eq!(inject(&pod)["metadata"]["labels"][SCRAPE_LABEL], Value::Null);
 }
 
 #[test]

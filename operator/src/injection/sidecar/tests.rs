@@ -258,7 +258,7 @@ fn rejects_more_exclusions_than_the_cni_plugin_accepts() {
 }
 
 #[test]
-fn keeps_own_port_sysctl_unless_it_is_too_high() {
+fn keeps_the_pods_unprivileged_port_sysctl_unless_it_blocks_a_sidecar_port() {
     let start = |name: &str, value: &str| {
         let spec = json!({"securityContext": {"sysctls": [{"name": name, "value": value}]}});
         let pod = pod(&[("prometheus-scrape-port", "90")], &spec);

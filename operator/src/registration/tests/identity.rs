@@ -18,7 +18,7 @@ fn unselected_pod(kind: &str, workload: &str, extra: Value) -> Arc<Pod> {
 }
 
 /// Returns the pod's service name, and whether the pod is registered as identity-only.
-fn name_and_form(desired: DesiredState) -> (String, bool) {
+fn name_and_is_identity_only(desired: DesiredState) -> (String, bool) {
     assert_eq!(desired.notices, []);
     let DesiredInstances::Instances(instances) = desired.wanted else { panic!("not registered") };
     let proxy = instances.last().unwrap();
@@ -28,7 +28,7 @@ fn name_and_form(desired: DesiredState) -> (String, bool) {
     (proxy.service.proxy.destination_service_name.clone(), is_only_proxy)
 }
 
-fn settings(desired: DesiredState) -> Vec<PodSettings> {
+fn proxy_settings(desired: DesiredState) -> Vec<PodSettings> {
     let DesiredInstances::Instances(instances) = desired.wanted else { panic!("not registered") };
     instances.iter().filter_map(|instance| PodSettings::of(&instance.service)).collect()
 }
@@ -50,10 +50,15 @@ fn unselected_pod_is_an_instance_only_under_its_own_name_and_without_a_service()
         ("Job", "web", json!({}), true),
     ] {
         let pod = unselected_pod(kind, workload, extra.clone());
-        let form =
-            |services: &[Arc<Service>]| name_and_form(desired_with_services(&pod, None, services));
-        assert_eq!(form(&[]), ("web".to_owned(), expected), "{kind} {workload} {extra}");
-        assert_eq!(form(&[service("shop")]), ("web".to_owned(), true), "{kind} {workload} {extra}");
+        let register_with = |services: &[Arc<Service>]| {
+            name_and_is_identity_only(desired_with_services(&pod, None, services))
+        };
+        assert_eq!(register_with(&[]), ("web".to_owned(), expected), "{kind} {workload} {extra}");
+        assert_eq!(
+            register_with(&[service("shop")]),
+            ("web".to_owned(), true),
+            "{kind} {workload} {extra}"
+        );
     }
 }
 
@@ -68,7 +73,7 @@ fn deselected_pod_keeps_its_name_while_its_namespace_owns_it() {
         });
         let pod = unselected_pod("StatefulSet", "blue", extra);
         let desired = desired_with_services(&pod, Some("web"), &[service("shop")]);
-        assert_eq!(name_and_form(desired), ("web".to_owned(), true), "{account}");
+        assert_eq!(name_and_is_identity_only(desired), ("web".to_owned(), true), "{account}");
         let desired = desired_with_services(&pod, Some("web"), &[service("bank")]);
         assert!(!desired.services.contains(&"web".to_owned()), "{account}");
         assert!(!matches!(desired.wanted, DesiredInstances::Same(_)), "{account}");
@@ -111,13 +116,13 @@ fn settings_list_the_ports_of_all_selecting_services() {
         service_ports: vec![7000, 8080, 9090],
         foreign_ports: Vec::new(),
     };
-    assert_eq!(settings(desired), [expected]);
+    assert_eq!(proxy_settings(desired), [expected]);
 }
 
 #[test]
 fn each_proxy_of_a_multi_service_pod_excludes_the_other_ports() {
     let (pod, services) = multi_service_pod(json!({}));
-    let found = settings(desired_with_services(&pod, None, &services));
+    let found = proxy_settings(desired_with_services(&pod, None, &services));
     let ports: Vec<_> =
         found.into_iter().map(|one| (one.service_ports, one.foreign_ports)).collect();
     assert_eq!(ports, [(vec![8080], vec![9090]), (vec![9090], vec![8080])]);
@@ -148,15 +153,18 @@ fn selected_pod_without_the_named_target_port_is_identity_only() {
         let pod = unselected_pod(kind, "other", extra.clone());
         let mut desired = desired_with_services(&pod, None, &named);
         assert_eq!(desired.notices.pop().map(|notice| notice.reason), expected, "{kind} {extra}");
-        assert_eq!(default_port(&desired), 0);
-        assert_eq!(name_and_form(desired), ("web".to_owned(), true), "{kind} {extra}");
+        assert_eq!(proxy_default_port(&desired), 0);
+        assert_eq!(name_and_is_identity_only(desired), ("web".to_owned(), true), "{kind} {extra}");
     }
     // Kubernetes makes a Job an endpoint if the target port is a number.
     let job = unselected_pod("Job", "other", worker);
-    assert_eq!(name_and_form(desired_with_default_services(&job, None)), ("web".to_owned(), false));
+    assert_eq!(
+        name_and_is_identity_only(desired_with_default_services(&job, None)),
+        ("web".to_owned(), false)
+    );
 }
 
-fn default_port(desired: &DesiredState) -> u16 {
+fn proxy_default_port(desired: &DesiredState) -> u16 {
     let DesiredInstances::Instances(instances) = &desired.wanted else { panic!("not registered") };
     instances.last().unwrap().service.proxy.local_service_port
 }
@@ -167,6 +175,6 @@ fn new_identity_only_pod_has_a_default_port_only_by_annotation() {
         json!({"metadata": {"annotations": {"lictor.dev/connect-service-port": "http"}}});
     for (extra, expected) in [(json!({}), 0), (annotated, 8080)] {
         let pod = unselected_pod("Job", "web-migrate", extra);
-        assert_eq!(default_port(&desired_with_default_services(&pod, None)), expected);
+        assert_eq!(proxy_default_port(&desired_with_default_services(&pod, None)), expected);
     }
 }
