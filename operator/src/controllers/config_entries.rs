@@ -43,7 +43,7 @@ use self::{
 };
 use super::{
     DEBOUNCE_INTERVAL, RESYNC_INTERVAL, backoff, count_failure,
-    exposure::{self, rules::Rules},
+    exposure::{self, rules::MeshSecurityRules},
 };
 use crate::{
     config::Config,
@@ -56,14 +56,17 @@ use crate::{
 
 /// Maximum number of concurrent status updates.
 const MAX_CONCURRENT_PATCHES: usize = 8;
-/// Age in seconds below which an object's status does not report a service name without an owner.
-/// The pod controller may be about to assign the name because of this very object.
+/// Seconds after a custom resource's creation during which its status does not report that its
+/// service name has no owning namespace. The new resource may cause the pod controller to assign an
+/// owner.
 const OWNER_GRACE_SECONDS: i64 = 3;
 
-/// Starts this controller, and the exposure controller, which depends on its data.
+/// Starts the config entries controller and the exposure controller. The exposure controller gets
+/// its mesh settings from the config entries controller.
 pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     let controller = Controller::new(Arc::clone(context));
-    let warn = exposure::run(Arc::clone(context), controller.rules.subscribe());
+    let warn =
+        exposure::publish_exposure_warnings(Arc::clone(context), controller.rules.subscribe());
     tasks.spawn_until_shutdown("controllers.exposure", warn);
     tasks.spawn_until_shutdown("controllers.config_entries", run(controller));
 }
@@ -113,8 +116,9 @@ struct Controller<S> {
     reported: BTreeMap<String, Vec<Condition>>,
     /// The intentions shared with the webhook. Dropped when this replica stops leading.
     allowed: Arc<IntentionTable>,
-    /// The settings for the exposure controller. `None` until the entries have been read.
-    rules: watch::Sender<Option<Rules>>,
+    /// Sends the intentions and mTLS modes to the exposure controller. The value is `None` until
+    /// the config entries have been read from the servers.
+    rules: watch::Sender<Option<MeshSecurityRules>>,
 }
 
 impl<S: Servers> Controller<S> {
@@ -136,10 +140,12 @@ impl<S: Servers> Controller<S> {
     }
 
     /// Tells the pod controller which service names the custom resources configure.
-    fn publish_configured_names(&self) {
+    fn publish_configured_service_names(&self) {
         let objects = self.listed_objects().filter(|object| !object.is_terminating());
         let names: BTreeSet<(String, String)> = objects
-            .filter_map(|object| Some((object.namespace().to_owned(), object.service()?)))
+            .filter_map(|object| {
+                Some((object.namespace().to_owned(), object.configured_service_name()?))
+            })
             .collect();
         self.context.configured_names.send_if_modified(|known| {
             let differs = *known != names;
@@ -149,23 +155,25 @@ impl<S: Servers> Controller<S> {
     }
 
     /// Adds the ServiceIntentions objects to `rules`, and passes them to the exposure controller.
-    fn publish_rules(&self, mut rules: Rules) {
+    fn publish_security_rules(&self, mut rules: MeshSecurityRules) {
         let objects = self.listed_objects().filter(|object| !object.is_terminating());
         let intentions = objects.filter(|object| object.kind.entry == SERVICE_INTENTIONS);
-        rules.intentions =
-            intentions.filter_map(|object| Some((object.reference(), object.service()?))).collect();
+        rules.intentions = intentions
+            .filter_map(|object| Some((object.reference(), object.configured_service_name()?)))
+            .collect();
         self.rules.send_replace(Some(rules));
     }
 
     /// Reconciles the config entries with the custom resources once. Returns whether everything was
     /// already in sync.
     async fn reconcile(&mut self) -> bool {
-        self.publish_configured_names();
+        self.publish_configured_service_names();
         let Some(owners) = self.context.owners.borrow().clone() else { return true };
         let mut outcomes: Vec<SyncOutcome> = Vec::new();
         let (mut removals, mut writes): (Vec<EntryWrite>, Vec<EntryWrite>) =
             (Vec::new(), Vec::new());
-        let (mut has_former, mut is_waiting, mut rules) = (false, false, Rules::default());
+        let (mut has_former, mut is_waiting, mut rules) =
+            (false, false, MeshSecurityRules::default());
         for kind in &KINDS {
             let objects = self.objects.get(kind.name).and_then(|objects| objects.known.as_ref());
             let Some(objects) = objects else { continue };
@@ -180,7 +188,7 @@ impl<S: Servers> Controller<S> {
             }
             for entry in &found {
                 if let Entry::Config(entry) = entry {
-                    rules.read_mode(entry);
+                    rules.record_mtls_mode(entry);
                 }
             }
             let plan = plan(objects, &found, &owners, &self.context.config);
@@ -190,7 +198,7 @@ impl<S: Servers> Controller<S> {
             writes.extend(changed.into_iter().map(|(object, entry)| (Some(object), entry)));
             outcomes.extend(synced.into_iter().map(|object| (object, Ok(false))));
             for (object, why) in refused {
-                if matches!(why, Conflict::NoOwner { .. }) && is_new(&object) {
+                if matches!(why, Conflict::NoOwner { .. }) && is_in_owner_grace_period(&object) {
                     is_waiting = true;
                 } else {
                     outcomes.push((object, Err((&why).into())));
@@ -202,7 +210,7 @@ impl<S: Servers> Controller<S> {
         let mut is_in_sync = removals.is_empty() && !is_waiting;
         for ((object, entry), result) in apply_writes(&self.context.servers, removals).await {
             if let (Some(_), Entry::Config(entry), Ok(())) = (&object, &entry, &result) {
-                rules.read_mode(entry);
+                rules.record_mtls_mode(entry);
             }
             if let Err(error) = &result
                 && !(object.is_some() && matches!(error, ServersError::Refused { .. }))
@@ -216,7 +224,7 @@ impl<S: Servers> Controller<S> {
                 outcomes.extend(object.map(|object| (object, outcome)));
             }
         }
-        self.publish_rules(rules);
+        self.publish_security_rules(rules);
         is_in_sync &= outcomes.iter().all(|(_, outcome)| outcome.is_ok());
         is_in_sync &= self.update_statuses(outcomes).await;
         self.remove_legacy_finalizers().await && is_in_sync
@@ -296,8 +304,8 @@ impl<S: Servers> Controller<S> {
     }
 }
 
-/// Returns whether an object was created within [`OWNER_GRACE_SECONDS`].
-fn is_new(object: &Object) -> bool {
+/// Returns whether a custom resource is less than [`OWNER_GRACE_SECONDS`] old.
+fn is_in_owner_grace_period(object: &Object) -> bool {
     let created = object.data.creation_timestamp();
     // The API server's clock may be ahead of this one.
     created.is_some_and(|created| {

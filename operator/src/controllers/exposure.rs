@@ -1,7 +1,8 @@
 //! Publishes Warning Events about traffic that the mesh does not treat as the user expects.
 //!
 //! The pod controller supplies a summary of each pod, and the config entries controller supplies
-//! the [`Rules`]. This controller therefore needs no watch and no request to the servers.
+//! the [`MeshSecurityRules`]. This controller therefore needs no watch and no request to the
+//! servers.
 
 mod notices;
 pub(super) mod rules;
@@ -10,15 +11,20 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::sleep};
 
-use self::rules::Rules;
+use self::rules::MeshSecurityRules;
 use crate::{context::Context, registration::Notice};
 
-/// Delay between a change and the next check. The objects of one `kubectl apply` arrive in any
-/// order, and a warning about a state in between would be wrong.
-const SETTLE_INTERVAL: Duration = Duration::from_secs(2);
+/// Delay between a change to the pods or mesh settings and the next check for warnings. The objects
+/// of one `kubectl apply` arrive in any order, so an immediate check could warn about a partly
+/// applied configuration.
+const WARNING_CHECK_DELAY: Duration = Duration::from_secs(2);
 
-/// Publishes each warning once. A warning is published again if it disappears and reappears.
-pub(super) async fn run<S>(context: Arc<Context<S>>, mut rules: watch::Receiver<Option<Rules>>) {
+/// Runs the exposure controller, which publishes one Kubernetes Event for each warning. A warning
+/// is published again if its cause disappears and reappears.
+pub(super) async fn publish_exposure_warnings<S>(
+    context: Arc<Context<S>>,
+    mut rules: watch::Receiver<Option<MeshSecurityRules>>,
+) {
     let mut pods = context.pod_exposures.subscribe();
     let mut published = BTreeSet::new();
     loop {
@@ -26,11 +32,11 @@ pub(super) async fn run<S>(context: Arc<Context<S>>, mut rules: watch::Receiver<
             Ok(()) = pods.changed() => {}
             Ok(()) = rules.changed() => {}
         }
-        sleep(SETTLE_INTERVAL).await;
+        sleep(WARNING_CHECK_DELAY).await;
         let found = {
             let (pods, rules) = (pods.borrow_and_update(), rules.borrow_and_update());
             match &*rules {
-                Some(rules) => notices::find(&pods, rules, &context.config),
+                Some(rules) => notices::find_exposure_warnings(&pods, rules, &context.config),
                 None => Vec::new(),
             }
         };

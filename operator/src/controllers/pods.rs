@@ -64,7 +64,8 @@ const MAX_QUEUED_EVENTS: usize = 1024;
 /// to date. Equals a third of the heartbeat check's TTL.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Starts the pod controller, and the route controller, which depends on its data.
+/// Starts the pod controller and the route controller. The route controller gets its Services and
+/// mesh pods from the pod controller.
 pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     let shared = Arc::new(SharedView::default());
     lock(&shared.view).ignores_consul = context.config.inject.ignore_consul_annotations;
@@ -73,7 +74,7 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     start_watches(tasks, &context.client, &shared, Arc::clone(&routes));
     tasks.spawn_until_shutdown(
         "controllers.pods.names",
-        follow_configured_names(context.configured_names.subscribe(), Arc::clone(&shared)),
+        watch_configured_service_names(context.configured_names.subscribe(), Arc::clone(&shared)),
     );
     let (is_current, current) = watch::channel(false);
     let (addresses, wanted) = watch::channel(Addresses::new());
@@ -104,7 +105,7 @@ fn start_watches(
     tasks: &Tasks,
     client: &Client,
     shared: &Arc<SharedView>,
-    routes: Arc<routes::Handle>,
+    routes: Arc<routes::RouteControllerHandle>,
 ) {
     let injected = watcher::Config::default().labels(&injected_pods()).page_size(PAGE_SIZE);
     let (pods, view) = (Api::<Pod>::all(client.clone()), Arc::clone(shared));
@@ -112,7 +113,7 @@ fn start_watches(
     let all = watcher::Config::default();
     let (services, view) = (Api::<Service>::all(client.clone()), Arc::clone(shared));
     follow(tasks, services, all.clone(), move |event| {
-        routes.service(event.clone());
+        routes.apply_service_event(event.clone());
         view.update(|view| view.service(event));
     });
     let namespaces = Api::<PartialObjectMeta<Namespace>>::all(client.clone());
@@ -123,8 +124,9 @@ fn start_watches(
     follow(tasks, nodes, all, move |event| view.update(|view| view.node(event)));
 }
 
-/// Copies the service names that custom resources configure into the cache whenever they change.
-async fn follow_configured_names(
+/// Keeps the pod controller's cache up to date with the names of the services that custom resources
+/// configure.
+async fn watch_configured_service_names(
     mut names: watch::Receiver<BTreeSet<(String, String)>>,
     shared: Arc<SharedView>,
 ) {
@@ -177,7 +179,7 @@ async fn run<S: Servers>(
     events: mpsc::Sender<Notice>,
     is_current: watch::Sender<bool>,
     addresses: watch::Sender<Addresses>,
-    routes: Arc<routes::Handle>,
+    routes: Arc<routes::RouteControllerHandle>,
 ) {
     while !lock(&shared.view).is_synced() {
         shared.changed.notified().await;

@@ -40,7 +40,7 @@ use tokio::{
 };
 
 pub use self::writer::clear;
-use self::{mesh_pod::MeshPods, view::View, writer::Writer};
+use self::{mesh_pod::MeshPods, view::RouteInputs, writer::RouteWriter};
 use super::{DEBOUNCE_INTERVAL, LastError, backoff, count_failure};
 use crate::{
     config::Config,
@@ -53,53 +53,55 @@ use crate::{
 
 /// Page size of the initial EndpointSlice list. Kept small, because a full slice takes about 80 KiB
 /// until its unused fields are dropped.
-const PAGE_SIZE: u32 = 50;
+const SLICE_LIST_PAGE_SIZE: u32 = 50;
 /// The label that Kubernetes puts on the EndpointSlices of headless Services, which have no route.
 const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
-/// Interval between requests while the servers do not support routes.
-const SUPPORT_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// Retry interval of the route controller while the servers are too old to store routes.
+const ROUTE_SUPPORT_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Starts the controller. Warnings about Services are queued in `events`.
+/// Starts the route controller. Warnings about Services are queued in `events`.
 pub(super) fn start<S: Servers>(
     tasks: &Tasks,
     context: &Arc<Context<S>>,
     events: mpsc::Sender<Notice>,
-) -> Arc<Handle> {
-    let handle = Arc::new(Handle::new(&context.config));
+) -> Arc<RouteControllerHandle> {
+    let handle = Arc::new(RouteControllerHandle::new(&context.config));
     let labels = format!("{SERVICE_NAME_LABEL},!{HEADLESS_LABEL}");
-    let selection = watcher::Config::default().labels(&labels).page_size(PAGE_SIZE);
+    let selection = watcher::Config::default().labels(&labels).page_size(SLICE_LIST_PAGE_SIZE);
     let (slices, shared) = (Api::<EndpointSlice>::all(context.client.clone()), Arc::clone(&handle));
-    follow(tasks, slices, selection, move |event| shared.update(|view| view.slice(event)));
+    follow(tasks, slices, selection, move |event| {
+        shared.update_inputs(|view| view.apply_slice_event(event))
+    });
     let (context, shared) = (Arc::clone(context), Arc::clone(&handle));
     tasks.spawn_until_shutdown("controllers.routes", async move {
-        run(&context.servers, &context.config, &shared, events).await;
+        run_route_controller(&context.servers, &context.config, &shared, events).await;
     });
     handle
 }
 
 /// The state that the route controller shares with the watches and the pod controller.
-pub(super) struct Handle {
-    view: Mutex<View>,
+pub(super) struct RouteControllerHandle {
+    view: Mutex<RouteInputs>,
     changed: Notify,
     has_former_routes: AtomicBool,
 }
 
-impl Handle {
+impl RouteControllerHandle {
     fn new(config: &Config) -> Self {
         Self {
-            view: Mutex::new(View::new(config)),
+            view: Mutex::new(RouteInputs::new(config)),
             changed: Notify::new(),
             has_former_routes: AtomicBool::new(config.former_cluster.is_some()),
         }
     }
 
     /// Applies a watch event for Services.
-    pub(super) fn service(&self, event: watcher::Event<Service>) {
-        self.update(|view| view.service(event));
+    pub(super) fn apply_service_event(&self, event: watcher::Event<Service>) {
+        self.update_inputs(|view| view.apply_service_event(event));
     }
 
     pub(super) fn set_mesh_pods(&self, pods: MeshPods) {
-        self.update(|view| view.set_mesh_pods(pods));
+        self.update_inputs(|view| view.set_mesh_pods(pods));
     }
 
     /// Returns whether the servers may still have routes under this cluster's former name.
@@ -107,37 +109,39 @@ impl Handle {
         self.has_former_routes.load(Ordering::Relaxed)
     }
 
-    /// Applies `change` to the cached objects, and wakes the controller if it has work to do.
-    fn update(&self, change: impl FnOnce(&mut View)) {
-        let mut view = self.lock();
+    /// Applies `change` to the cached route inputs, and wakes the route controller if routes must
+    /// be recomputed.
+    fn update_inputs(&self, change: impl FnOnce(&mut RouteInputs)) {
+        let mut view = self.lock_inputs();
         let was_synced = view.is_synced();
         change(&mut view);
-        if view.is_synced() && (view.has_work() || !was_synced) {
+        if view.is_synced() && (view.has_dirty_services() || !was_synced) {
             self.changed.notify_one();
         }
     }
 
-    /// Locks the cached objects. Mutex poisoning is ignored, because a panic stops the operator.
-    fn lock(&self) -> MutexGuard<'_, View> {
+    /// Locks the cached route inputs. Mutex poisoning is ignored, because a panic stops the
+    /// operator.
+    fn lock_inputs(&self) -> MutexGuard<'_, RouteInputs> {
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn run(
+async fn run_route_controller(
     servers: &impl Servers,
     config: &Config,
-    handle: &Handle,
+    handle: &RouteControllerHandle,
     events: mpsc::Sender<Notice>,
 ) {
-    while !handle.lock().is_synced() {
+    while !handle.lock_inputs().is_synced() {
         handle.changed.notified().await;
     }
-    let mut writer = Writer::new(servers, &config.cluster, events);
+    let mut writer = RouteWriter::new(servers, &config.cluster, events);
     let (mut backoff, mut last_error) = (backoff(), LastError::default());
     let mut is_supported = true;
     loop {
         let started = Instant::now();
-        match reconcile(&mut writer, servers, config, handle).await {
+        match reconcile_routes(&mut writer, servers, config, handle).await {
             Ok(()) => {
                 backoff.reset_delay();
                 (last_error, is_supported) = (LastError::default(), true);
@@ -147,7 +151,7 @@ async fn run(
                     () = handle.changed.notified() => {
                         sleep_until(started + DEBOUNCE_INTERVAL).await;
                     }
-                    () = sleep_until(writer.next_read_time()) => {}
+                    () = sleep_until(writer.next_reload_time()) => {}
                 }
             }
             Err(error) if error.is_unsupported() => {
@@ -160,11 +164,11 @@ async fn run(
                 is_supported = false;
                 // Such servers have never stored a route, so they must not hold up a rename.
                 handle.has_former_routes.store(false, Ordering::Relaxed);
-                sleep(SUPPORT_CHECK_INTERVAL).await;
+                sleep(ROUTE_SUPPORT_RETRY_INTERVAL).await;
             }
             Err(error) => {
                 count_failure("routes");
-                log_new_failure(&mut last_error, &error);
+                log_error_unless_repeated(&mut last_error, &error);
                 sleep(backoff.next_pause()).await;
             }
         }
@@ -173,25 +177,28 @@ async fn run(
 
 /// Stores the routes of the changed Services. The routes of the cluster's former name are removed
 /// afterwards, so that sidecars always find a route under one of the two names.
-async fn reconcile<S: Servers>(
-    writer: &mut Writer<'_, S>,
+async fn reconcile_routes<S: Servers>(
+    writer: &mut RouteWriter<'_, S>,
     servers: &S,
     config: &Config,
-    handle: &Handle,
+    handle: &RouteControllerHandle,
 ) -> Result<(), ServersError> {
-    if writer.read_if_due().await? {
-        handle.lock().mark_all_dirty(writer.stored().keys().cloned());
+    if writer.reload_routes_if_stale().await? {
+        handle.lock_inputs().mark_all_dirty(writer.stored_routes().keys().cloned());
     }
-    let desired = handle.lock().take_changed_routes(writer.stored());
-    writer.write(desired).await?;
+    let desired = handle.lock_inputs().take_changed_routes(writer.stored_routes());
+    writer.write_routes(desired).await?;
     if let Some(former) = config.former_cluster.as_deref().filter(|_| handle.has_former_routes()) {
-        writer::clear_cluster(servers, former).await?;
+        writer::remove_cluster_routes(servers, former).await?;
         handle.has_former_routes.store(false, Ordering::Relaxed);
     }
     Ok(())
 }
 
-fn log_new_failure(last_error: &mut LastError, error: &(dyn std::error::Error + 'static)) {
+fn log_error_unless_repeated(
+    last_error: &mut LastError,
+    error: &(dyn std::error::Error + 'static),
+) {
     if last_error.is_new(error) {
         tracing::warn!(error, "failed to store Service routes");
     }

@@ -16,7 +16,7 @@ pub(crate) struct ObjectCache<V> {
     pub(crate) known: BTreeMap<Key, V>,
     /// Keys of the objects received so far from the list request that is in progress.
     listed: BTreeSet<Key>,
-    /// Whether the initial list is complete.
+    /// Whether the watch has received its initial list of objects from the Kubernetes API server.
     pub(crate) is_synced: bool,
 }
 
@@ -40,28 +40,32 @@ impl<V: PartialEq> ObjectCache<V> {
             }
             Event::InitApply(object) => {
                 self.listed.insert(object_key(&object));
-                self.put(object, keep)
+                self.insert_object(object, keep)
             }
-            Event::Apply(object) => self.put(object, keep),
-            Event::Delete(object) => self.remove([object_key(&object)]),
+            Event::Apply(object) => self.insert_object(object, keep),
+            Event::Delete(object) => self.remove_objects([object_key(&object)]),
             Event::InitDone => {
                 self.is_synced = true;
                 let listed = mem::take(&mut self.listed);
                 let gone = self.known.keys().filter(|key| !listed.contains(*key));
                 let gone: Vec<Key> = gone.cloned().collect();
-                self.remove(gone)
+                self.remove_objects(gone)
             }
         }
     }
 
     /// Caches an object. Returns its key and previous value if the cached value changed.
-    fn put<K: Resource>(&mut self, object: K, keep: impl Fn(K) -> V) -> Vec<(Key, Option<V>)> {
+    fn insert_object<K: Resource>(
+        &mut self,
+        object: K,
+        keep: impl Fn(K) -> V,
+    ) -> Vec<(Key, Option<V>)> {
         let key = object_key(&object);
         let before = self.known.insert(key.clone(), keep(object));
         if before.as_ref() == self.known.get(&key) { Vec::new() } else { vec![(key, before)] }
     }
 
-    fn remove(&mut self, keys: impl IntoIterator<Item = Key>) -> Vec<(Key, Option<V>)> {
+    fn remove_objects(&mut self, keys: impl IntoIterator<Item = Key>) -> Vec<(Key, Option<V>)> {
         let known = keys.into_iter().filter_map(|key| self.known.remove_entry(&key));
         known.map(|(key, before)| (key, Some(before))).collect()
     }
@@ -70,7 +74,7 @@ impl<V: PartialEq> ObjectCache<V> {
 impl<V> ObjectCache<V> {
     pub(crate) fn objects_in_namespace(&self, namespace: &str) -> impl Iterator<Item = (&Key, &V)> {
         let first = (namespace.to_owned(), String::new());
-        self.known.range(first..).take_while(move |((of, _), _)| of == namespace)
+        self.known.range(first..).take_while(move |((other, _), _)| other == namespace)
     }
 }
 

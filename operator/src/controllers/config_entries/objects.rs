@@ -61,7 +61,7 @@ impl Object {
 
     /// Returns the lowercase name of the service that the object configures. Returns `None` for a
     /// mesh-wide or cluster-scoped object.
-    pub fn service(&self) -> Option<String> {
+    pub fn configured_service_name(&self) -> Option<String> {
         let name = self.kind.entry_name(self.name(), self.spec());
         let is_service = !self.kind.is_cluster_scoped() && !self.kind.is_mesh_wide(&name);
         (is_service && !name.is_empty()).then_some(name)

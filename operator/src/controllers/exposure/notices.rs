@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::ObjectReference;
 
-use super::rules::Rules;
+use super::rules::MeshSecurityRules;
 use crate::{
     config::Config,
     crds::is_admin_namespace,
@@ -15,31 +15,38 @@ use crate::{
 };
 
 /// Maximum number of names or ports in a warning, so that the advice fits into an Event.
-const MAX_LISTED: usize = 5;
+const MAX_ITEMS_PER_WARNING: usize = 5;
 
-/// The pods of one service name.
+/// Summary of how callers can bypass the sidecars of the pods that share one mesh service name.
 #[derive(Default)]
-struct Identity<'a> {
+struct IdentityExposure<'a> {
     namespace: &'a str,
     has_direct_pods: bool,
     excluded_ports: BTreeSet<u16>,
 }
 
-/// The pods that one Kubernetes Service selects.
+/// The mesh identities and blocked ports of the pods that one Kubernetes Service selects.
 #[derive(Default)]
-struct Selection<'a> {
+struct SelectedPods<'a> {
     uid: Option<&'a str>,
     identities: BTreeSet<&'a str>,
-    /// Target ports that refuse the connections of a load balancer, node port or external IP.
+    /// Target ports that require mTLS, and so reject connections from a load balancer, node port or
+    /// external IP.
     blocked_ports: BTreeSet<u16>,
-    /// Ports that refuse the scrapes that the Service's annotations ask for.
+    /// Metrics ports that require mTLS, and so reject the Prometheus scrapes that the Service's
+    /// annotations request.
     blocked_metrics_ports: BTreeSet<u16>,
 }
 
-/// Returns all current warnings.
-pub(super) fn find(pods: &PodExposures, rules: &Rules, config: &Config) -> Vec<Notice> {
-    let mut identities = BTreeMap::<&str, Identity<'_>>::new();
-    let mut services = BTreeMap::<(&str, &str), Selection<'_>>::new();
+/// Returns warnings about pods that callers can reach without intentions, and about Service ports
+/// that mTLS makes unreachable.
+pub(super) fn find_exposure_warnings(
+    pods: &PodExposures,
+    rules: &MeshSecurityRules,
+    config: &Config,
+) -> Vec<Notice> {
+    let mut identities = BTreeMap::<&str, IdentityExposure<'_>>::new();
+    let mut services = BTreeMap::<(&str, &str), SelectedPods<'_>>::new();
     for (namespace, pod) in pods.pods() {
         for name in &pod.identities {
             let identity = identities.entry(name.as_str()).or_default();
@@ -51,7 +58,7 @@ pub(super) fn find(pods: &PodExposures, rules: &Rules, config: &Config) -> Vec<N
             let selection = services.entry((namespace, service.name.as_str())).or_default();
             selection.uid = service.uid.as_deref();
             selection.identities.extend(pod.identities.iter().map(String::as_str));
-            if is_strict(pod, rules) {
+            if requires_mtls(pod, rules) {
                 selection.blocked_ports.extend(&service.blocked_ports);
                 selection.blocked_metrics_ports.extend(&service.blocked_metrics_ports);
             }
@@ -66,26 +73,27 @@ pub(super) fn find(pods: &PodExposures, rules: &Rules, config: &Config) -> Vec<N
         let identity = identities.get(name.as_str()).filter(|identity| {
             identity.namespace == namespace || is_admin_namespace(namespace, config)
         });
-        add("PortsOpen", identity.and_then(|it| open_ports_note(name, it, rules, config)));
+        add("PortsOpen", identity.and_then(|it| open_ports_message(name, it, rules, config)));
         let plain = name.strip_suffix(namespace).and_then(|name| name.strip_suffix('-'));
         let service = plain.filter(|_| config.inject.namespace_suffix).unwrap_or(name.as_str());
         let selection = services.get(&(namespace, service));
-        add("OtherIdentity", selection.and_then(|it| other_identity_note(name, service, it)));
+        add("OtherIdentity", selection.and_then(|it| identity_mismatch_message(name, service, it)));
     }
     notices.extend(services.iter().filter_map(|(key, it)| blocked_ports_notice(*key, it)));
     notices.extend(services.iter().filter_map(|(key, it)| blocked_metrics_notice(*key, it)));
     notices
 }
 
-fn is_strict(pod: &PodExposure, rules: &Rules) -> bool {
+fn requires_mtls(pod: &PodExposure, rules: &MeshSecurityRules) -> bool {
     !pod.identities.iter().any(|name| rules.is_permissive(name))
 }
 
-/// Explains why callers can bypass the intentions of a service, if they can.
-fn open_ports_note(
+/// Returns a message that explains how callers can bypass the intentions of the service `name`.
+/// Returns `None` if they cannot.
+fn open_ports_message(
     name: &str,
-    identity: &Identity<'_>,
-    rules: &Rules,
+    identity: &IdentityExposure<'_>,
+    rules: &MeshSecurityRules,
     config: &Config,
 ) -> Option<String> {
     let namespace = identity.namespace;
@@ -108,16 +116,21 @@ fn open_ports_note(
         format!(
             "these ports bypass its sidecar: {}; to close them, remove them from the annotation \
              {EXCLUDE_INBOUND_PORTS} and from probes that kubelet sends directly",
-            list(&identity.excluded_ports)
+            format_truncated_list(&identity.excluded_ports)
         )
     };
     Some(format!("any pod can connect to {name} without mTLS or intentions, because {cause}"))
 }
 
-/// Warns if intentions for `name` do not cover the pods of the Service with that name.
-fn other_identity_note(name: &str, service: &str, selection: &Selection<'_>) -> Option<String> {
+/// Returns a warning message if none of the pods that the Kubernetes Service `service` selects has
+/// the mesh identity `name`. Intentions for `name` do not apply to such pods.
+fn identity_mismatch_message(
+    name: &str,
+    service: &str,
+    selection: &SelectedPods<'_>,
+) -> Option<String> {
     (!selection.identities.contains(name)).then(|| {
-        let actual = list(&selection.identities);
+        let actual = format_truncated_list(&selection.identities);
         format!(
             "these intentions do not apply to calls to Service {service}, because intentions name \
              the identity of pods and its pods have the identity {actual}; put the sources into \
@@ -128,7 +141,7 @@ fn other_identity_note(name: &str, service: &str, selection: &Selection<'_>) -> 
 
 fn service_reference(
     (namespace, name): (&str, &str),
-    selection: &Selection<'_>,
+    selection: &SelectedPods<'_>,
 ) -> ObjectReference {
     ObjectReference {
         api_version: Some("v1".to_owned()),
@@ -140,7 +153,7 @@ fn service_reference(
     }
 }
 
-fn blocked_metrics_notice(key: (&str, &str), selection: &Selection<'_>) -> Option<Notice> {
+fn blocked_metrics_notice(key: (&str, &str), selection: &SelectedPods<'_>) -> Option<Notice> {
     if selection.blocked_metrics_ports.is_empty() {
         return None;
     }
@@ -150,13 +163,13 @@ fn blocked_metrics_notice(key: (&str, &str), selection: &Selection<'_>) -> Optio
          the pod template so that the sidecar serves the metrics, list the metrics port in the \
          pod annotation lictor.dev/{EXCLUDE_INBOUND_PORTS}, or set mutualTLSMode: permissive in \
          the ServiceDefaults for {}",
-        list(&selection.blocked_metrics_ports),
-        list(&selection.identities)
+        format_truncated_list(&selection.blocked_metrics_ports),
+        format_truncated_list(&selection.identities)
     );
     Some(Notice { about: service_reference(key, selection), reason: "MetricsUnreachable", note })
 }
 
-fn blocked_ports_notice(key: (&str, &str), selection: &Selection<'_>) -> Option<Notice> {
+fn blocked_ports_notice(key: (&str, &str), selection: &SelectedPods<'_>) -> Option<Notice> {
     if selection.blocked_ports.is_empty() {
         return None;
     }
@@ -167,14 +180,14 @@ fn blocked_ports_notice(key: (&str, &str), selection: &Selection<'_>) -> Option<
          ports in the pod annotation lictor.dev/{EXCLUDE_INBOUND_PORTS}, \
          set mutualTLSMode: permissive in the \
          ServiceDefaults for {}, or use an ingress controller with a sidecar",
-        list(&selection.blocked_ports),
-        list(&selection.identities)
+        format_truncated_list(&selection.blocked_ports),
+        format_truncated_list(&selection.identities)
     );
     Some(Notice { about, reason: "ExternalTrafficRefused", note })
 }
 
-fn list<T: ToString>(items: &BTreeSet<T>) -> String {
-    let first: Vec<String> = items.iter().take(MAX_LISTED).map(T::to_string).collect();
+fn format_truncated_list<T: ToString>(items: &BTreeSet<T>) -> String {
+    let first: Vec<String> = items.iter().take(MAX_ITEMS_PER_WARNING).map(T::to_string).collect();
     match items.len() - first.len() {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),

@@ -6,23 +6,25 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use lictor_api::{names::fold, types::config_entry::ConfigEntry};
 
 #[derive(Debug, Default, PartialEq)]
-pub(in crate::controllers) struct Rules {
-    /// Each ServiceIntentions object that names one service, with that lowercase name.
+pub(in crate::controllers) struct MeshSecurityRules {
+    /// The ServiceIntentions objects whose destination is a single service. Each object is paired
+    /// with the lowercase name of that service.
     pub(in crate::controllers) intentions: Vec<(ObjectReference, String)>,
-    /// Whether each service that sets a mode is permissive.
-    permissive: BTreeMap<String, bool>,
+    /// Maps a lowercase service name to whether its `MutualTLSMode` is `permissive`. Contains only
+    /// the services whose service-defaults entry sets `MutualTLSMode`.
+    is_permissive_by_service: BTreeMap<String, bool>,
     is_permissive_by_default: bool,
 }
 
-impl Rules {
+impl MeshSecurityRules {
     /// Records the `MutualTLSMode` of a config entry that the servers store.
-    pub(in crate::controllers) fn read_mode(&mut self, entry: &ConfigEntry) {
+    pub(in crate::controllers) fn record_mtls_mode(&mut self, entry: &ConfigEntry) {
         match entry {
             ConfigEntry::ServiceDefaults(entry) => {
                 let name = fold(&entry.name).into_owned();
                 match entry.mutual_tls_mode.as_str() {
-                    "" => self.permissive.remove(&name),
-                    mode => self.permissive.insert(name, mode == "permissive"),
+                    "" => self.is_permissive_by_service.remove(&name),
+                    mode => self.is_permissive_by_service.insert(name, mode == "permissive"),
                 };
             }
             ConfigEntry::ProxyDefaults(entry) => {
@@ -33,6 +35,6 @@ impl Rules {
     }
 
     pub(super) fn is_permissive(&self, service: &str) -> bool {
-        self.permissive.get(service).copied().unwrap_or(self.is_permissive_by_default)
+        self.is_permissive_by_service.get(service).copied().unwrap_or(self.is_permissive_by_default)
     }
 }

@@ -53,8 +53,9 @@ use crate::{
 const MAX_PODS: usize = 256;
 /// Maximum number of nodes that are read or cleared concurrently.
 const MAX_CONCURRENT_NODES: usize = 8;
-/// Interval between checks whether the servers support routes, while they do not.
-const ROUTE_SUPPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval at which the operator asks servers that cannot store Service routes whether they have
+/// been upgraded.
+const ROUTE_SUPPORT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The Raft index of the last change to the claims, and all claims. A claim records which namespace
 /// owns a service name.
@@ -92,7 +93,8 @@ pub(super) struct Registrar<'a, S> {
     /// Time of the last full catalog read.
     read_at: Option<Instant>,
     supports_routes: bool,
-    /// Time of the next check whether the servers support routes. `None` while they do.
+    /// When to ask the servers again whether they can store Service routes. `None` if they are
+    /// known to support routes.
     route_support_check_at: Option<Instant>,
     /// The catalog nodes that hold this cluster's pods. There is one such virtual node per
     /// Kubernetes node.
@@ -179,7 +181,7 @@ impl<'a, S: Servers> Registrar<'a, S> {
     /// Returns the pods whose proxies are in the catalog, whatever their health. Returns `None`
     /// until the catalog has been read.
     pub(super) fn mesh_pods(&self) -> Option<MeshPods> {
-        self.read_at.is_some().then(|| registered_pod::by_address(&self.pods))
+        self.read_at.is_some().then(|| registered_pod::index_pods_by_address(&self.pods))
     }
 
     /// Replaces the cached records of which namespace owns each service name.
@@ -215,7 +217,8 @@ impl<'a, S: Servers> Registrar<'a, S> {
         addresses
     }
 
-    /// Returns the service and namespace of each identity-only proxy, or of each other proxy.
+    /// Returns the service name and namespace of each registered proxy that matches
+    /// `is_identity_only`. An identity-only proxy has no service instance in the catalog.
     fn registered_names(&self, is_identity_only: bool) -> impl Iterator<Item = (&str, &str)> {
         self.pods.iter().flat_map(move |((namespace, _), known)| {
             let rows = known.rows().iter();

@@ -48,7 +48,7 @@ pub(super) struct View {
     configured_names: BTreeSet<(String, String)>,
     /// For each namespace, whether it is terminating.
     namespaces: ObjectCache<bool>,
-    /// The region and zone labels of each node. Either may be empty.
+    /// The region and zone labels of each Kubernetes node. A missing label is an empty string.
     nodes: ObjectCache<Locality>,
     dirty: DirtySet,
 }
@@ -63,7 +63,8 @@ struct DirtySet {
     namespaces: BTreeSet<String>,
     all_pods: bool,
     services: BTreeSet<Key>,
-    /// Changed Services, for finding pods that have a Service's name without being selected by it.
+    /// Namespace and name of each changed Service. Used to find pods that are registered under a
+    /// Service's name but that the Service does not select.
     service_names: BTreeSet<Key>,
     /// Whether the owner of any service name may have changed.
     names: bool,
@@ -114,13 +115,14 @@ impl View {
             let was_ready = before.as_ref().is_some_and(|before| before.is_ready);
             let stops = was_ready && now.is_none_or(|now| !now.is_ready);
             let created = now.map_or(0, |now| now.created);
-            self.update_selected_pods(&key, before.as_ref().map(|before| &before.labels));
+            self.update_selected_pod_counts(&key, before.as_ref().map(|before| &before.labels));
             self.dirty.pods.insert((if stops { URGENT_SORT_KEY } else { created }, key));
         }
     }
 
-    /// Updates the counts in `selected_pods` after a change to a pod that had the labels `before`.
-    fn update_selected_pods(&mut self, pod: &Key, before: Option<&LabelHashes>) {
+    /// Updates the number of pods that each Service selects after `pod` changed. `before` holds the
+    /// pod's previous labels.
+    fn update_selected_pod_counts(&mut self, pod: &Key, before: Option<&LabelHashes>) {
         let now = self.pods.known.get(pod).map(|pod| &pod.labels);
         if before == now {
             return;
@@ -145,7 +147,7 @@ impl View {
     /// Applies a watch event for Services. Queues the pods that the old or new selector matches.
     pub(super) fn service(&mut self, event: Event<Service>) {
         let ignores_consul = self.ignores_consul;
-        let strip = |service| CachedService::of(service, ignores_consul);
+        let strip = |service| CachedService::from_service(service, ignores_consul);
         for (key, before) in self.services.apply(event, strip) {
             let (now, mut count) = (self.services.known.get(&key), 0);
             for (pod_key, pod) in self.pods.objects_in_namespace(&key.0) {
@@ -189,7 +191,7 @@ impl View {
 
     /// Applies a watch event for nodes.
     pub(super) fn node(&mut self, event: Event<PartialObjectMeta<Node>>) {
-        for (key, before) in self.nodes.apply(event, |node| locality(&node)) {
+        for (key, before) in self.nodes.apply(event, |node| locality_from_node_labels(&node)) {
             // A pod may be seen before its node, so reconcile all pods when a node's locality
             // appears or changes. A deleted node leaves the locality of its pods unchanged.
             let now = self.nodes.known.get(&key);
@@ -307,7 +309,7 @@ impl View {
         locality.filter(|locality| !locality.region.is_empty())
     }
 
-    /// Returns the zone of a node, or an empty string.
+    /// Returns the zone label of a Kubernetes node, or an empty string if the zone is unknown.
     pub(super) fn zone(&self, node: &str) -> &str {
         let locality = self.nodes.known.get(&(String::new(), node.to_owned()));
         locality.map_or("", |locality| locality.zone.as_str())
@@ -321,7 +323,7 @@ impl CompactPod {
     fn of(pod: Pod, ignores_consul: bool) -> Self {
         let created = pod.creation_timestamp().map_or(0, |time| time.0.as_second());
         let (is_ready, is_transparent) = (pod::is_ready(&pod), pod::is_transparent(&pod));
-        let labels = LabelHashes::of(pod.labels());
+        let labels = LabelHashes::from_labels(pod.labels());
         let pod = strip_pod(pod, ignores_consul);
         let json = serde_json::to_vec(&pod).expect("a pod serializes to JSON");
         Self { json: json.into(), created, is_ready, is_transparent, labels }
@@ -329,9 +331,9 @@ impl CompactPod {
 }
 
 impl CachedService {
-    fn of(service: Service, ignores_consul: bool) -> Self {
+    fn from_service(service: Service, ignores_consul: bool) -> Self {
         let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-        let selector = selector.map(LabelHashes::of).unwrap_or_default();
+        let selector = selector.map(LabelHashes::from_labels).unwrap_or_default();
         Self { service: Arc::new(strip_service(service, ignores_consul)), selector }
     }
 }
@@ -414,7 +416,7 @@ fn strip_meta(meta: ObjectMeta, ignores_consul: bool) -> ObjectMeta {
     }
 }
 
-fn locality(node: &PartialObjectMeta<Node>) -> Locality {
+fn locality_from_node_labels(node: &PartialObjectMeta<Node>) -> Locality {
     let label = |name: &str| node.labels().get(name).cloned().unwrap_or_default();
     Locality { region: label(REGION_LABEL), zone: label(ZONE_LABEL) }
 }

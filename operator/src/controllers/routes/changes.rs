@@ -11,22 +11,22 @@ use lictor_api::types::kubernetes::{
 };
 use serde::Serialize;
 
-/// Maximum size of the changes in one request. The servers accept a body of 512 KiB.
+/// Maximum JSON size of the route changes in one request. The servers accept a body of 512 KiB.
 const MAX_REQUEST_BYTES: usize = 384 << 10;
-/// Maximum size of the endpoints in one stored slice.
+/// Maximum JSON size of the endpoints in one stored EndpointSlice. Larger slices are split.
 const MAX_SLICE_BYTES: usize = 128 << 10;
 
-pub(super) type Routes = BTreeMap<RouteName, ServiceRoute>;
+pub(super) type RoutesByName = BTreeMap<RouteName, ServiceRoute>;
 
 /// A change to one route that fits into one request.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub(super) enum Change {
+pub(super) enum RouteChange {
     Update(Box<RouteUpdate>),
     Remove(RouteName),
 }
 
-impl Change {
+impl RouteChange {
     pub(super) fn route_name(&self) -> RouteName {
         match self {
             Self::Update(update) => update.route.route_name(),
@@ -34,8 +34,8 @@ impl Change {
         }
     }
 
-    /// Changes `routes` as the servers change their copy.
-    pub(super) fn apply_to(self, routes: &mut Routes) {
+    /// Applies this change to the local copy `routes`, with the same result as on the servers.
+    pub(super) fn apply_to(self, routes: &mut RoutesByName) {
         let name = self.route_name();
         let stored = routes.remove(&name);
         if let Self::Update(update) = self {
@@ -46,9 +46,9 @@ impl Change {
 
 /// Splits a slice that is too large for one request. The first part keeps the slice's name, and the
 /// others are named `NAME/2`, `NAME/3` and so on. No Kubernetes name contains a slash.
-pub(super) fn split_slice(slice: EndpointSlice) -> Vec<EndpointSlice> {
+pub(super) fn split_oversized_slice(slice: EndpointSlice) -> Vec<EndpointSlice> {
     let EndpointSlice { name, ports, endpoints } = slice;
-    let parts = group_by_size(endpoints, MAX_SLICE_BYTES).into_iter().enumerate();
+    let parts = group_by_json_size(endpoints, MAX_SLICE_BYTES).into_iter().enumerate();
     let parts = parts.map(|(index, endpoints)| {
         let name = if index == 0 { name.clone() } else { format!("{name}/{}", index + 1) };
         EndpointSlice { name, ports: ports.clone(), endpoints }
@@ -58,12 +58,15 @@ pub(super) fn split_slice(slice: EndpointSlice) -> Vec<EndpointSlice> {
 
 /// Returns the changes that turn the `stored` route into the `desired` route, in the order in which
 /// they must be applied.
-pub(super) fn compare(desired: Option<ServiceRoute>, stored: Option<&ServiceRoute>) -> Vec<Change> {
+pub(super) fn diff_route(
+    desired: Option<ServiceRoute>,
+    stored: Option<&ServiceRoute>,
+) -> Vec<RouteChange> {
     if desired.as_ref() == stored {
         return Vec::new();
     }
     let Some(mut settings) = desired else {
-        return stored.map(|stored| Change::Remove(stored.route_name())).into_iter().collect();
+        return stored.map(|stored| RouteChange::Remove(stored.route_name())).into_iter().collect();
     };
     let mut slices = mem::take(&mut settings.slices);
     let stored_slices = stored.into_iter().flat_map(|stored| &stored.slices);
@@ -74,10 +77,10 @@ pub(super) fn compare(desired: Option<ServiceRoute>, stored: Option<&ServiceRout
     slices.retain(|slice| stored_slices.get(&slice.name).copied() != Some(slice));
 
     let limit = MAX_REQUEST_BYTES.saturating_sub(json_size(&(&settings, &removed_slices)));
-    let mut groups = group_by_size(slices, limit);
+    let mut groups = group_by_json_size(slices, limit);
     let update = |slices, removed_slices| {
         let route = ServiceRoute { slices, ..settings.clone() };
-        Change::Update(Box::new(RouteUpdate { route, removed_slices }))
+        RouteChange::Update(Box::new(RouteUpdate { route, removed_slices }))
     };
     // Slices are removed last, so that the Service has endpoints between two requests.
     let last = update(groups.pop().unwrap_or_default(), removed_slices);
@@ -86,17 +89,17 @@ pub(super) fn compare(desired: Option<ServiceRoute>, stored: Option<&ServiceRout
 
 /// Groups changes into requests. Removals come first, because a new Service may have the cluster IP
 /// of a deleted one.
-pub(super) fn batches(mut changes: Vec<Change>) -> Vec<Vec<Change>> {
-    changes.sort_by_key(|change| matches!(change, Change::Update(_)));
-    group_by_size(changes, MAX_REQUEST_BYTES)
+pub(super) fn group_into_batches(mut changes: Vec<RouteChange>) -> Vec<Vec<RouteChange>> {
+    changes.sort_by_key(|change| matches!(change, RouteChange::Update(_)));
+    group_by_json_size(changes, MAX_REQUEST_BYTES)
 }
 
-pub(super) fn request(cluster: &str, batch: &[Change]) -> RouteChanges {
+pub(super) fn build_request(cluster: &str, batch: &[RouteChange]) -> RouteChanges {
     let mut request = RouteChanges { cluster: cluster.to_owned(), ..RouteChanges::default() };
     for change in batch {
         match change {
-            Change::Update(update) => request.updated.push(RouteUpdate::clone(update)),
-            Change::Remove(name) => request.removed.push(name.clone()),
+            RouteChange::Update(update) => request.updated.push(RouteUpdate::clone(update)),
+            RouteChange::Remove(name) => request.removed.push(name.clone()),
         }
     }
     request
@@ -104,7 +107,7 @@ pub(super) fn request(cluster: &str, batch: &[Change]) -> RouteChanges {
 
 /// Splits `items` into consecutive groups whose JSON has at most `limit` bytes. An item above the
 /// limit gets a group of its own.
-fn group_by_size<T: Serialize>(items: Vec<T>, limit: usize) -> Vec<Vec<T>> {
+fn group_by_json_size<T: Serialize>(items: Vec<T>, limit: usize) -> Vec<Vec<T>> {
     let (mut groups, mut total) = (Vec::<Vec<T>>::new(), 0);
     for item in items {
         // One byte is for the comma.

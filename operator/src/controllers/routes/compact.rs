@@ -14,22 +14,22 @@ use lictor_api::{
 
 use crate::{annotations::remove_consul_keys, claims::Naming, contract::SERVICE_NAME_LABEL};
 
-/// The label of a Service that a proxy other than kube-proxy implements.
-const OTHER_PROXY_LABEL: &str = "service.kubernetes.io/service-proxy-name";
+/// A Service with this label is handled by a custom proxy, and kube-proxy ignores it.
+const SERVICE_PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 /// The Kubernetes default for the timeout of `sessionAffinity: ClientIP`.
 const DEFAULT_AFFINITY_SECONDS: u32 = 10_800;
 
-/// A Service that kube-proxy routes.
+/// The routing fields of a Kubernetes Service that kube-proxy handles.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct CompactService {
     pub(super) uid: Option<String>,
-    /// The route without its slices and its mesh service.
+    /// The Service's route, with the `slices` and `mesh_service` fields left empty.
     pub(super) settings: ServiceRoute,
-    /// The names that the Service's mesh service may have, in order of preference.
-    pub(super) mesh_names: Vec<String>,
+    /// Mesh service names that may correspond to this Kubernetes Service, in order of preference.
+    pub(super) candidate_mesh_names: Vec<String>,
 }
 
-/// An EndpointSlice whose endpoints are not yet joined with mesh pods.
+/// The routing fields of a Kubernetes EndpointSlice. Its endpoints do not list their proxies yet.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct CompactSlice {
     /// The name of the Service that the slice belongs to.
@@ -38,8 +38,12 @@ pub(super) struct CompactSlice {
 }
 
 impl CompactService {
-    /// Returns `None` if kube-proxy does not route the Service.
-    pub(super) fn of(mut service: Service, naming: Naming, ignores_consul: bool) -> Option<Self> {
+    /// Extracts the routing fields of a Service. Returns `None` if kube-proxy ignores the Service.
+    pub(super) fn from_service(
+        mut service: Service,
+        naming: Naming,
+        ignores_consul: bool,
+    ) -> Option<Self> {
         if ignores_consul {
             service.metadata.labels.iter_mut().for_each(remove_consul_keys);
         }
@@ -47,7 +51,7 @@ impl CompactService {
         let cluster_ips =
             parse_addresses(spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip));
         // Headless and ExternalName Services have no cluster IP.
-        if cluster_ips.is_empty() || service.labels().contains_key(OTHER_PROXY_LABEL) {
+        if cluster_ips.is_empty() || service.labels().contains_key(SERVICE_PROXY_NAME_LABEL) {
             return None;
         }
         let ports =
@@ -60,15 +64,16 @@ impl CompactService {
             name: service.name_any(),
             cluster_ips,
             external_ips: parse_addresses(external_ips),
-            ports: sorted_ports(ports),
+            ports: sort_ports_by_name(ports),
             affinity_seconds: affinity_seconds(spec),
             is_node_local: spec.internal_traffic_policy.as_deref() == Some("Local"),
             ..ServiceRoute::default()
         };
         // The plain name also counts, because a name from a pod annotation has no namespace suffix.
         let given = naming.name_and_namespace(&service);
-        let mesh_names = given.map(|(name, _)| vec![name, service.name_any()]).unwrap_or_default();
-        Some(Self { uid: service.uid(), settings, mesh_names })
+        let candidate_mesh_names =
+            given.map(|(name, _)| vec![name, service.name_any()]).unwrap_or_default();
+        Some(Self { uid: service.uid(), settings, candidate_mesh_names })
     }
 }
 
@@ -92,14 +97,15 @@ fn affinity_seconds(spec: &ServiceSpec) -> u32 {
 }
 
 impl CompactSlice {
-    /// Returns `None` if the slice belongs to no Service, or cannot receive a TCP connection.
-    pub(super) fn of(slice: discovery::EndpointSlice) -> Option<Self> {
+    /// Extracts the routing fields of an EndpointSlice. Returns `None` if the slice belongs to no
+    /// Service, or cannot receive a TCP connection.
+    pub(super) fn from_endpoint_slice(slice: discovery::EndpointSlice) -> Option<Self> {
         if !matches!(slice.address_type.as_str(), "IPv4" | "IPv6") {
             return None;
         }
         let service = slice.labels().get(SERVICE_NAME_LABEL)?.clone();
         let name = slice.name_any();
-        let ports = sorted_ports(slice.ports.iter().flatten().filter_map(|port| {
+        let ports = sort_ports_by_name(slice.ports.iter().flatten().filter_map(|port| {
             tcp_port(port.name.as_deref(), port.protocol.as_deref(), port.port?)
         }));
         let mut endpoints: Vec<_> =
@@ -131,8 +137,8 @@ fn compact_endpoint(endpoint: Endpoint) -> Option<SliceEndpoint> {
         state,
         pod: target.and_then(|target| PodId::of_uid(target.uid.as_deref()?)),
         node: endpoint.node_name.unwrap_or_default(),
-        for_zones: sorted(hints.for_zones.into_iter().flatten().map(|zone| zone.name)),
-        for_nodes: sorted(hints.for_nodes.into_iter().flatten().map(|node| node.name)),
+        for_zones: sort_and_dedup(hints.for_zones.into_iter().flatten().map(|zone| zone.name)),
+        for_nodes: sort_and_dedup(hints.for_nodes.into_iter().flatten().map(|node| node.name)),
         proxies: Vec::new(),
     })
 }
@@ -143,7 +149,7 @@ fn tcp_port(name: Option<&str>, protocol: Option<&str>, number: i32) -> Option<N
     is_tcp.then(|| NamedPort { name: name.unwrap_or_default().to_owned(), port })
 }
 
-fn sorted_ports(ports: impl Iterator<Item = NamedPort>) -> Vec<NamedPort> {
+fn sort_ports_by_name(ports: impl Iterator<Item = NamedPort>) -> Vec<NamedPort> {
     let mut ports: Vec<_> = ports.collect();
     ports.sort_by(|a, b| a.name.cmp(&b.name));
     ports
@@ -151,11 +157,11 @@ fn sorted_ports(ports: impl Iterator<Item = NamedPort>) -> Vec<NamedPort> {
 
 /// Returns the valid IP addresses in `texts`, sorted.
 fn parse_addresses<'a>(texts: impl Iterator<Item = &'a String>) -> Vec<IpAddr> {
-    sorted(texts.filter_map(|text| text.parse::<IpAddr>().ok()))
+    sort_and_dedup(texts.filter_map(|text| text.parse::<IpAddr>().ok()))
 }
 
 /// Sorts `items` and removes duplicates.
-fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+fn sort_and_dedup<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
     items.sort();
     items.dedup();

@@ -16,7 +16,7 @@ pub(super) fn address(pod: u16) -> IpAddr {
 }
 
 /// Returns a Service with a selector and port 80, after applying a JSON merge patch.
-pub(super) fn service_with(name: &str, patch: &Value) -> Service {
+pub(super) fn patched_service(name: &str, patch: &Value) -> Service {
     let mut service = json!({
         "metadata": {"namespace": "shop", "name": name, "uid": format!("uid-{name}")},
         "spec": {"selector": {"app": name}, "clusterIPs": ["10.96.0.1"], "ports": [{"port": 80}]},
@@ -26,11 +26,11 @@ pub(super) fn service_with(name: &str, patch: &Value) -> Service {
 }
 
 pub(super) fn service(name: &str) -> Service {
-    service_with(name, &json!({}))
+    patched_service(name, &json!({}))
 }
 
 /// Returns a slice with port 8080, after applying a JSON merge patch.
-pub(super) fn slice_with(name: &str, service: &str, patch: &Value) -> EndpointSlice {
+pub(super) fn patched_slice(name: &str, service: &str, patch: &Value) -> EndpointSlice {
     let labels = json!({"kubernetes.io/service-name": service});
     let mut slice = json!({
         "metadata": {"namespace": "shop", "name": name, "labels": labels},
@@ -48,7 +48,7 @@ pub(super) fn slice(
     pods: impl IntoIterator<Item = u16>,
 ) -> EndpointSlice {
     let endpoints: Vec<Value> = pods.into_iter().map(endpoint).collect();
-    slice_with(name, service, &json!({"endpoints": endpoints}))
+    patched_slice(name, service, &json!({"endpoints": endpoints}))
 }
 
 pub(super) fn endpoint(pod: u16) -> Value {
@@ -72,7 +72,7 @@ pub(super) fn mesh_pods(service: &str, pods: impl IntoIterator<Item = u16>) -> M
 }
 
 /// Returns the watch events of a complete list.
-pub(super) fn list<K>(objects: impl IntoIterator<Item = K>) -> Vec<Event<K>> {
+pub(super) fn list_events<K>(objects: impl IntoIterator<Item = K>) -> Vec<Event<K>> {
     let objects = objects.into_iter().map(Event::InitApply);
     [Event::Init].into_iter().chain(objects).chain([Event::InitDone]).collect()
 }

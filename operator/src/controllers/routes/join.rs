@@ -12,8 +12,9 @@ use super::mesh_pod::MeshPods;
 /// Finds the proxies for the endpoints of one Service.
 pub(super) struct ProxyLookup<'a> {
     pods: &'a MeshPods,
-    /// The proxies in the stored route. A deleted pod leaves the catalog before it leaves its
-    /// EndpointSlice, and callers must not connect to it without mTLS in between.
+    /// Each endpoint's proxies in the route that the servers currently store. A deleted pod leaves
+    /// the catalog before it leaves its EndpointSlice. These proxies keep callers on mTLS during
+    /// that time.
     stored: BTreeMap<(IpAddr, PodId), &'a [EndpointProxy]>,
 }
 
@@ -29,16 +30,16 @@ impl<'a> ProxyLookup<'a> {
         Self { pods, stored: stored.collect() }
     }
 
-    /// Returns `slice` with the proxies of its endpoints.
-    pub(super) fn join(&self, slice: &EndpointSlice) -> EndpointSlice {
+    /// Returns a copy of `slice` in which each endpoint lists the sidecar proxies of its pod.
+    pub(super) fn attach_proxies(&self, slice: &EndpointSlice) -> EndpointSlice {
         let mut slice = slice.clone();
         for endpoint in &mut slice.endpoints {
-            self.add_proxies(endpoint);
+            self.set_endpoint_proxies(endpoint);
         }
         slice
     }
 
-    fn add_proxies(&self, endpoint: &mut SliceEndpoint) {
+    fn set_endpoint_proxies(&self, endpoint: &mut SliceEndpoint) {
         if let Some(pod) = self.pods.get(&endpoint.address) {
             let is_other_pod = endpoint.pod.zip(pod.id).is_some_and(|(one, other)| one != other);
             if !is_other_pod {

@@ -9,7 +9,7 @@ pub(crate) type MeshPods = BTreeMap<IpAddr, Arc<MeshPod>>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MeshPod {
-    /// `None` if the pod's UID is not a UUID.
+    /// The ID derived from the pod's Kubernetes UID. `None` if the UID is not a UUID.
     pub(crate) id: Option<PodId>,
     pub(crate) namespace: String,
     /// One proxy for each service of the pod.

@@ -15,7 +15,7 @@ use lictor_api::{
 };
 
 use super::{
-    changes::{Routes, split_slice},
+    changes::{RoutesByName, split_oversized_slice},
     compact::{CompactService, CompactSlice},
     join::ProxyLookup,
     mesh_pod::MeshPods,
@@ -27,20 +27,21 @@ use crate::{
 };
 
 /// The lowercase names of the mesh services in each namespace.
-type MeshServices = BTreeMap<String, BTreeSet<String>>;
+type MeshServicesByNamespace = BTreeMap<String, BTreeSet<String>>;
 
-pub(super) struct View {
+pub(super) struct RouteInputs {
     naming: Naming,
     ignores_consul: bool,
-    /// The value is `None` for a Service that gets no route.
+    /// The cached Kubernetes Services. The value is `None` for a Service that kube-proxy ignores.
     services: ObjectCache<Option<CompactService>>,
-    /// The value is `None` for a slice that no route includes.
+    /// The cached EndpointSlices. The value is `None` for a slice that belongs to no Service or
+    /// cannot receive a TCP connection.
     slices: ObjectCache<Option<CompactSlice>>,
     /// The keys of each Service's slices. A slice may exist without its Service.
     slices_by_service: BTreeMap<Key, BTreeSet<Key>>,
-    /// `None` until the pod controller has read the catalog.
+    /// The registered mesh pods. `None` until the pod controller has read the catalog.
     pods: Option<MeshPods>,
-    mesh_services: MeshServices,
+    mesh_services: MeshServicesByNamespace,
     /// The Services whose routes must be recomputed.
     dirty: BTreeSet<Key>,
 }
@@ -51,11 +52,12 @@ pub(super) struct DesiredRoute {
     pub(super) name: RouteName,
     /// The Service's UID, for Events.
     pub(super) uid: Option<String>,
-    /// `None` if the Service is gone or does not lead to the mesh.
+    /// The route to store. `None` if the Service was deleted, or has neither a mesh service nor an
+    /// endpoint with a sidecar.
     pub(super) route: Option<ServiceRoute>,
 }
 
-impl View {
+impl RouteInputs {
     pub(super) fn new(config: &Config) -> Self {
         let suffix = config.inject.namespace_suffix;
         Self {
@@ -65,30 +67,31 @@ impl View {
             slices: ObjectCache::default(),
             slices_by_service: BTreeMap::new(),
             pods: None,
-            mesh_services: MeshServices::new(),
+            mesh_services: MeshServicesByNamespace::new(),
             dirty: BTreeSet::new(),
         }
     }
 
-    /// Returns whether all inputs are known. Until then, a computed route may be incomplete.
+    /// Returns whether the Services, EndpointSlices and mesh pods have all been loaded. Until then,
+    /// a computed route may be incomplete.
     pub(super) fn is_synced(&self) -> bool {
         self.services.is_synced && self.slices.is_synced && self.pods.is_some()
     }
 
-    pub(super) fn has_work(&self) -> bool {
+    pub(super) fn has_dirty_services(&self) -> bool {
         !self.dirty.is_empty()
     }
 
     /// Applies a watch event for Services.
-    pub(super) fn service(&mut self, event: Event<Service>) {
+    pub(super) fn apply_service_event(&mut self, event: Event<Service>) {
         let (naming, ignores_consul) = (self.naming, self.ignores_consul);
-        let compact = |service| CompactService::of(service, naming, ignores_consul);
+        let compact = |service| CompactService::from_service(service, naming, ignores_consul);
         self.dirty.extend(self.services.apply(event, compact).into_iter().map(|(key, _)| key));
     }
 
     /// Applies a watch event for EndpointSlices. A slice whose label changes affects two Services.
-    pub(super) fn slice(&mut self, event: Event<EndpointSlice>) {
-        for (key, before) in self.slices.apply(event, CompactSlice::of) {
+    pub(super) fn apply_slice_event(&mut self, event: Event<EndpointSlice>) {
+        for (key, before) in self.slices.apply(event, CompactSlice::from_endpoint_slice) {
             if let Some(before) = before.flatten() {
                 let service = (key.0.clone(), before.service);
                 if let Some(slices) = self.slices_by_service.get_mut(&service) {
@@ -107,18 +110,18 @@ impl View {
         }
     }
 
-    /// Replaces the mesh pods.
+    /// Replaces the mesh pods, and queues the Services whose routes the difference affects.
     pub(super) fn set_mesh_pods(&mut self, pods: MeshPods) {
         let addresses = changed_addresses(&self.pods.take().unwrap_or_default(), &pods);
         if !addresses.is_empty() {
-            self.mark_endpoints_dirty(&addresses);
-            self.set_mesh_services(mesh_services(&pods));
+            self.mark_services_dirty_by_address(&addresses);
+            self.set_mesh_services(group_services_by_namespace(&pods));
         }
         self.pods = Some(pods);
     }
 
     /// Queues the Services that have an endpoint at one of `addresses`.
-    fn mark_endpoints_dirty(&mut self, addresses: &BTreeSet<IpAddr>) {
+    fn mark_services_dirty_by_address(&mut self, addresses: &BTreeSet<IpAddr>) {
         for ((namespace, _), compact) in &self.slices.known {
             let Some(CompactSlice { service, slice }) = compact else { continue };
             if slice.endpoints.iter().any(|endpoint| addresses.contains(&endpoint.address)) {
@@ -128,35 +131,39 @@ impl View {
     }
 
     /// Replaces the mesh services, and queues the Services whose mesh service changes.
-    fn set_mesh_services(&mut self, names: MeshServices) {
+    fn set_mesh_services(&mut self, names: MeshServicesByNamespace) {
         for (key, service) in &self.services.known {
             let Some(service) = service else { continue };
-            if mesh_service(service, &names) != mesh_service(service, &self.mesh_services) {
+            if find_mesh_service(service, &names) != find_mesh_service(service, &self.mesh_services)
+            {
                 self.dirty.insert(key.clone());
             }
         }
         self.mesh_services = names;
     }
 
-    /// Queues every Service, and the `stored` routes, whose Services may no longer exist.
+    /// Queues every cached Service and every `stored` route for recomputation. Including the stored
+    /// routes ensures that the routes of deleted Services are removed.
     pub(super) fn mark_all_dirty(&mut self, stored: impl Iterator<Item = RouteName>) {
         self.dirty.extend(self.services.known.keys().cloned());
         self.dirty.extend(stored.map(|route| (route.namespace, route.name)));
     }
 
-    /// Empties the queue and returns the routes of the queued Services.
-    pub(super) fn take_changed_routes(&mut self, stored: &Routes) -> Vec<DesiredRoute> {
+    /// Empties the queue of changed Services and returns the desired route of each.
+    pub(super) fn take_changed_routes(&mut self, stored: &RoutesByName) -> Vec<DesiredRoute> {
         let changed = mem::take(&mut self.dirty).into_iter().map(|key| {
             let name = RouteName { namespace: key.0.clone(), name: key.1.clone() };
             let service = self.services.known.get(&key).and_then(Option::as_ref);
-            let route = service.and_then(|service| self.route(&key, service, stored.get(&name)));
+            let route =
+                service.and_then(|service| self.build_route(&key, service, stored.get(&name)));
             DesiredRoute { name, uid: service.and_then(|service| service.uid.clone()), route }
         });
         changed.collect()
     }
 
-    /// Returns the route of a Service, or `None` if the Service does not lead to the mesh.
-    fn route(
+    /// Builds the route of a Service. Returns `None` if the Service has neither a mesh service nor
+    /// an endpoint with a sidecar.
+    fn build_route(
         &self,
         key: &Key,
         service: &CompactService,
@@ -166,11 +173,12 @@ impl View {
         let keys = self.slices_by_service.get(key).into_iter().flatten();
         let mut slices: Vec<_> = keys
             .filter_map(|key| self.slices.known.get(key)?.as_ref())
-            .flat_map(|compact| split_slice(proxies.join(&compact.slice)))
+            .flat_map(|compact| split_oversized_slice(proxies.attach_proxies(&compact.slice)))
             .map(Arc::new)
             .collect();
         slices.sort_by(|a, b| a.name.cmp(&b.name));
-        let mesh_service = mesh_service(service, &self.mesh_services).cloned().unwrap_or_default();
+        let mesh_service =
+            find_mesh_service(service, &self.mesh_services).cloned().unwrap_or_default();
         let route = ServiceRoute { mesh_service, slices, ..service.settings.clone() };
         (!route.mesh_services().is_empty()).then_some(route)
     }
@@ -183,22 +191,25 @@ fn changed_addresses(old: &MeshPods, new: &MeshPods) -> BTreeSet<IpAddr> {
     changed.map(|(address, _)| address).chain(removed).copied().collect()
 }
 
-fn mesh_services(pods: &MeshPods) -> MeshServices {
+fn group_services_by_namespace(pods: &MeshPods) -> MeshServicesByNamespace {
     let mut names = BTreeSet::new();
     for pod in pods.values() {
         names.extend(pod.proxies.iter().map(|proxy| (&pod.namespace, fold(&proxy.service))));
     }
-    let mut services = MeshServices::new();
+    let mut services = MeshServicesByNamespace::new();
     for (namespace, name) in names {
         services.entry(namespace.clone()).or_default().insert(name.into_owned());
     }
     services
 }
 
-/// Returns the mesh service that has the name of `service`.
-fn mesh_service<'a>(service: &'a CompactService, all: &MeshServices) -> Option<&'a String> {
-    let registered = all.get(&service.settings.namespace)?;
-    service.mesh_names.iter().find(|name| registered.contains(*name))
+/// Returns the first of a Service's candidate mesh names that is registered in its namespace.
+fn find_mesh_service<'a>(
+    service: &'a CompactService,
+    by_namespace: &MeshServicesByNamespace,
+) -> Option<&'a String> {
+    let registered = by_namespace.get(&service.settings.namespace)?;
+    service.candidate_mesh_names.iter().find(|name| registered.contains(*name))
 }
 
 #[cfg(test)]

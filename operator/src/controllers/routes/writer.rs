@@ -7,7 +7,7 @@ use lictor_api::types::kubernetes::RouteName;
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
-    changes::{Change, Routes, batches, compare, request},
+    changes::{RouteChange, RoutesByName, build_request, diff_route, group_into_batches},
     view::DesiredRoute,
 };
 use crate::{
@@ -18,37 +18,38 @@ use crate::{
 };
 
 /// The servers' error message for each rejected route.
-type Rejections = BTreeMap<RouteName, String>;
+type RejectionReasons = BTreeMap<RouteName, String>;
 
-pub(super) struct Writer<'a, S> {
+pub(super) struct RouteWriter<'a, S> {
     servers: &'a S,
     cluster: &'a str,
-    stored: Routes,
-    /// When `stored` was read. `None` after a failed write, which the servers may have applied.
+    stored: RoutesByName,
+    /// When the routes in `stored` were read from the servers. A failed write resets this to `None`
+    /// to force a reload, because the servers may have applied the write.
     read_at: Option<Instant>,
     events: mpsc::Sender<Notice>,
-    /// The rejections that were published as Events and still apply.
-    published: Rejections,
+    /// The routes that the servers still reject and for which a Kubernetes Event was queued.
+    published: RejectionReasons,
 }
 
-impl<'a, S: Servers> Writer<'a, S> {
+impl<'a, S: Servers> RouteWriter<'a, S> {
     pub(super) fn new(servers: &'a S, cluster: &'a str, events: mpsc::Sender<Notice>) -> Self {
-        let (stored, published) = (Routes::new(), Rejections::new());
+        let (stored, published) = (RoutesByName::new(), RejectionReasons::new());
         Self { servers, cluster, stored, read_at: None, events, published }
     }
 
-    pub(super) fn stored(&self) -> &Routes {
+    pub(super) fn stored_routes(&self) -> &RoutesByName {
         &self.stored
     }
 
     /// Returns when the stored routes must be read again. They are read periodically, because a
     /// restored snapshot may hold different routes.
-    pub(super) fn next_read_time(&self) -> Instant {
+    pub(super) fn next_reload_time(&self) -> Instant {
         self.read_at.map_or_else(Instant::now, |read_at| read_at + RESYNC_INTERVAL)
     }
 
     /// Reads the stored routes if the cached copy is too old. Returns whether it read them.
-    pub(super) async fn read_if_due(&mut self) -> Result<bool, ServersError> {
+    pub(super) async fn reload_routes_if_stale(&mut self) -> Result<bool, ServersError> {
         if self.read_at.is_some_and(|read_at| read_at.elapsed() < RESYNC_INTERVAL) {
             return Ok(false);
         }
@@ -60,13 +61,16 @@ impl<'a, S: Servers> Writer<'a, S> {
 
     /// Stores the `desired` routes. A rejected route is not an error. Its Service gets an Event,
     /// and the route is sent again at the Service's next change or after the next read.
-    pub(super) async fn write(&mut self, desired: Vec<DesiredRoute>) -> Result<(), ServersError> {
+    pub(super) async fn write_routes(
+        &mut self,
+        desired: Vec<DesiredRoute>,
+    ) -> Result<(), ServersError> {
         let (mut changes, mut services) = (Vec::new(), Vec::new());
         for DesiredRoute { name, uid, route } in desired {
-            changes.extend(compare(route, self.stored.get(&name)));
+            changes.extend(diff_route(route, self.stored.get(&name)));
             services.push((name, uid));
         }
-        let sent = self.send(changes).await;
+        let sent = self.send_changes(changes).await;
         let mut rejections = sent.inspect_err(|_| self.read_at = None)?;
         if !rejections.is_empty() {
             count_failure("routes");
@@ -76,7 +80,7 @@ impl<'a, S: Servers> Writer<'a, S> {
             let Some(reason) = rejections.remove(&name) else { continue };
             // If the Event queue is full, the warning is published after the next rejection.
             if published.as_ref() == Some(&reason)
-                || self.events.try_send(rejection_notice(&name, uid, &reason)).is_ok()
+                || self.events.try_send(route_rejected_notice(&name, uid, &reason)).is_ok()
             {
                 self.published.insert(name, reason);
             }
@@ -84,14 +88,18 @@ impl<'a, S: Servers> Writer<'a, S> {
         Ok(())
     }
 
-    /// Sends `changes` in order. Halves a rejected request until it finds the rejected routes.
-    async fn send(&mut self, changes: Vec<Change>) -> Result<Rejections, ServersError> {
-        let mut queue = VecDeque::from(batches(changes));
-        let mut rejections = Rejections::new();
+    /// Sends `changes` to the servers in order, and returns the rejected routes. A rejected request
+    /// is split in half and retried, to isolate the invalid routes.
+    async fn send_changes(
+        &mut self,
+        changes: Vec<RouteChange>,
+    ) -> Result<RejectionReasons, ServersError> {
+        let mut queue = VecDeque::from(group_into_batches(changes));
+        let mut rejections = RejectionReasons::new();
         while let Some(mut batch) = queue.pop_front() {
             batch.retain(|change| !rejections.contains_key(&change.route_name()));
-            let Some(first) = batch.first().map(Change::route_name) else { continue };
-            let body = request(self.cluster, &batch);
+            let Some(first) = batch.first().map(RouteChange::route_name) else { continue };
+            let body = build_request(self.cluster, &batch);
             match self.servers.change_routes(&body).await {
                 Ok(()) => batch.into_iter().for_each(|change| change.apply_to(&mut self.stored)),
                 Err(ServersError::Refused { status: 400 | 413, body: reason, .. }) => {
@@ -109,7 +117,7 @@ impl<'a, S: Servers> Writer<'a, S> {
     }
 }
 
-fn rejection_notice(name: &RouteName, uid: Option<String>, reason: &str) -> Notice {
+fn route_rejected_notice(name: &RouteName, uid: Option<String>, reason: &str) -> Notice {
     let about = ObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Service".to_owned()),
@@ -127,15 +135,15 @@ fn rejection_notice(name: &RouteName, uid: Option<String>, reason: &str) -> Noti
 
 /// Removes all routes of this cluster, under its current and its former name.
 pub async fn clear(servers: &impl Servers, config: &Config) -> Result<(), ServersError> {
-    clear_cluster(servers, &config.cluster).await?;
+    remove_cluster_routes(servers, &config.cluster).await?;
     match &config.former_cluster {
-        Some(former) => clear_cluster(servers, former).await,
+        Some(former) => remove_cluster_routes(servers, former).await,
         None => Ok(()),
     }
 }
 
 /// Removes all routes that are stored under a cluster name.
-pub(super) async fn clear_cluster(
+pub(super) async fn remove_cluster_routes(
     servers: &impl Servers,
     cluster: &str,
 ) -> Result<(), ServersError> {
@@ -144,9 +152,10 @@ pub(super) async fn clear_cluster(
         Err(error) if error.is_unsupported() => return Ok(()),
         Err(error) => return Err(error),
     };
-    let removals = routes.into_iter().map(|route| Change::Remove(route.route_name())).collect();
-    for batch in batches(removals) {
-        servers.change_routes(&request(cluster, &batch)).await?;
+    let removals =
+        routes.into_iter().map(|route| RouteChange::Remove(route.route_name())).collect();
+    for batch in group_into_batches(removals) {
+        servers.change_routes(&build_request(cluster, &batch)).await?;
     }
     Ok(())
 }

@@ -19,7 +19,8 @@ use crate::{
     watch::follow,
 };
 
-/// Older pods get no Event. A new leader would otherwise repeat the Events of all running pods.
+/// Maximum age of a pod that gets an Event about its Prometheus annotations. Without this limit, a
+/// new leader would repeat the Events of all running pods.
 const MAX_POD_AGE_SECONDS: i64 = 300;
 /// Capacity of the queue of unpublished Events.
 const MAX_QUEUED_EVENTS: usize = 1024;
@@ -28,12 +29,12 @@ type PodMeta = PartialObjectMeta<Pod>;
 
 pub(super) fn start<S: Send + Sync + 'static>(tasks: &Tasks, context: &Arc<Context<S>>) {
     let (events, mut queue) = mpsc::channel(MAX_QUEUED_EVENTS);
-    let mut reporter = Reporter { events, reported: BTreeSet::new() };
+    let mut reporter = ScrapeStatusReporter { events, reported: BTreeSet::new() };
     let labels = format!("{},{LICTOR_PREFIX}{SCRAPE_STATUS}", injected_pods());
     let selected = watcher::Config::default().labels(&labels).page_size(super::PAGE_SIZE);
     follow(tasks, Api::<PodMeta>::all(context.client.clone()), selected, move |event| {
         if let watcher::Event::Apply(pod) | watcher::Event::InitApply(pod) = event {
-            reporter.report(&pod, Timestamp::now().as_second());
+            reporter.queue_event_once(&pod, Timestamp::now().as_second());
         }
     });
     let context = Arc::clone(context);
@@ -52,15 +53,16 @@ pub(super) fn start<S: Send + Sync + 'static>(tasks: &Tasks, context: &Arc<Conte
     });
 }
 
-struct Reporter {
+struct ScrapeStatusReporter {
     events: mpsc::Sender<(ObjectReference, Status)>,
     /// The creation time and UID of the recent pods that have an Event.
     reported: BTreeSet<(i64, String)>,
 }
 
-impl Reporter {
-    /// Queues the pod's Event once. If the queue is full, the pod's next update tries again.
-    fn report(&mut self, pod: &PodMeta, now_seconds: i64) {
+impl ScrapeStatusReporter {
+    /// Queues an Event about a recent pod's Prometheus scrape status, at most once per pod. If the
+    /// queue is full, the pod's next update tries again.
+    fn queue_event_once(&mut self, pod: &PodMeta, now_seconds: i64) {
         let oldest = now_seconds - MAX_POD_AGE_SECONDS;
         while self.reported.first().is_some_and(|(created, _)| *created < oldest) {
             self.reported.pop_first();
@@ -84,14 +86,14 @@ mod tests {
     #[test]
     fn reports_each_recent_pod_once() {
         let (events, mut queue) = mpsc::channel(8);
-        let mut reporter = Reporter { events, reported: BTreeSet::new() };
+        let mut reporter = ScrapeStatusReporter { events, reported: BTreeSet::new() };
         let pod = json!({"metadata": {
             "name": "web", "uid": "1", "creationTimestamp": "1970-01-01T00:01:00Z",
             "labels": {"lictor.dev/prometheus-status": "https"},
         }});
         let pod: PodMeta = serde_json::from_value(pod).unwrap();
         for now in [60, 61, 61 + MAX_POD_AGE_SECONDS] {
-            reporter.report(&pod, now);
+            reporter.queue_event_once(&pod, now);
         }
         let (about, status) = queue.try_recv().unwrap();
         assert_eq!((about.kind.as_deref(), status), (Some("Pod"), Status::Https));

@@ -13,7 +13,7 @@ use crate::contract::REDIRECT;
 /// A cluster with at most one pod. The pod is in namespace `shop` and has the identity `db`.
 struct Cluster {
     pods: PodExposures,
-    rules: Rules,
+    rules: MeshSecurityRules,
     config: Config,
 }
 
@@ -21,7 +21,7 @@ impl Cluster {
     /// Creates a cluster with one ServiceIntentions object in `namespace`.
     fn with_intentions(namespace: &str, destination: &str) -> Self {
         let about = ObjectReference { namespace: Some(namespace.to_owned()), ..<_>::default() };
-        let mut rules = Rules::default();
+        let mut rules = MeshSecurityRules::default();
         rules.intentions.push((about, destination.to_owned()));
         Self { pods: PodExposures::default(), rules, config: Config::for_tests() }
     }
@@ -44,12 +44,12 @@ impl Cluster {
 
     fn set_mode(&mut self, kind: &str, name: &str, mode: &str) {
         let entry = json!({"Kind": kind, "Name": name, "MutualTLSMode": mode});
-        self.rules.read_mode(&ConfigEntry::read(entry).unwrap());
+        self.rules.record_mtls_mode(&ConfigEntry::read(entry).unwrap());
     }
 
     /// Returns all warnings as `REASON: NOTE` lines.
     fn warnings(&self) -> String {
-        let notices = find(&self.pods, &self.rules, &self.config);
+        let notices = find_exposure_warnings(&self.pods, &self.rules, &self.config);
         let lines: Vec<_> =
             notices.iter().map(|it| format!("{}: {}", it.reason, it.note)).collect();
         lines.join("\n")

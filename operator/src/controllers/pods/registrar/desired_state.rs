@@ -35,7 +35,7 @@ impl<S: Servers> Registrar<'_, S> {
                 view.mark_all_dirty();
             }
         }
-        self.mark_pods_named_after_changed_services(view);
+        self.requeue_pods_by_service_name(view);
         for key in view.take_pods(MAX_PODS) {
             self.plan_pod(view, key, &mut planned);
         }
@@ -47,9 +47,10 @@ impl<S: Servers> Registrar<'_, S> {
         planned
     }
 
-    /// Queues the pods that are registered under the name of a changed Service. The existence of
-    /// that Service decides whether a pod that it does not select is an instance.
-    fn mark_pods_named_after_changed_services(&self, view: &mut View) {
+    /// Queues for reconciliation each pod whose registered service name is the name of a changed
+    /// Kubernetes Service. Even if that Service does not select the pod, its existence determines
+    /// whether the pod is registered as a service instance.
+    fn requeue_pods_by_service_name(&self, view: &mut View) {
         let changed = view.take_changed_service_names();
         if changed.is_empty() {
             return;

@@ -12,7 +12,8 @@ use crate::{
 };
 
 impl<S> Registrar<'_, S> {
-    /// Updates the summaries of the given pods.
+    /// Recomputes the [`PodExposure`] of each of `pods`, and notifies the exposure controller if
+    /// any changed.
     pub(in crate::controllers::pods) fn publish_exposure<'k>(
         &self,
         view: &View,
@@ -22,14 +23,15 @@ impl<S> Registrar<'_, S> {
         shared.send_if_modified(|shared| {
             let mut is_changed = false;
             for key in pods {
-                is_changed |= shared.set(key, self.exposure(view, key));
+                is_changed |= shared.set(key, self.summarize_pod_exposure(view, key));
             }
             is_changed
         });
     }
 
-    /// Returns `None` if the pod is deleted or has no proxy in the catalog.
-    fn exposure(&self, view: &View, key: &Key) -> Option<PodExposure> {
+    /// Returns the summary of a pod that the exposure controller checks. Returns `None` if the pod
+    /// is deleted or has no proxy in the catalog.
+    fn summarize_pod_exposure(&self, view: &View, key: &Key) -> Option<PodExposure> {
         let proxies = self.pods.get(key)?.rows().iter().filter_map(|row| row.proxy.as_deref());
         let identities: Vec<&str> = proxies.map(|proxy| proxy.endpoint.service.as_str()).collect();
         let pod = view.get(key).filter(|_| !identities.is_empty())?;

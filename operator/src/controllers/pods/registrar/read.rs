@@ -13,7 +13,7 @@ use lictor_api::{
 };
 use tokio::time::Instant;
 
-use super::{MAX_CONCURRENT_NODES, ROUTE_SUPPORT_INTERVAL, Registrar};
+use super::{MAX_CONCURRENT_NODES, ROUTE_SUPPORT_CHECK_INTERVAL, Registrar};
 use crate::{
     contract::VIRTUAL_NODE_SUFFIX,
     controllers::{
@@ -81,7 +81,7 @@ impl<S: Servers> Registrar<'_, S> {
             }
         }
         self.route_support_check_at =
-            (!self.supports_routes).then(|| Instant::now() + ROUTE_SUPPORT_INTERVAL);
+            (!self.supports_routes).then(|| Instant::now() + ROUTE_SUPPORT_CHECK_INTERVAL);
     }
 
     /// Caches the catalog nodes, separating this cluster's nodes from all others. Returns whether

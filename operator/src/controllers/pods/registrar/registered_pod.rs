@@ -1,4 +1,4 @@
-//! The cached catalog records of one pod, and the summary of them that routes need.
+//! Caches one pod's catalog records, and derives the [`MeshPod`] for the route controller.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ pub(super) struct RegisteredPod {
     /// Service names that the pod has been registered under, and whose certificates are not yet
     /// revoked. The pod's current names come last.
     names: Vec<EndedPod>,
-    /// Derived from the other fields on first use. Every change to those fields clears it.
+    /// Cached result of `to_routable`. Every change to `rows` or `names` clears it.
     routable: OnceLock<Option<RoutablePod>>,
 }
 
@@ -63,14 +63,14 @@ impl RegisteredPod {
         }
     }
 
-    /// Records `name` as the pod's most recent name.
+    /// Records `name` as the service name that the pod was most recently registered under.
     pub(super) fn add_name(&mut self, name: EndedPod) {
         self.names.retain(|known| *known != name);
         self.names.push(name);
         self.routable.take();
     }
 
-    /// Forgets the names whose certificates were revoked.
+    /// Removes the service names whose certificates were revoked for this pod.
     pub(super) fn remove_names(&mut self, revoked: &[EndedPod]) {
         self.names.retain(|name| !revoked.contains(name));
         self.routable.take();
@@ -99,7 +99,7 @@ impl RegisteredPod {
 
 /// Indexes the pods by address. Kubernetes can reuse an address before the previous pod is
 /// deregistered, so the newer registration wins.
-pub(super) fn by_address(pods: &BTreeMap<Key, RegisteredPod>) -> MeshPods {
+pub(super) fn index_pods_by_address(pods: &BTreeMap<Key, RegisteredPod>) -> MeshPods {
     let mut newest = BTreeMap::<IpAddr, &RoutablePod>::new();
     for ((namespace, _), known) in pods {
         let Some(pod) = known.routable.get_or_init(|| known.to_routable(namespace)) else {

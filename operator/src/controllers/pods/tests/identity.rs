@@ -42,7 +42,7 @@ fn claimed_names(servers: &MemoryServers) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn selector_change_switches_the_form_in_one_transaction() {
+async fn selector_change_replaces_the_registration_in_one_transaction() {
     let servers = MemoryServers::default();
     let mut leader = Leader::new(&servers);
     let instance = [("p-web", PASSING), ("p-web-sidecar-proxy", PASSING)];

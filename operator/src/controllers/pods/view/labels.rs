@@ -6,16 +6,16 @@ use std::{
     sync::LazyLock,
 };
 
-/// Randomly keyed, so that nobody can choose labels that collide.
-static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+/// Hashes label key-value pairs. Its key is random, so that users cannot craft colliding labels.
+static LABEL_HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// The sorted hashes of the key-value pairs in a set of labels or in a selector.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct LabelHashes(Box<[u64]>);
 
 impl LabelHashes {
-    pub(super) fn of(pairs: &BTreeMap<String, String>) -> Self {
-        let mut hashes: Box<[u64]> = pairs.iter().map(|pair| HASHER.hash_one(pair)).collect();
+    pub(super) fn from_labels(pairs: &BTreeMap<String, String>) -> Self {
+        let mut hashes: Box<[u64]> = pairs.iter().map(|pair| LABEL_HASHER.hash_one(pair)).collect();
         hashes.sort_unstable();
         Self(hashes)
     }

@@ -3,17 +3,20 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::controllers::routes::fixtures::{endpoint, service_with, slice_with};
+use crate::controllers::routes::fixtures::{endpoint, patched_service, patched_slice};
 
 /// Returns the route settings of a patched Service as JSON, or `null` if it gets no route.
-fn settings(patch: &Value) -> Value {
-    let service = CompactService::of(service_with("web", patch), Naming::Plain, false);
+fn route_settings_json(patch: &Value) -> Value {
+    let service = CompactService::from_service(patched_service("web", patch), Naming::Plain, false);
     json!(service.map(|service| service.settings))
 }
 
 /// Returns the compact form of a patched slice as JSON, or `null` if no route includes it.
 fn compact_slice(patch: &Value) -> Value {
-    json!(CompactSlice::of(slice_with("web-a", "web", patch)).map(|compact| compact.slice))
+    json!(
+        CompactSlice::from_endpoint_slice(patched_slice("web-a", "web", patch))
+            .map(|compact| compact.slice)
+    )
 }
 
 #[test]
@@ -25,13 +28,13 @@ fn keeps_only_tcp_ports_sorted_by_name() {
         {"name": "admin", "port": 9090},
     ]);
     let expected = json!([{"Name": "admin", "Port": 9090}, {"Name": "http", "Port": 80}]);
-    assert_eq!(settings(&json!({"spec": {"ports": ports}}))["Ports"], expected);
+    assert_eq!(route_settings_json(&json!({"spec": {"ports": ports}}))["Ports"], expected);
     assert_eq!(compact_slice(&json!({"ports": ports}))["Ports"], expected);
 }
 
 #[test]
 fn collects_cluster_external_and_load_balancer_ips() {
-    let route = settings(&json!({
+    let route = route_settings_json(&json!({
         "spec": {
             "clusterIP": "fd00::1",
             "clusterIPs": ["fd00::1", "10.96.0.1"],
@@ -62,7 +65,7 @@ fn reads_session_affinity_and_traffic_policy() {
         (json!({"internalTrafficPolicy": "Cluster"}), "IsNodeLocal", Value::Null),
         (json!({"internalTrafficPolicy": "Local"}), "IsNodeLocal", json!(true)),
     ] {
-        assert_eq!(settings(&json!({"spec": spec}))[field], expected, "{spec}");
+        assert_eq!(route_settings_json(&json!({"spec": spec}))[field], expected, "{spec}");
     }
 }
 
@@ -73,7 +76,7 @@ fn skips_services_that_kube_proxy_does_not_route() {
         json!({"spec": {"type": "ExternalName", "externalName": "db.example", "clusterIPs": null}}),
         json!({"metadata": {"labels": {"service.kubernetes.io/service-proxy-name": "other"}}}),
     ] {
-        assert_eq!(settings(&patch), Value::Null, "{patch}");
+        assert_eq!(route_settings_json(&patch), Value::Null, "{patch}");
     }
 }
 
@@ -81,8 +84,10 @@ fn skips_services_that_kube_proxy_does_not_route() {
 fn ignored_service_has_route_but_no_mesh_name() {
     let patch = json!({"metadata": {"labels": {"consul.hashicorp.com/service-ignore": "true"}}});
     let names = |ignores_consul| {
-        let service = service_with("web", &patch);
-        CompactService::of(service, Naming::WithNamespace, ignores_consul).unwrap().mesh_names
+        let service = patched_service("web", &patch);
+        CompactService::from_service(service, Naming::WithNamespace, ignores_consul)
+            .unwrap()
+            .candidate_mesh_names
     };
     assert!(names(false).is_empty());
     assert_eq!(names(true), ["web-shop", "web"]);

@@ -5,21 +5,24 @@ use serde_json::json;
 
 use super::*;
 use crate::controllers::routes::{
-    fixtures::{address, list, mesh_pod, mesh_pods, service, service_with, slice, slice_with},
+    fixtures::{
+        address, list_events, mesh_pod, mesh_pods, patched_service, patched_slice, service, slice,
+    },
     mesh_pod::MeshPod,
 };
 
 /// A view, and the routes that it has produced.
 struct Fixture {
-    view: View,
-    stored: Routes,
+    view: RouteInputs,
+    stored: RoutesByName,
 }
 
 impl Fixture {
     fn new(services: Vec<Service>, slices: Vec<EndpointSlice>, pods: MeshPods) -> Self {
-        let mut fixture = Self { view: View::new(&Config::for_tests()), stored: Routes::new() };
-        list(services).into_iter().for_each(|event| fixture.view.service(event));
-        list(slices).into_iter().for_each(|event| fixture.view.slice(event));
+        let mut fixture =
+            Self { view: RouteInputs::new(&Config::for_tests()), stored: RoutesByName::new() };
+        list_events(services).into_iter().for_each(|event| fixture.view.apply_service_event(event));
+        list_events(slices).into_iter().for_each(|event| fixture.view.apply_slice_event(event));
         fixture.view.set_mesh_pods(pods);
         fixture.recompute();
         fixture
@@ -71,8 +74,9 @@ fn every_service_that_leads_to_the_mesh_has_a_route() {
 
 #[test]
 fn service_without_selector_uses_hand_written_slices() {
-    let services = vec![service_with("web", &json!({"spec": {"selector": null}}))];
-    let slices = vec![slice_with("a", "web", &json!({"endpoints": [{"addresses": [address(1)]}]}))];
+    let services = vec![patched_service("web", &json!({"spec": {"selector": null}}))];
+    let slices =
+        vec![patched_slice("a", "web", &json!({"endpoints": [{"addresses": [address(1)]}]}))];
     let fixture = Fixture::new(services, slices, mesh_pods("web", [1]));
     assert_eq!(fixture.endpoints("web"), [(EndpointState::Ready, vec!["web"])]);
     assert_eq!(fixture.route("web").unwrap().mesh_service, "");
@@ -92,7 +96,7 @@ fn mesh_service_must_be_in_the_same_namespace() {
 fn mesh_service_may_have_the_namespace_suffix() {
     let mut fixture = Fixture::new(Vec::new(), Vec::new(), mesh_pods("web", [1]));
     fixture.view.naming = Naming::WithNamespace;
-    fixture.view.service(Event::Apply(service("web")));
+    fixture.view.apply_service_event(Event::Apply(service("web")));
     fixture.recompute();
     assert_eq!(fixture.route("web").unwrap().mesh_service, "web");
     let both = mesh_pods("web", [1]).into_iter().chain(mesh_pods("web-shop", [2]));
@@ -120,7 +124,7 @@ fn deregistered_pod_keeps_its_proxies_until_it_leaves_the_slice() {
     // A pod without a sidecar takes over the address.
     let mut reused = slice("web-a", "web", [99, 2]);
     reused.endpoints[0].addresses = vec![address(1).to_string()];
-    fixture.view.slice(Event::Apply(reused));
+    fixture.view.apply_slice_event(Event::Apply(reused));
     fixture.recompute();
     assert_eq!(fixture.endpoints("web"), [(EndpointState::Ready, vec![]), meshed()]);
 }
@@ -135,12 +139,12 @@ fn recomputes_only_affected_services() {
     assert!(fixture.set_mesh_pods(mesh_pods("web", [1, 2, 4])).is_empty());
     assert_eq!(fixture.set_mesh_pods(mesh_pods("web", 1..=4)), ["b"]);
 
-    fixture.view.slice(Event::Apply(slice("b-1", "b", [3, 2])));
-    let labeled = service_with("a", &json!({"metadata": {"labels": {"team": "shop"}}}));
-    fixture.view.service(Event::Apply(labeled));
-    assert!(!fixture.view.has_work(), "neither change affects a route");
+    fixture.view.apply_slice_event(Event::Apply(slice("b-1", "b", [3, 2])));
+    let labeled = patched_service("a", &json!({"metadata": {"labels": {"team": "shop"}}}));
+    fixture.view.apply_service_event(Event::Apply(labeled));
+    assert!(!fixture.view.has_dirty_services(), "neither change affects a route");
 
-    fixture.view.slice(Event::Apply(slice("a-1", "c", [1])));
+    fixture.view.apply_slice_event(Event::Apply(slice("a-1", "c", [1])));
     assert_eq!(fixture.recompute(), ["a", "c"]);
     assert_eq!(fixture.route("a"), None);
     assert_eq!(fixture.endpoints("c").len(), 2);
@@ -153,8 +157,10 @@ fn new_list_removes_objects_whose_deletion_was_missed() {
         vec![slice("db-a", "db", [1]), slice("web-a", "web", [1])],
         mesh_pods("web", [1]),
     );
-    list([service("web")]).into_iter().for_each(|event| fixture.view.service(event));
-    list([]).into_iter().for_each(|event| fixture.view.slice(event));
+    list_events([service("web")])
+        .into_iter()
+        .for_each(|event| fixture.view.apply_service_event(event));
+    list_events([]).into_iter().for_each(|event| fixture.view.apply_slice_event(event));
     fixture.recompute();
     assert_eq!(fixture.route("db"), None);
     assert!(fixture.endpoints("web").is_empty());
