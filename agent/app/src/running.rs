@@ -133,7 +133,7 @@ impl Running {
         let mut requests = self.requests.into_inner();
         requests.close();
         while requests.recv().await.is_some() {}
-        self.agent.finish_scale_down().await;
+        self.agent.delay_shutdown_during_scale_down().await;
         if let Some(server) = self.agent.server() {
             server.transfer_leadership().await;
         }

@@ -148,7 +148,8 @@ impl Kubernetes {
         &self.settings.roots_config_map
     }
 
-    /// Returns the settings for the first management token and the auth method.
+    /// Returns the settings for bootstrapping ACLs on Kubernetes: the Secret for the first
+    /// management token, and the auth method to create.
     pub fn acl_settings(&self) -> &KubernetesAcl {
         &self.settings.acl
     }
@@ -156,7 +157,7 @@ impl Kubernetes {
     /// Returns the number of pods that a StatefulSet in the servers' namespace should have.
     pub async fn desired_replicas(&self, stateful_set: &str) -> Result<u32, KubernetesError> {
         let api = Api::<StatefulSet>::namespaced(self.client.clone(), &self.settings.namespace);
-        let scale = with_timeout(api.get_scale(stateful_set)).await?;
+        let scale = with_api_server_timeout(api.get_scale(stateful_set)).await?;
         // The API server omits the field if it is 0.
         let replicas = scale.spec.and_then(|spec| spec.replicas).unwrap_or(0);
         Ok(u32::try_from(replicas).unwrap_or(0))
@@ -164,7 +165,7 @@ impl Kubernetes {
 
     /// Reviews the token of a login. The token may be for lictor's audience, or for the API server
     /// like the token that every pod has by default.
-    pub(crate) async fn review_login(
+    pub(crate) async fn review_login_token(
         &self,
         token: &str,
     ) -> Result<TokenReviewStatus, KubernetesError> {
@@ -198,8 +199,8 @@ impl Kubernetes {
     }
 }
 
-/// Waits for a request to the API server, for at most [`REQUEST_TIMEOUT`].
-async fn with_timeout<T>(
+/// Awaits a request to the Kubernetes API server, and fails if it exceeds [`REQUEST_TIMEOUT`].
+async fn with_api_server_timeout<T>(
     request: impl Future<Output = Result<T, kube::Error>>,
 ) -> Result<T, KubernetesError> {
     let response = tokio::time::timeout(REQUEST_TIMEOUT, request).await;

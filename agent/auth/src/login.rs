@@ -64,7 +64,8 @@ pub struct Verified {
 enum Settings {
     Jwt(Box<jwt::Settings>),
     Kubernetes(Box<kubernetes::Settings>),
-    /// A `kubernetes` auth method for the cluster in the agent's configuration.
+    /// A `kubernetes` auth method without a host. Its tokens are reviewed by the Kubernetes cluster
+    /// that the agent is configured for.
     OwnCluster,
 }
 
@@ -83,7 +84,7 @@ impl Settings {
         match method.method_type.as_str() {
             "jwt" => Ok(Self::Jwt(Box::new(jwt::Settings::read(decode(method)?)?))),
             "kubernetes" => match decode::<kubernetes::Config>(method)? {
-                config if config.is_own_cluster() => Ok(Self::OwnCluster),
+                config if config.targets_own_cluster() => Ok(Self::OwnCluster),
                 config => Ok(Self::Kubernetes(Box::new(kubernetes::Settings::read(config)?))),
             },
             other => Err(LoginError::Method(format!(
@@ -133,23 +134,25 @@ impl Logins {
         Self { dialer, proxies, permits, own_cluster: None, keys: Mutex::default() }
     }
 
-    /// Sets the cluster that reviews the tokens of `kubernetes` auth methods without a host.
+    /// Sets the Kubernetes client that reviews login tokens for `kubernetes` auth methods that have
+    /// no `Host` setting.
     pub fn with_kubernetes(self, own_cluster: Option<Arc<Kubernetes>>) -> Self {
         Self { own_cluster, ..self }
     }
 
-    /// Checks that this server can verify logins with an auth method.
+    /// Checks that this server can verify logins that use the auth method `method`.
     ///
     /// # Errors
-    /// [`LoginError::Method`] for a `kubernetes` auth method without a host outside Kubernetes.
-    pub fn check_usable(&self, method: &AuthMethod) -> Result<(), LoginError> {
+    /// [`LoginError::Method`] if a `kubernetes` auth method has no host and this server has no
+    /// Kubernetes client.
+    pub fn check_auth_method_is_usable(&self, method: &AuthMethod) -> Result<(), LoginError> {
         match Settings::read(method)? {
-            Settings::OwnCluster => self.own_cluster().map(|_| ()),
+            Settings::OwnCluster => self.require_own_cluster_client().map(|_| ()),
             Settings::Jwt(_) | Settings::Kubernetes(_) => Ok(()),
         }
     }
 
-    fn own_cluster(&self) -> Result<&Kubernetes, LoginError> {
+    fn require_own_cluster_client(&self) -> Result<&Kubernetes, LoginError> {
         let missing = || LoginError::Method("Config.Host is required".to_owned());
         self.own_cluster.as_deref().ok_or_else(missing)
     }
@@ -172,7 +175,11 @@ impl Logins {
                 }
                 Settings::Kubernetes(settings) => settings.verify(credential, peers).await,
                 Settings::OwnCluster => {
-                    kubernetes::verify_in_own_cluster(self.own_cluster()?, credential).await
+                    kubernetes::verify_token_in_own_cluster(
+                        self.require_own_cluster_client()?,
+                        credential,
+                    )
+                    .await
                 }
             }
         };

@@ -28,7 +28,7 @@ use super::{
     },
     resolve::{DnsResult, probe_name},
 };
-use bypass::OpenServices;
+use bypass::MeshBypassServices;
 use facts::{CriticalCheck, DnsProbe, DoctorFacts};
 
 /// Maximum number of ports to probe.
@@ -101,7 +101,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         fetch(client, "/v1/operator/autopilot/health", &[], ""),
         fetch(client, "/v1/connect/ca/roots", &[("stale", "")], ""),
         unapplied_entries(client),
-        Box::pin(OpenServices::read(client)),
+        Box::pin(MeshBypassServices::fetch(client)),
         fetch::<Vec<CriticalCheck>>(client, "/v1/health/state/critical", &[("stale", "")], ""),
     );
     check_is_agent(&ready.0)?;
@@ -116,7 +116,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         servers,
         roots,
         unapplied,
-        open_services: open,
+        mesh_bypass_services: open,
         critical_checks: critical.unwrap_or_default(),
         ports: BTreeMap::new(),
         dns: None,

@@ -23,7 +23,7 @@ use super::{
     api_flags::ApiFlags,
     diagnosis::{
         FetchError, Finding, Verdict, check_is_agent, fetch, format_help,
-        mtls::MtlsModes,
+        mtls::MtlsModeSettings,
         now,
         probe::{self, SidecarProbe, is_local, is_loopback},
         reach, send, unapplied_entries,
@@ -83,7 +83,7 @@ upstreams. Warnings do not change the exit code.",
                 vec![Finding { verdict: Verdict::Unknown, ..finding }]
             }
         };
-        let report = judge::report(findings, &self.source, &self.destination);
+        let report = judge::build_explain_report(findings, &self.source, &self.destination);
         report.print(&self.format)
     }
 }
@@ -97,7 +97,8 @@ impl ExplainCommand {
     async fn gather_facts(&self, client: &Client) -> Result<ExplainFacts, String> {
         let pair = [("source", &*self.source), ("destination", &*self.destination)];
         let by = [("by", "destination"), ("name", &*self.destination)];
-        let config = async { tokio::join!(unapplied_entries(client), MtlsModes::read(client)) };
+        let config =
+            async { tokio::join!(unapplied_entries(client), MtlsModeSettings::fetch(client)) };
         let (ready, leader, names, from, to, allowed, intentions, roots, config, failures) = tokio::join!(
             send(client, "/v1/agent/ready", &[]),
             fetch(client, "/v1/status/leader", &[], ""),

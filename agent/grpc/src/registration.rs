@@ -51,7 +51,7 @@ impl<'a> PodRegistrations<'a> {
     /// `requested` name is preferred, and then the name of the newest registration.
     pub(super) fn service_name(self, state: &State, requested: &str) -> Option<String> {
         self.owned_entries(state)
-            .filter_map(|entry| Some((granted_name(entry.service)?, entry.service)))
+            .filter_map(|entry| Some((identity_granted_by_entry(entry.service)?, entry.service)))
             .max_by_key(|&(name, entry)| (name == requested, entry.create_index, entry.id.as_str()))
             .map(|(name, _)| name.to_owned())
     }
@@ -82,8 +82,9 @@ impl<'a> PodRegistrations<'a> {
             .map(|entry| (entry.node.name.clone(), entry.service.clone()))
     }
 
-    /// Returns the current registration of `proxy` and its node. Renaming a pod replaces its proxy,
-    /// so the pod's newest proxy on the same public port succeeds a proxy that is gone.
+    /// Returns the current registration of `proxy` and its node. If `proxy` is no longer registered
+    /// for the pod, returns the pod's newest proxy on the same public port, because a change of the
+    /// pod's service name replaces its proxy.
     pub(super) fn follow(
         self,
         state: &State,
@@ -173,9 +174,10 @@ impl<'a> PodRegistrations<'a> {
     }
 }
 
-/// Returns the service name that a pod's catalog entry grants as an identity. The proxy of a
-/// service instance grants none, because the instance does.
-fn granted_name(entry: &NodeService) -> Option<&str> {
+/// Returns the service name that a pod may use in its certificate because of the catalog entry
+/// `entry`. A service instance grants its own name, and the proxy of an identity-only pod grants
+/// its destination's name. Returns `None` for all other entries.
+fn identity_granted_by_entry(entry: &NodeService) -> Option<&str> {
     if is_identity_only(entry) {
         return Some(entry.proxy.destination_service_name.as_str());
     }

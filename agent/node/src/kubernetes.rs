@@ -11,8 +11,9 @@ use lictor_server::{
 use crate::Agent;
 
 impl Agent {
-    /// Starts the leader tasks that create the first management token and the auth method, if the
-    /// `kubernetes` block asks for them. `term` ends on loss of leadership.
+    /// Starts the leader tasks that create the first ACL management token and the Kubernetes auth
+    /// method, if the `kubernetes` configuration block enables them. The tasks run in `term`, which
+    /// stops them on loss of leadership.
     pub fn start_kubernetes_acl_tasks(&self, term: &Tasks) {
         let (Some(role), Some(kubernetes)) = (&self.role, &self.kubernetes) else { return };
         let settings = kubernetes.acl_settings();
@@ -38,9 +39,9 @@ impl Agent {
         }
     }
 
-    /// Delays a server's shutdown while its StatefulSet is scaled down, until the surplus servers
-    /// have left Raft. Returns immediately on any other agent.
-    pub fn finish_scale_down(&self) -> BoxFuture<'_, ()> {
+    /// Delays a server's shutdown during a scale-down of its StatefulSet, until the servers of the
+    /// deleted pods have left Raft. Returns immediately on client agents and outside Kubernetes.
+    pub fn delay_shutdown_during_scale_down(&self) -> BoxFuture<'_, ()> {
         // Boxed so that calling crates do not compile this large future again.
         Box::pin(async move {
             let (Some(server), Some(kubernetes)) = (self.server(), &self.kubernetes) else {

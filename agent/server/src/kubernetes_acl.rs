@@ -25,22 +25,24 @@ use uuid::Uuid;
 use crate::{Server, ServerError, tokens::InitialTokens};
 
 const ACL_SETUP_RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval between reads of the Secret, which an administrator may create or replace at any time.
+/// Interval between reads of the Kubernetes Secret with the management token. An administrator may
+/// create or replace that Secret at any time.
 const SECRET_REREAD_INTERVAL: Duration = Duration::from_secs(30);
-/// Lifetime of the tokens from logins. Pods rarely log out, so their tokens must expire.
+/// Lifetime of the ACL tokens that the Kubernetes auth method issues. Pods rarely log out, so their
+/// tokens must expire.
 const LOGIN_TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 
-/// Storage for a token, addressed by the name of a Secret and a key in it.
+/// Reads and writes an ACL token in a Kubernetes Secret. Tests use an in-memory implementation.
 pub trait TokenSecretStore: Send + Sync {
-    /// Returns the stored token, if there is one.
-    fn read(
+    /// Returns the ACL token under `key` in the Secret named `secret`, if there is one.
+    fn read_token(
         &self,
         secret: &str,
         key: &str,
     ) -> impl Future<Output = Result<Option<Secret>, KubernetesError>> + Send;
 
-    /// Stores `token` unless a token is already stored.
-    fn store_if_absent(
+    /// Writes `token` under `key` in the Secret named `secret`, unless that key holds a token.
+    fn write_token_if_absent(
         &self,
         secret: &str,
         key: &str,
@@ -49,11 +51,11 @@ pub trait TokenSecretStore: Send + Sync {
 }
 
 impl TokenSecretStore for Kubernetes {
-    async fn read(&self, secret: &str, key: &str) -> Result<Option<Secret>, KubernetesError> {
-        Box::pin(self.read_token(secret, key)).await
+    async fn read_token(&self, secret: &str, key: &str) -> Result<Option<Secret>, KubernetesError> {
+        Box::pin(self.read_token_from_secret(secret, key)).await
     }
 
-    async fn store_if_absent(
+    async fn write_token_if_absent(
         &self,
         secret: &str,
         key: &str,
@@ -67,9 +69,9 @@ impl TokenSecretStore for Kubernetes {
 #[derive(Clone)]
 pub struct BootstrapTokenTask {
     pub server: Arc<Server>,
-    /// Name of the Secret.
+    /// Name of the Kubernetes Secret that holds the management token.
     pub secret: String,
-    /// Key of the token in the Secret.
+    /// Key of the management token in the Kubernetes Secret.
     pub key: String,
     /// Whether the Secret's token becomes a management token even if ACLs are already bootstrapped.
     pub is_enforced: bool,
@@ -123,8 +125,9 @@ impl BootstrapTokenTask {
         }
     }
 
-    /// Waits until the tokens from the configuration exist. They must be created first, because
-    /// [`crate::tokens`] stops creating them once ACLs are bootstrapped.
+    /// Waits until the ACL tokens from the agent's configuration exist, or ACLs are bootstrapped.
+    /// These tokens must be created first, because [`crate::tokens`] stops creating them once ACLs
+    /// are bootstrapped.
     async fn wait_for_initial_tokens(&self) {
         let created = self.server.store().wait_for(|state: &State, topics: &mut WatchSet| {
             topics.add(Topic::Acl);
@@ -170,16 +173,16 @@ impl BootstrapTokenTask {
         &self,
         store: &impl TokenSecretStore,
     ) -> Result<Secret, BootstrapTokenError> {
-        if let Some(token) = store.read(&self.secret, &self.key).await? {
+        if let Some(token) = store.read_token(&self.secret, &self.key).await? {
             return Ok(token);
         }
         if self.server.store().snapshot().acl.bootstrap_index() != 0 {
             return Err(BootstrapTokenError::AlreadyBootstrapped);
         }
         let token = Secret::new(Uuid::new_v4().to_string());
-        store.store_if_absent(&self.secret, &self.key, &token).await?;
+        store.write_token_if_absent(&self.secret, &self.key, &token).await?;
         // Read the token back, because another client may have stored its token first.
-        store.read(&self.secret, &self.key).await?.ok_or(BootstrapTokenError::NotStored)
+        store.read_token(&self.secret, &self.key).await?.ok_or(BootstrapTokenError::NotStored)
     }
 }
 

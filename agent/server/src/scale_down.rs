@@ -31,9 +31,9 @@ const SCALE_DOWN_TIMEOUT: Duration = Duration::from_secs(20);
 const PEER_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const SCALE_DOWN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Waits until a scale-down no longer needs this terminating server, whose pod is `pod`. Returns
-/// immediately if the scale-down deletes no Raft peer's pod. Runs `leave_gossip` if it deletes
-/// this server's pod.
+/// Delays the shutdown of the server in `pod` until it can exit without breaking the Raft quorum
+/// during a StatefulSet scale-down. Returns immediately if the scale-down deletes no Raft peer's
+/// pod. Runs `leave_gossip` if the scale-down deletes `pod`.
 pub async fn delay_shutdown_during_scale_down(
     server: &Server,
     kubernetes: &Kubernetes,
@@ -63,7 +63,7 @@ pub async fn delay_shutdown_during_scale_down(
     }
 }
 
-/// Returns the StatefulSet's replicas, or `None` if they cannot be read.
+/// Returns the StatefulSet's desired number of replicas, or `None` if it cannot be read.
 async fn read_desired_replicas(kubernetes: &Kubernetes, stateful_set: &str) -> Option<u32> {
     let mut replicas = kubernetes.desired_replicas(stateful_set).await;
     // Retry once, unless the API server rejected the request permanently.
@@ -119,8 +119,8 @@ impl PeerProbeResult {
 }
 
 impl TerminatingServer<'_> {
-    /// Waits until this server can exit without costing the remaining servers their quorum. Runs
-    /// `leave_gossip` if this server is surplus. The caller must set a timeout.
+    /// Waits until this server can exit without breaking the quorum of the remaining servers. Runs
+    /// `leave_gossip` if the scale-down deletes this server's pod. The caller must set a timeout.
     pub(crate) async fn wait_until_safe_to_exit(&self, leave_gossip: BoxFuture<'_, ()>) {
         if self.replicas == 0 || !self.has_surplus_peers() {
             return;
@@ -134,7 +134,7 @@ impl TerminatingServer<'_> {
         while !self.probe_peers().await.iter().any(PeerProbeResult::is_remaining_voter) {
             sleep(SCALE_DOWN_POLL_INTERVAL).await;
         }
-        if self.is_surplus(self.pod) {
+        if self.is_pod_deleted_by_scale_down(self.pod) {
             tokio::join!(leave_gossip, self.wait_for_surplus_server_removal());
         } else {
             self.wait_for_surplus_server_removal().await;
@@ -142,7 +142,7 @@ impl TerminatingServer<'_> {
         tracing::info!(target: "agent.server", "the scale-down no longer needs this server");
     }
 
-    fn is_surplus(&self, pod: &str) -> bool {
+    fn is_pod_deleted_by_scale_down(&self, pod: &str) -> bool {
         match (split_pod_name(pod), split_pod_name(self.pod)) {
             (Some((set, ordinal)), Some((own, _))) => set == own && ordinal >= self.replicas,
             _ => false,
@@ -150,23 +150,27 @@ impl TerminatingServer<'_> {
     }
 
     fn has_surplus_peers(&self) -> bool {
-        self.server.consensus().peers().iter().any(|peer| self.is_surplus(&peer.node_name))
+        self.server
+            .consensus()
+            .peers()
+            .iter()
+            .any(|peer| self.is_pod_deleted_by_scale_down(&peer.node_name))
     }
 
     async fn wait_for_surplus_server_removal(&self) {
         loop {
             let probes = self.probe_peers().await;
-            if self.may_exit(&probes) {
+            if self.can_exit_without_losing_quorum(&probes) {
                 return;
             }
-            self.hand_over_leadership(&probes).await;
+            self.transfer_leadership_to_remaining_voter(&probes).await;
             self.remove_unreachable_surplus_servers(&probes).await;
             sleep(SCALE_DOWN_POLL_INTERVAL).await;
         }
     }
 
-    fn may_exit(&self, probes: &[PeerProbeResult]) -> bool {
-        if !self.is_surplus(self.pod) {
+    fn can_exit_without_losing_quorum(&self, probes: &[PeerProbeResult]) -> bool {
+        if !self.is_pod_deleted_by_scale_down(self.pod) {
             return !self.has_surplus_peers();
         }
         // Ask the remaining servers, because a removed server may never receive the log entry that
@@ -175,10 +179,10 @@ impl TerminatingServer<'_> {
             && probes.iter().all(|probe| probe.is_surplus || !probe.lists_caller)
     }
 
-    /// Transfers leadership from a surplus server to a remaining one, because autopilot never
-    /// removes the leader.
-    async fn hand_over_leadership(&self, probes: &[PeerProbeResult]) {
-        if !self.is_surplus(self.pod) || !self.server.is_leader() {
+    /// Transfers Raft leadership to a remaining voter if this server is the leader and the
+    /// scale-down deletes its pod. Autopilot never removes the leader.
+    async fn transfer_leadership_to_remaining_voter(&self, probes: &[PeerProbeResult]) {
+        if !self.is_pod_deleted_by_scale_down(self.pod) || !self.server.is_leader() {
             return;
         }
         for probe in probes {
@@ -195,8 +199,9 @@ impl TerminatingServer<'_> {
         }
     }
 
-    /// Removes the surplus servers that cannot leave by themselves. While they are voters, the
-    /// removal of a running server would cost the quorum.
+    /// Removes from Raft the unreachable servers whose pods the scale-down deletes. They cannot
+    /// leave by themselves, and while they are voters, removing a running server would break the
+    /// quorum.
     async fn remove_unreachable_surplus_servers(&self, probes: &[PeerProbeResult]) {
         for probe in probes {
             if probe.is_surplus
@@ -219,7 +224,7 @@ impl TerminatingServer<'_> {
     }
 
     async fn probe_peer(&self, peer: Peer) -> PeerProbeResult {
-        let is_surplus = self.is_surplus(&peer.node_name);
+        let is_surplus = self.is_pod_deleted_by_scale_down(&peer.node_name);
         if peer.node_id == self.node_id {
             return PeerProbeResult { peer, is_surplus, responds: true, lists_caller: true };
         }

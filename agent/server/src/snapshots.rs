@@ -235,13 +235,13 @@ impl Server {
 pub async fn discard_stalled_restores(server: Arc<Server>, until: CancellationToken) {
     let mut seen = None;
     while until.run_until_cancelled(sleep(RESTORE_STALL_TIMEOUT)).await.is_some() {
-        seen = discard_restore_if_unchanged(&server, seen).await;
+        seen = discard_snapshot_restore_if_stalled(&server, seen).await;
     }
 }
 
 /// Discards the data of an unfinished snapshot restore if the restore has made no progress since
 /// `seen` was recorded. Returns the current progress, to pass as `seen` in the next call.
-pub(super) async fn discard_restore_if_unchanged(
+pub(super) async fn discard_snapshot_restore_if_stalled(
     server: &Server,
     seen: Option<(String, usize)>,
 ) -> Option<(String, usize)> {

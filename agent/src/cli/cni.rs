@@ -49,14 +49,14 @@ pub fn main() -> ExitCode {
         output::print_line(format!("CNI {NAME} plugin v{CONSUL_VERSION} (lictor)"));
         return ExitCode::SUCCESS;
     };
-    let response = protocol::respond::<Nomad>(&command, io::stdin().lock());
+    let response = protocol::respond::<NomadCniPlugin>(&command, io::stdin().lock());
     let printed = response.document.as_ref().map_or(Ok(()), output::print_json);
     if response.is_success && printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-struct Nomad;
+struct NomadCniPlugin;
 
-impl Plugin for Nomad {
+impl Plugin for NomadCniPlugin {
     const MAX_INPUT_BYTES: u64 = 1 << 20;
     type RuntimeConfig = IgnoredAny;
 

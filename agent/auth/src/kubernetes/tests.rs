@@ -16,17 +16,17 @@ use tower_service::Service;
 
 use super::*;
 
-const ENTRIES: [(&str, &str); 2] = [("roots.pem", "PEM"), ("trust-domain", "a.consul")];
+const CONFIG_MAP_ENTRIES: [(&str, &str); 2] = [("roots.pem", "PEM"), ("trust-domain", "a.consul")];
 
 /// A request that the scripted API server received.
-pub(crate) struct Received {
+pub(crate) struct ReceivedRequest {
     uri: String,
     pub(crate) body: Value,
 }
 
 struct ScriptedApiServer {
     responses: VecDeque<(u16, Value)>,
-    received: mpsc::Sender<Received>,
+    received: mpsc::Sender<ReceivedRequest>,
 }
 
 impl Service<Request<Body>> for ScriptedApiServer {
@@ -45,15 +45,18 @@ impl Service<Request<Body>> for ScriptedApiServer {
             let uri = request.uri().to_string();
             let body = request.into_body().collect().await.unwrap().to_bytes();
             let body = serde_json::from_slice(&body).unwrap_or_default();
-            received.send(Received { uri, body }).unwrap();
+            received.send(ReceivedRequest { uri, body }).unwrap();
             let body = Body::from(format!("{object}\n").into_bytes());
             Ok(Response::builder().status(status).body(body).unwrap())
         })
     }
 }
 
-/// Returns a client whose API server sends `responses` in order, and the requests that it receives.
-pub(crate) fn scripted(responses: &[(u16, Value)]) -> (Kubernetes, mpsc::Receiver<Received>) {
+/// Returns a Kubernetes client whose mock API server sends `responses` in order, and a channel with
+/// the requests that the mock receives.
+pub(crate) fn client_with_scripted_responses(
+    responses: &[(u16, Value)],
+) -> (Kubernetes, mpsc::Receiver<ReceivedRequest>) {
     let (received, requests) = mpsc::channel();
     let server = ScriptedApiServer { responses: responses.iter().cloned().collect(), received };
     let settings = Settings {
@@ -73,18 +76,20 @@ pub(crate) fn scripted(responses: &[(u16, Value)]) -> (Kubernetes, mpsc::Receive
     (kubernetes, requests)
 }
 
-fn not_found() -> (u16, Value) {
+fn not_found_response() -> (u16, Value) {
     (404, json!({"status": "Failure", "reason": "NotFound", "message": "not found", "code": 404}))
 }
 
-fn secret_with_token(base64: &str) -> (u16, Value) {
+fn secret_response_with_token(base64: &str) -> (u16, Value) {
     (200, json!({"metadata": {"resourceVersion": "7"}, "data": {"token": base64}}))
 }
 
 #[tokio::test]
 async fn reads_replicas_from_scale_subresource() {
-    let (kubernetes, requests) =
-        scripted(&[(200, json!({"spec": {"replicas": 3}})), (200, json!({"spec": {}}))]);
+    let (kubernetes, requests) = client_with_scripted_responses(&[
+        (200, json!({"spec": {"replicas": 3}})),
+        (200, json!({"spec": {}})),
+    ]);
     for expected in [3, 0] {
         assert_eq!(kubernetes.desired_replicas("server").await.unwrap(), expected);
     }
@@ -98,15 +103,17 @@ async fn watch_reports_missing_and_changed_config_map() {
     let edited = json!({"metadata": {}, "data": {"roots.pem": "x", "trust-domain": "a.consul"}});
     let list = |items: Value| (200, json!({"metadata": {"resourceVersion": "7"}, "items": items}));
     for items in [json!([]), json!([edited]), json!([{"metadata": {}}])] {
-        let (kubernetes, _requests) = scripted(&[list(items)]);
-        assert!(kubernetes.watch_config_map("roots", ENTRIES).await.unwrap());
+        let (kubernetes, _requests) = client_with_scripted_responses(&[list(items)]);
+        assert!(kubernetes.watch_config_map_for_drift("roots", CONFIG_MAP_ENTRIES).await.unwrap());
     }
     for (kind, object, is_outdated) in
         [("DELETED", &intact, true), ("MODIFIED", &edited, true), ("MODIFIED", &intact, false)]
     {
         let event = (200, json!({"type": kind, "object": object}));
-        let (kubernetes, requests) = scripted(&[list(json!([intact])), event]);
-        let found = kubernetes.watch_config_map("roots", ENTRIES).await.unwrap();
+        let (kubernetes, requests) =
+            client_with_scripted_responses(&[list(json!([intact])), event]);
+        let found =
+            kubernetes.watch_config_map_for_drift("roots", CONFIG_MAP_ENTRIES).await.unwrap();
         assert_eq!(found, is_outdated, "{kind} {object}");
         let uri = requests.try_iter().last().unwrap().uri;
         assert!(uri.contains("resourceVersion=7"), "{uri}");
@@ -115,10 +122,13 @@ async fn watch_reports_missing_and_changed_config_map() {
 
 #[tokio::test]
 async fn reads_token_without_surrounding_whitespace() {
-    let (kubernetes, _requests) =
-        scripted(&[secret_with_token("b2xkCg=="), secret_with_token(""), not_found()]);
+    let (kubernetes, _requests) = client_with_scripted_responses(&[
+        secret_response_with_token("b2xkCg=="),
+        secret_response_with_token(""),
+        not_found_response(),
+    ]);
     for expected in [Some("old"), None, None] {
-        let token = kubernetes.read_token("acl", "token").await.unwrap();
+        let token = kubernetes.read_token_from_secret("acl", "token").await.unwrap();
         assert_eq!(token.as_ref().map(lictor_api::Secret::expose), expected);
     }
 }
@@ -126,14 +136,18 @@ async fn reads_token_without_surrounding_whitespace() {
 #[tokio::test]
 async fn storing_token_cannot_overwrite_another_token() {
     let token = lictor_api::Secret::from("new");
-    let (kubernetes, requests) = scripted(&[secret_with_token("b2xk")]);
+    let (kubernetes, requests) =
+        client_with_scripted_responses(&[secret_response_with_token("b2xk")]);
     kubernetes.store_token_if_absent("acl", "token", &token).await.unwrap();
     assert_eq!(requests.try_iter().count(), 1, "nothing is written");
 
-    for (existing, version) in [(not_found(), Value::Null), (secret_with_token(""), json!("7"))] {
-        let (kubernetes, requests) = scripted(&[existing, secret_with_token("bmV3")]);
+    for (existing, version) in
+        [(not_found_response(), Value::Null), (secret_response_with_token(""), json!("7"))]
+    {
+        let (kubernetes, requests) =
+            client_with_scripted_responses(&[existing, secret_response_with_token("bmV3")]);
         kubernetes.store_token_if_absent("acl", "token", &token).await.unwrap();
-        let Received { uri, body } = requests.try_iter().last().unwrap();
+        let ReceivedRequest { uri, body } = requests.try_iter().last().unwrap();
         assert_eq!(body["data"], json!({"token": "bmV3"}));
         assert_eq!(body["metadata"]["resourceVersion"], version);
         assert_eq!(uri.contains("force=true"), !version.is_null(), "{uri}");

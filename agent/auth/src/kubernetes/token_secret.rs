@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::api::{Api, ObjectMeta, Patch, PatchParams};
 
-use super::{FIELD_MANAGER, Kubernetes, KubernetesError, with_timeout};
+use super::{FIELD_MANAGER, Kubernetes, KubernetesError, with_api_server_timeout};
 
 impl Kubernetes {
     /// Returns the token under `key` in the Secret `name`, or `None` if there is none.
-    pub async fn read_token(
+    pub async fn read_token_from_secret(
         &self,
         name: &str,
         key: &str,
     ) -> Result<Option<lictor_api::Secret>, KubernetesError> {
-        let api = self.secrets();
-        let secret = with_timeout(api.get_opt(name)).await?;
-        Ok(secret.and_then(|secret| token_in(&secret, key)))
+        let api = self.secret_api();
+        let secret = with_api_server_timeout(api.get_opt(name)).await?;
+        Ok(secret.and_then(|secret| token_from_secret(&secret, key)))
     }
 
     /// Stores `token` under `key` in the Secret `name`, unless that key already holds a token.
@@ -32,9 +32,9 @@ impl Kubernetes {
         key: &str,
         token: &lictor_api::Secret,
     ) -> Result<(), KubernetesError> {
-        let api = self.secrets();
-        let existing = with_timeout(api.get_opt(name)).await?;
-        if existing.as_ref().is_some_and(|secret| token_in(secret, key).is_some()) {
+        let api = self.secret_api();
+        let existing = with_api_server_timeout(api.get_opt(name)).await?;
+        if existing.as_ref().is_some_and(|secret| token_from_secret(secret, key).is_some()) {
             return Ok(());
         }
         // RBAC can limit creation to one name only with server-side apply. Each attempt uses its
@@ -51,17 +51,17 @@ impl Kubernetes {
             ObjectMeta { name: Some(name.to_owned()), resource_version, ..ObjectMeta::default() };
         let data = Some(BTreeMap::from([(key.to_owned(), value)]));
         let secret = Patch::Apply(Secret { metadata, data, ..Secret::default() });
-        with_timeout(api.patch(name, &parameters, &secret)).await.map(drop)
+        with_api_server_timeout(api.patch(name, &parameters, &secret)).await.map(drop)
     }
 
-    fn secrets(&self) -> Api<Secret> {
+    fn secret_api(&self) -> Api<Secret> {
         Api::namespaced(self.client.clone(), &self.settings.namespace)
     }
 }
 
-/// Returns the token under `key`. Ignores surrounding whitespace, because Secrets that were created
-/// from a file often end with a newline.
-fn token_in(secret: &Secret, key: &str) -> Option<lictor_api::Secret> {
+/// Returns the ACL token under `key` in a Kubernetes Secret. Ignores surrounding whitespace,
+/// because Secrets that were created from a file often end with a newline.
+fn token_from_secret(secret: &Secret, key: &str) -> Option<lictor_api::Secret> {
     let text = String::from_utf8_lossy(&secret.data.as_ref()?.get(key)?.0);
     let token = text.trim();
     (!token.is_empty()).then(|| token.into())

@@ -36,8 +36,9 @@ pub(super) struct Config {
 }
 
 impl Config {
-    /// Returns whether the auth method is for the servers' own cluster.
-    pub(super) fn is_own_cluster(&self) -> bool {
+    /// Returns whether the auth method sets no host, CA or token, and therefore uses the Kubernetes
+    /// cluster that the servers are configured for.
+    pub(super) fn targets_own_cluster(&self) -> bool {
         self.host.is_empty() && self.ca.is_empty() && self.token.is_empty()
     }
 }
@@ -66,37 +67,38 @@ struct ServiceAccount {
 
 impl ServiceAccount {
     /// Extracts the ServiceAccount from the status of a TokenReview.
-    fn from_review(status: TokenReviewStatus) -> Result<Self, LoginError> {
+    fn from_token_review(status: TokenReviewStatus) -> Result<Self, LoginError> {
         if status.authenticated != Some(true) {
-            return Err(refuse(Refusal::NotAuthenticated));
+            return Err(login_refused_error(Refusal::NotAuthenticated));
         }
         let user = status.user.unwrap_or_default();
         let name = user.username.unwrap_or_default();
-        let (namespace, name) =
-            service_account(&name).ok_or_else(|| refuse(Refusal::NotAServiceAccount))?;
+        let (namespace, name) = service_account(&name)
+            .ok_or_else(|| login_refused_error(Refusal::NotAServiceAccount))?;
         let uid = user.uid.unwrap_or_default();
         Ok(Self { namespace: namespace.to_owned(), name: name.to_owned(), uid })
     }
 }
 
-fn refuse(refusal: Refusal) -> LoginError {
+fn login_refused_error(refusal: Refusal) -> LoginError {
     LoginError::Refused(refusal.to_string())
 }
 
-/// Reviews a token with the servers' own cluster.
+/// Verifies a login token with a TokenReview in the Kubernetes cluster that the servers are
+/// configured for.
 ///
-/// Annotations on the ServiceAccount have no effect here, so the servers need no permission to read
+/// Annotations on the ServiceAccount are ignored, so the servers need no permission to read
 /// ServiceAccounts.
-pub(super) async fn verify_in_own_cluster(
+pub(super) async fn verify_token_in_own_cluster(
     cluster: &Kubernetes,
     token: &str,
 ) -> Result<Verified, LoginError> {
     if !is_well_formed(token) {
-        return Err(refuse(Refusal::NotAToken));
+        return Err(login_refused_error(Refusal::NotAToken));
     }
-    let status = cluster.review_login(token).await;
+    let status = cluster.review_login_token(token).await;
     let status = status.map_err(|error| LoginError::Unverified(chain(&error)))?;
-    Ok(Account { serviceaccount: ServiceAccount::from_review(status)? }.verified())
+    Ok(Account { serviceaccount: ServiceAccount::from_token_review(status)? }.verified())
 }
 
 impl Settings {
@@ -130,7 +132,7 @@ impl Settings {
         let unverified = |error: serde_json::Error| LoginError::Unverified(error.to_string());
         // Reject malformed tokens without contacting the API server.
         if !is_well_formed(token) {
-            return Err(refuse(Refusal::NotAToken));
+            return Err(login_refused_error(Refusal::NotAToken));
         }
         let spec = TokenReviewSpec { token: Some(token.to_owned()), audiences: None };
         let review = TokenReview { spec, ..TokenReview::default() };
@@ -138,7 +140,8 @@ impl Settings {
         let path = ["apis", "authentication.k8s.io", "v1", "tokenreviews"];
         let review = self.send(&path, Some(review), peers).await?;
         let review: TokenReview = serde_json::from_slice(&review).map_err(unverified)?;
-        let mut serviceaccount = ServiceAccount::from_review(review.status.unwrap_or_default())?;
+        let mut serviceaccount =
+            ServiceAccount::from_token_review(review.status.unwrap_or_default())?;
         let (namespace, name) = (serviceaccount.namespace.as_str(), serviceaccount.name.as_str());
         let path = ["api", "v1", "namespaces", namespace, "serviceaccounts", name];
         let object = self.send(&path, None, peers).await?;

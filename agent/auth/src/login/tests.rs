@@ -359,19 +359,20 @@ async fn verifies_service_account_token_with_api_server() {
 #[tokio::test]
 async fn auth_method_without_host_uses_own_cluster() {
     let own = method("kubernetes", json!({}));
-    let error = Logins::new(Own::default()).check_usable(&own).unwrap_err().to_string();
+    let error =
+        Logins::new(Own::default()).check_auth_method_is_usable(&own).unwrap_err().to_string();
     assert!(error.contains("Config.Host is required"), "{error}");
 
     let user = json!({"username": "system:serviceaccount:shop:web", "uid": "u-1"});
     let accepted = json!({"spec": {}, "status": {"authenticated": true, "user": user}});
     let rejected = json!({"spec": {}, "status": {"authenticated": false}});
-    let (cluster, requests) = crate::kubernetes::tests::scripted(&[
+    let (cluster, requests) = crate::kubernetes::tests::client_with_scripted_responses(&[
         (201, accepted.clone()),
         (201, accepted),
         (201, rejected),
     ]);
     let logins = Logins::new(Own::default()).with_kubernetes(Some(Arc::new(cluster)));
-    logins.check_usable(&own).unwrap();
+    logins.check_auth_method_is_usable(&own).unwrap();
     let token = |audience: &str| {
         let claims = json!({"iss": "https://k", "aud": audience, "exp": u32::MAX});
         format!("e30.{}.c2ln", BASE64_URL_SAFE_NO_PAD.encode(claims.to_string()))

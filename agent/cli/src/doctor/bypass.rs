@@ -10,25 +10,25 @@ use serde::de::IgnoredAny;
 
 use crate::diagnosis::{
     Fetched, Finding, Verdict, fetch,
-    mtls::{MtlsModes, STRICT_MODE_ADVICE},
+    mtls::{MtlsModeSettings, STRICT_MTLS_ADVICE},
 };
 
-/// Maximum number of services that a finding names.
-const MAX_NAMED_SERVICES: usize = 5;
+/// Maximum number of service names listed in one `lictor doctor` warning about mesh bypass.
+const MAX_SERVICE_NAMES_PER_FINDING: usize = 5;
 
 /// The services whose pods accept connections without mTLS.
 #[derive(Debug, Default)]
-pub(super) struct OpenServices {
+pub(super) struct MeshBypassServices {
     /// Services with at least one pod that has no transparent proxy.
     pub(super) not_transparent: Vec<String>,
-    /// Services with pods that are in permissive mode.
+    /// Services that run in Kubernetes pods and are in permissive mTLS mode.
     pub(super) permissive: Vec<String>,
 }
 
-impl OpenServices {
-    /// Reads the services that the token may see. A failed request counts as no services, because
-    /// other checks report unresponsive servers.
-    pub(super) async fn read(client: &Client) -> Self {
+impl MeshBypassServices {
+    /// Fetches the services whose pods accept connections without mTLS. A failed request is treated
+    /// as an empty list, because other `lictor doctor` checks report unresponsive servers.
+    pub(super) async fn fetch(client: &Client) -> Self {
         let pods =
             format!("ServiceKind == \"connect-proxy\" and \"{META_POD_UID}\" in ServiceMeta");
         // Only a pod's first proxy shows whether the pod is transparent.
@@ -36,18 +36,22 @@ impl OpenServices {
             "{pods} and ServicePort == {POD_PROXY_PORT} and ServiceProxy.Mode != \"transparent\""
         );
         let (mut permissive, not_transparent, modes) = tokio::join!(
-            proxied_services(client, &pods),
-            proxied_services(client, &direct),
-            MtlsModes::read(client),
+            fetch_proxied_service_names(client, &pods),
+            fetch_proxied_service_names(client, &direct),
+            MtlsModeSettings::fetch(client),
         );
         permissive.retain(|service| modes.is_permissive(service));
         Self { not_transparent, permissive }
     }
 
-    /// Returns one warning for each kind of bypass.
-    pub(super) fn findings(&self) -> Vec<Finding> {
+    /// Returns up to two warnings about traffic that can bypass the mesh: one for services without
+    /// a transparent proxy, and one for services in permissive mTLS mode.
+    pub(super) fn bypass_warnings(&self) -> Vec<Finding> {
         let warning = |services: &[String], cause: &str, mend: &str| {
-            let text = format!("traffic of {} can bypass the mesh: {cause}", list(services)?);
+            let text = format!(
+                "traffic of {} can bypass the mesh: {cause}",
+                format_service_names(services)?
+            );
             Some(Finding::new(Verdict::Warning, "bypass", text, mend))
         };
         let direct = warning(
@@ -57,13 +61,13 @@ impl OpenServices {
              the pods, unless a NetworkPolicy closes their ports",
         );
         let cause = "permissive mode accepts connections without mTLS or intentions";
-        direct.into_iter().chain(warning(&self.permissive, cause, STRICT_MODE_ADVICE)).collect()
+        direct.into_iter().chain(warning(&self.permissive, cause, STRICT_MTLS_ADVICE)).collect()
     }
 }
 
-/// Returns the services of the pod proxies that match `filter`. The servers return only names, so
-/// the response does not grow with the number of pods.
-async fn proxied_services(client: &Client, filter: &str) -> Vec<String> {
+/// Fetches the names of the services whose sidecar proxies match the catalog filter `filter`. The
+/// servers return only names, so the response does not grow with the number of pods.
+async fn fetch_proxied_service_names(client: &Client, filter: &str) -> Vec<String> {
     let query = [("filter", filter), ("stale", "")];
     let proxies: Fetched<BTreeMap<String, IgnoredAny>> =
         fetch(client, "/v1/catalog/services", &query, "").await;
@@ -75,9 +79,10 @@ async fn proxied_services(client: &Client, filter: &str) -> Vec<String> {
         .collect()
 }
 
-/// Joins the first few names. Returns `None` if there are none.
-fn list(names: &[String]) -> Option<String> {
-    match names.split_at_checked(MAX_NAMED_SERVICES) {
+/// Joins service names with commas, and replaces those beyond [`MAX_SERVICE_NAMES_PER_FINDING`]
+/// with a count. Returns `None` if `names` is empty.
+fn format_service_names(names: &[String]) -> Option<String> {
+    match names.split_at_checked(MAX_SERVICE_NAMES_PER_FINDING) {
         Some((first, rest)) if !rest.is_empty() => {
             Some(format!("{} and {} more services", first.join(", "), rest.len()))
         }

@@ -10,7 +10,7 @@ use lictor_api::types::{
 };
 use serde::Deserialize;
 
-use super::bypass::OpenServices;
+use super::bypass::MeshBypassServices;
 use crate::{
     diagnosis::{Fetched, probe::PortState},
     resolve::DnsResult,
@@ -37,7 +37,7 @@ pub(super) struct DoctorFacts {
     pub(super) servers: Fetched<OperatorHealth>,
     pub(super) roots: Fetched<CaRootList>,
     pub(super) unapplied: Vec<UnappliedEntry>,
-    pub(super) open_services: OpenServices,
+    pub(super) mesh_bypass_services: MeshBypassServices,
     /// The critical health checks that the token may read. Empty if the request failed.
     pub(super) critical_checks: Vec<CriticalCheck>,
     /// Port probe results by address.

@@ -34,8 +34,9 @@ const CRITICAL_DISK_SPACE_BYTES: u64 = 100 << 20;
 const CHECK_LOG_ADVICE: &str = "check the agent's log (journalctl -u consul) for join errors such \
                                 as a wrong gossip key, or pass acl.tokens.agent_recovery as -token \
                                 to show them here; see docs/operations/recovery.md";
-/// Suggested fix when servers on Kubernetes have no leader. Servers that a smaller StatefulSet
-/// removed still count as voters, and their volumes still exist.
+/// Suggested fix when servers on Kubernetes have no Raft leader. After a scale-down of the
+/// StatefulSet, the deleted servers may still be Raft voters. Their volumes still exist, so raising
+/// the replica count restores the quorum.
 const RAISE_REPLICAS_ADVICE: &str = "if the chart value server.replicas was lowered, for example \
                                      by helm rollback, raise it to its previous value again; \
                                      otherwise find out why the other servers are not running";
@@ -118,7 +119,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         findings.extend(system_resolver_finding(facts, own));
         findings.extend(operator_webhook_finding(facts, own));
     }
-    findings.extend(facts.open_services.findings());
+    findings.extend(facts.mesh_bypass_services.bypass_warnings());
     findings.extend(unapplied_findings(&facts.unapplied));
     findings
 }

@@ -13,7 +13,7 @@ use lictor_api::{
 };
 use serde::Deserialize;
 
-use crate::diagnosis::{Fetched, mtls::MtlsModes, probe::SidecarProbe};
+use crate::diagnosis::{Fetched, mtls::MtlsModeSettings, probe::SidecarProbe};
 
 /// The agent responses and probe results from which `lictor explain` derives its findings.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub(super) struct ExplainFacts {
     /// All config entries that the servers store but do not fully apply, including entries for
     /// unrelated services.
     pub(super) unapplied: Vec<UnappliedEntry>,
-    pub(super) mtls: MtlsModes,
+    pub(super) mtls: MtlsModeSettings,
     /// Sidecar probe results by address.
     pub(super) shown: BTreeMap<String, SidecarProbe>,
     pub(super) failures: Vec<SidecarFailures>,

@@ -44,9 +44,14 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     findings
 }
 
-/// Adds the summary. It says that the source reaches the destination only if the catalog shows how
-/// the source's connections enter the mesh.
-pub(super) fn report(findings: Vec<Finding>, source: &str, destination: &str) -> DiagnosisReport {
+/// Builds the `lictor explain` report from the findings and adds a one-line summary. The summary
+/// says that `source` reaches `destination` only if the catalog shows how the source's connections
+/// enter the mesh.
+pub(super) fn build_explain_report(
+    findings: Vec<Finding>,
+    source: &str,
+    destination: &str,
+) -> DiagnosisReport {
     let has_upstream =
         findings.iter().any(|it| it.subject == "upstream" && it.verdict == Verdict::Ok);
     DiagnosisReport::new(findings, |verdict, text| match verdict {

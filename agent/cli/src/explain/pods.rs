@@ -6,13 +6,14 @@ use lictor_api::{
 };
 
 use super::facts::{CatalogEntries, ExplainFacts};
-use crate::diagnosis::{Finding, Verdict, mtls::STRICT_MODE_ADVICE};
+use crate::diagnosis::{Finding, Verdict, mtls::STRICT_MTLS_ADVICE};
 
-/// Reports source pods whose connections are not redirected to their sidecar. Such a pod lists its
-/// upstreams in an annotation, which the catalog does not show.
+/// Returns a warning if some pods of the source service have no transparent proxy. Such pods list
+/// their upstreams in an annotation that the catalog does not show, so `lictor explain` cannot
+/// confirm that the destination is an upstream.
 pub(super) fn unknown_upstream_finding(facts: &ExplainFacts) -> Option<Finding> {
     let (source, destination) = (&facts.source.name, &facts.destination.name);
-    let direct = count_pods(&facts.source, |row| !redirects_outbound(row))?;
+    let direct = pod_count_phrase(&facts.source, |row| !proxy_redirects_outbound_traffic(row))?;
     let text = format!(
         "{direct} no transparent proxy, and the catalog does not show their upstreams; only calls \
          to an upstream's local port use the mesh, and a call to the Service address of \
@@ -25,12 +26,14 @@ pub(super) fn unknown_upstream_finding(facts: &ExplainFacts) -> Option<Finding> 
     Some(Finding::new(Verdict::Warning, "upstream", text, mend))
 }
 
-/// Warns if the destination's pods accept connections without mTLS.
+/// Returns a warning if pods of the destination service accept connections without mTLS.
 pub(super) fn open_ports_finding(facts: &ExplainFacts) -> Option<Finding> {
     let name = &facts.destination.name;
     let warning =
         |text: String, mend: &str| Finding::new(Verdict::Warning, "open ports", text, mend);
-    if let Some(direct) = count_pods(&facts.destination, |row| !is_transparent(row)) {
+    if let Some(direct) =
+        pod_count_phrase(&facts.destination, |row| !pod_has_transparent_proxy(row))
+    {
         let text = format!(
             "{direct} no transparent proxy, so their ports accept connections without mTLS or \
              intentions"
@@ -45,7 +48,7 @@ pub(super) fn open_ports_finding(facts: &ExplainFacts) -> Option<Finding> {
             "{name} is in permissive mode, so its ports accept connections without mTLS or \
              intentions"
         );
-        warning(text, STRICT_MODE_ADVICE)
+        warning(text, STRICT_MTLS_ADVICE)
     })
 }
 
@@ -53,18 +56,25 @@ fn pod_proxies(service: &CatalogEntries) -> impl Iterator<Item = &CheckServiceNo
     service.endpoints.iter().flatten().filter(|row| row.service.meta.contains_key(META_POD_UID))
 }
 
-/// Returns the start of a sentence such as `2 of 3 pods of web have`, or `None` if no pod matches.
-fn count_pods(service: &CatalogEntries, matches: fn(&CheckServiceNode) -> bool) -> Option<String> {
+/// Counts the pods of `service` that satisfy `matches`, and returns a phrase such as `2 of 3 pods
+/// of web have`. Returns `None` if no pod matches.
+fn pod_count_phrase(
+    service: &CatalogEntries,
+    matches: fn(&CheckServiceNode) -> bool,
+) -> Option<String> {
     let count = pod_proxies(service).filter(|row| matches(row)).count();
     let all = pod_proxies(service).count();
     (count > 0).then(|| format!("{count} of {all} pods of {} have", service.name))
 }
 
-fn redirects_outbound(row: &CheckServiceNode) -> bool {
+fn proxy_redirects_outbound_traffic(row: &CheckServiceNode) -> bool {
     row.service.proxy.mode == "transparent"
 }
 
-/// In a transparent pod with several services, only the first proxy has the mode `transparent`.
-fn is_transparent(row: &CheckServiceNode) -> bool {
-    redirects_outbound(row) || PodSettings::of(&row.service).is_some_and(|pod| pod.transparent)
+/// Returns whether the pod of the proxy in `row` uses a transparent proxy. The pod's settings are
+/// checked too, because only the first proxy of a pod with several services has the mode
+/// `transparent`.
+fn pod_has_transparent_proxy(row: &CheckServiceNode) -> bool {
+    proxy_redirects_outbound_traffic(row)
+        || PodSettings::of(&row.service).is_some_and(|pod| pod.transparent)
 }

@@ -133,7 +133,9 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/acl/authorize" { POST acl::permissions::check_permissions }
     "/v1/internal/claims" { GET claim::list, PUT claim::update }
     "/v1/internal/claims/" { PUT claim::set, DELETE claim::release }
-    "/v1/internal/service-routes" { GET service_route::list, PUT service_route::update }
+    "/v1/internal/service-routes" {
+        GET service_route::list_routes, PUT service_route::update_routes
+    }
     "/v1/internal/service-virtual-ip" { PUT catalog::assign_addresses }
     "/v1/internal/ui/metrics-proxy/" [agent_local] { GET ui::metrics }
     "/v1/internal/ui/parse-config-entry" [agent_local, takes_bytes] { POST config_entry::parse }

@@ -15,8 +15,8 @@ use super::{Context, HttpError, Request, Response};
 use crate::{RequestExt, ResponseExt};
 
 /// `GET /v1/internal/service-routes?cluster=`: lists the routes of one Kubernetes cluster.
-pub(super) async fn list(cx: Context, request: Request) -> Result<Response, HttpError> {
-    let state = authorize_and_check_level(&cx).await?;
+pub(super) async fn list_routes(cx: Context, request: Request) -> Result<Response, HttpError> {
+    let state = authorize_and_check_feature_level(&cx).await?;
     let cluster = request.param("cluster").filter(|cluster| !cluster.is_empty());
     let routes = state.service_routes.of_cluster(cluster.ok_or(HttpError::MissingCluster)?);
     let routes: Vec<_> = routes.map(|(_, stored)| &stored.route).collect();
@@ -24,15 +24,16 @@ pub(super) async fn list(cx: Context, request: Request) -> Result<Response, Http
 }
 
 /// `PUT /v1/internal/service-routes`: updates and removes routes atomically.
-pub(super) async fn update(cx: Context, request: Request) -> Result<Response, HttpError> {
-    let state = authorize_and_check_level(&cx).await?;
+pub(super) async fn update_routes(cx: Context, request: Request) -> Result<Response, HttpError> {
+    let state = authorize_and_check_feature_level(&cx).await?;
     let changes: Box<RouteChanges> = request.decode()?;
     validate(&state, &changes)?;
     Response::json(&cx.propose(Command::ServiceRoutes(changes)).await?)
 }
 
-/// Returns the current state if the caller may manage routes and all servers support them.
-async fn authorize_and_check_level(cx: &Context) -> Result<Arc<State>, HttpError> {
+/// Checks that the caller may manage Kubernetes Service routes and that the feature level of the
+/// cluster supports them. Returns the current state.
+async fn authorize_and_check_feature_level(cx: &Context) -> Result<Arc<State>, HttpError> {
     // A route decides which pods receive a Service's connections. It therefore requires the same
     // permission as registering the service instances of pods.
     let name = ServiceName::default();

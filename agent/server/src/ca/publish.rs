@@ -16,11 +16,12 @@ use crate::Server;
 
 /// Delay before retrying a failed write of the roots ConfigMap.
 const PUBLISH_RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// How often the ConfigMap is rewritten when nothing has changed. This also replaces a watch whose
-/// connection has died silently.
+/// Interval at which the leader rewrites the roots ConfigMap even if the roots are unchanged. Each
+/// rewrite also restarts the watch, whose connection may have died silently.
 const CONFIG_MAP_REWRITE_INTERVAL: Duration = Duration::from_secs(30);
-/// Delay between an outside change and the rewrite. It limits the write rate if another client
-/// keeps changing the ConfigMap, and lets an uninstall remove the servers' permissions first.
+/// Delay before the leader restores the roots ConfigMap after another client edited or deleted it.
+/// The delay limits the write rate if that client keeps changing the ConfigMap, and lets an
+/// uninstall remove the servers' permissions first.
 const DELAY_AFTER_EXTERNAL_EDIT: Duration = Duration::from_secs(1);
 
 /// The data that the leader publishes in the Kubernetes ConfigMap of root certificates.
@@ -70,7 +71,7 @@ pub async fn publish_roots_to_config_map(
                 Err(_) => return shutdown.cancelled().await,
             },
             next = changed, if leads => next,
-            () = wait_until_rewrite_is_due(kubernetes, &name, written.clone()), if leads => {
+            () = wait_for_config_map_drift_or_refresh(kubernetes, &name, written.clone()), if leads => {
                 written = None;
                 continue;
             }
@@ -95,9 +96,9 @@ pub async fn publish_roots_to_config_map(
     }
 }
 
-/// Completes when the ConfigMap must be written again although the roots have not changed. Never
-/// completes if nothing was written yet.
-async fn wait_until_rewrite_is_due(
+/// Waits until the ConfigMap with the root certificates is deleted or differs from `written`, or
+/// until [`CONFIG_MAP_REWRITE_INTERVAL`] has passed. Never completes if `written` is `None`.
+async fn wait_for_config_map_drift_or_refresh(
     kubernetes: &Kubernetes,
     name: &str,
     written: Option<RootsConfigMapData>,
@@ -106,7 +107,7 @@ async fn wait_until_rewrite_is_due(
     let changed = async {
         let entries = written.config_map_entries();
         loop {
-            match Box::pin(kubernetes.watch_config_map(name, entries)).await {
+            match Box::pin(kubernetes.watch_config_map_for_drift(name, entries)).await {
                 Ok(true) => break,
                 Ok(false) => {}
                 // Roles from older charts do not allow the watch. The periodic rewrite covers them.

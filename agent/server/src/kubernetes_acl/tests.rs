@@ -25,11 +25,16 @@ impl InMemorySecret {
 }
 
 impl TokenSecretStore for InMemorySecret {
-    async fn read(&self, _: &str, _: &str) -> Result<Option<Secret>, KubernetesError> {
+    async fn read_token(&self, _: &str, _: &str) -> Result<Option<Secret>, KubernetesError> {
         Ok(self.token())
     }
 
-    async fn store_if_absent(&self, _: &str, _: &str, new: &Secret) -> Result<(), KubernetesError> {
+    async fn write_token_if_absent(
+        &self,
+        _: &str,
+        _: &str,
+        new: &Secret,
+    ) -> Result<(), KubernetesError> {
         self.token.lock().unwrap().get_or_insert_with(|| new.clone());
         if self.loses_responses { Err(KubernetesError::Timeout) } else { Ok(()) }
     }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::scale_down::TerminatingServer;
 
-const PODS: [&str; 3] = ["server-0", "server-1", "server-2"];
+const SERVER_POD_NAMES: [&str; 3] = ["server-0", "server-1", "server-2"];
 
 /// Runs the shutdown logic of `member` for a StatefulSet that was scaled to `replicas`.
 ///
@@ -22,8 +22,8 @@ async fn terminate_server(member: &TestServer, first: &Server, replicas: u32, ma
     timeout(TEST_TIMEOUT, finished).await.expect("the scale-down ends");
 }
 
-async fn start_with_leader(leader: usize) -> TestCluster {
-    let cluster = TestCluster::start(&PODS).await;
+async fn start_cluster_with_leader(leader: usize) -> TestCluster {
+    let cluster = TestCluster::start(&SERVER_POD_NAMES).await;
     loop {
         let current = cluster.wait_for_leader_index().await;
         if current == leader {
@@ -41,7 +41,7 @@ fn peer_names(server: &Server) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scale_down_to_one_leaves_one_voter_when_all_servers_terminate_at_once() {
     for leader in [0, 2] {
-        let mut cluster = start_with_leader(leader).await;
+        let mut cluster = start_cluster_with_leader(leader).await;
         let (surplus, first) = (cluster.members.split_off(1), &cluster.members[0]);
         let exits = surplus.into_iter().map(|member| async move {
             terminate_server(&member, &first.server, 1, 3).await;
@@ -59,7 +59,7 @@ async fn scale_down_to_one_leaves_one_voter_when_all_servers_terminate_at_once()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unreachable_surplus_server_is_removed_first() {
-    let mut cluster = start_with_leader(1).await;
+    let mut cluster = start_cluster_with_leader(1).await;
     cluster.members.pop().unwrap().stop().await;
     let (second, first) = (cluster.members.pop().unwrap(), cluster.members[0].server.clone());
     terminate_server(&second, &first, 1, 2).await;
@@ -71,7 +71,7 @@ async fn unreachable_surplus_server_is_removed_first() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_and_scaling_to_zero_remove_no_server() {
-    let cluster = start_with_leader(0).await;
+    let cluster = start_cluster_with_leader(0).await;
     let first = cluster.members[0].server.clone();
     for replicas in [0, 3, 5] {
         for member in &cluster.members {

@@ -81,12 +81,12 @@ async fn discards_stalled_restore() {
     let server = &cluster.members[cluster.wait_for_leader_index().await].server;
     let begin = RestoreCommand::Begin { id: "of a dead server".to_owned() };
     server.propose(Command::Restore(begin)).await.unwrap();
-    let seen = snapshots::discard_restore_if_unchanged(server, None).await;
+    let seen = snapshots::discard_snapshot_restore_if_stalled(server, None).await;
     assert!(
         seen.is_some() && server.store().snapshot().staged() == seen,
         "the restore may still continue"
     );
-    snapshots::discard_restore_if_unchanged(server, seen).await;
+    snapshots::discard_snapshot_restore_if_stalled(server, seen).await;
     wait_until(|| server.store().snapshot().staged().is_none()).await;
     cluster.stop().await;
 }

@@ -5,11 +5,11 @@ use serde_json::json;
 
 use super::*;
 
-const PUT_ROUTES: &str = "PUT /v1/internal/service-routes";
-const GET_ROUTES: &str = "GET /v1/internal/service-routes?cluster=east";
+const PUT_SERVICE_ROUTES: &str = "PUT /v1/internal/service-routes";
+const GET_SERVICE_ROUTES: &str = "GET /v1/internal/service-routes?cluster=east";
 
-/// Returns a slice with 1,000 endpoints, the most that Kubernetes allows.
-fn full_slice(number: u64) -> Value {
+/// Returns an EndpointSlice with 1,000 endpoints, the most that Kubernetes allows.
+fn max_size_endpoint_slice(number: u64) -> Value {
     let endpoint = |pod: u64| {
         let address = format!("10.{number}.{}.{}", pod / 250, pod % 250);
         let proxy =
@@ -31,45 +31,47 @@ async fn stores_lists_and_removes_large_route() {
     let route = json!({
         "Namespace": "shop", "Name": "web", "MeshService": "web",
         "ClusterIPs": ["10.96.0.1", "fd00::1"], "Ports": [{"Name": "http", "Port": 80}],
-        "Slices": [full_slice(1), full_slice(2)],
+        "Slices": [max_size_endpoint_slice(1), max_size_endpoint_slice(2)],
     });
     let changes = json!({"Cluster": "east", "Updated": [{"Route": route}]}).to_string();
     assert!(changes.len() > 380 << 10, "{} bytes", changes.len());
-    let response = agent.send(PUT_ROUTES, changes).await;
+    let response = agent.send(PUT_SERVICE_ROUTES, changes).await;
     assert_eq!((response.status, response.text()), (200, "true"));
-    assert!(agent.send(GET_ROUTES, "").await.json() == json!([route]), "the route differs");
-    agent.check(&GET_ROUTES.replace("east", "west"), "", 200, &[], "[]").await;
+    assert!(agent.send(GET_SERVICE_ROUTES, "").await.json() == json!([route]), "the route differs");
+    agent.check(&GET_SERVICE_ROUTES.replace("east", "west"), "", 200, &[], "[]").await;
 
     let removal = r#"{"Cluster":"east","Removed":[{"Namespace":"shop","Name":"web"}]}"#;
-    agent.check(PUT_ROUTES, removal, 200, &[], "true").await;
-    agent.check(GET_ROUTES, "", 200, &[], "[]").await;
+    agent.check(PUT_SERVICE_ROUTES, removal, 200, &[], "true").await;
+    agent.check(GET_SERVICE_ROUTES, "", 200, &[], "[]").await;
     agent.stop().await;
 }
 
 #[tokio::test]
-async fn invalid_request_changes_nothing() {
+async fn invalid_request_leaves_routes_unchanged() {
     let agent = TestAgent::start().await;
     let missing = "Missing cluster name: add ?cluster=NAME";
     agent.check("GET /v1/internal/service-routes", "", 400, &[], missing).await;
-    agent.check(PUT_ROUTES, "{}", 400, &[], "Invalid route: Cluster must not be empty").await;
+    agent
+        .check(PUT_SERVICE_ROUTES, "{}", 400, &[], "Invalid route: Cluster must not be empty")
+        .await;
     let changes = json!({"Cluster": "east", "Updated": [
         {"Route": {"Namespace": "shop", "Name": "db"}},
         {"Route": {"Namespace": "shop", "Name": "web", "Ports": [{"Name": "http"}]}},
     ]});
     let zero_port = "Invalid route: Service shop/web: Ports entry \"http\" has port 0: use a port \
                      from 1 to 65535";
-    agent.check(PUT_ROUTES, &changes.to_string(), 400, &[], zero_port).await;
-    agent.check(GET_ROUTES, "", 200, &[], "[]").await;
+    agent.check(PUT_SERVICE_ROUTES, &changes.to_string(), 400, &[], zero_port).await;
+    agent.check(GET_SERVICE_ROUTES, "", 200, &[], "[]").await;
     agent.stop().await;
 }
 
 #[tokio::test]
-async fn returns_501_below_feature_level() {
+async fn service_routes_return_501_below_feature_level() {
     let agent = TestAgent::start().await;
     let store = agent.running.agent().store.clone();
     let expected = "Service routes need feature level 9 and the cluster has 8: run the newest \
                     version on every server";
-    for request in [GET_ROUTES, PUT_ROUTES] {
+    for request in [GET_SERVICE_ROUTES, PUT_SERVICE_ROUTES] {
         // Every log entry publishes the real feature level again, so repeat the request if a
         // background write has replaced the lowered level.
         let response = loop {

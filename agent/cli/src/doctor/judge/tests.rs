@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::doctor::bypass::OpenServices;
+use crate::doctor::bypass::MeshBypassServices;
 
 const NOW: i64 = 1_800_000_000;
 
@@ -49,7 +49,7 @@ fn healthy_facts() -> DoctorFacts {
         servers: Ok(from_json(json!({"Healthy": true, "FailureTolerance": 0, "Servers": servers}))),
         roots: Err(FetchError::Rejected("Connect must be enabled".to_owned())),
         unapplied: Vec::new(),
-        open_services: OpenServices::default(),
+        mesh_bypass_services: MeshBypassServices::default(),
         critical_checks: Vec::new(),
         ports: BTreeMap::from([("10.0.0.1:8301".to_owned(), PortState::Open)]),
         dns: Some(DnsProbe {
@@ -322,10 +322,10 @@ fn warns_about_unapplied_entries_up_to_limit() {
 fn warns_about_traffic_that_can_bypass_the_mesh() {
     let expected = "traffic of a, b, c, d, e and 2 more services can bypass the mesh: pods without";
     assert_fault_is_reported(Verdict::Warning, expected, |facts| {
-        facts.open_services.not_transparent = ('a'..='g').map(String::from).collect();
+        facts.mesh_bypass_services.not_transparent = ('a'..='g').map(String::from).collect();
     });
     assert_fault_is_reported(Verdict::Warning, "of db can bypass the mesh: permissive", |facts| {
-        facts.open_services.permissive = vec!["db".to_owned()];
+        facts.mesh_bypass_services.permissive = vec!["db".to_owned()];
     });
 }
 

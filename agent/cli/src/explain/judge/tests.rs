@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::{
     diagnosis::{
-        mtls::MtlsModes,
+        mtls::MtlsModeSettings,
         probe::{Certificate, PortState, SidecarProbe},
     },
     explain::facts::CatalogEntries,
@@ -70,7 +70,7 @@ fn healthy_facts() -> ExplainFacts {
             roots: vec![root],
         }),
         unapplied: Vec::new(),
-        mtls: MtlsModes::default(),
+        mtls: MtlsModeSettings::default(),
         shown: BTreeMap::from([(DB.to_owned(), SidecarProbe::Certificate(certificate))]),
         failures: Vec::new(),
         now: NOW,
@@ -312,7 +312,8 @@ fn reports_only_unapplied_entries_affecting_connection() {
     }
 }
 
-/// Returns the proxy of a pod. A pod without an `instance` ID has only an identity.
+/// Returns the catalog entry of a pod's sidecar proxy. An empty `instance` ID describes a pod that
+/// has a mesh identity but no service instance.
 fn pod_proxy(mode: &str, instance: &str) -> CheckServiceNode {
     let status = if instance.is_empty() { "critical" } else { "passing" };
     let check = json!({"CheckID": "c", "Status": status});
@@ -323,22 +324,22 @@ fn pod_proxy(mode: &str, instance: &str) -> CheckServiceNode {
     from_json(entry)
 }
 
-fn summary(facts: &ExplainFacts) -> String {
-    report(evaluate_facts(facts), "web", "db").summary
+fn explain_summary(facts: &ExplainFacts) -> String {
+    build_explain_report(evaluate_facts(facts), "web", "db").summary
 }
 
 #[test]
 fn summary_claims_a_connection_only_if_the_upstream_is_known() {
     let mut facts = healthy_facts();
     facts.source.endpoints = Ok(vec![pod_proxy("transparent", "web")]);
-    assert_eq!(summary(&facts), "web reaches db");
+    assert_eq!(explain_summary(&facts), "web reaches db");
     facts.source.endpoints = Ok(vec![pod_proxy("transparent", "web"), pod_proxy("direct", "web")]);
-    let text = summary(&facts);
+    let text = explain_summary(&facts);
     let warning = "The mesh allows web to call db, but check this first: 1 of 2 pods";
     assert!(text.starts_with(warning), "{text}");
     assert!(text.ends_with("the Service address of db bypasses it"), "{text}");
     facts.source.endpoints = Ok(Vec::new());
-    assert!(summary(&facts).starts_with("The mesh allows web to call db, but"));
+    assert!(explain_summary(&facts).starts_with("The mesh allows web to call db, but"));
 }
 
 #[test]
@@ -354,9 +355,13 @@ fn reports_destination_ports_that_are_open_without_mtls() {
             "service_defaults": [{"Name": "DB", "MutualTLSMode": own}],
             "proxy_defaults": [{"Name": "global", "MutualTLSMode": mesh_wide}],
         }));
-        assert_eq!(summary(&facts), "web reaches db", "the mode applies only to pods");
+        assert_eq!(explain_summary(&facts), "web reaches db", "the mode applies only to pods");
         facts.destination.endpoints = Ok(vec![pod_proxy("transparent", "db")]);
-        assert_eq!(summary(&facts).contains("permissive mode"), is_open, "{own} {mesh_wide}");
+        assert_eq!(
+            explain_summary(&facts).contains("permissive mode"),
+            is_open,
+            "{own} {mesh_wide}"
+        );
     }
 }
 
@@ -367,7 +372,7 @@ fn identity_only_proxies_are_callers_and_not_failed_instances() {
     facts.source.endpoints = Ok(vec![pod_proxy("transparent", "")]);
     facts.destination.endpoints =
         Ok(vec![pod_proxy("transparent", ""), pod_proxy("transparent", "db")]);
-    assert_eq!(summary(&facts), "web reaches db");
+    assert_eq!(explain_summary(&facts), "web reaches db");
     assert_fault_is_reported(Verdict::Unknown, "are not instances", |facts| {
         facts.destination.endpoints = Ok(vec![pod_proxy("transparent", "")]);
     });

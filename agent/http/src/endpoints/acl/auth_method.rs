@@ -75,7 +75,7 @@ pub(crate) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
         id_in_path(ACL_OBJECT_KIND, &request, &method.name)?.clone_into(&mut method.name);
     }
     validate_auth_method(&method)?;
-    cx.agent.logins.check_usable(&method)?;
+    cx.agent.logins.check_auth_method_is_usable(&method)?;
     (method.create_index, method.modify_index) = (0, 0);
     let state = up_to_date_state(&cx).await?;
     let index = store_acl_object(&cx, AclCommand::SetAuthMethod(method.clone())).await?;
