@@ -3,7 +3,7 @@
 #
 # usage: tests/bench/run.sh [dns|kv|memory|sidecar|cluster|pool|acl|login|register|scale|recovery|views|surface]...
 #        ROUNDS=5 SECONDS_EACH=5 BIN=directory of built binaries
-#        BEFORE=directory of other binaries tests/bench/run.sh builds sidecar register      two builds of lictor side by side
+#        BEFORE=directory of other binaries tests/bench/run.sh builds trios sidecar register      two builds of lictor side by side
 #        MODES="cps rr" tests/bench/run.sh sidecar      some of its figures, of those in bench-sidecar.sh and bench-pump.sh; all of them
 #        take about 2.5 minutes with ROUNDS=3 SECONDS_EACH=2
 # needs: root; Debian's python3 nsd dnsperf dnsutils etcd-server wrk iperf3 openssl curl jq nftables; for `sidecar` haproxy and Envoy
