@@ -21,7 +21,7 @@ trio_cpu() {
 }
 
 bench_trios() {
-  local -A pids=() network=([ours]=127.0.1 [peer]=127.0.2) before=()
+  local -A pids=() network=([ours]=127.0.1 [peer]=127.0.2) idle_start=()
   local who leader idle_seconds=10
   export PEER=before
   start_trio "$BIN" "${network[ours]}"
@@ -34,10 +34,10 @@ LUA
   # Let the election and the first gossip rounds end before measuring idle time.
   sleep "$idle_seconds"
   for _ in $(seq "$ROUNDS"); do
-    for who in ours peer; do before[$who]=$(trio_cpu "${network[$who]}"); done
+    for who in ours peer; do idle_start[$who]=$(trio_cpu "${network[$who]}"); done
     sleep "$idle_seconds"
     for who in ours peer; do
-      echo $((($(trio_cpu "${network[$who]}") - before[$who]) / idle_seconds / 1000)) >> "$who.idle"
+      echo $((($(trio_cpu "${network[$who]}") - idle_start[$who]) / idle_seconds / 1000)) >> "$who.idle"
     done
   done
   compare "three idle servers, CPU us per second" ours.idle peer.idle
