@@ -189,7 +189,7 @@ impl Inbound {
             let (source, pod) = (id.service_name().unwrap_or_default(), peer.pod());
             let mut policy = self.state.policy.subscribe();
             self.wait_and_authorize(source, pod, &mut policy).await?;
-            let _counted = self.admit()?;
+            let _counted = self.admit_connection()?;
             let mut application = Box::pin(self.application.connect(*port, record)).await?;
             if is_framed {
                 let sent = send_response_frame(stream, Answer::Ok).await;
@@ -236,7 +236,7 @@ impl Inbound {
     }
 
     /// Counts a connection to the application, unless a connection or memory limit is reached.
-    fn admit(&self) -> Result<ConnectionGuard<'_>, Outcome> {
+    fn admit_connection(&self) -> Result<ConnectionGuard<'_>, Outcome> {
         let Some(counted) = self.open.add(self.max_connections()) else {
             let reason = "the service's max_inbound_connections limit is reached";
             return Err(Outcome::because(Class::TooMany, reason));

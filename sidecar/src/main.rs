@@ -23,7 +23,11 @@ fn main() -> ExitCode {
     // Disable transparent huge pages, which triple the memory use by allocating 2 MiB at a time. An
     // error is ignored, because sandboxes that reject this call have no huge pages.
     rustix::thread::disable_transparent_huge_pages(true).ok();
-    let outcome = if cni::is_plugin() { cni::run_plugin() } else { run(Flags::read()) };
+    let outcome = if cni::is_invoked_as_plugin() {
+        cni::run_plugin()
+    } else {
+        run_subcommand_or_proxy(Flags::read())
+    };
     match outcome {
         Ok(code) => code,
         Err(error) => {
@@ -33,13 +37,13 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(flags: Flags) -> anyhow::Result<ExitCode> {
+fn run_subcommand_or_proxy(flags: Flags) -> anyhow::Result<ExitCode> {
     panic_hook::install();
     match &flags.command {
         Some(Command::Probe { admin }) => run_probe(*admin),
         Some(Command::Redirect(redirect)) => redirect.run(),
         Some(Command::CheckRedirect) => cni::check_redirect(),
-        Some(Command::InstallCni(install)) => install.run(&flags.log),
+        Some(Command::InstallCni(install)) => install.install_or_check(&flags.log),
         Some(Command::Static(_)) | None => start(flags),
     }
 }

@@ -109,7 +109,7 @@ impl Outbound {
         // With zero linger, dropping the socket after an error sends a reset instead of a clean
         // close. The call fails only on a closed socket.
         drop(application.set_zero_linger());
-        let destination = match self.resolve(destination).await {
+        let destination = match self.resolve_destination(destination).await {
             Destination::Outside(to) | Destination::Plaintext(to) => {
                 return Box::pin(self.pass_through(application, to, &[], record)).await;
             }
@@ -164,7 +164,7 @@ impl Outbound {
 
     /// Waits for an upstream that has lost its last instance, and applies the settings of a
     /// Kubernetes Service to the choice of an endpoint.
-    async fn resolve(&self, destination: Destination) -> Destination {
+    async fn resolve_destination(&self, destination: Destination) -> Destination {
         match destination {
             Destination::Next(dialed) if !Box::pin(self.cluster.wait_for_instance()).await => {
                 Destination::Outside(dialed)

@@ -41,7 +41,7 @@ pub struct Target {
     /// Whether, with transparent proxying, the application may reach a specific instance by
     /// connecting to that instance's own IP address.
     pub dialed_directly: bool,
-    /// Set if the upstream is one port of a Kubernetes Service.
+    /// The Kubernetes Service port that this upstream represents, if any.
     pub service_port: Option<ServicePort>,
     /// Whether `endpoints` lists all pods of the service. With transparent proxying, a connection
     /// to a pod's address goes to the same port of that pod.
@@ -63,11 +63,13 @@ pub struct Target {
 pub struct ServicePort {
     pub addresses: Vec<IpAddr>,
     pub port: u16,
-    /// False for external addresses, whose other ports may belong to other programs.
+    /// Whether the addresses are ClusterIPs. False for external addresses, whose other ports may
+    /// belong to other programs.
     pub is_cluster_ip: bool,
     /// Endpoints without a sidecar.
     pub plaintext_endpoints: Vec<SocketAddr>,
-    /// If set, connections go to the same endpoint until this long has passed without one.
+    /// The session affinity timeout. Connections go to the same endpoint until no connection has
+    /// been opened for this duration.
     pub affinity: Option<Duration>,
 }
 
@@ -93,7 +95,8 @@ pub struct Endpoint {
     pub spiffe_id: SpiffeId,
     /// Relative share of connections. An endpoint with weight 0 gets none.
     pub weight: u32,
-    /// Set in upstreams for Kubernetes Services and pod addresses.
+    /// The details of the endpoint's pod. Set only in upstreams for Kubernetes Services and pod
+    /// addresses.
     pub pod: Option<Arc<PodEndpoint>>,
 }
 

@@ -11,7 +11,10 @@ use lictor_core::{
 
 /// Rejects a command that makes an entry permissive, unless the `mesh` entry allows that. Without
 /// this check, permission to write one service would be enough to turn off its intentions.
-pub(crate) fn check_change(entries: &ConfigEntries, command: &Command) -> Result<(), InvalidEntry> {
+pub(crate) fn check_mode_change_allowed(
+    entries: &ConfigEntries,
+    command: &Command,
+) -> Result<(), InvalidEntry> {
     let Command::ConfigEntry(command) = command else { return Ok(()) };
     let ConfigEntryCommand::Upsert { entry, .. } = &**command else { return Ok(()) };
     let stored = entries.get(entry.kind(), entry.name());

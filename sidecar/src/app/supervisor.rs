@@ -52,7 +52,7 @@ pub(crate) struct Supervisor {
     /// The IPv4 and IPv6 listeners for redirected connections.
     open_redirected: [Option<(SocketAddr, BoundListener)>; 2],
     /// The listener for inbound connections without mTLS.
-    open_plaintext: Option<(SocketAddr, BoundListener)>,
+    plaintext_listener: Option<(SocketAddr, BoundListener)>,
 }
 
 /// A bound listener. Dropping it stops its accept loop.
@@ -85,7 +85,7 @@ impl Supervisor {
             open: BTreeMap::new(),
             redirected: redirects.then(redirected).map(Arc::new),
             open_redirected: [None, None],
-            open_plaintext: None,
+            plaintext_listener: None,
             inbound: Arc::new(inbound),
         }
     }
@@ -110,7 +110,7 @@ impl Supervisor {
                 status.upstreams.insert(key, bound);
             }
             status.redirected = self.open_redirected(&snapshot);
-            status.plaintext = self.open_plaintext();
+            status.plaintext = self.reconcile_plaintext_listener();
             let shared = status.public.iter().chain(&status.redirected).chain(&status.plaintext);
             let mut all = shared.chain(status.upstreams.values());
             let incomplete = all.any(Result::is_err);
@@ -122,7 +122,7 @@ impl Supervisor {
             tokio::select! {
                 _ = snapshots.changed() => {}
                 _ = own.changed() => {}
-                () = any_changed(&mut others) => {}
+                () = wait_for_any_snapshot_change(&mut others) => {}
                 () = tokio::time::sleep(BIND_RETRY_INTERVAL), if incomplete => {}
             }
         }
@@ -201,17 +201,17 @@ impl Supervisor {
     }
 
     /// Opens the listener for connections without mTLS while a service of the pod is permissive.
-    fn open_plaintext(&mut self) -> Option<Result<Bind, String>> {
+    fn reconcile_plaintext_listener(&mut self) -> Option<Result<Bind, String>> {
         let Inbound { state, slots, drain, .. } = &*self.inbound;
-        if self.redirected.is_none() || !plaintext::is_wanted(state) {
-            self.open_plaintext = None;
+        if self.redirected.is_none() || !plaintext::has_permissive_service(state) {
+            self.plaintext_listener = None;
             return None;
         }
         let before = state.listeners.borrow().plaintext.clone().and_then(Result::err);
         let wanted = SocketAddr::from((Ipv6Addr::UNSPECIFIED, PLAINTEXT_PORT));
         let inbound = Arc::clone(&self.inbound);
         let serve = move |accepted: Accepted| Arc::clone(&inbound).serve_plaintext(accepted);
-        Some(ensure_listening(&mut self.open_plaintext, wanted, || {
+        Some(ensure_listening(&mut self.plaintext_listener, wanted, || {
             let bound = listen(&wanted.into(), slots, &drain.public, &drain.connections, serve);
             report_bind("plaintext", before.as_ref(), &bound);
             bound
@@ -252,7 +252,7 @@ impl Supervisor {
 }
 
 /// Waits until the configuration of one of the pod's other services changes.
-async fn any_changed(snapshots: &mut [watch::Receiver<Arc<Snapshot>>]) {
+async fn wait_for_any_snapshot_change(snapshots: &mut [watch::Receiver<Arc<Snapshot>>]) {
     let changes = snapshots.iter_mut().map(|it| -> BoxFuture<'_, _> { Box::pin(it.changed()) });
     // The senders live as long as the supervisor, so the result is never an error.
     drop(first_completed(&mut changes.collect()).await);

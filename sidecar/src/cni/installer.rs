@@ -22,7 +22,7 @@ use lictor_runtime::files;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::{kubernetes::NAME, network_list::NetworkList};
+use super::{kubernetes::PLUGIN_NAME, network_list::NetworkList};
 
 /// Interval between checks of the configuration. It is short, because a transparent pod that is
 /// created while the plugin is missing must be replaced.
@@ -39,25 +39,28 @@ const RUNNING_LOCK_FILE: &str = ".lictor-cni.running";
 
 /// The CNI directories of a node.
 #[derive(Debug, Clone)]
-pub struct Directories {
+pub struct CniDirectories {
     /// The directory with the plugin binaries.
     pub bin: PathBuf,
     /// The directory with the network configuration.
     pub net: PathBuf,
 }
 
-/// A running installer.
+/// Keeps the `lictor-cni` binary and its configuration entry installed on one node.
 #[derive(Debug)]
 pub struct Installer {
-    directories: Directories,
-    /// The binary to copy.
+    directories: CniDirectories,
+    /// Path of the executable that the installer copies into the plugin directory.
     program: PathBuf,
     running_lock: File,
 }
 
 impl Installer {
     /// Copies `program` into the plugin directory, replacing any other version.
-    pub fn start(directories: Directories, program: PathBuf) -> anyhow::Result<Self> {
+    pub fn lock_and_copy_binary(
+        directories: CniDirectories,
+        program: PathBuf,
+    ) -> anyhow::Result<Self> {
         let _writing = directories.lock_for_writing()?;
         let running_lock = directories.open_lock_file(RUNNING_LOCK_FILE)?;
         running_lock.lock_shared().with_context(|| format!("locking {RUNNING_LOCK_FILE}"))?;
@@ -67,28 +70,35 @@ impl Installer {
     }
 
     /// Keeps the plugin installed until `shutdown` is cancelled, and then uninstalls it.
-    pub async fn run(self, shutdown: &CancellationToken) -> anyhow::Result<()> {
+    pub async fn keep_installed_until_shutdown(
+        self,
+        shutdown: &CancellationToken,
+    ) -> anyhow::Result<()> {
         let mut last_error = String::new();
         loop {
-            let error = self.install().err().map(|error| chain(error.as_ref())).unwrap_or_default();
+            let error = self
+                .ensure_installed()
+                .err()
+                .map(|error| chain(error.as_ref()))
+                .unwrap_or_default();
             if !error.is_empty() && error != last_error {
                 tracing::warn!(%error, "failed to install the CNI plugin, retrying");
             }
             last_error = error;
             if timeout(CHECK_INTERVAL, shutdown.cancelled()).await.is_ok() {
-                return self.stop();
+                return self.uninstall_if_last_installer();
             }
         }
     }
 
     /// Restores the binary and the configuration entry if either is missing.
-    fn install(&self) -> anyhow::Result<()> {
+    fn ensure_installed(&self) -> anyhow::Result<()> {
         let directories = &self.directories;
-        if directories.check().is_ok() {
+        if directories.check_plugin_installed().is_ok() {
             return Ok(());
         }
         let _writing = directories.lock_for_writing()?;
-        if !directories.binary().is_file() {
+        if !directories.plugin_binary_path().is_file() {
             self.copy_binary()?;
         }
         let mut config = directories.active_config()?;
@@ -111,7 +121,7 @@ impl Installer {
     }
 
     /// Removes the plugin from all configuration files, unless another installer is running.
-    fn stop(self) -> anyhow::Result<()> {
+    fn uninstall_if_last_installer(self) -> anyhow::Result<()> {
         let _writing = self.directories.lock_for_writing()?;
         let context = || format!("locking {RUNNING_LOCK_FILE}");
         self.running_lock.unlock().with_context(context)?;
@@ -136,7 +146,7 @@ impl Installer {
     }
 
     fn copy_binary(&self) -> anyhow::Result<()> {
-        let target = self.directories.binary();
+        let target = self.directories.plugin_binary_path();
         // Stream the binary, so that it does not count against the container's memory limit.
         let fill = |mut file: &File| {
             io::copy(&mut File::open(&self.program)?, &mut file)?;
@@ -146,18 +156,22 @@ impl Installer {
     }
 }
 
-impl Directories {
+impl CniDirectories {
     /// Checks that the container runtime calls the plugin.
-    pub fn check(&self) -> anyhow::Result<()> {
-        let binary = self.binary();
+    pub fn check_plugin_installed(&self) -> anyhow::Result<()> {
+        let binary = self.plugin_binary_path();
         ensure!(binary.is_file(), "{} is missing", binary.display());
         let config = self.active_config()?;
-        ensure!(config.list.has_plugin(), "{} does not contain {NAME}", config.path.display());
+        ensure!(
+            config.list.has_plugin(),
+            "{} does not contain {PLUGIN_NAME}",
+            config.path.display()
+        );
         Ok(())
     }
 
-    fn binary(&self) -> PathBuf {
-        self.bin.join(NAME)
+    fn plugin_binary_path(&self) -> PathBuf {
+        self.bin.join(PLUGIN_NAME)
     }
 
     /// Reads the configuration that the runtime uses, which is the first file by name.
@@ -201,7 +215,7 @@ impl Directories {
 /// A network configuration list on disk.
 struct ConfigFile {
     path: PathBuf,
-    /// The content at the time of reading.
+    /// The file's content when it was read, for detecting concurrent changes.
     original: Vec<u8>,
     list: NetworkList,
 }
@@ -213,14 +227,14 @@ impl ConfigFile {
         // update or remove its own configuration.
         ensure!(
             has_extension(&path, LIST_EXTENSION),
-            "{name} configures a single plugin, so {NAME} cannot be chained after it; configure \
-             the cluster's network plugin to write a .conflist file, or turn off connectInject.cni"
+            "{name} configures a single plugin, so {PLUGIN_NAME} cannot be chained after it; \
+             configure the cluster's network plugin to write a .conflist file, or turn off connectInject.cni"
         );
         ensure!(
             !path.is_symlink(),
             "{name} is a symbolic link; replace it with a file, or turn off connectInject.cni"
         );
-        let original = read_bounded(&path).with_context(|| format!("reading {name}"))?;
+        let original = read_with_size_limit(&path).with_context(|| format!("reading {name}"))?;
         let list = NetworkList::parse(&original).with_context(|| format!("{name} is invalid"))?;
         Ok(Self { path, original, list })
     }
@@ -231,7 +245,7 @@ impl ConfigFile {
             file.set_permissions(fs::metadata(&self.path)?.permissions())?;
             // Sync first, so that the comparison happens immediately before the rename.
             file.sync_all()?;
-            match read_bounded(&self.path)? == self.original {
+            match read_with_size_limit(&self.path)? == self.original {
                 true => Ok(()),
                 false => Err(io::Error::other("another program changed the file")),
             }
@@ -245,7 +259,7 @@ fn has_extension(path: &Path, extension: &str) -> bool {
     path.extension().is_some_and(|actual| actual == extension)
 }
 
-fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+fn read_with_size_limit(path: &Path) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     File::open(path)?.take(MAX_CONFIG_BYTES + 1).read_to_end(&mut content)?;
     if content.len() as u64 > MAX_CONFIG_BYTES {

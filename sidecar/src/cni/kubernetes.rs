@@ -33,9 +33,9 @@ use super::protocol::{self, Plugin};
 use crate::net::redirect::Rules;
 
 /// The file name under which a container runtime looks for the plugin.
-pub const NAME: &str = "lictor-cni";
+pub const PLUGIN_NAME: &str = "lictor-cni";
 /// The capability that makes the runtime pass the pod's annotations.
-pub const CAPABILITY: &str = "io.kubernetes.cri.pod-annotations";
+pub const POD_ANNOTATIONS_CAPABILITY: &str = "io.kubernetes.cri.pod-annotations";
 /// Maximum size of the rules annotation.
 const MAX_ANNOTATION_BYTES: usize = 32 << 10;
 /// The network namespaces of the container runtime and of the host's init process.
@@ -47,7 +47,7 @@ const LOOPBACK_INTERFACE: u32 = 1;
 #[derive(Debug)]
 pub struct Kubernetes;
 
-/// The values that the runtime passes for [`CAPABILITY`].
+/// The values that the runtime passes for [`POD_ANNOTATIONS_CAPABILITY`].
 #[derive(Debug, Default, Deserialize)]
 pub struct RuntimeConfig {
     #[serde(rename = "io.kubernetes.cri.pod-annotations")]
@@ -165,18 +165,18 @@ mod tests {
     use super::*;
     use crate::cni::protocol::{Response, respond};
 
-    fn valid_rules() -> Value {
+    fn sample_rules_json() -> Value {
         json!({
             "outboundPort": 15001, "plaintextPort": 15006, "excludedUsers": [5995],
             "excludedPorts": [5432], "excludedNetworks": ["10.0.0.0/8"], "openPorts": [20000],
         })
     }
 
-    fn call(command: &str, annotations: Value) -> Response {
+    fn run_plugin_command(command: &str, annotations: Value) -> Response {
         let config = json!({
             "cniVersion": "0.4.0",
             "prevResult": {"ips": []},
-            "runtimeConfig": {CAPABILITY: annotations},
+            "runtimeConfig": {POD_ANNOTATIONS_CAPABILITY: annotations},
         });
         respond::<Kubernetes>(command, config.to_string().as_bytes())
     }
@@ -192,7 +192,7 @@ mod tests {
             plaintext_port: Some(15006),
             resolver: None,
         };
-        assert_eq!(parse_rules(&valid_rules().to_string()).unwrap(), expected);
+        assert_eq!(parse_rules(&sample_rules_json().to_string()).unwrap(), expected);
     }
 
     #[test]
@@ -200,8 +200,11 @@ mod tests {
         let large = json!({"note": "\u{1}".repeat(255 << 10)});
         for annotations in [Value::Null, json!({}), json!({RULES_ANNOTATION: ""}), large] {
             let added = Response { document: Some(json!({"ips": []})), is_success: true };
-            assert_eq!(call("ADD", annotations.clone()), added);
-            assert_eq!(call("CHECK", annotations), Response { document: None, is_success: true });
+            assert_eq!(run_plugin_command("ADD", annotations.clone()), added);
+            assert_eq!(
+                run_plugin_command("CHECK", annotations),
+                Response { document: None, is_success: true }
+            );
         }
     }
 
@@ -216,14 +219,14 @@ mod tests {
             ("excludedNetworks", json!(["all"]), "\"all\" is neither"),
             ("colour", json!("red"), "colour"),
         ] {
-            let mut rules = valid_rules();
+            let mut rules = sample_rules_json();
             rules[field] = value;
             let annotations = json!({RULES_ANNOTATION: rules.to_string()});
-            let Response { document, is_success } = call("ADD", annotations.clone());
+            let Response { document, is_success } = run_plugin_command("ADD", annotations.clone());
             let message = document.unwrap()["msg"].as_str().unwrap().to_owned();
             assert!(!is_success && message.contains(RULES_ANNOTATION), "{message}");
             assert!(message.contains(expected), "{message}");
-            assert!(call("DEL", annotations).is_success);
+            assert!(run_plugin_command("DEL", annotations).is_success);
         }
     }
 }

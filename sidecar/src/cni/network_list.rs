@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Map, Value, json};
 
 use super::{
-    kubernetes::{CAPABILITY, NAME},
+    kubernetes::{PLUGIN_NAME, POD_ANNOTATIONS_CAPABILITY},
     protocol::CNI_VERSIONS,
 };
 
@@ -33,7 +33,7 @@ impl NetworkList {
     /// Returns the program names of the other plugins.
     pub fn other_plugins(&self) -> impl Iterator<Item = &str> {
         let names = self.plugins.iter().filter_map(|plugin| plugin["type"].as_str());
-        names.filter(|name| *name != NAME)
+        names.filter(|name| *name != PLUGIN_NAME)
     }
 
     /// Returns whether the list contains `lictor-cni` with the current settings.
@@ -61,11 +61,11 @@ impl NetworkList {
     /// Removes `lictor-cni`. Returns whether the list contained it.
     pub fn remove_plugin(&mut self) -> bool {
         let count = self.plugins.len();
-        self.plugins.retain(|plugin| plugin["type"] != NAME);
+        self.plugins.retain(|plugin| plugin["type"] != PLUGIN_NAME);
         self.plugins.len() < count
     }
 
-    /// Returns the content of the file.
+    /// Serializes the list as the content of a `.conflist` file.
     pub fn to_json(&self) -> String {
         let mut fields = self.fields.clone();
         fields.insert("plugins".to_owned(), Value::Array(self.plugins.clone()));
@@ -74,5 +74,5 @@ impl NetworkList {
 }
 
 fn plugin_entry() -> Value {
-    json!({"type": NAME, "capabilities": {CAPABILITY: true}})
+    json!({"type": PLUGIN_NAME, "capabilities": {POD_ANNOTATIONS_CAPABILITY: true}})
 }

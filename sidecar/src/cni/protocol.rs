@@ -16,23 +16,25 @@ use crate::net::redirect::Rules;
 
 /// Versions of the CNI specification that support chained plugins.
 pub const CNI_VERSIONS: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
-/// The CNI specification reserves error codes from 100 up for plugins.
+/// The error code that the plugin reports for a failure. The CNI specification reserves error codes
+/// from 100 up for plugins.
 const ERROR_CODE: u32 = 100;
 
-/// The commands in which the plugins differ.
+/// The CNI commands that each plugin (`consul-cni`, `lictor-cni`) implements itself.
 pub trait Plugin {
     /// Maximum size of the network configuration.
     const MAX_INPUT_BYTES: u64;
     /// The values that the runtime passes for the plugin's capabilities.
     type RuntimeConfig: DeserializeOwned + Default;
 
-    /// Handles `ADD`.
+    /// Handles the CNI command `ADD`, which the runtime sends when it creates a container's
+    /// network.
     fn add(runtime: &Self::RuntimeConfig) -> anyhow::Result<()>;
-    /// Handles `CHECK`.
+    /// Handles the CNI command `CHECK`, which verifies an existing container's network.
     fn check(runtime: &Self::RuntimeConfig) -> anyhow::Result<()>;
 }
 
-/// The result of a command.
+/// The output and exit status of a CNI command.
 #[derive(Debug, PartialEq)]
 pub struct Response {
     /// The JSON document for standard output. After a failure, it describes the error.
@@ -57,7 +59,7 @@ pub fn respond<P: Plugin>(command: &str, input: impl Read) -> Response {
         .context("reading the network configuration from standard input")
         .and_then(|config: NetworkConfig<P::RuntimeConfig>| {
             version.clone_from(&config.cni_version);
-            run::<P>(command, config)
+            dispatch_command::<P>(command, config)
         });
     match result {
         Ok(document) => Response { document, is_success: true },
@@ -69,7 +71,7 @@ pub fn respond<P: Plugin>(command: &str, input: impl Read) -> Response {
     }
 }
 
-fn run<P: Plugin>(
+fn dispatch_command<P: Plugin>(
     command: &str,
     config: NetworkConfig<P::RuntimeConfig>,
 ) -> anyhow::Result<Option<Value>> {

@@ -12,7 +12,8 @@ use std::{
 
 use lictor_api::contract::RULES_CHECK_ADDRESS;
 
-/// The kernel normally delivers a loopback datagram during the call that sends it.
+/// Maximum wait for the test datagram. The kernel normally delivers a loopback datagram during the
+/// call that sends it.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns whether this thread's network namespace has the redirection rules of a pod.

@@ -216,8 +216,8 @@ fn parse_service_port(wire: &v1::ServicePort) -> Option<ServicePort> {
     })
 }
 
-/// Returns `None` if a port is out of range. Such an endpoint must not fall back to its default
-/// port.
+/// Converts a pod endpoint from its protobuf form. Returns `None` if a port is out of range. Such
+/// an endpoint must not fall back to its default port.
 fn parse_pod_endpoint(wire: v1::PodEndpoint) -> Option<PodEndpoint> {
     Some(PodEndpoint {
         target_port: Some(u16::try_from(wire.target_port).ok()?).filter(|port| *port > 0),

@@ -44,7 +44,8 @@ const MAX_CIRCUIT_BREAKERS: usize = 256;
 #[derive(Debug)]
 pub(super) struct Application {
     state: Arc<State>,
-    /// The address from the command line. `None` uses the address in the proxy's registration.
+    /// The application's address from the command line. `None` uses the address in the proxy's
+    /// registration.
     fixed: Option<SocketAddr>,
     /// A circuit breaker for each port, so that one unresponsive port does not block the others.
     breakers: Mutex<BTreeMap<u16, AppCircuitBreaker>>,
@@ -66,7 +67,7 @@ enum Address {
 struct DialPlan {
     port: u16,
     first: Address,
-    /// Tried if the first address refuses the connection.
+    /// The fallback address, which is dialed if the first address refuses the connection.
     second: Option<Address>,
 }
 
@@ -85,7 +86,7 @@ impl Application {
         if !proxy.service.is_empty() {
             record.service.clone_from(&proxy.service);
         }
-        let plan = plan(&proxy, self.fixed, port)?;
+        let plan = build_dial_plan(&proxy, self.fixed, port)?;
         if proxy.pod.is_some() {
             self.refuse_upstream_port(plan.port)?;
         }
@@ -110,12 +111,12 @@ impl Application {
         let listeners = self.state.listeners.borrow();
         let mut addresses = listeners.upstreams.keys().filter_map(|key| key.bind.address());
         match addresses.any(|address| address.port() == port && !address.ip().is_loopback()) {
-            true => Err(refusal(port, "it belongs to an upstream of the sidecar")),
+            true => Err(port_refused_outcome(port, "it belongs to an upstream of the sidecar")),
             false => Ok(()),
         }
     }
 
-    /// Connects within the local connect timeout.
+    /// Connects to the application at the addresses of `plan`, within the local connect timeout.
     async fn dial(
         &self,
         plan: &DialPlan,
@@ -131,7 +132,7 @@ impl Application {
             Outcome::because(Class::DialFailed, format_args!("dialing {at}: {reason}"))
         };
         let began = Instant::now();
-        if !self.with_breaker(plan.port, |breaker| breaker.allows_dial(began)) {
+        if !self.with_port_circuit_breaker(plan.port, |breaker| breaker.allows_dial(began)) {
             return Err(failed("skipped because a recent attempt timed out"));
         }
         let dialing = async {
@@ -145,7 +146,7 @@ impl Application {
             }
         };
         let dialed = timeout(limit, dialing).await;
-        self.with_breaker(plan.port, |breaker| match &dialed {
+        self.with_port_circuit_breaker(plan.port, |breaker| match &dialed {
             Ok(_) => breaker.record_response(Instant::now()),
             Err(_) => breaker.record_timeout(began, Instant::now()),
         });
@@ -170,14 +171,18 @@ impl Application {
                 // Without a listener, a socket connects to itself if it gets `port` as its source.
                 if stream.local_addr()? == to { Err(refused()) } else { Ok(stream) }
             }
-            Address::Loopback { .. } if ports::is_own(port) => Err(refused()),
+            Address::Loopback { .. } if ports::is_listening_on_port(port) => Err(refused()),
             Address::Loopback { source } => {
                 Ok(connect_locally((Ipv4Addr::LOCALHOST, port).into(), *source).await?)
             }
         }
     }
 
-    fn with_breaker<T>(&self, port: u16, apply: impl FnOnce(&mut AppCircuitBreaker) -> T) -> T {
+    fn with_port_circuit_breaker<T>(
+        &self,
+        port: u16,
+        apply: impl FnOnce(&mut AppCircuitBreaker) -> T,
+    ) -> T {
         let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
         if breakers.len() >= MAX_CIRCUIT_BREAKERS && !breakers.contains_key(&port) {
             breakers.clear();
@@ -197,8 +202,8 @@ impl Address {
     }
 }
 
-/// Decides where to connect for a client that asked for the port `requested`.
-fn plan(
+/// Chooses the application's port and addresses for a client that asked for the port `requested`.
+fn build_dial_plan(
     proxy: &v1::Proxy,
     fixed: Option<SocketAddr>,
     requested: Option<u16>,
@@ -219,10 +224,10 @@ fn plan(
     };
     if port != default_port {
         let Some((pod, address)) = pod else {
-            return Err(refusal(port, "the proxy is registered for another port"));
+            return Err(port_refused_outcome(port, "the proxy is registered for another port"));
         };
         if pod.default_port_only || pod.foreign_ports.contains(&port.into()) {
-            return Err(refusal(port, "it belongs to another service of this pod"));
+            return Err(port_refused_outcome(port, "it belongs to another service of this pod"));
         }
         let second = pod.service_ports.contains(&port.into()).then(|| loopback(address));
         return Ok(DialPlan { port, first: Address::Pod(address), second });
@@ -238,7 +243,7 @@ fn plan(
     Ok(DialPlan { port, first, second })
 }
 
-fn refusal(port: u16, reason: &str) -> Outcome {
+fn port_refused_outcome(port: u16, reason: &str) -> Outcome {
     Outcome::because(Class::DialFailed, format_args!("port {port} is refused, because {reason}"))
 }
 
@@ -258,9 +263,10 @@ mod tests {
         v1::Proxy { local_port: 8080, pod: Some(pod), ..v1::Proxy::default() }
     }
 
-    /// Lists the addresses that a connection tries, each with its source if that is chosen.
-    fn tried(proxy: &v1::Proxy, port: Option<u16>) -> String {
-        let Ok(plan) = plan(proxy, None, port) else { return "refused".to_owned() };
+    /// Lists the addresses that a connection to `port` would dial, in order. An explicit source
+    /// address for loopback is included.
+    fn describe_dial_attempts(proxy: &v1::Proxy, port: Option<u16>) -> String {
+        let Ok(plan) = build_dial_plan(proxy, None, port) else { return "refused".to_owned() };
         let describe = |address: Address| match address {
             Address::Loopback { source: Some(source) } => {
                 format!("{} from {source}", address.describe(plan.port))
@@ -273,33 +279,42 @@ mod tests {
     #[test]
     fn transparent_pod_uses_loopback_only_for_named_ports() {
         let proxy = pod_proxy(|_| {});
-        assert_eq!(tried(&proxy, None), "10.0.0.1:8080, 127.0.0.1:8080 from 10.0.0.1");
-        assert_eq!(tried(&proxy, Some(7000)), "10.0.0.1:7000, 127.0.0.1:7000 from 10.0.0.1");
-        assert_eq!(tried(&proxy, Some(6060)), "10.0.0.1:6060");
+        assert_eq!(
+            describe_dial_attempts(&proxy, None),
+            "10.0.0.1:8080, 127.0.0.1:8080 from 10.0.0.1"
+        );
+        assert_eq!(
+            describe_dial_attempts(&proxy, Some(7000)),
+            "10.0.0.1:7000, 127.0.0.1:7000 from 10.0.0.1"
+        );
+        assert_eq!(describe_dial_attempts(&proxy, Some(6060)), "10.0.0.1:6060");
         let ipv6 = pod_proxy(|pod| pod.address = "fd01::1".to_owned());
-        assert_eq!(tried(&ipv6, None), "[fd01::1]:8080, 127.0.0.1:8080 from 127.0.0.6");
+        assert_eq!(
+            describe_dial_attempts(&ipv6, None),
+            "[fd01::1]:8080, 127.0.0.1:8080 from 127.0.0.6"
+        );
     }
 
     #[test]
     fn other_pod_tries_loopback_first_for_its_default_port() {
         let proxy = pod_proxy(|pod| pod.transparent = false);
-        assert_eq!(tried(&proxy, Some(8080)), "127.0.0.1:8080, 10.0.0.1:8080");
-        assert_eq!(tried(&proxy, Some(6060)), "10.0.0.1:6060");
+        assert_eq!(describe_dial_attempts(&proxy, Some(8080)), "127.0.0.1:8080, 10.0.0.1:8080");
+        assert_eq!(describe_dial_attempts(&proxy, Some(6060)), "10.0.0.1:6060");
     }
 
     #[test]
     fn ports_of_other_services_are_refused() {
-        assert_eq!(tried(&pod_proxy(|_| {}), Some(9090)), "refused");
+        assert_eq!(describe_dial_attempts(&pod_proxy(|_| {}), Some(9090)), "refused");
         let second = pod_proxy(|pod| pod.default_port_only = true);
-        assert_eq!(tried(&second, Some(7000)), "refused");
-        assert_ne!(tried(&second, Some(8080)), "refused");
+        assert_eq!(describe_dial_attempts(&second, Some(7000)), "refused");
+        assert_ne!(describe_dial_attempts(&second, Some(8080)), "refused");
     }
 
     #[test]
     fn proxy_outside_a_pod_reaches_only_its_registered_address() {
         let proxy = v1::Proxy { pod: None, local_address: "db.local".into(), ..pod_proxy(|_| {}) };
-        assert_eq!(tried(&proxy, None), "db.local:8080");
-        assert_eq!(tried(&proxy, Some(8080)), "db.local:8080");
-        assert_eq!(tried(&proxy, Some(22)), "refused");
+        assert_eq!(describe_dial_attempts(&proxy, None), "db.local:8080");
+        assert_eq!(describe_dial_attempts(&proxy, Some(8080)), "db.local:8080");
+        assert_eq!(describe_dial_attempts(&proxy, Some(22)), "refused");
     }
 }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Returns whether any service of the pod accepts connections without mTLS.
-pub(crate) fn is_wanted(state: &State) -> bool {
+pub(crate) fn has_permissive_service(state: &State) -> bool {
     let mut proxies = iter::once(state).chain(state.others.iter().map(|other| &**other));
     proxies.any(|proxy| is_permissive(&proxy.snapshot.borrow()))
 }
@@ -32,7 +32,7 @@ fn is_permissive(snapshot: &Snapshot) -> bool {
 
 /// Returns the proxy of the service that `port` belongs to. Returns `None` if that service's
 /// configuration has not arrived yet.
-fn owner_of_port(first: &State, port: u16) -> Option<&State> {
+fn find_proxy_for_port(first: &State, port: u16) -> Option<&State> {
     let proxy = first.snapshot.borrow().proxy.clone()?;
     if !proxy.pod.as_ref()?.foreign_ports.contains(&port.into()) {
         return Some(first);
@@ -69,14 +69,14 @@ impl Inbound {
             let reason = "this port accepts only connections that the kernel redirected";
             return Err(Outcome::because(Class::Unsupported, reason));
         };
-        let owner = owner_of_port(&self.state, to.port());
+        let owner = find_proxy_for_port(&self.state, to.port());
         let Some(owner) = owner.filter(|owner| is_permissive(&owner.snapshot.borrow())) else {
             let reason = format_args!("the service of port {} requires mTLS", to.port());
             return Err(Outcome::because(Class::Denied, reason));
         };
         let mut settings = owner.snapshot.subscribe();
         prepare_accepted(client).map_err(|error| Outcome::because(Class::Reset, error))?;
-        let _counted = self.admit()?;
+        let _counted = self.admit_connection()?;
         let mut application = Box::pin(self.application.connect_at(to, record)).await?;
         let becomes_strict = async { drop(settings.wait_for(|it| !is_permissive(it)).await) };
         tokio::select! {

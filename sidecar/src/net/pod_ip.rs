@@ -16,12 +16,13 @@ use tokio::net::TcpStream;
 
 use super::fetch::Failure;
 
-/// The pod's first IP address, or `None` outside a pod. The webhook sets both variables.
+/// The pod's first IP address, or `None` outside a pod. The injection webhook sets the environment
+/// variables that this value depends on.
 static POD_IP: LazyLock<Option<IpAddr>> =
     LazyLock::new(|| env::var_os(ENV_POD_UID).and_then(|_| env::var("POD_IP").ok()?.parse().ok()));
 
 /// Returns the address to try if the application refuses a connection to `address`.
-pub(crate) fn fallback(address: IpAddr) -> Option<IpAddr> {
+pub(crate) fn fallback_address(address: IpAddr) -> Option<IpAddr> {
     (*POD_IP).filter(|_| address.is_loopback())
 }
 
@@ -36,22 +37,22 @@ pub(crate) async fn with_fallback<T, F: Future<Output = Result<T, Failure>>>(
     address: SocketAddr,
     attempt: impl Fn(SocketAddr) -> F,
 ) -> Result<T, Failure> {
-    try_in_order(address, fallback(address.ip()), attempt).await
+    connect_with_fallback_address(address, fallback_address(address.ip()), attempt).await
 }
 
-async fn try_in_order<T, F: Future<Output = Result<T, Failure>>>(
+async fn connect_with_fallback_address<T, F: Future<Output = Result<T, Failure>>>(
     first: SocketAddr,
     second: Option<IpAddr>,
     attempt: impl Fn(SocketAddr) -> F,
 ) -> Result<T, Failure> {
     let second = match (attempt(first).await, second) {
-        (Err(error), Some(second)) if is_refused(&error) => second,
+        (Err(error), Some(second)) if is_connection_refused(&error) => second,
         (result, _) => return result,
     };
     attempt(SocketAddr::new(second, first.port())).await
 }
 
-fn is_refused(error: &Failure) -> bool {
+fn is_connection_refused(error: &Failure) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|it| it.kind() == ErrorKind::ConnectionRefused)
 }
 
@@ -75,7 +76,11 @@ mod tests {
                     None => Ok(to),
                 })
             };
-            assert_eq!(try_in_order(loopback, pod_ip, attempt).await.ok(), expected, "{failure:?}");
+            assert_eq!(
+                connect_with_fallback_address(loopback, pod_ip, attempt).await.ok(),
+                expected,
+                "{failure:?}"
+            );
         }
     }
 }

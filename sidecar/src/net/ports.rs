@@ -127,7 +127,7 @@ pub fn raise_file_limit() {
 }
 
 /// Returns whether this process listens on `port` at any address.
-pub(crate) fn is_own(port: u16) -> bool {
+pub(crate) fn is_listening_on_port(port: u16) -> bool {
     lock(&OPEN_LISTENERS).iter().any(|(listener, address)| {
         address.is_some_and(|address| address.port() == port) && listener.strong_count() > 0
     })

@@ -44,7 +44,8 @@ pub(super) struct EndpointChooser {
 }
 
 impl EndpointChooser {
-    /// Returns [`Destination::Any`] if the load balancer is free to choose among the instances.
+    /// Chooses the endpoint for a new connection. Returns [`Destination::Any`] if the load balancer
+    /// is free to choose among the instances.
     pub(super) fn choose(&self, target: &Target, now: Instant, rng: &mut impl Rng) -> Destination {
         let Some(service) = &target.service_port else { return Destination::Any };
         let count = service.plaintext_endpoints.len() + target.endpoints.len();

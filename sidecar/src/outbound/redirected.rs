@@ -105,7 +105,7 @@ impl Routes {
             let vacant = Target { endpoints: Vec::new(), ..Target::clone(&target) };
             upstream.cluster.update(Some(&Arc::new(vacant)));
             if !upstream.cluster.grace_period_left(Instant::now()).is_zero() {
-                self.table.add_vacant(&target, upstream);
+                self.table.add_removed_upstream(&target, upstream);
                 self.upstreams.insert(id.clone(), Arc::clone(upstream));
             }
         }

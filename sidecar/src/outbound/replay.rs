@@ -114,7 +114,7 @@ impl<'a> ReplayBuffer<'a> {
         }
     }
 
-    /// Returns the application's bytes in the buffer.
+    /// Returns the buffered bytes that were already read from the application.
     pub(super) fn early_data(&self) -> &[u8] {
         &self.sent[self.frame_bytes..]
     }

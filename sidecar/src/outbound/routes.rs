@@ -20,7 +20,8 @@ pub(super) struct RoutingTable(BTreeMap<(IpAddr, u16), Route>);
 #[derive(Debug)]
 struct Route {
     kind: RouteKind,
-    /// `None` if instances of several services share the address.
+    /// The upstream that this route leads to. `None` if instances of several services share the
+    /// address.
     upstream: Option<Arc<Outbound>>,
 }
 
@@ -29,13 +30,13 @@ struct Route {
 enum RouteKind {
     /// A port of a Kubernetes Service at its ClusterIP.
     ServicePort,
-    /// Any other port of a ClusterIP. This route hides the virtual IP of the same address, which
-    /// would lead to the default port.
+    /// A port of a ClusterIP that its Service does not define. This route hides the virtual IP of
+    /// the same address, which would lead to the default port.
     UnknownServicePort,
     /// A port of a pod that belongs to the pod's second or later service. Holds the address at
     /// which the pod's sidecar listens.
     PodPort(IpAddr),
-    /// Any other port of a pod.
+    /// A port of a pod that has no [`Self::PodPort`] route.
     Pod(IpAddr),
     VirtualIp,
     /// The address of an instance whose service allows direct dialing.
@@ -83,7 +84,7 @@ impl RoutingTable {
     }
 
     /// Adds routes for a removed upstream. They apply only during the upstream's grace period.
-    pub(super) fn add_vacant(&mut self, target: &Target, upstream: &Arc<Outbound>) {
+    pub(super) fn add_removed_upstream(&mut self, target: &Target, upstream: &Arc<Outbound>) {
         let virtual_ips = target.virtual_addresses.iter().map(|address| (*address, ANY_PORT));
         let ports = target
             .service_port

@@ -13,7 +13,7 @@ const VERSION: u8 = 1;
 /// Size of a frame header. It holds the version, the frame kind, and the body length as a
 /// big-endian `u16`.
 const HEADER_BYTES: usize = 4;
-/// Added to the stream kind of a request with a [`TargetPort::Required`].
+/// The flag that is added to the stream kind of a request with a [`TargetPort::Required`].
 const REQUIRED_PORT_FLAG: u8 = 2;
 
 /// A control message of the sidecar protocol `mesh/1`. The first byte of its body is the numeric
@@ -46,8 +46,9 @@ pub enum TargetPort {
     /// A port that the client expects to be the server's default port. A server without support for
     /// target ports ignores it.
     Expected(u16),
-    /// Any other port. It is encoded with its own stream kinds, so that a server without support
-    /// for target ports rejects the stream instead of using the wrong port.
+    /// A port other than the server's default port. It is encoded with its own stream kinds, so
+    /// that a server without support for target ports rejects the stream instead of using the wrong
+    /// port.
     Required(u16),
 }
 

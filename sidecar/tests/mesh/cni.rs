@@ -10,7 +10,7 @@ use std::{
 
 use lictor_api::pod_rules::{PodRules, RULES_ANNOTATION};
 use lictor_sidecar::{
-    cni::kubernetes::{CAPABILITY, NAME},
+    cni::kubernetes::{PLUGIN_NAME, POD_ANNOTATIONS_CAPABILITY},
     redirect::Rules,
 };
 use serde_json::{Value, json};
@@ -29,10 +29,10 @@ fn run_plugin(command: &str, namespace: &File) -> (bool, Value) {
     let config = json!({
         "cniVersion": "0.4.0",
         "prevResult": {"ips": []},
-        "runtimeConfig": {CAPABILITY: {RULES_ANNOTATION: rules.to_json()}},
+        "runtimeConfig": {POD_ANNOTATIONS_CAPABILITY: {RULES_ANNOTATION: rules.to_json()}},
     });
     let mut child = Command::new(sidecar_binary())
-        .arg0(format!("/opt/cni/bin/{NAME}"))
+        .arg0(format!("/opt/cni/bin/{PLUGIN_NAME}"))
         .env("CNI_COMMAND", command)
         .env("CNI_NETNS", format!("/proc/{}/fd/{}", process::id(), namespace.as_raw_fd()))
         .stdin(Stdio::piped())

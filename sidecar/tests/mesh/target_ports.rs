@@ -23,7 +23,7 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const CLUSTER_IP: [u8; 4] = [10, 96, 0, 1];
 
 /// Serves `NAME from SOURCE_IP: `, followed by an echo. Returns the port.
-fn serve(listener: tokio::net::TcpListener, name: &'static str) -> u16 {
+fn spawn_echo_server(listener: tokio::net::TcpListener, name: &'static str) -> u16 {
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
         while let Ok((mut stream, from)) = listener.accept().await {
@@ -57,18 +57,18 @@ struct Pods {
 }
 
 impl Pods {
-    async fn start(machines: &TestNamespaces) -> Self {
+    async fn start_caller_and_destination(machines: &TestNamespaces) -> Self {
         let IpFamilyAddresses { here, there, .. } = machines.families[0];
-        let default_port = serve(listen(Ipv4Addr::UNSPECIFIED.into()), "default");
+        let default_port = spawn_echo_server(listen(Ipv4Addr::UNSPECIFIED.into()), "default");
         let pair =
             SidecarPair::start_with_app("caller", "db", (LOOPBACK, default_port).into()).await;
         let pods = Self {
             relay: TcpRelay::with_listener(machines.run_remotely(|| listen(there)), pair.public),
             pair,
             default_port,
-            second_port: serve(listen(here), "second"),
-            named_loopback_port: serve(listen(LOOPBACK), "named"),
-            private_port: serve(listen(LOOPBACK), "private"),
+            second_port: spawn_echo_server(listen(here), "second"),
+            named_loopback_port: spawn_echo_server(listen(LOOPBACK), "named"),
+            private_port: spawn_echo_server(listen(LOOPBACK), "private"),
         };
         let port = unused_port();
         pods.pair.server.mesh.update_sidecar_config("db", |response| {
@@ -115,7 +115,7 @@ impl Pods {
 }
 
 /// Waits until the application `name` answers at `to` and sees the address `from`.
-async fn expect(to: impl Into<SocketAddr> + Copy, name: &str, from: IpAddr) {
+async fn wait_for_response_from(to: impl Into<SocketAddr> + Copy, name: &str, from: IpAddr) {
     let expected = format!("{name} from {from}: hi");
     eventually(&expected, || async { call(to).await.as_ref() == Some(&expected) }).await;
 }
@@ -124,7 +124,8 @@ async fn expect(to: impl Into<SocketAddr> + Copy, name: &str, from: IpAddr) {
 #[ignore = "needs root and ip"]
 async fn service_ports_reach_their_target_ports_from_the_pod_address() {
     let machines = TestNamespaces::new();
-    let (pods, here) = (Pods::start(&machines).await, machines.families[0].here);
+    let (pods, here) =
+        (Pods::start_caller_and_destination(&machines).await, machines.families[0].here);
     let targets = [
         (80, pods.default_port, "default"),
         (81, pods.second_port, "second"),
@@ -132,7 +133,7 @@ async fn service_ports_reach_their_target_ports_from_the_pod_address() {
     ];
     for (port, target, name) in targets {
         pods.add_service_port(port, pods.endpoint(pods.relay.address, target));
-        expect((CLUSTER_IP, port), name, here).await;
+        wait_for_response_from((CLUSTER_IP, port), name, here).await;
     }
     assert_eq!(call((CLUSTER_IP, 83)).await, None, "the Service has no such port");
     assert_eq!(call((CLUSTER_IP, 1)).await, None, "the target port is the sidecar's");
@@ -150,11 +151,11 @@ async fn service_ports_reach_their_target_ports_from_the_pod_address() {
 #[ignore = "needs root and ip"]
 async fn pod_address_reaches_every_port_except_private_ones() {
     let machines = TestNamespaces::new();
-    let pods = Pods::start(&machines).await;
+    let pods = Pods::start_caller_and_destination(&machines).await;
     let IpFamilyAddresses { here, there, .. } = machines.families[0];
     let (id, endpoints) = ("db:pods".to_owned(), vec![pods.endpoint(pods.relay.address, 0)]);
     pods.add_upstream(v1::Upstream { id, pod_addresses: true, endpoints, ..<_>::default() });
-    expect((there, pods.second_port), "second", here).await;
+    wait_for_response_from((there, pods.second_port), "second", here).await;
     // These calls reuse the TLS connection, so each stream must carry its own port.
     let connections = pods.relay.connections();
     for (port, name) in [(pods.default_port, "default"), (pods.second_port, "second")].repeat(5) {
@@ -168,14 +169,14 @@ async fn pod_address_reaches_every_port_except_private_ones() {
 #[ignore = "needs root and ip"]
 async fn renamed_pod_is_reached_while_it_has_its_old_certificate() {
     let machines = TestNamespaces::new();
-    let pods = Pods::start(&machines).await;
+    let pods = Pods::start_caller_and_destination(&machines).await;
     let mut renamed = pods.endpoint(pods.relay.address, pods.default_port);
     let new_id = pods.pair.server.mesh.ca.id("renamed").to_string();
     let old_id = std::mem::replace(&mut renamed.spiffe_id, new_id);
     pods.add_service_port(81, renamed.clone());
     renamed.pod.as_mut().unwrap().former_spiffe_id = old_id;
     pods.add_service_port(80, renamed);
-    expect((CLUSTER_IP, 80), "default", machines.families[0].here).await;
+    wait_for_response_from((CLUSTER_IP, 80), "default", machines.families[0].here).await;
     assert_eq!(call((CLUSTER_IP, 81)).await, None, "no other identity is accepted");
 }
 
@@ -183,18 +184,18 @@ async fn renamed_pod_is_reached_while_it_has_its_old_certificate() {
 #[ignore = "needs root and ip"]
 async fn older_sidecar_never_gets_a_connection_for_another_port() {
     let machines = TestNamespaces::new();
-    let pods = Pods::start(&machines).await;
+    let pods = Pods::start_caller_and_destination(&machines).await;
     let IpFamilyAddresses { here, there, .. } = machines.families[0];
     let older = start_sidecar_without_reuse(
         pods.pair.server.mesh.ca.leaf(&[pods.pair.server.mesh.ca.id("db").to_string()]),
     )
     .await;
     let older = TcpRelay::with_listener(machines.run_remotely(|| listen(there)), older);
-    let open_port = serve(machines.run_remotely(|| listen(there)), "open");
+    let open_port = spawn_echo_server(machines.run_remotely(|| listen(there)), "open");
     pods.add_service_port(82, pods.endpoint(older.address, 1));
     pods.add_service_port(80, pods.endpoint(older.address, pods.default_port));
     pods.add_service_port(81, pods.endpoint(older.address, open_port));
-    expect((CLUSTER_IP, 81), "open", here).await;
+    wait_for_response_from((CLUSTER_IP, 81), "open", here).await;
     assert_eq!(call((CLUSTER_IP, 80)).await.as_deref(), Some("hi"), "the older sidecar echoes");
     assert_eq!(call((CLUSTER_IP, 82)).await, None, "the port is closed without mTLS");
 }
@@ -203,7 +204,8 @@ async fn older_sidecar_never_gets_a_connection_for_another_port() {
 #[ignore = "needs root and ip"]
 async fn permissive_mode_opens_and_closes_the_pods_ports() {
     let machines = TestNamespaces::new();
-    let (pods, here) = (Pods::start(&machines).await, machines.families[0].here);
+    let (pods, here) =
+        (Pods::start_caller_and_destination(&machines).await, machines.families[0].here);
     let (excluded_users, open_ports) = (vec![ROOT_UID], vec![20000]);
     let plaintext_port = Some(PLAINTEXT_PORT);
     Rules { port: 15001, excluded_users, open_ports, plaintext_port, ..<_>::default() }

@@ -2,7 +2,7 @@
 
 use crate::{
     install::{self, Before, CNI_NET_DIR},
-    kubectl::{Cluster, RESTRICTED, RESTRICTED_LABEL, TRANSPARENT_LABELS, eventually},
+    kubectl::{Cluster, RESTRICTED_LABEL, RESTRICTED_NAMESPACE, TRANSPARENT_LABELS, eventually},
     workloads::{FOREVER, pod, single},
 };
 
@@ -43,8 +43,8 @@ fn nodes_with_plugin(cluster: &Cluster) -> Vec<&'static str> {
     NODES.into_iter().filter(has_plugin).collect()
 }
 
-/// A pod on node1 calls a pod on node2 through the mesh. Both pass the level `restricted`, and the
-/// called pod refuses plaintext.
+/// A pod on node1 calls a pod on node2 through the mesh. Both pods pass the Pod Security level
+/// `restricted`, and the called pod refuses plaintext.
 pub(crate) fn restricted_pods_are_transparent(cluster: &Cluster) {
     // In a full run, an earlier step has enabled the plugin.
     if nodes_with_plugin(cluster).is_empty() {
@@ -52,29 +52,36 @@ pub(crate) fn restricted_pods_are_transparent(cluster: &Cluster) {
     }
     assert_eq!(nodes_with_plugin(cluster), NODES);
 
-    cluster
-        .recreate_namespace(RESTRICTED, &[&TRANSPARENT_LABELS[..], &[RESTRICTED_LABEL]].concat());
+    cluster.recreate_namespace(
+        RESTRICTED_NAMESPACE,
+        &[&TRANSPARENT_LABELS[..], &[RESTRICTED_LABEL]].concat(),
+    );
     let serve =
         "trap 'exit 0' TERM; echo archive > /tmp/index.html; httpd -f -p 8080 -h /tmp & wait";
     let archive = pod(cluster, "archive", "", "true", serve).replacen("spec:", ON_NODE2, 1);
     let clerk = pod(cluster, "clerk", "", "true", FOREVER);
     let all = [MANIFESTS.to_owned(), single("archive", &archive), single("clerk", &clerk)].concat();
-    cluster.apply_to(RESTRICTED, &all).unwrap_or_else(|error| panic!("{error}"));
+    cluster.apply_to(RESTRICTED_NAMESPACE, &all).unwrap_or_else(|error| panic!("{error}"));
     let ready = ["wait", "--for=condition=Ready", "pod", "--all", "--timeout=120s"];
-    cluster.kubectl(&[&["-n", RESTRICTED], &ready[..]].concat());
+    cluster.kubectl(&[&["-n", RESTRICTED_NAMESPACE], &ready[..]].concat());
 
     let call = "timeout 5 wget -qO- http://archive";
-    let response = eventually("the call succeeds", 30, || cluster.exec(RESTRICTED, "clerk", call));
+    let response =
+        eventually("the call succeeds", 30, || cluster.exec(RESTRICTED_NAMESPACE, "clerk", call));
     assert_eq!(response, "archive");
-    let address = ["-n", RESTRICTED, "get", "pod", "archive", "-o", "jsonpath={.status.podIP}"];
-    for place in [format!("{}:8080", cluster.kubectl(&address)), format!("archive.{RESTRICTED}")] {
+    let address =
+        ["-n", RESTRICTED_NAMESPACE, "get", "pod", "archive", "-o", "jsonpath={.status.podIP}"];
+    for place in
+        [format!("{}:8080", cluster.kubectl(&address)), format!("archive.{RESTRICTED_NAMESPACE}")]
+    {
         cluster.assert_refuses_plaintext(&place);
     }
-    cluster.kubectl(&["delete", "namespace", RESTRICTED, "--wait=false"]);
+    cluster.kubectl(&["delete", "namespace", RESTRICTED_NAMESPACE, "--wait=false"]);
 }
 
-/// Uninstalling the release has removed the plugin from each node's network configuration.
-pub(crate) fn is_removed(cluster: &Cluster, _: &Before) {
+/// Checks that uninstalling the release has removed the plugin from each node's network
+/// configuration.
+pub(crate) fn uninstall_removes_plugin(cluster: &Cluster, _: &Before) {
     if !cluster.is_test_cluster() {
         println!("  skipped: this step needs the cluster that run.sh creates");
         return;

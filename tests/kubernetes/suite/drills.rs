@@ -78,8 +78,16 @@ const DRILLS: [(&str, &str, Drill); 24] = [
     ("reinstall", "helm uninstall, and helm install", releases::reinstall),
     ("namespace", "the namespace is deleted, and another mesh founded", releases::namespace),
     ("external", "the servers are outside of the cluster for a while", external::external),
-    ("first-version", "upgrade from the chart's first version", versions::first_version),
-    ("previous-version", "upgrade from the previous version", versions::previous_version),
+    (
+        "first-version",
+        "upgrade from the chart's first version",
+        versions::upgrade_from_first_version,
+    ),
+    (
+        "previous-version",
+        "upgrade from the previous version",
+        versions::upgrade_from_previous_version,
+    ),
 ];
 
 /// Names of the fault scenarios (drills) that the main suite runs. Together they take less than

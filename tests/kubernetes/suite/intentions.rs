@@ -48,7 +48,8 @@ pub(crate) fn deletion(cluster: &Cluster) {
     cluster.kubectl(&["-n", DEMO, "delete", "pod", "holder", "--wait=false"]);
 }
 
-/// The example's pods are not transparent. An Event, `doctor` and `explain` all report that.
+/// Checks that an Event, `doctor` and `explain` all report that callers can bypass intentions,
+/// because the example's pods are not transparent.
 pub(crate) fn bypass_is_reported(cluster: &Cluster) {
     let event = cluster.event(DEMO, "PortsOpen", "japan-app");
     assert!(event.contains("no transparent proxy"), "{event}");

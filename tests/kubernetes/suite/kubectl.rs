@@ -21,18 +21,28 @@ pub(crate) const EVIL: &str = "lictor-evil";
 pub(crate) const SHOP: &str = "lictor-shop";
 /// Namespace that enforces no Pod Security, because its pods need NET_ADMIN.
 pub(crate) const TRANSPARENT: &str = "lictor-transparent";
-/// Namespace outside the mesh, with the same Services and pods as [`MESH`].
-pub(crate) const PLAIN: &str = "lictor-plain";
-/// Transparent namespace whose Services must behave like those of [`PLAIN`].
-pub(crate) const MESH: &str = "lictor-mesh";
+/// Namespace outside the mesh, with the same Services and pods as [`MESH_NAMESPACE`].
+pub(crate) const PLAIN_NAMESPACE: &str = "lictor-plain";
+/// Transparent namespace whose Services must behave like those of [`PLAIN_NAMESPACE`].
+pub(crate) const MESH_NAMESPACE: &str = "lictor-mesh";
 /// Transparent namespace of etcd and PostgreSQL.
-pub(crate) const PROGRAMS: &str = "lictor-programs";
+pub(crate) const PROGRAMS_NAMESPACE: &str = "lictor-programs";
 /// Transparent namespace that enforces the Pod Security level `restricted`.
-pub(crate) const RESTRICTED: &str = "lictor-restricted";
+pub(crate) const RESTRICTED_NAMESPACE: &str = "lictor-restricted";
 /// Transparent namespace whose pods keep calling each other during an upgrade.
-pub(crate) const UPGRADE: &str = "lictor-upgrade";
-const ALL_NAMESPACES: [&str; 10] =
-    [SYSTEM, DEMO, EVIL, SHOP, TRANSPARENT, PLAIN, MESH, PROGRAMS, RESTRICTED, UPGRADE];
+pub(crate) const UPGRADE_NAMESPACE: &str = "lictor-upgrade";
+const ALL_NAMESPACES: [&str; 10] = [
+    SYSTEM,
+    DEMO,
+    EVIL,
+    SHOP,
+    TRANSPARENT,
+    PLAIN_NAMESPACE,
+    MESH_NAMESPACE,
+    PROGRAMS_NAMESPACE,
+    RESTRICTED_NAMESPACE,
+    UPGRADE_NAMESPACE,
+];
 
 /// The namespace labels that give every pod a transparent proxy.
 pub(crate) const TRANSPARENT_LABELS: [&str; 2] =

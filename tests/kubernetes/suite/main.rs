@@ -51,13 +51,13 @@ fn the_mesh_works_on_a_real_cluster() {
     let cluster = Cluster::from_environment();
     if let Ok(names) = env::var("LICTOR_STEPS") {
         install::prepare_if_missing(&cluster);
-        steps::run_named(&cluster, PHASES, &names);
+        steps::run_named_steps(&cluster, PHASES, &names);
         return;
     }
     let before = install::prepare(&cluster);
-    steps::run_all(&cluster, PHASES);
+    steps::run_all_phases(&cluster, PHASES);
     for (description, step) in UNINSTALL_STEPS {
-        steps::timed("uninstall", description, || step(&cluster, &before));
+        steps::run_timed_step("uninstall", description, || step(&cluster, &before));
     }
 }
 
@@ -119,12 +119,15 @@ const PHASES: &[Phase] = &[
     ]],
     // These steps start twenty pods, which would delay the pods of any other step.
     &[
-        sequence![services::start => "the same manifests start with and without the mesh",],
         sequence![
-            programs::start => "the manifests of etcd and PostgreSQL apply",
+            services::create_namespaces_and_pods =>
+                "the same manifests start with and without the mesh",
+        ],
+        sequence![
+            programs::deploy_etcd_and_postgres => "the manifests of etcd and PostgreSQL apply",
             programs::postgres_checks_the_password => "PostgreSQL refuses a wrong password",
             programs::etcd_forms_a_cluster => "three etcd members form a cluster",
-            programs::remove => "the namespace of etcd and PostgreSQL is deleted",
+            programs::delete_namespace => "the namespace of etcd and PostgreSQL is deleted",
         ],
     ],
     &[
@@ -140,17 +143,21 @@ const PHASES: &[Phase] = &[
             dns::killed_pod_leaves => "a killed pod leaves the catalog",
         ],
         sequence![
-            services::shapes => "every shape of Service leads to the same pods and ports",
-            services::selector_switch => "calls follow a changed selector without failing",
-            services::mesh::access => "intentions cover every port, and private ports stay private",
-            services::mesh::source_address => "mesh callers do not have a loopback address",
-            services::mesh::job_identity =>
+            services::routing_matches_kube_proxy =>
+                "every shape of Service leads to the same pods and ports",
+            services::calls_follow_selector_change =>
+                "calls follow a changed selector without failing",
+            services::mesh::only_permitted_ports_are_reachable =>
+                "intentions cover every port, and private ports stay private",
+            services::mesh::caller_address_is_not_loopback =>
+                "mesh callers do not have a loopback address",
+            services::mesh::job_uses_service_account_identity =>
                 "a Job calls with its application's identity and is not in DNS",
-            services::mesh::prometheus_annotations =>
+            services::mesh::prometheus_scrapes_annotated_address =>
                 "the Prometheus annotations of a transparent pod lead to its metrics",
-            services::mesh::permissive_mode =>
+            services::mesh::plaintext_requires_permissive_mode =>
                 "callers without a sidecar are accepted only in permissive mode",
-            services::remove => "the namespaces of the Service tests are deleted",
+            services::delete_namespaces => "the namespaces of the Service tests are deleted",
             transparent::pods_call_services_by_name =>
                 "transparent pods call services by name, and are only reachable through the mesh",
         ],
@@ -195,7 +202,7 @@ type UninstallStep = fn(&Cluster, &Before);
 /// The final steps, which remove the release.
 const UNINSTALL_STEPS: [(&str, UninstallStep); 5] = [
     ("helm install right after helm uninstall becomes ready", install::install_at_once),
-    ("helm uninstall has removed the CNI plugin from the nodes", cni::is_removed),
+    ("helm uninstall has removed the CNI plugin from the nodes", cni::uninstall_removes_plugin),
     ("helm uninstall keeps data, CRDs and running pods", install::uninstall),
     ("the next installation reuses the data", install::install_again),
     ("deleting the namespaces removes everything", install::delete_namespaces),

@@ -36,7 +36,8 @@ fn run_script(cluster: &Cluster, script: &str) {
     result.unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// Consul's release is removed. All CRDs and resources survive, and lictor's chart takes over.
+/// Checks that all CRDs and custom resources survive the removal of Consul's release, and that
+/// lictor's chart adopts the CRDs.
 pub(crate) fn adopts_crds(cluster: &Cluster) {
     let get = |objects: &str, path: &str| {
         cluster.kubectl(&["-n", DEMO, "get", objects, "-o", &format!("jsonpath={path}")])

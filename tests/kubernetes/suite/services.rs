@@ -20,18 +20,18 @@ use serde_json::json;
 use self::calls::{
     Case,
     Expected::{All, Failure, OneOf},
-    FAILURE, case, expect,
+    FAILURE, assert_expected_responses, case,
 };
 use crate::{
-    kubectl::{Cluster, MESH, PLAIN, TRANSPARENT_LABELS},
+    kubectl::{Cluster, MESH_NAMESPACE, PLAIN_NAMESPACE, TRANSPARENT_LABELS},
     stream::Stream,
 };
 
-const BOTH_NAMESPACES: [&str; 2] = [PLAIN, MESH];
+const BOTH_NAMESPACES: [&str; 2] = [PLAIN_NAMESPACE, MESH_NAMESPACE];
 const BLUE: &str = "blue:8080";
 const GREEN: &str = "green:8080";
 
-const SHAPES: &[Case] = &[
+const ROUTING_CASES: &[Case] = &[
     case("the first port of a Service", "store", All(&[BLUE, GREEN])),
     case("the second port of a Service", "store:9090", All(&["blue:9090", "green:9090"])),
     case("a named port that differs between pods", "store:81", All(&["blue:8081", "green:8082"])),
@@ -62,17 +62,17 @@ const SHAPES: &[Case] = &[
         .called_by("green"),
 ];
 
-/// Creates both namespaces and waits until all containers run.
-pub(crate) fn start(cluster: &Cluster) {
+/// Creates the plain and the mesh namespace with their pods, and waits until all containers run.
+pub(crate) fn create_namespaces_and_pods(cluster: &Cluster) {
     let apply = |namespace: &str, yaml: &str| {
         cluster.apply_to(namespace, yaml).unwrap_or_else(|error| panic!("{error}"));
     };
     // The plain Services are older. They must not keep the mesh from using the same names.
-    cluster.recreate_namespace(PLAIN, &[]);
-    apply(PLAIN, include_str!("services/both.yaml"));
-    cluster.recreate_namespace(MESH, &TRANSPARENT_LABELS);
-    apply(MESH, include_str!("services/both.yaml"));
-    apply(MESH, include_str!("services/mesh.yaml"));
+    cluster.recreate_namespace(PLAIN_NAMESPACE, &[]);
+    apply(PLAIN_NAMESPACE, include_str!("services/both.yaml"));
+    cluster.recreate_namespace(MESH_NAMESPACE, &TRANSPARENT_LABELS);
+    apply(MESH_NAMESPACE, include_str!("services/both.yaml"));
+    apply(MESH_NAMESPACE, include_str!("services/mesh.yaml"));
     for namespace in BOTH_NAMESPACES {
         let ready = ["wait", "--for=condition=ContainersReady", "pod", "--all", "--timeout=150s"];
         cluster.kubectl(&[&["-n", namespace], &ready[..]].concat());
@@ -99,13 +99,13 @@ fn pod_address(cluster: &Cluster, namespace: &str, pod: &str) -> String {
     cluster.kubectl(&["-n", namespace, "get", "pod", pod, "-o", "jsonpath={.status.podIP}"])
 }
 
-pub(crate) fn shapes(cluster: &Cluster) {
-    expect(cluster, &BOTH_NAMESPACES, SHAPES);
+pub(crate) fn routing_matches_kube_proxy(cluster: &Cluster) {
+    assert_expected_responses(cluster, &BOTH_NAMESPACES, ROUTING_CASES);
 }
 
 /// Moves the Service `store` from `blue` to `green` under continuous calls. Both pods have the
 /// identity `store` throughout.
-pub(crate) fn selector_switch(cluster: &Cluster) {
+pub(crate) fn calls_follow_selector_change(cluster: &Cluster) {
     let select = |color: Option<&str>| {
         let patch = json!({"spec": {"selector": {"color": color}}}).to_string();
         for namespace in BOTH_NAMESPACES {
@@ -113,7 +113,11 @@ pub(crate) fn selector_switch(cluster: &Cluster) {
         }
     };
     select(Some("blue"));
-    expect(cluster, &BOTH_NAMESPACES, &[case("before the switch", "store", All(&[BLUE]))]);
+    assert_expected_responses(
+        cluster,
+        &BOTH_NAMESPACES,
+        &[case("before the switch", "store", All(&[BLUE]))],
+    );
 
     let call = format!("timeout 5 wget -qO- http://store || echo {FAILURE}");
     let line = format!("rm -f /tmp/stop; until [ -e /tmp/stop ]; do {call}; sleep 0.02; done");
@@ -143,10 +147,10 @@ pub(crate) fn selector_switch(cluster: &Cluster) {
         case("after the switch", "store", All(&[GREEN])),
         case("another Service of the deselected pod", "store-blue", All(&["blue:9090"])),
     ];
-    expect(cluster, &BOTH_NAMESPACES, &after);
+    assert_expected_responses(cluster, &BOTH_NAMESPACES, &after);
     select(None);
 }
 
-pub(crate) fn remove(cluster: &Cluster) {
-    cluster.kubectl(&["delete", "namespace", PLAIN, MESH, "--wait=false"]);
+pub(crate) fn delete_namespaces(cluster: &Cluster) {
+    cluster.kubectl(&["delete", "namespace", PLAIN_NAMESPACE, MESH_NAMESPACE, "--wait=false"]);
 }

@@ -14,11 +14,11 @@ const TEST_CLUSTER_MODULES: [&str; 3] = ["cni", "programs", "services"];
 
 /// One step of the suite.
 pub(crate) struct Step {
-    /// The path of `run`, such as `dns::block_is_kept`.
+    /// The module path of the step's function, such as `dns::block_is_kept`.
     pub(crate) name: &'static str,
     /// The behavior that the step checks.
     pub(crate) description: &'static str,
-    /// Panics if the check fails.
+    /// The function that runs the step. It panics if the check fails.
     pub(crate) run: fn(&Cluster),
 }
 
@@ -51,19 +51,19 @@ impl Step {
             println!("- {}: skipped, because it needs the cluster that run.sh creates", self.name);
             return;
         }
-        timed(self.name, self.description, || (self.run)(cluster));
+        run_timed_step(self.name, self.description, || (self.run)(cluster));
     }
 }
 
 /// Runs one step and prints its description and duration.
-pub(crate) fn timed(name: &str, description: &str, step: impl FnOnce()) {
+pub(crate) fn run_timed_step(name: &str, description: &str, step: impl FnOnce()) {
     println!("- {name}: {description}");
     let start = Instant::now();
     step();
     println!("  {name}: {:.1} s", start.elapsed().as_secs_f32());
 }
 
-pub(crate) fn run_all(cluster: &Cluster, phases: &[Phase]) {
+pub(crate) fn run_all_phases(cluster: &Cluster, phases: &[Phase]) {
     for phase in phases {
         let failed = &AtomicBool::new(false);
         thread::scope(|scope| {
@@ -74,7 +74,8 @@ pub(crate) fn run_all(cluster: &Cluster, phases: &[Phase]) {
     }
 }
 
-/// Stops early if a concurrent sequence has failed, so that the latest logs still show the cause.
+/// Runs the steps of `sequence` in order. Stops early if a concurrent sequence has failed, so that
+/// the latest logs still show the cause.
 fn run_sequence(cluster: &Cluster, sequence: Sequence, failed: &AtomicBool) {
     for step in sequence.iter().take_while(|_| !failed.load(Ordering::Relaxed)) {
         if let Err(cause) = panic::catch_unwind(panic::AssertUnwindSafe(|| step.run_on(cluster))) {
@@ -86,7 +87,7 @@ fn run_sequence(cluster: &Cluster, sequence: Sequence, failed: &AtomicBool) {
 }
 
 /// Runs the named steps and modules one at a time, in the order of `names`.
-pub(crate) fn run_named(cluster: &Cluster, phases: &[Phase], names: &str) {
+pub(crate) fn run_named_steps(cluster: &Cluster, phases: &[Phase], names: &str) {
     let all: Vec<&Step> = phases.iter().copied().flatten().copied().flatten().collect();
     let mut selected: Vec<&Step> = Vec::new();
     for name in names.split_whitespace() {

@@ -38,7 +38,7 @@ pub fn check_change(state: &State, command: &Command) -> Result<(), InvalidEntry
         },
         _ => return Ok(()),
     };
-    crate::permissive::check_change(&state.config_entries, command)?;
+    crate::permissive::check_mode_change_allowed(&state.config_entries, command)?;
     let mut next_state = state.clone();
     fsm::apply(
         &mut next_state,

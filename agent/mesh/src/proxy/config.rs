@@ -48,7 +48,8 @@ pub struct InboundListener {
     pub agent_address: Option<String>,
     /// The `IP:PORT` at which the proxy serves its metrics.
     pub metrics_address: Option<String>,
-    /// Set if the proxy runs in a Kubernetes pod. Callers may then choose the application's port.
+    /// The settings of the proxy's pod, if the proxy runs on Kubernetes. Callers may then choose
+    /// the application's port.
     pub pod: Option<Pod>,
 }
 
@@ -57,7 +58,8 @@ pub struct InboundListener {
 pub struct Pod {
     pub address: String,
     pub is_transparent: bool,
-    /// Ports that the proxy also tries on 127.0.0.1.
+    /// Application ports that the proxy dials on 127.0.0.1 if the pod's IP address refuses the
+    /// connection.
     pub service_ports: Vec<u16>,
     /// Ports of the pod's other services, which this proxy refuses.
     pub foreign_ports: Vec<u16>,
@@ -140,7 +142,7 @@ pub enum RouteMatch {
 pub struct ServicePort {
     pub addresses: Vec<IpAddr>,
     pub port: u16,
-    /// False for external IPs and load balancer IPs.
+    /// Whether `addresses` are ClusterIPs, as opposed to external IPs or load balancer IPs.
     pub is_cluster_ip: bool,
     /// Endpoints without a sidecar. They share the connections with the cluster's endpoints.
     pub plaintext_endpoints: Vec<SocketAddr>,
@@ -188,7 +190,8 @@ pub struct Endpoint {
     /// This endpoint's share of connections, relative to the weights of the other endpoints. An
     /// endpoint with weight zero receives no connections.
     pub weight: u32,
-    /// Set in the routes for Kubernetes Services and pod addresses.
+    /// The details of the endpoint's pod. Set only in the routes for Kubernetes Services and pod
+    /// addresses.
     pub pod: Option<Box<PodEndpoint>>,
 }
 

@@ -95,8 +95,8 @@ pub(super) fn pod_endpoint(
     Some(Endpoint { weight: 1, pod: Some(Box::new(pod)), ..endpoint })
 }
 
-/// Returns whether a pod's proxy belongs to the second or a later service of the pod. The first
-/// service has all ports that the other services do not name.
+/// Returns whether a pod's proxy belongs to the second or a later service of the pod. Such a proxy
+/// serves only its default port. The proxy of the first service serves all remaining ports.
 pub(super) fn serves_default_port_only(proxy: &NodeService) -> bool {
     proxy.port != POD_PROXY_PORT
 }

@@ -29,10 +29,10 @@ pub(super) struct CallerLocation {
 
 /// The identities that a caller may connect to.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Identities<'a> {
+pub(super) struct AllowedIdentities<'a> {
     pub(super) trust_domain: &'a str,
     pub(super) datacenter: &'a str,
-    /// Lowercase service names.
+    /// Lowercase names of the services that intentions allow the caller to reach.
     pub(super) allowed: &'a BTreeSet<&'a str>,
 }
 
@@ -48,18 +48,19 @@ pub(super) struct PortRoute {
 type Backend<'a> = (&'a SliceEndpoint, u16);
 
 impl CallerLocation {
-    /// Returns `None` unless `proxy` is the registration of a pod's proxy.
-    pub(super) fn of(proxy: &NodeService) -> Option<Self> {
-        let PodSettings { node, zone, .. } = PodSettings::of(proxy)?;
+    /// Returns the location of a proxy's pod, or `None` unless `proxy` is the registration of a
+    /// pod's proxy.
+    pub(super) fn from_pod_proxy(proxy: &NodeService) -> Option<Self> {
+        let PodSettings { node, zone, .. } = PodSettings::from_pod_proxy(proxy)?;
         Some(Self { cluster: proxy.meta.get(META_K8S_CLUSTER)?.clone(), node, zone })
     }
 }
 
 /// Returns a route for each port, kind of address and IP family of a Service.
-pub(super) fn compile(
+pub(super) fn compile_port_routes(
     service: &ServiceRoute,
     caller: &CallerLocation,
-    identities: Identities<'_>,
+    identities: AllowedIdentities<'_>,
 ) -> Vec<PortRoute> {
     let mut routes = Vec::new();
     for (is_cluster_ip, is_ipv6) in [(true, false), (true, true), (false, false), (false, true)] {
@@ -85,12 +86,13 @@ pub(super) fn compile(
                 },
                 endpoints: Vec::new(),
             };
-            let mut backends = backends(service, port, is_ipv6);
+            let mut backends = backends_for_port(service, port, is_ipv6);
             // A pod that denies the caller would reset its share of the connections.
             backends.retain(|backend| {
-                proxy_of(backend).is_none_or(|it| identities.allowed.contains(&*fold(&it.service)))
+                proxy_for_backend(backend)
+                    .is_none_or(|it| identities.allowed.contains(&*fold(&it.service)))
             });
-            for backend in select(backends, caller, is_node_local) {
+            for backend in select_backends_for_caller(backends, caller, is_node_local) {
                 let address = (backend.0.address, backend.1).into();
                 match mesh_endpoint(backend, identities) {
                     Some(endpoint) => route.endpoints.push(endpoint),
@@ -104,7 +106,11 @@ pub(super) fn compile(
 }
 
 /// Returns the endpoints of one IP family that have a target port for `port`.
-fn backends<'a>(service: &'a ServiceRoute, port: &NamedPort, is_ipv6: bool) -> Vec<Backend<'a>> {
+fn backends_for_port<'a>(
+    service: &'a ServiceRoute,
+    port: &NamedPort,
+    is_ipv6: bool,
+) -> Vec<Backend<'a>> {
     // An endpoint can be in two slices while Kubernetes moves it.
     let mut unique = BTreeMap::new();
     for slice in &service.slices {
@@ -119,8 +125,9 @@ fn backends<'a>(service: &'a ServiceRoute, port: &NamedPort, is_ipv6: bool) -> V
     unique.into_values().collect()
 }
 
-/// Applies the traffic policy, readiness and topology hints.
-fn select<'a>(
+/// Returns the backends that `caller` may use, according to the Service's internal traffic policy,
+/// endpoint readiness and topology hints.
+fn select_backends_for_caller<'a>(
     mut backends: Vec<Backend<'a>>,
     caller: &CallerLocation,
     is_node_local: bool,
@@ -133,15 +140,15 @@ fn select<'a>(
     if ready.is_empty() {
         return terminating;
     }
-    if !is_node_local && !apply_hints(&mut ready, &caller.node, |it| &it.for_nodes) {
-        apply_hints(&mut ready, &caller.zone, |it| &it.for_zones);
+    if !is_node_local && !filter_by_topology_hints(&mut ready, &caller.node, |it| &it.for_nodes) {
+        filter_by_topology_hints(&mut ready, &caller.zone, |it| &it.for_zones);
     }
     ready
 }
 
-/// Keeps the endpoints whose hints name `place`. Changes nothing and returns false if an endpoint
-/// has no hints, or if no endpoint would remain.
-fn apply_hints(
+/// Keeps the endpoints whose topology hints name the node or zone `place`. Changes nothing and
+/// returns false if an endpoint has no hints, or if no endpoint would remain.
+fn filter_by_topology_hints(
     backends: &mut Vec<Backend<'_>>,
     place: &str,
     hints: fn(&SliceEndpoint) -> &Vec<String>,
@@ -156,13 +163,13 @@ fn apply_hints(
 }
 
 /// Returns the proxy that serves a backend's target port, or `None` if the pod has no sidecar.
-fn proxy_of<'a>((endpoint, target_port): &Backend<'a>) -> Option<&'a EndpointProxy> {
+fn proxy_for_backend<'a>((endpoint, target_port): &Backend<'a>) -> Option<&'a EndpointProxy> {
     let owner = endpoint.proxies.iter().find(|proxy| proxy.default_port == *target_port);
     owner.or(endpoint.proxies.first())
 }
 
-fn mesh_endpoint(backend: Backend<'_>, identities: Identities<'_>) -> Option<Endpoint> {
-    let ((endpoint, target_port), proxy) = (backend, proxy_of(&backend)?);
+fn mesh_endpoint(backend: Backend<'_>, identities: AllowedIdentities<'_>) -> Option<Endpoint> {
+    let ((endpoint, target_port), proxy) = (backend, proxy_for_backend(&backend)?);
     let spiffe_id = |service: &str| {
         SpiffeId::service(identities.trust_domain, identities.datacenter, service).to_string()
     };

@@ -36,7 +36,7 @@ use super::{
     CompileOptions,
     config::{Cluster, Endpoint, RouteMatch, TransparentRoute},
     endpoints::{endpoint, is_healthy, is_visible, pod_endpoint},
-    service_route::{self, CallerLocation, Identities},
+    service_route::{self, AllowedIdentities, CallerLocation},
     settings::cluster_limits,
 };
 use crate::intention::{self, ANY};
@@ -57,14 +57,15 @@ pub struct TransparentListener {
     /// A superset of the services that the proxy may connect to.
     mesh: Mesh,
     supports_target_ports: bool,
-    /// Set if the proxy gets routes for the Kubernetes Services of its cluster.
+    /// The location of the proxy's pod. Set only if the proxy gets routes for the Kubernetes
+    /// Services of its cluster.
     location: Option<CallerLocation>,
     service_routes: ServiceRoutes,
 }
 
 /// The mesh services and Kubernetes Services whose routes must be compared.
 #[derive(Default)]
-struct Candidates {
+struct ServicesToCompare {
     services: BTreeSet<Folded<ServiceName>>,
     kubernetes_services: BTreeSet<RouteKey>,
 }
@@ -118,7 +119,7 @@ impl TransparentListener {
             entries: state.config_entries.clone(),
             mesh: state.catalog.mesh(services.as_ref()),
             supports_target_ports,
-            location: CallerLocation::of(registered).filter(|_| gets_service_routes),
+            location: CallerLocation::from_pod_proxy(registered).filter(|_| gets_service_routes),
             service_routes: state.service_routes.clone(),
         })
     }
@@ -127,7 +128,7 @@ impl TransparentListener {
     pub fn changes(old: Option<&Self>, new: Option<&Self>) -> (Vec<TransparentRoute>, Vec<String>) {
         let candidates = match (old, new) {
             (Some(old), Some(new)) if new.has_same_inputs(old) => new.possibly_changed_since(old),
-            _ => Candidates::all(old.into_iter().chain(new)),
+            _ => ServicesToCompare::from_listeners(old.into_iter().chain(new)),
         };
         let (mut changed, mut removed) = (Vec::new(), Vec::new());
         let mut compare = |build: &dyn Fn(&Self) -> Vec<TransparentRoute>| {
@@ -138,17 +139,17 @@ impl TransparentListener {
             removed.extend(before.into_keys());
         };
         for service in &candidates.services {
-            compare(&|listener| listener.routes_to_service(service));
+            compare(&|listener| listener.build_mesh_service_routes(service));
         }
         for key in &candidates.kubernetes_services {
-            compare(&|listener| listener.routes_to_kubernetes_service(key));
+            compare(&|listener| listener.build_kubernetes_service_routes(key));
         }
         (changed, removed)
     }
 
     /// Returns the routes for the pod addresses and the virtual IPs of a service. The result is
     /// empty if the proxy may not connect to the service.
-    fn routes_to_service(&self, service: &Folded<ServiceName>) -> Vec<TransparentRoute> {
+    fn build_mesh_service_routes(&self, service: &Folded<ServiceName>) -> Vec<TransparentRoute> {
         // ACL rules are case-sensitive, but `service` was converted to lower case. Check the
         // permission against the spelling that each instance used in its registration.
         let may_read = |viewer: &Caller| {
@@ -159,7 +160,10 @@ impl TransparentListener {
         if !self.may_connect_to(service) || !self.viewer.as_ref().is_none_or(may_read) {
             return Vec::new();
         }
-        self.pod_route(service).into_iter().chain(self.virtual_route(service)).collect()
+        self.build_pod_address_route(service)
+            .into_iter()
+            .chain(self.build_virtual_ip_route(service))
+            .collect()
     }
 
     fn may_connect_to(&self, service: &Folded<ServiceName>) -> bool {
@@ -173,20 +177,21 @@ impl TransparentListener {
         self.mesh.endpoints(service).filter(|it| is_visible(self.viewer.as_ref(), it))
     }
 
-    /// Returns `None` if the service has no pods.
-    fn pod_route(&self, service: &Folded<ServiceName>) -> Option<TransparentRoute> {
+    /// Builds the route for the pod IPs of a service. Returns `None` if the service has no pods, or
+    /// if target ports are not supported.
+    fn build_pod_address_route(&self, service: &Folded<ServiceName>) -> Option<TransparentRoute> {
         let instances = self.supports_target_ports.then(|| self.visible_instances(service))?;
         let pod = |instance| pod_endpoint(instance, &self.trust_domain, &self.datacenter);
         let pods: Vec<_> = instances.filter_map(pod).collect();
         (!pods.is_empty()).then(|| TransparentRoute {
             id: format!("{service}:pods"),
             matches: RouteMatch::PodAddresses,
-            cluster: self.cluster(service.as_str(), pods),
+            cluster: self.build_cluster(service.as_str(), pods),
         })
     }
 
-    /// Returns `None` if the service has no virtual IP.
-    fn virtual_route(&self, service: &Folded<ServiceName>) -> Option<TransparentRoute> {
+    /// Builds the route for the virtual IPs of a service. Returns `None` if the service has none.
+    fn build_virtual_ip_route(&self, service: &Folded<ServiceName>) -> Option<TransparentRoute> {
         let (name, addresses) = (service.as_str(), self.mesh.addresses(service));
         if addresses.is_empty() {
             return None;
@@ -201,13 +206,13 @@ impl TransparentListener {
         Some(TransparentRoute {
             id: format!("{service}:virtual"),
             matches: RouteMatch::Virtual { addresses, dialed_directly },
-            cluster: self.cluster(name, healthy.filter_map(endpoint).collect()),
+            cluster: self.build_cluster(name, healthy.filter_map(endpoint).collect()),
         })
     }
 
     /// Returns the routes for the ports of a Kubernetes Service. The result is empty unless the
     /// Service leads to a mesh service that the proxy may connect to.
-    fn routes_to_kubernetes_service(&self, key: &RouteKey) -> Vec<TransparentRoute> {
+    fn build_kubernetes_service_routes(&self, key: &RouteKey) -> Vec<TransparentRoute> {
         let location = self.location.as_ref().filter(|location| location.cluster == key.cluster);
         let Some((location, stored)) = location.zip(self.service_routes.get(key)) else {
             return Vec::new();
@@ -218,22 +223,25 @@ impl TransparentListener {
         // Logs, metrics and limits use the name of a mesh service. Prefer the Service's own name.
         let name = allowed.get(&*names::fold(&stored.route.mesh_service)).unwrap_or(first);
         let (trust_domain, datacenter) = (&*self.trust_domain, &*self.datacenter);
-        let identities = Identities { trust_domain, datacenter, allowed: &allowed };
+        let identities = AllowedIdentities { trust_domain, datacenter, allowed: &allowed };
         let route = |mut port: service_route::PortRoute| {
             if self.mesh_destinations_only {
                 port.matches.plaintext_endpoints.clear();
             }
-            let cluster = self.cluster(name, port.endpoints);
+            let cluster = self.build_cluster(name, port.endpoints);
             TransparentRoute {
                 id: port.id,
                 matches: RouteMatch::ServicePort(port.matches),
                 cluster,
             }
         };
-        service_route::compile(&stored.route, location, identities).into_iter().map(route).collect()
+        service_route::compile_port_routes(&stored.route, location, identities)
+            .into_iter()
+            .map(route)
+            .collect()
     }
 
-    fn cluster(&self, service: &str, endpoints: Vec<Endpoint>) -> Cluster {
+    fn build_cluster(&self, service: &str, endpoints: Vec<Endpoint>) -> Cluster {
         let defaults = self.entries.find::<ServiceDefaults>(&self.service);
         Cluster {
             service: service.to_owned(),
@@ -243,7 +251,7 @@ impl TransparentListener {
         }
     }
 
-    fn possibly_changed_since(&self, before: &Self) -> Candidates {
+    fn possibly_changed_since(&self, before: &Self) -> ServicesToCompare {
         let mut configured = BTreeSet::new();
         for (kind, name) in self.entries.changed_since(&before.entries) {
             let affects_all = match (&*kind, name.as_str()) {
@@ -256,7 +264,7 @@ impl TransparentListener {
                 _ => false,
             };
             if affects_all {
-                return Candidates::all([before, self]);
+                return ServicesToCompare::from_listeners([before, self]);
             }
         }
         let mut kubernetes_services: BTreeSet<_> =
@@ -268,7 +276,7 @@ impl TransparentListener {
         }
         let mut services = self.mesh.changed_since(&before.mesh);
         services.extend(configured);
-        Candidates { services, kubernetes_services }
+        ServicesToCompare { services, kubernetes_services }
     }
 
     /// Returns whether two versions of this listener agree on the settings that all upstreams
@@ -290,9 +298,10 @@ impl TransparentListener {
     }
 }
 
-impl Candidates {
-    /// Returns everything that any of the listeners may have a route for.
-    fn all<'a>(listeners: impl IntoIterator<Item = &'a TransparentListener>) -> Self {
+impl ServicesToCompare {
+    /// Returns all mesh services and Kubernetes Services that any of the listeners may have a route
+    /// for.
+    fn from_listeners<'a>(listeners: impl IntoIterator<Item = &'a TransparentListener>) -> Self {
         let mut all = Self::default();
         for listener in listeners {
             all.services.extend(listener.mesh.services().cloned());

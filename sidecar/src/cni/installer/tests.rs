@@ -11,7 +11,7 @@ const BRIDGE: &str =
 
 struct Node {
     root: TempDir,
-    directories: Directories,
+    directories: CniDirectories,
 }
 
 impl Node {
@@ -22,17 +22,17 @@ impl Node {
         fs::create_dir(&bin).unwrap();
         fs::create_dir(&net).unwrap();
         fs::write(bin.join("bridge"), "").unwrap();
-        let node = Self { root, directories: Directories { bin, net } };
+        let node = Self { root, directories: CniDirectories { bin, net } };
         for (name, content) in configs {
             node.write(name, content);
         }
         node
     }
 
-    fn start(&self, version: &str) -> Installer {
+    fn start_installer(&self, version: &str) -> Installer {
         let program = self.root.path().join(version);
         fs::write(&program, version).unwrap();
-        Installer::start(self.directories.clone(), program).unwrap()
+        Installer::lock_and_copy_binary(self.directories.clone(), program).unwrap()
     }
 
     fn write(&self, name: &str, content: &str) {
@@ -58,39 +58,45 @@ fn extends_only_the_first_configuration_and_restores_it() {
     let path = node.directories.net.join(PRIMARY);
     fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
     let original = node.json(PRIMARY);
-    let installer = node.start("v1");
-    assert!(node.directories.check().is_err());
-    installer.install().unwrap();
-    node.directories.check().unwrap();
+    let installer = node.start_installer("v1");
+    assert!(node.directories.check_plugin_installed().is_err());
+    installer.ensure_installed().unwrap();
+    node.directories.check_plugin_installed().unwrap();
 
     let capabilities = json!({"io.kubernetes.cri.pod-annotations": true});
     let entry = json!({"type": "lictor-cni", "capabilities": capabilities});
     assert_eq!(node.json(PRIMARY)["plugins"], json!([original["plugins"][0], entry]));
     assert_eq!(node.read("20-b.conflist"), BRIDGE);
-    assert_eq!((mode(&path), mode(&node.directories.binary())), (0o640, 0o755));
+    assert_eq!((mode(&path), mode(&node.directories.plugin_binary_path())), (0o640, 0o755));
 
-    installer.stop().unwrap();
+    installer.uninstall_if_last_installer().unwrap();
     assert_eq!(node.json(PRIMARY).to_string(), original.to_string());
-    assert!(node.directories.binary().is_file(), "a runtime may still call it for running pods");
+    assert!(
+        node.directories.plugin_binary_path().is_file(),
+        "a runtime may still call it for running pods"
+    );
 }
 
 #[test]
 fn follows_changes_by_the_network_plugin() {
     let node = Node::new(&[(PRIMARY, BRIDGE)]);
-    let installer = node.start("v1");
-    installer.install().unwrap();
+    let installer = node.start_installer("v1");
+    installer.ensure_installed().unwrap();
     node.write(PRIMARY, &BRIDGE.replace("1450", "9000"));
-    fs::remove_file(node.directories.binary()).unwrap();
-    installer.install().unwrap();
-    node.directories.check().unwrap();
+    fs::remove_file(node.directories.plugin_binary_path()).unwrap();
+    installer.ensure_installed().unwrap();
+    node.directories.check_plugin_installed().unwrap();
     assert_eq!(node.json(PRIMARY)["plugins"][0]["mtu"], 9000);
 
     node.write("05-new.conflist", BRIDGE);
-    assert!(node.directories.check().is_err());
-    installer.install().unwrap();
-    node.directories.check().unwrap();
-    installer.stop().unwrap();
-    assert!(!node.read(PRIMARY).contains(NAME) && !node.read("05-new.conflist").contains(NAME));
+    assert!(node.directories.check_plugin_installed().is_err());
+    installer.ensure_installed().unwrap();
+    node.directories.check_plugin_installed().unwrap();
+    installer.uninstall_if_last_installer().unwrap();
+    assert!(
+        !node.read(PRIMARY).contains(PLUGIN_NAME)
+            && !node.read("05-new.conflist").contains(PLUGIN_NAME)
+    );
 }
 
 #[test]
@@ -105,14 +111,14 @@ fn does_not_overwrite_a_concurrent_change() {
 #[test]
 fn plugin_stays_installed_during_a_rolling_update() {
     let node = Node::new(&[(PRIMARY, BRIDGE)]);
-    let old = node.start("v1");
-    old.install().unwrap();
-    let new = node.start("v2");
-    old.stop().unwrap();
-    node.directories.check().unwrap();
-    assert_eq!(fs::read_to_string(node.directories.binary()).unwrap(), "v2");
-    new.stop().unwrap();
-    assert!(!node.read(PRIMARY).contains(NAME));
+    let old = node.start_installer("v1");
+    old.ensure_installed().unwrap();
+    let new = node.start_installer("v2");
+    old.uninstall_if_last_installer().unwrap();
+    node.directories.check_plugin_installed().unwrap();
+    assert_eq!(fs::read_to_string(node.directories.plugin_binary_path()).unwrap(), "v2");
+    new.uninstall_if_last_installer().unwrap();
+    assert!(!node.read(PRIMARY).contains(PLUGIN_NAME));
 }
 
 #[test]
@@ -129,11 +135,11 @@ fn unusable_configuration_is_reported_and_left_unchanged() {
         ("notes.txt", "", "connectInject.cni.cniNetDir"),
     ] {
         let node = Node::new(&[(name, content)]);
-        let installer = node.start("v1");
-        let error = chain(installer.install().unwrap_err().as_ref());
+        let installer = node.start_installer("v1");
+        let error = chain(installer.ensure_installed().unwrap_err().as_ref());
         assert!(error.contains(expected), "{error}");
-        assert!(node.directories.check().is_err(), "{expected}");
-        installer.stop().unwrap();
+        assert!(node.directories.check_plugin_installed().is_err(), "{expected}");
+        installer.uninstall_if_last_installer().unwrap();
         assert_eq!(node.read(name), content);
         assert_eq!(fs::read_dir(&node.directories.net).unwrap().count(), 1);
     }
@@ -145,12 +151,17 @@ async fn installs_a_late_configuration_and_uninstalls_at_shutdown() {
     let network_plugin = async {
         node.write(PRIMARY, BRIDGE);
         let mut ticks = tokio::time::interval(Duration::from_millis(10));
-        while node.directories.check().is_err() {
+        while node.directories.check_plugin_installed().is_err() {
             ticks.tick().await;
         }
         shutdown.cancel();
     };
-    let both = async { tokio::join!(node.start("v1").run(&shutdown), network_plugin) };
+    let both = async {
+        tokio::join!(
+            node.start_installer("v1").keep_installed_until_shutdown(&shutdown),
+            network_plugin
+        )
+    };
     timeout(Duration::from_secs(30), both).await.unwrap().0.unwrap();
-    assert!(!node.read(PRIMARY).contains(NAME));
+    assert!(!node.read(PRIMARY).contains(PLUGIN_NAME));
 }

@@ -93,7 +93,7 @@ pub(super) async fn send(
 
 /// Connects to the application. In a pod, the pod's IP address is the fallback for loopback.
 async fn dial(dns: &DnsCache, host: &str, port: u16) -> Result<TcpStream, Failure> {
-    let fallback = host.parse().ok().and_then(pod_ip::fallback);
+    let fallback = host.parse().ok().and_then(pod_ip::fallback_address);
     let fallback = match (dns.dial(host, port).await, fallback) {
         (Err(_), Some(address)) => address.to_string(),
         (result, _) => return Ok(result?),

@@ -6,11 +6,11 @@ use super::*;
 use crate::target::{Endpoint, PodEndpoint, ServicePort};
 
 fn endpoint(host: &str) -> Endpoint {
-    Endpoint::new(host.to_owned(), 20000, SpiffeId::service("td.consul", "dc1", "any"))
+    Endpoint::new(host.to_owned(), 20000, SpiffeId::virtual_ip_target("td.consul", "dc1", "any"))
 }
 
 /// Returns an upstream with one IPv4 and one IPv6 virtual address, both ending in `last`.
-fn service(name: &str, last: u8, hosts: &[&str], dialed_directly: bool) -> Target {
+fn virtual_ip_target(name: &str, last: u8, hosts: &[&str], dialed_directly: bool) -> Target {
     let endpoints = hosts.iter().map(|host| endpoint(host)).collect();
     let virtual_address = |first: &str| format!("{first}{last}").parse::<IpAddr>().unwrap();
     Target {
@@ -21,7 +21,7 @@ fn service(name: &str, last: u8, hosts: &[&str], dialed_directly: bool) -> Targe
 }
 
 /// Returns an upstream for the Kubernetes Service port at `address`.
-fn service_port(name: &str, address: &str, is_cluster_ip: bool) -> Target {
+fn service_port_target(name: &str, address: &str, is_cluster_ip: bool) -> Target {
     let (addresses, port) = (vec![socket(address).ip()], socket(address).port());
     let port = ServicePort { addresses, port, is_cluster_ip, ..ServicePort::default() };
     let endpoints = vec![endpoint("10.0.0.1")];
@@ -29,7 +29,7 @@ fn service_port(name: &str, address: &str, is_cluster_ip: bool) -> Target {
 }
 
 /// Returns an upstream for the address of one pod.
-fn pod(name: &str, host: &str, pod: PodEndpoint) -> Target {
+fn pod_address_target(name: &str, host: &str, pod: PodEndpoint) -> Target {
     let endpoints = vec![Endpoint { pod: Some(Arc::new(pod)), ..endpoint(host) }];
     Target { routes_pod_addresses: true, ..Target::new(name.to_owned(), None, endpoints) }
 }
@@ -64,9 +64,9 @@ fn assert_outside(redirected: &Redirected, to: &str) {
 async fn routes_to_service_instance_or_original_destination() {
     let redirected = &redirected();
     let targets = vec![
-        service("db", 1, &["10.0.0.1", "10.0.0.2", "fd01:0::1"], true),
-        service("db-admin", 2, &["10.0.0.2"], true),
-        service("web", 3, &["10.0.0.3"], false),
+        virtual_ip_target("db", 1, &["10.0.0.1", "10.0.0.2", "fd01:0::1"], true),
+        virtual_ip_target("db-admin", 2, &["10.0.0.2"], true),
+        virtual_ip_target("web", 3, &["10.0.0.3"], false),
     ];
     set_upstreams(redirected, targets);
     assert_route(redirected, "240.0.0.1:80", "db", Destination::Any);
@@ -83,7 +83,7 @@ async fn routes_to_service_instance_or_original_destination() {
     assert_eq!(redirected.route(None, Instant::now()).1, Destination::NotRedirected);
 
     let (before, _) = redirected.route(Some(socket("240.0.0.1:80")), Instant::now());
-    set_upstreams(redirected, vec![service("db", 9, &[], false)]);
+    set_upstreams(redirected, vec![virtual_ip_target("db", 9, &[], false)]);
     assert_outside(redirected, "240.0.0.1:80");
     let (after, _) = redirected.route(Some(socket("240.0.0.9:80")), Instant::now());
     assert!(Arc::ptr_eq(&before, &after), "the upstream keeps its state");
@@ -93,12 +93,12 @@ async fn routes_to_service_instance_or_original_destination() {
 async fn service_ports_take_precedence_over_virtual_and_external_ips() {
     let redirected = &redirected();
     let targets = vec![
-        service("any-port", 1, &["10.0.0.1"], false),
-        service_port("http", "240.0.0.1:80", true),
-        service_port("admin", "240.0.0.1:9090", true),
-        service_port("a-hijacker", "240.0.0.1:80", false),
-        service_port("b-hijacker", "240.0.0.1:443", false),
-        service_port("public", "192.0.2.1:443", false),
+        virtual_ip_target("any-port", 1, &["10.0.0.1"], false),
+        service_port_target("http", "240.0.0.1:80", true),
+        service_port_target("admin", "240.0.0.1:9090", true),
+        service_port_target("a-hijacker", "240.0.0.1:80", false),
+        service_port_target("b-hijacker", "240.0.0.1:443", false),
+        service_port_target("public", "192.0.2.1:443", false),
     ];
     set_upstreams(redirected, targets);
     assert_route(redirected, "240.0.0.1:80", "http", Destination::Any);
@@ -114,9 +114,12 @@ async fn pod_address_selects_the_service_that_owns_the_port() {
     let redirected = &redirected();
     let first = PodEndpoint { second_address: "fd01::1".parse().ok(), ..PodEndpoint::default() };
     let second = PodEndpoint { default_port: 9090, default_port_only: true, ..first.clone() };
-    let admin = pod("admin", "10.0.0.1", second);
-    let direct = service("direct", 1, &["10.0.0.1"], true);
-    set_upstreams(redirected, vec![pod("web", "10.0.0.1", first), admin.clone(), direct]);
+    let admin = pod_address_target("admin", "10.0.0.1", second);
+    let direct = virtual_ip_target("direct", 1, &["10.0.0.1"], true);
+    set_upstreams(
+        redirected,
+        vec![pod_address_target("web", "10.0.0.1", first), admin.clone(), direct],
+    );
     let at = |address| Destination::Pod(socket(address));
     assert_route(redirected, "10.0.0.1:7000", "web", at("10.0.0.1:7000"));
     assert_route(redirected, "10.0.0.1:9090", "admin", at("10.0.0.1:9090"));
@@ -130,24 +133,27 @@ async fn pod_address_selects_the_service_that_owns_the_port() {
 async fn waits_for_service_that_lost_its_last_instance() {
     let address = "240.0.0.1:80";
     let to = socket(address);
-    for db in [service("db", 1, &["10.0.0.1"], false), service_port("db", address, true)] {
+    for db in
+        [virtual_ip_target("db", 1, &["10.0.0.1"], false), service_port_target("db", address, true)]
+    {
         let redirected = &redirected();
         let apply = |targets| set_upstreams(redirected, targets);
         apply(vec![db.clone()]);
         apply(vec![]);
-        apply(vec![service("web", 3, &["10.0.0.3"], false)]);
+        apply(vec![virtual_ip_target("web", 3, &["10.0.0.3"], false)]);
         assert_route(redirected, address, "db", Destination::Next(to));
         let end = Instant::now() + Limits::default().connect_timeout;
         assert_eq!(redirected.route(Some(to), end).1, Destination::Outside(to));
 
         let (upstream, next) = redirected.route(Some(to), Instant::now());
         assert!(upstream.cluster.pick(&[], None).is_none(), "a removed instance was picked");
-        assert_eq!(upstream.resolve(next).await, Destination::Outside(to));
-        let (resolved, ()) = tokio::join!(upstream.resolve(next), async { apply(vec![db]) });
+        assert_eq!(upstream.resolve_destination(next).await, Destination::Outside(to));
+        let (resolved, ()) =
+            tokio::join!(upstream.resolve_destination(next), async { apply(vec![db]) });
         assert!(resolved == Destination::Any && upstream.cluster.pick(&[], None).is_some());
         assert_route(redirected, address, "db", Destination::Any);
 
-        apply(vec![service("api", 1, &["10.0.0.4"], false)]);
+        apply(vec![virtual_ip_target("api", 1, &["10.0.0.4"], false)]);
         assert_route(redirected, address, "api", Destination::Any);
     }
 }
@@ -155,7 +161,7 @@ async fn waits_for_service_that_lost_its_last_instance() {
 #[tokio::test]
 async fn service_that_leaves_the_mesh_is_passed_through_at_once() {
     let redirected = &redirected();
-    let mut mixed = service_port("db", "240.0.0.1:80", true);
+    let mut mixed = service_port_target("db", "240.0.0.1:80", true);
     mixed.service_port.as_mut().unwrap().plaintext_endpoints = vec![socket("10.0.0.2:8080")];
     set_upstreams(redirected, vec![mixed]);
     set_upstreams(redirected, vec![]);

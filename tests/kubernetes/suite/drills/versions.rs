@@ -15,12 +15,12 @@ use super::{
 use crate::{
     chain,
     install::CHART_VALUES,
-    kubectl::{Cluster, DEMO, SYSTEM, TRANSPARENT_LABELS, UPGRADE},
+    kubectl::{Cluster, DEMO, SYSTEM, TRANSPARENT_LABELS, UPGRADE_NAMESPACE},
     stream::Stream,
 };
 
 /// An older version of the chart and its images.
-struct Version {
+struct OlderVersion {
     commit: &'static str,
     /// The environment variable that names the directory of the image archives.
     images_variable: &'static str,
@@ -30,14 +30,14 @@ struct Version {
 }
 
 /// The last version with the original layout of `values.yaml`.
-const FIRST: Version = Version {
+const FIRST_VERSION: OlderVersion = OlderVersion {
     commit: "48c6b90",
     images_variable: "LICTOR_OLD_IMAGES",
     registry_key: "global.image.registry",
     values: "dns.coredns.manage=true,server.replicas=3",
 };
 /// The last version whose sidecars do not receive Service routes.
-const PREVIOUS: Version = Version {
+const PREVIOUS_VERSION: OlderVersion = OlderVersion {
     commit: "20595ecb",
     images_variable: "LICTOR_PREVIOUS_IMAGES",
     registry_key: "global.imageRegistry",
@@ -62,11 +62,11 @@ rename localhost "$2"
 rename localhost/today localhost"#;
 
 /// The two Deployments of `pair.yaml`.
-const PAIR: [&str; 2] = ["east", "west"];
+const PEER_DEPLOYMENTS: [&str; 2] = ["east", "west"];
 
-impl Version {
+impl OlderVersion {
     /// Returns the directory of the image archives, or prints why the drill is skipped.
-    fn images(&self) -> Option<PathBuf> {
+    fn image_directory(&self) -> Option<PathBuf> {
         let images = node().and(env::var_os(self.images_variable));
         if images.is_none() {
             let variable = self.images_variable;
@@ -81,8 +81,8 @@ impl Version {
 
     /// Replaces the release and its data with this version, and applies `example`. Returns `None`
     /// if the images are not available.
-    fn install(&self, stage: &mut Stage<'_>, example: &str) -> Option<()> {
-        let (cluster, images) = (stage.cluster, self.images()?.display().to_string());
+    fn reinstall_release(&self, stage: &mut Stage<'_>, example: &str) -> Option<()> {
+        let (cluster, images) = (stage.cluster, self.image_directory()?.display().to_string());
         let shell = |script: &str, arguments: &[&str]| {
             let bash = ["-euo", "pipefail", "-c", script, "bash"];
             let done = cluster.run("bash", &[&bash[..], arguments].concat(), "");
@@ -111,7 +111,7 @@ impl Version {
 }
 
 /// Upgrades the operator, and the servers whose ordinal is at least `partition`.
-fn upgrade(cluster: &Cluster, partition: u32) {
+fn upgrade_release(cluster: &Cluster, partition: u32) {
     let registry = &cluster.registry;
     let values = format!(
         "{CHART_VALUES},global.imageRegistry={registry},server.updatePartition={partition}"
@@ -120,19 +120,20 @@ fn upgrade(cluster: &Cluster, partition: u32) {
 }
 
 /// Upgrades from the chart's first version. Old sidecars must work with new servers.
-pub(super) fn first_version(stage: &mut Stage<'_>) -> Option<LossWindow> {
+pub(super) fn upgrade_from_first_version(stage: &mut Stage<'_>) -> Option<LossWindow> {
     let cluster = stage.cluster;
     let probe = "readinessProbe:";
     let with_hook = format!("{PRE_STOP_HOOK}\n          {probe}");
-    FIRST.install(stage, &chain::manifests(cluster).replace(probe, &with_hook))?;
+    FIRST_VERSION
+        .reinstall_release(stage, &chain::manifests(cluster).replace(probe, &with_hook))?;
     let value = store(cluster);
-    upgrade(cluster, 2);
+    upgrade_release(cluster, 2);
     holds(cluster, &value);
     run_helm(cluster, &["rollback", "lictor", "1"]);
     holds(cluster, &value);
     stage.traffic.go_on(AWAY);
 
-    upgrade(cluster, 0);
+    upgrade_release(cluster, 0);
     holds(cluster, &value);
     restart(cluster, DEMO, &CHAIN[..2]);
     complete(cluster);
@@ -143,52 +144,52 @@ pub(super) fn first_version(stage: &mut Stage<'_>) -> Option<LossWindow> {
 
 /// Upgrades from the previous version. Old and new sidecars call each other in both directions,
 /// through explicit upstreams and through the transparent proxy.
-pub(super) fn previous_version(stage: &mut Stage<'_>) -> Option<LossWindow> {
+pub(super) fn upgrade_from_previous_version(stage: &mut Stage<'_>) -> Option<LossWindow> {
     let cluster = stage.cluster;
-    PREVIOUS.install(stage, &chain::manifests(cluster))?;
+    PREVIOUS_VERSION.reinstall_release(stage, &chain::manifests(cluster))?;
     let value = store(cluster);
-    let (old, new) = (PREVIOUS.registry(), cluster.registry.as_str());
-    let mut pair = Pair::start(cluster);
+    let (old, new) = (PREVIOUS_VERSION.registry(), cluster.registry.as_str());
+    let mut pair = PeerPods::deploy(cluster);
     pair.assert_sidecars_are_from([&old, &old]);
 
     // `corp-app` is in the middle of the chain. Its new sidecars call old sidecars and are called
     // by them. After the rollback, they also use old servers.
-    upgrade(cluster, 2);
+    upgrade_release(cluster, 2);
     restart(cluster, DEMO, &["deployment/corp-app"]);
     run_helm(cluster, &["rollback", "lictor", "1"]);
     holds(cluster, &value);
     stage.traffic.go_on(AWAY);
 
-    upgrade(cluster, 0);
+    upgrade_release(cluster, 0);
     holds(cluster, &value);
     stage.traffic.go_on(AWAY);
-    pair.replace("east");
+    pair.replace_pod("east");
     pair.assert_sidecars_are_from([new, &old]);
     stage.traffic.go_on(AWAY);
-    pair.replace("west");
+    pair.replace_pod("west");
     pair.assert_sidecars_are_from([new, new]);
     restart(cluster, DEMO, &CHAIN);
-    pair.finish();
+    pair.assert_no_failures_and_clean_up();
     None
 }
 
 /// Two transparent pods that call each other continuously and log the results.
-struct Pair<'a> {
+struct PeerPods<'a> {
     cluster: &'a Cluster,
     /// The name and the log of every pod that has run.
     logs: Vec<(String, Stream)>,
 }
 
-impl<'a> Pair<'a> {
-    fn start(cluster: &'a Cluster) -> Self {
-        cluster.recreate_namespace(UPGRADE, &TRANSPARENT_LABELS);
-        for [name, peer] in [PAIR, [PAIR[1], PAIR[0]]] {
+impl<'a> PeerPods<'a> {
+    fn deploy(cluster: &'a Cluster) -> Self {
+        cluster.recreate_namespace(UPGRADE_NAMESPACE, &TRANSPARENT_LABELS);
+        for [name, peer] in [PEER_DEPLOYMENTS, [PEER_DEPLOYMENTS[1], PEER_DEPLOYMENTS[0]]] {
             let yaml = include_str!("pair.yaml").replace("NAME", name).replace("PEER", peer);
-            cluster.apply_to(UPGRADE, &yaml).unwrap_or_else(|error| panic!("{error}"));
+            cluster.apply_to(UPGRADE_NAMESPACE, &yaml).unwrap_or_else(|error| panic!("{error}"));
         }
         let mut pair = Self { cluster, logs: Vec::new() };
-        for name in PAIR {
-            pair.follow(name);
+        for name in PEER_DEPLOYMENTS {
+            pair.follow_new_pod_log(name);
         }
         pair
     }
@@ -197,29 +198,36 @@ impl<'a> Pair<'a> {
     fn newest_pod(&self, name: &str, path: &str) -> String {
         let label = format!("app={name}");
         let pods = ["pods", "-l", &label, "--sort-by=.metadata.creationTimestamp"];
-        field(self.cluster, UPGRADE, &pods, &format!("{{.items[-1:]{path}}}"))
+        field(self.cluster, UPGRADE_NAMESPACE, &pods, &format!("{{.items[-1:]{path}}}"))
     }
 
     /// Waits until the Deployment's new pod makes calls, and keeps reading its log.
-    fn follow(&mut self, name: &str) {
+    fn follow_new_pod_log(&mut self, name: &str) {
         let deployment = format!("deployment/{name}");
-        self.cluster.kubectl(&["-n", UPGRADE, "rollout", "status", &deployment, "--timeout=120s"]);
+        self.cluster.kubectl(&[
+            "-n",
+            UPGRADE_NAMESPACE,
+            "rollout",
+            "status",
+            &deployment,
+            "--timeout=120s",
+        ]);
         let pod = self.newest_pod(name, ".metadata.name");
-        let log = Stream::kubectl(&["-n", UPGRADE, "logs", "-f", &pod, "-c", "app"]);
+        let log = Stream::kubectl(&["-n", UPGRADE_NAMESPACE, "logs", "-f", &pod, "-c", "app"]);
         wait_for_successful_calls(&pod, &log);
         self.logs.push((pod, log));
     }
 
     /// Replaces the pod of a Deployment. The new pod's first call must already succeed.
-    fn replace(&mut self, name: &str) {
+    fn replace_pod(&mut self, name: &str) {
         let deployment = format!("deployment/{name}");
-        self.cluster.kubectl(&["-n", UPGRADE, "set", "env", &deployment, "WAIT-"]);
-        self.follow(name);
+        self.cluster.kubectl(&["-n", UPGRADE_NAMESPACE, "set", "env", &deployment, "WAIT-"]);
+        self.follow_new_pod_log(name);
     }
 
     fn assert_sidecars_are_from(&self, registries: [&str; 2]) {
         let image = ".spec.initContainers[?(@.name==\"lictor-sidecar\")].image";
-        for (name, registry) in PAIR.into_iter().zip(registries) {
+        for (name, registry) in PEER_DEPLOYMENTS.into_iter().zip(registries) {
             let image = self.newest_pod(name, image);
             assert!(image.starts_with(&format!("{registry}/lictor-sidecar:")), "{name}: {image}");
         }
@@ -227,17 +235,17 @@ impl<'a> Pair<'a> {
 
     /// Asserts that no call has failed and that the current pods still make calls. Then deletes the
     /// namespace.
-    fn finish(self) {
+    fn assert_no_failures_and_clean_up(self) {
         for (pod, log) in &self.logs {
             let lines = log.arrived();
             let failed: Vec<_> = lines.iter().filter(|(_, line)| line != "ok").collect();
             println!("    {pod}: {} reports, {} failed calls", lines.len(), failed.len());
             assert!(failed.is_empty(), "{pod}: {failed:#?}");
         }
-        for (pod, log) in self.logs.iter().rev().take(PAIR.len()) {
+        for (pod, log) in self.logs.iter().rev().take(PEER_DEPLOYMENTS.len()) {
             wait_for_successful_calls(pod, log);
         }
-        self.cluster.kubectl(&["delete", "namespace", UPGRADE, "--timeout=120s"]);
+        self.cluster.kubectl(&["delete", "namespace", UPGRADE_NAMESPACE, "--timeout=120s"]);
     }
 }
 

@@ -7,10 +7,10 @@ use std::{
 
 use crate::kubectl::{Cluster, eventually};
 
-/// The response that stands for a call that failed.
+/// The placeholder that is recorded as the response of a failed call.
 pub(super) const FAILURE: &str = "failed";
-/// With this many calls, a random choice between two pods picks only one of them once in 500,000
-/// samples.
+/// Number of calls to each target URL. With this many calls, a random choice between two pods picks
+/// only one of them once in 500,000 samples.
 const CALLS_PER_TARGET: u32 = 20;
 
 /// Repeated calls from one pod, and their expected responses.
@@ -35,7 +35,7 @@ pub(super) enum Expected {
 }
 
 /// The distinct responses of each case, by the index of the case.
-type Sample = BTreeMap<usize, BTreeSet<String>>;
+type ResponsesByCase = BTreeMap<usize, BTreeSet<String>>;
 
 /// Returns a case whose caller is the pod `buyer` on node1.
 pub(super) const fn case(what: &'static str, targets: &'static str, expected: Expected) -> Case {
@@ -48,7 +48,7 @@ impl Case {
     }
 
     /// Returns a shell command that prints `index` and the response of each call.
-    fn command(&self, index: usize) -> String {
+    fn shell_command(&self, index: usize) -> String {
         // Kubernetes drops some packets instead of rejecting them. Calls that must fail therefore
         // have a short timeout, and all wait for it at the same time.
         let must_fail = matches!(self.expected, Expected::Failure);
@@ -64,7 +64,7 @@ impl Case {
 
 impl Expected {
     /// Returns whether `found` has no wrong response. Expected responses may be missing.
-    fn allows(self, found: &BTreeSet<String>) -> bool {
+    fn allows_responses(self, found: &BTreeSet<String>) -> bool {
         let (allowed, limit) = match self {
             Self::All(all) => (all, all.len()),
             Self::OneOf(any) => (any, 1),
@@ -74,32 +74,33 @@ impl Expected {
             && found.iter().all(|one| allowed.contains(&one.as_str()))
     }
 
-    fn matches(self, found: &BTreeSet<String>) -> bool {
-        self.allows(found) && !matches!(self, Self::All(all) if found.len() < all.len())
+    fn is_satisfied_by(self, found: &BTreeSet<String>) -> bool {
+        self.allows_responses(found) && !matches!(self, Self::All(all) if found.len() < all.len())
     }
 }
 
 /// Waits until every case has its expected responses in each of the namespaces. Then repeats the
 /// calls without a retry, so that an intermittent error cannot pass as a delayed update.
-pub(super) fn expect(cluster: &Cluster, namespaces: &[&str], cases: &[Case]) {
+pub(super) fn assert_expected_responses(cluster: &Cluster, namespaces: &[&str], cases: &[Case]) {
     eventually("the expected pods and ports respond", 60, || {
-        compare(cluster, namespaces, cases, Expected::matches)
+        check_responses_in_namespaces(cluster, namespaces, cases, Expected::is_satisfied_by)
     });
-    compare(cluster, namespaces, cases, Expected::allows)
+    check_responses_in_namespaces(cluster, namespaces, cases, Expected::allows_responses)
         .unwrap_or_else(|error| panic!("the responses changed: {error}"));
 }
 
-/// Samples all namespaces at once. The error shows their responses side by side.
-fn compare(
+/// Makes the calls of `cases` in all namespaces concurrently, and checks the responses. The error
+/// shows their responses side by side.
+fn check_responses_in_namespaces(
     cluster: &Cluster,
     namespaces: &[&str],
     cases: &[Case],
     is_correct: fn(Expected, &BTreeSet<String>) -> bool,
 ) -> Result<(), String> {
-    let samples: Vec<Sample> = thread::scope(|scope| {
+    let samples: Vec<ResponsesByCase> = thread::scope(|scope| {
         let mut threads = Vec::new();
         for namespace in namespaces {
-            threads.push(scope.spawn(move || sample(cluster, namespace, cases)));
+            threads.push(scope.spawn(move || collect_responses(cluster, namespace, cases)));
         }
         let results = threads.into_iter().map(|thread| thread.join());
         results
@@ -120,15 +121,19 @@ fn compare(
 }
 
 /// Makes the calls of all cases, with one `kubectl exec` for each caller.
-fn sample(cluster: &Cluster, namespace: &str, cases: &[Case]) -> Result<Sample, String> {
+fn collect_responses(
+    cluster: &Cluster,
+    namespace: &str,
+    cases: &[Case],
+) -> Result<ResponsesByCase, String> {
     let assignments = "jsonpath={range .items[*]}{.metadata.name}={.status.podIP};{end}";
     let pods = ["get", "pods", "blue", "green", "grey", "red", "bare", "-o", assignments];
     let variables = cluster.try_kubectl(&[&["-n", namespace], &pods[..]].concat())?;
     let mut scripts: BTreeMap<&str, String> = BTreeMap::new();
     for (index, case) in cases.iter().enumerate() {
-        scripts.entry(case.caller).or_default().push_str(&case.command(index));
+        scripts.entry(case.caller).or_default().push_str(&case.shell_command(index));
     }
-    let mut sample = Sample::new();
+    let mut sample = ResponsesByCase::new();
     for (caller, script) in scripts {
         let output = cluster.exec(namespace, caller, &format!("{variables}\n{script}wait"))?;
         for line in output.lines() {

@@ -7,17 +7,17 @@ use super::{
     calls::{
         Case,
         Expected::{All, Failure},
-        case, expect,
+        assert_expected_responses, case,
     },
     pod_address,
 };
-use crate::kubectl::{Cluster, MESH, PLAIN, SYSTEM, eventually};
+use crate::kubectl::{Cluster, MESH_NAMESPACE, PLAIN_NAMESPACE, SYSTEM, eventually};
 
 /// The URLs of the pod `blue` that only its own containers may reach: a port that no Service names,
 /// an upstream, and the sidecar's admin and lifecycle endpoints.
 const PRIVATE_URLS: [&str; 4] = ["7072", "5000", "19000/ready", "20600/graceful_startup"];
 
-const ACCESS: &[Case] = &[
+const PORT_ACCESS_CASES: &[Case] = &[
     case("a Service port bound to loopback", "store:7071", All(&["blue:7071", "green:7071"])),
     case(
         "private ports",
@@ -43,26 +43,28 @@ metadata: {name: mesh}
 spec: {allowEnablingPermissiveMutualTLS: true}
 ";
 
-/// Intentions apply to every port, and private ports stay private.
-pub(crate) fn access(cluster: &Cluster) {
+/// Checks that intentions apply to every port, and that other pods cannot reach a pod's private
+/// loopback ports.
+pub(crate) fn only_permitted_ports_are_reachable(cluster: &Cluster) {
     // The refusals prove something only if these URLs work inside the pod.
     for url in PRIVATE_URLS {
         let line = format!("timeout 5 wget -qO- http://127.0.0.1:{url}");
-        eventually(&line, 30, || cluster.exec(MESH, "blue", &line));
+        eventually(&line, 30, || cluster.exec(MESH_NAMESPACE, "blue", &line));
     }
-    expect(cluster, &[MESH], ACCESS);
+    assert_expected_responses(cluster, &[MESH_NAMESPACE], PORT_ACCESS_CASES);
 }
 
 /// Programs often trust loopback addresses, so mesh callers must not appear to have one.
-pub(crate) fn source_address(cluster: &Cluster) {
+pub(crate) fn caller_address_is_not_loopback(cluster: &Cluster) {
     let line = "timeout 5 wget -qO- http://green-close/cgi-bin/source";
-    let source = eventually("the application responds", 30, || cluster.exec(MESH, "buyer", line));
+    let source =
+        eventually("the application responds", 30, || cluster.exec(MESH_NAMESPACE, "buyer", line));
     let address: IpAddr = source.trim_matches(['[', ']']).parse().expect(&source);
     assert!(!address.to_canonical().is_loopback(), "the application sees {source}");
 }
 
 /// Callers without a sidecar reach a transparent pod only while its service is permissive.
-pub(crate) fn permissive_mode(cluster: &Cluster) {
+pub(crate) fn plaintext_requires_permissive_mode(cluster: &Cluster) {
     let apply = |namespace: &str, yaml: &str| {
         cluster.apply_to(namespace, yaml).unwrap_or_else(|error| panic!("{error}"));
         let synced = ["wait", "--for=condition=Synced", "--timeout=60s", "-f", "-"];
@@ -74,34 +76,45 @@ pub(crate) fn permissive_mode(cluster: &Cluster) {
             "apiVersion: consul.hashicorp.com/v1alpha1\nkind: ServiceDefaults\n\
              metadata: {{name: store}}\nspec: {{mutualTLSMode: {mode}}}\n"
         );
-        apply(MESH, &yaml);
+        apply(MESH_NAMESPACE, &yaml);
     };
     let ports = "store.lictor-mesh store.lictor-mesh:9090";
     let responses = All(&[BLUE, GREEN, "blue:9090", "green:9090"]);
     let private = "blue.store-peers.lictor-mesh:7072 blue.store-peers.lictor-mesh:5000 \
                    blue.store-peers.lictor-mesh:19000/ready";
-    expect(cluster, &[PLAIN], &[case("the default mode", ports, Failure)]);
+    assert_expected_responses(
+        cluster,
+        &[PLAIN_NAMESPACE],
+        &[case("the default mode", ports, Failure)],
+    );
 
     apply(SYSTEM, PERMISSIVE_MESH);
     set_mode("permissive");
     let permissive =
         [case("permissive mode", ports, responses), case("private ports", private, Failure)];
-    expect(cluster, &[PLAIN], &permissive);
-    expect(cluster, &[MESH], &[case("a mesh caller in permissive mode", ports, responses)]);
+    assert_expected_responses(cluster, &[PLAIN_NAMESPACE], &permissive);
+    assert_expected_responses(
+        cluster,
+        &[MESH_NAMESPACE],
+        &[case("a mesh caller in permissive mode", ports, responses)],
+    );
 
     set_mode("strict");
-    expect(cluster, &[PLAIN], &[case("strict mode", ports, Failure)]);
-    cluster.kubectl(&["-n", MESH, "delete", "servicedefaults", "store"]);
+    assert_expected_responses(cluster, &[PLAIN_NAMESPACE], &[case("strict mode", ports, Failure)]);
+    cluster.kubectl(&["-n", MESH_NAMESPACE, "delete", "servicedefaults", "store"]);
     cluster.kubectl(&["-n", SYSTEM, "delete", "meshes", "mesh"]);
 }
 
 /// A Job with the ServiceAccount `store` calls as `store`, and is not an instance of that service.
-pub(crate) fn job_identity(cluster: &Cluster) {
+pub(crate) fn job_uses_service_account_identity(cluster: &Cluster) {
     let job = "job/store-migration";
-    let kubectl = |arguments: &[&str]| cluster.try_kubectl(&[&["-n", MESH], arguments].concat());
+    let kubectl =
+        |arguments: &[&str]| cluster.try_kubectl(&[&["-n", MESH_NAMESPACE], arguments].concat());
     let run = |arguments: &[&str]| kubectl(arguments).unwrap_or_else(|error| panic!("{error}"));
     run(&["delete", job, "--ignore-not-found", "--cascade=foreground"]);
-    cluster.apply_to(MESH, include_str!("job.yaml")).unwrap_or_else(|error| panic!("{error}"));
+    cluster
+        .apply_to(MESH_NAMESPACE, include_str!("job.yaml"))
+        .unwrap_or_else(|error| panic!("{error}"));
     run(&["wait", "--for=jsonpath={.status.ready}=1", job, "--timeout=90s"]);
     let response = eventually("the Job makes its call", 20, || {
         let log = kubectl(&["logs", job, "-c", "app"])?;
@@ -109,7 +122,7 @@ pub(crate) fn job_identity(cluster: &Cluster) {
     });
     assert_eq!(response, "blue:9090");
 
-    let mut instances = ["blue", "green"].map(|pod| pod_address(cluster, MESH, pod));
+    let mut instances = ["blue", "green"].map(|pod| pod_address(cluster, MESH_NAMESPACE, pod));
     instances.sort();
     eventually("DNS has only the ready pods that the Service selects", 20, || {
         let found = cluster.client("dig +short store.service.consul | sort");
@@ -120,17 +133,17 @@ pub(crate) fn job_identity(cluster: &Cluster) {
         }
     });
     // kubectl may report an error, because the container exits as soon as the file exists.
-    drop(cluster.exec(MESH, job, "touch /tmp/done"));
+    drop(cluster.exec(MESH_NAMESPACE, job, "touch /tmp/done"));
     run(&["wait", "--for=condition=Complete", job, "--timeout=60s"]);
 }
 
 /// A Prometheus outside the mesh gets the application's metrics from the address in the pod's
 /// annotations.
-pub(crate) fn prometheus_annotations(cluster: &Cluster) {
+pub(crate) fn prometheus_scrapes_annotated_address(cluster: &Cluster) {
     let annotation = |name: &str| format!("{{.metadata.annotations.prometheus\\.io/{name}}}");
     let (port, path) = (annotation("port"), annotation("path"));
     let url = format!("jsonpath=http://{{.status.podIP}}:{port}{path}");
-    let url = cluster.kubectl(&["-n", MESH, "get", "pod", "green", "-o", &url]);
+    let url = cluster.kubectl(&["-n", MESH_NAMESPACE, "get", "pod", "green", "-o", &url]);
     eventually(&url, 20, || match cluster.client(&format!("timeout 5 wget -qO- {url}")) {
         page if page.lines().any(|line| line == "store_orders_total 7") => Ok(()),
         page => Err(page),
