@@ -228,7 +228,8 @@ impl ConfigFile {
         ensure!(
             has_extension(&path, LIST_EXTENSION),
             "{name} configures a single plugin, so {PLUGIN_NAME} cannot be chained after it; \
-             configure the cluster's network plugin to write a .conflist file, or turn off connectInject.cni"
+             configure the cluster's network plugin to write a .conflist file, or turn off \
+             connectInject.cni"
         );
         ensure!(
             !path.is_symlink(),

@@ -89,9 +89,10 @@ pub(crate) fn check_redirect() -> anyhow::Result<ExitCode> {
     ensure!(
         verify::rules_are_in_force().context("failed to check the redirection rules")?,
         "this pod's connections would bypass the mesh, because {PLUGIN_NAME} did not run when \
-         the pod's network was created. Wait until the lictor CNI pod on this node is ready, then delete \
-         this pod so that it is recreated. If that does not help, check that the pod has the \
-         annotation {RULES_ANNOTATION} and that the node runs containerd 1.6 or CRI-O 1.29 or \
+         the pod's network was created. Wait until the lictor CNI pod on this node is ready, \
+         then delete this pod so that it is recreated. If that does not help, check that the pod \
+         has the annotation {RULES_ANNOTATION} and that the node runs containerd 1.6 or \
+         CRI-O 1.29 or \
          newer, or set connectInject.cni.enabled=false"
     );
     Ok(ExitCode::SUCCESS)
