@@ -51,7 +51,7 @@ impl CallerLocation {
     /// Returns the location of a proxy's pod, or `None` unless `proxy` is the registration of a
     /// pod's proxy.
     pub(super) fn from_pod_proxy(proxy: &NodeService) -> Option<Self> {
-        let PodSettings { node, zone, .. } = PodSettings::from_pod_proxy(proxy)?;
+        let PodSettings { node, zone, .. } = PodSettings::of(proxy)?;
         Some(Self { cluster: proxy.meta.get(META_K8S_CLUSTER)?.clone(), node, zone })
     }
 }

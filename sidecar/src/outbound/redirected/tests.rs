@@ -6,7 +6,7 @@ use super::*;
 use crate::target::{Endpoint, PodEndpoint, ServicePort};
 
 fn endpoint(host: &str) -> Endpoint {
-    Endpoint::new(host.to_owned(), 20000, SpiffeId::virtual_ip_target("td.consul", "dc1", "any"))
+    Endpoint::new(host.to_owned(), 20000, SpiffeId::service("td.consul", "dc1", "any"))
 }
 
 /// Returns an upstream with one IPv4 and one IPv6 virtual address, both ending in `last`.
