@@ -132,12 +132,7 @@ pub fn desired_state(
     let mut notice = |reason, note| {
         desired.notices.push(Notice { about: pod.object_ref(&()), reason, note });
     };
-    // The webhook rejects invalid annotations, so an error here comes from a later edit of the pod.
-    // The sidecar keeps using the last valid value.
-    if let Err(refusal) = validate(pod, true) {
-        notice("InvalidAnnotation", refusal.to_string());
-    }
-    if let Some(note) = service_list_edit_warning(pod) {
+    for note in annotation_edit_warnings(pod) {
         notice("InvalidAnnotation", note);
     }
     let mut instances = Vec::new();
@@ -196,6 +191,14 @@ pub fn desired_state(
         desired.node = Some(place.into_node(context.cluster));
     }
     desired
+}
+
+/// Returns warnings about annotations that were edited after the pod was created. The webhook
+/// rejects invalid annotations, so only a later edit can introduce one. The sidecar keeps using the
+/// last valid value.
+fn annotation_edit_warnings(pod: &Pod) -> impl Iterator<Item = String> + use<> {
+    let invalid = validate(pod, true).err().map(|refusal| refusal.to_string());
+    invalid.into_iter().chain(service_list_edit_warning(pod))
 }
 
 /// Returns a warning if the `connect-service` annotation was edited, and its old or new value lists
