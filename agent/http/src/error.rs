@@ -336,7 +336,7 @@ errors! {
     /// A change to Service routes is invalid.
     InvalidRoute(#[from] InvalidRoute) = BAD_REQUEST("Invalid route: {0}");
     /// At least one server is too old to store Kubernetes Service routes. The Kubernetes operator
-    /// detects this case by the HTTP status 501.
+    // detects this case by the HTTP status 501.
     RoutesUnsupported { wanted: u32, level: u32 } = NOT_IMPLEMENTED(
         "Service routes need feature level {wanted} and the cluster has {level}: run the newest version on every server"
     );
