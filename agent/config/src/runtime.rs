@@ -347,7 +347,7 @@ pub struct KubernetesAcl {
     pub token_secret: Option<String>,
     /// Key of the token in that Secret. `key: kubernetes.bootstrap_token_key`
     pub token_key: String,
-    /// Whether the Secret's token is also added after ACLs have been bootstrapped.
+    /// Whether the Secret's token becomes a management token even if ACLs are already bootstrapped.
     /// `key: kubernetes.enforce_bootstrap_token`
     pub enforces_token: bool,
     /// Name of the auth method for the cluster's ServiceAccounts. `key: kubernetes.auth_method`
