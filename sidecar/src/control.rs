@@ -6,3 +6,4 @@ pub(crate) mod report;
 pub(crate) mod servers;
 pub(crate) mod snapshot;
 pub(crate) mod state;
+pub(crate) mod upstream;

@@ -58,6 +58,20 @@ pub(crate) enum Class {
     Stalled,
     /// The connection was reset because it was still open when the shutdown grace period ended.
     Drained,
+    /// An HTTP request is malformed, ambiguous or too large.
+    BadRequest,
+    /// An HTTP request lacks a valid JWT that an intention requires.
+    JwtRefused,
+    /// The external authorization service denied the request or connection, or failed.
+    ExternalDenied,
+    /// An HTTP request exceeded the service's rate limit.
+    RateLimited,
+    /// The limit on concurrent or pending HTTP requests was reached.
+    TooManyRequests,
+    /// An HTTP request exceeded a configured timeout.
+    RequestTimeout,
+    /// The destination broke off an HTTP exchange, or sent an invalid response.
+    UpstreamReset,
 }
 
 impl Class {
@@ -91,6 +105,13 @@ impl Class {
             Self::MemoryPressure => "memory_pressure",
             Self::Stalled => "stalled",
             Self::Drained => "drained",
+            Self::BadRequest => "bad_request",
+            Self::JwtRefused => "jwt_refused",
+            Self::ExternalDenied => "external_denied",
+            Self::RateLimited => "rate_limited",
+            Self::TooManyRequests => "too_many_requests",
+            Self::RequestTimeout => "request_timeout",
+            Self::UpstreamReset => "upstream_reset",
         }
     }
 }
