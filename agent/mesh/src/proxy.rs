@@ -11,6 +11,7 @@
 mod config;
 mod endpoints;
 mod inbound;
+mod inbound_config;
 mod outbound;
 mod policy;
 mod service_route;
@@ -34,10 +35,10 @@ use lictor_core::{
 
 pub use self::{
     config::{
-        Application, Cluster, ClusterLimits, Endpoint, ExposedPath, InboundListener, ListenAddress,
-        OutboundListener, OutlierDetection, Pod, PodEndpoint, Route, RouteMatch, ServicePort,
-        TransparentRoute, TrustBundle,
+        Cluster, ClusterLimits, Endpoint, ListenAddress, OutboundListener, OutlierDetection,
+        PodEndpoint, Route, RouteMatch, ServicePort, TransparentRoute, TrustBundle,
     },
+    inbound_config::{Application, ExposedPath, InboundListener, Pod},
     policy::{Policy, Revocations, Rule},
     transparent::TransparentListener,
 };

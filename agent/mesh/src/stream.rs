@@ -1,14 +1,18 @@
 //! Translates a [`ProxyConfig`] into the `lictor.mesh.v1` stream that lictor's sidecar reads.
 
-use std::{collections::BTreeMap, hash::BuildHasher, mem, time::Duration};
+mod duration;
+mod inbound;
+
+use std::{collections::BTreeMap, hash::BuildHasher, mem};
 
 use lictor_api::mesh::v1;
 use lictor_core::state::{catalog::revoked::RevokedPods, changed_keys};
 
+pub use self::inbound::intentions;
+use self::{duration::saturating_millis, inbound::proxy_message};
 use crate::proxy::{
-    Cluster, Endpoint, ExposedPath, InboundListener, ListenAddress, OutboundListener, Pod,
-    PodEndpoint, Policy, ProxyConfig, Revocations, RouteMatch, ServicePort, TransparentListener,
-    TransparentRoute, TrustBundle,
+    Cluster, Endpoint, ListenAddress, OutboundListener, PodEndpoint, ProxyConfig, Revocations,
+    RouteMatch, ServicePort, TransparentListener, TransparentRoute, TrustBundle,
 };
 
 /// Encodes the successive configurations of one stream as deltas.
@@ -157,58 +161,6 @@ pub fn roots(bundle: TrustBundle) -> v1::Roots {
     v1::Roots { trust_domain, datacenter, roots_der }
 }
 
-pub fn intentions(policy: &Policy) -> v1::Intentions {
-    let list = policy.rules.iter().map(|rule| v1::Intention {
-        source: rule.source.clone(),
-        allow: rule.allow,
-        precedence: rule.precedence,
-    });
-    v1::Intentions { default_allow: policy.default_allow, list: list.collect() }
-}
-
-fn proxy_message(inbound: InboundListener) -> v1::Proxy {
-    let application = inbound.application;
-    v1::Proxy {
-        proxy_id: inbound.proxy_id,
-        bind_address: inbound.host,
-        bind_port: inbound.port,
-        local_address: application.host,
-        local_port: application.port.into(),
-        local_socket_path: application.socket_path.unwrap_or_default(),
-        local_connect_timeout_ms: saturating_millis(application.connect_timeout),
-        handshake_timeout_ms: saturating_millis(inbound.handshake_timeout),
-        local_idle_timeout_ms: inbound.idle_timeout.map(saturating_millis),
-        max_inbound_connections: inbound.max_connections,
-        exposed_paths: inbound.exposed_paths.into_iter().map(exposed_path).collect(),
-        metrics_address: inbound.metrics_address.unwrap_or_default(),
-        node_address: inbound.agent_address.unwrap_or_default(),
-        pod: inbound.pod.map(pod_message),
-        ..v1::Proxy::default()
-    }
-}
-
-fn pod_message(pod: Pod) -> v1::Pod {
-    v1::Pod {
-        address: pod.address,
-        transparent: pod.is_transparent,
-        service_ports: pod.service_ports.into_iter().map(u32::from).collect(),
-        foreign_ports: pod.foreign_ports.into_iter().map(u32::from).collect(),
-        default_port_only: pod.default_port_only,
-        permissive: pod.is_permissive,
-    }
-}
-
-fn exposed_path(exposed: ExposedPath) -> v1::ExposedPath {
-    v1::ExposedPath {
-        listener_port: exposed.listener_port.into(),
-        path: exposed.path,
-        local_address: exposed.local_address,
-        local_port: exposed.local_port.into(),
-        http2: exposed.http2,
-        agent_only: exposed.agent_only,
-    }
-}
-
 fn explicit_upstream(id: String, listener: OutboundListener, cluster: Cluster) -> v1::Upstream {
     let unsupported = listener.route.rejection.unwrap_or_default();
     let upstream = v1::Upstream { id, unsupported, ..upstream_from_cluster(cluster) };
@@ -282,8 +234,4 @@ fn pod_endpoint_message(pod: PodEndpoint) -> v1::PodEndpoint {
 
 fn to_strings(addresses: &[impl ToString]) -> Vec<String> {
     addresses.iter().map(ToString::to_string).collect()
-}
-
-fn saturating_millis(duration: Duration) -> u32 {
-    duration.as_millis().try_into().unwrap_or(u32::MAX)
 }

@@ -14,8 +14,8 @@ use lictor_core::state::ConfigEntries;
 
 use super::{
     LOOPBACK,
-    config::{Application, ExposedPath, InboundListener, Pod},
     endpoints::serves_default_port_only,
+    inbound_config::{Application, ExposedPath, InboundListener, Pod},
     settings::OpaqueConfig,
 };
 
