@@ -14,8 +14,6 @@ use super::{
 pub type StringMap = IndexMap<String, String>;
 
 const PERCENT: Type = Range(0, 100, "{at} must be a percentage between 0 and 100, not {}");
-/// The field type for `PrioritizeByLocality`, which is rejected as unsupported.
-pub(super) const LOCALITY: Type = Refused("Prioritize-by-locality requires Consul Enterprise");
 pub(super) const FAILOVER_POLICY: Type =
     Refused("Setting failover policies requires Consul Enterprise");
 pub(super) const SAMENESS_GROUP: Type = Refused("Setting SamenessGroup requires Consul Enterprise");
@@ -38,6 +36,15 @@ records! {
     pub struct MeshGatewaySettings {
         "Mode" => mode: String =
             OneOf(&["none", "local", "remote"], "Invalid Mesh Gateway Mode: \"{}\""),
+    }
+
+    /// Whether proxies prefer the instances in their own zone and region.
+    pub struct LocalityPriority {
+        /// `failover` prefers the nearest healthy instances. `none` and an empty mode do not.
+        "Mode" => mode: String = OneOf(
+            &["none", "failover"],
+            "Prioritize-by-locality mode must be one of '', 'none', or 'failover', not \"{}\"",
+        ),
     }
 
     /// Outlier detection: ejects endpoints that fail repeatedly.

@@ -3,8 +3,8 @@
 use serde_json::{Map, Value};
 
 use super::{
-    common::{FAILOVER_POLICY, LOCALITY, MeshGatewaySettings, PassiveHealthCheck},
-    kinds::Type::{self, Lower, OneOf, Optional, Range, Refused},
+    common::{FAILOVER_POLICY, LocalityPriority, MeshGatewaySettings, PassiveHealthCheck},
+    kinds::Type::{self, Lower, OneOf, Optional, Range},
     schema::Schema,
 };
 
@@ -36,8 +36,7 @@ entries! {
         "LocalRequestTimeoutMs" => local_request_timeout_ms: i64,
         "BalanceInboundConnections" => balance_inbound_connections: String =
             OneOf(BALANCE, "invalid value for balance_inbound_connections: {}"),
-        "RateLimits" =
-            Refused("invalid rate_limit config. Rate limiting is a consul enterprise feature"),
+        "RateLimits" => rate_limits: Option<RateLimits>,
         "EnvoyExtensions" => envoy_extensions: Vec<EnvoyExtension>,
         "MaxRequestHeadersKB" => max_request_headers_kb: Option<u32>,
     }
@@ -54,7 +53,7 @@ entries! {
         "AccessLogs" => access_logs: AccessLogs,
         "EnvoyExtensions" => envoy_extensions: Vec<EnvoyExtension>,
         "FailoverPolicy" = FAILOVER_POLICY,
-        "PrioritizeByLocality" = LOCALITY,
+        "PrioritizeByLocality" => prioritize_by_locality: Option<LocalityPriority>,
     }
 }
 
@@ -80,6 +79,31 @@ records! {
         "LocalPathPort" => local_path_port: i64,
         "Protocol" => protocol: String,
         "ParsedFromCheck" => parsed_from_check: bool,
+    }
+
+    /// Limits on the rate of HTTP requests that a service accepts.
+    pub struct RateLimits {
+        "InstanceLevel" always => instance_level: InstanceRateLimits,
+    }
+
+    /// The rate limits that each instance's proxy enforces on its own.
+    pub struct InstanceRateLimits {
+        /// The average rate for requests that match no route. 0 means no limit.
+        "RequestsPerSecond" always => requests_per_second: i64,
+        /// The size of the token bucket. 0 means `requests_per_second`.
+        "RequestsMaxBurst" always => requests_max_burst: i64,
+        /// The first matching route applies.
+        "Routes" always => routes: Vec<RouteRateLimit>,
+    }
+
+    /// The rate limit for some paths. Exactly one path condition is set.
+    pub struct RouteRateLimit {
+        "PathExact" always => path_exact: String,
+        "PathPrefix" always => path_prefix: String,
+        "PathRegex" always => path_regex: String,
+        "RequestsPerSecond" always => requests_per_second: i64,
+        /// The size of the token bucket. 0 means `requests_per_second`.
+        "RequestsMaxBurst" always => requests_max_burst: i64,
     }
 
     /// A plugin for Envoy proxies.

@@ -133,8 +133,7 @@ entries! {
     /// other kinds do.
     pub(super) struct IntentionsRequest: SERVICE_INTENTIONS {
         "Sources" => sources: Vec<SourceRequest>,
-        // This field is rejected. Ignoring it would allow requests that lack the required JWT.
-        "JWT" = Refused("an intention cannot ask for JSON Web Tokens: no proxy here looks at them"),
+        "JWT" => jwt: Option<JwtRequirement>,
     }
 }
 
@@ -169,6 +168,7 @@ impl IntentionsRequest {
         Ok(ServiceIntentions {
             name: self.name,
             sources: sources.collect::<Result<_, _>>()?,
+            jwt: self.jwt.filter(|jwt| !jwt.providers.is_empty()),
             meta: self.meta.into_iter().collect(),
             ..ServiceIntentions::default()
         })

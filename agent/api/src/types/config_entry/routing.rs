@@ -7,7 +7,9 @@ use serde_json::Value;
 
 use super::{
     InvalidEntry,
-    common::{FAILOVER_POLICY, HeaderModifiers, LOCALITY, MeshGatewaySettings, SAMENESS_GROUP},
+    common::{
+        FAILOVER_POLICY, HeaderModifiers, LocalityPriority, MeshGatewaySettings, SAMENESS_GROUP,
+    },
     kinds::Type::{List, Lower, OneOf, Percentage, Upper},
     read_overrides,
     schema::Schema,
@@ -35,7 +37,7 @@ entries! {
         "Redirect" => redirect: Option<ResolverRedirect>,
         /// Failover by subset name. The key `*` covers all other subsets.
         "Failover" => failover: IndexMap<String, ResolverFailover>,
-        "PrioritizeByLocality" = LOCALITY,
+        "PrioritizeByLocality" => prioritize_by_locality: Option<LocalityPriority>,
         "LoadBalancer" => load_balancer: Option<LoadBalancer>,
     }
 }

@@ -6,7 +6,7 @@
 //! "Port" => port: i64,                   // omitted from the wire form when empty
 //! "Name" always => name: String,         // present even when empty
 //! "Mode" => mode: String = PROXY_MODE,   // read with a stricter type than the Rust type implies
-//! "RateLimits" = Refused("..."),         // known to the reader, but not a struct field
+//! "Policy" = Refused("..."),             // known to the reader, but not a struct field
 //! ```
 //!
 //! Conversions go through [`Value`], so no code is generated per serializer. That keeps compile

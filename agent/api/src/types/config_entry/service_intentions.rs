@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::IntentionPermission;
+use super::{IntentionPermission, JwtRequirement};
 use crate::types::is_default;
 
 /// The decision for a matching connection.
@@ -37,7 +37,7 @@ pub struct SourceIntention {
     /// Whether to allow or deny connections. `None` if the source has L7 `permissions` instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub action: Option<IntentionAction>,
-    /// L7 permissions. An L4 proxy denies a source that has any.
+    /// L7 permissions. A source that has any is denied if the destination's protocol is TCP.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub permissions: Vec<IntentionPermission>,
     /// Priority among matching intentions, set by the server. The highest value wins. It is 9
@@ -66,6 +66,9 @@ pub struct ServiceIntentions {
     pub name: String,
     /// Sources, highest precedence first.
     pub sources: Vec<SourceIntention>,
+    /// The JWT that every allowed request from the sources must carry.
+    #[serde(rename = "JWT", skip_serializing_if = "Option::is_none")]
+    pub jwt: Option<JwtRequirement>,
     /// User-defined key/value pairs.
     #[serde(skip_serializing_if = "is_default")]
     pub meta: BTreeMap<String, String>,
