@@ -187,6 +187,11 @@ async fn run<S: Servers>(
     let mut registrar = Registrar::new(&context.servers, &context.config);
     let mut of_pods = NoticePublisher { events: events.clone(), published: BTreeMap::new() };
     let mut of_services = NoticePublisher { events, published: BTreeMap::new() };
+    // The blocking query for claims outlives a reconciliation, because cancelling it closes its
+    // connection. The next write would then need a new connection, which Kubernetes refuses while
+    // it reports every server as unready, as after a kubelet restart.
+    let watch_claims = |index| (index, Box::pin(wait_for_claim_change(&context.servers, index)));
+    let (mut watched_index, mut claim_change) = watch_claims(None);
     loop {
         let started = Instant::now();
         of_services.announce(annotation_conflict_notices(&mut lock(&shared.view)));
@@ -220,14 +225,20 @@ async fn run<S: Servers>(
                 }
             }
         }
+        let claims_index = registrar.claims.as_ref().map(|(index, _)| *index);
+        if claims_index != watched_index {
+            (watched_index, claim_change) = watch_claims(claims_index);
+        }
         tokio::select! {
             () = shared.changed.notified() => tokio::select! {
                 () = sleep_until(started + BATCH_INTERVAL) => {}
                 () = shared.urgent.notified() => {}
             },
             () = sleep_until(registrar.next_reconcile_time()) => {}
-            claims = wait_for_claim_change(&context.servers, registrar.claims.as_ref()) => {
+            claims = &mut claim_change => {
                 registrar.set_claims(claims);
+                // A completed future must not be polled again.
+                (watched_index, claim_change) = watch_claims(None);
             }
         }
     }
@@ -257,13 +268,13 @@ async fn send_heartbeats<S: Servers>(context: Arc<Context<S>>, mut current: watc
 }
 
 /// Waits until the ownership records of service names (claims) change, and returns the new records.
-/// For example, an administrator may reassign a name. Never returns if `known` is `None`, because
+/// For example, an administrator may reassign a name. Never returns if `index` is `None`, because
 /// the next reconciliation then reads the records itself.
-async fn wait_for_claim_change(servers: &impl Servers, known: Option<&Claims>) -> Claims {
-    let Some((index, _)) = known else { return std::future::pending().await };
+async fn wait_for_claim_change(servers: &impl Servers, index: Option<u64>) -> Claims {
+    let Some(index) = index else { return std::future::pending().await };
     loop {
-        match servers.claims(*index).await {
-            Ok(claims) if claims.0 != *index => return claims,
+        match servers.claims(index).await {
+            Ok(claims) if claims.0 != index => return claims,
             Ok(_) => {}
             Err(error) => {
                 {
