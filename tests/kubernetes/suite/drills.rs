@@ -4,7 +4,8 @@
 //! The main suite runs the most important drills once, and `tests/kubernetes/drills.sh` runs all
 //! drills many times. The calls go through the chain of services in the HashiCorp Japan example,
 //! with two replicas of each application. Calls that are in flight in a killed process are
-//! unavoidably lost, and are counted separately.
+//! unavoidably lost, and are counted separately. So are calls during a long interval in which a
+//! restarted kubelet reports no ready pod for an application.
 //!
 //! All drills share one installation and one stream of calls. Each run of a drill (a round) starts
 //! as soon as the cluster has recovered from the previous round.
@@ -13,6 +14,7 @@ mod callers;
 mod external;
 mod faults;
 mod instances;
+mod readiness;
 mod releases;
 mod traffic;
 mod versions;

@@ -8,6 +8,7 @@ use super::{
     CHAIN, CHAIN_PODS, LossWindow, RELEASE, Stage,
     callers::now,
     complete,
+    readiness::ReadinessWatch,
     releases::{holds, store},
     restart, scale,
 };
@@ -288,7 +289,8 @@ pub(super) fn dns(stage: &mut Stage<'_>) -> Option<LossWindow> {
 }
 
 /// Restarts kubelet. The new kubelet probes every container again, so all pods of the node are
-/// briefly unready.
+/// briefly unready. Calls may fail only if that lasts too long for them to wait, which happens on a
+/// busy host.
 pub(super) fn kubelet(stage: &mut Stage<'_>) -> Option<LossWindow> {
     let (cluster, Some(node)) = (stage.cluster, node()) else { return skip() };
     let pods = [RELEASE, CHAIN_PODS].map(|(namespace, label)| {
@@ -299,6 +301,7 @@ pub(super) fn kubelet(stage: &mut Stage<'_>) -> Option<LossWindow> {
     let probes = format!("/api/v1/nodes/{name}/proxy/metrics/probes");
     let process = || fs::read_to_string(node.join("run/kubelet.pid")).unwrap_or_default();
     let first = process();
+    let readiness = ReadinessWatch::start();
     let end = format!("tests/kubernetes/cluster exec sh -c 'kill {}'", first.trim());
     cluster.run("sh", &["-c", &end], "").unwrap_or_else(|error| panic!("{error}"));
     eventually("the next kubelet has found every pod ready", 60, || {
@@ -312,7 +315,8 @@ pub(super) fn kubelet(stage: &mut Stage<'_>) -> Option<LossWindow> {
             None => Ok(()),
         }
     });
-    None
+    complete(cluster);
+    readiness.long_outage()
 }
 
 /// Returns whether kubelet's metrics show a successful readiness probe of the pod.
