@@ -20,7 +20,7 @@ mod watches;
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
 
 use lictor_api::contract::{DEFAULT_DATACENTER, DEFAULT_DOMAIN};
-use lictor_api::types::session::MIN_TTL;
+use lictor_api::types::{catalog::Locality, session::MIN_TTL};
 
 use super::{
     runtime::{self, RuntimeConfig},
@@ -124,6 +124,7 @@ pub fn build(
         node_name: node_name(source.node_name.clone())?,
         node_id: source.node_id.clone().filter(|id| !id.is_empty()),
         node_meta: node_meta(source.node_meta.clone())?,
+        locality: locality(&source.locality),
         primary_datacenter: self::datacenter("primary_datacenter", primary, &datacenter)?,
         datacenter,
         domain: domain("domain", source.domain.as_deref().unwrap_or(DEFAULT_DOMAIN))?,
@@ -252,6 +253,13 @@ fn node_meta(meta: BTreeMap<String, String>) -> Result<BTreeMap<String, String>,
         }
     }
     Ok(meta)
+}
+
+fn locality(source: &source::LocalitySource) -> Locality {
+    Locality {
+        region: source.region.clone().unwrap_or_default(),
+        zone: source.zone.clone().unwrap_or_default(),
+    }
 }
 
 fn datacenter(key: &str, given: Option<&str>, default: &str) -> Result<String, ConfigError> {

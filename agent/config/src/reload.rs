@@ -85,7 +85,7 @@ fn top_level(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
             serf_lan_bind, serf_wan_bind, serf_wan_port, snapshots, join, gossip, listen,
             performance, raft, acl, connect, tls, auto_encrypt, log, http, limits, telemetry,
             // Read at every use, or replaced by a reload.
-            node_meta, domain, alt_domain, tagged_addresses, queries, session_ttl_min,
+            node_meta, locality, domain, alt_domain, tagged_addresses, queries, session_ttl_min,
             translate_wan_addrs, sidecar_ports, expose_ports, dns, services, checks, watches,
             enable_local_script_checks, enable_remote_script_checks, disable_remote_exec,
             check_update_interval, check_output, check_dialing,

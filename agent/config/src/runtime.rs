@@ -21,6 +21,7 @@ use lictor_api::{
     Secret,
     types::{
         agent::{CheckDefinition, ServiceDefinition},
+        catalog::Locality,
         config_entry::ConfigEntry,
         connect::BuiltinCaConfig,
     },
@@ -45,6 +46,8 @@ pub struct RuntimeConfig {
     pub node_id: Option<String>,
     /// Node metadata. `key: node_meta`
     pub node_meta: BTreeMap<String, String>,
+    /// The node's region and zone. Both are empty if unset. `key: locality`
+    pub locality: Locality,
     /// The agent's datacenter, in lowercase. `key: datacenter`
     pub datacenter: String,
     /// DNS domain, in lowercase and without leading or trailing dots. `key: domain`

@@ -31,7 +31,9 @@ mod tls;
 mod ui;
 
 pub use acl::{AclSource, AclTokensSource};
-pub use cluster::{AutoEncryptSource, AutopilotSource, PerformanceSource, SnapshotSource};
+pub use cluster::{
+    AutoEncryptSource, AutopilotSource, LocalitySource, PerformanceSource, SnapshotSource,
+};
 pub use dns::{DnsConfig, SoaSource};
 pub use http::HttpSource;
 pub use lictor_api::Secret;
@@ -64,6 +66,8 @@ section! {
                 bounds: "at most 64 pairs; keys of 1 to 128 bytes, not beginning with `consul-`; values of at most 512 bytes",
                 reload: Live, example: r#"{"rack":"r7"}"#
             },
+            /// Region and zone of the agent's node.
+            locality: LocalitySource { block },
             /// Datacenter of the agent. The name is converted to lowercase.
             datacenter: Option<String> {
                 default: "dc1", bounds: "letters, digits, `-` and `_`", reload: Restart,
@@ -558,8 +562,6 @@ section! {
             experiments: Option<Value> { ignored, example: r#"["x"]"# },
             /// License of Consul Enterprise.
             license_path: Option<Value> { ignored, example: r#""/x""# },
-            /// Region and zone of the agent.
-            locality: Option<Value> { ignored, example: r#"{"region":"r"}"# },
             /// Legacy alias of `read_replica`.
             non_voting_server: Option<Value> { ignored, warn_if_set, example: "true" },
             /// Admin partition, a feature of Consul Enterprise.

@@ -298,6 +298,7 @@ impl SyncStep {
             datacenter: node.datacenter.clone(),
             tagged_addresses: node.tagged_addresses.clone(),
             node_meta: node.meta.clone(),
+            locality: node.locality.clone(),
             ..RegisterRequest::default()
         };
         let deregister = DeregisterRequest {

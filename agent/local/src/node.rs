@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use lictor_api::{CONSUL_VERSION, NodeName, types::catalog::Node};
+use lictor_api::{
+    CONSUL_VERSION, NodeName,
+    types::catalog::{Locality, Node},
+};
 use lictor_config::RuntimeConfig;
 
 /// Builds the node from the configuration.
@@ -30,6 +33,8 @@ pub fn from_config(config: &RuntimeConfig, node_id: &str) -> Node {
         datacenter: config.datacenter.clone(),
         tagged_addresses,
         meta,
+        locality: (config.locality != Locality::default())
+            .then(|| Box::new(config.locality.clone())),
         ..Node::default()
     }
 }

@@ -1,10 +1,25 @@
-//! Keys of the `performance`, `autopilot`, `snapshot` and `auto_encrypt` blocks.
+//! Keys of the `locality`, `performance`, `autopilot`, `snapshot` and `auto_encrypt` blocks.
 
 use lictor_api::GoDuration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::keys;
+
+section! {
+    /// Region and zone of the agent's node. They apply to each service of the node that has no
+    /// `locality` of its own. With `PrioritizeByLocality`, sidecars prefer the nearest instances.
+    LocalitySource {
+        /// Region of the node.
+        region: Option<String> {
+            default: "none", bounds: "none", reload: Live, example: r#""eu-west-1""#
+        },
+        /// Zone of the node within its region.
+        zone: Option<String> {
+            default: "none", bounds: "none", reload: Live, example: r#""eu-west-1a""#
+        },
+    }
+}
 
 section! {
     /// Election, leave and RPC hold timeouts.
