@@ -50,6 +50,13 @@ pub const IPV6_ADDRESSES_LEVEL: u32 = 8;
 pub const SERVICE_ROUTES_LEVEL: u32 = 9;
 /// The feature level from which a pod can have an identity without a service instance.
 pub const IDENTITY_ONLY_PODS_LEVEL: u32 = 9;
+/// The feature level that adds `JWT` to `service-intentions` config entries.
+pub const INTENTION_JWT_LEVEL: u32 = 9;
+/// The feature level that adds `RateLimits` to `service-defaults` config entries.
+pub const RATE_LIMITS_LEVEL: u32 = 9;
+/// The feature level that adds `PrioritizeByLocality` to `service-resolver` and `proxy-defaults`
+/// config entries.
+pub const LOCALITY_PRIORITY_LEVEL: u32 = 9;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

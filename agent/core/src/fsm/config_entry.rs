@@ -14,13 +14,13 @@ use lictor_api::{
 use serde::{Deserialize, Serialize};
 
 use super::Response;
-use crate::{
-    feature_level::{ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL},
-    state::{
-        State,
-        config_entry::canonical::{canonicalize, is_deny_intention, is_legacy_mixed_case_name},
-        watch::Change,
+use crate::state::{
+    State,
+    config_entry::{
+        canonical::{canonicalize, is_deny_intention, is_legacy_mixed_case_name},
+        feature_level::{entry_feature_level, intention_feature_level},
     },
+    watch::Change,
 };
 
 /// A change to one config entry. Before proposing the command, the server validates the entry and
@@ -68,10 +68,7 @@ impl ConfigEntryCommand {
     /// Returns the feature level that the command requires.
     pub(super) fn feature_level(&self) -> u32 {
         match self {
-            Self::Upsert { entry: ConfigEntry::ServiceIntentions(entry), .. } => {
-                entry.sources.iter().map(intention_feature_level).max().unwrap_or(0)
-            }
-            Self::Upsert { .. } => CONFIG_ENTRIES_LEVEL,
+            Self::Upsert { entry, .. } => entry_feature_level(entry),
             Self::Delete { .. } => 0,
         }
     }
@@ -84,11 +81,6 @@ impl IntentionCommand {
             Self::Delete { .. } => 0,
         }
     }
-}
-
-/// Returns the lowest feature level at which servers store every field of the intention.
-fn intention_feature_level(source: &SourceIntention) -> u32 {
-    if source.legacy_meta.is_empty() { 0 } else { ACL_AND_CLUSTER_ID_LEVEL }
 }
 
 pub(super) fn apply(

@@ -28,6 +28,7 @@ use crate::{
     },
     state::{
         PreparedQueries, RestoreBuffer, ServiceRoutes, State,
+        config_entry::feature_level::entry_feature_level,
         snapshot::SnapshotError,
         watch::{Change, ChangedTopics},
     },
@@ -79,9 +80,11 @@ impl std::fmt::Debug for RestoreCommand {
 
 /// Returns the feature level that the cluster needs before it can restore the snapshot `saved`.
 /// Older servers may fail to decode the snapshot's config entries, or may drop its ACL tokens and
-/// the owners of service names. Their state would then differ from that of newer servers.
+/// the owners of service names. Their state would then differ from that of newer servers. They
+/// would also ignore newer config entry fields, such as the JWT requirement of intentions.
 pub fn feature_level(saved: &State) -> u32 {
-    saved.cluster.feature_level.min(CONFIG_ENTRIES_LEVEL)
+    let levels = saved.config_entries.all().map(|entry| entry_feature_level(entry));
+    saved.cluster.feature_level.min(levels.fold(CONFIG_ENTRIES_LEVEL, u32::max))
 }
 
 pub(super) fn apply(
@@ -168,6 +171,7 @@ fn commit_restore(
         saved.service_routes = ServiceRoutes::default();
     }
     saved.catalog.clear_unsupported_fields(state.cluster.feature_level);
+    saved.config_entries.clear_unsupported_fields(state.cluster.feature_level);
     let raft_index = state.raft_index();
     let index = state.index.max(saved.index + 1);
     *state = State {

@@ -4,6 +4,7 @@
 //! entry, under its lower-case name.
 
 pub(crate) mod canonical;
+pub(crate) mod feature_level;
 mod references;
 
 use std::sync::Arc;

@@ -12,8 +12,8 @@ use serde_json::json;
 use super::*;
 use crate::{
     feature_level::{
-        CHECK_DEFINITION_LEVEL, FEATURE_LEVEL, NAMED_PORTS_LEVEL, TRANSPARENT_PROXY_LEVEL,
-        UNIX_SOCKETS_LEVEL,
+        CHECK_DEFINITION_LEVEL, FEATURE_LEVEL, INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL,
+        NAMED_PORTS_LEVEL, RATE_LIMITS_LEVEL, TRANSPARENT_PROXY_LEVEL, UNIX_SOCKETS_LEVEL,
     },
     fsm::{ClaimCommand, Command, ConfigEntryCommand, KvCommand, apply},
     state::Topic,
@@ -221,6 +221,53 @@ fn restoring_config_entries_requires_feature_level() {
     let command = ConfigEntryCommand::Upsert { entry, expected: None };
     let command = Command::ConfigEntry(Box::new(command));
     assert_eq!(feature_level(&saved), command.feature_level());
+}
+
+fn write_entry_command(entry: serde_json::Value) -> Command {
+    let entry = ConfigEntry::read(entry).unwrap();
+    Command::ConfigEntry(Box::new(ConfigEntryCommand::Upsert { entry, expected: None }))
+}
+
+fn intentions_with_jwt() -> serde_json::Value {
+    json!({"Kind": "service-intentions", "Name": "db", "JWT": {"Providers": [{"Name": "okta"}]},
+        "Sources": [{"Name": "web", "Action": "allow"}]})
+}
+
+#[test]
+fn newer_config_entry_fields_require_feature_level() {
+    let (limits, mode) = (json!({"InstanceLevel": {}}), json!({"Mode": "failover"}));
+    for (entry, level) in [
+        (intentions_with_jwt(), INTENTION_JWT_LEVEL),
+        (json!({"Kind": "service-defaults", "Name": "a", "RateLimits": limits}), RATE_LIMITS_LEVEL),
+        (json!({"Kind": "proxy-defaults", "PrioritizeByLocality": mode}), LOCALITY_PRIORITY_LEVEL),
+        (
+            json!({"Kind": "service-resolver", "Name": "a", "PrioritizeByLocality": mode}),
+            LOCALITY_PRIORITY_LEVEL,
+        ),
+    ] {
+        let command = write_entry_command(entry);
+        assert_eq!(command.feature_level(), level);
+        let mut server = TestServer::default();
+        server.state.cluster.feature_level = FEATURE_LEVEL;
+        server.apply(command);
+        assert_eq!(feature_level(&server.state), level);
+    }
+}
+
+/// An older leader proposes a restore without waiting for the feature level, and older servers then
+/// drop the field.
+#[test]
+fn restore_keeps_jwt_requirements_only_at_their_feature_level() {
+    let mut newer = TestServer::default();
+    newer.apply(write_entry_command(intentions_with_jwt()));
+    let bytes = newer.state.to_snapshot().unwrap();
+    for (level, is_kept) in [(INTENTION_JWT_LEVEL - 1, false), (INTENTION_JWT_LEVEL, true)] {
+        let mut replica = TestServer::default();
+        replica.state.cluster.feature_level = level;
+        assert_eq!(replica.restore("r", &bytes), Response::Done);
+        let entry = replica.state.config_entries.intentions_for("db").unwrap();
+        assert_eq!(entry.jwt.is_some(), is_kept);
+    }
 }
 
 #[test]

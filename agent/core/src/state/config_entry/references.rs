@@ -72,7 +72,14 @@ impl ReverseIndexes {
         for service in new.into_iter().flat_map(ConfigEntry::destinations) {
             self.by_target.insert((LowercaseServiceName::from_mixed_case(service), key.clone()));
         }
-        self.update_for_intentions(&key.1, intention_sources(old), intention_sources(new))
+        let mut changed =
+            self.update_for_intentions(&key.1, intention_sources(old), intention_sources(new));
+        // A JWT requirement decides whether an allowed source may open TCP connections.
+        if requires_jwt(old) != requires_jwt(new) {
+            let names = intention_sources(new).iter().map(|source| source.name.as_str());
+            changed.extend(names.map(LowercaseServiceName::from_mixed_case));
+        }
+        changed
     }
 
     fn update_for_intentions(
@@ -112,6 +119,10 @@ impl ReverseIndexes {
 
 fn intention_sources(entry: Option<&ConfigEntry>) -> &[SourceIntention] {
     entry.and_then(as_intentions_entry).map_or(&[], |entry| &entry.sources)
+}
+
+fn requires_jwt(entry: Option<&ConfigEntry>) -> bool {
+    entry.and_then(as_intentions_entry).is_some_and(|entry| entry.jwt.is_some())
 }
 
 /// Returns the fields of an intention that affect the reverse indexes or the allow/deny decision.

@@ -115,6 +115,11 @@ fn sample_config_entries() -> Vec<(String, Value)> {
         {"Weight": -9_999_900.004, "Service": "c"}]);
     let splitter = json!({"Kind": "service-splitter", "Name": "web", "Splits": splits});
     samples.push(("request unusual weights".to_owned(), splitter));
+    // A recorded sample never changes, so fields from later feature levels get their own samples.
+    for name in ["proxy-defaults", "service-defaults", "service-intentions", "service-resolver"] {
+        let entry = fully_populated_entry(kinds::find(name).unwrap());
+        samples.push((format!("stored full {name} at feature level 9"), entry));
+    }
     samples
 }
 

@@ -1,0 +1,51 @@
+//! The minimum feature levels of config entries and their fields.
+
+use std::sync::Arc;
+
+use lictor_api::types::{config_entry::ConfigEntry, intention::SourceIntention};
+
+use super::{ConfigEntries, config_entry_key};
+use crate::feature_level::{
+    ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL,
+    RATE_LIMITS_LEVEL,
+};
+
+/// Returns the lowest feature level at which servers store and apply every field of the entry.
+pub(crate) fn entry_feature_level(entry: &ConfigEntry) -> u32 {
+    match entry {
+        ConfigEntry::ServiceIntentions(entry) if entry.jwt.is_some() => INTENTION_JWT_LEVEL,
+        ConfigEntry::ServiceIntentions(entry) => {
+            entry.sources.iter().map(intention_feature_level).max().unwrap_or(0)
+        }
+        ConfigEntry::ServiceDefaults(entry) if entry.rate_limits.is_some() => RATE_LIMITS_LEVEL,
+        ConfigEntry::ServiceResolver(entry) if entry.prioritize_by_locality.is_some() => {
+            LOCALITY_PRIORITY_LEVEL
+        }
+        ConfigEntry::ProxyDefaults(entry) if entry.prioritize_by_locality.is_some() => {
+            LOCALITY_PRIORITY_LEVEL
+        }
+        _ => CONFIG_ENTRIES_LEVEL,
+    }
+}
+
+/// Returns the lowest feature level at which servers store every field of the intention.
+pub(crate) fn intention_feature_level(source: &SourceIntention) -> u32 {
+    if source.legacy_meta.is_empty() { 0 } else { ACL_AND_CLUSTER_ID_LEVEL }
+}
+
+impl ConfigEntries {
+    /// Clears the fields that servers at `feature_level` cannot store. Only intentions have such
+    /// fields, because older servers keep an entry of any other kind verbatim.
+    pub(crate) fn clear_unsupported_fields(&mut self, feature_level: u32) {
+        if feature_level >= INTENTION_JWT_LEVEL {
+            return;
+        }
+        let with_jwt: Vec<_> =
+            self.intentions().filter(|entry| entry.jwt.is_some()).cloned().collect();
+        for mut entry in with_jwt {
+            entry.jwt = None;
+            let entry = ConfigEntry::ServiceIntentions(entry);
+            self.entries.insert(config_entry_key(entry.kind(), entry.name()), Arc::new(entry));
+        }
+    }
+}
