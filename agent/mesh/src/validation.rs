@@ -3,34 +3,65 @@
 //! A write passes three stages:
 //!
 //! 1. [`ConfigEntry::read`] parses the request and checks the rules that clients also run.
-//! 2. [`check_entry`] checks the remaining rules that need no state. It reveals nothing about other
-//!    entries, so it can run before authorization.
-//! 3. [`check_change`] checks the write or delete against the other entries.
+//! 2. [`check_entry`] checks the other cheap rules that need no state. It reveals nothing about
+//!    other entries, so it can run before authorization.
+//! 3. [`check_change`] checks that sidecars can use the entry, and checks the write or delete
+//!    against the other entries. It compiles regular expressions, so it runs after authorization.
 
-use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry, ServiceResolver};
-use lictor_filter::Filter;
+mod jwt_provider;
+mod proxy_settings;
+mod request_rules;
 
-pub use crate::chain::check::check_change;
-use crate::intention;
+use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry};
+use lictor_core::{
+    fsm::{Command, ConfigEntryCommand, IntentionCommand},
+    state::State,
+};
 
-/// Checks the validation rules for a config entry that only servers enforce.
+use crate::{chain, intention};
+
+/// Checks the cheap validation rules for a config entry that only servers enforce.
 pub fn check_entry(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
     entry.check_required_extensions()?;
-    match entry {
-        ConfigEntry::ServiceIntentions(entry) => {
-            intention::validate(entry).map_err(|error| InvalidEntry::Rule(error.to_string()))
-        }
-        ConfigEntry::ServiceResolver(resolver) => check_subset_filters(resolver),
-        _ => Ok(()),
-    }
+    let ConfigEntry::ServiceIntentions(entry) = entry else { return Ok(()) };
+    intention::validate(entry).map_err(|error| InvalidEntry::Rule(error.to_string()))
 }
 
-fn check_subset_filters(resolver: &ServiceResolver) -> Result<(), InvalidEntry> {
-    for (name, subset) in &resolver.subsets {
-        Filter::check_syntax(&subset.filter).map_err(|error| {
-            let problem = format!("Filter for subset {name:?} is not a valid expression: {error}");
-            InvalidEntry::Rule(problem)
-        })?;
-    }
-    Ok(())
+/// Checks that sidecars can use every setting of an entry. Compiles the entry's regular
+/// expressions and filters, so it must not run on the async runtime.
+pub fn check_sidecar_settings(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
+    let checked = match entry {
+        ConfigEntry::JwtProvider(provider) => jwt_provider::check_provider(provider),
+        ConfigEntry::ProxyDefaults(defaults) => proxy_settings::check_proxy_config(defaults),
+        ConfigEntry::ServiceDefaults(defaults) => proxy_settings::check_header_limit(defaults)
+            .and_then(|()| request_rules::check_rate_limits(defaults)),
+        ConfigEntry::ServiceIntentions(intentions) => request_rules::check_intentions(intentions),
+        ConfigEntry::ServiceResolver(resolver) => request_rules::check_resolver(resolver),
+        ConfigEntry::ServiceRouter(router) => request_rules::check_router(router),
+        ConfigEntry::ServiceSplitter(splitter) => request_rules::check_splitter(splitter),
+        _ => Ok(()),
+    };
+    checked.map_err(InvalidEntry::Rule)
 }
+
+/// Checks that sidecars can use what `command` writes, and that the config entries would still be
+/// consistent afterwards.
+///
+/// # Errors
+/// [`InvalidEntry::Rule`] names the invalid field or the conflicting entry.
+pub fn check_change(state: &State, command: &Command) -> Result<(), InvalidEntry> {
+    if let Command::ConfigEntry(command) = command
+        && let ConfigEntryCommand::Upsert { entry, .. } = &**command
+    {
+        check_sidecar_settings(entry)?;
+    }
+    if let Command::Intention(command) = command
+        && let IntentionCommand::Upsert { source, .. } = &**command
+    {
+        request_rules::check_source(source).map_err(InvalidEntry::Rule)?;
+    }
+    chain::check::check_change(state, command)
+}
+
+#[cfg(test)]
+mod tests;

@@ -7,10 +7,7 @@
 use lictor_api::{
     contract::META_K8S_CLUSTER,
     names::fold,
-    types::config_entry::{
-        ConfigEntry, InvalidEntry, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER,
-        SERVICE_SPLITTER, list, text,
-    },
+    types::config_entry::{ConfigEntry, InvalidEntry, SERVICE_INTENTIONS, text},
     wire::same_key,
 };
 use serde_json::{Map, Value};
@@ -37,14 +34,10 @@ impl Kind {
         meta: Map<String, Value>,
     ) -> Result<ConfigEntry, InvalidEntry> {
         let mut fields = spec.as_object().cloned().unwrap_or_default();
-        if self.entry == SERVICE_INTENTIONS {
-            fields.remove("jwt");
-            if requires_jwt(spec) {
-                deny_all(&mut fields);
-            }
-            if let Some(Value::Object(destination)) = fields.remove("destination") {
-                fields.extend(destination);
-            }
+        if self.entry == SERVICE_INTENTIONS
+            && let Some(Value::Object(destination)) = fields.remove("destination")
+        {
+            fields.extend(destination);
         }
         // Authorization was based on the object's kind and name, so the spec must not override
         // them.
@@ -60,7 +53,7 @@ impl Kind {
     }
 
     /// Returns the warning for an object that is not fully applied, with a suggested fix.
-    /// `skipNodeUpdate` and `jwt` are handled here because they never reach the servers.
+    /// `skipNodeUpdate` is handled here because it never reaches the servers.
     pub fn warning(&self, object: &str, spec: &Value) -> Option<String> {
         match self.entry {
             REGISTRATION => (spec["skipNodeUpdate"] == true).then(|| {
@@ -68,34 +61,15 @@ impl Kind {
                  node; give all objects of this node the same node fields"
                     .to_owned()
             }),
-            SERVICE_INTENTIONS if requires_jwt(spec) => Some(
-                "jwt is not applied: sidecars do not verify JWTs, so all sources are denied; \
-                 remove jwt and verify tokens in the application"
-                    .to_owned(),
-            ),
             _ => {
                 // Entries with this key get no warning about fields that apply only to pods.
                 let meta = Map::from_iter([(META_K8S_CLUSTER.to_owned(), Value::from("any"))]);
                 let unapplied = self.config_entry(object, spec, meta).ok()?.unapplied();
-                let unapplied = unapplied
-                    .map(|it| format!("{}; {}", it.warning, self.unapplied_fields_advice()));
+                let unapplied = unapplied.map(|it| format!("{}; remove these fields", it.warning));
                 let warnings: Vec<String> =
                     unapplied.into_iter().chain(mode_warning(spec)).collect();
                 (!warnings.is_empty()).then(|| warnings.join("; "))
             }
-        }
-    }
-
-    /// Returns the suggested fix that ends the warning about this kind's unapplied fields.
-    fn unapplied_fields_advice(&self) -> &'static str {
-        match self.entry {
-            SERVICE_INTENTIONS => {
-                "give these sources action: allow, and authorize requests in the application"
-            }
-            SERVICE_RESOLVER => "select the pods with the selector of a Kubernetes Service instead",
-            SERVICE_SPLITTER => "set the replica counts behind one Kubernetes Service instead",
-            SERVICE_ROUTER => "route requests in an ingress controller or in the application",
-            _ => "remove these fields",
         }
     }
 }
@@ -108,17 +82,4 @@ fn mode_warning(spec: &Value) -> Option<String> {
          lictor.dev/transparent-proxy"
             .to_owned()
     })
-}
-
-fn requires_jwt(intentions: &Value) -> bool {
-    !list(&intentions["jwt"], "providers").is_empty()
-}
-
-/// Denies every source: requests would need a JWT, which sidecars cannot verify.
-fn deny_all(intentions: &mut Map<String, Value>) {
-    let sources = intentions.get_mut("sources").and_then(Value::as_array_mut);
-    for source in sources.into_iter().flatten().filter_map(Value::as_object_mut) {
-        source.remove("permissions");
-        source.insert("action".to_owned(), "deny".into());
-    }
 }

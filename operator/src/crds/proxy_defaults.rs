@@ -2,7 +2,9 @@
 
 use schemars::JsonSchema;
 
-use super::schema::{EnvoyExtension, Expose, Json, MeshGateway, TransparentProxy};
+use super::schema::{
+    EnvoyExtension, Expose, Json, LocalityPriority, MeshGateway, TransparentProxy,
+};
 
 /// Default settings for all proxies. ServiceDefaults override them. The only object of this kind
 /// must be named `global`.
@@ -30,15 +32,15 @@ pub struct ProxyDefaults {
     pub envoy_extensions: Option<Vec<EnvoyExtension>>,
     /// Consul Enterprise only. The servers reject this field.
     pub failover_policy: Option<Json>,
-    /// Consul Enterprise only. The servers reject this field.
-    pub prioritize_by_locality: Option<Json>,
+    /// Preference for instances in the caller's own zone and region.
+    pub prioritize_by_locality: Option<LocalityPriority>,
 }
 
 /// Access log settings.
 #[derive(JsonSchema)]
 #[schemars(rename_all = "camelCase")]
 pub struct AccessLogs {
-    /// Whether access logs are enabled.
+    /// Whether sidecars log every HTTP request.
     pub enabled: Option<bool>,
     /// Whether to omit connections that did not match a service.
     pub disable_listener_logs: Option<bool>,

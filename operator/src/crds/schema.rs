@@ -170,6 +170,15 @@ pub struct MeshGateway {
     pub mode: Option<String>,
 }
 
+/// Preference for instances in the caller's own zone and region.
+#[derive(JsonSchema)]
+pub struct LocalityPriority {
+    /// `failover` uses more distant instances only if no nearer one is healthy. `none` ignores
+    /// zones and regions.
+    #[schemars(extend("enum" = ["", "none", "failover"]))]
+    pub mode: Option<String>,
+}
+
 /// Transparent proxy settings.
 #[derive(JsonSchema)]
 #[schemars(rename_all = "camelCase")]

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 
 use super::schema::{
-    Duration, EnvoyExtension, Expose, Json, MeshGateway, Peer, Tenancy, TransparentProxy,
+    Duration, EnvoyExtension, Expose, MeshGateway, Peer, Tenancy, TransparentProxy,
 };
 
 /// Protocol and proxy settings for the service that has this object's name.
@@ -47,10 +47,49 @@ pub struct ServiceDefaults {
     /// Strategy for distributing inbound connections across proxy threads.
     #[schemars(extend("enum" = ["", "exact_balance"]))]
     pub balance_inbound_connections: Option<String>,
-    /// Consul Enterprise only. The servers reject this field.
-    pub rate_limits: Option<Json>,
+    /// Maximum size of a request's headers, in KiB. The default is 60.
+    #[schemars(rename = "maxRequestHeadersKB")]
+    pub max_request_headers_kb: Option<u32>,
+    /// Limits on the rate of inbound requests. They require a protocol other than `tcp`.
+    pub rate_limits: Option<RateLimits>,
     /// Envoy extensions to apply.
     pub envoy_extensions: Option<Vec<EnvoyExtension>>,
+}
+
+/// Limits on the rate of inbound requests.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase")]
+pub struct RateLimits {
+    /// Limits that apply to each instance separately.
+    pub instance_level: Option<InstanceRateLimits>,
+}
+
+/// Rate limits of one instance.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase")]
+pub struct InstanceRateLimits {
+    /// Average number of requests per second, for requests that match no route. 0 means no limit.
+    pub requests_per_second: Option<u32>,
+    /// Maximum number of requests in a burst. The default is `requestsPerSecond`.
+    pub requests_max_burst: Option<u32>,
+    /// Limits for individual paths. The first match applies.
+    pub routes: Option<Vec<RouteRateLimit>>,
+}
+
+/// The rate limit for some paths. Set exactly one of `pathExact`, `pathPrefix` and `pathRegex`.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase")]
+pub struct RouteRateLimit {
+    /// Exact path to match.
+    pub path_exact: Option<String>,
+    /// Path prefix to match.
+    pub path_prefix: Option<String>,
+    /// Regular expression that must match the whole path.
+    pub path_regex: Option<String>,
+    /// Average number of requests per second. Must be at least 1.
+    pub requests_per_second: Option<u32>,
+    /// Maximum number of requests in a burst. The default is `requestsPerSecond`.
+    pub requests_max_burst: Option<u32>,
 }
 
 /// Settings for connections to upstreams.

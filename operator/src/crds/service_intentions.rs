@@ -16,8 +16,8 @@ pub struct ServiceIntentions {
     #[schemars(length(min = 1, max = 512))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub sources: Vec<Source>,
-    /// JWT requirement for all requests. Sidecars do not verify JWTs, so setting this denies all
-    /// sources.
+    /// JWT that every allowed request from these sources must carry. The destination's protocol
+    /// must be `http`, `http2` or `grpc`.
     pub jwt: Option<Jwt>,
 }
 
@@ -47,8 +47,8 @@ pub struct Source {
     /// Whether to `allow` or `deny` connections from this source.
     #[schemars(extend("enum" = ["allow", "deny"]))]
     pub action: Option<String>,
-    /// Rules for HTTP requests. The first match applies. Sidecars do not inspect requests, so a
-    /// source with permissions is denied.
+    /// Rules for HTTP requests. The first match applies. If none matches, the default intention
+    /// policy applies. The destination's protocol must be `http`, `http2` or `grpc`.
     pub permissions: Option<Vec<Permission>>,
     /// Free-form description.
     #[schemars(length(max = 512))]
@@ -131,7 +131,7 @@ pub struct Jwt {
 #[derive(JsonSchema)]
 #[schemars(rename_all = "camelCase")]
 pub struct JwtProvider {
-    /// Name of the `jwt-provider` config entry.
+    /// Name of an existing `jwt-provider` config entry.
     pub name: String,
     /// Claims that the token must contain.
     pub verify_claims: Option<Vec<JwtClaim>>,

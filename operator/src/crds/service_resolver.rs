@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 
-use super::schema::{Duration, Json, Peer, Tenancy};
+use super::schema::{Duration, Json, LocalityPriority, Peer, Tenancy};
 
 /// Defines which instances receive the traffic for the service that has this object's name.
 #[derive(JsonSchema)]
@@ -29,8 +29,8 @@ pub struct ServiceResolver {
     pub request_timeout: Option<Duration>,
     /// Load balancing settings.
     pub load_balancer: Option<LoadBalancer>,
-    /// Consul Enterprise only. The servers reject this field.
-    pub prioritize_by_locality: Option<Json>,
+    /// Preference for instances in the caller's own zone and region.
+    pub prioritize_by_locality: Option<LocalityPriority>,
 }
 
 /// A subset of a service's instances.

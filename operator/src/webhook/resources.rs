@@ -1,14 +1,15 @@
-//! Admission of custom resources. Warns the user of `kubectl apply` about objects and fields that
-//! will have no effect.
+//! Admission of custom resources. Rejects settings that sidecars cannot use, and warns the user of
+//! `kubectl apply` about objects and fields that will have no effect.
 //!
 //! The webhook is advisory, and the API server skips it while no operator responds. The controller
-//! makes the same checks and reports them in the object's status.
+//! and the servers make the same checks, and the object's status reports the result.
 
 use kube::{
     ResourceExt as _,
     api::DynamicObject,
     core::admission::{AdmissionRequest, AdmissionResponse},
 };
+use lictor_mesh::validation::{check_entry, check_sidecar_settings};
 use serde_json::Map;
 
 use crate::{
@@ -17,7 +18,7 @@ use crate::{
 };
 
 /// Admits a custom resource, with warnings if it or some of its fields will have no effect. Rejects
-/// the resource only if it marks an Envoy extension as required.
+/// the resource if it has an invalid rule, or requires an extension that sidecars cannot run.
 pub(super) fn admit(
     request: &AdmissionRequest<DynamicObject>,
     config: &Config,
@@ -38,7 +39,7 @@ pub(super) fn admit(
         ));
     }
     let entry = kind.config_entry(&name, spec, Map::new());
-    match entry.map(|entry| entry.check_required_extensions()) {
+    match entry.map(|entry| check_entry(&entry).and_then(|()| check_sidecar_settings(&entry))) {
         Err(error) if kind.entry != REGISTRATION => {
             warnings.push(format!("has no effect until it is corrected: {error}"));
         }
@@ -96,13 +97,9 @@ mod tests {
         let l7 = json!({"destination": db, "sources": [{"name": "app", "permissions": allow}]});
         let l4 = json!([{"name": "app", "action": "allow"}]);
         for (kind, spec, expected) in [
-            ("ServiceSplitter", json!({"splits": [{"weight": 100}]}), Some("traffic is not split")),
-            ("ServiceIntentions", l7, Some("all connections from app to db are denied")),
-            (
-                "ServiceIntentions",
-                json!({"destination": db, "sources": l4, "jwt": jwt}),
-                Some("all sources are denied"),
-            ),
+            ("ServiceSplitter", json!({"splits": [{"weight": 100}]}), None),
+            ("ServiceIntentions", l7, None),
+            ("ServiceIntentions", json!({"destination": db, "sources": l4, "jwt": jwt}), None),
             ("ServiceIntentions", json!({"destination": db, "sources": l4}), None),
             ("ServiceDefaults", json!({"protocol": "http"}), None),
             (
@@ -112,7 +109,12 @@ mod tests {
             ),
             ("ServiceDefaults", json!({"mutualTLSMode": "permissive"}), None),
             ("ServiceDefaults", json!({"mode": "transparent"}), Some("set the annotation")),
-            ("ServiceResolver", json!({}), Some("selector of a Kubernetes Service")),
+            ("ServiceResolver", json!({}), None),
+            (
+                "ServiceResolver",
+                json!({"redirect": {"datacenter": "dc2"}}),
+                Some("other datacenters"),
+            ),
             ("ServiceSplitter", json!({"splits": 1}), Some("until it is corrected")),
             ("Unknown", json!({}), None),
         ] {
@@ -143,6 +145,14 @@ mod tests {
                 assert_eq!(warnings.contains("create it in namespace lictor"), is_warned, "{kind}");
             }
         }
+    }
+
+    #[test]
+    fn an_invalid_route_is_rejected() {
+        let spec = json!({"routes": [{"match": {"http": {"pathRegex": "/(a"}}}]});
+        let response = admit(&request("ServiceRouter", &spec, None), &Config::for_tests());
+        assert!(!response.allowed);
+        assert!(response.result.message.contains("Routes[0].Match"), "{:?}", response.result);
     }
 
     #[test]

@@ -176,7 +176,8 @@ impl Handler for Webhook {
         let received = Instant::now();
         let review = match endpoint {
             Endpoint::Pod { is_default } => self.review(&body, is_default),
-            Endpoint::Resource => self.review_resource(&body),
+            // Validation compiles the resource's regular expressions, which must not delay pods.
+            Endpoint::Resource => lictor_runtime::pool::run(|| self.review_resource(&body)).await,
         };
         match serde_json::to_vec(&review) {
             Ok(body) => {

@@ -9,7 +9,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use super::config_entry::{IntentionAction, ServiceIntentions, SourceIntention};
-use super::{config_entry::IntentionPermission, is_default};
+use super::{
+    config_entry::{IntentionPermission, JwtRequirement},
+    is_default,
+};
 
 /// The rule for one source and one destination.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -39,6 +42,13 @@ pub struct Intention {
     /// L7 permissions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub permissions: Vec<IntentionPermission>,
+    /// The JWT requirement of the config entry. It denies TCP connections, whatever `action` is.
+    #[serde(rename = "JWT", skip_serializing_if = "Option::is_none")]
+    pub jwt: Option<super::config_entry::JwtRequirement>,
+    /// The JWT requirement of the destination's `service-intentions` entry. Only a write of that
+    /// entry can change it.
+    #[serde(rename = "JWT", skip_serializing_if = "Option::is_none")]
+    pub jwt: Option<JwtRequirement>,
     /// User-defined key/value pairs.
     #[serde(skip_serializing_if = "is_default")]
     pub meta: BTreeMap<String, String>,

@@ -111,7 +111,7 @@ pub(super) async fn parse(_cx: Context, request: Request) -> Result<Response, Ht
 
 /// Warns, in the log and in a response header, about settings that were stored but have no effect.
 /// The body is unchanged, because clients parse it.
-pub(super) fn with_warning(response: Response, unapplied: Option<UnappliedEntry>) -> Response {
+fn with_warning(response: Response, unapplied: Option<UnappliedEntry>) -> Response {
     let Some(UnappliedEntry { kind, name, warning, .. }) = unapplied else { return response };
     tracing::warn!(kind, name, "{warning}");
     response.with_header(WARNING_HEADER, &warning)
@@ -134,18 +134,15 @@ pub(super) async fn list_unapplied(cx: Context, request: Request) -> Result<Resp
     Ok(Response::json(&report)?.with_meta(&meta).filtered(filtered))
 }
 
-/// Validates the affected discovery chains, then replicates the change.
+/// Validates the change, then replicates it.
 async fn propose(cx: &Context, command: ConfigEntryCommand) -> Result<bool, HttpError> {
     let command = Command::ConfigEntry(Box::new(command));
-    cx.propose(validate_discovery_chains(cx, command).await?).await
+    cx.propose(validate_change(cx, command).await?).await
 }
 
-/// Checks that all discovery chains remain valid after the command. Runs on the blocking pool,
-/// because one entry can affect hundreds of chains.
-pub(super) async fn validate_discovery_chains(
-    cx: &Context,
-    command: Command,
-) -> Result<Command, HttpError> {
+/// Checks that the written rules compile and that all config entries remain consistent. Runs on the
+/// blocking pool, because one entry can have hundreds of regular expressions or affected chains.
+pub(super) async fn validate_change(cx: &Context, command: Command) -> Result<Command, HttpError> {
     let state = cx.current().await?;
     let checked = move || validation::check_change(&state, &command).map(|()| command);
     let checked = task::spawn_blocking(checked).await.map_err(|_| HttpError::Panicked)?;

@@ -1,23 +1,24 @@
-//! Checks a config entry change against the other entries: every discovery chain must compile, and
-//! gateways and intentions must match the protocols of their services.
+//! Checks a config entry change against the other entries: every discovery chain must compile,
+//! gateways, intentions and rate limits must match the protocols of their services, and the JWT
+//! providers that intentions name must exist.
 //!
 //! The proposer runs this check. The state machine cannot, because servers of different versions
 //! could disagree. Two concurrent changes may therefore both pass and conflict with each other. The
 //! next change to the same services is then rejected.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::types::config_entry::{
-    ChainOverrides, ConfigEntry, INGRESS_GATEWAY, IngressListener, InvalidEntry, PROXY_DEFAULTS,
-    SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
-    TERMINATING_GATEWAY,
+    ChainOverrides, ConfigEntry, INGRESS_GATEWAY, IngressListener, InvalidEntry, JWT_PROVIDER,
+    PROXY_DEFAULTS, RateLimits, SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER,
+    SERVICE_ROUTER, SERVICE_SPLITTER, ServiceIntentions, TERMINATING_GATEWAY,
 };
 use lictor_core::{
     fsm::{self, Command, ConfigEntryCommand, IntentionCommand},
     state::{ConfigEntries, State, watch::ChangedTopics},
 };
 
-use super::{CompiledChain, Location, Node, TCP, compile, is_http, reject};
+use super::{CompiledChain, Location, Node, TCP, compile, is_http, protocol, reject};
 
 /// The config entry kinds that become nodes of a discovery chain.
 static NODE_KINDS: [&str; 3] = [SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER];
@@ -26,7 +27,7 @@ static NODE_KINDS: [&str; 3] = [SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITT
 ///
 /// # Errors
 /// [`InvalidEntry::Rule`] if the entries would conflict with each other.
-pub fn check_change(state: &State, command: &Command) -> Result<(), InvalidEntry> {
+pub(crate) fn check_change(state: &State, command: &Command) -> Result<(), InvalidEntry> {
     let (kind, name) = match command {
         Command::ConfigEntry(command) => match &**command {
             ConfigEntryCommand::Upsert { entry, .. } => (entry.kind(), entry.name()),
@@ -62,21 +63,72 @@ impl EntryChange<'_> {
         self.check_chains()?;
         self.check_gateways()?;
         for entry in self.affected_entries(SERVICE_INTENTIONS) {
-            let ConfigEntry::ServiceIntentions(entry) = entry else { continue };
-            let service = &entry.name;
-            if entry.sources.iter().all(|source| source.permissions.is_empty()) {
-                continue;
-            }
-            let chain = self.chain(service)?;
-            let actual = &chain.protocol;
-            if !is_http(actual) {
-                return reject(format!(
-                    "service {service:?} has protocol {actual:?}, which is incompatible with L7 \
-                     intentions permissions"
-                ));
+            let ConfigEntry::ServiceIntentions(intentions) = entry else { continue };
+            self.check_intention_protocol(intentions)
+                .map_err(|error| self.name_dependent(entry, error))?;
+        }
+        self.check_rate_limits()?;
+        self.check_jwt_providers()
+    }
+
+    /// Adds the name of `dependent` to the error about a rejected change of `service-defaults` or
+    /// `proxy-defaults`, which set the protocol that other entries depend on.
+    fn name_dependent(&self, dependent: &ConfigEntry, error: InvalidEntry) -> InvalidEntry {
+        let (kind, name) = (dependent.kind(), dependent.name());
+        if !matches!(self.kind, SERVICE_DEFAULTS | PROXY_DEFAULTS) || self.changes_entry(kind, name)
+        {
+            return error;
+        }
+        InvalidEntry::Rule(format!("{error}; first change or delete the {kind} entry {name:?}"))
+    }
+
+    fn check_intention_protocol(&self, entry: &ServiceIntentions) -> Result<(), InvalidEntry> {
+        let feature = if entry.sources.iter().any(|source| !source.permissions.is_empty()) {
+            "L7 intentions permissions"
+        } else if entry.jwt.is_some() {
+            "a JWT requirement"
+        } else {
+            return Ok(());
+        };
+        require_http(&entry.name, &self.chain(&entry.name)?.protocol, feature)
+    }
+
+    fn check_rate_limits(&self) -> Result<(), InvalidEntry> {
+        for entry in self.affected_entries(SERVICE_DEFAULTS) {
+            let ConfigEntry::ServiceDefaults(defaults) = entry else { continue };
+            if defaults.rate_limits.as_ref().is_some_and(|limits| *limits != RateLimits::default())
+            {
+                require_http(&defaults.name, &protocol(self.entries, &defaults.name), "RateLimits")
+                    .map_err(|error| self.name_dependent(entry, error))?;
             }
         }
         Ok(())
+    }
+
+    /// Rejects intentions that name a missing JWT provider, and the deletion of a provider that is
+    /// in use. The messages are Consul's.
+    fn check_jwt_providers(&self) -> Result<(), InvalidEntry> {
+        let is_missing = |provider: &str| self.entries.get(JWT_PROVIDER, provider).is_none();
+        if self.kind == SERVICE_INTENTIONS
+            && let Some(entry) = self.entries.intentions_for(self.name)
+            && let Some(provider) = entry.jwt_provider_names().find(|name| is_missing(name))
+        {
+            return reject(format!(
+                "Referenced JWT Provider does not exist. Provider Name: {provider}"
+            ));
+        }
+        if self.kind != JWT_PROVIDER || !is_missing(self.name) {
+            return Ok(());
+        }
+        let uses_provider = |entry: &&ServiceIntentions| {
+            entry.jwt_provider_names().any(|name| name.eq_ignore_ascii_case(self.name))
+        };
+        let Some(user) = self.entries.intentions().find(uses_provider) else { return Ok(()) };
+        reject(format!(
+            "cannot delete jwt provider config entry referenced by an intention. Provider name: \
+             {}, intention name: {}",
+            self.name, user.name
+        ))
     }
 
     fn changes_entry(&self, kind: &str, name: &str) -> bool {
@@ -105,8 +157,14 @@ impl EntryChange<'_> {
 
     fn check_chains(&self) -> Result<(), InvalidEntry> {
         let links = NODE_KINDS.iter().flat_map(|kind| self.affected_entries(kind));
-        let services = BTreeSet::from_iter(links.map(ConfigEntry::name));
-        services.into_iter().try_for_each(|service| self.chain(service).map(drop))
+        // Compile each chain once. Resolvers come first, so a router or splitter replaces them as
+        // the entry that an error names.
+        let mut services = BTreeMap::new();
+        services.extend(links.map(|entry| (entry.name(), entry)));
+        for (service, entry) in services {
+            self.chain(service).map_err(|error| self.name_dependent(entry, error))?;
+        }
+        Ok(())
     }
 
     fn chain(&self, service: &str) -> Result<CompiledChain, InvalidEntry> {
@@ -129,8 +187,8 @@ impl EntryChange<'_> {
                 ));
             }
         }
-        for gateway in self.affected_entries(INGRESS_GATEWAY) {
-            let ConfigEntry::IngressGateway(gateway) = gateway else { continue };
+        for entry in self.affected_entries(INGRESS_GATEWAY) {
+            let ConfigEntry::IngressGateway(gateway) = entry else { continue };
             let is_written = self.changes_entry(INGRESS_GATEWAY, &gateway.name);
             for listener in &gateway.listeners {
                 let services = listener.services.iter().map(|service| service.name.as_str());
@@ -138,7 +196,8 @@ impl EntryChange<'_> {
                     .filter(|service| {
                         *service != "*" && (is_written || self.affects_chain(service))
                     })
-                    .try_for_each(|service| self.check_listener(listener, service, is_written))?;
+                    .try_for_each(|service| self.check_listener(listener, service, is_written))
+                    .map_err(|error| self.name_dependent(entry, error))?;
             }
         }
         Ok(())
@@ -163,6 +222,16 @@ impl EntryChange<'_> {
              protocol {expected:?}"
         ))
     }
+}
+
+/// Rejects a `feature` that needs HTTP if the protocol of `service` is not based on HTTP.
+fn require_http(service: &str, protocol: &str, feature: &str) -> Result<(), InvalidEntry> {
+    if is_http(protocol) {
+        return Ok(());
+    }
+    reject(format!(
+        "service {service:?} has protocol {protocol:?}, which is incompatible with {feature}"
+    ))
 }
 
 #[cfg(test)]

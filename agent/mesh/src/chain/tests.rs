@@ -205,7 +205,7 @@ fn rejects_conflicting_entries() {
         (
             vec![http("a"), intentions, json!({"Kind": "service-defaults", "Name": "A"})],
             "service \"a\" has protocol \"tcp\", which is incompatible with L7 intentions \
-             permissions",
+             permissions; first change or delete the service-intentions entry \"a\"",
         ),
         (
             vec![http("a"), ingress, json!({"Kind": "terminating-gateway", "Name": "in"})],

@@ -41,6 +41,11 @@ pub enum InvalidIntention {
         "Sources[{0}].Permissions cannot be specified on intentions with wildcarded destinations"
     )]
     PermissionsOnWildcard(usize),
+    #[error(
+        "JWT cannot be specified on intentions with wildcarded destinations, because TCP services \
+         cannot verify tokens; set it for each destination"
+    )]
+    JwtOnWildcard,
     #[error("Sources[{0}] defines {1:?} more than once")]
     SourceTwice(usize, String),
     #[error("Sources[{0}].LegacyID {1:?} belongs to another intention; omit it")]
@@ -87,6 +92,9 @@ pub fn validate(entry: &ServiceIntentions) -> Result<(), InvalidIntention> {
     }
     if entry.sources.is_empty() {
         return Err(InvalidIntention::NoSources);
+    }
+    if entry.name == ANY && entry.jwt.is_some() {
+        return Err(InvalidIntention::JwtOnWildcard);
     }
     let (mut seen, mut ids) = (BTreeSet::new(), BTreeSet::new());
     for (index, source) in entry.sources.iter().enumerate() {

@@ -61,8 +61,8 @@ fn check_id(check: &Value) -> &str {
     }
 }
 
-/// Converts an object to its entry. Fails if the servers would reject the entry, or if the object
-/// sets reserved metadata.
+/// Converts an object to its entry. Fails if the entry is malformed, or if the object sets reserved
+/// metadata. This runs in every reconciliation, so compiling the rules is left to the servers.
 pub fn entry(object: &Object, config: &Config) -> Result<Entry, Conflict> {
     if object.kind.entry == REGISTRATION {
         return registration(object, config);

@@ -81,12 +81,13 @@ mod tests {
                 "",
             ),
             ("ServiceDefaults", json!({"mutualTLSMode": "permissive"}), "True", ""),
+            ("ServiceSplitter", json!({"splits": [{"weight": 100}]}), "True", ""),
             (
-                "ServiceSplitter",
-                json!({"splits": [{"weight": 100}]}),
+                "ServiceDefaults",
+                json!({"meshGateway": {"mode": "local"}}),
                 "False",
-                "service-splitter entries are stored but not applied: traffic is not split; set \
-                 the replica counts behind one Kubernetes Service instead",
+                "MeshGateway.Mode is stored but not applied: lictor has no gateways; remove these \
+                 fields",
             ),
         ] {
             let conditions = conditions(&object(kind, "shop/web", spec), None);

@@ -155,8 +155,8 @@ async fn writes_status_on_change_and_publishes_problems() {
     fixture.controller.reconcile().await;
     assert_eq!(
         (fixture.take_request_count(status), fixture.take_request_count("/events")),
-        (1, 1),
-        "permissions are not applied"
+        (1, 0),
+        "the entry is written again, and permissions need no Event"
     );
 
     spec["destination"]["name"] = "payments".into();

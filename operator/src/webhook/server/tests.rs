@@ -316,10 +316,10 @@ async fn a_custom_resource_is_reviewed_at_its_own_path() {
     let stop = CancellationToken::new();
     let _stop = stop.clone().drop_guard();
     let mut review = request(json!({}));
-    review["request"]["kind"]["kind"] = "ServiceSplitter".into();
+    review["request"]["kind"]["kind"] = "ServiceDefaults".into();
     review["request"]["object"] = json!({
-        "apiVersion": "consul.hashicorp.com/v1alpha1", "kind": "ServiceSplitter",
-        "metadata": {"name": "web"}, "spec": {"splits": [{"weight": 100}]},
+        "apiVersion": "consul.hashicorp.com/v1alpha1", "kind": "ServiceDefaults",
+        "metadata": {"name": "web"}, "spec": {"meshGateway": {"mode": "local"}},
     });
     let mut stream = TcpStream::connect(start_plaintext_webhook(&stop).await).await.unwrap();
     let response = post_to_path(&mut stream, "/check?timeout=2s", review.to_string()).await;

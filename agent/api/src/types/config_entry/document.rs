@@ -168,6 +168,7 @@ impl Reader {
                 number => return Err(rule_error(message, path, &number.to_string())),
             },
             Type::Percentage => percentage(path, value)?,
+            Type::Duration if is_disabled_timeout(path, &value) => Value::Null,
             Type::Duration => match duration(path, value)? {
                 duration if duration.is_zero() => Value::Null,
                 duration => duration.to_string().into(),
@@ -291,6 +292,17 @@ fn duration(path: &str, value: Value) -> Result<GoDuration, InvalidEntry> {
         return Err(reject(problem));
     }
     GoDuration::deserialize(value).map_err(|error| reject(error.to_string()))
+}
+
+/// Returns whether a request or idle timeout is negative.
+///
+/// COMPAT: in Consul, a negative value turns the default timeout off. lictor has no default
+/// timeout, so the value is stored as unset.
+fn is_disabled_timeout(path: &str, value: &Value) -> bool {
+    let magnitude = value.as_str().and_then(|text| text.strip_prefix('-'));
+    let is_negative = magnitude.is_some_and(|text| text.parse::<GoDuration>().is_ok())
+        || value.as_i64().is_some_and(i64::is_negative);
+    is_negative && (path.ends_with("RequestTimeout") || path.ends_with("IdleTimeout"))
 }
 
 fn or_default(text: String, default: &str) -> Value {

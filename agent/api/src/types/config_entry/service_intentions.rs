@@ -85,4 +85,16 @@ impl ServiceIntentions {
         self.name.make_ascii_lowercase();
         self.sources.iter_mut().for_each(|source| source.name.make_ascii_lowercase());
     }
+
+    /// Returns the names of the JWT providers that the entry and its permissions require. A name
+    /// can occur more than once.
+    pub fn jwt_provider_names(&self) -> impl Iterator<Item = &str> {
+        let permissions = self.sources.iter().flat_map(|source| &source.permissions);
+        let of_permissions = permissions.filter_map(|permission| match permission {
+            IntentionPermission::Parsed(permission) => permission.jwt.as_ref(),
+            IntentionPermission::Unparsed(_) => None,
+        });
+        let requirements = self.jwt.iter().chain(of_permissions);
+        requirements.flat_map(|jwt| &jwt.providers).map(|provider| provider.name.as_str())
+    }
 }

@@ -56,6 +56,11 @@ fn normalizes_alternative_spellings() {
                 "Destination": {"RequestTimeout": "5s"}}]}),
         ),
         (
+            json!({"Kind": "service-router", "Name": "web", "Routes": [
+                {"Destination": {"RequestTimeout": "-1s", "IdleTimeout": -1}}]}),
+            json!({"Kind": "service-router", "Name": "web", "Routes": [{"Destination": {}}]}),
+        ),
+        (
             json!({"Kind": "ingress-gateway", "Name": "in", "Listeners": [{"Port": 80,
                 "Services": [{"Name": "web", "PassiveHealthCheck": {"Interval": "2s",
                     "MaxEjectionPercent": 0}}]}]}),

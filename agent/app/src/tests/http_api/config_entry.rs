@@ -196,23 +196,45 @@ async fn unapplied_entries_are_written_with_a_warning_and_listed() {
     let empty = agent.get("/v1/internal/unapplied-config").await;
     assert_eq!(empty.json()["Entries"], json!([]));
 
+    let gateway = r#"{"Kind":"ingress-gateway","Name":"in"}"#;
+    let warning = "ingress-gateway entries are stored but not applied: lictor has no gateways";
+    assert_eq!(put("/v1/config", gateway).await, ("true".to_owned(), Some(warning.to_owned())));
+    assert_eq!(put("/v1/config?cas=0", gateway).await, ("false".to_owned(), None));
     let splitter = r#"{"Kind":"service-splitter","Name":"db","Splits":[{"Weight":100}]}"#;
-    let not_split = "service-splitter entries are stored but not applied: traffic is not split";
-    assert_eq!(put("/v1/config", splitter).await, ("true".to_owned(), Some(not_split.to_owned())));
-    assert_eq!(put("/v1/config?cas=0", splitter).await, ("false".to_owned(), None));
-    let l7 = r#"{"Permissions":[{"Action":"allow","HTTP":{"PathPrefix":"/"}}]}"#;
-    let denied =
-        "L7 permissions are stored but not applied: all connections from web to db are denied";
-    let written = put("/v1/connect/intentions/exact?source=web&destination=db", l7).await;
-    assert_eq!(written, ("true".to_owned(), Some(denied.to_owned())));
+    assert_eq!(put("/v1/config", splitter).await, ("true".to_owned(), None));
 
     let report = agent.get("/v1/internal/unapplied-config").await;
     assert!(report.index() > empty.index());
     let expected = json!([
-        {"Kind": "service-intentions", "Name": "db", "Partial": true, "Warning": denied},
-        {"Kind": "service-splitter", "Name": "db", "Partial": false, "Warning": not_split},
+        {"Kind": "ingress-gateway", "Name": "in", "Partial": false, "Warning": warning},
     ]);
     assert_eq!(report.json()["Entries"], expected);
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn intention_endpoints_show_and_keep_the_jwt_requirement() {
+    let agent = TestAgent::start().await;
+    let jwt = json!({"Providers": [{"Name": "okta"}]});
+    for entry in [
+        json!({"Kind": "service-defaults", "Name": "db", "Protocol": "http"}),
+        json!({"Kind": "jwt-provider", "Name": "okta",
+            "JSONWebKeySet": {"Local": {"Filename": "keys.json"}}}),
+        json!({"Kind": "service-intentions", "Name": "db", "JWT": jwt,
+            "Sources": [{"Name": "web", "Action": "allow"}]}),
+    ] {
+        agent.check("PUT /v1/config", &entry.to_string(), 200, &[], "true").await;
+    }
+    let path = "/v1/connect/intentions/exact?source=api&destination=db";
+    let put = format!("PUT {path}");
+    agent.check(&put, r#"{"Action":"allow"}"#, 200, &[], "true").await;
+    let mut intention = agent.get(path).await.json();
+    assert_eq!(intention["JWT"], jwt);
+    agent.check(&put, &intention.to_string(), 200, &[], "true").await;
+    intention["JWT"]["Providers"][0]["Name"] = "other".into();
+    let changed = agent.send(&put, intention.to_string()).await;
+    assert!(changed.text().starts_with("JWT cannot be changed here"), "{}", changed.text());
+    assert_eq!(agent.get("/v1/config/service-intentions/db").await.json()["JWT"], jwt);
     agent.stop().await;
 }
 

@@ -15,9 +15,7 @@ use lictor_api::{
     names::fold,
     query::QueryMeta,
     types::{
-        config_entry::{
-            ConfigEntry, SERVICE_INTENTIONS, read_permissions, unapplied::UnappliedEntry,
-        },
+        config_entry::{InvalidEntry, JwtRequirement, SERVICE_INTENTIONS, read_permissions},
         intention::{Intention, ServiceIntentions, SourceIntention},
     },
     wire::{self, DecodeError},
@@ -30,10 +28,7 @@ use lictor_core::{
 use lictor_mesh::intention;
 use serde_json::json;
 
-use super::super::{
-    Context, HttpError, Request, Response,
-    config_entry::{validate_discovery_chains, with_warning},
-};
+use super::super::{Context, HttpError, Request, Response, config_entry::validate_change};
 use crate::{RequestExt, ResponseExt};
 
 /// Maximum number of `?name=` parameters in a request to `/v1/connect/intentions/match`. The limit
@@ -74,8 +69,8 @@ pub(crate) async fn create(cx: Context, request: Request) -> Result<Response, Ht
         return Err(HttpError::DuplicateIntention(intention::describe(&old)));
     }
     let id = uuid::Uuid::new_v4().to_string();
-    let unapplied = upsert(&cx, Intention { id: id.clone(), ..wanted }).await?;
-    Ok(with_warning(Response::json(&json!({ "ID": id }))?, unapplied))
+    upsert(&cx, Intention { id: id.clone(), ..wanted }).await?;
+    Response::json(&json!({ "ID": id }))
 }
 
 /// `GET /v1/connect/intentions/exact?source=&destination=`.
@@ -96,8 +91,8 @@ pub(crate) async fn put_exact(cx: Context, request: Request) -> Result<Response,
         return Err(HttpError::IntentionMeta);
     }
     let wanted = Intention { source_name: source, destination_name: destination, ..wanted };
-    let unapplied = upsert(&cx, wanted).await?;
-    Ok(with_warning(Response::json(&true)?, unapplied))
+    upsert(&cx, wanted).await?;
+    Response::json(&true)
 }
 
 /// `DELETE /v1/connect/intentions/exact?source=&destination=`.
@@ -176,8 +171,8 @@ pub(crate) async fn put_by_id(cx: Context, request: Request) -> Result<Response,
         return Err(HttpError::IntentionDestination);
     }
     // The upsert also removes the previous intention with this ID.
-    let unapplied = upsert(&cx, Intention { id: id.to_owned(), ..wanted }).await?;
-    Ok(with_warning(Response::json(&json!({ "ID": id }))?, unapplied))
+    upsert(&cx, Intention { id: id.to_owned(), ..wanted }).await?;
+    Response::json(&json!({ "ID": id }))
 }
 
 /// `DELETE /v1/connect/intentions/:id`.
@@ -228,8 +223,8 @@ fn decode(request: &Request) -> Result<Intention, HttpError> {
     })
 }
 
-/// Validates and writes one intention. Returns a warning if some of its settings have no effect.
-async fn upsert(cx: &Context, wanted: Intention) -> Result<Option<UnappliedEntry>, HttpError> {
+/// Validates and writes one intention.
+async fn upsert(cx: &Context, wanted: Intention) -> Result<(), HttpError> {
     let source = SourceIntention {
         name: fold(&wanted.source_name).into_owned(),
         action: wanted.action,
@@ -253,14 +248,33 @@ async fn upsert(cx: &Context, wanted: Intention) -> Result<Option<UnappliedEntry
         intention::check_ids(entries, &destination, slice::from_ref(&source))
             .map_err(HttpError::InvalidIntention)?;
     }
+    if let Some(jwt) = &wanted.jwt {
+        require_unchanged_jwt(cx, &destination, jwt).await?;
+    }
     let is_l7 = !source.permissions.is_empty();
     let command = IntentionCommand::Upsert { destination, source };
     let mut command = Command::Intention(Box::new(command));
     if is_l7 {
-        command = validate_discovery_chains(cx, command).await?;
+        command = validate_change(cx, command).await?;
     }
     cx.propose(command).await?;
-    Ok(ConfigEntry::ServiceIntentions(entry).unapplied())
+    Ok(())
+}
+
+/// Rejects a JWT requirement that differs from the stored one, because it applies to all sources of
+/// the destination. An equal one is accepted, so that clients can write back what they have read.
+async fn require_unchanged_jwt(
+    cx: &Context,
+    destination: &str,
+    jwt: &JwtRequirement,
+) -> Result<(), HttpError> {
+    let state = cx.current().await?;
+    let stored = state.config_entries.intentions_for(destination);
+    if stored.and_then(|entry| entry.jwt.as_ref()) == Some(jwt) {
+        return Ok(());
+    }
+    let problem = "JWT cannot be changed here; it belongs to the service-intentions config entry";
+    Err(InvalidEntry::Rule(problem.to_owned()).into())
 }
 
 async fn delete(cx: &Context, source: &str, destination: &str) -> Result<(), HttpError> {

@@ -114,12 +114,14 @@ fn intentions_use_lowercase_destination_name() {
 }
 
 #[test]
-fn source_requiring_jwt_is_denied() {
+fn intentions_keep_their_jwt_requirement() {
     let spec = json!({
         "destination": {"name": "db"}, "jwt": {"providers": [{"name": "okta"}]},
         "sources": [{"name": "web", "action": "allow"}],
     });
-    assert_eq!(intentions(&spec), json!({"web": {"Name": "web", "Action": "deny"}}));
+    assert_eq!(intentions(&spec), json!({"web": {"Name": "web", "Action": "allow"}}));
+    let entry = entry_json("ServiceIntentions", "shop/db", spec);
+    assert_eq!(entry["JWT"], json!({"Providers": [{"Name": "okta"}]}));
 }
 
 #[test]

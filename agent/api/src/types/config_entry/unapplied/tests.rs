@@ -2,29 +2,66 @@ use serde_json::{Value, json};
 
 use super::{
     super::{
-        MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
+        JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_RESOLVER,
         kinds::{self as schema, Field, Type},
     },
+    table::Setting::{Jwt, Mesh, Proxy, Resolver},
     *,
 };
 
 /// The fields that take effect, or that only describe the service, as `kind.path`.
 const APPLIED: &[&str] = &[
+    "jwt-provider.Audiences",
+    "jwt-provider.CacheConfig",
+    "jwt-provider.ClockSkewSeconds",
+    "jwt-provider.Forwarding",
+    "jwt-provider.Issuer",
+    "jwt-provider.JSONWebKeySet.Local",
+    "jwt-provider.JSONWebKeySet.Remote.CacheDuration",
+    "jwt-provider.JSONWebKeySet.Remote.FetchAsynchronously",
+    "jwt-provider.JSONWebKeySet.Remote.JWKSCluster.ConnectTimeout",
+    "jwt-provider.JSONWebKeySet.Remote.JWKSCluster.TLSCertificates.TrustedCA",
+    "jwt-provider.JSONWebKeySet.Remote.RequestTimeoutMs",
+    "jwt-provider.JSONWebKeySet.Remote.RetryPolicy",
+    "jwt-provider.JSONWebKeySet.Remote.URI",
+    "jwt-provider.JSONWebKeySet.Remote.UseSNI",
+    "jwt-provider.Locations",
+    "mesh.HTTP",
     "mesh.TransparentProxy",
+    "proxy-defaults.AccessLogs.Enabled",
     "proxy-defaults.Expose.Paths",
     "proxy-defaults.Mode",
+    "proxy-defaults.PrioritizeByLocality",
     "proxy-defaults.TransparentProxy",
     "service-defaults.Expose.Paths",
     "service-defaults.LocalConnectTimeoutMs",
+    "service-defaults.LocalRequestTimeoutMs",
     "service-defaults.MaxInboundConnections",
+    "service-defaults.MaxRequestHeadersKB",
     "service-defaults.Mode",
     "service-defaults.Protocol",
+    "service-defaults.RateLimits",
     "service-defaults.TransparentProxy",
+    "service-intentions",
+    "service-resolver.ConnectTimeout",
+    "service-resolver.DefaultSubset",
+    "service-resolver.Failover.Service",
+    "service-resolver.Failover.ServiceSubset",
+    "service-resolver.Failover.Targets.Service",
+    "service-resolver.Failover.Targets.ServiceSubset",
+    "service-resolver.LoadBalancer",
+    "service-resolver.PrioritizeByLocality",
+    "service-resolver.Redirect.Service",
+    "service-resolver.Redirect.ServiceSubset",
+    "service-resolver.RequestTimeout",
+    "service-resolver.Subsets",
+    "service-router",
+    "service-splitter",
 ];
 /// The applied fields below `UpstreamConfig.Defaults` and `UpstreamConfig.Overrides`.
 const APPLIED_TO_UPSTREAMS: &[&str] = &[
     "ConnectTimeoutMs",
-    "Limits.MaxConnections",
+    "Limits",
     "Name",
     "PassiveHealthCheck.BaseEjectionTime",
     "PassiveHealthCheck.EnforcingConsecutive5xx",
@@ -45,7 +82,7 @@ fn warning(entry: Value) -> String {
 fn leaves(parent: &str, fields: &[Field], found: &mut Vec<String>) {
     for field in fields {
         let (path, mut of) = (format!("{parent}.{}", field.name), &field.of);
-        while let Type::Optional(inner) | Type::List(inner) = of {
+        while let Type::Optional(inner) | Type::List(inner) | Type::Map(inner) = of {
             of = inner;
         }
         match of {
@@ -66,16 +103,22 @@ fn every_field_is_either_applied_or_in_the_table() {
     let claim = |setting: &Setting| match setting {
         Proxy(..) => format!("{PROXY_DEFAULTS}.{}", setting.path()),
         Mesh(..) => format!("{MESH}.{}", setting.path()),
+        Resolver(..) => format!("{SERVICE_RESOLVER}.{}", setting.path()),
+        Jwt(..) => format!("{JWT_PROVIDER}.{}", setting.path()),
         _ => format!("{SERVICE_DEFAULTS}.{}", setting.path()),
     };
     for limitation in TABLE {
         match limitation.scope {
             Scope::Kinds(kinds) => claims.extend(kinds.iter().map(|kind| (*kind).to_owned())),
-            Scope::Fields(settings) | Scope::PodsOnly(settings) => {
+            Scope::Fields(settings)
+            | Scope::PodsOnly(settings)
+            | Scope::OwnDatacenterOnly(settings) => {
                 claims.extend(settings.iter().map(claim));
             }
             Scope::ProxyConfigExcept(_) => claims.push(format!("{PROXY_DEFAULTS}.Config")),
-            Scope::Permissions => claims.push(SERVICE_INTENTIONS.to_owned()),
+            Scope::Extensions => claims.extend(
+                [SERVICE_DEFAULTS, PROXY_DEFAULTS].map(|kind| format!("{kind}.EnvoyExtensions")),
+            ),
         }
     }
     let mut fields = Vec::new();
@@ -93,9 +136,8 @@ fn every_field_is_either_applied_or_in_the_table() {
 
 #[test]
 fn unapplied_kind_warns_for_the_whole_entry() {
-    let splitter = json!({"Kind": "service-splitter", "Name": "web", "Splits": [{"Weight": 100}]});
-    let found = unapplied(splitter).unwrap();
-    let expected = "service-splitter entries are stored but not applied: traffic is not split";
+    let found = unapplied(json!({"Kind": "ingress-gateway", "Name": "in"})).unwrap();
+    let expected = "ingress-gateway entries are stored but not applied: lictor has no gateways";
     assert_eq!((found.partial, found.warning.as_str()), (false, expected));
     assert!(kinds().contains(&UnappliedKind { kind: found.kind, warning: found.warning }));
 }
@@ -106,11 +148,12 @@ fn applied_and_empty_fields_get_no_warning() {
         json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http",
             "MutualTLSMode": "strict", "MeshGateway": {"Mode": "none"}, "Expose": {"Checks": false},
             "UpstreamConfig": {"Overrides": [{"Name": "db", "Limits": {"MaxConnections": 1}}]}}),
-        json!({"Kind": "proxy-defaults", "AccessLogs": {"Enabled": false},
+        json!({"Kind": "proxy-defaults", "AccessLogs": {"Enabled": true},
             "Config": {"protocol": "http", "envoy_prometheus_bind_addr": "0.0.0.0:9102"}}),
         json!({"Kind": "mesh", "TransparentProxy": {"MeshDestinationsOnly": true}, "TLS": {}}),
         json!({"Kind": "service-intentions", "Name": "db",
             "Sources": [{"Name": "web", "Action": "deny"}]}),
+        json!({"Kind": "service-resolver", "Name": "web", "Failover": {"*": {"Service": "old"}}}),
     ] {
         assert_eq!(unapplied(entry), None);
     }
@@ -118,17 +161,17 @@ fn applied_and_empty_fields_get_no_warning() {
 
 #[test]
 fn unapplied_fields_are_named_with_their_consequence() {
-    let overrides = json!([{"Name": "a"}, {"Name": "b", "Limits": {"MaxPendingRequests": 1}}]);
+    let overrides = json!([{"Name": "a"}, {"Name": "b", "EnvoyClusterJSON": "{}"}]);
     let found = unapplied(json!({"Kind": "service-defaults", "Name": "web",
-        "mutual_tls_mode": "permissive", "LocalRequestTimeoutMs": 5,
+        "mutual_tls_mode": "permissive", "BalanceInboundConnections": "exact_balance",
         "UpstreamConfig": {"Overrides": overrides}}));
     let found = found.unwrap();
     assert!(found.partial);
     assert_eq!(
         found.warning,
         "MutualTLSMode applies only to Kubernetes pods: other sidecars always require mTLS; \
-         LocalRequestTimeoutMs, UpstreamConfig.Overrides.Limits.MaxPendingRequests are stored but \
-         not applied: sidecars proxy TCP and do not see requests"
+         BalanceInboundConnections, UpstreamConfig.Overrides.EnvoyClusterJSON are stored but not \
+         applied: sidecars do not use Envoy's settings"
     );
 }
 
@@ -146,12 +189,14 @@ fn permissive_mode_warns_unless_it_comes_from_a_custom_resource() {
 }
 
 #[test]
-fn l7_permissions_are_reported_as_denying_their_sources() {
-    let allow = json!([{"Action": "allow", "HTTP": {"PathPrefix": "/"}}]);
-    let sources = json!([{"Name": "web", "Permissions": allow}, {"Name": "a", "Action": "allow"}]);
+fn resolver_targets_in_other_datacenters_and_peers_get_a_warning() {
+    let targets = json!([{"Datacenter": "dc2"}, {"Service": "web", "Peer": "east"}]);
+    let failover = json!({"*": {"Targets": targets}});
     assert_eq!(
-        warning(json!({"Kind": "service-intentions", "Name": "db", "Sources": sources})),
-        "L7 permissions are stored but not applied: all connections from web to db are denied"
+        warning(json!({"Kind": "service-resolver", "Name": "web", "Failover": failover})),
+        "Failover.Targets.Datacenter is not applied unless it names this datacenter: sidecars do \
+         not follow resolvers to other datacenters; Failover.Targets.Peer is stored but not \
+         applied: lictor has no peering"
     );
 }
 
@@ -182,4 +227,20 @@ fn only_a_required_extension_is_rejected() {
             assert!(error.starts_with(expected), "{error}");
         }
     }
+}
+
+#[test]
+fn only_ext_authz_with_valid_arguments_is_applied() {
+    let service = json!({"GrpcService": {"Target": {"URI": "127.0.0.1:9191"}}});
+    let entry = |name: &str, required: bool, arguments: Value| {
+        let extension = json!({"Name": name, "Required": required, "Arguments": arguments});
+        let entry = json!({"Kind": SERVICE_DEFAULTS, "Name": "web", "EnvoyExtensions": extension});
+        ConfigEntry::read(entry).unwrap()
+    };
+    let valid = entry(EXT_AUTHZ, true, json!({"Config": service}));
+    assert_eq!((valid.check_required_extensions(), valid.unapplied()), (Ok(()), None));
+    let warning = entry(EXT_AUTHZ, false, json!({})).unapplied().unwrap().warning;
+    assert!(warning.starts_with("the builtin/ext-authz extension is stored but"), "{warning}");
+    let error = entry("builtin/lua", true, json!({})).check_required_extensions().unwrap_err();
+    assert!(error.to_string().contains("runs only builtin/ext-authz"), "{error}");
 }

@@ -1,0 +1,203 @@
+use lictor_core::{fsm, state::watch::ChangedTopics};
+use serde_json::{Value, json};
+
+use super::*;
+
+/// `{"keys":[{}]}` in base64.
+const KEY_SET: &str = "eyJrZXlzIjpbe31dfQ==";
+
+fn entry(kind: &str, mut fields: Value) -> ConfigEntry {
+    fields["Kind"] = kind.into();
+    fields["Name"] = if kind == "proxy-defaults" { "global" } else { "web" }.into();
+    ConfigEntry::read(fields).unwrap()
+}
+
+fn assert_rejected(kind: &str, fields: Value, path: &str, value: &str) {
+    let error = check_sidecar_settings(&entry(kind, fields)).unwrap_err().to_string();
+    assert!(error.starts_with(path) && error.contains(value), "{path}: {error}");
+}
+
+/// Validates a command like a server, and applies it if it is valid.
+fn submit(state: &mut State, command: Command) -> Result<(), String> {
+    check_change(state, &command).map_err(|error| error.to_string())?;
+    let index = state.index + 1;
+    fsm::apply(state, index, command, &mut ChangedTopics::default());
+    Ok(())
+}
+
+fn write(state: &mut State, kind: &str, fields: Value) -> Result<(), String> {
+    let entry = entry(kind, fields);
+    check_entry(&entry).map_err(|error| error.to_string())?;
+    let command = ConfigEntryCommand::Upsert { entry, expected: None };
+    submit(state, Command::ConfigEntry(Box::new(command)))
+}
+
+fn delete(state: &mut State, kind: &str) -> Result<(), String> {
+    let (kind, name) = (kind.to_owned(), "web".to_owned());
+    let command = ConfigEntryCommand::Delete { kind, name, expected: None };
+    submit(state, Command::ConfigEntry(Box::new(command)))
+}
+
+#[test]
+fn invalid_route_is_named_with_its_position_and_value() {
+    let valid = json!({"Match": {"HTTP": {"PathRegex": "/a+"}}});
+    let prefix = json!({"HTTP": {"PathPrefix": "/a"}});
+    for (route, field, value) in [
+        (json!({"Match": {"HTTP": {"PathRegex": "/(b"}}}), "Match.HTTP", "/(b"),
+        (
+            json!({"Match": prefix, "Destination": {"PrefixRewrite": "/a b"}}),
+            "Destination.PrefixRewrite",
+            "/a b",
+        ),
+        (
+            json!({"Destination": {"ResponseHeaders": {"Set": {"a": "%UNKNOWN%"}}}}),
+            "Destination.ResponseHeaders",
+            "UNKNOWN",
+        ),
+    ] {
+        for position in 0..5 {
+            let mut routes = vec![valid.clone(); 4];
+            routes.insert(position, route.clone());
+            let path = format!("Routes[{position}].{field}: ");
+            assert_rejected("service-router", json!({"Routes": routes}), &path, value);
+        }
+    }
+}
+
+#[test]
+fn invalid_splits_and_resolver_settings_are_rejected() {
+    let splits = json!([{"Weight": -10}, {"Weight": 110, "Service": "new"}]);
+    assert_rejected("service-splitter", json!({"Splits": splits}), "Splits[0].Weight", "-10");
+    let splits = json!([{"Weight": 100, "RequestHeaders": {"Add": {"a b": "c"}}}]);
+    let path = "Splits[0].RequestHeaders";
+    assert_rejected("service-splitter", json!({"Splits": splits}), path, "a b");
+    let subsets = json!({"Subsets": {"v1": {"Filter": "Service.Version == 1"}}});
+    assert_rejected("service-resolver", subsets, "Filter for subset \"v1\"", "Version");
+    for (sizes, value) in [
+        (json!({"MinimumRingSize": 9_000_000}), "9000000"),
+        (json!({"MinimumRingSize": 20, "MaximumRingSize": 10}), "MaximumRingSize 10"),
+    ] {
+        let fields = json!({"LoadBalancer": {"Policy": "ring_hash", "RingHashConfig": sizes}});
+        let path = "LoadBalancer.RingHashConfig.MinimumRingSize";
+        assert_rejected("service-resolver", fields, path, value);
+    }
+}
+
+#[test]
+fn invalid_rate_limits_are_rejected() {
+    let route = |route: Value| json!({"Routes": [route]});
+    for (limits, field, value) in [
+        (json!({"RequestsPerSecond": -1}), "RequestsPerSecond", "-1"),
+        (json!({"RequestsMaxBurst": 5}), "RequestsPerSecond", "not 0"),
+        (route(json!({"PathExact": "/"})), "Routes[0].RequestsPerSecond", "not 0"),
+        (route(json!({"RequestsPerSecond": 1})), "Routes[0].PathExact", "only one"),
+        (route(json!({"RequestsPerSecond": 1, "PathRegex": "(a"})), "Routes[0]: ", "(a"),
+    ] {
+        let fields = json!({"RateLimits": {"InstanceLevel": limits}});
+        let path = format!("RateLimits.InstanceLevel.{field}");
+        assert_rejected("service-defaults", fields, &path, value);
+    }
+}
+
+#[test]
+fn http_keys_of_the_proxy_config_are_checked() {
+    for (key, valid, invalid) in [
+        ("local_request_timeout_ms", json!("5000"), json!("5s")),
+        ("max_request_headers_kb", json!(96), json!(100_000)),
+        ("tracing_otlp_url", json!("http://collector:4318/v1/traces"), json!("collector:4318")),
+        ("tracing_sample_percent", json!(0.5), json!(101)),
+        ("tracing_propagation", json!("b3"), json!("jaeger")),
+    ] {
+        let defaults = entry("proxy-defaults", json!({"Config": {key: valid}}));
+        assert_eq!(check_sidecar_settings(&defaults), Ok(()));
+        let (path, value) = (format!("Config.{key}"), invalid.to_string());
+        assert_rejected("proxy-defaults", json!({"Config": {key: invalid}}), &path, &value);
+    }
+}
+
+#[test]
+fn unusable_key_sets_are_rejected() {
+    let plugin = json!({"TLSCertificates": {"CaCertificateProviderInstance": {}}});
+    for (keys, text) in [
+        (json!({"Local": {"JWKS": "{}"}}), "base64"),
+        (json!({"Local": {"JWKS": "e30="}}), "\"keys\""),
+        (json!({"Remote": {"URI": "file:///keys"}}), "file:///keys"),
+        (json!({"Remote": {"URI": "https://a.test", "JWKSCluster": plugin}}), "use TrustedCA"),
+    ] {
+        assert_rejected("jwt-provider", json!({"JSONWebKeySet": keys}), "JSONWebKeySet.", text);
+    }
+}
+
+#[test]
+fn invalid_permission_is_rejected_in_an_entry_and_on_its_own() {
+    let permissions = json!([{"Action": "allow", "HTTP": {"PathExact": "/"}},
+        {"Action": "deny", "HTTP": {"PathRegex": "/(b"}}]);
+    let fields = json!({"Sources": [
+        {"Name": "a", "Action": "deny"}, {"Name": "b", "Permissions": permissions}]});
+    assert_rejected("service-intentions", fields.clone(), "Sources[1].Permissions[1].HTTP", "/(b");
+    let ConfigEntry::ServiceIntentions(stored) = entry("service-intentions", fields) else {
+        panic!("the entry has another kind");
+    };
+    let (destination, source) = (stored.name, stored.sources[1].clone());
+    let command = Command::Intention(Box::new(IntentionCommand::Upsert { destination, source }));
+    let error = submit(&mut State::default(), command).unwrap_err();
+    assert!(error.starts_with("Permissions[1].HTTP: "), "{error}");
+}
+
+#[test]
+fn jwt_requirement_needs_an_http_protocol_and_its_provider() {
+    let jwt = json!({"Providers": [{"Name": "Web"}]});
+    let permissions = json!([{"Action": "allow", "JWT": jwt}]);
+    for fields in [
+        json!({"JWT": jwt, "Sources": [{"Name": "a", "Action": "allow"}]}),
+        json!({"Sources": [{"Name": "a", "Permissions": permissions}]}),
+    ] {
+        let state = &mut State::default();
+        let error = write(state, "service-intentions", fields.clone()).unwrap_err();
+        assert!(error.contains("has protocol \"tcp\""), "{error}");
+        write(state, "service-defaults", json!({"Protocol": "http"})).unwrap();
+        let error = write(state, "service-intentions", fields.clone()).unwrap_err();
+        assert!(error.contains("JWT Provider does not exist. Provider Name: Web"), "{error}");
+        let provider = json!({"JSONWebKeySet": {"Local": {"JWKS": KEY_SET}}});
+        write(state, "jwt-provider", provider).unwrap();
+        write(state, "service-intentions", fields).unwrap();
+        let error = delete(state, "jwt-provider").unwrap_err();
+        assert!(error.contains("referenced by an intention"), "{error}");
+        delete(state, "service-intentions").unwrap();
+        delete(state, "jwt-provider").unwrap();
+    }
+}
+
+#[test]
+fn jwt_requirement_is_rejected_for_the_wildcard_destination() {
+    let fields = json!({"Kind": "service-intentions", "Name": "*",
+        "JWT": {"Providers": [{"Name": "a"}]}, "Sources": [{"Name": "a", "Action": "allow"}]});
+    let error = check_entry(&ConfigEntry::read(fields).unwrap()).unwrap_err().to_string();
+    assert!(error.starts_with("JWT cannot be specified"), "{error}");
+}
+
+#[test]
+fn rate_limits_need_an_http_protocol() {
+    let limits = json!({"InstanceLevel": {"RequestsPerSecond": 1}});
+    let state = &mut State::default();
+    let error = write(state, "service-defaults", json!({"RateLimits": limits})).unwrap_err();
+    assert!(error.contains("incompatible with RateLimits"), "{error}");
+    write(state, "service-defaults", json!({"Protocol": "grpc", "RateLimits": limits})).unwrap();
+}
+
+#[test]
+fn rejected_protocol_change_names_the_dependent_entry() {
+    let permissions = json!([{"Action": "allow", "HTTP": {"PathExact": "/"}}]);
+    for (kind, fields) in [
+        ("service-router", json!({"Routes": [{}]})),
+        ("service-splitter", json!({"Splits": [{"Weight": 100}]})),
+        ("service-intentions", json!({"Sources": [{"Name": "a", "Permissions": permissions}]})),
+    ] {
+        let state = &mut State::default();
+        write(state, "service-defaults", json!({"Protocol": "http"})).unwrap();
+        write(state, "service-resolver", json!({})).unwrap();
+        write(state, kind, fields).unwrap();
+        let error = delete(state, "service-defaults").unwrap_err();
+        assert!(error.contains(&format!("the {kind} entry \"web\"")), "{error}");
+    }
+}
