@@ -57,5 +57,7 @@ pub use net::{ports::raise_file_limit, redirect};
 pub use pod::{annotations, token};
 pub use policy::Policy;
 pub use protocol::frame;
-pub use target::{Bind, Ejection, Endpoint, PodEndpoint, ServicePort, Target};
+pub use target::{
+    Balancing, Bind, Ejection, Endpoint, PodEndpoint, ServerErrorEjection, ServicePort, Target,
+};
 pub use tls::material::{CertificateError, Leaf, LeafSummary, Roots};

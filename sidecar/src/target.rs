@@ -50,12 +50,43 @@ pub struct Target {
     pub connect_timeout: Option<Duration>,
     /// Maximum number of concurrent connections. With `None`, only the sidecar's limit applies.
     pub max_connections: Option<usize>,
-    /// The settings for temporarily ejecting failing instances from load balancing.
+    /// Maximum number of concurrent HTTP requests. `None` means no limit.
+    pub max_concurrent_requests: Option<usize>,
+    /// Maximum number of HTTP requests that wait because of `max_connections`. `None` uses the
+    /// sidecar's default.
+    pub max_pending_requests: Option<usize>,
+    pub balancing: Balancing,
+    /// The settings for temporarily ejecting instances after connection failures.
     pub ejection: Ejection,
+    /// The settings for temporarily ejecting instances after HTTP server errors.
+    pub server_error_ejection: ServerErrorEjection,
     /// If set, the upstream is not supported, and its connections are rejected with this reason.
     pub unsupported: Option<String>,
     /// Healthy instances.
     pub endpoints: Vec<Endpoint>,
+    /// Healthy instances of the next failover target. They are tried after `endpoints`.
+    pub backup_endpoints: Vec<Endpoint>,
+}
+
+/// A load balancing policy. Every policy honors the weights of the endpoints.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Balancing {
+    /// Round robin for HTTP requests, and the less loaded of two endpoints for TCP connections.
+    #[default]
+    Default,
+    RoundRobin,
+    Random,
+    /// The least loaded of `choice_count` random endpoints.
+    LeastRequest {
+        choice_count: u32,
+    },
+    /// Consistent hashing on a ring with a bounded number of entries.
+    RingHash {
+        min_size: u64,
+        max_size: u64,
+    },
+    /// Consistent hashing with a lookup table of fixed size.
+    Maglev,
 }
 
 /// One port of a Kubernetes Service, which transparent proxying routes to an upstream.
@@ -82,6 +113,19 @@ pub struct Ejection {
     pub pause: Duration,
     /// Maximum percentage of endpoints ejected at once.
     pub max_percent: u32,
+}
+
+/// Settings of the passive health check for HTTP responses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ServerErrorEjection {
+    /// Number of consecutive server errors that eject an endpoint.
+    pub errors: u32,
+    /// An ejection lasts this long, multiplied by the endpoint's number of recent ejections.
+    pub base_time: Duration,
+    /// Maximum percentage of endpoints ejected at once.
+    pub max_percent: u32,
+    /// Probability, in percent, that reaching `errors` ejects the endpoint.
+    pub enforcing_percent: u32,
 }
 
 /// One instance of an upstream.
@@ -153,6 +197,14 @@ impl Default for Ejection {
     }
 }
 
+impl Default for ServerErrorEjection {
+    /// Returns the defaults of Envoy's outlier detection.
+    fn default() -> Self {
+        let base_time = Duration::from_secs(30);
+        Self { errors: 5, base_time, max_percent: 10, enforcing_percent: 100 }
+    }
+}
+
 impl Target {
     /// Returns an upstream with default settings.
     pub fn new(service: String, bind: Option<Bind>, endpoints: Vec<Endpoint>) -> Self {
@@ -165,9 +217,14 @@ impl Target {
             routes_pod_addresses: false,
             connect_timeout: None,
             max_connections: None,
+            max_concurrent_requests: None,
+            max_pending_requests: None,
+            balancing: Balancing::default(),
             ejection: Ejection::default(),
+            server_error_ejection: ServerErrorEjection::default(),
             unsupported: None,
             endpoints,
+            backup_endpoints: Vec::new(),
         }
     }
 

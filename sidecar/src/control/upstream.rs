@@ -1,18 +1,24 @@
 //! Converts the upstreams of the Watch stream from their protobuf form, and validates them.
 
 use std::{
+    mem,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::Path,
     sync::Arc,
     time::Duration,
 };
 
-use lictor_api::mesh::v1;
+use lictor_api::mesh::v1::{self, load_balancer::Policy};
 
 use crate::{
-    target::{Bind, Ejection, Endpoint, PodEndpoint, ServicePort, Target},
+    target::{
+        Balancing, Bind, Ejection, Endpoint, PodEndpoint, ServerErrorEjection, ServicePort, Target,
+    },
     tls::material::CertificateError,
 };
+
+/// Maximum number of endpoints that `least_request` compares, which bounds the cost of a request.
+const MAX_CHOICE_COUNT: u32 = 100;
 
 /// A part of a message that was skipped.
 #[derive(Debug, thiserror::Error)]
@@ -37,20 +43,18 @@ pub(crate) enum InvalidConfigItem {
     Roots(#[source] CertificateError),
 }
 
+/// Converts an upstream that the application reaches through a listener or through redirection.
 pub(super) fn parse_target(
-    upstream: v1::Upstream,
+    mut upstream: v1::Upstream,
     rejected: &mut Vec<InvalidConfigItem>,
 ) -> Result<Target, InvalidConfigItem> {
     let bind = parse_bind(&upstream)?;
-    let mut endpoints = Vec::with_capacity(upstream.endpoints.len());
-    for wire in upstream.endpoints {
-        match endpoint(&upstream.id, wire) {
-            Ok(endpoint) => endpoints.push(endpoint),
-            Err(error) => rejected.push(error),
-        }
-    }
+    let invalid = || InvalidConfigItem::ServicePort { id: upstream.id.clone() };
+    let service_port =
+        upstream.service_port.as_ref().map(|wire| parse_service_port(wire).ok_or_else(invalid));
+    let service_port = service_port.transpose()?;
     let mut virtual_addresses = Vec::with_capacity(upstream.virtual_addresses.len());
-    for address in upstream.virtual_addresses {
+    for address in mem::take(&mut upstream.virtual_addresses) {
         match address.parse::<IpAddr>() {
             Ok(address) => virtual_addresses.push(address),
             Err(_) => {
@@ -59,26 +63,77 @@ pub(super) fn parse_target(
             }
         }
     }
-    let invalid = || InvalidConfigItem::ServicePort { id: upstream.id.clone() };
-    let service_port =
-        upstream.service_port.map(|wire| parse_service_port(&wire).ok_or_else(invalid));
-    let mut ejection = upstream.passive_health_check.map(parse_ejection).unwrap_or_default();
-    if upstream.pod_addresses {
+    let (dialed_directly, routes_pod_addresses) =
+        (upstream.dialed_directly, upstream.pod_addresses);
+    let mut cluster = parse_cluster(upstream, rejected);
+    if routes_pod_addresses {
         // The application chooses the pod, so there is no load balancing to eject it from.
-        ejection.max_percent = 0;
+        cluster.ejection.max_percent = 0;
+        cluster.server_error_ejection.max_percent = 0;
     }
-    let timeout = Duration::from_millis(upstream.connect_timeout_ms.into());
     Ok(Target {
+        bind,
+        virtual_addresses,
+        dialed_directly,
+        service_port,
+        routes_pod_addresses,
+        ..cluster
+    })
+}
+
+/// Converts the endpoints, limits and load balancing settings of an upstream. The result has no
+/// listener or address of its own.
+pub(super) fn parse_cluster(
+    upstream: v1::Upstream,
+    rejected: &mut Vec<InvalidConfigItem>,
+) -> Target {
+    let endpoints = parse_endpoints(&upstream.id, upstream.endpoints, rejected);
+    let backup_endpoints = parse_endpoints(&upstream.id, upstream.backup_endpoints, rejected);
+    let timeout = Duration::from_millis(upstream.connect_timeout_ms.into());
+    let check = upstream.passive_health_check.unwrap_or_default();
+    Target {
         connect_timeout: (!timeout.is_zero()).then_some(timeout),
         max_connections: upstream.max_connections.map(|max| max as usize),
-        ejection,
+        max_concurrent_requests: upstream.max_concurrent_requests.map(|max| max as usize),
+        max_pending_requests: upstream.max_pending_requests.map(|max| max as usize),
+        balancing: upstream.load_balancer.map(parse_balancing).unwrap_or_default(),
+        ejection: parse_ejection(check),
+        server_error_ejection: parse_server_error_ejection(check),
         unsupported: Some(upstream.unsupported).filter(|reason| !reason.is_empty()),
-        virtual_addresses,
-        dialed_directly: upstream.dialed_directly,
-        service_port: service_port.transpose()?,
-        routes_pod_addresses: upstream.pod_addresses,
-        ..Target::new(upstream.service, bind, endpoints)
-    })
+        backup_endpoints,
+        ..Target::new(upstream.service, None, endpoints)
+    }
+}
+
+fn parse_endpoints(
+    id: &str,
+    messages: Vec<v1::Endpoint>,
+    rejected: &mut Vec<InvalidConfigItem>,
+) -> Vec<Endpoint> {
+    let mut endpoints = Vec::with_capacity(messages.len());
+    for wire in messages {
+        match endpoint(id, wire) {
+            Ok(endpoint) => endpoints.push(endpoint),
+            Err(error) => rejected.push(error),
+        }
+    }
+    endpoints
+}
+
+fn parse_balancing(wire: v1::LoadBalancer) -> Balancing {
+    match wire.policy() {
+        Policy::Default => Balancing::Default,
+        Policy::RoundRobin => Balancing::RoundRobin,
+        Policy::Random => Balancing::Random,
+        Policy::LeastRequest => {
+            Balancing::LeastRequest { choice_count: wire.choice_count.clamp(2, MAX_CHOICE_COUNT) }
+        }
+        Policy::RingHash => Balancing::RingHash {
+            min_size: wire.min_ring_size,
+            max_size: if wire.max_ring_size == 0 { u64::MAX } else { wire.max_ring_size },
+        },
+        Policy::Maglev => Balancing::Maglev,
+    }
 }
 
 /// Returns the address of the upstream's listener, or `None` for an upstream that is reached only
@@ -142,6 +197,19 @@ fn parse_ejection(wire: v1::PassiveHealthCheck) -> Ejection {
     }
 }
 
+fn parse_server_error_ejection(wire: v1::PassiveHealthCheck) -> ServerErrorEjection {
+    let usual = ServerErrorEjection::default();
+    ServerErrorEjection {
+        errors: if wire.max_failures == 0 { usual.errors } else { wire.max_failures },
+        base_time: match wire.base_ejection_time_ms {
+            0 => usual.base_time,
+            millis => Duration::from_millis(millis.into()),
+        },
+        max_percent: wire.max_ejection_percent.unwrap_or(usual.max_percent).min(100),
+        enforcing_percent: wire.enforcing_percent.unwrap_or(usual.enforcing_percent).min(100),
+    }
+}
+
 /// Parses a listener address. An empty address means 127.0.0.1. Returns `None` for port 0.
 pub(crate) fn bind_address(address: &str, port: u32) -> Option<SocketAddr> {
     let ip = match address {
@@ -161,5 +229,66 @@ fn endpoint(id: &str, wire: v1::Endpoint) -> Result<Endpoint, InvalidConfigItem>
     match wire.spiffe_id.parse() {
         Ok(spiffe_id) => Ok(Endpoint { host, port, spiffe_id, weight: wire.weight, pod }),
         Err(source) => Err(InvalidConfigItem::Identity { id, host, port: wire.port, source }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn endpoint_message(port: u32) -> v1::Endpoint {
+        let spiffe_id = "spiffe://t.consul/ns/default/dc/dc1/svc/web".to_owned();
+        v1::Endpoint { address: "10.0.0.1".into(), port, spiffe_id, weight: 1, ..<_>::default() }
+    }
+
+    #[test]
+    fn cluster_has_backup_endpoints_and_request_limits() {
+        let upstream = v1::Upstream {
+            endpoints: vec![endpoint_message(1)],
+            backup_endpoints: vec![endpoint_message(2), endpoint_message(0)],
+            max_concurrent_requests: Some(3),
+            max_pending_requests: Some(0),
+            ..<_>::default()
+        };
+        let mut rejected = Vec::new();
+        let target = parse_cluster(upstream, &mut rejected);
+        assert_eq!((target.endpoints[0].port, target.backup_endpoints[0].port), (1, 2));
+        assert_eq!((target.backup_endpoints.len(), rejected.len()), (1, 1));
+        assert_eq!(
+            (target.max_concurrent_requests, target.max_pending_requests),
+            (Some(3), Some(0))
+        );
+        assert_eq!((target.bind, target.ejection), (None, Ejection::default()));
+        assert_eq!(target.server_error_ejection, ServerErrorEjection::default());
+    }
+
+    #[test]
+    fn passive_health_check_configures_ejection_for_server_errors() {
+        let rules = parse_server_error_ejection(v1::PassiveHealthCheck {
+            max_failures: 2,
+            base_ejection_time_ms: 8_000,
+            max_ejection_percent: Some(500),
+            enforcing_percent: Some(0),
+        });
+        let base_time = Duration::from_secs(8);
+        let expected =
+            ServerErrorEjection { errors: 2, base_time, max_percent: 100, enforcing_percent: 0 };
+        assert_eq!(rules, expected);
+    }
+
+    #[test]
+    fn load_balancer_settings_have_defaults_and_bounds() {
+        let parse = |policy: Policy, choice_count| {
+            parse_balancing(v1::LoadBalancer {
+                policy: policy.into(),
+                choice_count,
+                ..<_>::default()
+            })
+        };
+        let least_request = |choice_count| Balancing::LeastRequest { choice_count };
+        assert_eq!(parse(Policy::LeastRequest, 0), least_request(2));
+        assert_eq!(parse(Policy::LeastRequest, u32::MAX), least_request(MAX_CHOICE_COUNT));
+        let unbounded_ring = Balancing::RingHash { min_size: 0, max_size: u64::MAX };
+        assert_eq!(parse(Policy::RingHash, 0), unbounded_ring);
     }
 }

@@ -102,7 +102,8 @@ impl Routes {
             if target.service_port.as_ref().is_some_and(|it| !it.plaintext_endpoints.is_empty()) {
                 continue;
             }
-            let vacant = Target { endpoints: Vec::new(), ..Target::clone(&target) };
+            let (endpoints, backup_endpoints) = (Vec::new(), Vec::new());
+            let vacant = Target { endpoints, backup_endpoints, ..Target::clone(&target) };
             upstream.cluster.update(Some(&Arc::new(vacant)));
             if !upstream.cluster.grace_period_left(Instant::now()).is_zero() {
                 self.table.add_removed_upstream(&target, upstream);

@@ -1,154 +1,102 @@
-//! Load balancing: chooses the instance of an upstream that a connection tries.
+//! Load balancing: chooses the instance of an upstream that a connection or request tries.
 //!
-//! Two instances are drawn at random by weight, and the one with fewer connections wins
-//! (Mitzenmacher, "The Power of Two Choices"). With equal weights, the two are always different. A
-//! hanging application then gets no new connections while other instances have fewer.
+//! A cluster has primary instances and backup instances. Each [`group`] applies the upstream's load
+//! balancing policy. The backup group is used only after the primary group has been tried.
 //!
-//! An attempt counts as a connection from its start. Otherwise an instance that drops packets would
-//! look idle.
+//! An instance is ejected for a while after connection failures (see [`health`]) or HTTP server
+//! errors (see [`server_errors`]).
 //!
-//! A failed instance is ejected for a while (see [`health`]). By default at most half of the
-//! instances are ejected, so that the rest are not overloaded.
-//!
-//! This module is pure: time and randomness are arguments. Connection counts and health survive
-//! endpoint updates, including weight changes.
+//! This module is pure: time and randomness are arguments. Pools, load and health survive endpoint
+//! updates, including weight changes and moves between the groups.
 
+mod group;
+mod hash_table;
 mod health;
+mod instance;
+mod round_robin;
+mod server_errors;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
-use lictor_api::SpiffeId;
 use rand::{Rng, RngExt as _};
 
-use self::health::InstanceHealth;
-use crate::{
-    target::{PodEndpoint, Target},
-    upstream::{handshake_limit::HandshakeLimit, pool::Pool},
+pub(crate) use self::{
+    group::Selection,
+    instance::{Attempt, Instance, PARALLEL_ATTEMPT_DELAY},
 };
-
-/// Maximum number of instances that one connection tries.
-const MAX_ATTEMPTS: usize = 5;
-/// Maximum number of instances that one connection tries if all untried instances have been ejected
-/// for failures. The limit is low so that an outage does not multiply the number of handshakes.
-const MAX_ATTEMPTS_WHEN_EJECTED: usize = 2;
-/// If a connection attempt gets no response within this time, another attempt starts in parallel.
-pub(crate) const PARALLEL_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
+use self::{
+    group::{Group, PickContext},
+    instance::{endpoint_key, is_listed},
+};
+use crate::target::{Endpoint, Target};
 
 /// An upstream with its instances.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) target: Arc<Target>,
-    /// The instances, in the same order as `target.endpoints`.
-    instances: Vec<Arc<Instance>>,
-    /// Cumulative weights of the instances.
-    shares: Vec<u64>,
-    /// Whether all instances have the same weight.
-    has_equal_weights: bool,
+    primary: Group,
+    backup: Group,
+    /// Held while an instance is ejected for server errors, so that concurrent ejections cannot
+    /// exceed the maximum percentage.
+    ejection_lock: Mutex<()>,
     /// The time at which the upstream lost its last instance. `None` if it has instances now, or
     /// has never had any.
     pub(crate) vacant_since: Option<Instant>,
 }
 
-/// An instance of an upstream, with its connection count and health.
-#[derive(Debug)]
-pub(crate) struct Instance {
-    pub(crate) host: String,
-    pub(crate) port: u16,
-    pub(crate) spiffe_id: SpiffeId,
-    pub(crate) pod: Option<Arc<PodEndpoint>>,
-    pub(crate) handshakes: HandshakeLimit,
-    /// Whether the instance has rejected a handshake that offered ALPN.
-    pub(crate) refuses_alpn: AtomicBool,
-    /// Whether the instance supports only one stream per connection.
-    pub(crate) refuses_reuse: AtomicBool,
-    /// Idle connections. They close when the instance is removed.
-    pub(crate) pool: Arc<Pool>,
-    connections: AtomicUsize,
-    health: Mutex<InstanceHealth>,
-}
-
-/// One attempt to connect to an instance. The value is kept while the resulting connection is open,
-/// and counts toward the instance's connection count until it is dropped.
-#[derive(Debug)]
-pub(crate) struct Attempt {
-    pub(crate) instance: Arc<Instance>,
-    began: Instant,
-}
-
 impl Cluster {
     /// Builds the load balancing state for an upstream. Instances that are also in the previous
-    /// state, `before`, keep their connection counts and health.
+    /// state, `before`, keep their pools, load and health.
     pub(crate) fn new(target: Arc<Target>, before: Option<&Self>, now: Instant) -> Self {
-        let known = before.map_or(&[][..], |before| &before.instances);
-        let known = BTreeMap::from_iter(known.iter().map(|instance| (instance.key(), instance)));
-        let mut instances = Vec::with_capacity(target.endpoints.len());
-        let mut shares = Vec::with_capacity(target.endpoints.len());
-        let mut total = 0;
-        for endpoint in &target.endpoints {
-            let key = (endpoint.host.as_str(), endpoint.port, &endpoint.spiffe_id, &endpoint.pod);
-            let instance = match known.get(&key) {
+        let known = before.into_iter().flat_map(|before| before.instances());
+        let known = BTreeMap::from_iter(known.map(|instance| (instance.key(), instance)));
+        let weighted_instance = |endpoint: &Endpoint| {
+            let instance = match known.get(&endpoint_key(endpoint)) {
                 Some(instance) => Arc::clone(instance),
-                None => Arc::new(Instance::new(key)),
+                None => Arc::new(Instance::new(endpoint)),
             };
             instance.health().rules = target.ejection;
-            instances.push(instance);
-            total += u64::from(endpoint.weight);
-            shares.push(total);
-        }
-        let vacant_since = before.filter(|_| total == 0).and_then(|before| {
-            let had_some = before.shares.last().is_some_and(|total| *total > 0);
-            if had_some { Some(now) } else { before.vacant_since }
+            (instance, endpoint.weight)
+        };
+        let primary = Group::new(target.endpoints.iter().map(weighted_instance));
+        let backup = Group::new(distinct_backup_endpoints(&target).map(weighted_instance));
+        let is_vacant = primary.is_vacant() && backup.is_vacant();
+        let vacant_since = before.filter(|_| is_vacant).and_then(|before| {
+            let was_vacant = before.primary.is_vacant() && before.backup.is_vacant();
+            if was_vacant { before.vacant_since } else { Some(now) }
         });
-        let has_equal_weights =
-            target.endpoints.windows(2).all(|pair| pair[0].weight == pair[1].weight);
-        Self { target, instances, shares, has_equal_weights, vacant_since }
+        Self { target, primary, backup, ejection_lock: Mutex::default(), vacant_since }
     }
 
-    /// Chooses an instance that is not in `tried`, and starts an attempt. Returns `None` if no
-    /// instance is left or the attempt limit is reached.
+    /// Chooses an instance that is not in `tried`, and starts an attempt. Returns `None` if both
+    /// groups have no instance left or have reached their attempt limit.
     pub(crate) fn pick(
         &self,
         tried: &[Arc<Instance>],
+        selection: Selection,
         now: Instant,
         rng: &mut impl Rng,
     ) -> Option<Attempt> {
-        let total = self.shares.last().copied().filter(|total| *total > 0)?;
-        if tried.len() >= MAX_ATTEMPTS {
-            return None;
+        if let Some(address) = selection.only {
+            return self.pick_by_address(address, tried, now);
         }
-        let (first, second) = if self.has_equal_weights {
-            draw_two_distinct_indexes(self.instances.len(), rng)
-        } else {
-            let mut draw = || {
-                let ticket = rng.random_range(0..total);
-                self.shares.partition_point(|share| *share <= ticket)
-            };
-            (draw(), draw())
+        let backup_attempts = tried.iter().filter(|it| self.backup.contains(it)).count();
+        let context =
+            |attempts| PickContext { target: &self.target, selection, tried, attempts, now };
+        let instance = match self.primary.pick(&context(tried.len() - backup_attempts), rng) {
+            Some(instance) => instance,
+            None => self.backup.pick(&context(backup_attempts), rng)?,
         };
-        let is_free = |at: usize| {
-            let instance = &self.instances[at];
-            !is_listed(instance, tried) && instance.health().is_ready(now)
-        };
-        // Fast path: both randomly drawn instances are usually available, so there is no need to
-        // scan the list.
-        let chosen = if is_free(first) && is_free(second) {
-            self.pick_less_loaded(first, second, now)
-        } else {
-            self.pick_by_scan(tried, now, rng)?
-        };
-        Some(Attempt::begin(&self.instances[chosen], now))
+        Some(Attempt::begin(instance, now))
     }
 
     /// Starts an attempt at an untried instance at `address`, regardless of its health.
-    pub(crate) fn pick_by_address(
+    fn pick_by_address(
         &self,
         address: IpAddr,
         tried: &[Arc<Instance>],
@@ -156,145 +104,45 @@ impl Cluster {
     ) -> Option<Attempt> {
         // Compare parsed addresses, because an IPv6 address has several spellings.
         let is_there = |instance: &&Arc<Instance>| instance.host.parse::<IpAddr>() == Ok(address);
-        let mut there = self.instances.iter().filter(is_there);
-        let instance = there.find(|instance| !is_listed(instance, tried))?;
+        let instance = self.instances().filter(is_there).find(|it| !is_listed(it, tried))?;
         Some(Attempt::begin(instance, now))
     }
 
-    /// Chooses an instance by scanning the whole list, and returns its position.
-    ///
-    /// If too many instances are ejected, those whose ejection ends soonest are considered too. For
-    /// a connection's first attempt, the upstream's maximum ejection percentage decides how many
-    /// instances must be considered.
-    fn pick_by_scan(
+    /// Records an HTTP response for the passive health check. If the response ejects the instance,
+    /// returns the duration of the ejection.
+    pub(crate) fn record_response(
         &self,
-        tried: &[Arc<Instance>],
+        attempt: &Attempt,
+        is_server_error: bool,
         now: Instant,
         rng: &mut impl Rng,
-    ) -> Option<usize> {
-        let untried = (0..self.instances.len())
-            .filter(|at| self.weight(*at) > 0 && !is_listed(&self.instances[*at], tried));
-        let (mut candidates, mut ejected): (Vec<usize>, Vec<usize>) =
-            untried.partition(|at| self.instances[*at].health().is_ready(now));
-        let least = if tried.is_empty() {
-            let all = candidates.len() + ejected.len();
-            (all - all * self.target.ejection.max_percent as usize / 100).max(1)
-        } else {
-            usize::from(tried.len() < MAX_ATTEMPTS_WHEN_EJECTED)
-        };
-        let missing = least.saturating_sub(candidates.len());
-        if missing > 0 {
-            ejected.sort_unstable_by_key(|at| self.instances[*at].health().ready_time());
-            candidates.extend(ejected.into_iter().take(missing));
-        }
-        let total: u64 = candidates.iter().map(|at| self.weight(*at)).sum();
-        if total == 0 {
+    ) -> Option<Duration> {
+        let (rules, instance) = (self.target.server_error_ejection, &attempt.instance);
+        let has_reached_limit =
+            instance.health().server_errors.count_response(is_server_error, attempt.began, rules);
+        if !has_reached_limit || rng.random_range(0..100_u32) >= rules.enforcing_percent {
             return None;
         }
-        // Draw two different instances only if no candidate is ejected. Otherwise draw twice
-        // independently below. An ejected instance is then chosen only if both draws pick ejected
-        // instances.
-        if self.has_equal_weights && missing == 0 {
-            let (first, second) = draw_two_distinct_indexes(candidates.len(), rng);
-            return Some(self.pick_less_loaded(candidates[first], candidates[second], now));
+        let group = [&self.primary, &self.backup].into_iter().find(|it| it.contains(instance))?;
+        let _guard = self.ejection_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        if !group.has_room_for_ejection(rules.max_percent, now) {
+            return None;
         }
-        let mut draw = || {
-            let mut ticket = rng.random_range(0..total);
-            candidates.iter().copied().find(|at| {
-                let weight = self.weight(*at);
-                let is_hit = ticket < weight;
-                ticket = ticket.saturating_sub(weight);
-                is_hit
-            })
-        };
-        let (first, second) = (draw()?, draw()?);
-        Some(self.pick_less_loaded(first, second, now))
+        instance.health().server_errors.eject(rules, now)
     }
 
-    /// Returns the position of the better of two instances. An instance that is not ejected is
-    /// preferred, and then the instance with fewer connections relative to its weight.
-    fn pick_less_loaded(&self, first: usize, second: usize, now: Instant) -> usize {
-        let load = |at: usize| {
-            let instance = &self.instances[at];
-            let connections = instance.connections.load(Relaxed) as u64;
-            (!instance.health().is_ready(now), connections * 1_000 / self.weight(at))
-        };
-        if load(second) < load(first) { second } else { first }
-    }
-
-    fn weight(&self, at: usize) -> u64 {
-        let before = at.checked_sub(1).map_or(0, |before| self.shares[before]);
-        self.shares[at] - before
+    fn instances(&self) -> impl Iterator<Item = &Arc<Instance>> {
+        self.primary.instances.iter().chain(&self.backup.instances)
     }
 }
 
-/// Draws two different numbers below `count`. Returns `(0, 0)` if `count` is 1.
-fn draw_two_distinct_indexes(count: usize, rng: &mut impl Rng) -> (usize, usize) {
-    let first = rng.random_range(0..count);
-    let distance = if count > 1 { rng.random_range(1..count) } else { 0 };
-    (first, (first + distance) % count)
-}
-
-fn is_listed(instance: &Arc<Instance>, list: &[Arc<Instance>]) -> bool {
-    list.iter().any(|other| Arc::ptr_eq(instance, other))
-}
-
-/// Identifies an instance across endpoint updates.
-type InstanceKey<'a> = (&'a str, u16, &'a SpiffeId, &'a Option<Arc<PodEndpoint>>);
-
-impl Instance {
-    fn new((host, port, spiffe_id, pod): InstanceKey<'_>) -> Self {
-        Self {
-            host: host.to_owned(),
-            port,
-            spiffe_id: spiffe_id.clone(),
-            pod: pod.clone(),
-            handshakes: HandshakeLimit::default(),
-            refuses_alpn: AtomicBool::new(false),
-            refuses_reuse: AtomicBool::new(false),
-            pool: Arc::default(),
-            connections: AtomicUsize::new(0),
-            health: Mutex::default(),
-        }
+/// Returns the backup endpoints that are not also primary endpoints. Failover targets can overlap.
+fn distinct_backup_endpoints(target: &Target) -> impl Iterator<Item = &Endpoint> {
+    let mut primary_keys = BTreeSet::new();
+    if !target.backup_endpoints.is_empty() {
+        primary_keys.extend(target.endpoints.iter().filter(|it| it.weight > 0).map(endpoint_key));
     }
-
-    fn key(&self) -> InstanceKey<'_> {
-        (&self.host, self.port, &self.spiffe_id, &self.pod)
-    }
-
-    fn health(&self) -> MutexGuard<'_, InstanceHealth> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Attempt {
-    fn begin(instance: &Arc<Instance>, now: Instant) -> Self {
-        instance.connections.fetch_add(1, Relaxed);
-        instance.health().begin(now);
-        Self { instance: Arc::clone(instance), began: now }
-    }
-
-    pub(crate) fn is_late(&self, now: Instant) -> bool {
-        now.duration_since(self.began) >= PARALLEL_ATTEMPT_DELAY
-    }
-
-    /// Records that the attempt succeeded, which resets the instance's count of consecutive
-    /// failures.
-    pub(crate) fn succeeded(&self, now: Instant) {
-        self.instance.health().succeed(now);
-    }
-
-    /// Records that the attempt failed. If this failure ejects the instance from load balancing,
-    /// returns the duration of the ejection.
-    pub(crate) fn failed(&self, now: Instant) -> Option<Duration> {
-        self.instance.health().fail(self.began, now)
-    }
-}
-
-impl Drop for Attempt {
-    fn drop(&mut self) {
-        self.instance.connections.fetch_sub(1, Relaxed);
-    }
+    target.backup_endpoints.iter().filter(move |it| !primary_keys.contains(&endpoint_key(it)))
 }
 
 #[cfg(test)]

@@ -1,15 +1,14 @@
 //! A long-lived handle to an upstream whose endpoints change.
 
 use std::{
-    net::IpAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use tokio::{sync::watch, time::timeout};
 
-use super::cluster::{Attempt, Cluster, Instance};
-use crate::{config::Limits, control::state::State, target::Target};
+use super::cluster::{Attempt, Cluster, Instance, Selection};
+use crate::{config::Limits, control::state::State, metrics, target::Target};
 
 /// The current [`Cluster`] of an upstream, with the settings needed to connect to it.
 #[derive(Debug)]
@@ -39,6 +38,11 @@ impl ClusterHandle {
             *cluster = target.map(new).map(Arc::new);
             true
         });
+    }
+
+    /// Returns the current cluster, or `None` until the servers have sent it.
+    pub(crate) fn current(&self) -> Option<Arc<Cluster>> {
+        self.current.borrow().clone()
     }
 
     pub(crate) fn target(&self) -> Option<Arc<Target>> {
@@ -72,13 +76,26 @@ impl ClusterHandle {
         own.unwrap_or(usize::MAX).min(self.limits.max_connections)
     }
 
-    /// Chooses an instance that is not in `tried`, and starts a connection attempt. If `only` is
-    /// set, the instance must have that IP address.
-    pub(crate) fn pick(&self, tried: &[Arc<Instance>], only: Option<IpAddr>) -> Option<Attempt> {
-        let cluster = self.current.borrow().clone()?;
-        match only {
-            Some(address) => cluster.pick_by_address(address, tried, Instant::now()),
-            None => cluster.pick(tried, Instant::now(), &mut rand::rng()),
-        }
+    /// Chooses an instance that is not in `tried`, and starts an attempt. Falls back to the backup
+    /// endpoints after the primary endpoints have been tried.
+    pub(crate) fn pick(&self, tried: &[Arc<Instance>], selection: Selection) -> Option<Attempt> {
+        self.current()?.pick(tried, selection, Instant::now(), &mut rand::rng())
+    }
+
+    /// Records an HTTP response for the passive health check, which may eject the instance.
+    pub(crate) fn record_response(&self, attempt: &Attempt, is_server_error: bool) {
+        let pause = self.current.borrow().as_ref().and_then(|cluster| {
+            cluster.record_response(attempt, is_server_error, Instant::now(), &mut rand::rng())
+        });
+        let Some(pause) = pause else { return };
+        let Instance { host, port, .. } = &*attempt.instance;
+        tracing::warn!(
+            dst.service = %self.service,
+            dst.addr = %format_args!("{host}:{port}"),
+            ?pause,
+            error = "too many consecutive server errors",
+            "endpoint ejected"
+        );
+        metrics::endpoint_failed(&self.service);
     }
 }

@@ -3,7 +3,10 @@ use std::net::IpAddr;
 use lictor_api::SpiffeId;
 
 use super::*;
-use crate::target::{Endpoint, PodEndpoint, ServicePort};
+use crate::{
+    target::{Endpoint, PodEndpoint, ServicePort},
+    upstream::cluster::Selection,
+};
 
 fn endpoint(host: &str) -> Endpoint {
     Endpoint::new(host.to_owned(), 20000, SpiffeId::service("td.consul", "dc1", "any"))
@@ -75,7 +78,8 @@ async fn routes_to_service_instance_or_original_destination() {
         let to = socket(address);
         assert_route(redirected, address, "db", Destination::Instance(to.ip()));
         let (upstream, _) = redirected.route(Some(to), Instant::now());
-        assert!(upstream.cluster.pick(&[], Some(to.ip())).is_some(), "{address}");
+        let selection = Selection { only: Some(to.ip()), ..Selection::default() };
+        assert!(upstream.cluster.pick(&[], selection).is_some(), "{address}");
     }
     // Two services share the first address, and the second does not allow direct dialing.
     assert_outside(redirected, "10.0.0.2:80");
@@ -146,11 +150,17 @@ async fn waits_for_service_that_lost_its_last_instance() {
         assert_eq!(redirected.route(Some(to), end).1, Destination::Outside(to));
 
         let (upstream, next) = redirected.route(Some(to), Instant::now());
-        assert!(upstream.cluster.pick(&[], None).is_none(), "a removed instance was picked");
+        assert!(
+            upstream.cluster.pick(&[], Selection::default()).is_none(),
+            "a removed instance was picked"
+        );
         assert_eq!(upstream.resolve_destination(next).await, Destination::Outside(to));
         let (resolved, ()) =
             tokio::join!(upstream.resolve_destination(next), async { apply(vec![db]) });
-        assert!(resolved == Destination::Any && upstream.cluster.pick(&[], None).is_some());
+        assert!(
+            resolved == Destination::Any
+                && upstream.cluster.pick(&[], Selection::default()).is_some()
+        );
         assert_route(redirected, address, "db", Destination::Any);
 
         apply(vec![virtual_ip_target("api", 1, &["10.0.0.4"], false)]);

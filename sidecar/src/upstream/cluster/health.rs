@@ -9,6 +9,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::server_errors::ServerErrors;
 use crate::target::Ejection;
 
 /// Maximum time for which other connections avoid an instance while a trial connection tests
@@ -29,6 +30,7 @@ pub(super) struct InstanceHealth {
     trial_until: Option<Instant>,
     /// Time of the last success or ejection.
     last_verdict: Option<Instant>,
+    pub(super) server_errors: ServerErrors,
 }
 
 impl InstanceHealth {
@@ -37,10 +39,10 @@ impl InstanceHealth {
         self.ready_time().is_none_or(|at| at <= now)
     }
 
-    /// Returns the time at which the instance may receive normal traffic again, or `None` if it has
-    /// not been ejected since its last success.
+    /// Returns the time at which the instance may receive normal traffic again, or `None` if no
+    /// ejection is on record.
     pub(super) fn ready_time(&self) -> Option<Instant> {
-        self.ejected_until.max(self.trial_until)
+        self.ejected_until.max(self.trial_until).max(self.server_errors.ejected_until)
     }
 
     /// Records the start of a connection attempt. If the instance's ejection has ended, this
@@ -52,7 +54,8 @@ impl InstanceHealth {
     }
 
     pub(super) fn succeed(&mut self, now: Instant) {
-        *self = Self { rules: self.rules, last_verdict: Some(now), ..Self::default() };
+        let Self { rules, server_errors, .. } = *self;
+        *self = Self { rules, server_errors, last_verdict: Some(now), ..Self::default() };
     }
 
     /// Records the failure of an attempt that started at `began`. Returns the ejection time if the

@@ -1,29 +1,34 @@
-use std::{collections::BTreeMap, net::SocketAddr};
+mod backup;
+mod passive_checks;
+mod policies;
+
+use std::net::SocketAddr;
 
 use proptest::prelude::*;
 use rand::{SeedableRng as _, rngs::StdRng};
 
 use super::{
+    group::{MAX_ATTEMPTS, MAX_ATTEMPTS_WHEN_EJECTED},
     health::{MAX_EJECTION_TIME, MIN_EJECTION_TIME},
     *,
 };
-use crate::target::{Ejection, Endpoint};
+use crate::target::{Balancing, Ejection, ServerErrorEjection};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
-fn upstream_with_endpoints(endpoints: &[(u16, u32)]) -> Arc<Target> {
+fn weighted_endpoints(endpoints: &[(u16, u32)]) -> Vec<Endpoint> {
     let spiffe_id = SpiffeId::service("td.consul", "dc1", "web");
     let endpoint = |&(port, weight): &(u16, u32)| {
         let (host, spiffe_id) = ("127.0.0.1".to_owned(), spiffe_id.clone());
         Endpoint { weight, ..Endpoint::new(host, port, spiffe_id) }
     };
-    let bind = Some(SocketAddr::from(([127, 0, 0, 1], 5000)).into());
-    Arc::new(Target::new("web".into(), bind, endpoints.iter().map(endpoint).collect()))
+    endpoints.iter().map(endpoint).collect()
 }
 
 /// A cluster with a fake clock and a seeded random number generator.
 struct TestCluster {
     cluster: Cluster,
+    selection: Selection,
     rng: StdRng,
     now: Instant,
 }
@@ -32,19 +37,25 @@ impl TestCluster {
     /// Builds a cluster from `(port, weight)` pairs.
     fn new(endpoints: &[(u16, u32)]) -> Self {
         let now = Instant::now();
-        let cluster = Cluster::new(upstream_with_endpoints(endpoints), None, now);
-        Self { cluster, rng: StdRng::seed_from_u64(7), now }
+        let bind = Some(SocketAddr::from(([127, 0, 0, 1], 5000)).into());
+        let target = Target::new("web".into(), bind, weighted_endpoints(endpoints));
+        let cluster = Cluster::new(Arc::new(target), None, now);
+        Self { cluster, selection: Selection::default(), rng: StdRng::seed_from_u64(7), now }
+    }
+
+    fn change_target(&mut self, change: impl FnOnce(&mut Target)) {
+        let mut target = Target::clone(&self.cluster.target);
+        change(&mut target);
+        self.cluster = Cluster::new(Arc::new(target), Some(&self.cluster), self.now);
     }
 
     fn update(&mut self, endpoints: &[(u16, u32)]) {
-        self.cluster =
-            Cluster::new(upstream_with_endpoints(endpoints), Some(&self.cluster), self.now);
+        self.change_target(|target| target.endpoints = weighted_endpoints(endpoints));
     }
 
     /// Sets the upstream's outlier detection settings.
     fn set_ejection(&mut self, ejection: Ejection) {
-        let target = Arc::new(Target { ejection, ..Target::clone(&self.cluster.target) });
-        self.cluster = Cluster::new(target, Some(&self.cluster), self.now);
+        self.change_target(|target| target.ejection = ejection);
     }
 
     fn advance_clock(&mut self, time: Duration) {
@@ -54,17 +65,26 @@ impl TestCluster {
     /// Advances the clock by a millisecond, and picks an instance that is not in `tried`.
     fn pick_untried(&mut self, tried: &[Arc<Instance>]) -> Option<Attempt> {
         self.advance_clock(MILLISECOND);
-        self.cluster.pick(tried, self.now, &mut self.rng)
+        self.cluster.pick(tried, self.selection, self.now, &mut self.rng)
     }
 
     fn pick(&mut self) -> Attempt {
         self.pick_untried(&[]).unwrap()
     }
 
+    /// Picks instances for one connection until none is left, and returns their ports in order.
+    fn ports_of_all_attempts(&mut self) -> Vec<u16> {
+        let mut tried = Vec::new();
+        while let Some(attempt) = self.pick_untried(&tried) {
+            tried.push(Arc::clone(&attempt.instance));
+        }
+        tried.iter().map(|instance| instance.port).collect()
+    }
+
     /// Simulates a failed connection attempt to the instance at `port`. Returns the duration of the
     /// resulting ejection, if any.
     fn fail_attempt_at_port(&mut self, port: u16) -> Option<Duration> {
-        let others = self.cluster.instances.iter().filter(|it| it.port != port);
+        let others = self.cluster.primary.instances.iter().filter(|it| it.port != port);
         let others: Vec<_> = others.cloned().collect();
         let attempt = self.pick_untried(&others).unwrap();
         self.advance_clock(MILLISECOND);
@@ -139,7 +159,10 @@ fn distributes_by_weight_and_skips_zero_weight() {
         attempts_on_port(&open, 2)
     );
     assert_eq!(attempts_on_port(&open, 3), 0);
-    let tried = [Arc::clone(&setup.cluster.instances[0]), Arc::clone(&setup.cluster.instances[1])];
+    let tried = [
+        Arc::clone(&setup.cluster.primary.instances[0]),
+        Arc::clone(&setup.cluster.primary.instances[1]),
+    ];
     assert!(setup.pick_untried(&tried).is_none());
     setup.update(&[(3, 0)]);
     assert!(setup.pick_untried(&[]).is_none());
@@ -167,10 +190,10 @@ fn weight_change_keeps_connections_and_health() {
     let before = attempts_on_port(&open, 1);
     setup.fail_attempt_at_port(1);
     setup.update(&[(2, 1), (1, 5), (3, 1)]);
-    let instance = &setup.cluster.instances[1];
-    assert_eq!(instance.connections.load(Relaxed), before);
+    let instance = &setup.cluster.primary.instances[1];
+    assert_eq!(instance.load(), before);
     assert!(!instance.health().is_ready(setup.now));
-    assert_eq!(setup.cluster.weight(1), 5);
+    assert_eq!(setup.cluster.primary.weight(1), 5);
 }
 
 #[test]
@@ -240,7 +263,7 @@ fn ejects_at_most_half_of_instances() {
     );
     assert!(shares[&4] > shares[&1], "{shares:?}");
     // A retry after a dead instance goes to the healthy one.
-    let dead = Arc::clone(&setup.cluster.instances[0]);
+    let dead = Arc::clone(&setup.cluster.primary.instances[0]);
     assert_eq!(setup.pick_untried(&[dead]).unwrap().instance.port, 4);
 }
 
@@ -302,11 +325,14 @@ fn unresponsive_instance_gets_little_traffic() {
                 drop(attempt);
                 continue;
             }
-            SimulatedEvent::Opens => setup.cluster.pick(&[], now, &mut setup.rng).unwrap(),
+            SimulatedEvent::Opens => {
+                setup.cluster.pick(&[], setup.selection, now, &mut setup.rng).unwrap()
+            }
             SimulatedEvent::IsLate(dead) => {
                 late += 1;
                 let tried = [Arc::clone(&dead.instance)];
-                let other = setup.cluster.pick(&tried, now, &mut setup.rng).unwrap();
+                let other =
+                    setup.cluster.pick(&tried, setup.selection, now, &mut setup.rng).unwrap();
                 assert!(dead.is_late(now));
                 dead.failed(now);
                 other
@@ -354,7 +380,7 @@ proptest! {
         }
         prop_assert!(tried.len() >= usable.min(MAX_ATTEMPTS_WHEN_EJECTED));
         drop(attempts);
-        let open = |instance: &Arc<Instance>| instance.connections.load(Relaxed);
-        prop_assert_eq!(setup.cluster.instances.iter().map(open).sum::<usize>(), 0);
+        let open = |instance: &Arc<Instance>| instance.load();
+        prop_assert_eq!(setup.cluster.primary.instances.iter().map(open).sum::<usize>(), 0);
     }
 }
