@@ -14,7 +14,8 @@ const WRAPPED_LIBRARIES: [(&str, &str); 4] = [
     ("memberlist", "lictor-membership"),
 ];
 
-/// Crates that `lictor-core` and `lictor-mesh` must not depend on, so that they stay deterministic.
+/// Crates that `lictor-core`, `lictor-mesh` and `lictor-rules` must not depend on, so that they
+/// stay deterministic.
 const NONDETERMINISTIC_CRATES: [&str; 7] =
     ["tokio", "tokio-util", "futures-util", "hyper", "rand", "arc-swap", "tracing"];
 
@@ -64,7 +65,7 @@ fn consensus_and_gossip_libraries_stay_in_their_wrapper_crates() {
             let has_it = dependencies(&package).any(|it| name(it) == engine);
             assert!(!has_it || name(&package) == home, "only {home} may depend on {engine}");
         }
-        if matches!(name(&package), "lictor-core" | "lictor-mesh") {
+        if matches!(name(&package), "lictor-core" | "lictor-mesh" | "lictor-rules") {
             let normal = dependencies(&package).filter(|it| it["kind"].is_null());
             let impure: Vec<_> =
                 normal.map(name).filter(|it| NONDETERMINISTIC_CRATES.contains(it)).collect();

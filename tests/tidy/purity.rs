@@ -6,10 +6,11 @@ use super::{
 };
 
 /// The modules that must be deterministic, by crate. An empty list stands for the whole crate.
-const DETERMINISTIC_MODULES: [(&str, &[&str]); 11] = [
+const DETERMINISTIC_MODULES: [(&str, &[&str]); 12] = [
     ("agent/core/src", &[]),
     ("agent/hcl/src", &[]),
     ("agent/mesh/src", &[]),
+    ("agent/rules/src", &[]),
     ("agent/template/src", &[]),
     ("agent/cli/src", &["doctor/judge", "explain/catalog", "explain/connection", "explain/judge"]),
     ("agent/dns/src", &["name", "lookup", "answer", "truncate"]),

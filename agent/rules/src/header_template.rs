@@ -1,0 +1,165 @@
+//! Header values with variables, in Envoy's syntax: `%NAME%`, and `%%` for a percent sign.
+
+use std::net::SocketAddr;
+
+use http::{HeaderMap, HeaderName, HeaderValue, Version, header::HOST};
+
+use crate::{error::InvalidRule, fields::parse_header_name};
+
+const MAX_TEMPLATE_BYTES: usize = 16 << 10;
+/// Longer values are truncated. Only a template that copies large request headers gets that long.
+const MAX_RENDERED_BYTES: usize = 64 << 10;
+const SUPPORTED_VARIABLES: &str = "%DOWNSTREAM_REMOTE_ADDRESS%, \
+    %DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%, %DOWNSTREAM_REMOTE_PORT%, the same three with \
+    DIRECT_REMOTE, LOCAL or DIRECT_LOCAL in place of REMOTE, %PROTOCOL% and %REQ(header)%";
+
+/// The values of the variables in header changes.
+#[derive(Debug, Clone, Copy)]
+pub struct Variables<'a> {
+    /// The client's address.
+    pub remote: SocketAddr,
+    /// The address to which the client connected.
+    pub local: SocketAddr,
+    /// The HTTP version of the client's request.
+    pub version: Version,
+    /// The headers that `%REQ(name)%` reads. `None` if the edited headers are the request's own.
+    pub request_headers: Option<&'a HeaderMap>,
+}
+
+/// A configured header value.
+#[derive(Debug, Clone)]
+pub(crate) enum HeaderTemplate {
+    Constant(HeaderValue),
+    Variable(Vec<Part>),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum Part {
+    Text(String),
+    RemoteAddress(AddressFormat),
+    LocalAddress(AddressFormat),
+    Protocol,
+    RequestHeader(HeaderName),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum AddressFormat {
+    IpAndPort,
+    Ip,
+    Port,
+}
+
+impl HeaderTemplate {
+    /// Parses a value. An error does not quote the value, which may be a credential.
+    pub(crate) fn parse(name: &HeaderName, value: &str) -> Result<Self, InvalidRule> {
+        let invalid = |problem: &str| {
+            InvalidRule(format!("the value of header {:?} {problem}", name.as_str()))
+        };
+        let to_header_value = |text: &str| {
+            HeaderValue::from_bytes(text.as_bytes())
+                .map_err(|_| invalid("contains a line break or control character: remove it"))
+        };
+        if value.len() > MAX_TEMPLATE_BYTES {
+            return Err(invalid(&format!("is too long: use at most {MAX_TEMPLATE_BYTES} bytes")));
+        }
+        to_header_value(value)?;
+        let (mut parts, mut text, mut rest) = (Vec::new(), String::new(), value);
+        while let Some((before, after)) = rest.split_once('%') {
+            let Some((variable, after)) = after.split_once('%') else {
+                return Err(invalid("has a single %: write %% for a percent sign"));
+            };
+            text.push_str(before);
+            rest = after;
+            if variable.is_empty() {
+                text.push('%');
+                continue;
+            }
+            let part = parse_variable(variable).ok_or_else(|| {
+                invalid(&format!(
+                    "has the unsupported variable %{variable}%: write %% for a percent sign, or \
+                     use one of {SUPPORTED_VARIABLES}"
+                ))
+            })?;
+            parts.extend([Part::Text(std::mem::take(&mut text)), part]);
+        }
+        text.push_str(rest);
+        if parts.is_empty() {
+            return to_header_value(text.trim_ascii()).map(Self::Constant);
+        }
+        parts.push(Part::Text(text));
+        Ok(Self::Variable(parts))
+    }
+}
+
+fn parse_variable(name: &str) -> Option<Part> {
+    if name == "PROTOCOL" {
+        return Some(Part::Protocol);
+    }
+    if let Some(header) = name.strip_prefix("REQ(").and_then(|rest| rest.strip_suffix(')')) {
+        let is_authority = header.eq_ignore_ascii_case(":authority");
+        let header = if is_authority { HOST } else { parse_header_name(header).ok()? };
+        return Some(Part::RequestHeader(header));
+    }
+    // The direct addresses equal the others, because a sidecar never takes an address from
+    // `x-forwarded-for` or the PROXY protocol.
+    let name = name.strip_prefix("DOWNSTREAM_")?;
+    let (side, format) = name.strip_prefix("DIRECT_").unwrap_or(name).split_once('_')?;
+    let format = match format {
+        "ADDRESS" => AddressFormat::IpAndPort,
+        "ADDRESS_WITHOUT_PORT" => AddressFormat::Ip,
+        "PORT" => AddressFormat::Port,
+        _ => return None,
+    };
+    match side {
+        "REMOTE" => Some(Part::RemoteAddress(format)),
+        "LOCAL" => Some(Part::LocalAddress(format)),
+        _ => None,
+    }
+}
+
+/// Returns the value of a template with variables. `edited` are the headers that are being changed.
+pub(crate) fn render_template(
+    parts: &[Part],
+    variables: &Variables<'_>,
+    edited: &HeaderMap,
+) -> Option<HeaderValue> {
+    let mut output = Vec::with_capacity(64);
+    for part in parts {
+        match part {
+            Part::Text(text) => output.extend_from_slice(text.as_bytes()),
+            Part::RemoteAddress(format) => output.extend(format.render(variables.remote).bytes()),
+            Part::LocalAddress(format) => output.extend(format.render(variables.local).bytes()),
+            Part::Protocol => output.extend(protocol_name(variables.version).bytes()),
+            Part::RequestHeader(name) => {
+                let value = variables.request_headers.unwrap_or(edited).get(name);
+                output.extend_from_slice(value.map(HeaderValue::as_bytes).unwrap_or_default());
+            }
+        }
+        if output.len() >= MAX_RENDERED_BYTES {
+            output.truncate(MAX_RENDERED_BYTES);
+            break;
+        }
+    }
+    // An empty variable can leave a space at either end, which HTTP/2 forbids.
+    HeaderValue::from_bytes(output.trim_ascii()).ok()
+}
+
+impl AddressFormat {
+    fn render(self, address: SocketAddr) -> String {
+        // A dual-stack listener reports an IPv4 client as `::ffff:a.b.c.d`.
+        let ip = address.ip().to_canonical();
+        match self {
+            Self::IpAndPort => SocketAddr::new(ip, address.port()).to_string(),
+            Self::Ip => ip.to_string(),
+            Self::Port => address.port().to_string(),
+        }
+    }
+}
+
+fn protocol_name(version: Version) -> &'static str {
+    match version {
+        Version::HTTP_10 => "HTTP/1.0",
+        Version::HTTP_2 => "HTTP/2",
+        _ => "HTTP/1.1",
+    }
+}

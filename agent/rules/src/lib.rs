@@ -1,0 +1,46 @@
+//! Rules for HTTP requests: matching, rewriting, retries, hashing and permissions.
+//!
+//! Sidecars apply the rules to each request. Servers use the same code to validate config entries
+//! and to explain decisions. A request is an [`http::request::Parts`] with an origin-form URI and a
+//! `host` header, also for HTTP/2.
+//!
+//! INVARIANT: this crate uses no clock, randomness or I/O.
+
+#![forbid(unsafe_code)]
+
+mod condition;
+pub mod convert;
+mod error;
+mod expression;
+mod fields;
+#[cfg(test)]
+mod fixtures;
+mod framing;
+mod hashing;
+mod header_editor;
+mod header_template;
+mod match_list;
+mod normalization;
+mod permissions;
+mod prefix_index;
+mod retry;
+mod rewrite;
+mod text;
+
+pub use self::{
+    convert::{
+        hash_policies, header_changes, jwt_requirement, permission, retry_policy, route_match,
+    },
+    error::InvalidRule,
+    fields::{cookie, query_parameter},
+    framing::FramingScanner,
+    hashing::{RequestHash, RequestHasher, stable_hash},
+    header_editor::HeaderEditor,
+    header_template::Variables,
+    match_list::MatchList,
+    normalization::{NormalizationError, normalize_request},
+    permissions::{Permissions, Verdict},
+    retry::{RetryConditions, RetryFailure},
+    rewrite::PrefixRewrite,
+    text::TextMatcher,
+};
