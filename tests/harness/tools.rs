@@ -60,6 +60,8 @@ fn install_hint(program: &str) -> String {
         "dig" => "dnsutils",
         "dnsmasq" => "dnsmasq-base",
         "dpkg-deb" => "dpkg",
+        "etcd" => "etcd-server",
+        "h2load" | "nghttp" => "nghttp2-client",
         "ip" | "tc" => "iproute2",
         "losetup" | "umount" => "mount",
         "mkfs.ext4" => "e2fsprogs",

@@ -17,6 +17,7 @@ mod error_messages;
 mod install;
 mod kv;
 mod nomad;
+mod routing;
 mod sidecar_status;
 mod template;
 mod watch;

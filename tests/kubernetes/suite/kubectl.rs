@@ -31,7 +31,9 @@ pub(crate) const PROGRAMS_NAMESPACE: &str = "lictor-programs";
 pub(crate) const RESTRICTED_NAMESPACE: &str = "lictor-restricted";
 /// Transparent namespace whose pods keep calling each other during an upgrade.
 pub(crate) const UPGRADE_NAMESPACE: &str = "lictor-upgrade";
-const ALL_NAMESPACES: [&str; 10] = [
+/// Transparent namespace of the canary and failover test.
+pub(crate) const ROUTING_NAMESPACE: &str = "lictor-routing";
+const ALL_NAMESPACES: [&str; 11] = [
     SYSTEM,
     DEMO,
     EVIL,
@@ -42,6 +44,7 @@ const ALL_NAMESPACES: [&str; 10] = [
     PROGRAMS_NAMESPACE,
     RESTRICTED_NAMESPACE,
     UPGRADE_NAMESPACE,
+    ROUTING_NAMESPACE,
 ];
 
 /// The namespace labels that give every pod a transparent proxy.

@@ -31,6 +31,7 @@ mod operator;
 mod programs;
 mod resources;
 mod rights;
+mod routing;
 mod servers;
 mod services;
 mod steps;
@@ -160,6 +161,10 @@ const PHASES: &[Phase] = &[
             services::delete_namespaces => "the namespaces of the Service tests are deleted",
             transparent::pods_call_services_by_name =>
                 "transparent pods call services by name, and are only reachable through the mesh",
+        ],
+        sequence![
+            routing::canary_intention_and_failover_fail_no_request =>
+                "no request fails during a canary, an L7 intention and a failover",
         ],
     ],
     &[sequence![

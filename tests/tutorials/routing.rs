@@ -1,0 +1,19 @@
+//! Tests HTTP routing, retries, limits and L7 intentions with a real agent and real sidecars.
+//!
+//! The applications and clients run inside the test. Starting processes takes most of the time, so
+//! each test starts one mesh and runs several checks on it, in order.
+
+mod access;
+mod application;
+mod bad_input;
+mod client;
+mod http1;
+mod http2;
+mod limits;
+mod mesh;
+mod protocols;
+mod real_clients;
+mod resolvers;
+mod retries;
+mod routers;
+mod timeouts;

@@ -1,0 +1,191 @@
+//! L7 intentions, JWTs, the client certificate header and external authorization.
+
+use aws_lc_rs::{
+    rand::SystemRandom,
+    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair},
+};
+use base64::{
+    Engine,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::{
+    application::Application,
+    mesh::{CALLER, Pair, run_checks},
+};
+
+#[test]
+fn destination_sidecar_authorizes_each_request() {
+    let pair = Pair::start();
+    run_checks!(
+        &pair,
+        [
+            client_certificate_header_cannot_be_forged,
+            first_matching_permission_decides,
+            paths_are_normalized_before_the_decision,
+            intention_change_applies_to_an_open_connection,
+            jwt_is_required_under_default_allow,
+            external_service_authorizes_requests,
+        ]
+    );
+}
+
+/// Replaces the intentions of `api` with one source, the caller.
+fn write_intention(pair: &Pair, mut source: Value) {
+    source["Name"] = json!(CALLER);
+    pair.mesh.write_entry("service-intentions", "api", json!({ "Sources": [source] }));
+}
+
+fn deny_path_prefix(pair: &Pair, prefix: &str) {
+    let permissions = json!([{ "Action": "deny", "HTTP": { "PathPrefix": prefix } }]);
+    write_intention(pair, json!({ "Permissions": permissions }));
+    pair.client.wait_for_outcome(&format!("GET {prefix}"), "403 denied");
+}
+
+fn client_certificate_header_cannot_be_forged(pair: &Pair) {
+    let forged = "x-forwarded-client-cert: URI=spiffe://forged.test/svc/admin";
+    assert_eq!(pair.client.outcome("GET /", &[forged]), "api-1");
+    let request = pair.application.take_last_request();
+    let header = request.header_values("x-forwarded-client-cert").join(";");
+    let identities: Vec<&str> = header.split(';').filter(|part| part.starts_with("URI=")).collect();
+    assert!(matches!(identities[..], [only] if only.ends_with("/svc/web")), "{header}");
+    assert!(!header.contains("forged.test"), "{header}");
+}
+
+fn first_matching_permission_decides(pair: &Pair) {
+    let on_call = json!([{ "Name": "x-role", "Exact": "on-call" }]);
+    let permissions = json!([
+        { "Action": "allow", "HTTP": { "PathExact": "/ops/status", "Methods": ["GET"] } },
+        { "Action": "allow", "HTTP": { "PathPrefix": "/ops", "Header": on_call } },
+        { "Action": "deny", "HTTP": { "PathRegex": "/ops(/.*)?" } },
+    ]);
+    write_intention(pair, json!({ "Permissions": permissions }));
+    pair.client.wait_for_outcome("GET /ops", "403 denied");
+    for (request, headers, is_allowed) in [
+        ("GET /ops/status?full", &[][..], true),
+        ("DELETE /ops/status", &[], false),
+        ("GET /ops/restart", &[], false),
+        ("GET /ops/restart", &["x-role: on-call"], true),
+        ("GET /ops/restart", &["x-role: guest"], false),
+        ("GET /unmatched", &[], true),
+    ] {
+        pair.application.take_requests();
+        let expected = if is_allowed { "api-1" } else { "403 denied" };
+        assert_eq!(pair.client.outcome(request, headers), expected, "{request} {headers:?}");
+        assert_eq!(pair.application.take_requests().len(), usize::from(is_allowed), "{request}");
+    }
+}
+
+fn paths_are_normalized_before_the_decision(pair: &Pair) {
+    deny_path_prefix(pair, "/secret");
+    for path in ["/a/../secret", "/./secret", "/a/%2E%2e/secret", "/s%65cret", "/a\\..\\secret"] {
+        assert_eq!(pair.client.outcome(&format!("GET {path}"), &[]), "403 denied", "{path}");
+    }
+    assert_eq!(pair.client.outcome("GET /secret/../%61/./b%2Fc?next=../d", &[]), "api-1");
+    assert_eq!(pair.application.take_last_request().target(), "/a/b%2Fc?next=../d");
+}
+
+fn intention_change_applies_to_an_open_connection(pair: &Pair) {
+    let mut connection = pair.client.connect();
+    let mut outcome = |request: &str| connection.exchange(request, &[], b"").unwrap().outcome();
+    assert_eq!(outcome("GET /reports"), "api-1");
+    deny_path_prefix(pair, "/reports");
+    assert_eq!([outcome("GET /reports"), outcome("GET /")], ["403 denied", "api-1"]);
+    for (action, expected) in [("deny", "403 denied"), ("allow", "api-1")] {
+        write_intention(pair, json!({ "Action": action }));
+        pair.client.wait_for_outcome("GET /", expected);
+        assert_eq!(outcome("GET /"), expected);
+    }
+}
+
+/// Signs tokens with ES256.
+struct TokenIssuer(EcdsaKeyPair);
+
+impl TokenIssuer {
+    fn generate() -> Self {
+        Self(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap())
+    }
+
+    fn key_set(&self) -> Value {
+        // An uncompressed point is one format byte followed by both coordinates.
+        let (x, y) = self.0.public_key().as_ref()[1..].split_at(32);
+        let [x, y] = [x, y].map(|coordinate| URL_SAFE_NO_PAD.encode(coordinate));
+        json!({ "keys": [{ "kty": "EC", "crv": "P-256", "alg": "ES256", "x": x, "y": y }] })
+    }
+
+    fn sign(&self, claims: &Value) -> String {
+        let encode = |part: &Value| URL_SAFE_NO_PAD.encode(part.to_string());
+        let signed = format!("{}.{}", encode(&json!({ "alg": "ES256" })), encode(claims));
+        let signature = self.0.sign(&SystemRandom::new(), signed.as_bytes()).unwrap();
+        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature.as_ref()))
+    }
+}
+
+fn jwt_is_required_under_default_allow(pair: &Pair) {
+    let issuer = TokenIssuer::generate();
+    let provider = json!({
+        "Issuer": "login.test",
+        "Audiences": ["api"],
+        "JSONWebKeySet": { "Local": { "JWKS": STANDARD.encode(issuer.key_set().to_string()) } },
+        "Forwarding": { "HeaderName": "x-claims" },
+    });
+    pair.mesh.write_entry("jwt-provider", "login", provider);
+    let required_claims = json!([{ "Path": ["role"], "Value": "buyer" }]);
+    let intentions = json!({
+        "JWT": { "Providers": [{ "Name": "login", "VerifyClaims": required_claims }] },
+        "Sources": [{ "Name": CALLER, "Action": "allow" }],
+    });
+    pair.mesh.write_entry("service-intentions", "api", intentions);
+    pair.client.wait_for_outcome("GET /", "403 jwt_refused");
+
+    let now = Timestamp::now().as_second();
+    let valid = json!({ "iss": "login.test", "aud": "api", "role": "buyer", "exp": now + 600 });
+    let outcome = |token: String| {
+        let header = format!("authorization: Bearer {token}");
+        pair.client.outcome("GET /", &[&header, "x-claims: forged"])
+    };
+    assert_eq!(outcome(issuer.sign(&valid)), "api-1");
+    let request = pair.application.take_last_request();
+    assert_eq!(request.header_values("x-claims"), [URL_SAFE_NO_PAD.encode(valid.to_string())]);
+
+    assert_eq!(outcome(TokenIssuer::generate().sign(&valid)), "403 jwt_refused");
+    for (claim, value) in [
+        ("iss", json!("other.test")),
+        ("aud", json!("other")),
+        ("role", json!("guest")),
+        ("exp", json!(now - 600)),
+    ] {
+        let mut claims = valid.clone();
+        claims[claim] = value;
+        assert_eq!(outcome(issuer.sign(&claims)), "403 jwt_refused", "{claims}");
+    }
+}
+
+fn external_service_authorizes_requests(pair: &Pair) {
+    write_intention(pair, json!({ "Action": "allow" }));
+    let authorizer = Application::start("authorizer");
+    authorizer.fail_next_requests(10_000, 403);
+    let target = json!({ "URI": format!("127.0.0.1:{}", authorizer.port), "Timeout": "5s" });
+    let config = json!({ "HttpService": { "Target": target, "PathPrefix": "/check" } });
+    let arguments = json!({ "ProxyType": "connect-proxy", "Config": config });
+    let extension =
+        json!({ "Name": "builtin/ext-authz", "Required": true, "Arguments": arguments });
+    let defaults = json!({ "Protocol": "http", "EnvoyExtensions": [extension] });
+    pair.mesh.write_entry("service-defaults", "api", defaults);
+    pair.client.wait_for_outcome("GET /", "403 external_denied");
+
+    // Status 500 is a failure of the authorization service, which must not allow the request.
+    for (status, expected, forwarded) in
+        [(200, "api-1", 1), (403, "403 external_denied", 0), (500, "403 external_denied", 0)]
+    {
+        pair.application.take_requests();
+        authorizer.fail_next_requests(1, status);
+        assert_eq!(pair.client.outcome("GET /orders", &["authorization: Basic a"]), expected);
+        assert_eq!(pair.application.take_requests().len(), forwarded, "after status {status}");
+        let check = authorizer.take_last_request();
+        assert_eq!(check.target(), "/check/orders");
+        assert_eq!(check.header_values("authorization"), ["Basic a"]);
+    }
+}

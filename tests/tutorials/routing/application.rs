@@ -1,0 +1,111 @@
+//! An HTTP/1.1 application that responds with its name and records its requests.
+
+use std::{
+    collections::VecDeque,
+    io, iter, mem,
+    net::{TcpListener, TcpStream},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+        mpsc::{self, Receiver, Sender},
+    },
+    thread,
+};
+
+use super::http1::{Connection, Message, TIMEOUT};
+
+/// A request header that makes the application hand the connection over to the test. See
+/// [`Application::intercepted_request`].
+pub(super) const INTERCEPT: &str = "x-intercept: 1";
+
+pub(super) struct Application {
+    pub(super) port: u16,
+    state: Arc<State>,
+    intercepted: Receiver<(Message, Connection)>,
+}
+
+struct State {
+    name: String,
+    next_statuses: Mutex<VecDeque<u16>>,
+    requests: Mutex<Vec<Message>>,
+    intercepted: Sender<(Message, Connection)>,
+    is_stopped: AtomicBool,
+}
+
+impl Application {
+    pub(super) fn start(name: &str) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let (sender, intercepted) = mpsc::channel();
+        let state = Arc::new(State {
+            name: name.to_owned(),
+            next_statuses: Mutex::default(),
+            requests: Mutex::default(),
+            intercepted: sender,
+            is_stopped: AtomicBool::new(false),
+        });
+        let shared = Arc::clone(&state);
+        thread::spawn(move || {
+            for stream in listener.incoming().map_while(Result::ok) {
+                if shared.is_stopped.load(Ordering::Relaxed) {
+                    break;
+                }
+                let state = Arc::clone(&shared);
+                thread::spawn(move || state.serve_connection(Connection::new(stream)));
+            }
+        });
+        Self { port, state, intercepted }
+    }
+
+    /// Responds to the next `count` requests with `status`, and then with 200. Also clears the
+    /// recorded requests.
+    pub(super) fn fail_next_requests(&self, count: usize, status: u16) {
+        *self.state.next_statuses.lock().unwrap() = iter::repeat_n(status, count).collect();
+        self.take_requests();
+    }
+
+    /// Removes and returns the recorded requests. Intercepted requests are not recorded.
+    pub(super) fn take_requests(&self) -> Vec<Message> {
+        mem::take(&mut *self.state.requests.lock().unwrap())
+    }
+
+    /// Returns the most recent request, and clears the recorded requests.
+    #[track_caller]
+    pub(super) fn take_last_request(&self) -> Message {
+        self.take_requests().pop().expect("the application has received a request")
+    }
+
+    /// Waits for a request with the header [`INTERCEPT`], and returns its head and connection.
+    #[track_caller]
+    pub(super) fn intercepted_request(&self) -> (Message, Connection) {
+        self.intercepted.recv_timeout(TIMEOUT).expect("the request reaches the application")
+    }
+}
+
+impl Drop for Application {
+    fn drop(&mut self) {
+        self.state.is_stopped.store(true, Ordering::Relaxed);
+        // The connection wakes the thread that is blocked in `accept`.
+        drop(TcpStream::connect(("127.0.0.1", self.port)));
+    }
+}
+
+impl State {
+    fn serve_connection(&self, mut connection: Connection) -> io::Result<()> {
+        loop {
+            let mut request = connection.read_head()?;
+            if !request.header_values("x-intercept").is_empty() {
+                let sent = self.intercepted.send((request, connection.with_timeout()));
+                return sent.map_err(|_| io::ErrorKind::BrokenPipe.into());
+            }
+            connection.read_body(&mut request)?;
+            let body = if request.start_line.starts_with("HEAD ") { "" } else { &self.name };
+            self.requests.lock().unwrap().push(request);
+            let status = self.next_statuses.lock().unwrap().pop_front().unwrap_or(200);
+            let length = self.name.len();
+            connection.try_send(format!(
+                "HTTP/1.1 {status} Status\r\ncontent-length: {length}\r\n\r\n{body}"
+            ))?;
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! A development agent with registered services and their sidecars.
+
+use std::{process::Command, time::Duration};
+
+use harness::{Agent, Process, binary::binary, ports, within};
+use serde_json::{Value, json};
+
+use super::{application::Application, client::Client};
+
+/// The name of the calling service.
+pub(super) const CALLER: &str = "web";
+
+/// Runs each check with the same argument. A failed check does not hide the result of the others.
+macro_rules! run_checks {
+    ($fixture:expr, [$($check:path),+ $(,)?]) => {{
+        let mut failed: Vec<&str> = Vec::new();
+        $(if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| $check($fixture))).is_err() {
+            failed.push(stringify!($check));
+        })+
+        assert!(failed.is_empty(), "failed checks: {failed:?}");
+    }};
+}
+pub(super) use run_checks;
+
+/// The default intention policy is `allow`. Dropping the mesh kills all of its processes.
+pub(super) struct Mesh {
+    sidecars: Vec<(String, Process)>,
+    /// The port of the calling sidecar's metrics.
+    pub(super) metrics_port: u16,
+    pub(super) agent: Agent,
+}
+
+impl Mesh {
+    /// Starts an agent, with `protocol` as the default for all services.
+    pub(super) fn start(protocol: &str) -> Self {
+        let agent = Agent::dev(json!({}));
+        let mesh = Self { sidecars: Vec::new(), metrics_port: ports::free(), agent };
+        mesh.write_entry("proxy-defaults", "global", json!({ "Config": { "protocol": protocol } }));
+        mesh
+    }
+
+    /// Writes a config entry, and returns `true` or the error message.
+    pub(super) fn try_write_entry(&self, kind: &str, name: &str, mut entry: Value) -> String {
+        entry["Kind"] = json!(kind);
+        entry["Name"] = json!(name);
+        self.agent.put("/v1/config", &entry.to_string())
+    }
+
+    #[track_caller]
+    pub(super) fn write_entry(&self, kind: &str, name: &str, entry: Value) {
+        assert_eq!(self.try_write_entry(kind, name, entry), "true", "{kind} {name}");
+    }
+
+    /// Starts an instance of `service` whose application responds with `id`.
+    pub(super) fn start_instance(&mut self, service: &str, id: &str) -> Application {
+        let application = Application::start(id);
+        self.start_sidecar(service, id, application.port, 1);
+        application
+    }
+
+    /// Registers a passing instance with `id` as its `version` metadata, and starts its sidecar.
+    pub(super) fn start_sidecar(&mut self, service: &str, id: &str, app_port: u16, weight: u32) {
+        let weights = json!({ "Passing": weight, "Warning": 1 });
+        let sidecar = json!({ "Weights": weights });
+        let definition = json!({
+            "Name": service, "Port": app_port, "Meta": { "version": id }, "Weights": weights,
+        });
+        self.register_and_start(id, definition, sidecar, &[]);
+    }
+
+    /// Starts the sidecar of [`CALLER`], and returns a client for each upstream.
+    pub(super) fn start_caller<const N: usize>(&mut self, upstreams: [&str; N]) -> [Client; N] {
+        let clients = upstreams.map(|_| Client { port: ports::free() });
+        let definitions: Vec<Value> = (upstreams.iter().zip(clients))
+            .map(|(name, client)| json!({ "DestinationName": name, "LocalBindPort": client.port }))
+            .collect();
+        let service = json!({ "Name": CALLER, "Port": ports::free() });
+        let sidecar = json!({ "Proxy": { "Upstreams": definitions } });
+        let metrics = format!("--metrics=127.0.0.1:{}", self.metrics_port);
+        self.register_and_start(CALLER, service, sidecar, &[&metrics]);
+        clients
+    }
+
+    fn register_and_start(
+        &mut self,
+        id: &str,
+        mut service: Value,
+        mut sidecar: Value,
+        flags: &[&str],
+    ) {
+        sidecar["Port"] = json!(ports::free());
+        sidecar["Check"] = json!({ "CheckID": id, "TTL": "1h", "Status": "passing" });
+        service["ID"] = json!(id);
+        service["Connect"] = json!({ "SidecarService": sidecar });
+        assert_eq!(self.agent.put("/v1/agent/service/register", &service.to_string()), "");
+
+        let admin = Client { port: ports::free() };
+        let mut command = Command::new(binary("lictor-sidecar"));
+        command.args(["--server", &self.agent.url(""), "--sidecar-for", id]).args(flags);
+        command.arg(format!("--admin=127.0.0.1:{}", admin.port));
+        let process = Process::start(&mut command, &self.agent.dir().join(format!("{id}.log")));
+        within(Duration::from_secs(30), &format!("the sidecar of {id} to be ready"), || {
+            let response = admin.try_connect().ok()?.exchange("GET /ready", &[], b"").ok()?;
+            (response.status() == 200).then_some(())
+        });
+        self.sidecars.push((id.to_owned(), process));
+    }
+
+    /// Sets the health of an instance. `verb` is `pass`, `warn` or `fail`.
+    pub(super) fn set_health(&self, id: &str, verb: &str) {
+        assert_eq!(self.agent.put(&format!("/v1/agent/check/{verb}/{id}"), ""), "");
+    }
+
+    pub(super) fn sidecar_process(&mut self, id: &str) -> &mut Process {
+        &mut self.sidecars.iter_mut().find(|(name, _)| name == id).unwrap().1
+    }
+}
+
+/// One caller and one instance of the HTTP service `api`, whose application responds with `api-1`.
+pub(super) struct Pair {
+    pub(super) mesh: Mesh,
+    pub(super) application: Application,
+    pub(super) client: Client,
+}
+
+impl Pair {
+    pub(super) fn start() -> Self {
+        Self::start_in(Mesh::start("http"))
+    }
+
+    pub(super) fn start_in(mut mesh: Mesh) -> Self {
+        let application = mesh.start_instance("api", "api-1");
+        let [client] = mesh.start_caller(["api"]);
+        client.wait_for_outcome("GET /", "api-1");
+        Self { mesh, application, client }
+    }
+}
