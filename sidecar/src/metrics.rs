@@ -1,5 +1,5 @@
-//! Declares all metrics. No other module uses the metrics crates. docs/reference/metrics.md lists
-//! the metrics for users.
+//! Declares all metrics except those of HTTP requests, which are in [`requests`]. No other module
+//! uses the metrics crates. docs/reference/metrics.md lists the metrics for users.
 //!
 //! All labels have a bounded set of values: the side, the configured services, the result class and
 //! the startup step. Connections are counted when they open and close, and their bytes every few
@@ -8,6 +8,7 @@
 
 mod application;
 pub mod exposition;
+pub(crate) mod requests;
 
 use std::{
     sync::OnceLock,
@@ -27,6 +28,7 @@ const STALLED_BYTES: &str = "lictor_sidecar_stalled_bytes";
 const SENT_BYTES: &str = "lictor_sidecar_sent_bytes_total";
 const RECEIVED_BYTES: &str = "lictor_sidecar_received_bytes_total";
 const ENDPOINT_FAILURES: &str = "lictor_sidecar_endpoint_failures_total";
+const DROPPED_SPANS: &str = "lictor_sidecar_dropped_spans_total";
 const BIND_FAILURES: &str = "lictor_sidecar_listener_bind_failures_total";
 const CERTIFICATE_EXPIRY: &str = "lictor_sidecar_certificate_expiry_timestamp_seconds";
 const CERTIFICATE_REQUESTS: &str = "lictor_sidecar_certificate_requests_total";
@@ -95,6 +97,7 @@ impl Metrics {
         gauge!(STALLED_BYTES).set(lictor_copy::stalled_bytes() as f64);
         self.handle.run_upkeep();
         let mut page = self.handle.render();
+        requests::append_request_metrics(&mut page);
         if let Some(theirs) = theirs {
             application::append(&mut page, &theirs);
         }
@@ -114,8 +117,9 @@ fn describe_metrics() {
     describe_counter!(RECEIVED_BYTES, Unit::Bytes, "Bytes from the service to the client");
     describe_counter!(
         ENDPOINT_FAILURES,
-        "Endpoints ejected after a failed connection attempt, by service"
+        "Endpoints ejected after connection failures or HTTP server errors, by service"
     );
+    describe_counter!(DROPPED_SPANS, "Trace spans that did not reach the collector");
     describe_counter!(BIND_FAILURES, "Listeners that could not be opened");
     describe_gauge!(CERTIFICATE_EXPIRY, "Expiry of the current certificate, as Unix time");
     describe_counter!(CERTIFICATE_REQUESTS, "Certificate requests, by result");
@@ -146,6 +150,10 @@ pub(crate) fn add_copied_bytes(side: Side, service: &str, sent: u64, received: u
 
 pub(crate) fn endpoint_failed(service: &str) {
     counter!(ENDPOINT_FAILURES, "service" => service.to_owned()).increment(1);
+}
+
+pub(crate) fn spans_dropped(count: usize) {
+    counter!(DROPPED_SPANS).increment(count as u64);
 }
 
 pub(crate) fn bind_failed() {

@@ -48,6 +48,9 @@ fn every_queried_metric_exists() {
     for source in ["operator/src/metrics.rs", "sidecar/src/metrics.rs"] {
         known.extend(metric_names(&read(source)));
     }
+    for name in metric_names(&read("sidecar/src/metrics/requests.rs")) {
+        known.extend([format!("{name}_bucket"), name]);
+    }
     for expression in promql_expressions() {
         let unknown: Vec<_> = metric_names(&expression).difference(&known).cloned().collect();
         assert_eq!(unknown, [""; 0], "{expression}");

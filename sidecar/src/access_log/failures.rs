@@ -1,4 +1,4 @@
-//! Remembers the last failed connection between this service and each other service, for
+//! Remembers the last failed connection or request between this service and each other service, for
 //! `lictor explain` and the web UI.
 //!
 //! The list names peers, so it goes only to the admin listener and, in status reports, to the
@@ -23,7 +23,7 @@ use crate::outcome::{Class, Outcome, Side};
 /// Maximum number of entries. The oldest is evicted first.
 const MAX_FAILURES: usize = 64;
 
-/// One failed connection.
+/// One failed connection or request.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) unix_seconds: u64,
@@ -63,7 +63,7 @@ impl Failure {
 pub(crate) struct Failures {
     /// Ordered from oldest to newest.
     last: watch::Sender<VecDeque<Failure>>,
-    /// Limits the rate of log lines separately for each connection result.
+    /// Limits the rate of log lines separately for each result.
     pub(crate) log_throttle: LogThrottle,
 }
 

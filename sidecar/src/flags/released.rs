@@ -13,5 +13,6 @@ use super::Flags;
 fn flags_and_metrics_remain() {
     let mut current = programs::commands("lictor-sidecar", &Flags::command());
     current.extend(programs::metrics(include_str!("../metrics.rs")));
+    current.extend(programs::metrics(include_str!("../metrics/requests.rs")));
     lists::check("sidecar.txt", current);
 }

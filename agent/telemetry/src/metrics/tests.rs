@@ -42,7 +42,7 @@ port 20200. `side` is `inbound` for connections from the mesh, `outbound` for th
 | `lictor_sidecar_stalled_bytes` | | Estimated memory held by stalled connections. |
 | `lictor_sidecar_sent_bytes_total` | `side`, `service` | Bytes to the service. |
 | `lictor_sidecar_received_bytes_total` | `side`, `service` | Bytes from the service. |
-| `lictor_sidecar_endpoint_failures_total` | `service` | Instances ejected after a failure. |
+| `lictor_sidecar_endpoint_failures_total` | `service` | Instances ejected after connection failures or HTTP server errors. |
 | `lictor_sidecar_listener_bind_failures_total` | | Ports that could not be opened. |
 | `lictor_sidecar_certificate_expiry_timestamp_seconds` | | Expiry of the certificate, as Unix time. |
 | `lictor_sidecar_certificate_requests_total` | `result` | Certificate requests. |
@@ -50,6 +50,30 @@ port 20200. `side` is `inbound` for connections from the mesh, `outbound` for th
 | `lictor_sidecar_server_stream_failures_total` | | Failures of the configuration stream. |
 | `lictor_sidecar_application_metrics_up` | | 1 while the application's metrics are merged in. |
 | `lictor_sidecar_start_seconds` | `step` | Seconds from process start to each startup step. |
+| `lictor_sidecar_dropped_spans_total` | | Trace spans that did not reach the collector. |
+
+### HTTP requests
+
+Each of these metrics has the labels `side`, `service`, `route` and `target`. Its series appear with
+the first request of a route.
+
+| Name | Further labels | Meaning |
+|---|---|---|
+| `lictor_sidecar_requests_total` | `code`, `result` | Finished requests. A retried request counts once. |
+| `lictor_sidecar_grpc_responses_total` | `grpc_status` | gRPC responses, by status code from 0 to 16. |
+| `lictor_sidecar_request_retries_total` | | Retries of requests. |
+| `lictor_sidecar_request_duration_seconds` | | Histogram of the time from the request headers to the end of the response, with buckets from 1 ms to 60 s. |
+
+| Label | Values |
+|---|---|
+| `route` | The route's position in its `service-router` entry, counted from 1, or `default`. `none` if the request had no route. |
+| `target` | The destination, as `SERVICE` or `SUBSET.SERVICE`. `none` if the request had no route. |
+| `code` | The class of the HTTP status, such as `2xx`. `none` if there was no response. |
+| `result` | `ok` if the application's response was forwarded completely, whatever its status. `reset` if the client went away. Otherwise the reason for the failure, as in the `x-lictor-reason` header. |
+
+A sidecar has separate series for up to 500 combinations of route and target. It counts further
+combinations with `other` as their route and target. The series of a removed route disappear after
+15 minutes.
 
 ## Operator
 
@@ -104,7 +128,10 @@ fn reference_page_is_fresh() {
 
 #[test]
 fn reference_page_lists_all_sidecar_metrics() {
-    let source = include_str!("../../../../sidecar/src/metrics.rs");
+    let source = concat!(
+        include_str!("../../../../sidecar/src/metrics.rs"),
+        include_str!("../../../../sidecar/src/metrics/requests.rs"),
+    );
     let names = source.split("= \"lictor_").skip(1).filter_map(|rest| rest.split('"').next());
     let unknown: Vec<&str> = names
         .filter(|name| !SIDECAR_AND_OPERATOR_SECTIONS.contains(&format!("`lictor_{name}`")))

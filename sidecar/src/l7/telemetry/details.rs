@@ -1,0 +1,65 @@
+//! The properties of a request that appear in its log line and its span.
+
+use std::{fmt, net::SocketAddr, sync::Arc};
+
+use crate::metrics::requests::RouteMetrics;
+
+/// The route and target of a request that ended before it had a route.
+pub(super) const NO_ROUTE: &str = "none";
+
+#[derive(Debug, Clone)]
+pub(super) struct RequestDetails {
+    pub(super) method: InlineText<16>,
+    /// Without the query string, which may contain credentials.
+    pub(super) path: InlineText<128>,
+    pub(super) request_id: InlineText<64>,
+    pub(super) route: Option<Arc<RouteMetrics>>,
+    pub(super) destination: Option<SocketAddr>,
+}
+
+impl RequestDetails {
+    pub(super) fn route_name(&self) -> &str {
+        self.route.as_ref().map_or(NO_ROUTE, |metrics| &*metrics.route)
+    }
+
+    pub(super) fn target_name(&self) -> &str {
+        self.route.as_ref().map_or(NO_ROUTE, |metrics| &*metrics.target)
+    }
+}
+
+/// A copy of the first `N` bytes of a client's text, displayed as escaped ASCII.
+///
+/// Copying needs no allocation. A reference to the original would keep the connection's whole read
+/// buffer from being reused until the response ends.
+#[derive(Debug, Clone)]
+pub(super) struct InlineText<const N: usize> {
+    bytes: [u8; N],
+    original_length: usize,
+}
+
+impl<const N: usize> InlineText<N> {
+    pub(super) fn new(text: &[u8]) -> Self {
+        let (mut bytes, kept) = ([0; N], text.len().min(N));
+        bytes[..kept].copy_from_slice(&text[..kept]);
+        Self { bytes, original_length: text.len() }
+    }
+}
+
+impl<const N: usize> fmt::Display for InlineText<N> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let suffix = if self.original_length > N { "..." } else { "" };
+        write!(f, "{}{suffix}", self.bytes[..self.original_length.min(N)].escape_ascii())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_truncated_and_escaped() {
+        let display = |text: &[u8]| InlineText::<4>::new(text).to_string();
+        assert_eq!([display(b""), display(b"/abc"), display(b"/abcd")], ["", "/abc", "/abc..."]);
+        assert_eq!(display(b"\n\xff"), r"\n\xff");
+    }
+}

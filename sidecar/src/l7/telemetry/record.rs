@@ -1,0 +1,192 @@
+//! Follows one request from its headers to the end of its response.
+
+use std::{net::SocketAddr, sync::Arc, time::Instant};
+
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, request::Parts};
+use rand::RngExt as _;
+use uuid::fmt::Hyphenated;
+
+use super::{
+    details::{InlineText, NO_ROUTE, RequestDetails},
+    request_log::log_request,
+    settings::RequestSource,
+    span::{Span, SpanStart},
+};
+use crate::{
+    metrics::requests::{MAX_GRPC_STATUS, RequestSample, RouteMetrics},
+    outcome::{Class, Outcome, Side},
+};
+
+static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+static REASON: HeaderName = HeaderName::from_static("x-lictor-reason");
+static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+
+/// The gRPC status that stands for every undefined status.
+const GRPC_UNKNOWN: u8 = 2;
+/// The results that the destination's sidecar can report. Any other reason is ignored, so that a
+/// peer cannot create label values.
+const REPORTED_RESULTS: [Class; 18] = [
+    Class::Denied,
+    Class::JwtRefused,
+    Class::ExternalDenied,
+    Class::Revoked,
+    Class::IdentityRefused,
+    Class::HandshakeFailed,
+    Class::NoEndpoints,
+    Class::ConnectFailed,
+    Class::DialFailed,
+    Class::UpstreamReset,
+    Class::TooMany,
+    Class::TooManyRequests,
+    Class::NotReady,
+    Class::MemoryPressure,
+    Class::RequestTimeout,
+    Class::RateLimited,
+    Class::BadRequest,
+    Class::Unsupported,
+];
+
+/// A request in progress. Dropping the record updates the metrics, writes the log line, stores a
+/// failure and queues the span.
+///
+/// Without a call of [`Self::complete`] or [`Self::fail`], the client went away, and the result is
+/// [`Class::Reset`].
+#[derive(Debug)]
+pub(crate) struct RequestRecord {
+    source: Arc<RequestSource>,
+    started: Instant,
+    details: RequestDetails,
+    span: Option<Box<SpanStart>>,
+    retries: u32,
+    status: Option<StatusCode>,
+    grpc_status: Option<u8>,
+    /// The failure that this sidecar has detected.
+    failure: Option<Outcome>,
+    /// The failure that the destination's sidecar has reported in its response.
+    reported_failure: Option<Class>,
+    is_complete: bool,
+}
+
+impl RequestRecord {
+    /// Starts the record. Adds `x-request-id` to the request if it is absent, and updates the trace
+    /// headers.
+    pub(crate) fn begin(source: &Arc<RequestSource>, request: &mut Parts) -> Self {
+        let request_id = request.headers.entry(&REQUEST_ID).or_insert_with(new_request_id);
+        let details = RequestDetails {
+            request_id: InlineText::new(request_id.as_bytes()),
+            method: InlineText::new(request.method.as_str().as_bytes()),
+            path: InlineText::new(request.uri.path().as_bytes()),
+            route: None,
+            destination: None,
+        };
+        Self {
+            source: Arc::clone(source),
+            started: Instant::now(),
+            details,
+            span: source.telemetry.start_span(&mut request.headers),
+            retries: 0,
+            status: None,
+            grpc_status: None,
+            failure: None,
+            reported_failure: None,
+            is_complete: false,
+        }
+    }
+
+    /// Selects the request's metrics. A request without a route needs a slower lookup by labels.
+    pub(crate) fn set_route(&mut self, route: &Arc<RouteMetrics>) {
+        self.details.route = Some(Arc::clone(route));
+    }
+
+    pub(crate) fn set_destination(&mut self, address: SocketAddr) {
+        self.details.destination = Some(address);
+    }
+
+    pub(crate) fn count_retry(&mut self) {
+        self.retries = self.retries.saturating_add(1);
+    }
+
+    /// Records the response headers. Replaces those of an earlier attempt.
+    pub(crate) fn set_response(&mut self, status: StatusCode, headers: &HeaderMap) {
+        self.status = Some(status);
+        self.grpc_status = parse_grpc_status(headers);
+        // An inbound response comes from the application, and not from a sidecar.
+        if self.source.side == Side::Outbound {
+            self.reported_failure = headers.get(&REASON).and_then(|reason| {
+                let is_reason = |class: &Class| class.as_str().as_bytes() == reason.as_bytes();
+                REPORTED_RESULTS.into_iter().find(is_reason)
+            });
+        }
+    }
+
+    pub(crate) fn set_trailers(&mut self, trailers: &HeaderMap) {
+        self.grpc_status = parse_grpc_status(trailers).or(self.grpc_status);
+    }
+
+    /// Records that this sidecar made the response or broke it off. The first failure is kept,
+    /// because later ones are its consequences.
+    pub(crate) fn fail(&mut self, outcome: Outcome) {
+        self.failure.get_or_insert(outcome);
+    }
+
+    /// Records that the response has ended normally.
+    pub(crate) fn complete(&mut self) {
+        self.is_complete = true;
+    }
+
+    fn take_outcome(&mut self) -> Outcome {
+        match (self.failure.take(), self.reported_failure) {
+            (Some(outcome), _) => outcome,
+            (None, Some(class)) => {
+                Outcome::because(class, "reported by the destination's sidecar; see its log")
+            }
+            (None, None) => Outcome::new(if self.is_complete { Class::Ok } else { Class::Reset }),
+        }
+    }
+}
+
+impl Drop for RequestRecord {
+    fn drop(&mut self) {
+        let (now, outcome, span) = (Instant::now(), self.take_outcome(), self.span.take());
+        let (source, details) = (&*self.source, &self.details);
+        let (side, service) = (source.side, source.service.as_str());
+        let sample = RequestSample {
+            status: self.status,
+            grpc_status: self.grpc_status,
+            result: outcome.class,
+            retries: self.retries,
+            duration: now.duration_since(self.started),
+        };
+        match &details.route {
+            Some(route) => route.record(sample),
+            None => RouteMetrics::new(side, service, NO_ROUTE, NO_ROUTE).record(sample),
+        }
+        let peer = match side {
+            Side::Inbound => Some(source.address),
+            Side::Outbound => details.destination,
+        };
+        source.failures.record_failure(side, service, peer, source.identity.as_ref(), &outcome);
+        log_request(source, details, sample, outcome.reason.as_deref(), now);
+        if let Some(start) = span {
+            let (service, details) = (service.to_owned(), details.clone());
+            source.telemetry.spans.push(Span { start: *start, side, service, details, sample });
+        }
+    }
+}
+
+/// Returns a random UUID. The thread's generator avoids a system call per request.
+fn new_request_id() -> HeaderValue {
+    let random_bytes = rand::rng().random::<u128>().to_le_bytes();
+    let id = uuid::Builder::from_random_bytes(random_bytes).into_uuid();
+    let mut text = [0; Hyphenated::LENGTH];
+    id.hyphenated().encode_lower(&mut text);
+    HeaderValue::from_bytes(&text).expect("a UUID is a valid header value")
+}
+
+fn parse_grpc_status(headers: &HeaderMap) -> Option<u8> {
+    let status = headers.get(&GRPC_STATUS)?.to_str().ok().and_then(|text| text.parse::<u8>().ok());
+    Some(status.filter(|status| *status <= MAX_GRPC_STATUS).unwrap_or(GRPC_UNKNOWN))
+}
+
+#[cfg(test)]
+mod tests;

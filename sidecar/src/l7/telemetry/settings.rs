@@ -1,0 +1,114 @@
+//! The logging and tracing settings of a proxy, and the context that its requests share.
+
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    sync::{
+        Arc, Mutex, PoisonError, RwLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use http::HeaderMap;
+use lictor_api::{SpiffeId, mesh::v1};
+
+use super::{
+    span::{Sampler, SpanStart},
+    span_export::{Collector, SpanQueue},
+};
+use crate::{access_log::failures::Failures, metrics, net::dial::DnsCache, outcome::Side};
+
+/// The connection on which requests arrive.
+#[derive(Debug)]
+pub(crate) struct RequestSource {
+    pub(crate) side: Side,
+    /// The destination service. For inbound requests, this is the sidecar's own service.
+    pub(crate) service: String,
+    pub(crate) address: SocketAddr,
+    /// The caller's identity, for inbound requests.
+    pub(crate) identity: Option<SpiffeId>,
+    pub(crate) telemetry: Arc<Telemetry>,
+    pub(crate) failures: Arc<Failures>,
+}
+
+/// The current settings of one proxy, and its spans that wait for export.
+#[derive(Debug, Default)]
+pub(crate) struct Telemetry {
+    logs_every_request: AtomicBool,
+    /// Whether `tracer` is set. Requests check this first to avoid the lock.
+    is_tracing: AtomicBool,
+    tracer: RwLock<Option<Tracer>>,
+    /// The latest collector URL, so that an invalid URL is logged once.
+    last_url: Mutex<Option<String>>,
+    pub(super) spans: SpanQueue,
+}
+
+#[derive(Debug)]
+struct Tracer {
+    sampler: Sampler,
+    collector: Arc<Collector>,
+}
+
+impl Telemetry {
+    /// Applies the settings of the proxy of `service`. An invalid collector URL turns tracing off.
+    pub(crate) fn configure(&self, service: &str, settings: Option<&v1::HttpSettings>) {
+        self.logs_every_request.store(settings.is_some_and(|it| it.log_requests), Relaxed);
+        let wanted = settings.and_then(|settings| settings.tracing.as_ref());
+        let mut last_url = self.last_url.lock().unwrap_or_else(PoisonError::into_inner);
+        let tracer = wanted.and_then(|wire| match Collector::parse(&wire.otlp_url, service) {
+            Ok(collector) => {
+                Some(Tracer { sampler: Sampler::new(wire), collector: Arc::new(collector) })
+            }
+            Err(error) => {
+                if last_url.as_ref() != Some(&wire.otlp_url) {
+                    tracing::error!(%error, "tracing is off, because tracing_otlp_url is invalid");
+                }
+                None
+            }
+        });
+        *last_url = wanted.map(|wire| wire.otlp_url.clone());
+        self.is_tracing.store(tracer.is_some(), Relaxed);
+        *self.tracer.write().unwrap_or_else(PoisonError::into_inner) = tracer;
+    }
+
+    /// Sends finished spans to the collector in batches. A batch that fails is dropped.
+    pub(crate) async fn export_spans(&self, dns: &DnsCache) -> Infallible {
+        let mut is_failing = false;
+        loop {
+            let (spans, overflow) = self.spans.next_batch().await;
+            let Some(collector) = self.read_tracer(|it| Arc::clone(&it.collector)) else {
+                continue;
+            };
+            // Boxed, so that a sidecar without tracing does not hold the memory of this future.
+            let result = Box::pin(collector.export(dns, &spans)).await;
+            match &result {
+                Err(error) if !is_failing => tracing::warn!(
+                    collector = %collector.authority,
+                    error = %lictor_api::error::chain(&**error),
+                    "failed to export spans; they are dropped until the collector responds"
+                ),
+                Ok(()) if is_failing => tracing::info!("exporting spans works again"),
+                _ => {}
+            }
+            is_failing = result.is_err();
+            metrics::spans_dropped(overflow + if is_failing { spans.len() } else { 0 });
+        }
+    }
+
+    pub(super) fn logs_every_request(&self) -> bool {
+        self.logs_every_request.load(Relaxed)
+    }
+
+    /// Updates the trace headers of a request. Returns the request's span if it is sampled.
+    pub(super) fn start_span(&self, headers: &mut HeaderMap) -> Option<Box<SpanStart>> {
+        if !self.is_tracing.load(Relaxed) {
+            return None;
+        }
+        let sampler = self.read_tracer(|tracer| tracer.sampler)?;
+        sampler.start_span(headers, &mut rand::rng()).map(Box::new)
+    }
+
+    fn read_tracer<T>(&self, read: impl FnOnce(&Tracer) -> T) -> Option<T> {
+        self.tracer.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(read)
+    }
+}
