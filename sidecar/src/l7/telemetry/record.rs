@@ -18,7 +18,7 @@ use crate::{
 };
 
 static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-static REASON: HeaderName = HeaderName::from_static("x-lictor-reason");
+static REASON: HeaderName = HeaderName::from_static(lictor_api::mesh::REASON_HEADER);
 static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// The gRPC status that stands for every undefined status.
