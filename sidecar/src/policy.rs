@@ -1,24 +1,26 @@
-//! Evaluates this service's intentions to decide whether a source may connect.
+//! Evaluates this service's intentions to decide whether a source may connect or send a request.
 //!
 //! The intention with the highest precedence wins, and a deny wins a tie. The list is sorted here,
 //! so the order from the server does not matter. Names are case-folded on both sides, as on the
 //! servers, because a certificate carries the name as it was registered.
 //!
-//! This module is pure, and implements the layer 4 part of Consul's service intentions.
+//! This module is pure. It reports which JWTs a request needs, but does not verify them.
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    fmt,
     sync::Arc,
 };
 
+use http::request::Parts;
 use lictor_api::{mesh::v1, names::fold, pod::PodId};
+use lictor_rules::{Permissions, Verdict};
 
 /// The intentions that decide which client services may connect to this service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
-    default_allow: bool,
-    rules: Vec<Rule>,
+    intentions: Arc<CompiledIntentions>,
     revoked: Arc<Revocations>,
 }
 
@@ -34,21 +36,37 @@ pub(crate) enum Denied {
     Intention,
     #[error("the client's pod is gone")]
     PodGone,
+    #[error("the intention has L7 permissions or requires a JWT, so it allows only HTTP requests")]
+    HttpOnly,
+    /// The position of the permission, counted from 1.
+    #[error("permission {0} of the intention denies the request")]
+    Permission(usize),
+    #[error("no permission of the intention allows the request")]
+    NoPermission,
+    #[error("the intention has an invalid permission")]
+    InvalidPermission,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Rule {
-    /// The name of the client service, in normalized case. `None` matches every service.
-    source: Option<String>,
-    allow: bool,
-    precedence: u32,
+struct CompiledIntentions {
+    /// The intentions as the server sent them.
+    received: v1::Intentions,
+    /// The deciding rule of each source that has its own, sorted by the name in normalized case.
+    by_source: Vec<(String, Rule)>,
+    /// The rule of all other sources: a wildcard intention, or the default policy.
+    fallback: Rule,
+}
+
+enum Rule {
+    Allow,
+    Deny(Denied),
+    Http { permissions: Box<Permissions>, allows_some_requests: bool },
 }
 
 impl Policy {
     /// Returns a policy without intentions. It allows every client if `default_allow` is true, and
     /// denies every client otherwise.
     pub fn without_rules(default_allow: bool) -> Self {
-        Self { default_allow, rules: Vec::new(), revoked: Arc::default() }
+        v1::Intentions { default_allow, ..<_>::default() }.into()
     }
 
     /// Replaces the set of revoked pods.
@@ -56,39 +74,142 @@ impl Policy {
         Self { revoked, ..self }
     }
 
-    /// Checks that the client service `source` may connect. `pod` is the pod named in the client's
-    /// certificate, if any. A deleted pod is denied.
+    /// Checks that the client service `source` may open a TCP connection. `pod` is the pod named in
+    /// the client's certificate, if any. A deleted pod is denied.
     pub(crate) fn admit(&self, source: &str, pod: Option<PodId>) -> Result<(), Denied> {
-        if !self.allows(source) {
-            return Err(Denied::Intention);
-        }
-        let gone = self.revoked.0.get(&*fold(source));
-        match pod.zip(gone) {
-            Some((pod, gone)) if gone.contains(&pod) => Err(Denied::PodGone),
-            _ => Ok(()),
+        match self.intentions.rule_for(source) {
+            Rule::Allow => self.check_pod(source, pod),
+            Rule::Deny(reason) => Err(*reason),
+            Rule::Http { .. } => Err(Denied::HttpOnly),
         }
     }
 
-    /// Returns whether the service `source` of this trust domain may connect. Ignores case.
+    /// Checks that at least some HTTP requests of the client may be allowed.
+    pub(crate) fn admit_requests(&self, source: &str, pod: Option<PodId>) -> Result<(), Denied> {
+        match self.intentions.rule_for(source) {
+            Rule::Deny(reason) => Err(*reason),
+            Rule::Http { allows_some_requests: false, .. } => Err(Denied::NoPermission),
+            Rule::Allow | Rule::Http { .. } => self.check_pod(source, pod),
+        }
+    }
+
+    /// Decides one normalized request. The request is allowed only if it also has the JWTs that the
+    /// returned verdict requires.
+    pub(crate) fn decide_request(
+        &self,
+        source: &str,
+        pod: Option<PodId>,
+        request: &Parts,
+    ) -> Result<Verdict<'_>, Denied> {
+        let verdict = match self.intentions.rule_for(source) {
+            Rule::Allow => Verdict { allow: true, permission: None, jwt: [None, None] },
+            Rule::Deny(reason) => return Err(*reason),
+            Rule::Http { permissions, .. } => permissions.decide(request),
+        };
+        match (verdict.allow, verdict.permission) {
+            (true, _) => self.check_pod(source, pod).map(|()| verdict),
+            (false, Some(index)) => Err(Denied::Permission(index + 1)),
+            (false, None) => Err(Denied::NoPermission),
+        }
+    }
+
+    /// Returns whether the service `source` of this trust domain may open a TCP connection. Ignores
+    /// case.
     pub fn allows(&self, source: &str) -> bool {
-        let source = &*fold(source);
-        self.rules
-            .iter()
-            .find(|rule| rule.source.as_deref().is_none_or(|name| name == source))
-            .map_or(self.default_allow, |rule| rule.allow)
+        self.admit(source, None).is_ok()
+    }
+
+    /// Returns whether the service `source` may send a normalized request, provided that the
+    /// request has all required JWTs.
+    pub fn allows_request(&self, source: &str, request: &Parts) -> bool {
+        self.decide_request(source, None, request).is_ok()
+    }
+
+    pub(crate) fn jwt_providers(&self) -> &[v1::JwtProvider] {
+        &self.intentions.received.jwt_providers
+    }
+
+    fn check_pod(&self, source: &str, pod: Option<PodId>) -> Result<(), Denied> {
+        let Some(pod) = pod else { return Ok(()) };
+        match self.revoked.0.get(&*fold(source)) {
+            Some(gone) if gone.contains(&pod) => Err(Denied::PodGone),
+            _ => Ok(()),
+        }
     }
 }
 
 impl From<v1::Intentions> for Policy {
-    fn from(intentions: v1::Intentions) -> Self {
-        let rule = |intention: v1::Intention| Rule {
-            source: (intention.source != "*").then(|| fold(&intention.source).into_owned()),
-            allow: intention.allow,
-            precedence: intention.precedence,
-        };
-        let mut rules: Vec<Rule> = intentions.list.into_iter().map(rule).collect();
-        rules.sort_by_key(|rule| (Reverse(rule.precedence), rule.allow));
-        Self { rules, ..Self::without_rules(intentions.default_allow) }
+    fn from(received: v1::Intentions) -> Self {
+        let mut sorted: Vec<&v1::Intention> = received.list.iter().collect();
+        // At equal precedence, a deny comes first, then permissions, then an allow.
+        sorted.sort_by_key(|it| (Reverse(it.precedence), it.allow, it.http.is_some()));
+        let mut by_source = BTreeMap::new();
+        let mut fallback = Rule::from_action(received.default_allow);
+        for intention in sorted {
+            if intention.source == "*" {
+                // The wildcard hides all intentions with a lower precedence.
+                fallback = Rule::compile(intention);
+                break;
+            }
+            let source = fold(&intention.source).into_owned();
+            by_source.entry(source).or_insert_with(|| Rule::compile(intention));
+        }
+        let by_source = by_source.into_iter().collect();
+        let intentions = Arc::new(CompiledIntentions { received, by_source, fallback });
+        Self { intentions, revoked: Arc::default() }
+    }
+}
+
+impl CompiledIntentions {
+    fn rule_for(&self, source: &str) -> &Rule {
+        // Fold while comparing, so that no request has to allocate.
+        let folded = || source.bytes().map(|byte| byte.to_ascii_lowercase());
+        let found = self.by_source.binary_search_by(|(name, _)| name.bytes().cmp(folded()));
+        found.map_or(&self.fallback, |index| &self.by_source[index].1)
+    }
+}
+
+impl PartialEq for CompiledIntentions {
+    fn eq(&self, other: &Self) -> bool {
+        self.received == other.received
+    }
+}
+
+impl Eq for CompiledIntentions {}
+
+/// Omits the JWT providers, whose key sets can contain secret keys.
+impl fmt::Debug for CompiledIntentions {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("CompiledIntentions")
+            .field("default_allow", &self.received.default_allow)
+            .field("list", &self.received.list)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Rule {
+    fn from_action(allow: bool) -> Self {
+        if allow { Self::Allow } else { Self::Deny(Denied::Intention) }
+    }
+
+    fn compile(intention: &v1::Intention) -> Self {
+        let Some(http) = &intention.http else { return Self::from_action(intention.allow) };
+        match Permissions::compile(http) {
+            Ok(permissions) => Self::Http {
+                permissions: Box::new(permissions),
+                allows_some_requests: http.otherwise_allow
+                    || http.permissions.iter().any(|permission| permission.allow),
+            },
+            Err(error) => {
+                tracing::warn!(
+                    source = %intention.source,
+                    %error,
+                    "an intention has an invalid permission, so its source is denied"
+                );
+                Self::Deny(Denied::InvalidPermission)
+            }
+        }
     }
 }
 
@@ -103,46 +224,4 @@ impl Revocations {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn policy(default_allow: bool, list: &[(&str, bool, u32)]) -> Policy {
-        let intention = |&(source, allow, precedence): &(&str, bool, u32)| v1::Intention {
-            source: source.to_owned(),
-            allow,
-            precedence,
-        };
-        v1::Intentions { default_allow, list: list.iter().map(intention).collect() }.into()
-    }
-
-    #[test]
-    fn highest_precedence_wins_in_any_order() {
-        for list in [[("web", true, 9), ("*", false, 8)], [("*", false, 8), ("web", true, 9)]] {
-            let policy = policy(true, &list);
-            assert!(policy.allows("web"));
-            assert!(!policy.allows("other"));
-        }
-    }
-
-    #[test]
-    fn default_applies_when_nothing_matches() {
-        assert!(policy(true, &[("web", false, 9)]).allows("api"));
-        assert!(!policy(false, &[("web", true, 9)]).allows("api"));
-    }
-
-    #[test]
-    fn matches_whole_name_ignoring_case() {
-        for spelling in ["web", "Web", "WEB"] {
-            let policy = policy(true, &[(spelling, false, 9)]);
-            assert!(!policy.allows("web") && !policy.allows("WEB") && !policy.allows("wEb"));
-            assert!(policy.allows("web2") && policy.allows("we"));
-        }
-    }
-
-    #[test]
-    fn deny_wins_at_equal_precedence() {
-        for list in [[("web", false, 9), ("WEB", true, 9)], [("Web", true, 9), ("web", false, 9)]] {
-            assert!(!policy(true, &list).allows("web"));
-        }
-    }
-}
+mod tests;

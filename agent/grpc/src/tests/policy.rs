@@ -1,6 +1,8 @@
 //! Property tests that servers and sidecars reach the same intention decision, for any intentions
 //! and any letter case of service names.
 
+mod requests;
+
 use std::collections::BTreeMap;
 
 use lictor_api::{
@@ -110,8 +112,10 @@ fn sidecar_unnormalized(
         source: row.source.clone(),
         allow: row.allow,
         precedence: row.precedence(),
+        http: None,
     });
-    Policy::from(v1::Intentions { default_allow, list: received.collect() }).allows(source)
+    let list = received.collect();
+    Policy::from(v1::Intentions { default_allow, list, ..<_>::default() }).allows(source)
 }
 
 fn arbitrary_intentions() -> impl Strategy<Value = Vec<TestIntention>> {

@@ -1,0 +1,221 @@
+//! Decides whether an inbound HTTP request may reach the application.
+//!
+//! A request is normalized first. It must then pass the intentions, the JWT requirements, the rate
+//! limits and the external authorization services, in this order. A denied request therefore uses
+//! up no rate limit, and never reaches an external service.
+//!
+//! INVARIANT: every request is decided with the current configuration. Key sets, verified tokens,
+//! token buckets and connections are kept across updates that do not change their settings.
+
+mod connector;
+mod external;
+mod jwt;
+mod query;
+mod rate_limit;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    convert::Infallible,
+    fmt,
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request::Parts};
+use lictor_api::{SpiffeId, mesh::v1, pod::PodId};
+use lictor_rules::{NormalizationError, normalize_request};
+
+use self::{
+    connector::Connector, external::ExternalServices, jwt::JwtProviders, rate_limit::RateLimits,
+};
+use crate::{
+    control::state::State,
+    net::drain::Drain,
+    outcome::{Class, Outcome},
+    policy::Policy,
+};
+
+/// Interval at which prefetched key sets are checked for expiry.
+const PREFETCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The authenticated client of an inbound connection.
+#[derive(Debug, Clone)]
+pub(crate) struct Caller {
+    pub(crate) id: SpiffeId,
+    pub(crate) pod: Option<PodId>,
+    pub(crate) address: SocketAddr,
+    pub(crate) local_address: SocketAddr,
+    pub(crate) local_id: SpiffeId,
+}
+
+/// The result for a request that may not reach the application.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) outcome: Outcome,
+    /// `None` selects the standard response for the outcome's class.
+    pub(crate) response: Option<Response<Bytes>>,
+}
+
+/// Authorizes the inbound requests and connections of one proxy.
+pub(crate) struct Authorizer {
+    state: Arc<State>,
+    connector: Connector,
+    compiled: Mutex<Option<Arc<CompiledChecks>>>,
+}
+
+/// All checks, compiled from one policy and one proxy configuration.
+struct CompiledChecks {
+    policy: Arc<Policy>,
+    proxy: Option<Arc<v1::Proxy>>,
+    normalization: v1::RequestNormalization,
+    jwt_providers: JwtProviders,
+    rate_limits: Arc<RateLimits>,
+    external_services: ExternalServices,
+}
+
+impl Authorizer {
+    pub(crate) fn new(state: Arc<State>, drain: Drain) -> Self {
+        Self { state, connector: Connector::new(drain), compiled: Mutex::default() }
+    }
+
+    /// Normalizes and authorizes a request. The JWT providers and external services may change its
+    /// headers and query string. Returns the headers to add to the response, if any.
+    pub(crate) async fn authorize_request(
+        &self,
+        caller: &Caller,
+        request: &mut Parts,
+    ) -> Result<Option<Box<HeaderMap>>, Box<Refusal>> {
+        let checks = self.current_checks().ok_or_else(|| Refusal::standard(not_ready()))?;
+        normalize_request(request, &checks.normalization).map_err(normalization_refusal)?;
+        // A permission can match a payload header, so a forged one must be gone by then.
+        checks.jwt_providers.remove_payload_headers(&mut request.headers);
+        let source = caller.id.service_name().unwrap_or_default();
+        let verdict = checks
+            .policy
+            .decide_request(source, caller.pod, request)
+            .map_err(|denied| Refusal::standard(Outcome::because(Class::Denied, denied)))?;
+        if verdict.jwt.iter().any(Option::is_some) {
+            let verification = Box::pin(checks.jwt_providers.verify_request(verdict, request));
+            verification.await.map_err(Refusal::standard)?;
+        }
+        checks.rate_limits.charge(request).map_err(Refusal::standard)?;
+        if checks.external_services.is_empty() {
+            return Ok(None);
+        }
+        Box::pin(checks.external_services.check_request(caller, request)).await
+    }
+
+    /// Asks the external authorization services about a TCP connection that the intentions allow.
+    pub(crate) async fn authorize_connection(&self, caller: &Caller) -> Result<(), Outcome> {
+        let checks = self.current_checks().ok_or_else(not_ready)?;
+        if checks.external_services.is_empty() {
+            return Ok(());
+        }
+        Box::pin(checks.external_services.check_connection(caller)).await
+    }
+
+    /// Keeps the key sets of providers with `FetchAsynchronously` loaded, so that no request has to
+    /// wait for them.
+    pub(crate) async fn prefetch_keys(&self) -> Infallible {
+        let mut policies = self.state.policy.subscribe();
+        loop {
+            let is_prefetching = self
+                .current_checks()
+                .is_some_and(|checks| checks.jwt_providers.prefetch(2 * PREFETCH_INTERVAL));
+            tokio::select! {
+                // This cannot fail, because `self.state` owns the sender.
+                _ = policies.changed() => {}
+                () = tokio::time::sleep(PREFETCH_INTERVAL), if is_prefetching => {}
+            }
+        }
+    }
+
+    /// Returns the checks for the current configuration, or `None` if there is no policy yet.
+    fn current_checks(&self) -> Option<Arc<CompiledChecks>> {
+        // Read the state under this lock, so that older checks never replace newer ones.
+        let mut compiled = self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
+        let policy = self.state.policy.borrow().clone()?;
+        let proxy = self.state.snapshot.borrow().proxy.clone();
+        let is_current = compiled.as_ref().is_some_and(|checks| {
+            Arc::ptr_eq(&checks.policy, &policy)
+                && checks.proxy.as_ref().map(Arc::as_ptr) == proxy.as_ref().map(Arc::as_ptr)
+        });
+        if !is_current {
+            let checks = CompiledChecks::new(policy, proxy, compiled.as_deref(), &self.connector);
+            *compiled = Some(Arc::new(checks));
+        }
+        compiled.clone()
+    }
+}
+
+impl fmt::Debug for Authorizer {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Authorizer").finish_non_exhaustive()
+    }
+}
+
+impl CompiledChecks {
+    fn new(
+        policy: Arc<Policy>,
+        proxy: Option<Arc<v1::Proxy>>,
+        previous: Option<&Self>,
+        connector: &Connector,
+    ) -> Self {
+        let inbound = proxy.as_ref().and_then(|proxy| proxy.inbound_http.as_ref());
+        let normalization = inbound.and_then(|inbound| inbound.normalization).unwrap_or_default();
+        let jwt_providers = JwtProviders::new(
+            policy.jwt_providers(),
+            previous.map(|checks| &checks.jwt_providers),
+            connector,
+        );
+        let rate_limits = RateLimits::updated(
+            &previous.map(|checks| Arc::clone(&checks.rate_limits)).unwrap_or_default(),
+            inbound.map(|inbound| inbound.rate_limits.as_slice()).unwrap_or_default(),
+        );
+        let external_services = ExternalServices::new(
+            proxy.as_ref().map(|proxy| proxy.external_authorization.as_slice()).unwrap_or_default(),
+            previous.map(|checks| &checks.external_services),
+            connector,
+        );
+        Self { policy, proxy, normalization, jwt_providers, rate_limits, external_services }
+    }
+}
+
+impl Refusal {
+    fn standard(outcome: Outcome) -> Box<Self> {
+        Box::new(Self { outcome, response: None })
+    }
+}
+
+fn not_ready() -> Outcome {
+    Outcome::because(Class::NotReady, "no intentions known yet")
+}
+
+fn normalization_refusal(error: NormalizationError) -> Box<Refusal> {
+    let target = match error {
+        NormalizationError::Rejected(reason) => {
+            return Refusal::standard(Outcome::because(Class::BadRequest, reason));
+        }
+        NormalizationError::Redirect(target) => target,
+    };
+    // A browser reads a location that starts with `//` or `/\` as the name of another host.
+    let location = format!("/{}", target.trim_start_matches(['/', '\\']));
+    let response = HeaderValue::try_from(location).ok().map(|location| {
+        let mut response = empty_response(StatusCode::TEMPORARY_REDIRECT);
+        response.headers_mut().insert(header::LOCATION, location);
+        response
+    });
+    let reason = "the path has escaped slashes, so the client is redirected to the unescaped path";
+    Box::new(Refusal { outcome: Outcome::because(Class::BadRequest, reason), response })
+}
+
+fn empty_response(status: StatusCode) -> Response<Bytes> {
+    let mut response = Response::new(Bytes::new());
+    *response.status_mut() = status;
+    response
+}

@@ -1,0 +1,40 @@
+//! Opens connections to key servers and authorization services, and runs their tasks.
+
+use std::sync::Arc;
+
+use hyper::rt::Executor;
+use tokio::net::TcpStream;
+
+use crate::net::{dial::DnsCache, drain::Drain, fetch::Failure};
+
+#[derive(Clone)]
+pub(super) struct Connector {
+    dns: Arc<DnsCache>,
+    pub(super) drain: Drain,
+}
+
+impl Connector {
+    pub(super) fn new(drain: Drain) -> Self {
+        Self { dns: Arc::default(), drain }
+    }
+
+    /// Connects to a host as it is written in a URL. The caller must apply a timeout.
+    pub(super) async fn connect(&self, host: &str, port: u16) -> Result<TcpStream, Failure> {
+        let stream = self.dns.dial(host.trim_matches(['[', ']']), port).await?;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+}
+
+/// Runs the task of a connection. The task stops when the shutdown grace period ends.
+impl<F> Executor<F> for Connector
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    fn execute(&self, task: F) {
+        let (cut, task) = (self.drain.cut.clone(), Box::pin(task));
+        self.drain.tasks.spawn_transient("authorization connection", async move {
+            cut.run_until_cancelled(task).await;
+        });
+    }
+}

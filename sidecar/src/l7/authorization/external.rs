@@ -1,0 +1,164 @@
+//! Asks external services whether a request or connection is allowed (`builtin/ext-authz`). The
+//! services see the same protocols as with Envoy.
+//!
+//! INVARIANT: a service that fails denies the request, unless its settings allow requests on
+//! errors. A service with unusable settings always denies.
+
+mod client;
+mod grpc_service;
+mod headers;
+mod http_service;
+mod messages;
+#[cfg(test)]
+mod tests;
+
+use std::{sync::Arc, time::Instant};
+
+use bytes::Bytes;
+use http::{HeaderMap, Response, StatusCode, request::Parts};
+use lictor_api::{error::chain, mesh::v1};
+use lictor_runtime::log_throttle::LogThrottle;
+
+use self::{grpc_service::GrpcService, http_service::HttpService};
+use super::{Caller, Refusal, connector::Connector, empty_response};
+use crate::{
+    net::fetch::Failure,
+    outcome::{Class, Outcome},
+};
+
+/// The services that must all allow a request or connection, in order.
+pub(super) struct ExternalServices(Vec<Arc<ExternalService>>);
+
+struct ExternalService {
+    settings: v1::ExternalAuthorization,
+    protocol: ServiceProtocol,
+    ignored_failures: LogThrottle,
+}
+
+enum ServiceProtocol {
+    Http(HttpService),
+    Grpc(GrpcService),
+    /// Holds the reason why the service cannot be asked.
+    Unusable(String),
+}
+
+enum Decision {
+    /// Holds the headers for the application's response.
+    Allow(HeaderMap),
+    /// Holds the response for the client.
+    Deny(Response<Bytes>),
+}
+
+impl ExternalServices {
+    /// Takes unchanged services, with their connections, from `previous`.
+    pub(super) fn new(
+        services: &[v1::ExternalAuthorization],
+        previous: Option<&Self>,
+        connector: &Connector,
+    ) -> Self {
+        let existing = previous.map(|previous| previous.0.as_slice()).unwrap_or_default();
+        let compile = |settings: &v1::ExternalAuthorization| {
+            let unchanged = existing.iter().find(|service| service.settings == *settings).cloned();
+            unchanged.unwrap_or_else(|| Arc::new(ExternalService::new(settings, connector)))
+        };
+        Self(services.iter().map(compile).collect())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Applies the services' changes to an allowed request, and returns the headers that they add
+    /// to its response.
+    pub(super) async fn check_request(
+        &self,
+        caller: &Caller,
+        request: &mut Parts,
+    ) -> Result<Option<Box<HeaderMap>>, Box<Refusal>> {
+        let mut response_headers = HeaderMap::new();
+        for service in &self.0 {
+            let added = service.check(caller, Some(&mut *request)).await?;
+            for (name, value) in &added {
+                response_headers.append(name.clone(), value.clone());
+            }
+        }
+        Ok((!response_headers.is_empty()).then(|| Box::new(response_headers)))
+    }
+
+    pub(super) async fn check_connection(&self, caller: &Caller) -> Result<(), Outcome> {
+        for service in &self.0 {
+            service.check(caller, None).await.map_err(|refusal| refusal.outcome)?;
+        }
+        Ok(())
+    }
+}
+
+impl ExternalService {
+    fn new(settings: &v1::ExternalAuthorization, connector: &Connector) -> Self {
+        let protocol = if !settings.unavailable.is_empty() {
+            Err(Failure::from(settings.unavailable.as_str()))
+        } else if settings.grpc {
+            GrpcService::new(settings, connector).map(ServiceProtocol::Grpc)
+        } else {
+            HttpService::new(settings, connector).map(ServiceProtocol::Http)
+        };
+        let protocol = protocol.unwrap_or_else(|error| {
+            tracing::warn!(%error, "ext-authz is unusable, so all inbound traffic is denied");
+            ServiceProtocol::Unusable(error.to_string())
+        });
+        Self { settings: settings.clone(), protocol, ignored_failures: LogThrottle::default() }
+    }
+
+    /// Checks a request, or a TCP connection if `request` is `None`. Returns the headers for the
+    /// response.
+    async fn check(
+        &self,
+        caller: &Caller,
+        request: Option<&mut Parts>,
+    ) -> Result<HeaderMap, Box<Refusal>> {
+        let decision = match (&self.protocol, request) {
+            (ServiceProtocol::Grpc(service), request) => service.check(caller, request).await,
+            (ServiceProtocol::Http(service), Some(request)) => service.check(caller, request).await,
+            (ServiceProtocol::Http(_), None) => {
+                let reason = "an HTTP ext-authz service cannot authorize a TCP connection; use a \
+                              GrpcService, or give this service an HTTP protocol";
+                return Err(external_refusal(reason, None));
+            }
+            (ServiceProtocol::Unusable(reason), _) => {
+                return Err(external_refusal(&format!("ext-authz is unusable: {reason}"), None));
+            }
+        };
+        match decision {
+            Ok(Decision::Allow(headers)) => Ok(headers),
+            Ok(Decision::Deny(response)) => {
+                let (address, status) = (&self.settings.address, response.status().as_u16());
+                let reason = format!("denied by the ext-authz service at {address} with {status}");
+                Err(external_refusal(&reason, Some(response)))
+            }
+            Err(error) => self.handle_failure(&chain(&*error)).map(|()| HeaderMap::new()),
+        }
+    }
+
+    fn handle_failure(&self, error: &str) -> Result<(), Box<Refusal>> {
+        let address = &self.settings.address;
+        if !self.settings.allow_on_error {
+            let response = final_status(self.settings.status_on_error).map(empty_response);
+            let reason = format!("the ext-authz service at {address} failed: {error}");
+            return Err(external_refusal(&reason, response));
+        }
+        if let Some(count) = self.ignored_failures.add("failure", Instant::now()) {
+            tracing::warn!(%address, error, count, "ext-authz failed, and traffic was allowed");
+        }
+        Ok(())
+    }
+}
+
+fn external_refusal(reason: &str, response: Option<Response<Bytes>>) -> Box<Refusal> {
+    Box::new(Refusal { outcome: Outcome::because(Class::ExternalDenied, reason), response })
+}
+
+/// Returns `code` as a status, if a final response can have it.
+fn final_status(code: u32) -> Option<StatusCode> {
+    let code = u16::try_from(code).ok().filter(|code| (200..600).contains(code))?;
+    StatusCode::from_u16(code).ok()
+}

@@ -1,0 +1,222 @@
+//! Asks a service that implements Envoy's gRPC authorization API.
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use bytes::{BufMut as _, Bytes};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
+    header, request::Parts,
+};
+use http_body_util::Full;
+use lictor_api::{SpiffeId, mesh::v1};
+use prost::Message;
+
+use super::{
+    Decision,
+    client::{ServiceClient, ServiceResponse},
+    final_status,
+    headers::{identity_header, is_protected, parse_added_headers},
+    messages::{
+        ADD_IF_ABSENT, Address, AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse,
+        HeaderValueOption, HttpRequest, OVERWRITE_IF_EXISTS, OkHttpResponse, Peer,
+        RequestAttributes, SocketAddress, Timestamp,
+    },
+};
+use crate::{
+    l7::authorization::{Caller, connector::Connector, query::replace_query_parameter},
+    net::fetch::Failure,
+};
+
+const CHECK_PATH: &str = "/envoy.service.auth.v3.Authorization/Check";
+
+pub(super) struct GrpcService {
+    client: ServiceClient,
+    uri: Uri,
+    metadata: HeaderMap,
+}
+
+impl GrpcService {
+    pub(super) fn new(
+        settings: &v1::ExternalAuthorization,
+        connector: &Connector,
+    ) -> Result<Self, Failure> {
+        let client = ServiceClient::new(settings, connector)?;
+        let authority = match settings.authority.as_str() {
+            "" => settings.address.as_str(),
+            authority => authority,
+        };
+        let uri = Uri::builder().scheme("http").authority(authority).path_and_query(CHECK_PATH);
+        let uri = uri.build().map_err(|_| format!("the authority {authority:?} is invalid"))?;
+        let mut metadata = parse_added_headers(&settings.added_headers)?;
+        metadata.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        metadata.insert(header::TE, HeaderValue::from_static("trailers"));
+        Ok(Self { client, uri, metadata })
+    }
+
+    /// Checks a request, or a TCP connection if `request` is `None`.
+    pub(super) async fn check(
+        &self,
+        caller: &Caller,
+        request: Option<&mut Parts>,
+    ) -> Result<Decision, Failure> {
+        let message = encode_frame(&check_request(caller, request.as_deref())?)?;
+        let mut call = Request::new(Full::new(message));
+        *call.method_mut() = Method::POST;
+        *call.uri_mut() = self.uri.clone();
+        *call.headers_mut() = self.metadata.clone();
+        let answer = decode_response(self.client.send(call).await?)?;
+        let is_allowed = match answer.status {
+            Some(status) => status.code == 0,
+            None => answer.denied_response.is_none(),
+        };
+        if !is_allowed {
+            return Ok(Decision::Deny(denial(answer.denied_response.unwrap_or_default())));
+        }
+        let changes = answer.ok_response.unwrap_or_default();
+        if let Some(request) = request {
+            change_request(&changes, request)?;
+        }
+        Ok(Decision::Allow(response_headers(&changes.response_headers_to_add)))
+    }
+}
+
+/// Encodes an uncompressed gRPC message.
+pub(super) fn encode_frame(message: &impl Message) -> Result<Bytes, Failure> {
+    let mut frame = vec![0_u8];
+    frame.put_u32(u32::try_from(message.encoded_len())?);
+    message.encode(&mut frame)?;
+    Ok(frame.into())
+}
+
+fn decode_response(response: ServiceResponse) -> Result<CheckResponse, Failure> {
+    if response.head.status != StatusCode::OK {
+        return Err(format!("the response has HTTP status {}", response.head.status).into());
+    }
+    let body = response.body.ok_or("the response is incomplete or too large")?;
+    // A response without a message has its status in the headers.
+    let trailers = response.trailers.as_ref().unwrap_or(&response.head.headers);
+    match trailers.get("grpc-status") {
+        Some(status) if status == "0" => {}
+        Some(status) => return Err(format!("the call ended with gRPC status {status:?}").into()),
+        None => return Err("the response has no gRPC status".into()),
+    }
+    match body.split_first_chunk::<5>() {
+        Some((&[0, length @ ..], message))
+            if u32::from_be_bytes(length) as usize == message.len() =>
+        {
+            Ok(CheckResponse::decode(message)?)
+        }
+        _ => Err("the response is not one uncompressed gRPC message".into()),
+    }
+}
+
+fn check_request(caller: &Caller, request: Option<&Parts>) -> Result<CheckRequest, Failure> {
+    let http = request.map(|request| http_attributes(caller, request)).transpose()?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let time = Some(Timestamp { seconds: now.as_secs(), nanos: now.subsec_nanos() });
+    let attributes = AttributeContext {
+        source: Some(peer_attributes(&caller.id, caller.address)),
+        destination: Some(peer_attributes(&caller.local_id, caller.local_address)),
+        request: http.map(|http| RequestAttributes { time, http: Some(http) }),
+    };
+    Ok(CheckRequest { attributes: Some(attributes) })
+}
+
+fn peer_attributes(id: &SpiffeId, address: SocketAddr) -> Peer {
+    let socket_address = Some(SocketAddress {
+        address: address.ip().to_canonical().to_string(),
+        port_value: address.port().into(),
+    });
+    Peer { address: Some(Address { socket_address }), principal: id.to_string() }
+}
+
+fn http_attributes(caller: &Caller, request: &Parts) -> Result<HttpRequest, Failure> {
+    let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+    let mut headers = BTreeMap::new();
+    for name in request.headers.keys() {
+        let separator = if name == header::COOKIE { "; " } else { "," };
+        let values: Vec<String> = request.headers.get_all(name).iter().map(text).collect();
+        headers.insert(name.to_string(), values.join(separator));
+    }
+    let (name, identity) = identity_header(caller)?;
+    headers.insert(name.to_string(), text(&identity));
+    let host = headers.remove("host").unwrap_or_default();
+    let method = request.method.to_string();
+    let path = request.uri.path_and_query().map_or("/", |target| target.as_str()).to_owned();
+    let scheme = "http".to_owned();
+    for (name, value) in
+        [(":authority", &host), (":method", &method), (":path", &path), (":scheme", &scheme)]
+    {
+        headers.insert(name.to_owned(), value.clone());
+    }
+    let protocol = match request.version {
+        Version::HTTP_10 => "HTTP/1.0",
+        Version::HTTP_2 => "HTTP/2",
+        _ => "HTTP/1.1",
+    };
+    Ok(HttpRequest {
+        id: headers.get("x-request-id").cloned().unwrap_or_default(),
+        size: headers.get("content-length").and_then(|size| size.parse().ok()).unwrap_or(-1),
+        protocol: protocol.to_owned(),
+        method,
+        headers,
+        path,
+        host,
+        scheme,
+    })
+}
+
+fn change_request(changes: &OkHttpResponse, request: &mut Parts) -> Result<(), Failure> {
+    let headers = &mut request.headers;
+    for option in &changes.headers {
+        let Some((name, value)) = parse_header(option) else { continue };
+        match (value, option.append_action) {
+            // The client's own value must not pass for the one that the service meant to set.
+            (None, _) => drop(headers.remove(name)),
+            (Some(value), _) if option.append == Some(true) => {
+                headers.append(name, value);
+            }
+            (_, ADD_IF_ABSENT) if headers.contains_key(&name) => {}
+            (_, OVERWRITE_IF_EXISTS) if !headers.contains_key(&name) => {}
+            (Some(value), _) => drop(headers.insert(name, value)),
+        }
+    }
+    for name in changes.headers_to_remove.iter().filter_map(|name| changeable_name(name)) {
+        headers.remove(name);
+    }
+    for parameter in &changes.query_parameters_to_set {
+        replace_query_parameter(request, &parameter.key, Some(&parameter.value))?;
+    }
+    for name in &changes.query_parameters_to_remove {
+        replace_query_parameter(request, name, None)?;
+    }
+    Ok(())
+}
+
+fn denial(denied: DeniedHttpResponse) -> Response<Bytes> {
+    let status = denied.status.and_then(|status| final_status(status.code));
+    let mut response = Response::new(Bytes::from(denied.body));
+    *response.status_mut() = status.unwrap_or(StatusCode::FORBIDDEN);
+    *response.headers_mut() = response_headers(&denied.headers);
+    response
+}
+
+fn response_headers(options: &[HeaderValueOption]) -> HeaderMap {
+    let headers = options.iter().filter_map(parse_header);
+    headers.filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+/// Returns `None` if the service may not change the header. The value is `None` if it is invalid.
+fn parse_header(option: &HeaderValueOption) -> Option<(HeaderName, Option<HeaderValue>)> {
+    let field = option.header.as_ref()?;
+    let value = if field.value.is_empty() { &field.raw_value[..] } else { field.value.as_bytes() };
+    Some((changeable_name(&field.key)?, HeaderValue::from_bytes(value).ok()))
+}
+
+fn changeable_name(name: &str) -> Option<HeaderName> {
+    HeaderName::from_bytes(name.as_bytes()).ok().filter(|name| !is_protected(name))
+}

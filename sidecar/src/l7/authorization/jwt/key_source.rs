@@ -1,0 +1,185 @@
+//! Keeps the key set of one JWT provider up to date.
+//!
+//! A key set from a file or URL is loaded again when it has expired, or when a token names an
+//! unknown key. At most one load runs at a time. It has a task of its own, so that a client that
+//! disconnects does not cancel it. After a failure, the last good key set stays in use.
+
+use std::{sync::Arc, time::Duration};
+
+use lictor_api::{
+    error::chain,
+    mesh::v1::{self, jwt_provider::Keys},
+};
+use lictor_runtime::Backoff;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    download::{download_key_set, millis_or, read_small_file},
+    key_set::KeySet,
+};
+use crate::{l7::authorization::connector::Connector, net::fetch::Failure};
+
+const DEFAULT_CACHE_DURATION: Duration = Duration::from_secs(300);
+const MAX_CACHE_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
+const FILE_CACHE_DURATION: Duration = Duration::from_secs(5);
+/// Minimum time after a load until an unknown key ID causes another. Any client can send one.
+const UNKNOWN_KEY_INTERVAL: Duration = Duration::from_secs(5);
+const MIN_FAILURE_PAUSE: Duration = Duration::from_secs(1);
+const MAX_FAILURE_PAUSE: Duration = Duration::from_secs(10);
+/// Maximum time that a request waits for a load.
+const MAX_REQUEST_WAIT: Duration = Duration::from_secs(10);
+
+pub(super) struct KeySource {
+    provider: String,
+    origin: Option<Keys>,
+    connector: Connector,
+    status: watch::Sender<LoadStatus>,
+}
+
+struct LoadStatus {
+    keys: Option<Arc<KeySet>>,
+    /// Set if the latest attempt failed.
+    error: Option<String>,
+    is_loading: bool,
+    expires_at: Instant,
+    /// The earliest time for a load that follows a failure or is caused by an unknown key.
+    next_load_at: Instant,
+    backoff: Backoff,
+}
+
+impl KeySource {
+    pub(super) fn new(settings: &v1::JwtProvider, connector: &Connector) -> Arc<Self> {
+        let now = Instant::now();
+        let source = Self {
+            provider: settings.name.clone(),
+            origin: settings.keys.clone(),
+            connector: connector.clone(),
+            status: watch::Sender::new(LoadStatus {
+                keys: None,
+                error: None,
+                is_loading: false,
+                expires_at: now,
+                next_load_at: now,
+                backoff: Backoff::new(MIN_FAILURE_PAUSE, MAX_FAILURE_PAUSE),
+            }),
+        };
+        match &settings.keys {
+            Some(Keys::KeySet(json)) => {
+                source.record_attempt(Ok(json.clone().into_bytes()), MAX_CACHE_DURATION);
+            }
+            None => {
+                source.record_attempt(Err("no key set is configured".into()), Duration::ZERO);
+            }
+            Some(Keys::KeySetFile(_) | Keys::RemoteKeySet(_)) => {}
+        }
+        Arc::new(source)
+    }
+
+    pub(super) fn is_prefetched(&self) -> bool {
+        matches!(&self.origin, Some(Keys::RemoteKeySet(remote)) if remote.prefetch)
+    }
+
+    /// Returns the key set for a token with `key_id`, or the reason why there is none.
+    pub(super) async fn keys_for(
+        self: &Arc<Self>,
+        key_id: Option<&str>,
+    ) -> Result<Arc<KeySet>, String> {
+        let has_key = self.status.borrow().keys.as_ref().is_some_and(|keys| keys.has_key(key_id));
+        self.start_load_if_due(Duration::ZERO, !has_key);
+        // Expired keys are used without waiting only while the origin is known to fail.
+        let can_proceed = |status: &LoadStatus| {
+            !status.is_loading
+                || (has_key && (status.error.is_some() || Instant::now() < status.expires_at))
+        };
+        let must_wait = !can_proceed(&self.status.borrow());
+        if must_wait {
+            let mut changes = self.status.subscribe();
+            drop(timeout(MAX_REQUEST_WAIT, changes.wait_for(can_proceed)).await);
+        }
+        let status = self.status.borrow();
+        let problem = || status.error.as_deref().unwrap_or("it is still being loaded").to_owned();
+        status.keys.clone().ok_or_else(problem)
+    }
+
+    /// Starts a load if the key set expires within `margin`, if it lacks a wanted key, or if the
+    /// latest load failed. The last two causes are rate-limited.
+    pub(super) fn start_load_if_due(self: &Arc<Self>, margin: Duration, lacks_key: bool) {
+        if matches!(self.origin, None | Some(Keys::KeySet(_))) {
+            return;
+        }
+        let now = Instant::now();
+        let is_claimed = self.status.send_if_modified(|status| {
+            let may_load = now >= status.next_load_at;
+            let is_due = match status.error {
+                Some(_) => may_load,
+                None => now + margin >= status.expires_at || (lacks_key && may_load),
+            };
+            let is_claimed = is_due && !status.is_loading;
+            status.is_loading |= is_claimed;
+            is_claimed
+        });
+        if is_claimed {
+            let source = Arc::clone(self);
+            self.connector.drain.tasks.spawn_transient("JWT key set", async move {
+                let shutdown = source.connector.drain.tasks.shutdown();
+                shutdown.run_until_cancelled(Box::pin(source.load())).await;
+                source.status.send_modify(|status| status.is_loading = false);
+            });
+        }
+    }
+
+    async fn load(self: &Arc<Self>) {
+        match &self.origin {
+            Some(Keys::KeySetFile(path)) => {
+                self.record_attempt(read_small_file(path).await, FILE_CACHE_DURATION);
+            }
+            Some(Keys::RemoteKeySet(remote)) => self.download_with_retries(remote).await,
+            Some(Keys::KeySet(_)) | None => {}
+        }
+    }
+
+    async fn download_with_retries(self: &Arc<Self>, remote: &v1::RemoteKeySet) {
+        let lifetime = millis_or(remote.cache_duration_ms, DEFAULT_CACHE_DURATION);
+        let first_pause = millis_or(remote.retry_base_interval_ms.into(), MIN_FAILURE_PAUSE);
+        let max_pause = millis_or(remote.retry_max_interval_ms.into(), first_pause * 10);
+        let mut backoff = Backoff::new(first_pause, max_pause);
+        for retries_left in (0..=remote.max_retries).rev() {
+            let document = download_key_set(remote, &self.connector).await;
+            let is_loaded = self.record_attempt(document, lifetime.min(MAX_CACHE_DURATION));
+            // If this task holds the only reference, the provider was removed or changed.
+            if is_loaded || retries_left == 0 || Arc::strong_count(self) == 1 {
+                return;
+            }
+            sleep(backoff.next_pause()).await;
+        }
+    }
+
+    /// Stores the key set in `document`, or the error. Returns whether the key set is valid.
+    fn record_attempt(&self, document: Result<Vec<u8>, Failure>, lifetime: Duration) -> bool {
+        let keys = match document {
+            Ok(document) => KeySet::parse(&self.provider, &document).map_err(str::to_owned),
+            Err(error) => Err(chain(&*error)),
+        };
+        if let Err(error) = &keys {
+            tracing::warn!(provider = %self.provider, %error, "cannot load a JWT key set");
+        }
+        let (now, is_valid) = (Instant::now(), keys.is_ok());
+        self.status.send_modify(|status| match keys {
+            Ok(keys) => {
+                status.keys = Some(Arc::new(keys));
+                status.error = None;
+                status.expires_at = now + lifetime;
+                status.next_load_at = now + UNKNOWN_KEY_INTERVAL;
+                status.backoff.reset_delay();
+            }
+            Err(error) => {
+                status.error = Some(error);
+                status.next_load_at = now + status.backoff.next_pause();
+            }
+        });
+        is_valid
+    }
+}

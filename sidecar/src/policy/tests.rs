@@ -1,0 +1,122 @@
+use http::Request;
+use lictor_api::mesh::v1::text_match::Comparison;
+
+use super::*;
+
+fn policy(default_allow: bool, list: &[(&str, bool, u32)]) -> Policy {
+    let intention = |&(source, allow, precedence): &(&str, bool, u32)| v1::Intention {
+        source: source.to_owned(),
+        allow,
+        precedence,
+        http: None,
+    };
+    let list = list.iter().map(intention).collect();
+    v1::Intentions { default_allow, list, ..<_>::default() }.into()
+}
+
+/// Returns a policy that allows all sources except `web`, which has one permission per pattern.
+fn policy_with_permissions(patterns: &[(&str, bool)], otherwise_allow: bool) -> Policy {
+    let permission = |&(pattern, allow): &(&str, bool)| {
+        let comparison = Some(Comparison::Regex(pattern.to_owned()));
+        let path = Some(v1::TextMatch { comparison, ignore_case: false });
+        v1::Permission { allow, r#match: Some(v1::HttpMatch { path, ..<_>::default() }), jwt: None }
+    };
+    let permissions = patterns.iter().map(permission).collect();
+    let http = Some(v1::HttpIntention { permissions, otherwise_allow, jwt: None });
+    let list = vec![
+        v1::Intention { source: "*".into(), allow: true, precedence: 8, http: None },
+        v1::Intention { source: "web".into(), allow: false, precedence: 9, http },
+    ];
+    v1::Intentions { list, ..<_>::default() }.into()
+}
+
+fn denial(policy: &Policy, pod: Option<PodId>, path: &str) -> Option<Denied> {
+    let (request, ()) = Request::get(path).body(()).unwrap().into_parts();
+    policy.decide_request("Web", pod, &request).err()
+}
+
+#[test]
+fn highest_precedence_wins_in_any_order() {
+    for list in [[("web", true, 9), ("*", false, 8)], [("*", false, 8), ("web", true, 9)]] {
+        let policy = policy(true, &list);
+        assert!(policy.allows("web"));
+        assert!(!policy.allows("other"));
+    }
+}
+
+#[test]
+fn default_applies_when_nothing_matches() {
+    assert!(policy(true, &[("web", false, 9)]).allows("api"));
+    assert!(!policy(false, &[("web", true, 9)]).allows("api"));
+}
+
+#[test]
+fn matches_whole_name_ignoring_case() {
+    for spelling in ["web", "Web", "WEB"] {
+        let policy = policy(true, &[(spelling, false, 9)]);
+        assert!(!policy.allows("web") && !policy.allows("WEB") && !policy.allows("wEb"));
+        assert!(policy.allows("web2") && policy.allows("we"));
+    }
+}
+
+#[test]
+fn deny_wins_at_equal_precedence() {
+    for list in [[("web", false, 9), ("WEB", true, 9)], [("Web", true, 9), ("web", false, 9)]] {
+        assert!(!policy(true, &list).allows("web"));
+    }
+}
+
+#[test]
+fn wildcard_hides_named_source_with_lower_precedence() {
+    assert!(!policy(true, &[("web", true, 6), ("*", false, 8)]).allows("web"));
+}
+
+#[test]
+fn first_matching_permission_decides_and_is_named() {
+    let policy = policy_with_permissions(&[("/a/open", true), ("/a.*", false)], false);
+    assert_eq!(denial(&policy, None, "/a/open"), None);
+    assert_eq!(denial(&policy, None, "/a/other"), Some(Denied::Permission(2)));
+    assert_eq!(denial(&policy, None, "/b"), Some(Denied::NoPermission));
+}
+
+#[test]
+fn source_with_permissions_is_denied_for_tcp() {
+    let policy = policy_with_permissions(&[(".*", true)], true);
+    assert_eq!(policy.admit("web", None), Err(Denied::HttpOnly));
+    assert_eq!(policy.admit("other", None), Ok(()));
+}
+
+#[test]
+fn requests_are_admitted_unless_none_can_be_allowed() {
+    let admits = |allow, otherwise_allow| {
+        let policy = policy_with_permissions(&[("/a", allow)], otherwise_allow);
+        policy.admit_requests("web", None).is_ok()
+    };
+    assert!(admits(true, false) && admits(false, true));
+    assert!(!admits(false, false));
+    assert_eq!(policy(false, &[]).admit_requests("web", None), Err(Denied::Intention));
+}
+
+#[test]
+fn invalid_permission_denies_the_source() {
+    let policy = policy_with_permissions(&[("/a", true), ("(", false)], true);
+    assert_eq!(denial(&policy, None, "/a"), Some(Denied::InvalidPermission));
+    assert_eq!(policy.admit_requests("web", None), Err(Denied::InvalidPermission));
+}
+
+#[test]
+fn revoked_pod_may_not_send_requests() {
+    let mut revoked = Revocations::default();
+    revoked.apply(v1::Revocation { service: "web".into(), revoked: vec![7], reinstated: vec![] });
+    let policy = policy_with_permissions(&[], true).with_revoked(Arc::new(revoked));
+    assert_eq!(denial(&policy, Some(PodId(7)), "/"), Some(Denied::PodGone));
+    assert_eq!(policy.admit_requests("web", Some(PodId(7))), Err(Denied::PodGone));
+    assert_eq!(denial(&policy, Some(PodId(8)), "/"), None);
+}
+
+#[test]
+fn policies_differ_if_a_permission_differs() {
+    let with_pattern = |pattern| policy_with_permissions(&[(pattern, true)], false);
+    assert_eq!(with_pattern("/a"), with_pattern("/a"));
+    assert_ne!(with_pattern("/a"), with_pattern("/b"));
+}
