@@ -1,8 +1,13 @@
 //! Finds the tokens in a request, and removes those that the application may not receive.
 
-use http::{HeaderName, header::AUTHORIZATION, request::Parts, uri::InvalidUri};
+use http::{
+    HeaderName,
+    header::{AUTHORIZATION, COOKIE},
+    request::Parts,
+    uri::InvalidUri,
+};
 use lictor_api::mesh::v1::{self, jwt_location::Location};
-use lictor_rules::{cookie, query_parameter};
+use lictor_rules::query_parameter;
 
 use super::token::TokenError;
 use crate::l7::authorization::query::replace_query_parameter;
@@ -61,7 +66,17 @@ impl TokenLocations {
         }
         let parameters = self.query_parameters.iter();
         tokens.extend(parameters.filter_map(|name| query_parameter(request, name)));
-        tokens.extend(self.cookies.iter().filter_map(|name| cookie(&request.headers, name)));
+        // Cookies reach the application, so every cookie with a configured name is checked.
+        let lines = request.headers.get_all(COOKIE).into_iter();
+        for pair in lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';')) {
+            let mut parts = pair.splitn(2, |byte| *byte == b'=').map(<[u8]>::trim_ascii);
+            if let (Some(name), Some(value)) = (parts.next(), parts.next())
+                && self.cookies.iter().any(|wanted| wanted.as_bytes() == name)
+            {
+                let value = std::str::from_utf8(value).map_err(|_| TokenError::Malformed)?;
+                tokens.push(value.trim_matches('"'));
+            }
+        }
         if tokens.len() > MAX_TOKENS_PER_REQUEST { Err(TokenError::TooMany) } else { Ok(tokens) }
     }
 

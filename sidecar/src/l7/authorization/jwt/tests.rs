@@ -206,6 +206,8 @@ async fn configured_locations_replace_the_defaults() {
     }
     let with_forged = [("x-token", header.as_str()), ("x-token", "jwt forged")];
     assert!(authorize(&authorizer, request("/", &with_forged)).await.is_err());
+    let with_forged = [("cookie", cookie.as_str()), ("cookie", "id=forged")];
+    assert!(authorize(&authorizer, request("/", &with_forged)).await.is_err());
 }
 
 #[tokio::test]
