@@ -272,6 +272,11 @@ impl Watch {
             find_query: &find_query,
             supports_transparent: self.protocol_version >= 2,
             supports_target_ports: self.protocol_version >= 3,
+            supports_http: self.protocol_version >= lictor_api::mesh::HTTP_PROTOCOL_VERSION,
+            node: match &self.target {
+                Target::Proxy { node, .. } | Target::Pod { node, .. } => Some(node.as_str()),
+                Target::Service(_) => None,
+            },
             viewer: viewer.as_ref(),
         };
         let mut compiled = proxy::compile(state, topics, subject, options)?;

@@ -8,6 +8,7 @@
 
 pub(crate) mod check;
 mod compiled;
+mod expansion;
 mod overrides;
 mod splits;
 mod target;
@@ -38,6 +39,9 @@ const MAX_DEPTH: usize = 64;
 /// Maximum total JSON size of the routes, splits and targets built for one discovery chain. Without
 /// a limit, a few nested config entries could expand to millions of splits or targets.
 const MAX_BYTES: usize = 1 << 20;
+/// Maximum total JSON size of the splitters and resolvers behind all routes of one discovery chain.
+/// Sidecars get a copy of the splits for each route.
+const MAX_EXPANDED_BYTES: usize = 8 << 20;
 
 /// The location of the proxies that use a chain.
 #[derive(Debug, Clone, Copy)]
@@ -115,7 +119,7 @@ struct ChainCompiler<'a> {
     /// The overrides from the request that actually changed the discovery chain.
     applied_overrides: ChainOverrides,
     /// The protocol of the first service in the discovery chain. All other services in the chain
-    /// must use the same protocol.
+    /// must use the same protocol, except that HTTP-based protocols can be mixed.
     protocol: Option<String>,
     /// Whether the chain has a router or a splitter.
     uses_l7: bool,
@@ -195,11 +199,11 @@ impl ChainCompiler<'_> {
         reject(format!("discovery chain {:?} would have more than {MAX_BYTES} bytes", self.service))
     }
 
-    /// Checks that a service has the same protocol as the rest of the chain.
+    /// Checks that a service has a protocol that is compatible with the rest of the chain.
     fn check_protocol(&mut self, service: &str) -> Result<(), InvalidEntry> {
         let actual = protocol(self.entries, service);
         let expected = self.protocol.get_or_insert_with(|| actual.clone());
-        if *expected == actual {
+        if *expected == actual || is_http(expected) && is_http(&actual) {
             return Ok(());
         }
         reject(format!(
@@ -215,6 +219,13 @@ impl ChainCompiler<'_> {
             return reject(format!(
                 "discovery chain {:?} uses a protocol {protocol:?} that does not permit advanced \
                  routing or splitting behavior",
+                self.service
+            ));
+        }
+        if self.uses_l7 && expansion::expanded_size(&self.nodes, &start_node) > MAX_EXPANDED_BYTES {
+            return reject(format!(
+                "discovery chain {:?} repeats more than {MAX_EXPANDED_BYTES} bytes of splits and \
+                 resolvers in its routes; use fewer routes or fewer splits",
                 self.service
             ));
         }
@@ -251,6 +262,7 @@ fn has_no_settings(resolver: &ServiceResolver) -> bool {
         && resolver.subsets.is_empty()
         && resolver.redirect.is_none()
         && resolver.failover.is_empty()
+        && resolver.prioritize_by_locality.is_none()
         && resolver.load_balancer.is_none()
 }
 

@@ -8,9 +8,13 @@
 
 pub mod central;
 pub mod chain;
+pub mod explain;
 pub mod gateway;
 pub mod intention;
+pub mod locality;
+mod normalization;
 mod permissive;
 pub mod proxy;
+pub mod routing;
 pub mod stream;
 pub mod validation;

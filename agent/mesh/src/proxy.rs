@@ -10,6 +10,7 @@
 
 mod config;
 mod endpoints;
+mod failover;
 mod inbound;
 mod inbound_config;
 mod outbound;
@@ -17,13 +18,15 @@ mod policy;
 mod service_route;
 mod settings;
 mod transparent;
+mod upstream_chain;
+mod upstream_settings;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::{
     mesh::v1::UpstreamRequest,
     types::{
-        catalog::NodeService,
+        catalog::{Node, NodeService},
         config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS},
         prepared_query::PreparedQuery,
     },
@@ -35,14 +38,17 @@ use lictor_core::{
 
 pub use self::{
     config::{
-        Cluster, ClusterLimits, Endpoint, ListenAddress, OutboundListener, OutlierDetection,
-        PodEndpoint, Route, RouteMatch, ServicePort, TransparentRoute, TrustBundle,
+        Cluster, ClusterLimits, Endpoint, HttpRouting, ListenAddress, OutboundListener,
+        OutlierDetection, PodEndpoint, RouteMatch, ServicePort, TransparentRoute, TrustBundle,
     },
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
     policy::{Policy, Revocations, Rule},
-    transparent::TransparentListener,
+    transparent::{RouteChange, TransparentListener},
 };
-use crate::central;
+use crate::{
+    central,
+    locality::{Locality, locality_of},
+};
 
 /// The default address of an upstream listener and of the local application.
 const LOOPBACK: &str = "127.0.0.1";
@@ -112,6 +118,10 @@ pub struct CompileOptions<'a> {
     pub supports_transparent: bool,
     /// Whether the proxy's version can route the ports of Kubernetes Services and pod addresses.
     pub supports_target_ports: bool,
+    /// Whether the proxy's version can apply HTTP routes and L7 permissions.
+    pub supports_http: bool,
+    /// The catalog node of a registered proxy. The node may supply the proxy's locality.
+    pub node: Option<&'a str>,
     /// The caller whose ACL permissions decide which endpoints are included. `None` includes all
     /// endpoints.
     pub viewer: Option<&'a Caller>,
@@ -130,13 +140,16 @@ pub fn compile(
     let service = subject.service();
     topics.add(Topic::config_entry(SERVICE_DEFAULTS, service));
     topics.add(Topic::ConfigKind(PROXY_DEFAULTS.into()));
-    let (listeners, clusters) = outbound::compile(state, topics, ca, subject, options);
+    let locality = proxy_locality(state, subject, options.node);
+    let locality = locality.as_ref();
+    let (listeners, clusters) = outbound::compile(state, topics, ca, subject, locality, options);
     let (mut inbound, mut transparent) = (None, None);
     if let Subject::Proxy(registered) = subject {
         let mut merged = registered.proxy.clone();
         central::merge(&state.config_entries, service, &mut merged);
         inbound = Some(inbound::compile(&state.config_entries, registered, &merged));
-        transparent = TransparentListener::compile(state, topics, ca, registered, &merged, options);
+        transparent =
+            TransparentListener::compile(state, topics, ca, registered, &merged, locality, options);
     }
     Some(ProxyConfig {
         service: service.to_owned(),
@@ -147,6 +160,14 @@ pub fn compile(
         clusters,
         transparent,
     })
+}
+
+fn proxy_locality(state: &State, subject: Subject<'_>, node: Option<&str>) -> Option<Locality> {
+    let Subject::Proxy(proxy) = subject else { return None };
+    match node.and_then(|name| state.catalog.node(name)) {
+        Some(node) => locality_of(node, proxy),
+        None => locality_of(&Node::default(), proxy),
+    }
 }
 
 #[cfg(test)]

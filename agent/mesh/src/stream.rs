@@ -2,23 +2,23 @@
 
 mod duration;
 mod inbound;
+mod message_map;
+mod outbound;
 
 use std::{collections::BTreeMap, hash::BuildHasher, mem};
 
 use lictor_api::mesh::v1;
 use lictor_core::state::{catalog::revoked::RevokedPods, changed_keys};
+use prost::Message as _;
 
 pub use self::inbound::intentions;
-use self::{duration::saturating_millis, inbound::proxy_message};
-use crate::proxy::{
-    Cluster, Endpoint, ListenAddress, OutboundListener, PodEndpoint, ProxyConfig, Revocations,
-    RouteMatch, ServicePort, TransparentListener, TransparentRoute, TrustBundle,
-};
+use self::{inbound::proxy_message, message_map::MessageMap, outbound::OutboundMessages};
+use crate::proxy::{ProxyConfig, Revocations, TransparentListener, TrustBundle};
 
 /// Encodes the successive configurations of one stream as deltas.
 ///
-/// It keeps a hash of each upstream's endpoints instead of the endpoints, because thousands of
-/// streams would otherwise hold copies of the same large lists.
+/// It keeps hashes of the endpoints and of the HTTP routes, because thousands of streams would
+/// otherwise hold copies of the same large lists.
 #[derive(Debug, Default)]
 pub struct DeltaEncoder<H> {
     sent: Option<StreamMessages>,
@@ -30,11 +30,12 @@ impl<H: BuildHasher> DeltaEncoder<H> {
     /// The first response is a complete snapshot.
     pub fn encode(&mut self, config: ProxyConfig, index: u64) -> Option<v1::WatchResponse> {
         let mut messages = StreamMessages::from(config);
-        let mut endpoints = BTreeMap::new();
-        for (id, upstream) in &mut messages.upstreams {
-            messages.endpoint_hashes.insert(id.clone(), self.hasher.hash_one(&upstream.endpoints));
-            endpoints.insert(id.clone(), mem::take(&mut upstream.endpoints));
-        }
+        let upstream_endpoints = self.detach_endpoints(&mut messages.upstreams);
+        let cluster_endpoints = self.detach_endpoints(&mut messages.clusters);
+        let mut routes = messages.routings.detach_payloads(
+            |routing| mem::take(&mut routing.routes),
+            |routes| self.hash_routes(routes),
+        );
         let mut response = diff(self.sent.as_ref(), &messages, index);
         // Store the new configuration even if nothing is sent. The next comparison is then cheaper,
         // because configurations from nearby points in time share more of their persistent maps.
@@ -42,12 +43,37 @@ impl<H: BuildHasher> DeltaEncoder<H> {
         if response == (v1::WatchResponse { index, ..v1::WatchResponse::default() }) {
             return None;
         }
-        for upstream in &mut response.upstreams {
-            if let Some(endpoints) = endpoints.remove(&upstream.id) {
-                upstream.endpoints = endpoints;
+        attach_endpoints(&mut response.upstreams, upstream_endpoints);
+        attach_endpoints(&mut response.clusters, cluster_endpoints);
+        for routing in &mut response.routings {
+            if let Some(routes) = routes.remove(&routing.upstream) {
+                routing.routes = routes;
             }
         }
         Some(response)
+    }
+
+    fn detach_endpoints(&self, upstreams: &mut MessageMap<v1::Upstream>) -> DetachedEndpoints {
+        upstreams.detach_payloads(
+            |it| (mem::take(&mut it.endpoints), mem::take(&mut it.backup_endpoints)),
+            |endpoints| self.hasher.hash_one(endpoints),
+        )
+    }
+
+    fn hash_routes(&self, routes: &[v1::Route]) -> u64 {
+        let encoded: Vec<_> = routes.iter().map(|route| route.encode_to_vec()).collect();
+        self.hasher.hash_one(encoded)
+    }
+}
+
+/// The primary and the backup endpoints of upstreams or clusters, by ID.
+type DetachedEndpoints = BTreeMap<String, (Vec<v1::Endpoint>, Vec<v1::Endpoint>)>;
+
+fn attach_endpoints(upstreams: &mut [v1::Upstream], mut detached: DetachedEndpoints) {
+    for upstream in upstreams {
+        if let Some(endpoints) = detached.remove(&upstream.id) {
+            (upstream.endpoints, upstream.backup_endpoints) = endpoints;
+        }
     }
 }
 
@@ -57,11 +83,11 @@ pub(crate) struct StreamMessages {
     pub(crate) roots: v1::Roots,
     pub(crate) proxy: v1::Proxy,
     pub(crate) intentions: v1::Intentions,
-    pub(crate) upstreams: BTreeMap<String, v1::Upstream>,
+    /// The explicit upstreams. `routings` and `clusters` belong to these.
+    pub(crate) upstreams: MessageMap<v1::Upstream>,
+    pub(crate) routings: MessageMap<v1::Routing>,
+    pub(crate) clusters: MessageMap<v1::Upstream>,
     pub(crate) revoked: Revocations,
-    /// A hash of each upstream's endpoints, by upstream ID. The encoder keeps these instead of the
-    /// endpoints to save memory.
-    endpoint_hashes: BTreeMap<String, u64>,
     transparent: Option<TransparentListener>,
 }
 
@@ -76,10 +102,12 @@ impl From<ProxyConfig> for StreamMessages {
             mut clusters,
             transparent,
         } = config;
-        let upstreams = listeners.into_iter().filter_map(|(id, listener)| {
-            let cluster = clusters.remove(&listener.route.cluster)?;
-            Some((id.clone(), explicit_upstream(id, listener, cluster)))
-        });
+        let mut outbound = OutboundMessages::default();
+        for (id, listener) in listeners {
+            if let Some(cluster) = clusters.remove(&listener.cluster) {
+                outbound.add_listener(id, listener, cluster);
+            }
+        }
         Self {
             roots: roots(trust_bundle),
             proxy: v1::Proxy {
@@ -91,9 +119,10 @@ impl From<ProxyConfig> for StreamMessages {
                 ..inbound.map(proxy_message).unwrap_or_default()
             },
             intentions: intentions(&policy),
-            upstreams: upstreams.collect(),
+            upstreams: outbound.upstreams,
+            routings: outbound.routings,
+            clusters: outbound.clusters,
             revoked: policy.revocations,
-            endpoint_hashes: BTreeMap::new(),
             transparent,
         }
     }
@@ -108,34 +137,38 @@ pub(crate) fn diff(
     fn clone_if_changed<T: Clone + PartialEq>(old: Option<&T>, new: &T) -> Option<T> {
         (old != Some(new)).then(|| new.clone())
     }
-    let changed = new.upstreams.iter().filter(|&(id, upstream)| {
-        old.is_none_or(|old| {
-            old.upstreams.get(id) != Some(upstream)
-                || old.endpoint_hashes.get(id) != new.endpoint_hashes.get(id)
-        })
-    });
-    let removed = old.into_iter().flat_map(|old| old.upstreams.keys());
-    let removed = removed.filter(|id| !new.upstreams.contains_key(*id)).cloned();
-    let (changed_routes, removed_routes) = TransparentListener::changes(
-        old.and_then(|old| old.transparent.as_ref()),
-        new.transparent.as_ref(),
-    );
-    v1::WatchResponse {
+    let mut response = v1::WatchResponse {
         index,
         snapshot: old.is_none(),
         roots: clone_if_changed(old.map(|old| &old.roots), &new.roots),
         proxy: clone_if_changed(old.map(|old| &old.proxy), &new.proxy),
         intentions: clone_if_changed(old.map(|old| &old.intentions), &new.intentions),
-        upstreams: changed
-            .map(|(_, upstream)| upstream.clone())
-            .chain(changed_routes.into_iter().map(transparent_upstream))
-            .collect(),
-        removed_upstreams: removed.chain(removed_routes).collect(),
         revocations: diff_revocations(
             old.map_or(&Revocations::new(), |old| &old.revoked),
             &new.revoked,
         ),
+        ..v1::WatchResponse::default()
+    };
+    let v1::WatchResponse {
+        upstreams,
+        removed_upstreams,
+        routings,
+        removed_routings,
+        clusters,
+        removed_clusters,
+        ..
+    } = &mut response;
+    new.upstreams.append_changes(old.map(|old| &old.upstreams), upstreams, removed_upstreams);
+    new.routings.append_changes(old.map(|old| &old.routings), routings, removed_routings);
+    new.clusters.append_changes(old.map(|old| &old.clusters), clusters, removed_clusters);
+    let old_listener = old.and_then(|old| old.transparent.as_ref());
+    for (before, now) in TransparentListener::changes(old_listener, new.transparent.as_ref()) {
+        let [before, now] = [before, now].map(OutboundMessages::from_transparent_route);
+        now.upstreams.append_changes(Some(&before.upstreams), upstreams, removed_upstreams);
+        now.routings.append_changes(Some(&before.routings), routings, removed_routings);
+        now.clusters.append_changes(Some(&before.clusters), clusters, removed_clusters);
     }
+    response
 }
 
 /// Returns the pods that were revoked or reinstated between `old` and `new`.
@@ -159,79 +192,4 @@ fn diff_revocations(old: &Revocations, new: &Revocations) -> Vec<v1::Revocation>
 pub fn roots(bundle: TrustBundle) -> v1::Roots {
     let TrustBundle { trust_domain, datacenter, roots_der } = bundle;
     v1::Roots { trust_domain, datacenter, roots_der }
-}
-
-fn explicit_upstream(id: String, listener: OutboundListener, cluster: Cluster) -> v1::Upstream {
-    let unsupported = listener.route.rejection.unwrap_or_default();
-    let upstream = v1::Upstream { id, unsupported, ..upstream_from_cluster(cluster) };
-    match listener.address {
-        ListenAddress::Tcp { host, port } => {
-            v1::Upstream { bind_address: host, bind_port: port, ..upstream }
-        }
-        ListenAddress::Unix { path, mode } => {
-            v1::Upstream { bind_socket_path: path, bind_socket_mode: mode, ..upstream }
-        }
-    }
-}
-
-fn transparent_upstream(route: TransparentRoute) -> v1::Upstream {
-    let upstream = v1::Upstream { id: route.id, ..upstream_from_cluster(route.cluster) };
-    match route.matches {
-        RouteMatch::Virtual { addresses, dialed_directly } => {
-            v1::Upstream { virtual_addresses: to_strings(&addresses), dialed_directly, ..upstream }
-        }
-        RouteMatch::PodAddresses => v1::Upstream { pod_addresses: true, ..upstream },
-        RouteMatch::ServicePort(port) => {
-            v1::Upstream { service_port: Some(service_port_message(&port)), ..upstream }
-        }
-    }
-}
-
-fn service_port_message(port: &ServicePort) -> v1::ServicePort {
-    v1::ServicePort {
-        addresses: to_strings(&port.addresses),
-        port: port.port.into(),
-        is_cluster_ip: port.is_cluster_ip,
-        plaintext_endpoints: to_strings(&port.plaintext_endpoints),
-        affinity_seconds: port.affinity_seconds,
-    }
-}
-
-/// Creates an upstream message with the service name, connection limits and endpoints of `cluster`.
-/// The caller fills in the other fields.
-fn upstream_from_cluster(cluster: Cluster) -> v1::Upstream {
-    let Cluster { service, datacenter, limits, endpoints } = cluster;
-    v1::Upstream {
-        service,
-        datacenter,
-        connect_timeout_ms: saturating_millis(limits.connect_timeout),
-        max_connections: limits.max_connections,
-        passive_health_check: limits.outlier_detection.map(|outliers| v1::PassiveHealthCheck {
-            max_failures: outliers.max_failures,
-            base_ejection_time_ms: saturating_millis(outliers.base_ejection_time),
-            max_ejection_percent: outliers.max_ejection_percent,
-        }),
-        endpoints: endpoints.into_iter().map(endpoint_message).collect(),
-        ..v1::Upstream::default()
-    }
-}
-
-fn endpoint_message(endpoint: Endpoint) -> v1::Endpoint {
-    let Endpoint { address, port, spiffe_id, node, weight, pod } = endpoint;
-    let pod = pod.map(|pod| pod_endpoint_message(*pod));
-    v1::Endpoint { address, port: port.into(), spiffe_id, node, weight, pod }
-}
-
-fn pod_endpoint_message(pod: PodEndpoint) -> v1::PodEndpoint {
-    v1::PodEndpoint {
-        target_port: pod.target_port.unwrap_or_default().into(),
-        default_port: pod.default_port.into(),
-        default_port_only: pod.default_port_only,
-        second_address: pod.second_address.map(|address| address.to_string()).unwrap_or_default(),
-        former_spiffe_id: pod.former_spiffe_id.unwrap_or_default(),
-    }
-}
-
-fn to_strings(addresses: &[impl ToString]) -> Vec<String> {
-    addresses.iter().map(ToString::to_string).collect()
 }

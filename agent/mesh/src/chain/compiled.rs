@@ -35,7 +35,8 @@ pub struct CompiledChain {
     /// modifies.
     #[serde(skip_serializing_if = "is_default")]
     pub default: bool,
-    /// The protocol of all services in the chain.
+    /// The protocol of the first service in the chain. If it is based on HTTP, the other services
+    /// may use any protocol that is based on HTTP.
     pub protocol: String,
     /// The `Meta` map of the service's `service-defaults` entry.
     #[serde(skip_serializing_if = "IndexMap::is_empty", serialize_with = "serialize_map")]

@@ -4,10 +4,12 @@
 //! The proxy reports an out-of-range port.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
 
+use lictor_api::mesh::v1;
 use lictor_core::state::CertificateAuthority;
 
 /// The root certificates that a proxy trusts.
@@ -30,10 +32,13 @@ impl TrustBundle {
 }
 
 /// A local port or socket through which the application reaches one upstream.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct OutboundListener {
     pub address: ListenAddress,
-    pub route: Route,
+    /// The name of the cluster with the upstream's own endpoints.
+    pub cluster: String,
+    /// `None` for an upstream that is proxied as TCP.
+    pub http: Option<HttpRouting>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,22 +47,23 @@ pub enum ListenAddress {
     Unix { path: String, mode: u32 },
 }
 
-/// The destination of a listener's connections.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Route {
-    pub cluster: String,
-    /// If set, the proxy closes every connection on this route and logs this reason. The route then
-    /// has no endpoints.
-    pub rejection: Option<String>,
+/// The HTTP routes of one upstream.
+#[derive(Debug, Clone, PartialEq)]
+pub struct HttpRouting {
+    pub routes: Vec<v1::Route>,
+    /// The clusters that the routes use besides the upstream's own, by ID.
+    pub clusters: BTreeMap<String, Cluster>,
 }
 
 /// A route of a transparent proxy, from the addresses that an application dials to a cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct TransparentRoute {
     /// Identifies the route across updates.
     pub id: String,
     pub matches: RouteMatch,
     pub cluster: Cluster,
+    /// `None` for a route that is proxied as TCP.
+    pub http: Option<HttpRouting>,
 }
 
 /// The destinations that select a [`TransparentRoute`].
@@ -88,18 +94,27 @@ pub struct ServicePort {
 }
 
 /// A set of equivalent endpoints, and the limits for connections to them.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Cluster {
     pub service: String,
     pub datacenter: String,
+    pub connect_timeout: Duration,
     pub limits: ClusterLimits,
+    /// `None` selects the proxy's default.
+    pub load_balancer: Option<v1::LoadBalancer>,
     pub endpoints: Vec<Endpoint>,
+    /// The next locality tier or failover target, for connections that `endpoints` fail to accept.
+    pub backup_endpoints: Vec<Endpoint>,
+    /// If set, the proxy rejects the cluster's traffic and logs this reason. The cluster then has
+    /// no endpoints.
+    pub rejection: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterLimits {
-    pub connect_timeout: Duration,
     pub max_connections: Option<u32>,
+    pub max_concurrent_requests: Option<u32>,
+    pub max_pending_requests: Option<u32>,
     /// `None` selects the proxy's defaults.
     pub outlier_detection: Option<OutlierDetection>,
 }
@@ -107,12 +122,14 @@ pub struct ClusterLimits {
 /// Settings for temporarily ejecting endpoints that fail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutlierDetection {
-    /// Number of consecutive failures that ejects an endpoint. Zero means one.
+    /// Number of consecutive failures that ejects an endpoint. Zero selects the default.
     pub max_failures: u32,
     /// Duration of the first ejection. Zero selects the proxy's default.
     pub base_ejection_time: Duration,
     /// Maximum percentage of endpoints ejected at once.
     pub max_ejection_percent: Option<u32>,
+    /// Probability, in percent, that HTTP server errors eject an endpoint.
+    pub enforcing_percent: Option<u32>,
 }
 
 /// The public listener of another proxy, or a mesh-native application.

@@ -1,49 +1,144 @@
 //! Selects the endpoints of a proxy's upstream from the catalog.
 
 use lictor_api::{
-    SpiffeId,
+    ServiceName, SpiffeId,
     contract::POD_PROXY_PORT,
-    types::{catalog::NodeService, health::CheckStatus, kubernetes::PodSettings},
+    types::{
+        catalog::NodeService, health::CheckStatus, kubernetes::PodSettings,
+        prepared_query::PreparedQuery,
+    },
 };
 use lictor_core::{
-    acl::{Caller, ListedAs},
-    state::{CertificateAuthority, Instance, State, prepared_query::matches_query},
+    acl::{Access, Caller, ListedAs},
+    state::{Instance, prepared_query::matches_query},
 };
 
-use super::{
-    FoundQuery,
-    config::{Endpoint, PodEndpoint},
+use super::config::{Endpoint, PodEndpoint};
+use crate::{
+    locality::{Locality, locality_of},
+    routing::SubsetFilter,
 };
 
-/// Returns the healthy mesh endpoints of a service, or those that `query` selects. Endpoints that
-/// `viewer` may not read are omitted.
-///
-/// # Errors
-/// A message for the operator if the service has instances and `viewer` may read none of them.
-pub(super) fn select(
-    state: &State,
-    ca: &CertificateAuthority,
-    service: &str,
-    query: Option<&FoundQuery>,
-    viewer: Option<&Caller>,
-    datacenter: &str,
-) -> Result<Vec<Endpoint>, String> {
-    let instances = || state.catalog.connect_instances(service);
-    let mut visible = instances().filter(|instance| is_visible(viewer, instance)).peekable();
-    if visible.peek().is_none() && instances().next().is_some() {
-        return Err(format!(
-            "the token may see no instance of {service:?}: it needs 'node:read' on their nodes \
-             and 'service:read' on their proxies"
-        ));
+const SAME_ZONE: usize = 0;
+const SAME_REGION: usize = 1;
+const ELSEWHERE: usize = 2;
+
+/// Describes the instances of one target of a discovery chain.
+pub(super) struct TargetSelector<'a> {
+    /// In lower case.
+    pub(super) service: &'a str,
+    pub(super) subset: SubsetFilter,
+    /// The caller's locality. Set only if nearby endpoints are preferred.
+    pub(super) origin: Option<&'a Locality>,
+}
+
+/// The usable endpoints of one target.
+#[derive(Default)]
+pub(super) struct Candidates {
+    /// The endpoints in the caller's zone, those in its region, and all others.
+    pub(super) tiers: [Vec<Endpoint>; 3],
+    /// Whether the endpoints are terminating pods, because no pod is ready.
+    pub(super) are_terminating: bool,
+    /// Number of instances that were examined to find the endpoints.
+    pub(super) examined: usize,
+}
+
+/// Converts catalog instances to the endpoints that one proxy may see.
+#[derive(Clone, Copy)]
+pub(super) struct CatalogReader<'a> {
+    pub(super) trust_domain: &'a str,
+    pub(super) datacenter: &'a str,
+    /// `None` may see all instances.
+    pub(super) viewer: Option<&'a Caller>,
+}
+
+impl TargetSelector<'_> {
+    /// Returns an endpoint's index in [`Candidates::tiers`]. Calls `find_instance` only if nearby
+    /// endpoints are preferred.
+    pub(super) fn tier<'i>(&self, find_instance: impl FnOnce() -> Option<Instance<'i>>) -> usize {
+        let Some(origin) = self.origin else { return ELSEWHERE };
+        let locality = find_instance().and_then(|it| locality_of(it.node, it.service));
+        match locality.filter(|locality| locality.region == origin.region) {
+            Some(locality) if !origin.zone.is_empty() && locality.zone == origin.zone => SAME_ZONE,
+            Some(_) if !origin.region.is_empty() => SAME_REGION,
+            _ => ELSEWHERE,
+        }
     }
-    // A prepared query has its own health rules, which may ignore some checks.
-    let is_selected = |instance: &Instance<'_>| match query {
-        Some(found) => matches_query(&found.query.service, &instance.to_check_service_node()),
-        None => is_healthy(instance),
-    };
-    let trust_domain = ca.trust_domain();
-    let selected = visible.filter(is_selected);
-    Ok(selected.filter_map(|instance| endpoint(instance, &trust_domain, datacenter)).collect())
+}
+
+impl CatalogReader<'_> {
+    /// Checks that the viewer may read `service`, whose mesh endpoints are `instances`.
+    ///
+    /// ACL rules are case-sensitive, but `service` was converted to lower case. The check therefore
+    /// uses the spelling of each instance's registration, if there are instances.
+    pub(super) fn authorize_service<'i>(
+        &self,
+        service: &str,
+        instances: impl Iterator<Item = Instance<'i>>,
+    ) -> Result<(), String> {
+        let Some(viewer) = self.viewer else { return Ok(()) };
+        let mut denied_spelling = service;
+        for spelling in instances.filter_map(|it| it.service.mesh_destination()) {
+            if viewer.may(&Access::read_service(&ServiceName::from(spelling))) {
+                return Ok(());
+            }
+            denied_spelling = spelling;
+        }
+        let name = ServiceName::from(denied_spelling);
+        viewer.authorize(&Access::read_service(&name)).map_err(|denied| denied.to_string())
+    }
+
+    /// Returns the healthy endpoints among `instances` that belong to `target`.
+    ///
+    /// # Errors
+    /// See [`Self::visible_instances`].
+    pub(super) fn find_candidates<'i>(
+        &self,
+        target: &TargetSelector<'_>,
+        instances: impl Iterator<Item = Instance<'i>>,
+    ) -> Result<Candidates, String> {
+        let visible = self.visible_instances(target.service, instances)?;
+        let mut candidates = Candidates { examined: visible.len(), ..Candidates::default() };
+        for instance in visible.into_iter().filter(|it| target.subset.includes_healthy(it)) {
+            let endpoint = endpoint(instance, self.trust_domain, self.datacenter);
+            candidates.tiers[target.tier(|| Some(instance))].extend(endpoint);
+        }
+        Ok(candidates)
+    }
+
+    /// Returns the endpoints among `instances` that a prepared query selects. A query has its own
+    /// health rules, which may ignore some checks.
+    ///
+    /// # Errors
+    /// See [`Self::visible_instances`].
+    pub(super) fn select_by_query<'i>(
+        &self,
+        query: &PreparedQuery,
+        instances: impl Iterator<Item = Instance<'i>>,
+    ) -> Result<Vec<Endpoint>, String> {
+        let visible = self.visible_instances(&query.service.service, instances)?.into_iter();
+        let selected =
+            visible.filter(|it| matches_query(&query.service, &it.to_check_service_node()));
+        Ok(selected.filter_map(|it| endpoint(it, self.trust_domain, self.datacenter)).collect())
+    }
+
+    /// # Errors
+    /// A message for the administrator if there are instances and the viewer may see none of them.
+    fn visible_instances<'i>(
+        &self,
+        service: &str,
+        instances: impl Iterator<Item = Instance<'i>>,
+    ) -> Result<Vec<Instance<'i>>, String> {
+        let (visible, hidden): (Vec<_>, Vec<_>) =
+            instances.partition(|instance| is_visible(self.viewer, instance));
+        if visible.is_empty() && !hidden.is_empty() {
+            return Err(format!(
+                "the token may see no instance of {service:?}: it needs 'node:read' on their nodes \
+                 and 'service:read' on their proxies"
+            ));
+        }
+        Ok(visible)
+    }
 }
 
 pub(super) fn is_visible(viewer: Option<&Caller>, instance: &Instance<'_>) -> bool {
@@ -51,16 +146,8 @@ pub(super) fn is_visible(viewer: Option<&Caller>, instance: &Instance<'_>) -> bo
     viewer.is_none_or(|caller| caller.may_see_instance(&node.name, service, ListedAs::MeshEndpoint))
 }
 
-pub(super) fn is_healthy(instance: &Instance<'_>) -> bool {
-    instance.status != CheckStatus::Critical
-}
-
 /// Converts a catalog instance to an endpoint. Returns `None` if the instance is not in the mesh.
-pub(super) fn endpoint(
-    instance: Instance<'_>,
-    trust_domain: &str,
-    datacenter: &str,
-) -> Option<Endpoint> {
+fn endpoint(instance: Instance<'_>, trust_domain: &str, datacenter: &str) -> Option<Endpoint> {
     let weight = match instance.status {
         CheckStatus::Warning => instance.service.weights.warning,
         // COMPAT: Go's client sends a zero weight when none is set.

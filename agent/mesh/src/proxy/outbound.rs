@@ -1,6 +1,6 @@
-//! Compiles a listener, a route and a cluster for each of a proxy's explicit upstreams.
+//! Compiles a listener, clusters and HTTP routes for each of a proxy's explicit upstreams.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_api::{
     ServiceName,
@@ -10,23 +10,30 @@ use lictor_api::{
 };
 use lictor_core::{
     acl::Access,
-    state::{CertificateAuthority, State, Topic, WatchSet, catalog::fold},
+    state::{CertificateAuthority, State, Topic, WatchSet},
 };
+use prost::Message as _;
 use serde_json::Value;
 
 use super::{
     CompileOptions, FoundQuery, LOOPBACK, Subject,
-    config::{Cluster, Endpoint, ListenAddress, OutboundListener, Route},
-    endpoints,
-    settings::cluster_limits,
+    config::{Cluster, ListenAddress, OutboundListener},
+    endpoints::{CatalogReader, TargetSelector},
+    failover::{MAX_ENDPOINTS, ResolvedUpstream},
+    upstream_chain::{ChainContext, UpstreamChain},
+    upstream_settings::UpstreamSettings,
+};
+use crate::{
+    chain::Location,
+    locality::Locality,
+    routing::{add_chain_targets, has_chain, route_to_service, service_key},
 };
 
 /// Permissions of an upstream's Unix socket if its configured mode is missing or invalid.
 const DEFAULT_SOCKET_MODE: u32 = 0o600;
-/// Maximum total number of endpoints in all upstreams of one proxy. This many endpoints take about
-/// 25 MiB. Without this limit, thousands of upstreams could each copy the endpoints of the same
-/// large service.
-const MAX_ENDPOINTS: usize = 131_072;
+/// Maximum total encoded size of the HTTP routes that one proxy's upstreams get from discovery
+/// chains. Without this limit, thousands of upstreams could each copy the same large router.
+const MAX_ROUTE_BYTES: usize = 16 << 20;
 
 /// An upstream as it was declared, before its endpoints and limits are resolved.
 struct DeclaredUpstream<'a> {
@@ -42,68 +49,158 @@ struct DeclaredUpstream<'a> {
 }
 
 /// Compiles a proxy's explicit upstreams. Returns one listener and one cluster of endpoints per
-/// upstream, both keyed by the upstream's ID.
+/// upstream, both keyed by the upstream's ID. `locality` is that of the proxy.
 pub(super) fn compile(
     state: &State,
     topics: &mut WatchSet,
     ca: &CertificateAuthority,
     subject: Subject<'_>,
+    locality: Option<&Locality>,
     options: CompileOptions<'_>,
 ) -> (BTreeMap<String, OutboundListener>, BTreeMap<String, Cluster>) {
     let defaults = state.config_entries.find::<ServiceDefaults>(subject.service());
     let (mut listeners, mut clusters) = (BTreeMap::new(), BTreeMap::<String, Cluster>::new());
-    let mut remaining = MAX_ENDPOINTS;
+    let trust_domain = ca.trust_domain();
+    let mut compiler = UpstreamCompiler {
+        state,
+        reader: CatalogReader {
+            trust_domain: &trust_domain,
+            datacenter: options.datacenter,
+            viewer: options.viewer,
+        },
+        locality,
+        supports_http: options.supports_http,
+        endpoints: 0,
+        route_bytes: 0,
+        resolved_chains: BTreeMap::new(),
+    };
     for upstream in collect_declared_upstreams(state, topics, subject, options) {
-        let selected = select_endpoints(state, topics, ca, &upstream, options, &mut remaining);
-        let limits = cluster_limits(upstream.destination(), upstream.config, defaults);
-        let DeclaredUpstream { id, service, datacenter, address, .. } = upstream;
         // The same upstream may appear in both the registration and the proxy's command-line flags.
         // This loop sees the flag second. Use the service name from the flag, because the proxy
         // looks the upstream up by that name.
-        if let Some(duplicate) = clusters.get_mut(&id) {
-            duplicate.service = service;
+        if let Some(duplicate) = clusters.get_mut(&upstream.id) {
+            duplicate.service = upstream.service;
             continue;
         }
-        let (endpoints, rejection) = match selected {
-            Ok(endpoints) => (endpoints, None),
-            Err(reason) => (Vec::new(), Some(reason)),
-        };
-        let route = Route { cluster: id.clone(), rejection };
-        listeners.insert(id.clone(), OutboundListener { address, route });
-        clusters.insert(id, Cluster { service, datacenter, limits, endpoints });
+        let settings = UpstreamSettings::read(upstream.destination(), upstream.config, defaults);
+        let resolved = compiler.resolve_upstream(topics, &upstream, &settings);
+        let resolved = resolved.unwrap_or_else(ResolvedUpstream::rejected);
+        let DeclaredUpstream { id, service, datacenter, address, .. } = upstream;
+        let (cluster, http) = resolved.into_clusters(&id, &service, &datacenter, &settings);
+        listeners.insert(id.clone(), OutboundListener { address, cluster: id.clone(), http });
+        clusters.insert(id, cluster);
     }
     (listeners, clusters)
 }
 
-/// Returns an upstream's endpoints and subtracts their number from `remaining`.
-///
-/// # Errors
-/// The reason for rejecting the upstream's connections.
-fn select_endpoints(
-    state: &State,
-    topics: &mut WatchSet,
-    ca: &CertificateAuthority,
-    upstream: &DeclaredUpstream<'_>,
-    options: CompileOptions<'_>,
-    remaining: &mut usize,
-) -> Result<Vec<Endpoint>, String> {
-    if let Some(reason) = &upstream.rejection {
-        return Err(reason.clone());
-    }
-    let (service, query) = (ServiceName::from(upstream.destination()), upstream.query.as_ref());
-    let viewer = query.and_then(|found| found.bearer.as_ref()).or(options.viewer);
-    if let Some(viewer) = viewer {
-        viewer.authorize(&Access::read_service(&service)).map_err(|denied| denied.to_string())?;
-    }
-    if *remaining > 0 {
-        topics.add(Topic::Connect(fold(&service)));
-        let selected = endpoints::select(state, ca, &service, query, viewer, options.datacenter)?;
-        *remaining = remaining.saturating_sub(selected.len());
-        if *remaining > 0 {
-            return Ok(selected);
+/// The working state for compiling the explicit upstreams of one proxy.
+struct UpstreamCompiler<'a> {
+    state: &'a State,
+    reader: CatalogReader<'a>,
+    locality: Option<&'a Locality>,
+    supports_http: bool,
+    /// Number of endpoints so far, limited by [`MAX_ENDPOINTS`].
+    endpoints: usize,
+    /// Size of the routes so far, limited by [`MAX_ROUTE_BYTES`].
+    route_bytes: usize,
+    /// By service and protocol override. Several upstreams may name the same costly chain.
+    resolved_chains: BTreeMap<(String, String), ResolvedUpstream>,
+}
+
+impl UpstreamCompiler<'_> {
+    /// Returns an upstream's routes and endpoints, and counts them against the proxy's limits.
+    ///
+    /// # Errors
+    /// The reason for rejecting the upstream's connections.
+    fn resolve_upstream(
+        &mut self,
+        topics: &mut WatchSet,
+        upstream: &DeclaredUpstream<'_>,
+        settings: &UpstreamSettings,
+    ) -> Result<ResolvedUpstream, String> {
+        if let Some(reason) = &upstream.rejection {
+            return Err(reason.clone());
         }
+        let (service, query) = (ServiceName::from(upstream.destination()), upstream.query.as_ref());
+        let viewer = query.and_then(|found| found.bearer.as_ref()).or(self.reader.viewer);
+        if let Some(viewer) = viewer {
+            viewer
+                .authorize(&Access::read_service(&service))
+                .map_err(|denied| denied.to_string())?;
+        }
+        if self.endpoints < MAX_ENDPOINTS {
+            // This topic also covers the service's `service-defaults` and chain entries.
+            topics.add(Topic::Connect(service_key(&service)));
+            let resolved = if let Some(found) = query {
+                let instances = self.state.catalog.connect_instances(&service);
+                let reader = CatalogReader { viewer, ..self.reader };
+                let route = route_to_service(&service, &settings.registered_protocol);
+                ResolvedUpstream::from_endpoints(
+                    reader.select_by_query(&found.query, instances)?,
+                    route.filter(|_| self.supports_http),
+                )
+            } else if has_chain(&self.state.config_entries, &service) {
+                self.resolve_configured_chain(topics, &service, settings.protocol())?
+            } else {
+                self.resolve_chain(&service, settings.protocol())
+            };
+            self.endpoints += resolved.endpoint_count();
+            if self.endpoints < MAX_ENDPOINTS {
+                return Ok(resolved);
+            }
+        }
+        Err(format!("the upstreams of a proxy have {MAX_ENDPOINTS} instances at most"))
     }
-    Err(format!("the upstreams of a proxy have {MAX_ENDPOINTS} instances at most"))
+
+    /// Resolves the chain of a service that has a router, a splitter or a resolver.
+    fn resolve_configured_chain(
+        &mut self,
+        topics: &mut WatchSet,
+        service: &str,
+        protocol: &str,
+    ) -> Result<ResolvedUpstream, String> {
+        if self.route_bytes <= MAX_ROUTE_BYTES {
+            let key = (service.to_ascii_lowercase(), protocol.to_owned());
+            let resolved = match self.resolved_chains.get(&key) {
+                Some(known) => known.clone(),
+                None => {
+                    let mut services = BTreeSet::from([service_key(service)]);
+                    add_chain_targets(&self.state.config_entries, &mut services);
+                    services.into_iter().for_each(|it| topics.add(Topic::Connect(it)));
+                    let resolved = self.resolve_chain(service, protocol);
+                    self.resolved_chains.insert(key, resolved.clone());
+                    resolved
+                }
+            };
+            self.route_bytes += resolved.routes().iter().map(|it| it.encoded_len()).sum::<usize>();
+            if self.route_bytes <= MAX_ROUTE_BYTES {
+                return Ok(resolved);
+            }
+        }
+        Err(format!(
+            "the HTTP routes of a proxy's upstreams exceed {MAX_ROUTE_BYTES} bytes; declare fewer \
+             upstreams or shorten their routers"
+        ))
+    }
+
+    fn resolve_chain(&self, service: &str, protocol: &str) -> ResolvedUpstream {
+        let CatalogReader { trust_domain, datacenter, .. } = self.reader;
+        let context = ChainContext {
+            entries: &self.state.config_entries,
+            location: Location { datacenter, trust_domain },
+            supports_http: self.supports_http,
+        };
+        let find_candidates = |target: &TargetSelector<'_>| {
+            let instances = || self.state.catalog.connect_instances(target.service);
+            // The upstream's own service was authorized under the name in its declaration.
+            if !target.service.eq_ignore_ascii_case(service) {
+                self.reader.authorize_service(target.service, instances())?;
+            }
+            self.reader.find_candidates(target, instances())
+        };
+        let chain = UpstreamChain::compile(context, service, protocol);
+        ResolvedUpstream::resolve(&chain, self.locality, &find_candidates)
+    }
 }
 
 /// Returns the upstreams from the proxy's registration, followed by the upstreams from its flags or

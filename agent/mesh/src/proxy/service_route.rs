@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
 };
 
 use lictor_api::{
@@ -27,21 +27,36 @@ pub(super) struct CallerLocation {
     zone: String,
 }
 
-/// The identities that a caller may connect to.
+/// The caller of a Service, and the endpoints that it may use.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct AllowedIdentities<'a> {
+pub(super) struct RouteOptions<'a> {
+    pub(super) caller: &'a CallerLocation,
     pub(super) trust_domain: &'a str,
     pub(super) datacenter: &'a str,
-    /// Lowercase names of the services that intentions allow the caller to reach.
+    /// Lowercase names of the services that the caller may reach.
     pub(super) allowed: &'a BTreeSet<&'a str>,
+    /// Whether the caller may use endpoints without a sidecar.
+    pub(super) allows_plaintext: bool,
 }
 
 /// The route for one port of a Service.
-pub(super) struct PortRoute {
+pub(super) struct PortRoute<'a> {
     pub(super) id: String,
     pub(super) matches: ServicePort,
-    /// The endpoints that have a sidecar.
-    pub(super) endpoints: Vec<Endpoint>,
+    /// Whether all traffic goes to the default port of a pod with a sidecar. This is also true for
+    /// a Service without endpoints.
+    pub(super) leads_to_default_port: bool,
+    /// The ready and terminating endpoints that the caller may connect to.
+    backends: Vec<Backend<'a>>,
+    is_node_local: bool,
+    options: RouteOptions<'a>,
+}
+
+/// The pods with a sidecar that receive a caller's connections to a Service port.
+pub(super) struct SelectedPods<'a> {
+    pub(super) pods: Vec<(&'a EndpointProxy, Endpoint)>,
+    /// Whether the pods are terminating, because no endpoint is ready.
+    pub(super) are_terminating: bool,
 }
 
 /// An endpoint with the target port of one Service port.
@@ -56,12 +71,45 @@ impl CallerLocation {
     }
 }
 
+impl<'a> PortRoute<'a> {
+    pub(super) fn backend_count(&self) -> usize {
+        self.backends.len()
+    }
+
+    /// Applies the rules of kube-proxy to the pods in a subset. The subset comes first, so that
+    /// topology hints cannot hide all of its pods.
+    pub(super) fn select_pods(
+        &self,
+        is_in_subset: impl Fn(&EndpointProxy) -> bool,
+    ) -> SelectedPods<'a> {
+        let mut backends = self.backends.clone();
+        backends.retain(|backend| proxy_for_backend(backend).is_none_or(&is_in_subset));
+        let selected =
+            select_backends_for_caller(backends, self.options.caller, self.is_node_local);
+        SelectedPods {
+            are_terminating: selected.iter().all(|(it, _)| it.state == EndpointState::Terminating),
+            pods: selected.into_iter().filter_map(|it| mesh_endpoint(it, self.options)).collect(),
+        }
+    }
+
+    fn select_plaintext_endpoints(&self) -> Vec<SocketAddr> {
+        let is_plaintext = |backend: &Backend<'_>| backend.0.proxies.is_empty();
+        if !self.options.allows_plaintext || !self.backends.iter().any(is_plaintext) {
+            return Vec::new();
+        }
+        let backends = self.backends.clone();
+        let selected =
+            select_backends_for_caller(backends, self.options.caller, self.is_node_local);
+        let plaintext = selected.into_iter().filter(is_plaintext);
+        plaintext.map(|(endpoint, port)| SocketAddr::new(endpoint.address, port)).collect()
+    }
+}
+
 /// Returns a route for each port, kind of address and IP family of a Service.
-pub(super) fn compile_port_routes(
-    service: &ServiceRoute,
-    caller: &CallerLocation,
-    identities: AllowedIdentities<'_>,
-) -> Vec<PortRoute> {
+pub(super) fn compile_port_routes<'a>(
+    service: &'a ServiceRoute,
+    options: RouteOptions<'a>,
+) -> Vec<PortRoute<'a>> {
     let mut routes = Vec::new();
     for (is_cluster_ip, is_ipv6) in [(true, false), (true, true), (false, false), (false, true)] {
         let all = if is_cluster_ip { &service.cluster_ips } else { &service.external_ips };
@@ -75,6 +123,12 @@ pub(super) fn compile_port_routes(
         // `internalTrafficPolicy` does not apply to external addresses.
         let is_node_local = service.is_node_local && is_cluster_ip;
         for port in &service.ports {
+            let mut backends = backends_for_port(service, port, is_ipv6);
+            // A pod that denies the caller would reset its share of the connections.
+            backends.retain(|backend| {
+                proxy_for_backend(backend)
+                    .is_none_or(|it| options.allowed.contains(&*fold(&it.service)))
+            });
             let mut route = PortRoute {
                 id: format!("{}/{}:{}:{kind}-{family}", service.namespace, service.name, port.port),
                 matches: ServicePort {
@@ -84,25 +138,34 @@ pub(super) fn compile_port_routes(
                     plaintext_endpoints: Vec::new(),
                     affinity_seconds: service.affinity_seconds,
                 },
-                endpoints: Vec::new(),
+                leads_to_default_port: leads_to_default_port(service, port, options),
+                backends,
+                is_node_local,
+                options,
             };
-            let mut backends = backends_for_port(service, port, is_ipv6);
-            // A pod that denies the caller would reset its share of the connections.
-            backends.retain(|backend| {
-                proxy_for_backend(backend)
-                    .is_none_or(|it| identities.allowed.contains(&*fold(&it.service)))
-            });
-            for backend in select_backends_for_caller(backends, caller, is_node_local) {
-                let address = (backend.0.address, backend.1).into();
-                match mesh_endpoint(backend, identities) {
-                    Some(endpoint) => route.endpoints.push(endpoint),
-                    None => route.matches.plaintext_endpoints.push(address),
-                }
-            }
+            route.matches.plaintext_endpoints = route.select_plaintext_endpoints();
             routes.push(route);
         }
     }
     routes
+}
+
+/// Returns whether all endpoints of a Service port are default ports of pods with a sidecar.
+fn leads_to_default_port(
+    service: &ServiceRoute,
+    port: &NamedPort,
+    options: RouteOptions<'_>,
+) -> bool {
+    service.slices.iter().all(|slice| {
+        let Some(target) = slice.ports.iter().find(|target| target.name == port.name) else {
+            return true;
+        };
+        slice.endpoints.iter().all(|endpoint| match proxy_for_backend(&(endpoint, target.port)) {
+            Some(proxy) => proxy.default_port == target.port,
+            // A starting pod has no proxy until the operator has registered it.
+            None => endpoint.state == EndpointState::NotReady || !options.allows_plaintext,
+        })
+    })
 }
 
 /// Returns the endpoints of one IP family that have a target port for `port`.
@@ -168,10 +231,13 @@ fn proxy_for_backend<'a>((endpoint, target_port): &Backend<'a>) -> Option<&'a En
     owner.or(endpoint.proxies.first())
 }
 
-fn mesh_endpoint(backend: Backend<'_>, identities: AllowedIdentities<'_>) -> Option<Endpoint> {
+fn mesh_endpoint<'a>(
+    backend: Backend<'a>,
+    options: RouteOptions<'_>,
+) -> Option<(&'a EndpointProxy, Endpoint)> {
     let ((endpoint, target_port), proxy) = (backend, proxy_for_backend(&backend)?);
     let spiffe_id = |service: &str| {
-        SpiffeId::service(identities.trust_domain, identities.datacenter, service).to_string()
+        SpiffeId::service(options.trust_domain, options.datacenter, service).to_string()
     };
     let former = Some(proxy.former_service.as_str()).filter(|name| !name.is_empty());
     let pod = PodEndpoint {
@@ -180,12 +246,13 @@ fn mesh_endpoint(backend: Backend<'_>, identities: AllowedIdentities<'_>) -> Opt
         former_spiffe_id: former.map(spiffe_id),
         ..PodEndpoint::default()
     };
-    Some(Endpoint {
+    let endpoint = Endpoint {
         address: proxy.address.to_string(),
         port: proxy.port,
         spiffe_id: spiffe_id(&proxy.service),
         node: endpoint.node.clone(),
         weight: 1,
         pod: Some(Box::new(pod)),
-    })
+    };
+    Some((proxy, endpoint))
 }

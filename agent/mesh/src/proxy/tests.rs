@@ -1,5 +1,10 @@
+mod chain_updates;
 mod kubernetes;
+mod kubernetes_chains;
+mod resolvers;
+mod routes;
 mod transparent;
+mod transparent_chains;
 
 use lictor_api::{
     GoDuration,
@@ -39,6 +44,8 @@ const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     find_query: &find_query,
     supports_transparent: true,
     supports_target_ports: true,
+    supports_http: true,
+    node: None,
     viewer: None,
 };
 
@@ -262,12 +269,12 @@ fn delta_contains_only_changes() {
         })),
     );
     let denied = compile(&state, &web_proxy());
-    let list = vec![Intention { source: "*".to_owned(), allow: false, precedence: 8 }];
+    let list = vec![Intention { source: "*".to_owned(), allow: false, precedence: 8, http: None }];
     assert_eq!(
         diff(Some(&before), &denied, 4),
         WatchResponse {
             index: 4,
-            intentions: Some(Intentions { default_allow: true, list }),
+            intentions: Some(Intentions { default_allow: true, list, jwt_providers: Vec::new() }),
             ..WatchResponse::default()
         }
     );
@@ -571,8 +578,13 @@ fn registration_limits_override_service_defaults() {
     let proxy = &compiled.proxy;
     assert_eq!((proxy.max_inbound_connections, proxy.local_connect_timeout_ms), (9, 250));
     assert_eq!(proxy.local_socket_path, "/run/web.sock");
-    let health = |max_failures, base_ejection_time_ms, max_ejection_percent| {
-        Some(PassiveHealthCheck { max_failures, base_ejection_time_ms, max_ejection_percent })
+    let health = |max_failures, base_ejection_time_ms, percent| {
+        Some(PassiveHealthCheck {
+            max_failures,
+            base_ejection_time_ms,
+            max_ejection_percent: percent,
+            enforcing_percent: percent,
+        })
     };
     for (id, timeout, connections, health) in [
         ("own:127.0.0.1:5000", 100, 7, health(5, 30_000, None)),
@@ -587,7 +599,7 @@ fn registration_limits_override_service_defaults() {
 }
 
 #[test]
-fn each_upstream_has_a_listener_with_a_route_to_its_cluster() {
+fn each_upstream_has_a_listener_and_a_cluster() {
     let mut state = state_with_ca();
     register(&mut state, "n1", sidecar_for_service("db", 21001), CheckStatus::Passing);
     let config = super::compile(
@@ -599,8 +611,8 @@ fn each_upstream_has_a_listener_with_a_route_to_its_cluster() {
     let config = config.unwrap();
     let listener = &config.listeners["db:127.0.0.1:5000"];
     assert_eq!(listener.address, ListenAddress::Tcp { host: "127.0.0.1".to_owned(), port: 5000 });
-    assert_eq!(listener.route.rejection, None);
-    let cluster = &config.clusters[&listener.route.cluster];
+    let cluster = &config.clusters[&listener.cluster];
+    assert_eq!(cluster.rejection, None);
     assert_eq!((cluster.service.as_str(), cluster.endpoints[0].port), ("db", 21001));
     assert_eq!(config.inbound.unwrap().application.port, 8080);
 }

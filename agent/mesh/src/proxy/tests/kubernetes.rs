@@ -20,7 +20,7 @@ use super::{
 };
 
 /// Returns the proxy of a transparent pod on `node1`, in zone `a` of the cluster `east`.
-fn pod_proxy(service: &str, address: &str) -> NodeService {
+pub(super) fn pod_proxy(service: &str, address: &str) -> NodeService {
     let mut proxy = sidecar_for_service(service, POD_PROXY_PORT);
     address.clone_into(&mut proxy.address);
     proxy.proxy.mode = "transparent".to_owned();
@@ -32,12 +32,12 @@ fn pod_proxy(service: &str, address: &str) -> NodeService {
     proxy
 }
 
-fn caller_proxy() -> NodeService {
+pub(super) fn caller_proxy() -> NodeService {
     pod_proxy("web", "10.1.0.100")
 }
 
 /// Returns a ready endpoint at `10.1.0.LAST`. It has a sidecar unless `service` is empty.
-fn ready_endpoint(last: u8, service: &str) -> SliceEndpoint {
+pub(super) fn ready_endpoint(last: u8, service: &str) -> SliceEndpoint {
     let address = [10, 1, 0, last].into();
     let proxy = EndpointProxy {
         service: service.to_owned(),
@@ -57,11 +57,11 @@ fn ready_endpoint(last: u8, service: &str) -> SliceEndpoint {
     }
 }
 
-fn named_ports(ports: &[(&str, u16)]) -> Vec<NamedPort> {
+pub(super) fn named_ports(ports: &[(&str, u16)]) -> Vec<NamedPort> {
     ports.iter().map(|&(name, port)| NamedPort { name: name.to_owned(), port }).collect()
 }
 
-fn endpoint_slice(
+pub(super) fn endpoint_slice(
     name: &str,
     targets: &[(&str, u16)],
     endpoints: Vec<SliceEndpoint>,
@@ -70,7 +70,7 @@ fn endpoint_slice(
 }
 
 /// Returns the Service `shop/api` at 10.96.0.1, whose port 80 leads to port 8080.
-fn api_service_route(endpoints: Vec<SliceEndpoint>) -> ServiceRoute {
+pub(super) fn api_service_route(endpoints: Vec<SliceEndpoint>) -> ServiceRoute {
     ServiceRoute {
         namespace: "shop".to_owned(),
         name: "api".to_owned(),
@@ -81,7 +81,7 @@ fn api_service_route(endpoints: Vec<SliceEndpoint>) -> ServiceRoute {
     }
 }
 
-fn store_route_command(cluster: &str, route: ServiceRoute) -> Command {
+pub(super) fn store_route_command(cluster: &str, route: ServiceRoute) -> Command {
     let updated = vec![RouteUpdate { route, removed_slices: Vec::new() }];
     let changes = RouteChanges { cluster: cluster.to_owned(), updated, removed: Vec::new() };
     Command::ServiceRoutes(Box::new(changes))

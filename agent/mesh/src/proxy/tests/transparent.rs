@@ -21,7 +21,7 @@ pub(super) fn state_with_services(services: &[&str]) -> State {
     state
 }
 
-fn transparent_web_proxy() -> NodeService {
+pub(super) fn transparent_web_proxy() -> NodeService {
     let mut web = sidecar_for_service("web", 20000);
     web.proxy.mode = "transparent".to_owned();
     web
@@ -44,7 +44,7 @@ pub(super) fn upsert_entry_command(entry: Value) -> Command {
 }
 
 /// Returns a command that assigns `10.96.0.LAST` and `fd00::LAST` to a service.
-fn assign_virtual_ip(last: u8, service: &str) -> Command {
+pub(super) fn assign_virtual_ip(last: u8, service: &str) -> Command {
     let addresses = ["10.96.0.", "fd00::"].map(|first| format!("{first}{last}").parse().unwrap());
     Command::VirtualAddress(VirtualAddressCommand::new(service.to_owned(), addresses))
 }
@@ -169,7 +169,7 @@ fn proxy_watch_wakes_only_for_relevant_config_entries() {
     for (command, expected) in [
         (intention_command("x", "y", Allow), [false; 3]),
         (intention_command("api", "db", Allow), [false; 3]),
-        (defaults("db", false), [false; 3]),
+        (defaults("db", false), [true; 3]),
         (defaults("api", true), [false, true, false]),
         (defaults("db", true), [true; 3]),
         (intention_command("web", "db", Deny), [false, true, true]),

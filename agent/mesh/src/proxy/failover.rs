@@ -1,0 +1,192 @@
+//! Selects the primary and backup endpoints of each cluster of an upstream.
+//!
+//! The candidates are tried in this order: the locality tiers of the primary target, those of each
+//! failover target, and finally terminating pods.
+
+use std::{collections::BTreeMap, iter, time::Duration};
+
+use lictor_api::mesh::v1;
+
+use super::{
+    config::{Cluster, Endpoint, HttpRouting},
+    endpoints::{Candidates, TargetSelector},
+    upstream_chain::{UpstreamChain, UpstreamResolver, UpstreamTarget},
+    upstream_settings::UpstreamSettings,
+};
+use crate::{locality::Locality, routing::SubsetFilter};
+
+/// Maximum total number of endpoints in all explicit upstreams of one proxy, and of instances that
+/// are examined for one discovery chain. This many endpoints take about 25 MiB. Without this limit,
+/// thousands of upstreams or subsets could each copy the endpoints of the same large service.
+pub(super) const MAX_ENDPOINTS: usize = 131_072;
+/// The connect timeout if neither the upstream nor its resolver sets one.
+const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A function that finds the instances of a target. Its error is a message for the administrator.
+pub(super) type FindCandidates<'a> = &'a dyn Fn(&TargetSelector<'_>) -> Result<Candidates, String>;
+
+/// An upstream's routes and endpoints. Upstreams with different IDs and limits can share them.
+#[derive(Clone, Default)]
+pub(super) struct ResolvedUpstream {
+    own: EndpointGroup,
+    /// Empty for TCP. `Split.cluster` is a key of `others`, or empty for `own`.
+    routes: Vec<v1::Route>,
+    others: BTreeMap<String, EndpointGroup>,
+}
+
+#[derive(Clone, Default)]
+struct EndpointGroup {
+    /// The service of the primary target.
+    service: String,
+    connect_timeout: Option<Duration>,
+    load_balancer: Option<v1::LoadBalancer>,
+    endpoints: Vec<Endpoint>,
+    backup_endpoints: Vec<Endpoint>,
+    rejection: Option<String>,
+}
+
+impl ResolvedUpstream {
+    /// Selects the endpoints of all resolvers of `chain`. `origin` is the caller's locality.
+    pub(super) fn resolve(
+        chain: &UpstreamChain,
+        origin: Option<&Locality>,
+        find_candidates: FindCandidates<'_>,
+    ) -> Self {
+        let mut search = EndpointSearch { origin, find_candidates, examined: 0 };
+        let own = search.resolve_group(&chain.own);
+        let others = chain.others.iter().map(|(id, it)| (id.clone(), search.resolve_group(it)));
+        let mut resolved = Self { own, routes: chain.routes.clone(), others: others.collect() };
+        if search.examined >= MAX_ENDPOINTS {
+            let reason =
+                format!("the targets of an upstream have {MAX_ENDPOINTS} instances at most");
+            return Self::rejected(reason);
+        }
+        if !resolved.others.is_empty() {
+            resolved.move_rejection_to_cluster(&chain.own.id);
+        }
+        resolved
+    }
+
+    pub(super) fn from_endpoints(endpoints: Vec<Endpoint>, route: Option<v1::Route>) -> Self {
+        let own = EndpointGroup { endpoints, ..EndpointGroup::default() };
+        Self { own, routes: route.into_iter().collect(), others: BTreeMap::new() }
+    }
+
+    pub(super) fn rejected(reason: String) -> Self {
+        let own = EndpointGroup { rejection: Some(reason), ..EndpointGroup::default() };
+        Self { own, ..Self::default() }
+    }
+
+    pub(super) fn routes(&self) -> &[v1::Route] {
+        &self.routes
+    }
+
+    pub(super) fn endpoint_count(&self) -> usize {
+        let groups = iter::once(&self.own).chain(self.others.values());
+        groups.map(|group| group.endpoints.len() + group.backup_endpoints.len()).sum()
+    }
+
+    /// Returns the own cluster and the HTTP routing of the upstream `id`. The proxy knows the
+    /// upstream by the name `service`.
+    pub(super) fn into_clusters(
+        self,
+        id: &str,
+        service: &str,
+        datacenter: &str,
+        settings: &UpstreamSettings,
+    ) -> (Cluster, Option<HttpRouting>) {
+        let Self { own, mut routes, others } = self;
+        let cluster = |group: EndpointGroup| Cluster {
+            service: group.service,
+            datacenter: datacenter.to_owned(),
+            connect_timeout: settings
+                .connect_timeout
+                .or(group.connect_timeout)
+                .unwrap_or(DEFAULT_CONNECT_TIMEOUT),
+            limits: settings.limits.clone(),
+            load_balancer: group.load_balancer,
+            endpoints: group.endpoints,
+            backup_endpoints: group.backup_endpoints,
+            rejection: group.rejection,
+        };
+        let cluster_id = |target: &str| format!("{id}/{target}");
+        let splits = routes.iter_mut().flat_map(|route| &mut route.splits);
+        for split in splits.filter(|split| !split.cluster.is_empty()) {
+            split.cluster = cluster_id(&split.cluster);
+        }
+        let clusters = others.into_iter().map(|(target, it)| (cluster_id(&target), cluster(it)));
+        let http = HttpRouting { routes, clusters: clusters.collect() };
+        let own = Cluster { service: service.to_owned(), ..cluster(own) };
+        (own, Some(http).filter(|http| !http.routes.is_empty()))
+    }
+
+    /// A rejected upstream closes all of its connections. If only the service's own resolver is
+    /// rejected, the routes to the other targets must keep working.
+    fn move_rejection_to_cluster(&mut self, own_id: &str) {
+        if self.own.rejection.is_none() {
+            return;
+        }
+        let splits = self.routes.iter_mut().flat_map(|route| &mut route.splits);
+        for split in splits.filter(|split| split.cluster.is_empty()) {
+            own_id.clone_into(&mut split.cluster);
+            self.others.entry(own_id.to_owned()).or_insert_with(|| self.own.clone());
+        }
+        self.own.rejection = None;
+    }
+}
+
+/// The working state for resolving one discovery chain.
+struct EndpointSearch<'a> {
+    origin: Option<&'a Locality>,
+    find_candidates: FindCandidates<'a>,
+    /// Number of instances examined so far, limited by [`MAX_ENDPOINTS`].
+    examined: usize,
+}
+
+impl EndpointSearch<'_> {
+    fn resolve_group(&mut self, resolver: &UpstreamResolver) -> EndpointGroup {
+        let mut rejection = resolver.rejection.clone();
+        let (mut preferred, mut last_resort) = (Vec::new(), Vec::new());
+        for target in resolver.targets.iter().filter(|target| target.is_local) {
+            if preferred.len() >= 2 || self.examined >= MAX_ENDPOINTS {
+                break;
+            }
+            match self.find_target(target, resolver.prioritizes_locality) {
+                Ok(Candidates { tiers, are_terminating, examined }) => {
+                    self.examined += examined;
+                    for tier in tiers.into_iter().filter(|tier| !tier.is_empty()) {
+                        if !are_terminating && tier.iter().any(|endpoint| endpoint.weight > 0) {
+                            preferred.push(tier);
+                        } else {
+                            last_resort.push(tier);
+                        }
+                    }
+                }
+                Err(reason) => rejection = rejection.or(Some(reason)),
+            }
+        }
+        let mut tiers = preferred.into_iter().chain(last_resort);
+        let endpoints = tiers.next().unwrap_or_default();
+        EndpointGroup {
+            service: resolver.targets.first().map(|it| it.service.clone()).unwrap_or_default(),
+            connect_timeout: resolver.connect_timeout,
+            load_balancer: resolver.load_balancer,
+            rejection: rejection.filter(|_| endpoints.is_empty()),
+            endpoints,
+            backup_endpoints: tiers.next().unwrap_or_default(),
+        }
+    }
+
+    fn find_target(
+        &self,
+        target: &UpstreamTarget,
+        prioritizes_locality: bool,
+    ) -> Result<Candidates, String> {
+        let UpstreamTarget { service, subset_name, .. } = target;
+        let subset = SubsetFilter::compile(&target.subset).map_err(|error| {
+            format!("the filter of the subset {subset_name:?} of {service:?} is invalid: {error}")
+        })?;
+        let origin = self.origin.filter(|_| prioritizes_locality);
+        (self.find_candidates)(&TargetSelector { service, subset, origin })
+    }
+}

@@ -1,0 +1,141 @@
+//! Compares two versions of a transparent proxy's listener.
+//!
+//! INVARIANT: only the routes whose inputs may have changed are built, so the cost of a comparison
+//! follows the size of the change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lictor_api::{
+    ServiceName,
+    types::config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS},
+};
+use lictor_core::state::{Folded, service_route::RouteKey};
+
+use super::TransparentListener;
+use crate::{
+    intention::ANY,
+    proxy::{config::TransparentRoute, upstream_chain::prioritizes_locality},
+    routing::{CHAIN_KINDS, add_chain_sources, has_chain, service_key},
+};
+
+/// The old and the new version of a route. An added route has no old version, and a removed route
+/// has no new version.
+pub type RouteChange = (Option<TransparentRoute>, Option<TransparentRoute>);
+
+/// The mesh services and Kubernetes Services whose routes must be compared.
+#[derive(Default)]
+struct ServicesToCompare {
+    services: BTreeSet<Folded<ServiceName>>,
+    kubernetes_services: BTreeSet<RouteKey>,
+}
+
+impl TransparentListener {
+    /// Returns the routes that differ between `old` and `new`.
+    pub fn changes(old: Option<&Self>, new: Option<&Self>) -> Vec<RouteChange> {
+        let candidates = match (old, new) {
+            (Some(old), Some(new)) if new.has_same_inputs(old) => new.possibly_changed_since(old),
+            _ => ServicesToCompare::from_listeners(old.into_iter().chain(new)),
+        };
+        let mut changes = Vec::new();
+        let mut compare = |build: &dyn Fn(&Self) -> Vec<TransparentRoute>| {
+            let before = old.into_iter().flat_map(build).map(|route| (route.id.clone(), route));
+            let mut before: BTreeMap<_, _> = before.collect();
+            for route in new.into_iter().flat_map(build) {
+                let previous = before.remove(&route.id);
+                if previous.as_ref() != Some(&route) {
+                    changes.push((previous, Some(route)));
+                }
+            }
+            changes.extend(before.into_values().map(|route| (Some(route), None)));
+        };
+        for service in &candidates.services {
+            compare(&|listener| listener.build_mesh_service_routes(service));
+        }
+        for key in &candidates.kubernetes_services {
+            compare(&|listener| listener.build_kubernetes_service_routes(key));
+        }
+        changes
+    }
+
+    fn possibly_changed_since(&self, before: &Self) -> ServicesToCompare {
+        let mut configured = BTreeSet::new();
+        for (kind, name) in self.entries.changed_since(&before.entries) {
+            let affects_all = match (&*kind, name.as_str()) {
+                (PROXY_DEFAULTS, _) | (SERVICE_INTENTIONS, ANY) => true,
+                (SERVICE_DEFAULTS, name) => name == self.service,
+                _ => false,
+            };
+            if affects_all {
+                return ServicesToCompare::from_listeners([before, self]);
+            }
+            let kind: &str = &kind;
+            if matches!(kind, SERVICE_DEFAULTS | SERVICE_INTENTIONS) || CHAIN_KINDS.contains(&kind)
+            {
+                configured.insert(service_key(name.as_str()));
+            }
+        }
+        let mut services = self.mesh.changed_since(&before.mesh);
+        services.extend(configured.iter().cloned());
+        // The current entries suffice. If a chain has lost a target, one of its entries changed.
+        add_chain_sources(&self.entries, &mut services);
+        let mut kubernetes_services: BTreeSet<_> =
+            self.service_routes.changed_since(&before.service_routes).collect();
+        if let Some(location) = &self.location {
+            // Without a chain or locality tiers, the route of a Service does not read the catalog.
+            let uses_tiers = prioritizes_locality(&self.entries, None);
+            for service in &services {
+                if uses_tiers
+                    || configured.contains(service)
+                    || has_chain(&self.entries, service.as_str())
+                {
+                    let keys = self.service_routes.leading_to(service);
+                    let keys = keys.filter(|key| key.cluster == location.cluster);
+                    kubernetes_services.extend(keys.cloned());
+                }
+            }
+        }
+        ServicesToCompare { services, kubernetes_services }
+    }
+
+    /// Returns whether two versions of this listener agree on the settings that all upstreams
+    /// depend on, such as the ACL permissions and the proxy's identity. If any of these settings
+    /// differs, every upstream must be rebuilt.
+    fn has_same_inputs(&self, other: &Self) -> bool {
+        let same_permissions = match (&self.viewer, &other.viewer) {
+            (Some(viewer), Some(other)) => viewer.has_same_permissions(other),
+            (viewer, other) => viewer.is_none() && other.is_none(),
+        };
+        same_permissions
+            && self.service == other.service
+            && self.trust_domain == other.trust_domain
+            && self.datacenter == other.datacenter
+            && self.default_allow == other.default_allow
+            && self.mesh_destinations_only == other.mesh_destinations_only
+            && self.location == other.location
+            && self.locality == other.locality
+            && self.supports_target_ports == other.supports_target_ports
+            && self.supports_http == other.supports_http
+    }
+}
+
+impl ServicesToCompare {
+    /// Returns all mesh services and Kubernetes Services that any of the listeners may have a route
+    /// for.
+    fn from_listeners<'a>(listeners: impl IntoIterator<Item = &'a TransparentListener>) -> Self {
+        let mut all = Self::default();
+        for listener in listeners {
+            if let Some(scope) = &listener.scope {
+                all.services.extend(scope.iter().cloned());
+            } else {
+                all.services.extend(listener.mesh.services().cloned());
+                let chains = CHAIN_KINDS.into_iter().flat_map(|kind| listener.entries.list(kind));
+                all.services.extend(chains.map(|entry| service_key(entry.name())));
+            }
+            if let Some(location) = &listener.location {
+                let routes = listener.service_routes.of_cluster(&location.cluster);
+                all.kubernetes_services.extend(routes.map(|(key, _)| key.clone()));
+            }
+        }
+        all
+    }
+}

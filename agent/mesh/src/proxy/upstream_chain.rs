@@ -1,0 +1,211 @@
+//! Reduces the discovery chain of one upstream to its HTTP routes and its resolvers. This step
+//! reads config entries only. `failover` then selects the endpoints.
+
+use std::{collections::BTreeMap, iter, time::Duration};
+
+use lictor_api::{
+    mesh::v1::{self, load_balancer::Policy},
+    names::fold,
+    types::config_entry::{
+        ChainOverrides, GLOBAL, InvalidEntry, LoadBalancer, ProxyDefaults, ResolverSubset,
+        ServiceResolver,
+    },
+};
+use lictor_core::state::ConfigEntries;
+
+use crate::{
+    chain::{self, CompiledChain, Location},
+    routing,
+};
+
+/// The inputs that the discovery chains of one proxy share.
+#[derive(Clone, Copy)]
+pub(super) struct ChainContext<'a> {
+    pub(super) entries: &'a ConfigEntries,
+    pub(super) location: Location<'a>,
+    pub(super) supports_http: bool,
+}
+
+/// The routes and resolvers of one upstream.
+pub(super) struct UpstreamChain {
+    /// The resolver of the upstream's service. It provides the upstream's own endpoints.
+    pub(super) own: UpstreamResolver,
+    /// Empty for TCP. `Split.cluster` is a key of `others`, or empty for `own`.
+    pub(super) routes: Vec<v1::Route>,
+    /// The other resolvers that `routes` use, by the ID of their primary target.
+    pub(super) others: BTreeMap<String, UpstreamResolver>,
+}
+
+/// The targets and settings of one cluster.
+#[derive(Clone, Default)]
+pub(super) struct UpstreamResolver {
+    /// The ID of the primary target. Empty for a service without a discovery chain.
+    pub(super) id: String,
+    /// The primary target, followed by the failover targets.
+    pub(super) targets: Vec<UpstreamTarget>,
+    /// The reason for having no endpoints, if none of `targets` provides one.
+    pub(super) rejection: Option<String>,
+    pub(super) connect_timeout: Option<Duration>,
+    pub(super) load_balancer: Option<v1::LoadBalancer>,
+    pub(super) prioritizes_locality: bool,
+}
+
+/// A set of instances.
+#[derive(Clone)]
+pub(super) struct UpstreamTarget {
+    /// In lower case.
+    pub(super) service: String,
+    pub(super) subset_name: String,
+    pub(super) subset: ResolverSubset,
+    /// False for a target in another datacenter or peer.
+    pub(super) is_local: bool,
+}
+
+impl UpstreamChain {
+    /// Compiles the chain of `service`. A non-empty `protocol` overrides that of the service.
+    pub(super) fn compile(context: ChainContext<'_>, service: &str, protocol: &str) -> Self {
+        let ChainContext { entries, location, supports_http } = context;
+        if !routing::has_chain(entries, service) {
+            return Self::without_entries(context, service, protocol);
+        }
+        let compile_as = |protocol: &str| {
+            let protocol = protocol.to_owned();
+            let overrides = ChainOverrides { protocol, ..ChainOverrides::default() };
+            chain::compile(entries, service, location, &overrides)
+        };
+        // A TCP chain ignores routers and splitters, so it starts at the service's own resolver.
+        let own = match compile_as("tcp") {
+            Ok(chain) => UpstreamResolver::from_node(entries, &chain, &chain.start_node),
+            Err(error) => UpstreamResolver::from_error(&error),
+        };
+        if !supports_http {
+            return Self::tcp(own);
+        }
+        match compile_as(protocol) {
+            Ok(chain) => Self::with_routes(entries, &chain, own),
+            Err(error) => Self::tcp(UpstreamResolver::from_error(&error)),
+        }
+    }
+
+    /// Returns the services of all targets in this datacenter.
+    pub(super) fn local_services(&self) -> impl Iterator<Item = &str> {
+        let targets = iter::once(&self.own).chain(self.others.values()).flat_map(|it| &it.targets);
+        targets.filter(|target| target.is_local).map(|target| target.service.as_str())
+    }
+
+    /// Returns a TCP chain that never leaves `service`. Only the default subset and its settings
+    /// remain.
+    pub(super) fn confined_to(&self, service: &str) -> Self {
+        let primary = self.own.targets.first().filter(|it| it.is_local && it.service == service);
+        Self::tcp(match primary {
+            Some(primary) => {
+                UpstreamResolver { targets: vec![primary.clone()], ..self.own.clone() }
+            }
+            None => UpstreamResolver::for_all_instances(service),
+        })
+    }
+
+    fn tcp(own: UpstreamResolver) -> Self {
+        Self { own, routes: Vec::new(), others: BTreeMap::new() }
+    }
+
+    /// Builds the default chain directly. The chain compiler would be too slow for a proxy with
+    /// thousands of upstreams.
+    fn without_entries(context: ChainContext<'_>, service: &str, protocol: &str) -> Self {
+        let own = UpstreamResolver {
+            prioritizes_locality: prioritizes_locality(context.entries, None),
+            ..UpstreamResolver::for_all_instances(service)
+        };
+        let route = match protocol {
+            _ if !context.supports_http => None,
+            "" => routing::route_to_service(service, &chain::protocol(context.entries, service)),
+            _ => routing::route_to_service(service, protocol),
+        };
+        Self { routes: route.into_iter().collect(), ..Self::tcp(own) }
+    }
+
+    fn with_routes(entries: &ConfigEntries, chain: &CompiledChain, own: UpstreamResolver) -> Self {
+        let Some(compiled) = routing::compile_routes(entries, chain) else { return Self::tcp(own) };
+        let (mut routes, mut others) = (compiled.routes, BTreeMap::new());
+        for split in routes.iter_mut().flat_map(|route| &mut route.splits) {
+            let node = split.cluster.as_str();
+            let primary = routing::targets_in_failover_order(chain, node).next();
+            let id = primary.map(|target| target.id.clone()).filter(|id| *id != own.id);
+            if let Some(id) = &id {
+                let resolver = || UpstreamResolver::from_node(entries, chain, node);
+                others.entry(id.clone()).or_insert_with(resolver);
+            }
+            split.cluster = id.unwrap_or_default();
+        }
+        Self { own, routes, others }
+    }
+}
+
+impl UpstreamResolver {
+    fn for_all_instances(service: &str) -> Self {
+        let target = UpstreamTarget {
+            service: fold(service).into_owned(),
+            subset_name: String::new(),
+            subset: ResolverSubset::default(),
+            is_local: true,
+        };
+        Self { targets: vec![target], ..Self::default() }
+    }
+
+    fn from_error(error: &InvalidEntry) -> Self {
+        let rejection = Some(format!("the discovery chain is invalid: {error}"));
+        Self { rejection, ..Self::default() }
+    }
+
+    fn from_node(entries: &ConfigEntries, chain: &CompiledChain, node: &str) -> Self {
+        let Some(primary) = routing::targets_in_failover_order(chain, node).next() else {
+            return Self::default();
+        };
+        let targets =
+            routing::targets_in_failover_order(chain, node).map(|target| UpstreamTarget {
+                service: target.service.clone(),
+                subset_name: target.service_subset.clone(),
+                subset: target.subset.clone(),
+                is_local: routing::unsupported_location(target, &chain.datacenter).is_none(),
+            });
+        // The chain reports Consul's default for an unset timeout, so read the entry itself.
+        let entry = entries.find::<ServiceResolver>(&primary.service);
+        Self {
+            id: primary.id.clone(),
+            targets: targets.collect(),
+            rejection: routing::unsupported_location(primary, &chain.datacenter),
+            connect_timeout: entry.map(|it| it.connect_timeout.0).filter(|it| !it.is_zero()),
+            load_balancer: entry.and_then(|it| it.load_balancer.as_ref()).map(convert_balancer),
+            prioritizes_locality: prioritizes_locality(entries, entry),
+        }
+    }
+}
+
+/// Returns whether nearby endpoints are preferred. `proxy-defaults` applies unless the resolver
+/// sets a mode.
+pub(super) fn prioritizes_locality(
+    entries: &ConfigEntries,
+    resolver: Option<&ServiceResolver>,
+) -> bool {
+    let own = resolver.and_then(|entry| entry.prioritize_by_locality.as_ref());
+    let global = || entries.find::<ProxyDefaults>(GLOBAL)?.prioritize_by_locality.as_ref();
+    own.filter(|own| !own.mode.is_empty()).or_else(global).is_some_and(|it| it.mode == "failover")
+}
+
+fn convert_balancer(balancer: &LoadBalancer) -> v1::LoadBalancer {
+    let policy = match balancer.policy.as_str() {
+        "round_robin" => Policy::RoundRobin,
+        "random" => Policy::Random,
+        "least_request" => Policy::LeastRequest,
+        "ring_hash" => Policy::RingHash,
+        "maglev" => Policy::Maglev,
+        _ => Policy::Default,
+    };
+    let ring = balancer.ring_hash_config.clone().unwrap_or_default();
+    v1::LoadBalancer {
+        policy: policy.into(),
+        choice_count: balancer.least_request_config.as_ref().map_or(0, |it| it.choice_count),
+        min_ring_size: ring.minimum_ring_size.try_into().unwrap_or(0),
+        max_ring_size: ring.maximum_ring_size.try_into().unwrap_or(0),
+    }
+}

@@ -1,0 +1,42 @@
+//! Decides which mesh endpoints belong to a subset of a `service-resolver` entry.
+
+use lictor_api::types::{
+    config_entry::ResolverSubset,
+    health::{CheckServiceNode, CheckStatus},
+};
+use lictor_core::state::Instance;
+use lictor_filter::{Filter, FilterError};
+
+/// The compiled conditions of a subset.
+///
+/// COMPAT: the filter sees the registration of the proxy, not that of the application. A sidecar's
+/// registration inherits the `Meta` and `Tags` of its service.
+pub(crate) struct SubsetFilter {
+    filter: Filter,
+    only_passing: bool,
+}
+
+impl SubsetFilter {
+    pub(crate) fn compile(subset: &ResolverSubset) -> Result<Self, FilterError> {
+        let filter = Filter::parse::<CheckServiceNode>(&subset.filter)?;
+        Ok(Self { filter, only_passing: subset.only_passing })
+    }
+
+    /// Returns whether the subset has any condition.
+    pub(crate) fn is_selective(&self) -> bool {
+        self.only_passing || !self.filter.is_empty()
+    }
+
+    /// Like [`Self::includes_healthy`], for callers that track readiness themselves.
+    pub(crate) fn includes(&self, instance: &Instance<'_>) -> bool {
+        if self.only_passing && instance.status == CheckStatus::Warning {
+            return false;
+        }
+        self.filter.is_empty()
+            || self.filter.passes(&instance.to_check_service_node()).unwrap_or(false)
+    }
+
+    pub(crate) fn includes_healthy(&self, instance: &Instance<'_>) -> bool {
+        instance.status != CheckStatus::Critical && self.includes(instance)
+    }
+}
