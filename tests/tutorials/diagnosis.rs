@@ -183,6 +183,42 @@ fn explain_reports_why_connection_fails() {
 }
 
 #[test]
+fn explain_and_intention_check_evaluate_http_requests() {
+    let agent = Agent::dev(json!({}));
+    let at = local(agent.ports.http);
+    let passing = json!({ "CheckID": "fine", "Name": "fine", "Status": "passing" });
+    register_with_sidecar(&agent, "backend", ports::free(), &passing);
+    let route = json!({
+        "Match": { "HTTP": { "PathPrefix": "/v2/" } }, "Destination": { "PrefixRewrite": "/" },
+    });
+    let deny = json!({ "Action": "deny", "HTTP": { "PathPrefix": "/admin", "Methods": ["POST"] } });
+    for entry in [
+        json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": "http" } }),
+        json!({ "Kind": "service-resolver", "Name": "api", "Redirect": { "Service": "backend" } }),
+        json!({ "Kind": "service-router", "Name": "api", "Routes": [route] }),
+        json!({
+            "Kind": "service-intentions", "Name": "backend",
+            "Sources": [{ "Name": "web", "Permissions": [deny] }],
+        }),
+    ] {
+        assert_eq!(agent.put("/v1/config", &entry.to_string()), "true", "{entry}");
+    }
+    let denied = "permission 1 denies requests whose path starts with";
+    for (command, code, expected) in [
+        ("explain web api", 0, "100 % to backend (1 healthy instance)"),
+        ("explain web api", 0, "allows some requests: permission 1 denies"),
+        ("explain web api -path /v2/admin -method POST", 1, "(x-lictor-reason: denied)"),
+        ("explain -path /v2/admin web api", 0, "allows the request for /admin at backend"),
+        ("explain web api -path admin", 2, "invalid path"),
+        ("intention check web backend", 1, "Denied"),
+        ("intention check -path /admin web backend", 0, "no permission matches"),
+        ("intention check -path /x/../admin -method POST web backend", 1, denied),
+    ] {
+        expect_output(&at, command, code, expected);
+    }
+}
+
+#[test]
 fn doctor_reports_agent_and_address_problems() {
     let dir = tempfile::tempdir().unwrap();
     for make in ["tls ca create", "tls cert create -server -days 10"] {
@@ -466,20 +502,22 @@ fn unapplied_config_entries_are_reported() {
     let (is_written, _, stderr) =
         write(json!({"Kind": "service-defaults", "Name": "db", "Protocol": "http"}));
     assert!(is_written && stderr.is_empty(), "{stderr}");
-    let warning = "service-splitter entries are stored but not applied: traffic is not split";
-    let written = "Config entry written: service-splitter/db\n".to_owned();
+    let warning = "EnvoyExtensions other than builtin/ext-authz are stored but not applied: \
+                   traffic passes without the extensions";
+    let written = "Config entry written: service-defaults/db\n".to_owned();
+    let lua = json!([{"Name": "builtin/lua"}]);
     assert_eq!(
-        write(json!({"Kind": "service-splitter", "Name": "db", "Splits": [{"Weight": 100}]})),
+        write(json!({"Kind": "service-defaults", "Name": "db", "EnvoyExtensions": lua})),
         (true, written, format!("Warning: {warning}\n"))
     );
-    let finding = format!("service-splitter/db: {warning}");
+    let finding = format!("service-defaults/db: {warning}");
     for command in [&["doctor"][..], &["explain", "web", "db"]] {
         within(RETRY_TIMEOUT, &finding, || {
             text(&agent.cli(command)).contains(&finding).then_some(())
         });
     }
 
-    let extensions = json!([{"Name": "builtin/ext-authz", "Required": true}]);
+    let extensions = json!([{"Name": "builtin/lua", "Required": true}]);
     let entry = json!({"Kind": "proxy-defaults", "EnvoyExtensions": extensions});
     let (is_written, _, stderr) = write(entry.clone());
     assert!(!is_written && stderr.contains("is Required"), "{stderr}");
@@ -507,7 +545,8 @@ fn unapplied_entries_are_filtered_by_token() {
         },
     }));
     let file = agent.dir().join("entry.hcl");
-    fs::write(&file, "Kind = \"service-resolver\"\nName = \"db\"\n").unwrap();
+    let entry = "Kind = \"service-defaults\"\nName = \"db\"\nExpose { Checks = true }\n";
+    fs::write(&file, entry).unwrap();
     let write = ["config", "write", "-token", MANAGEMENT_TOKEN, file.to_str().unwrap()];
     eventually("the first token", || agent.cli(&write).status.success().then_some(()));
     let path = "/v1/internal/unapplied-config";

@@ -17,6 +17,7 @@ pub mod connect;
 pub mod coordinate;
 pub mod event;
 pub mod exec;
+pub mod explain;
 pub mod health;
 pub mod intention;
 pub mod kubernetes;

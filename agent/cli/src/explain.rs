@@ -1,20 +1,26 @@
 //! `lictor explain`: checks step by step whether one service can reach another in the mesh.
 //!
-//! The servers evaluate intentions with the same function that produces the sidecars' rules.
+//! The servers evaluate the same compiled routes and intentions that sidecars receive.
 //! Certificates are fetched from the sidecars themselves.
 
+mod authorization;
 mod catalog;
 mod connection;
 mod facts;
 mod judge;
 mod pods;
+mod routing;
 
 use std::{collections::BTreeMap, process::ExitCode, sync::Arc};
 
+use http::StatusCode;
 use lictor_api::{
     client::{Client, Config, escape},
     contract::POD_ADMIN_PORT,
-    types::connect::CaRoot,
+    types::{
+        connect::CaRoot,
+        explain::{EXPLAIN_PATH, RouteExplanation},
+    },
 };
 use tokio::task::JoinSet;
 
@@ -22,12 +28,14 @@ use super::{
     Subcommand,
     api_flags::ApiFlags,
     diagnosis::{
-        FetchError, Finding, Verdict, check_is_agent, fetch, format_help,
+        FetchError, Fetched, Finding, Verdict, check_is_agent, check_status, decode, fetch,
+        format_help,
         mtls::MtlsModeSettings,
         now,
         probe::{self, SidecarProbe, is_local, is_loopback},
         reach, send, unapplied_entries,
     },
+    intention::request_flags::RequestFlags,
 };
 use facts::{CatalogEntries, ExplainFacts, SidecarFailures, address, host, is_healthy};
 
@@ -48,6 +56,8 @@ pub struct ExplainCommand {
     /// Destination service
     destination: String,
     #[command(flatten)]
+    request: RequestFlags,
+    #[command(flatten)]
     api: ApiFlags,
 }
 
@@ -58,6 +68,8 @@ impl Subcommand for ExplainCommand {
         "\
 Examples:
   lictor explain web db
+  lictor explain web api -path /admin -method POST
+      Shows the route, the targets, the timeouts and the deciding permission of one HTTP request.
   lictor explain -sidecar 127.0.0.1:19000 web db
       Also shows recent failures of a sidecar started with -admin-bind 127.0.0.1:19000.
 
@@ -71,9 +83,10 @@ upstreams. Warnings do not change the exit code.",
     const ERROR_CODE: u8 = 2;
 
     async fn run(self) -> anyhow::Result<ExitCode> {
+        let request = self.request.query_parameters()?;
         let config = self.api.config()?;
         let client = Client::new(config.clone())?;
-        let findings = match Box::pin(self.gather_facts(&client)).await {
+        let findings = match Box::pin(self.gather_facts(&client, &request)).await {
             Ok(facts) => judge::evaluate_facts(&facts),
             Err(reason) => {
                 let finding =
@@ -90,15 +103,27 @@ upstreams. Warnings do not change the exit code.",
 
 impl ExplainCommand {
     /// Collects the data for the diagnosis. Queries the agent's endpoints concurrently, then probes
-    /// the sidecars of the destination service.
+    /// the sidecars of the destination service. `request` holds the parameters that describe an
+    /// HTTP request.
     ///
     /// # Errors
     /// Returns the reason if the agent does not respond.
-    async fn gather_facts(&self, client: &Client) -> Result<ExplainFacts, String> {
+    async fn gather_facts(
+        &self,
+        client: &Client,
+        request: &[(&'static str, String)],
+    ) -> Result<ExplainFacts, String> {
         let pair = [("source", &*self.source), ("destination", &*self.destination)];
         let by = [("by", "destination"), ("name", &*self.destination)];
-        let config =
-            async { tokio::join!(unapplied_entries(client), MtlsModeSettings::fetch(client)) };
+        let mut traffic = pair.to_vec();
+        traffic.extend(request.iter().map(|(name, value)| (*name, value.as_str())));
+        let config = async {
+            tokio::join!(
+                unapplied_entries(client),
+                MtlsModeSettings::fetch(client),
+                fetch_routing(client, &traffic),
+            )
+        };
         let (ready, leader, names, from, to, allowed, intentions, roots, config, failures) = tokio::join!(
             send(client, "/v1/agent/ready", &[]),
             fetch(client, "/v1/status/leader", &[], ""),
@@ -112,7 +137,7 @@ impl ExplainCommand {
             Box::pin(self.failures()),
         );
         check_is_agent(&ready)?;
-        let (unapplied, mtls) = config;
+        let (unapplied, mtls, routing) = config;
         let mut facts = ExplainFacts {
             leader,
             names,
@@ -120,6 +145,8 @@ impl ExplainCommand {
             destination: to,
             allowed,
             intentions,
+            routing,
+            has_request: !request.is_empty(),
             roots,
             unapplied,
             mtls,
@@ -152,6 +179,18 @@ impl ExplainCommand {
         failures.retain(|(_, response)| is_given || response.is_ok());
         failures
     }
+}
+
+/// Fetches the explanation of the routes. Returns `None` if the agent does not have the endpoint.
+async fn fetch_routing(
+    client: &Client,
+    query: &[(&str, &str)],
+) -> Fetched<Option<RouteExplanation>> {
+    let response = send(client, EXPLAIN_PATH, query).await?;
+    if response.status == StatusCode::NOT_FOUND {
+        return Ok(None);
+    }
+    decode(check_status(response, "")).map(Some)
 }
 
 /// Fetches the instances and mesh endpoints of a service.

@@ -2,6 +2,7 @@
 
 pub mod create;
 pub mod inspect;
+pub(crate) mod request_flags;
 
 use lictor_api::types::intention::{Intention, IntentionAction};
 

@@ -450,6 +450,8 @@ errors! {
     MissingParameter(&'static str) = INTERNAL_SERVER_ERROR(
         "required query parameter '{0}' not set"
     );
+    /// `?path=`, `?method=` or `?header=` does not describe a valid HTTP request.
+    SampleRequest(String) = BAD_REQUEST("{0}");
     /// `?by=` is neither `source` nor `destination`.
     InvalidMatchBy = INTERNAL_SERVER_ERROR(
         "'by' parameter must be one of 'source' or 'destination'"

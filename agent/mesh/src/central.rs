@@ -28,6 +28,19 @@ pub fn merged(entries: &ConfigEntries, instance: &Arc<NodeService>) -> Arc<NodeS
     Arc::new(merged)
 }
 
+/// Returns the opaque `Config` of a proxy for `service` with the central defaults merged in. `own`
+/// is the `Config` of the proxy's registration, if it has one.
+pub(super) fn merged_config(
+    entries: &ConfigEntries,
+    service: &str,
+    own: Option<&BTreeMap<String, Value>>,
+) -> BTreeMap<String, Value> {
+    let config = own.cloned().unwrap_or_default();
+    let mut proxy = ConnectProxyConfig { config, ..ConnectProxyConfig::default() };
+    merge(entries, service, &mut proxy);
+    proxy.config
+}
+
 /// Fills the unset settings of a proxy for `service` from the central defaults.
 pub(super) fn merge(entries: &ConfigEntries, service: &str, proxy: &mut ConnectProxyConfig) {
     if let Some(entry) = entries.find::<ServiceDefaults>(service) {
@@ -47,13 +60,14 @@ pub(super) fn merge(entries: &ConfigEntries, service: &str, proxy: &mut ConnectP
 }
 
 /// Returns the fields of `service-defaults` that proxies read from their opaque `Config`.
-fn proxy_config_defaults(entry: &ServiceDefaults) -> [(&'static str, Value); 5] {
+fn proxy_config_defaults(entry: &ServiceDefaults) -> [(&'static str, Value); 6] {
     let non_zero = |number: i64| Value::from((number != 0).then_some(number));
     [
         ("protocol", entry.protocol.as_str().into()),
         ("max_inbound_connections", non_zero(entry.max_inbound_connections)),
         ("local_connect_timeout_ms", non_zero(entry.local_connect_timeout_ms)),
         ("local_request_timeout_ms", non_zero(entry.local_request_timeout_ms)),
+        ("max_request_headers_kb", entry.max_request_headers_kb.filter(|kb| *kb != 0).into()),
         ("balance_inbound_connections", entry.balance_inbound_connections.as_str().into()),
     ]
 }

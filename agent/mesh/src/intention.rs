@@ -1,15 +1,17 @@
-//! Evaluates intentions for a connection, and lists them as source and destination pairs.
+//! Evaluates intentions for connections and requests, and lists them as pairs of services.
 //!
 //! INVARIANT: the matching intention with the highest precedence decides: 9 for exact source and
 //! destination, 8 for any source, 6 for any destination, 5 for both wildcards. At equal precedence
-//! a deny wins. A source with L7 permissions is denied at L4. Stored and queried names are both
-//! converted to lower case, so that no spelling bypasses a deny.
+//! a deny wins. A source with L7 permissions or a JWT requirement is denied at L4. Stored and
+//! queried names are both converted to lower case, so that no spelling bypasses a deny.
 //!
 //! See Consul's "Service intentions", section "Precedence and match order".
 
+mod request;
 mod row;
 mod validate;
 
+pub use request::{RequestDecision, compile_request_rules, decide_request};
 pub use row::IntentionRef;
 pub use validate::{InvalidIntention, validate};
 
@@ -17,10 +19,7 @@ use std::cmp::Reverse;
 
 use lictor_api::{
     names::fold,
-    types::{
-        config_entry::IntentionPermission,
-        intention::{Intention, IntentionAction, ServiceIntentions, SourceIntention},
-    },
+    types::intention::{Intention, ServiceIntentions, SourceIntention},
 };
 use lictor_core::state::{ConfigEntries, State};
 
@@ -39,12 +38,12 @@ pub struct Decision {
 /// Authorizes a connection from service `source` to service `destination`. `default_allow`
 /// applies when no intention matches.
 pub fn decide(state: &State, source: &str, destination: &str, default_allow: bool) -> Decision {
-    match matching(state, source, destination) {
-        Some(intention) => {
-            let layer = if intention.permissions.is_empty() { "L4" } else { "L7" };
+    match find_deciding_intention(&state.config_entries, source, destination) {
+        Some(row) => {
+            let layer = if row.inspects_requests() { "L7" } else { "L4" };
             Decision {
-                allow: allows(intention.action, &intention.permissions),
-                reason: format!("Matched {layer} intention: {}", describe(&intention)),
+                allow: row.allows(),
+                reason: format!("Matched {layer} intention: {}", describe(&row.to_intention())),
             }
         }
         None => Decision {
@@ -52,12 +51,6 @@ pub fn decide(state: &State, source: &str, destination: &str, default_allow: boo
             reason: "Default behavior configured by ACLs".to_owned(),
         },
     }
-}
-
-/// Returns the matching intention with the highest precedence, if any.
-pub fn matching(state: &State, source: &str, destination: &str) -> Option<Intention> {
-    find_deciding_intention(&state.config_entries, source, destination)
-        .map(IntentionRef::to_intention)
 }
 
 /// Returns whether a connection may be opened, as [`decide`] does.
@@ -77,6 +70,27 @@ pub fn permits(
 pub fn reachable<'a>(entries: &'a ConfigEntries, source: &'a str) -> impl Iterator<Item = &'a str> {
     intentions_matching_source(entries, source)
         .filter(|row| row.allows())
+        .map(|row| row.entry.name.as_str())
+}
+
+/// Returns whether `source` may open a connection or send at least some HTTP requests.
+pub fn may_send(
+    entries: &ConfigEntries,
+    source: &str,
+    destination: &str,
+    default_allow: bool,
+) -> bool {
+    find_deciding_intention(entries, source, destination)
+        .map_or(default_allow, IntentionRef::may_allow)
+}
+
+/// Like [`reachable`], but also returns the destinations that decide each HTTP request separately.
+pub fn possibly_reachable<'a>(
+    entries: &'a ConfigEntries,
+    source: &'a str,
+) -> impl Iterator<Item = &'a str> {
+    intentions_matching_source(entries, source)
+        .filter(|row| row.may_allow())
         .map(|row| row.entry.name.as_str())
 }
 
@@ -128,12 +142,6 @@ pub fn check_ids(
     }
 }
 
-/// Returns whether an intention with this action and these permissions allows a TCP connection. An
-/// intention with L7 permissions does not.
-pub fn allows(action: Option<IntentionAction>, permissions: &[IntentionPermission]) -> bool {
-    permissions.is_empty() && action == Some(IntentionAction::Allow)
-}
-
 /// Formats an intention as in Consul's reasons and errors.
 pub fn describe(intention: &Intention) -> String {
     let id = match intention.id.as_str() {
@@ -173,8 +181,8 @@ fn intentions_matching_source<'a: 'b, 'b>(
     })
 }
 
-/// Returns the intention that decides a connection, if any.
-fn find_deciding_intention<'a>(
+/// Returns the intention that decides a connection or a request, if any.
+pub(crate) fn find_deciding_intention<'a>(
     entries: &'a ConfigEntries,
     source: &str,
     destination: &str,

@@ -10,11 +10,14 @@
 
 mod config;
 mod endpoints;
+mod external_authorization;
 mod failover;
 mod inbound;
 mod inbound_config;
+mod jwt_providers;
 mod outbound;
 mod policy;
+mod request_handling;
 mod service_route;
 mod settings;
 mod transparent;
@@ -36,6 +39,7 @@ use lictor_core::{
     state::{State, Topic, WatchSet},
 };
 
+pub(crate) use self::external_authorization::ext_authz_extensions;
 pub use self::{
     config::{
         Cluster, ClusterLimits, Endpoint, HttpRouting, ListenAddress, OutboundListener,
@@ -43,8 +47,10 @@ pub use self::{
     },
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
     policy::{Policy, Revocations, Rule},
+    request_handling::RequestHandling,
     transparent::{RouteChange, TransparentListener},
 };
+pub use crate::normalization::request_normalization;
 use crate::{
     central,
     locality::{Locality, locality_of},
@@ -63,6 +69,7 @@ pub struct ProxyConfig {
     pub inbound: Option<InboundListener>,
     /// Authorization of inbound connections.
     pub policy: Policy,
+    pub request_handling: RequestHandling,
     /// One listener for each upstream, by an ID such as `db:127.0.0.1:5000`.
     pub listeners: BTreeMap<String, OutboundListener>,
     /// The groups of upstream endpoints that `listeners` forward to, by cluster name.
@@ -151,15 +158,38 @@ pub fn compile(
         transparent =
             TransparentListener::compile(state, topics, ca, registered, &merged, locality, options);
     }
+    let (policy, request_handling) = compile_inbound_rules(state, topics, subject, options);
     Some(ProxyConfig {
         service: service.to_owned(),
         trust_bundle: TrustBundle::new(ca, options.datacenter),
         inbound,
-        policy: Policy::compile(state, topics, service, options.default_allow),
+        policy,
+        request_handling,
         listeners,
         clusters,
         transparent,
     })
+}
+
+/// Compiles the authorization policy and the HTTP settings, limited to what the proxy supports.
+fn compile_inbound_rules(
+    state: &State,
+    topics: &mut WatchSet,
+    subject: Subject<'_>,
+    options: CompileOptions<'_>,
+) -> (Policy, RequestHandling) {
+    let (entries, service) = (&state.config_entries, subject.service());
+    let registration = match subject {
+        Subject::Proxy(registered) => Some(&registered.proxy),
+        Subject::Service(_) => None,
+    };
+    let mut policy = Policy::compile(state, topics, service, options.default_allow);
+    let mut handling =
+        RequestHandling::compile(entries, topics, service, registration, options.upstreams);
+    if !options.supports_http {
+        handling.restrict_to_tcp(&mut policy);
+    }
+    (policy, handling)
 }
 
 fn proxy_locality(state: &State, subject: Subject<'_>, node: Option<&str>) -> Option<Locality> {

@@ -98,6 +98,7 @@ impl From<ProxyConfig> for StreamMessages {
             trust_bundle,
             inbound,
             policy,
+            request_handling,
             listeners,
             mut clusters,
             transparent,
@@ -116,7 +117,7 @@ impl From<ProxyConfig> for StreamMessages {
                 mesh_destinations_only: transparent
                     .as_ref()
                     .is_some_and(|it| it.mesh_destinations_only),
-                ..inbound.map(proxy_message).unwrap_or_default()
+                ..proxy_message(inbound, request_handling)
             },
             intentions: intentions(&policy),
             upstreams: outbound.upstreams,

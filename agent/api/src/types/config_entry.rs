@@ -15,6 +15,7 @@ mod api_gateway;
 mod common;
 mod defaults;
 mod document;
+pub mod ext_authz;
 mod gateways;
 mod jwt;
 pub mod kinds;

@@ -42,9 +42,6 @@ pub struct Intention {
     /// L7 permissions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub permissions: Vec<IntentionPermission>,
-    /// The JWT requirement of the config entry. It denies TCP connections, whatever `action` is.
-    #[serde(rename = "JWT", skip_serializing_if = "Option::is_none")]
-    pub jwt: Option<super::config_entry::JwtRequirement>,
     /// The JWT requirement of the destination's `service-intentions` entry. Only a write of that
     /// entry can change it.
     #[serde(rename = "JWT", skip_serializing_if = "Option::is_none")]

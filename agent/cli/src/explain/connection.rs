@@ -1,13 +1,8 @@
-//! The steps of `lictor explain` that concern the connection: intentions, certificates and recent
-//! failures.
-
-use std::collections::BTreeMap;
+//! The steps of `lictor explain` that concern the connection: certificates and recent failures.
 
 use lictor_api::{
     SpiffeId,
-    contract::META_K8S_CLUSTER,
-    names::fold,
-    types::{connect::CaRootList, health::CheckServiceNode, intention::Intention},
+    types::{connect::CaRootList, health::CheckServiceNode},
 };
 
 use super::{
@@ -17,81 +12,11 @@ use super::{
 use crate::diagnosis::{
     Finding, Verdict, format_duration, one_line,
     probe::{Certificate, PortState, SidecarProbe},
-    root_expiry, shell_quote,
+    root_expiry,
 };
 
 /// Age in seconds up to which a sidecar's connection failure causes a warning.
 const RECENT_FAILURE_SECONDS: i64 = 3600;
-
-/// Reports whether the source may connect, and which intention decides.
-pub(super) fn intention_finding(facts: &ExplainFacts) -> Finding {
-    let (source, destination) = (&facts.source.name, &facts.destination.name);
-    let allowed = match &facts.allowed {
-        Err(missing) => return Finding::unknown("intention", missing),
-        Ok(response) => response.get("Allowed") == Some(&true),
-    };
-    let verdict = if allowed { Verdict::Ok } else { Verdict::Broken };
-    let verb = if allowed { "allows" } else { "denies" };
-    // The user may have denied the connection on purpose, so the suggested fix starts with "to
-    // allow it".
-    let create = |flag: &str| {
-        let (source, destination) = (shell_quote(source), shell_quote(destination));
-        format!("to allow it: lictor intention create {flag}{source} {destination}")
-    };
-    let deciding = facts.intentions.as_ref().map(|lists| deciding_intention(source, lists));
-    let (text, mend) = match deciding {
-        Err(missing) => (
-            format!("an intention or the default {verb} it; details unavailable: {missing}"),
-            create(""),
-        ),
-        Ok(None) => (format!("no intention matches, and the default {verb} it"), create("")),
-        Ok(Some(intention)) => {
-            let mend = if intention.meta.contains_key(META_K8S_CLUSTER) {
-                "edit its ServiceIntentions resource: kubectl get serviceintentions -A".to_owned()
-            } else if intention.precedence == 9 {
-                create("-replace ")
-            } else {
-                create("")
-            };
-            (format!("{} {verb} it", describe_intention(intention)), mend)
-        }
-    };
-    let mend = if allowed { String::new() } else { mend };
-    Finding::new(verdict, "intention", text, mend)
-}
-
-/// Returns the intention that decides whether `source` may connect. This is the first match,
-/// because the servers sort intentions by precedence, and no two intentions of equal precedence
-/// match the same connection.
-fn deciding_intention<'a>(
-    source: &str,
-    lists: &'a BTreeMap<String, Vec<Intention>>,
-) -> Option<&'a Intention> {
-    let source = fold(source);
-    let mut all = lists.values().flatten();
-    all.find(|intention| intention.source_name == "*" || intention.source_name == source)
-}
-
-/// Describes an intention with its scope, precedence and origin.
-fn describe_intention(intention: &Intention) -> String {
-    let scope = match intention.precedence {
-        9 => "exact match",
-        8 => "any source",
-        6 => "any destination",
-        _ => "all services",
-    };
-    let origin = if !intention.permissions.is_empty() {
-        ", with L7 permissions, which sidecars treat as deny"
-    } else if intention.meta.contains_key(META_K8S_CLUSTER) {
-        ", from a ServiceIntentions object"
-    } else {
-        ""
-    };
-    format!(
-        "the intention {} => {} ({scope}, precedence {}{origin})",
-        intention.source_name, intention.destination_name, intention.precedence
-    )
-}
 
 /// Reports the certificates of the destination's sidecars and the expiry of the mesh root. One
 /// valid sidecar is enough to connect, so problems with the others become warnings.

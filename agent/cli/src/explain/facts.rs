@@ -7,6 +7,7 @@ use lictor_api::{
     types::{
         config_entry::unapplied::UnappliedEntry,
         connect::CaRootList,
+        explain::RouteExplanation,
         health::{CheckServiceNode, CheckStatus},
         intention::Intention,
     },
@@ -28,6 +29,10 @@ pub(super) struct ExplainFacts {
     pub(super) allowed: Fetched<BTreeMap<String, bool>>,
     /// Intentions that match the destination, keyed by its name, highest precedence first.
     pub(super) intentions: Fetched<BTreeMap<String, Vec<Intention>>>,
+    /// The routes and targets of the destination. `None` if the agent is too old to explain them.
+    pub(super) routing: Fetched<Option<RouteExplanation>>,
+    /// Whether `routing` was requested for one HTTP request.
+    pub(super) has_request: bool,
     pub(super) roots: Fetched<CaRootList>,
     /// All config entries that the servers store but do not fully apply, including entries for
     /// unrelated services.
@@ -38,6 +43,12 @@ pub(super) struct ExplainFacts {
     pub(super) failures: Vec<SidecarFailures>,
     /// The current time in Unix seconds.
     pub(super) now: i64,
+}
+
+impl ExplainFacts {
+    pub(super) fn explanation(&self) -> Option<&RouteExplanation> {
+        self.routing.as_ref().ok()?.as_ref()
+    }
 }
 
 /// The catalog entries of a service.

@@ -9,7 +9,12 @@ use lictor_api::{
     },
 };
 
-use super::{catalog, connection, facts::ExplainFacts, pods};
+use super::{
+    authorization, catalog, connection,
+    facts::ExplainFacts,
+    pods,
+    routing::{self, DestinationShare},
+};
 use crate::diagnosis::{DiagnosisReport, FetchError, Finding, Verdict, unapplied_findings};
 
 /// Returns a finding for each step from source to destination. Stops early if a failure makes the
@@ -25,22 +30,36 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     findings.push(catalog::source_service_finding(facts));
     let upstream = pods::unknown_upstream_finding(facts);
     findings.extend(upstream.or_else(|| catalog::upstream_finding(facts)));
+    let share = DestinationShare::from_facts(facts);
     let destination = catalog::destination_service_finding(facts);
-    let is_registered = destination.verdict == Verdict::Ok;
-    findings.push(destination);
-    // Report config entries without effect before the early return below. An ignored
-    // `service-resolver` redirect may be the reason why the destination has no instances.
+    let has_instances = share != DestinationShare::Nothing && destination.verdict == Verdict::Ok;
+    // A name that routes or redirects to other services needs no registration of its own.
+    if has_instances || share == DestinationShare::All {
+        findings.push(destination);
+    }
     let unapplied = facts.unapplied.iter().filter(|entry| affects_connection(entry, facts));
     findings.extend(unapplied_findings(unapplied));
-    if !is_registered {
+    findings.extend(routing::route_findings(facts));
+    if !has_instances {
+        if share != DestinationShare::All {
+            findings.extend(authorization::authorization_findings(facts));
+        }
         return findings;
     }
     findings.extend(catalog::duplicate_instance_finding(facts));
-    findings.push(catalog::sidecar_health_finding(facts));
-    findings.push(connection::intention_finding(facts));
+    findings.push(share.limit_severity(catalog::sidecar_health_finding(facts)));
+    findings.extend(authorization::authorization_findings(facts));
     findings.extend(pods::open_ports_finding(facts));
-    findings.extend(connection::certificate_findings(facts));
-    findings.extend(catalog::connection_path_finding(facts));
+    let certificates = connection::certificate_findings(facts).into_iter();
+    // An expired root certificate affects all targets.
+    findings.extend(certificates.map(|finding| match finding.subject {
+        "certificate" => share.limit_severity(finding),
+        _ => finding,
+    }));
+    // The example path could name an instance that the routing rules exclude.
+    if facts.explanation().is_none_or(|explanation| explanation.is_default_chain) {
+        findings.extend(catalog::connection_path_finding(facts));
+    }
     findings
 }
 
@@ -70,8 +89,7 @@ pub(super) fn build_explain_report(
 }
 
 /// Returns whether a config entry is meant to affect connections from the source to the
-/// destination. Intentions are excluded, because `connection::intention_finding` reports their L7
-/// permissions.
+/// destination. Intentions are excluded, because they have their own step.
 fn affects_connection(entry: &UnappliedEntry, facts: &ExplainFacts) -> bool {
     let names = |service: &str| entry.name.eq_ignore_ascii_case(service);
     match entry.kind.as_str() {

@@ -4,9 +4,12 @@ use std::{collections::BTreeMap, process::ExitCode};
 
 use anyhow::Context;
 use http::StatusCode;
-use lictor_api::{client::escape, types::intention::Intention};
+use lictor_api::{
+    client::escape,
+    types::{explain::IntentionDecision, intention::Intention},
+};
 
-use super::create::EXACT_INTENTION_API_PATH;
+use super::{create::EXACT_INTENTION_API_PATH, request_flags::RequestFlags};
 use crate::{Subcommand, api_flags::ApiFlags, output};
 
 /// Arguments that select an intention.
@@ -69,6 +72,10 @@ Example:
             output::table_row(["Action:", action]),
             output::table_row(["Precedence:", &intention.precedence.to_string()]),
         ];
+        if let Some(jwt) = &intention.jwt {
+            let names = Vec::from_iter(jwt.providers.iter().map(|it| it.name.as_str()));
+            rows.push(output::table_row(["JWT providers:", &names.join(", ")]));
+        }
         if !intention.id.is_empty() {
             rows.push(output::table_row(["ID:", &intention.id]));
         }
@@ -167,37 +174,64 @@ pub struct CheckCommand {
     /// Destination service
     destination: String,
     #[command(flatten)]
+    request: RequestFlags,
+    #[command(flatten)]
     api: ApiFlags,
-}
-
-/// Response of `GET /v1/connect/intentions/check`.
-#[derive(serde::Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Allowed {
-    allowed: bool,
 }
 
 impl Subcommand for CheckCommand {
     const PATH: &'static str = "intention check";
     const ABOUT: &'static str = "Check whether one service may connect to another";
     const DETAILS: &'static str = "\
-Example:
-  lictor intention check web db";
+Examples:
+  lictor intention check web db
+  lictor intention check -path /admin -method POST web api
+
+Without -path, -method and -header, the command checks a TCP connection, which an intention with
+L7 permissions or a JWT requirement denies. With them, it checks an HTTP request as the destination
+receives it. Use lictor explain to also follow routes and rewrites.";
 
     // COMPAT: exit code 1 is reserved for the result "denied".
     const ERROR_CODE: u8 = 2;
 
     async fn run(self) -> anyhow::Result<ExitCode> {
-        let query = [("source", self.source.as_str()), ("destination", self.destination.as_str())];
-        let Allowed { allowed } = self
+        let request = self.request.query_parameters()?;
+        let mut query =
+            vec![("source", self.source.as_str()), ("destination", self.destination.as_str())];
+        query.extend(request.iter().map(|(name, value)| (*name, value.as_str())));
+        let subject = if request.is_empty() { "connection" } else { "request" };
+        let decision: IntentionDecision = self
             .api
             .client()?
             .get_json("/v1/connect/intentions/check", &query)
             .await
-            .context("Error checking the connection")?;
-        output::print_line(if allowed { "Allowed" } else { "Denied" });
-        Ok(if allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            .with_context(|| format!("Error checking the {subject}"))?;
+        // Older servers ignore the request's parameters, and respond without a path.
+        if !request.is_empty() && decision.path.is_empty() {
+            anyhow::bail!("The servers cannot check HTTP requests. Upgrade them.");
+        }
+        output::print_line(if decision.allowed { "Allowed" } else { "Denied" });
+        if !request.is_empty() {
+            print_request_details(&decision);
+        }
+        Ok(if decision.allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
+}
+
+fn print_request_details(decision: &IntentionDecision) {
+    let intention = match &decision.intention {
+        Some(it) => format!("{} => {}", it.source_name, it.destination_name),
+        None => "none matches".to_owned(),
+    };
+    let rows = [
+        ("Path:", decision.path.as_str()),
+        ("Intention:", intention.as_str()),
+        ("Decision:", decision.detail.as_str()),
+        ("x-lictor-reason:", decision.reason.as_str()),
+    ];
+    let rows = rows.into_iter().filter(|(_, value)| !value.is_empty());
+    let rows = Vec::from_iter(rows.map(|(name, value)| output::table_row([name, value])));
+    output::print_table(&rows);
 }
 
 #[derive(Debug, clap::Args)]

@@ -3,7 +3,9 @@
 
 pub(super) mod agent;
 pub(super) mod ca;
+pub(super) mod explain;
 pub(super) mod intentions;
+mod sample_request;
 
 use std::sync::Arc;
 

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use lictor_api::{
     names::fold,
     types::{
-        config_entry::IntentionPermission,
+        config_entry::{IntentionPermission, JwtRequirement},
         intention::{Intention, IntentionAction, ServiceIntentions, SourceIntention},
     },
 };
 use serde::{Serialize, Serializer};
 
-use super::{ANY, allows};
+use super::ANY;
 
 /// The name of the only namespace that lictor supports.
 const NAMESPACE: &str = "default";
@@ -49,6 +49,8 @@ struct BorrowedIntentionFields<'a> {
     action: Option<IntentionAction>,
     #[serde(skip_serializing_if = "<[IntentionPermission]>::is_empty")]
     permissions: &'a [IntentionPermission],
+    #[serde(rename = "JWT", skip_serializing_if = "Option::is_none")]
+    jwt: Option<&'a JwtRequirement>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     meta: &'a BTreeMap<String, String>,
     precedence: u32,
@@ -72,12 +74,27 @@ impl<'a> IntentionRef<'a> {
     }
 
     /// Returns whether this intention allows a TCP connection. An intention with L7 permissions
-    /// does not.
+    /// or a JWT requirement does not.
     pub fn allows(self) -> bool {
-        allows(self.source.action, &self.source.permissions)
+        self.source.action == Some(IntentionAction::Allow) && !self.inspects_requests()
     }
 
-    pub(super) fn to_intention(self) -> Intention {
+    /// Returns whether this intention can allow a TCP connection or an HTTP request.
+    pub fn may_allow(self) -> bool {
+        self.source.action == Some(IntentionAction::Allow) || !self.source.permissions.is_empty()
+    }
+
+    /// Returns whether this intention decides each HTTP request separately.
+    pub fn inspects_requests(self) -> bool {
+        !self.source.permissions.is_empty() || self.may_allow() && self.jwt().is_some()
+    }
+
+    /// Returns the JWT requirement of the config entry, unless it names no provider.
+    fn jwt(self) -> Option<&'a JwtRequirement> {
+        self.entry.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty())
+    }
+
+    pub(crate) fn to_intention(self) -> Intention {
         let fields = self.fields();
         Intention {
             id: fields.id.to_owned(),
@@ -89,6 +106,7 @@ impl<'a> IntentionRef<'a> {
             source_type: fields.source_type.to_owned(),
             action: fields.action,
             permissions: fields.permissions.to_vec(),
+            jwt: fields.jwt.cloned(),
             meta: fields.meta.clone(),
             precedence: fields.precedence,
             create_index: fields.create_index,
@@ -108,6 +126,7 @@ impl<'a> IntentionRef<'a> {
             source_type: &source.source_type,
             action: source.action,
             permissions: &source.permissions,
+            jwt: self.jwt(),
             meta: if source.legacy_meta.is_empty() { &entry.meta } else { &source.legacy_meta },
             precedence: source.precedence,
             create_index: entry.create_index,

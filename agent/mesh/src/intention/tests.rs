@@ -1,4 +1,4 @@
-use lictor_api::types::config_entry::ConfigEntry;
+use lictor_api::types::{config_entry::ConfigEntry, intention::IntentionAction};
 use lictor_core::{
     fsm::{self, Command, ConfigEntryCommand, IntentionCommand},
     state::watch::ChangedTopics,
@@ -180,6 +180,7 @@ fn rejects_invalid_entries() {
 fn borrowed_and_owned_intentions_serialize_alike() {
     let mut full = entry("db", &[("plain", Allow), ("web", Deny)]);
     full.meta.insert("team".to_owned(), "storage".to_owned());
+    full.jwt = serde_json::from_value(serde_json::json!({"Providers": [{"Name": "sso"}]})).unwrap();
     full.sources[1] = SourceIntention {
         name: "web".to_owned(),
         permissions: vec![serde_json::json!({"Action": "allow"}).into()],

@@ -1,4 +1,5 @@
 mod chain_updates;
+mod inbound_http;
 mod kubernetes;
 mod kubernetes_chains;
 mod resolvers;

@@ -3,18 +3,36 @@
 use lictor_api::mesh::v1;
 
 use super::duration::saturating_millis;
-use crate::proxy::{ExposedPath, InboundListener, Pod, Policy};
+use crate::proxy::{ExposedPath, InboundListener, Pod, Policy, RequestHandling};
 
 pub fn intentions(policy: &Policy) -> v1::Intentions {
     let list = policy.rules.iter().map(|rule| v1::Intention {
         source: rule.source.clone(),
         allow: rule.allow,
         precedence: rule.precedence,
+        http: rule.http.clone(),
     });
-    v1::Intentions { default_allow: policy.default_allow, list: list.collect() }
+    v1::Intentions {
+        default_allow: policy.default_allow,
+        list: list.collect(),
+        jwt_providers: policy.jwt_providers.clone(),
+    }
 }
 
-pub(super) fn proxy_message(inbound: InboundListener) -> v1::Proxy {
+/// Returns the fields of the proxy message that describe the inbound listener and HTTP handling.
+pub(super) fn proxy_message(
+    inbound: Option<InboundListener>,
+    handling: RequestHandling,
+) -> v1::Proxy {
+    v1::Proxy {
+        inbound_http: handling.inbound_http,
+        http: handling.settings,
+        external_authorization: handling.external_authorization,
+        ..inbound.map(listener_fields).unwrap_or_default()
+    }
+}
+
+fn listener_fields(inbound: InboundListener) -> v1::Proxy {
     let application = inbound.application;
     v1::Proxy {
         proxy_id: inbound.proxy_id,

@@ -1,6 +1,8 @@
 //! Each test adds a fault to the data of a healthy cluster and checks what `lictor explain`
 //! reports.
 
+mod routing;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::types::{
@@ -64,6 +66,8 @@ fn healthy_facts() -> ExplainFacts {
         destination: catalog_entries("db"),
         allowed: Ok(from_json(json!({"Allowed": true}))),
         intentions: Ok(from_json(json!({"db": []}))),
+        routing: Ok(None),
+        has_request: false,
         roots: Ok(CaRootList {
             active_root_id: "r".to_owned(),
             trust_domain: DOMAIN.to_owned(),

@@ -10,12 +10,15 @@
 
 use std::{collections::BTreeMap, slice};
 
+use http::request::Parts;
 use lictor_api::{
     ServiceName,
     names::fold,
     query::QueryMeta,
     types::{
-        config_entry::{InvalidEntry, JwtRequirement, SERVICE_INTENTIONS, read_permissions},
+        config_entry::{
+            InvalidEntry, JWT_PROVIDER, JwtRequirement, MESH, SERVICE_INTENTIONS, read_permissions,
+        },
         intention::{Intention, ServiceIntentions, SourceIntention},
     },
     wire::{self, DecodeError},
@@ -23,12 +26,17 @@ use lictor_api::{
 use lictor_core::{
     acl::Access,
     fsm::{Command, IntentionCommand},
-    state::{State, Topic},
+    state::{State, Topic, WatchSet},
 };
-use lictor_mesh::intention;
+use lictor_mesh::{
+    explain::{Traffic, explain_decision},
+    intention,
+};
+use lictor_runtime::pool;
 use serde_json::json;
 
 use super::super::{Context, HttpError, Request, Response, config_entry::validate_change};
+use super::sample_request::sample_request;
 use crate::{RequestExt, ResponseExt};
 
 /// Maximum number of `?name=` parameters in a request to `/v1/connect/intentions/match`. The limit
@@ -134,7 +142,8 @@ pub(crate) async fn list_matching_intentions(
     Ok(Response::json(&found)?.with_meta(&meta))
 }
 
-/// `GET /v1/connect/intentions/check?source=&destination=`.
+/// `GET /v1/connect/intentions/check?source=&destination=`. With `?path=`, `?method=` or
+/// `?header=`, it checks an HTTP request instead of a TCP connection.
 pub(crate) async fn check_connection_allowed(
     cx: Context,
     request: Request,
@@ -143,6 +152,9 @@ pub(crate) async fn check_connection_allowed(
     // COMPAT: read access to the destination service is sufficient.
     let service = ServiceName::from(destination.as_str());
     cx.authorize(&Access::read_service(&service))?;
+    if let Some(sample) = sample_request(&request, &destination)? {
+        return Box::pin(check_request_allowed(&cx, &request, &source, &destination, sample)).await;
+    }
     let default_allow = cx.agent.config.load().connect.default_allow;
     let (meta, allowed) = read(&cx, &request, |state| {
         intention::decide(state, &source, &destination, default_allow).allow
@@ -150,6 +162,30 @@ pub(crate) async fn check_connection_allowed(
     .await?;
     cx.authorize(&Access::read_service(&service))?;
     Ok(Response::json(&json!({ "Allowed": allowed }))?.with_meta(&meta))
+}
+
+/// Needs read access to the intentions, because the response reveals their permissions.
+async fn check_request_allowed(
+    cx: &Context,
+    request: &Request,
+    source: &str,
+    destination: &str,
+    mut sample: Parts,
+) -> Result<Response, HttpError> {
+    let access = Access::Intention { destination, write: false };
+    cx.authorize(&access)?;
+    let mut topics = WatchSet::default();
+    for kind in [JWT_PROVIDER, MESH, SERVICE_INTENTIONS] {
+        topics.add(Topic::ConfigKind(kind.into()));
+    }
+    let (meta, state) = cx.read(request, topics, State::clone).await?;
+    cx.authorize(&access)?;
+    let default_allow = cx.agent.config.load().connect.default_allow;
+    let traffic = Traffic::Request(&mut sample);
+    // Permissions can have many regular expressions, which are slow to compile.
+    let decision =
+        pool::run(|| explain_decision(&state, source, destination, default_allow, traffic)).await;
+    Ok(Response::json(&decision)?.with_meta(&meta))
 }
 
 /// `GET /v1/connect/intentions/:id`.
@@ -299,7 +335,7 @@ fn intention_id_in_path(request: &Request) -> Result<&str, HttpError> {
     Ok(id)
 }
 
-fn source_and_destination(request: &Request) -> Result<(String, String), HttpError> {
+pub(super) fn source_and_destination(request: &Request) -> Result<(String, String), HttpError> {
     let name = |parameter| service_name(parameter, required_parameter(request, parameter)?);
     Ok((name("source")?, name("destination")?))
 }

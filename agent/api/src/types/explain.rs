@@ -1,0 +1,135 @@
+//! Explanations of how the mesh routes and authorizes traffic, for `lictor explain`, `lictor
+//! intention check` and the web UI.
+
+use serde::{Deserialize, Serialize};
+
+use super::intention::Intention;
+use crate::contract::META_K8S_CLUSTER;
+
+/// Path of the endpoint that returns a [`RouteExplanation`].
+pub const EXPLAIN_PATH: &str = "/v1/internal/explain";
+
+/// The `x-lictor-reason` of a request that is refused before intentions are checked.
+pub const BAD_REQUEST_REASON: &str = "bad_request";
+
+/// The routes from a source service to the instances behind a destination name.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RouteExplanation {
+    /// The protocol of the destination's discovery chain.
+    pub protocol: String,
+    /// Whether no router, splitter or resolver applies to the destination.
+    pub is_default_chain: bool,
+    /// The routes in matching order. If a request was given, only the route that it takes. A TCP
+    /// service has one route.
+    pub routes: Vec<ExplainedRoute>,
+    /// Whether routes or splits were omitted to limit the size of the response.
+    pub is_truncated: bool,
+}
+
+/// A route, with the settings that the calling sidecar applies.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ExplainedRoute {
+    /// The position in the `service-router` entry, counted from 1, or `default`.
+    pub name: String,
+    /// The conditions in words. Empty if the route matches every request.
+    pub conditions: String,
+    pub prefix_rewrite: String,
+    /// 0 means no timeout.
+    pub request_timeout_ms: u64,
+    /// 0 means no timeout.
+    pub idle_timeout_ms: u64,
+    pub max_retries: u32,
+    /// The retry conditions and status codes.
+    pub retry_on: Vec<String>,
+    pub splits: Vec<ExplainedSplit>,
+}
+
+/// One weighted destination of a route.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ExplainedSplit {
+    /// The share of the route's traffic.
+    pub percent: f64,
+    /// The primary target after all redirects, followed by the failover targets.
+    pub targets: Vec<ExplainedTarget>,
+    /// The index of the target that receives the traffic. The remaining fields describe its
+    /// sidecars. It is 0 if no target is known to have a healthy instance.
+    pub active_target: usize,
+    /// Whether the target's sidecars see individual HTTP requests.
+    pub is_http: bool,
+    /// The timeout at the target's sidecars. 0 means no timeout.
+    pub local_request_timeout_ms: u64,
+    /// Whether a `builtin/ext-authz` extension is configured for the target.
+    pub has_external_authorization: bool,
+    /// `None` if the caller may not read the target's intentions.
+    pub decision: Option<IntentionDecision>,
+}
+
+/// A service, or one of its subsets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ExplainedTarget {
+    pub service: String,
+    pub subset: String,
+    /// Empty for the local datacenter.
+    pub datacenter: String,
+    pub peer: String,
+    /// The number of healthy instances. `None` if the caller may not read the service and all
+    /// nodes.
+    pub healthy: Option<usize>,
+}
+
+/// The result of checking intentions for a connection, for one request or for any request.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct IntentionDecision {
+    /// Whether the traffic passes, provided that it has the tokens in `jwt_providers`.
+    pub allowed: bool,
+    /// Whether only some requests pass. Set only if no request was given.
+    pub depends_on_request: bool,
+    /// `None` if no intention matches.
+    pub intention: Option<DecidingIntention>,
+    /// The position of the deciding permission, counted from 1.
+    pub permission: Option<usize>,
+    /// The request needs a valid JWT from one provider of each list.
+    #[serde(rename = "JWTProviders")]
+    pub jwt_providers: Vec<Vec<String>>,
+    /// The request's path and query after rewriting and normalization. Empty without a request.
+    pub path: String,
+    /// The `x-lictor-reason` header of the refusal. Empty for allowed traffic and for TCP.
+    pub reason: String,
+    /// The effect of permissions, JWT requirements and normalization, in words. Empty if the
+    /// intention's action or the default policy decides alone.
+    pub detail: String,
+}
+
+/// Identifies the intention with the highest precedence for a source and a destination.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct DecidingIntention {
+    pub source_name: String,
+    pub destination_name: String,
+    pub precedence: u32,
+    /// Whether the operator manages the intention for a `ServiceIntentions` resource.
+    pub is_from_kubernetes: bool,
+}
+
+impl ExplainedSplit {
+    /// Returns the target that receives the traffic.
+    pub fn active(&self) -> Option<&ExplainedTarget> {
+        self.targets.get(self.active_target)
+    }
+}
+
+impl From<&Intention> for DecidingIntention {
+    fn from(intention: &Intention) -> Self {
+        Self {
+            source_name: intention.source_name.clone(),
+            destination_name: intention.destination_name.clone(),
+            precedence: intention.precedence,
+            is_from_kubernetes: intention.meta.contains_key(META_K8S_CLUSTER),
+        }
+    }
+}

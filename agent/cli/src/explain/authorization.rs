@@ -1,0 +1,156 @@
+//! The step of `lictor explain` that reports intentions, L7 permissions and external authorization.
+
+use lictor_api::{
+    names::fold,
+    types::explain::{BAD_REQUEST_REASON, DecidingIntention, IntentionDecision},
+};
+
+use super::{
+    facts::ExplainFacts,
+    routing::{all_splits, failure_verdict},
+};
+use crate::diagnosis::{FetchError, Finding, Verdict, shell_quote};
+
+/// Reports for each target whether the source may call it, and which intention decides.
+pub(super) fn authorization_findings(facts: &ExplainFacts) -> Vec<Finding> {
+    let Some(explanation) = facts.explanation() else { return vec![connection_finding(facts)] };
+    let on_denial = failure_verdict(explanation);
+    let mut findings = Vec::new();
+    for split in all_splits(explanation) {
+        let Some(target) = split.active() else { continue };
+        let service = &target.service;
+        let is_own = service.eq_ignore_ascii_case(&facts.destination.name);
+        let intention = match &split.decision {
+            Some(decision) => decision_finding(facts, service, decision, on_denial),
+            // A denied connection says nothing about the requests to an HTTP service.
+            None if is_own && (!split.is_http || is_connection_allowed(facts) == Ok(true)) => {
+                connection_finding(facts)
+            }
+            None => {
+                let needs = FetchError::Permission(format!("'intention:read' on {service:?}"));
+                Finding::unknown("intention", &needs)
+            }
+        };
+        let external = split.has_external_authorization.then(|| {
+            let text = format!(
+                "the sidecars of {service} also ask an external service, which may refuse \
+                 (x-lictor-reason: external_denied)"
+            );
+            Finding::ok("ext-authz", text)
+        });
+        for finding in [intention].into_iter().chain(external) {
+            if !findings.contains(&finding) {
+                findings.push(finding);
+            }
+        }
+    }
+    findings
+}
+
+fn is_connection_allowed(facts: &ExplainFacts) -> Result<bool, &FetchError> {
+    facts.allowed.as_ref().map(|response| response.get("Allowed") == Some(&true))
+}
+
+/// Reports the decision for TCP connections from Consul's endpoints. They are available with fewer
+/// ACL permissions and on older agents.
+fn connection_finding(facts: &ExplainFacts) -> Finding {
+    let destination = &facts.destination.name;
+    let allowed = match is_connection_allowed(facts) {
+        Ok(allowed) => allowed,
+        Err(missing) => return Finding::unknown("intention", missing),
+    };
+    let mut decision = IntentionDecision { allowed, ..IntentionDecision::default() };
+    let lists = match &facts.intentions {
+        Ok(lists) => lists,
+        Err(missing) => {
+            let verb = if allowed { "allows" } else { "denies" };
+            let text =
+                format!("an intention or the default {verb} it; details unavailable: {missing}");
+            let plain = decision_finding(facts, destination, &decision, Verdict::Broken);
+            return Finding::new(plain.verdict, plain.subject, text, plain.mend);
+        }
+    };
+    // The first match decides, because the servers sort intentions by precedence, and no two
+    // intentions of equal precedence match the same connection.
+    let source = fold(&facts.source.name);
+    let mut all = lists.values().flatten();
+    if let Some(intention) = all.find(|it| it.source_name == "*" || it.source_name == source) {
+        decision.intention = Some(intention.into());
+        if !intention.permissions.is_empty() {
+            "its L7 permissions deny TCP connections".clone_into(&mut decision.detail);
+        }
+    }
+    decision_finding(facts, destination, &decision, Verdict::Broken)
+}
+
+fn decision_finding(
+    facts: &ExplainFacts,
+    service: &str,
+    decision: &IntentionDecision,
+    on_denial: Verdict,
+) -> Finding {
+    let IntentionDecision { allowed, intention, path, reason, detail, .. } = decision;
+    let subject = match path.as_str() {
+        _ if decision.depends_on_request => "some requests".to_owned(),
+        "" if service.eq_ignore_ascii_case(&facts.destination.name) => "it".to_owned(),
+        "" => format!("calls to {service}"),
+        path => format!("the request for {path} at {service}"),
+    };
+    let verb = if *allowed { "allows" } else { "denies" };
+    let mut text = match intention {
+        _ if reason == BAD_REQUEST_REASON => format!("the sidecar refuses {subject}"),
+        Some(intention) => format!("{} {verb} {subject}", describe_intention(intention)),
+        None => format!("no intention matches, and the default {verb} {subject}"),
+    };
+    if !detail.is_empty() {
+        text = format!("{text}: {detail}");
+    }
+    if !reason.is_empty() {
+        text = format!("{text} (x-lictor-reason: {reason})");
+    }
+    if *allowed {
+        return Finding::ok("intention", text);
+    }
+    Finding::new(on_denial, "intention", text, denial_advice(&facts.source.name, service, decision))
+}
+
+/// The user may have denied the traffic on purpose, so the advice starts with "to allow it".
+fn denial_advice(source: &str, service: &str, decision: &IntentionDecision) -> String {
+    let create = |flag: &str| {
+        let (source, service) = (shell_quote(source), shell_quote(service));
+        format!("to allow it: lictor intention create {flag}{source} {service}")
+    };
+    match &decision.intention {
+        _ if decision.reason == BAD_REQUEST_REASON => {
+            "change the request, or RequestNormalization in the mesh config entry".to_owned()
+        }
+        Some(intention) if intention.is_from_kubernetes => {
+            "edit its ServiceIntentions resource: kubectl get serviceintentions -A".to_owned()
+        }
+        // `intention create` would replace or bypass all of the permissions.
+        Some(intention) if !decision.detail.is_empty() => format!(
+            "to allow it, edit the config entry: lictor config read -kind service-intentions -name \
+             {}",
+            shell_quote(&intention.destination_name)
+        ),
+        Some(intention) if intention.precedence == 9 => create("-replace "),
+        _ => create(""),
+    }
+}
+
+/// Describes an intention with its scope, precedence and origin.
+fn describe_intention(intention: &DecidingIntention) -> String {
+    let DecidingIntention { source_name, destination_name, precedence, .. } = intention;
+    let scope = match precedence {
+        9 => "exact match",
+        8 => "any source",
+        6 => "any destination",
+        _ => "all services",
+    };
+    let origin =
+        if intention.is_from_kubernetes { ", from a ServiceIntentions object" } else { "" };
+    format!(
+        "the intention {source_name} => {destination_name} ({scope}, precedence \
+         {precedence}{origin})"
+    )
+}

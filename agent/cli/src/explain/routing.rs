@@ -1,0 +1,215 @@
+//! The steps of `lictor explain` that follow the discovery chain: routes, targets, timeouts and
+//! retries.
+
+use std::time::Duration;
+
+use lictor_api::{
+    GoDuration,
+    types::explain::{ExplainedRoute, ExplainedSplit, ExplainedTarget, RouteExplanation},
+};
+
+use super::facts::ExplainFacts;
+use crate::diagnosis::{FetchError, Finding, Verdict, shell_quote};
+
+/// How much of the explained traffic goes to the instances of the destination name itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DestinationShare {
+    All,
+    /// The name is one of several targets, or it has failed over.
+    Part,
+    /// Routes, splits or a redirect send everything to other services.
+    Nothing,
+}
+
+impl DestinationShare {
+    pub(super) fn from_facts(facts: &ExplainFacts) -> Self {
+        let Some(explanation) = facts.explanation() else { return Self::All };
+        let is_own = |target: &ExplainedTarget| is_destination(target, facts);
+        if all_splits(explanation).all(|split| split.active().is_some_and(is_own)) {
+            Self::All
+        } else if all_splits(explanation).flat_map(|split| &split.targets).any(is_own) {
+            Self::Part
+        } else {
+            Self::Nothing
+        }
+    }
+
+    /// Turns a failure of the destination's instances into a warning if other targets serve too.
+    pub(super) fn limit_severity(self, finding: Finding) -> Finding {
+        match self {
+            Self::All => finding,
+            _ => Finding { verdict: finding.verdict.min(Verdict::Warning), ..finding },
+        }
+    }
+}
+
+fn is_destination(target: &ExplainedTarget, facts: &ExplainFacts) -> bool {
+    target.service.eq_ignore_ascii_case(&facts.destination.name)
+        && target.datacenter.is_empty()
+        && target.peer.is_empty()
+}
+
+pub(super) fn all_splits(explanation: &RouteExplanation) -> impl Iterator<Item = &ExplainedSplit> {
+    explanation.routes.iter().flat_map(|route| &route.splits)
+}
+
+/// Returns the verdict for a split that fails. The destination is unreachable only if all fail.
+pub(super) fn failure_verdict(explanation: &RouteExplanation) -> Verdict {
+    let fails = |split: &ExplainedSplit| {
+        split.active().is_none_or(|target| target.healthy == Some(0))
+            || split.decision.as_ref().is_some_and(|decision| !decision.allowed)
+    };
+    let is_total = !explanation.is_truncated && all_splits(explanation).all(fails);
+    if is_total { Verdict::Broken } else { Verdict::Warning }
+}
+
+/// Reports the routes and their targets. There is nothing to report for a destination without
+/// routing rules, unless a request was given.
+pub(super) fn route_findings(facts: &ExplainFacts) -> Vec<Finding> {
+    let explanation = match &facts.routing {
+        Err(missing) => return vec![Finding::unknown("route", missing)],
+        Ok(None) if facts.has_request => {
+            let (text, mend) = ("this agent cannot evaluate HTTP requests", "upgrade the agents");
+            return vec![Finding::new(Verdict::Unknown, "route", text, mend)];
+        }
+        Ok(Some(explanation)) if facts.has_request || !explanation.is_default_chain => explanation,
+        Ok(_) => return Vec::new(),
+    };
+    let name = &facts.destination.name;
+    let is_routed = matches!(explanation.protocol.as_str(), "http" | "http2" | "grpc");
+    let mut findings = Vec::new();
+    if facts.has_request && !all_splits(explanation).any(|split| is_routed || split.is_http) {
+        let text = format!("{name} is proxied as TCP, so the request's details have no effect");
+        let mend = format!("set Protocol = \"http\" in the service-defaults entry of {name}");
+        findings.push(Finding::new(Verdict::Warning, "route", text, mend));
+    }
+    let on_failure = failure_verdict(explanation);
+    for route in &explanation.routes {
+        findings.extend(is_routed.then(|| route_finding(route, facts.has_request)));
+        let targets = route.splits.iter();
+        findings.extend(targets.map(|split| target_finding(facts, split, is_routed, on_failure)));
+        findings.extend(is_routed.then(|| timeout_finding(route)));
+        findings.extend(is_routed.then(|| retry_finding(route)));
+    }
+    if explanation.is_truncated {
+        let text = format!("{name} has more routes or splits than can be listed");
+        let mend = "select one route with -path, -method and -header";
+        findings.push(Finding::new(Verdict::Warning, "route", text, mend));
+    }
+    findings
+}
+
+fn route_finding(route: &ExplainedRoute, has_request: bool) -> Finding {
+    let name = match route.name.as_str() {
+        "default" => "the default route".to_owned(),
+        position => format!("route {position}"),
+    };
+    let selection = match (route.conditions.as_str(), has_request) {
+        ("", true) => "applies".to_owned(),
+        ("", false) => "takes all remaining requests".to_owned(),
+        (conditions, true) => format!("applies, because the {conditions}"),
+        (conditions, false) => format!("takes requests whose {conditions}"),
+    };
+    let rewrite = match route.prefix_rewrite.as_str() {
+        "" => String::new(),
+        prefix => format!("; it rewrites the matched path to {prefix}"),
+    };
+    Finding::ok("route", format!("{name} {selection}{rewrite}"))
+}
+
+fn target_finding(
+    facts: &ExplainFacts,
+    split: &ExplainedSplit,
+    is_routed: bool,
+    on_failure: Verdict,
+) -> Finding {
+    let mut targets = split.targets.iter().map(describe_target);
+    let mut text = format!("{} % to {}", split.percent, targets.next().unwrap_or_default());
+    let failover = Vec::from_iter(targets);
+    if !failover.is_empty() {
+        text = format!("{text}; failover to {}", failover.join(", then "));
+    }
+    let mend = match split.targets.first() {
+        Some(primary) if !primary.subset.is_empty() => format!(
+            "start an instance that matches the subset's filter: lictor config read -kind \
+             service-resolver -name {}",
+            shell_quote(&primary.service)
+        ),
+        Some(primary) if !is_destination(primary, facts) => format!(
+            "check that service: lictor explain {} {}",
+            shell_quote(&facts.source.name),
+            shell_quote(&primary.service)
+        ),
+        _ => format!("start a healthy instance of {} with a sidecar", facts.destination.name),
+    };
+    match split.active().map_or(Some(0), |target| target.healthy) {
+        None => {
+            let needs = "'service:read' on the target and 'node:read' on all nodes".to_owned();
+            let hidden = FetchError::Permission(needs);
+            // The catalog steps report the health of the destination's own instances.
+            let is_own = split.active().is_some_and(|target| is_destination(target, facts));
+            let verdict = if is_own { Verdict::Warning } else { Verdict::Unknown };
+            let mend = Finding::unknown("target", &hidden).mend;
+            Finding::new(verdict, "target", format!("{text}; its health is {hidden}"), mend)
+        }
+        Some(0) => {
+            let result = match is_routed {
+                true => "requests get 503 (x-lictor-reason: no_endpoints)",
+                false => "connections are closed",
+            };
+            Finding::new(on_failure, "target", format!("{text}; {result}"), mend)
+        }
+        Some(_) if split.active_target > 0 => {
+            Finding::new(Verdict::Warning, "target", format!("{text}; failover is active"), mend)
+        }
+        Some(_) => Finding::ok("target", text),
+    }
+}
+
+fn describe_target(target: &ExplainedTarget) -> String {
+    let ExplainedTarget { service, subset, datacenter, peer, healthy } = target;
+    let name = match subset.as_str() {
+        "" => service.clone(),
+        subset => format!("subset {subset} of {service}"),
+    };
+    match healthy {
+        _ if !peer.is_empty() => format!("{name} in peer {peer} (not supported)"),
+        _ if !datacenter.is_empty() => format!("{name} in datacenter {datacenter} (not supported)"),
+        None => name,
+        Some(0) => format!("{name} (no healthy instance)"),
+        Some(1) => format!("{name} (1 healthy instance)"),
+        Some(count) => format!("{name} ({count} healthy instances)"),
+    }
+}
+
+/// Reports the timeouts of a route, and which sidecar enforces each.
+fn timeout_finding(route: &ExplainedRoute) -> Finding {
+    let mut limits = Vec::new();
+    let mut add = |milliseconds: u64, place: &str| {
+        let limit = format!("{} {place}", GoDuration(Duration::from_millis(milliseconds)));
+        if milliseconds > 0 && !limits.contains(&limit) {
+            limits.push(limit);
+        }
+    };
+    add(route.request_timeout_ms, "at the calling sidecar (RequestTimeout)");
+    add(route.idle_timeout_ms, "without data at the calling sidecar (IdleTimeout)");
+    for split in &route.splits {
+        let service = split.active().map_or("", |target| target.service.as_str());
+        let place = format!("at the sidecar of {service} (LocalRequestTimeoutMs)");
+        add(split.local_request_timeout_ms, &place);
+    }
+    if limits.is_empty() {
+        return Finding::ok("timeouts", "neither sidecar has a request timeout");
+    }
+    let limits = limits.join(", ");
+    let text = format!("{limits}; a slower request gets 504 (x-lictor-reason: request_timeout)");
+    Finding::ok("timeouts", text)
+}
+
+fn retry_finding(route: &ExplainedRoute) -> Finding {
+    let text = match route.max_retries {
+        0 => "only requests that reached no application are retried".to_owned(),
+        count => format!("at most {count} per request, on {}", route.retry_on.join(", ")),
+    };
+    Finding::ok("retries", text)
+}

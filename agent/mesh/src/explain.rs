@@ -1,0 +1,236 @@
+//! Explains where the traffic for a service name goes, and whether intentions allow it there.
+//!
+//! The explanation evaluates the same compiled routes and permissions that sidecars receive.
+
+mod conditions;
+mod decision;
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use http::request::Parts;
+use lictor_api::{
+    ServiceName,
+    mesh::v1,
+    types::{
+        config_entry::{ChainOverrides, InvalidEntry},
+        explain::{ExplainedRoute, ExplainedSplit, ExplainedTarget, RouteExplanation},
+    },
+};
+use lictor_core::{
+    acl::{Access, Caller, Resource},
+    state::{State, WatchSet},
+};
+use lictor_rules::{HeaderEditor, InvalidRule, MatchList, PrefixRewrite, Variables};
+
+use self::conditions::describe_conditions;
+pub use self::decision::{Traffic, explain_decision};
+use crate::{
+    chain::{self, CompiledChain, Location},
+    proxy::{RequestHandling, ext_authz_extensions},
+    routing::{ResolvedTarget, compile_routes, resolve_targets},
+};
+
+/// No further split is explained once this many targets are listed.
+const MAX_LISTED_TARGETS: usize = 100;
+
+/// The traffic to explain, and who asks.
+#[derive(Debug, Clone, Copy)]
+pub struct RouteQuery<'a> {
+    pub source: &'a str,
+    pub destination: &'a str,
+    /// If set, only the route of this request is explained.
+    pub request: Option<&'a Parts>,
+    /// The agent's datacenter.
+    pub datacenter: &'a str,
+    /// Whether traffic is allowed if no intention or no permission matches.
+    pub default_allow: bool,
+    /// The caller whose ACL permissions decide which instance counts and intentions are shown.
+    /// `None` shows everything.
+    pub viewer: Option<&'a Caller>,
+}
+
+/// Explains the routes of `query.destination`.
+///
+/// # Errors
+/// [`InvalidEntry::Rule`] if the config entries conflict or a stored route is invalid.
+pub fn explain_routes(
+    state: &State,
+    query: RouteQuery<'_>,
+) -> Result<RouteExplanation, InvalidEntry> {
+    let entries = &state.config_entries;
+    // The trust domain appears only in server names, which the explanation omits.
+    let location = Location { datacenter: query.datacenter, trust_domain: "" };
+    let chain = chain::compile(entries, query.destination, location, &ChainOverrides::default())?;
+    let routes = compile_routes(entries, &chain)
+        .map_or_else(|| vec![tcp_route(&chain)], |compiled| compiled.routes);
+    let mut explainer = RouteExplainer {
+        state,
+        query,
+        chain: &chain,
+        targets_left: MAX_LISTED_TARGETS,
+        is_truncated: false,
+    };
+    let routes =
+        explainer.explain_selected(&routes).map_err(|error| InvalidEntry::Rule(error.0))?;
+    Ok(RouteExplanation {
+        protocol: chain.protocol.clone(),
+        is_default_chain: chain.default,
+        routes,
+        is_truncated: explainer.is_truncated,
+    })
+}
+
+/// Returns a route that stands for all connections to a TCP service, whose chain is one resolver.
+fn tcp_route(chain: &CompiledChain) -> v1::Route {
+    let split = v1::Split { cluster: chain.start_node.clone(), weight: 1, ..v1::Split::default() };
+    v1::Route { name: "default".to_owned(), splits: vec![split], ..v1::Route::default() }
+}
+
+struct RouteExplainer<'a> {
+    state: &'a State,
+    query: RouteQuery<'a>,
+    chain: &'a CompiledChain,
+    targets_left: usize,
+    is_truncated: bool,
+}
+
+impl RouteExplainer<'_> {
+    /// Explains the route that the request takes, or all routes if there is no request.
+    fn explain_selected(
+        &mut self,
+        routes: &[v1::Route],
+    ) -> Result<Vec<ExplainedRoute>, InvalidRule> {
+        let selected = match self.query.request {
+            Some(request) => {
+                let matches = MatchList::compile(routes.iter().map(|it| it.r#match.as_ref()))?;
+                let index = matches.first_match(request);
+                index.and_then(|index| routes.get(index..=index)).unwrap_or_default()
+            }
+            None => routes,
+        };
+        let mut explained = Vec::new();
+        for route in selected {
+            if self.has_reached_limit() {
+                break;
+            }
+            explained.push(self.explain_route(route)?);
+        }
+        Ok(explained)
+    }
+
+    fn has_reached_limit(&mut self) -> bool {
+        self.is_truncated |= self.targets_left == 0;
+        self.is_truncated
+    }
+
+    fn explain_route(&mut self, route: &v1::Route) -> Result<ExplainedRoute, InvalidRule> {
+        let total: f64 = route.splits.iter().map(|split| f64::from(split.weight)).sum();
+        let mut splits = Vec::new();
+        for split in &route.splits {
+            if self.has_reached_limit() {
+                break;
+            }
+            let request = self.query.request.map(|request| forwarded(request, route, split));
+            let mut explained = self.explain_split(split, request.transpose()?);
+            explained.percent = (f64::from(split.weight) / total * 1e4).round() / 100.0;
+            self.targets_left = self.targets_left.saturating_sub(explained.targets.len().max(1));
+            splits.push(explained);
+        }
+        let retry = route.retry.clone().unwrap_or_default();
+        let status_codes = retry.status_codes.iter().map(u32::to_string);
+        Ok(ExplainedRoute {
+            name: route.name.clone(),
+            conditions: describe_conditions(route.r#match.as_ref()),
+            prefix_rewrite: route.prefix_rewrite.clone(),
+            request_timeout_ms: route.request_timeout_ms,
+            idle_timeout_ms: route.idle_timeout_ms,
+            max_retries: retry.max_retries,
+            retry_on: retry.conditions.iter().cloned().chain(status_codes).collect(),
+            splits,
+        })
+    }
+
+    fn explain_split(&self, split: &v1::Split, mut request: Option<Parts>) -> ExplainedSplit {
+        let (state, query) = (self.state, self.query);
+        let resolved = resolve_targets(state, self.chain, &split.cluster, query.datacenter);
+        let targets: Vec<_> = resolved.into_iter().map(|it| self.explain_target(it)).collect();
+        // A target with hidden health counts as healthy, so that the choice reveals nothing.
+        let active_target = targets.iter().position(|it| it.healthy != Some(0)).unwrap_or(0);
+        let service = targets.get(active_target).map(|it| it.service.clone()).unwrap_or_default();
+        let is_readable = self.may_read_service(&service);
+        let inbound = self.inbound_http(&service, is_readable);
+        let traffic = match &mut request {
+            _ if inbound.is_none() => Traffic::Connection,
+            Some(request) => Traffic::Request(request),
+            None => Traffic::AnyRequest,
+        };
+        let intentions = Access::Intention { destination: &service, write: false };
+        let decision = query
+            .viewer
+            .is_none_or(|viewer| viewer.may(&intentions))
+            .then(|| explain_decision(state, query.source, &service, query.default_allow, traffic));
+        let has_extension = ext_authz_extensions(&state.config_entries, &service).next().is_some();
+        ExplainedSplit {
+            targets,
+            active_target,
+            is_http: inbound.is_some(),
+            local_request_timeout_ms: inbound
+                .filter(|_| is_readable)
+                .map_or(0, |inbound| inbound.request_timeout_ms),
+            has_external_authorization: is_readable && has_extension,
+            decision,
+            ..ExplainedSplit::default()
+        }
+    }
+
+    fn explain_target(&self, resolved: ResolvedTarget) -> ExplainedTarget {
+        let ResolvedTarget { target, healthy } = resolved;
+        let is_visible = self.may_read_service(&target.service)
+            && self.query.viewer.is_none_or(|viewer| viewer.may_read_all(Resource::Node));
+        let is_remote = |name: &String| !name.eq_ignore_ascii_case(self.query.datacenter);
+        ExplainedTarget {
+            service: target.service,
+            subset: target.service_subset,
+            datacenter: target.datacenter.filter(is_remote).unwrap_or_default(),
+            peer: target.peer,
+            healthy: is_visible.then_some(healthy),
+        }
+    }
+
+    fn may_read_service(&self, service: &str) -> bool {
+        let name = ServiceName::from(service);
+        self.query.viewer.is_none_or(|viewer| viewer.may(&Access::read_service(&name)))
+    }
+
+    /// Returns the HTTP settings of the sidecars of `service`. A registration can override the
+    /// config entries, so the first registered sidecar stands for all if the viewer may read it.
+    fn inbound_http(&self, service: &str, is_readable: bool) -> Option<v1::InboundHttp> {
+        let sidecar = self.state.catalog.connect_instances(service).next().filter(|_| is_readable);
+        let registration = sidecar.as_ref().map(|sidecar| &sidecar.service.proxy);
+        let (entries, mut topics) = (&self.state.config_entries, WatchSet::default());
+        RequestHandling::compile(entries, &mut topics, service, registration, &[]).inbound_http
+    }
+}
+
+/// Returns the request as the calling sidecar forwards it to the target of `split`.
+fn forwarded(request: &Parts, route: &v1::Route, split: &v1::Split) -> Result<Parts, InvalidRule> {
+    let mut request = request.clone();
+    if let Some(rewrite) = PrefixRewrite::compile(route)? {
+        rewrite.apply(&mut request)?;
+    }
+    // Applications usually reach their sidecar over loopback.
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let variables = Variables {
+        remote: address,
+        local: address,
+        version: request.version,
+        request_headers: None,
+    };
+    for changes in [&split.request_headers, &route.request_headers] {
+        HeaderEditor::compile(changes.as_ref())?.apply(&mut request.headers, &variables);
+    }
+    Ok(request)
+}
+
+#[cfg(test)]
+mod tests;
