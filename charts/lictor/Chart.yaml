@@ -61,17 +61,17 @@ annotations:
       version: v1alpha1
       name: serviceresolvers.consul.hashicorp.com
       displayName: Service resolver
-      description: Subsets and failover of a service (stored but not applied)
+      description: Subsets and failover of a service
     - kind: ServiceSplitter
       version: v1alpha1
       name: servicesplitters.consul.hashicorp.com
       displayName: Service splitter
-      description: Traffic splitting between services (stored but not applied)
+      description: Traffic splitting between services
     - kind: ServiceRouter
       version: v1alpha1
       name: servicerouters.consul.hashicorp.com
       displayName: Service router
-      description: HTTP routing by path, header or method (stored but not applied)
+      description: HTTP routing by path, header or method
     - kind: Mesh
       version: v1alpha1
       name: meshes.consul.hashicorp.com

@@ -33,7 +33,7 @@ const BYTE_METRICS_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Record {
     side: Side,
-    src_addr: SocketAddr,
+    pub(crate) src_addr: SocketAddr,
     started: Instant,
     /// The destination service. For inbound connections, this is the sidecar's own service.
     pub(crate) service: String,

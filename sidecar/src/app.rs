@@ -161,6 +161,7 @@ fn run_proxy(
 ) -> BoxFuture<'static, Result<Infallible, Error>> {
     Box::pin(async move {
         let inbound = Inbound::new(Arc::clone(&state), config.limits, drain, config.local_app);
+        let authorizer = Arc::clone(&inbound.authorizer);
         let supervisor = Supervisor::new(config.public_listener, inbound, redirects);
         let ports = Box::pin(async {
             tokio::select! {
@@ -174,6 +175,8 @@ fn run_proxy(
         });
         tokio::select! {
             never = run_until_replaced(&state, ports) => match never {},
+            never = Box::pin(authorizer.prefetch_keys()) => match never {},
+            never = Box::pin(state.telemetry.export_spans(&state.dns)) => match never {},
             failed = follow_source(config.source, &state) => failed,
         }
     })

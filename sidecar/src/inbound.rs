@@ -20,23 +20,28 @@
 //! A TLS connection is not reused after this sidecar has renewed its certificate. The old
 //! certificate may come from a root CA that is about to be removed, and that removal would reset
 //! any stream on the old connection.
+//!
+//! The default port of an HTTP service is served request by request instead (see [`http`]).
 
 mod application;
 mod circuit_breaker;
 pub(crate) mod expose;
+mod http;
 pub(crate) mod plaintext;
+mod requests;
 
 use std::{
     fmt::Display,
     io,
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
-use lictor_api::{SpiffeId, pod::PodId};
+use lictor_api::{SpiffeId, mesh::v1, pod::PodId};
 use lictor_copy::{Group, TlsStream, bidirectional};
 use lictor_runtime::accept::{ConnectionLimiter, Slot, WhenFull};
+use rustls::ServerConfig;
 use rustls_pki_types::CertificateDer;
 use socket2::SockRef;
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
@@ -46,6 +51,12 @@ use crate::{
     access_log::Record,
     config::Limits,
     control::state::{State, wait_until_set},
+    l7::{
+        authorization::{Authorizer, Caller},
+        limits::RequestLimiter,
+        pool::HttpPool,
+        telemetry::RouteMetrics,
+    },
     net::{
         count::{ConnectionCounter, ConnectionGuard},
         drain::Drain,
@@ -58,6 +69,7 @@ use crate::{
         handshake::{self, FirstFrameReader},
     },
     tls::{
+        Alpn,
         certs::Identity,
         chain_cache::Role,
         handshake::{TlsConnection, accept as secure},
@@ -79,7 +91,7 @@ const MAX_IDLE_PER_SOURCE: usize = 32;
 /// Timeout for sending close_notify on an idle connection.
 const CLOSE_NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The TCP proxy that forwards inbound mesh connections to the local application.
+/// The proxy that forwards inbound mesh connections to the local application.
 #[derive(Debug)]
 pub(crate) struct Inbound {
     pub(crate) state: Arc<State>,
@@ -97,6 +109,12 @@ pub(crate) struct Inbound {
     open: ConnectionCounter,
     group: Group,
     application: Application,
+    pub(crate) authorizer: Arc<Authorizer>,
+    /// The HTTP connections to the local application.
+    application_pool: Arc<HttpPool>,
+    requests: Arc<RequestLimiter>,
+    /// The metrics of the inbound requests, and the service name in their labels.
+    request_metrics: Mutex<Option<(String, Arc<RouteMetrics>)>>,
 }
 
 /// An inbound connection whose client has been authenticated. It is always boxed, because an async
@@ -112,7 +130,23 @@ struct AuthenticatedClient {
     opened: Option<Stream>,
     /// The application port of the current stream. `None` is the default port.
     port: Option<u16>,
+    alpn: Option<Alpn>,
+    /// Whether the client has offered `mesh/1`, which identifies it as a lictor sidecar.
+    offers_mesh: bool,
     slot: Option<Slot>,
+}
+
+impl AuthenticatedClient {
+    /// Describes the client for authorization.
+    fn describe(&self, record: &Record) -> Caller {
+        Caller {
+            id: self.id.clone(),
+            pod: self.peer.pod(),
+            address: record.src_addr,
+            local_address: self.stream.tcp().local_addr().unwrap_or(record.src_addr),
+            local_id: self.identity.leaf().spiffe_id.clone(),
+        }
+    }
 }
 
 impl Inbound {
@@ -131,9 +165,35 @@ impl Inbound {
             limits.max_connections.div_ceil(8),
             MAX_IDLE_PER_SOURCE,
         );
-        let (open, group) = (ConnectionCounter::new(), Group::unique());
-        let application = Application::new(Arc::clone(&state), local_app);
-        Self { state, limits, drain, slots, handshakes, idle, open, group, application }
+        Self {
+            application: Application::new(Arc::clone(&state), local_app),
+            authorizer: Arc::new(Authorizer::new(Arc::clone(&state), drain.clone())),
+            application_pool: Arc::default(),
+            requests: RequestLimiter::new(),
+            request_metrics: Mutex::default(),
+            open: ConnectionCounter::new(),
+            group: Group::unique(),
+            state,
+            limits,
+            drain,
+            slots,
+            handshakes,
+            idle,
+        }
+    }
+
+    fn proxy_settings(&self) -> Arc<v1::Proxy> {
+        self.state.snapshot.borrow().proxy.clone().unwrap_or_default()
+    }
+
+    fn route_metrics(&self, proxy: &v1::Proxy) -> Arc<RouteMetrics> {
+        let mut known = self.request_metrics.lock().unwrap_or_else(PoisonError::into_inner);
+        known.take_if(|(service, _)| *service != proxy.service);
+        let (_, metrics) = known.get_or_insert_with(|| {
+            let service = &proxy.service;
+            (service.clone(), RouteMetrics::new(Side::Inbound, service, "default", service))
+        });
+        Arc::clone(metrics)
     }
 
     /// Serves one accepted TLS connection. Each application connection that it carries gets its own
@@ -178,61 +238,88 @@ impl Inbound {
         Record::open(Side::Inbound, service, from)
     }
 
-    /// Authorizes a client's stream and copies until both directions have ended.
-    async fn proxy(&self, client: &mut AuthenticatedClient, record: &mut Record) -> Outcome {
-        let AuthenticatedClient { stream, id, peer, opened, port, slot, .. } = client;
-        let is_framed = opened.is_some();
-        let forwarded = async {
-            if slot.is_none() {
+    /// Proxies a client's stream as HTTP or as TCP. Tells a calling sidecar why it is rejected.
+    async fn proxy(
+        self: &Arc<Self>,
+        client: &mut AuthenticatedClient,
+        record: &mut Record,
+    ) -> Outcome {
+        let proxied = async {
+            if client.slot.is_none() {
                 return Err(Outcome::new(Class::TooMany));
             }
-            let (source, pod) = (id.service_name().unwrap_or_default(), peer.pod());
-            let mut policy = self.state.policy.subscribe();
-            self.wait_and_authorize(source, pod, &mut policy).await?;
-            let _counted = self.admit_connection()?;
-            let mut application = Box::pin(self.application.connect(*port, record)).await?;
-            if is_framed {
-                let sent = send_response_frame(stream, Answer::Ok).await;
-                sent.map_err(|error| Outcome::because(Class::Reset, error))?;
+            if wait_until_set(&self.state.policy, self.limits.handshake_timeout).await.is_none() {
+                return Err(Outcome::because(Class::NotReady, "no intentions known yet"));
             }
-            let copied = tokio::select! {
-                // Poll the authorization branches first, so that a client that was denied while the
-                // application was being dialed cannot send any data.
-                biased;
-                reason = wait_until_denied(source, pod, &mut policy) => {
-                    Err(Outcome::because(Class::Revoked, reason))
-                }
-                () = peer.wait_until_distrusted(self.state.certs.current()) => {
-                    Err(Outcome::because(Class::Revoked, "the peer's root CA was removed"))
-                }
-                copied = bidirectional(&mut *stream, &mut application, &record.bytes, self.group) => {
-                    copied.map_err(Outcome::copy_failed)
-                }
-                idle = record.track_until_idle(self.idle_timeout()) => Err(idle),
-            };
-            if copied.is_ok() {
-                drop(SockRef::from(&application).set_linger(None));
+            let proxy = self.proxy_settings();
+            if !proxy.service.is_empty() {
+                record.service.clone_from(&proxy.service);
             }
-            copied
+            let is_default_port =
+                client.port.is_none_or(|port| u32::from(port) == proxy.local_port);
+            let negotiated_http = matches!(client.alpn, Some(Alpn::Http1 | Alpn::Http2));
+            if negotiated_http || proxy.inbound_http.is_some() && is_default_port {
+                return Box::pin(self.proxy_http(client, record)).await;
+            }
+            let has_external_authorization = !proxy.external_authorization.is_empty();
+            drop(proxy);
+            self.proxy_tcp(client, record, has_external_authorization).await
         };
-        match forwarded.await {
-            Ok(()) => Outcome::new(Class::Ok),
-            Err(failed) => {
-                let refusal = match failed.class {
-                    Class::Denied => Some(Answer::Denied),
-                    Class::DialFailed
-                    | Class::NotReady
-                    | Class::TooMany
-                    | Class::MemoryPressure => Some(Answer::NoApplication),
-                    _ => None,
-                };
-                if let Some(refusal) = refusal.filter(|_| is_framed) {
-                    // Ignore a write error, which only means that the client has disconnected.
-                    drop(send_response_frame(stream, refusal).await);
-                }
-                failed
+        let Err(failed) = proxied.await else { return Outcome::new(Class::Ok) };
+        let refusal = match failed.class {
+            Class::Denied | Class::ExternalDenied => Some(Answer::Denied),
+            Class::DialFailed | Class::NotReady | Class::TooMany | Class::MemoryPressure => {
+                Some(Answer::NoApplication)
             }
+            _ => None,
+        };
+        if let Some(refusal) = refusal.filter(|_| client.opened.is_some()) {
+            // Ignore a write error, which only means that the client has disconnected.
+            drop(send_response_frame(&mut client.stream, refusal).await);
         }
+        failed
+    }
+
+    /// Authorizes a client's stream and copies until both directions have ended.
+    async fn proxy_tcp(
+        &self,
+        client: &mut AuthenticatedClient,
+        record: &mut Record,
+        has_external_authorization: bool,
+    ) -> Result<(), Outcome> {
+        let (source, pod) = (client.id.service_name().unwrap_or_default(), client.peer.pod());
+        let mut policy = self.state.policy.subscribe();
+        let admitted = authorize_client(policy.borrow().as_deref(), source, pod);
+        admitted.map_err(|denied| Outcome::because(Class::Denied, denied))?;
+        let _counted = self.admit_connection()?;
+        if has_external_authorization {
+            let caller = client.describe(record);
+            Box::pin(async move { self.authorizer.authorize_connection(&caller).await }).await?;
+        }
+        let AuthenticatedClient { stream, peer, opened, port, .. } = client;
+        let mut application = Box::pin(self.application.connect(*port)).await?;
+        record.dst_addr = application.peer_addr().ok();
+        if opened.is_some() {
+            let sent = send_response_frame(stream, Answer::Ok).await;
+            sent.map_err(|error| Outcome::because(Class::Reset, error))?;
+        }
+        tokio::select! {
+            // Poll the authorization branches first, so that a client that was denied while the
+            // application was being dialed cannot send any data.
+            biased;
+            reason = wait_until_denied(source, pod, &mut policy) => {
+                Err(Outcome::because(Class::Revoked, reason))
+            }
+            () = peer.wait_until_distrusted(self.state.certs.current().subscribe()) => {
+                Err(Outcome::because(Class::Revoked, "the peer's root CA was removed"))
+            }
+            copied = bidirectional(&mut *stream, &mut application, &record.bytes, self.group) => {
+                copied.map_err(Outcome::copy_failed)
+            }
+            idle = record.track_until_idle(self.idle_timeout()) => Err(idle),
+        }?;
+        drop(SockRef::from(&application).set_linger(None));
+        Ok(())
     }
 
     /// Counts a connection to the application, unless a connection or memory limit is reached.
@@ -267,7 +354,7 @@ impl Inbound {
         let frame = tokio::select! {
             biased;
             () = self.drain.begun.cancelled() => None,
-            () = peer.wait_until_distrusted(self.state.certs.current()) => None,
+            () = peer.wait_until_distrusted(self.state.certs.current().subscribe()) => None,
             frame = timeout(limit, receive_next_open_frame(stream)) => frame.ok(),
         };
         let is_current = {
@@ -314,8 +401,13 @@ impl Inbound {
         let Some(identity) = wait_until_set(self.state.certs.current(), limit).await else {
             return Err(Outcome::because(Class::NotReady, "no certificate yet"));
         };
-        let (TlsConnection { mut stream, chain, .. }, first) =
-            match timeout(limit, accept_tls_connection(stream, &identity)).await {
+        let (is_http, mut offers_mesh) = (self.proxy_settings().inbound_http.is_some(), false);
+        let select_protocol = |offers: &[Alpn]| {
+            offers_mesh = offers.contains(&Alpn::Mesh);
+            identity.server(offers.iter().copied().find(|offer| is_http || *offer == Alpn::Mesh))
+        };
+        let (TlsConnection { mut stream, chain, alpn }, first) =
+            match timeout(limit, accept_tls_connection(stream, select_protocol)).await {
                 Ok(Ok(accepted)) => accepted,
                 Ok(Err(error)) if is_peer_disconnect(&error) => {
                     return Err(Outcome::because(Class::Probe, error));
@@ -339,7 +431,17 @@ impl Inbound {
                 return Err(Outcome::because(Class::HandshakeFailed, reason));
             }
         };
-        Ok(Box::new(AuthenticatedClient { stream, id, peer, identity, opened, port, slot }))
+        Ok(Box::new(AuthenticatedClient {
+            stream,
+            id,
+            peer,
+            identity,
+            opened,
+            port,
+            alpn,
+            offers_mesh,
+            slot,
+        }))
     }
 
     /// Returns the registered `handshake_timeout_ms`, or this sidecar's own limit.
@@ -352,7 +454,7 @@ impl Inbound {
     }
 
     /// Returns the registered `local_idle_timeout_ms`, where 0 means no limit. Consul applies it to
-    /// HTTP requests. This proxy does not parse HTTP, so it applies to the connection.
+    /// HTTP requests. This proxy applies it to connections of any protocol.
     fn idle_timeout(&self) -> Duration {
         let snapshot = self.state.snapshot.borrow();
         match snapshot.proxy.as_ref().and_then(|proxy| proxy.local_idle_timeout_ms) {
@@ -370,32 +472,16 @@ impl Inbound {
             max => max as usize,
         }
     }
-
-    /// Checks that the intentions allow the client to connect. If no intentions have been received
-    /// yet, waits for them up to the handshake timeout.
-    async fn wait_and_authorize(
-        &self,
-        source: &str,
-        pod: Option<PodId>,
-        policy: &mut watch::Receiver<Option<Arc<Policy>>>,
-    ) -> Result<(), Outcome> {
-        let first = timeout(self.limits.handshake_timeout, policy.wait_for(Option::is_some)).await;
-        let Ok(Ok(policy)) = first else {
-            return Err(Outcome::because(Class::NotReady, "no intentions known yet"));
-        };
-        let admitted = authorize_client(policy.as_deref(), source, pod);
-        admitted.map_err(|denied| Outcome::because(Class::Denied, denied))
-    }
 }
 
 /// Completes the TLS handshake. If the client speaks the sidecar protocol `mesh/1`, also reads the
 /// protocol's first frame.
 async fn accept_tls_connection(
     stream: TcpStream,
-    identity: &Identity,
+    config: impl FnOnce(&[Alpn]) -> Arc<ServerConfig>,
 ) -> io::Result<(TlsConnection, Option<Frame>)> {
-    let mut secured = secure(stream, |is_framed| identity.server(is_framed)).await?;
-    if !secured.is_framed {
+    let mut secured = secure(stream, config).await?;
+    if secured.alpn != Some(Alpn::Mesh) {
         return Ok((secured, None));
     }
     let first = FirstFrameReader::default().receive(&mut secured.stream).await?;

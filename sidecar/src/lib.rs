@@ -1,6 +1,6 @@
 //! The mesh proxy of one workload. It opens a local port for each upstream, uses mutual TLS between
-//! sidecars, and enforces intentions at the destination. It forwards TCP, and parses HTTP only for
-//! exposed paths.
+//! sidecars, and enforces intentions at the destination. It forwards TCP connections, and routes the
+//! requests of HTTP and gRPC services.
 //!
 //! To embed the proxy, call [`Sidecar::new`] and observe it through the returned [`Handle`]. The
 //! `lictor-sidecar` binary, `lictor connect proxy` and `lictor demo` all do this.
@@ -22,8 +22,10 @@ mod outbound;
 pub mod pod;
 
 // Layer: `admin` serves HTTP endpoints for operators, and `upstream` balances connections across
-// instances.
+// instances. `l7` has the shared parts of the HTTP proxy. Its routes, pools and telemetry are also
+// used by the layer below.
 mod admin;
+mod l7;
 mod upstream;
 
 // Layer: the control plane client, the shared state, and their supporting modules.

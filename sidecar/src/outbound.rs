@@ -9,11 +9,16 @@
 //! [`upstream::connect()`] tries instances until one accepts the connection. Any later failure
 //! resets both sides, and so does the removal of the peer's root certificate. After a clean close,
 //! the TLS connection to the instance returns to the pool.
+//!
+//! The connections of an upstream with HTTP routes are served request by request (see [`http`]).
 
 mod destination;
+mod forward;
+mod http;
 mod passthrough;
 pub(crate) mod redirected;
 mod replay;
+mod router;
 mod routes;
 
 use std::{
@@ -24,27 +29,30 @@ use std::{
 
 use lictor_copy::{Group, bidirectional};
 use socket2::SockRef;
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, sync::watch};
 
 pub(crate) use self::destination::Destination;
-use self::{destination::EndpointChooser, replay::ReplayBuffer};
+use self::{destination::EndpointChooser, http::FindRouter, replay::ReplayBuffer, router::Router};
 use crate::{
     access_log::Record,
     config::Limits,
-    control::state::State,
+    control::{snapshot::Snapshot, state::State},
     net::{
         count::ConnectionCounter,
         drain::Drain,
         listener::{Accepted, prepare_accepted, reset},
     },
     outcome::{Class, Outcome, Side},
-    upstream::{self, ClusterHandle, EstablishedStream, connection},
+    target::Target,
+    upstream::{self, ClusterHandle, EstablishedStream, cluster::Selection, connection},
 };
 
-/// The TCP proxy for one upstream.
+/// The proxy for one upstream.
 #[derive(Debug)]
 pub(crate) struct Outbound {
-    pub(crate) cluster: ClusterHandle,
+    pub(crate) cluster: Arc<ClusterHandle>,
+    /// `None` if the upstream is proxied as TCP.
+    router: watch::Sender<Option<Arc<Router>>>,
     drain: Drain,
     open: ConnectionCounter,
     group: Group,
@@ -61,17 +69,54 @@ enum NotEstablished {
 
 impl Outbound {
     pub(crate) fn new(service: &str, state: Arc<State>, limits: Limits, drain: Drain) -> Self {
-        let cluster = ClusterHandle::new(service, state, limits);
+        let cluster = Arc::new(ClusterHandle::new(service, state, limits));
         let (open, chooser) = (ConnectionCounter::new(), EndpointChooser::default());
-        Self { cluster, drain, open, group: Group::unique(), chooser }
+        let router = watch::Sender::default();
+        Self { cluster, router, drain, open, group: Group::unique(), chooser }
     }
 
-    /// Proxies one accepted connection and records its outcome.
-    pub(crate) async fn serve(self: Arc<Self>, accepted: Accepted, destination: Destination) {
+    /// Replaces the endpoints and the routes of the upstream, whose ID in `snapshot` is `id`. Open
+    /// TCP connections and running requests are not affected.
+    pub(crate) fn update(&self, id: &str, target: &Arc<Target>, snapshot: &Snapshot) {
+        let previous = self.router();
+        let build =
+            |routes| Router::build(routes, previous.as_ref(), &self.cluster, &snapshot.clusters);
+        // Set the router first, because early connections wait for the endpoints and then choose
+        // between HTTP and TCP.
+        self.router.send_replace(snapshot.routes.get(id).map(build));
+        self.cluster.update(Some(target));
+    }
+
+    /// Makes the HTTP connections of a removed upstream close after their next request.
+    pub(crate) fn retire(&self) {
+        self.router.send_replace(None);
+    }
+
+    fn router(&self) -> Option<Arc<Router>> {
+        self.router.borrow().clone()
+    }
+
+    /// Proxies one connection that the upstream's own listener has accepted.
+    pub(crate) async fn serve_listener(self: Arc<Self>, accepted: Accepted) {
+        let find_router = || -> FindRouter {
+            let upstream = Arc::clone(&self);
+            Box::new(move || upstream.router())
+        };
+        self.serve(accepted, Destination::Any, find_router).await;
+    }
+
+    /// Proxies one accepted connection and records its outcome. `find_router` is called if the
+    /// connection carries HTTP.
+    async fn serve(
+        &self,
+        accepted: Accepted,
+        destination: Destination,
+        find_router: impl FnOnce() -> FindRouter,
+    ) {
         let Accepted { mut stream, peer, slot } = accepted;
         let mut record = Record::open(Side::Outbound, &self.cluster.service, peer);
         let outcome = if slot.is_some() {
-            let proxied = self.proxy(&mut stream, &mut record, destination);
+            let proxied = self.proxy(&mut stream, &mut record, destination, find_router);
             tokio::select! {
                 outcome = proxied => outcome,
                 () = self.drain.cut.cancelled() => Outcome::new(Class::Drained),
@@ -85,14 +130,27 @@ impl Outbound {
         record.close(&outcome, &self.cluster.state.failures);
     }
 
-    /// Connects to an endpoint and copies until both directions have ended.
+    /// Admits a connection, and proxies it as HTTP or as TCP.
     async fn proxy(
         &self,
         application: &mut TcpStream,
         record: &mut Record,
         destination: Destination,
+        find_router: impl FnOnce() -> FindRouter,
     ) -> Outcome {
-        let limit = self.cluster.max_connections();
+        let is_routed = matches!(destination, Destination::Any | Destination::Next(_));
+        if is_routed
+            && self.cluster.current().is_none()
+            && !Box::pin(self.cluster.wait_for_endpoints()).await
+        {
+            return Outcome::because(Class::NotReady, "no endpoints known yet");
+        }
+        let router = self.router().filter(|_| is_routed);
+        // For HTTP, an upstream's own limit applies to the connections to its instances.
+        let limit = match router {
+            Some(_) => self.cluster.limits.max_connections,
+            None => self.cluster.max_connections(),
+        };
         let Some(_counted) = self.open.add(limit) else {
             let reason = format_args!(
                 "limit of {limit} connections reached (the upstream's max_connections, or \
@@ -109,6 +167,25 @@ impl Outbound {
         // With zero linger, dropping the socket after an error sends a reset instead of a clean
         // close. The call fails only on a closed socket.
         drop(application.set_zero_linger());
+        let Some(router) = router else {
+            return self.proxy_tcp(application, record, destination).await;
+        };
+        if let Err(failed) =
+            Box::pin(self.proxy_http(application, record, router, find_router())).await
+        {
+            return failed;
+        }
+        drop(SockRef::from(&*application).set_linger(None));
+        Outcome::new(Class::Ok)
+    }
+
+    /// Connects to an endpoint and copies until both directions have ended.
+    async fn proxy_tcp(
+        &self,
+        application: &mut TcpStream,
+        record: &mut Record,
+        destination: Destination,
+    ) -> Outcome {
         let destination = match self.resolve_destination(destination).await {
             Destination::Outside(to) | Destination::Plaintext(to) => {
                 return Box::pin(self.pass_through(application, to, &[], record)).await;
@@ -140,7 +217,7 @@ impl Outbound {
             // Poll the trust check first, so that no more bytes are copied after the peer's root CA
             // is removed.
             biased;
-            () = upstream.peer.wait_until_distrusted(self.cluster.state.certs.current()) => {
+            () = upstream.peer.wait_until_distrusted(self.cluster.state.certs.current().subscribe()) => {
                 Err(Outcome::because(Class::Revoked, "the peer's root CA was removed"))
             }
             copied = bidirectional(application, &mut upstream.stream, &record.bytes, self.group) => {
@@ -190,8 +267,9 @@ impl Outbound {
             Destination::Pod(to) => (Some(to.ip()), Some(to.port())),
             _ => (None, None),
         };
+        let selection = Selection { only, ..Selection::default() };
         let mut replay = ReplayBuffer::new(application, pod_port);
-        let found = upstream::connect(&self.cluster, only, &mut replay, record).await;
+        let found = upstream::connect(&self.cluster, selection, &mut replay, record).await;
         let established = found.map_err(|outcome| match replay.unsupported_target {
             // After any other failure, the early data may have reached an application.
             Some(to) if outcome.class == Class::Unsupported => {

@@ -13,9 +13,32 @@ use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 
-/// ALPN name of the protocol between lictor sidecars (see [`crate::frame`]). With a peer that does
-/// not negotiate it, the connection carries plain application data.
-pub(crate) const PROTOCOL: &[u8] = b"mesh/1";
+/// A protocol that peers negotiate through ALPN. With a peer that negotiates none, the connection
+/// carries plain application data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Alpn {
+    /// The protocol between lictor sidecars (see [`crate::frame`]).
+    Mesh,
+    Http1,
+    Http2,
+}
+
+impl Alpn {
+    /// In the order of their numeric values.
+    const ALL: [Self; 3] = [Self::Mesh, Self::Http1, Self::Http2];
+
+    fn name(self) -> &'static [u8] {
+        match self {
+            Self::Mesh => b"mesh/1",
+            Self::Http1 => b"http/1.1",
+            Self::Http2 => b"h2",
+        }
+    }
+
+    fn from_name(name: &[u8]) -> Option<Self> {
+        Self::ALL.into_iter().find(|known| known.name() == name)
+    }
+}
 
 /// Returns the crypto provider, aws-lc-rs, whose AES-GCM uses the CPU's vector instructions.
 ///

@@ -13,6 +13,7 @@ mod api;
 mod bootstrap;
 mod cni;
 mod dns;
+mod ext_authz;
 mod frames;
 mod hcl;
 mod http;
@@ -23,6 +24,7 @@ mod log;
 mod stored;
 mod template;
 mod tls_records;
+mod trace_headers;
 
 /// Defines a test for each `name: property, [dictionary tokens]`.
 ///
@@ -48,6 +50,7 @@ targets! {
     duration: api::check_duration_round_trip, ["h", "m", "s", "ms", "us", "µs", "ns", ".", "9223372036854775807", "0", "1"];
     spiffe: api::check_spiffe_id_round_trip, ["spiffe://", "/ns/default/dc/", "/svc/", "/agent/client/dc/", "/id/", "..", "%2f"];
     upstream: api::check_upstream_list_round_trip, [":", "?", "&", "=", ",", ".svc", ".dc", "local_bind_address=", "::1", "dc="];
+    ext_authz: ext_authz::check_ext_authz_arguments, ["\"URI\":", "\"Service\":", "://", "[::1]", "192.0.2.1", "[", "]", "{", "}", "null"];
     query: http::check_query_string_parser, ["%", "%2B", "+", "&", "=", "near=_agent", "token=x", "?", "%ff", "ä"];
     request_framing: http_rules::check_framing_scanner, ["\r\n", "\n", "Content-Length: ", "Transfer-Encoding: chunked\r\n", "0\r\n\r\n", "ffffffffffffffff", ";"];
     request_path: http_rules::check_path_normalization, ["/", "..", ".", "\\", "%", "%2e", "%2F", "%5c", "%25", "%32", ";", "?"];
@@ -69,6 +72,7 @@ targets! {
     tls_records: tls_records::check_tls_records_against_rustls, ["\0\u{10}\0", "\u{3}\u{1}\0", "\u{5}\u{2}\0", "\u{6}\0\0", "\u{9}\u{2}\0", "\n\0\u{7}", "\r\0\0"];
     annotations: kubernetes::check_annotation_parsers, ["lictor.dev/", "consul.hashicorp.com/", "connect-service", "=", "\n", "\\", "\""];
     exposition: kubernetes::check_metrics_conversion, ["# HELP a ", "# TYPE a ", "# EOF\n", "info", "{", "}", "=\"", "\"", "\\", ",", " # {", " 1.5", "\r", "\n"];
+    trace_headers: trace_headers::check_trace_context_round_trip, ["\ntraceparent:", "\nb3:", "\nx-b3-sampled:", "\nx-b3-flags:1", "-", "-d", "ff", "0000000000000000"];
     cni_rules: cni::check_rules_annotation, ["\"openPorts\":", "[", "]", ",", "0", "65536", "\"::/0\"", "null"];
     cni_network: cni::check_network_list_editing, ["\"plugins\":", "{\"type\":\"lictor-cni\"},", "[", "]", "{}", ",", "null", "0.2.0"];
     corefile: kubernetes::check_corefile_editing, ["# BEGIN lictor (managed by lictor-operator, do not edit)\n", "# END lictor\n", "\n}\n", "{", "\n", "consul:53 ", "\"", "#", "(a)", "import custom/*.server\n", "errors\ncache 1\nforward . 10.96.0.53\n"];

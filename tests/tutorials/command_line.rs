@@ -221,4 +221,8 @@ fn demo_runs_while_default_agent_ports_are_taken() {
     let mut command = Command::new(binary("lictor"));
     let mut demo = Process::start(command.args(["demo", "-once"]), &dir.path().join("demo.log"));
     assert!(demo.wait(Duration::from_secs(120)).success(), "{}", demo.log());
+    assert_contains_in_order(
+        &demo.log(),
+        &["HashiCorp Japan", "both versions responded", "403 Forbidden", "200 OK: Hashi"],
+    );
 }

@@ -6,6 +6,7 @@
 //! the command fail.
 
 pub mod app;
+mod http_steps;
 mod print;
 mod stage;
 mod steps;
@@ -32,8 +33,8 @@ impl Subcommand for DemoCommand {
     const ABOUT: &'static str = "Run a local demo of the service mesh";
     const DETAILS: &'static str = "\
 Starts a dev agent and four applications with sidecars. Demonstrates a request through the mesh,
-certificates, DNS and a deny intention, then keeps running until Ctrl-C. The demo uses free
-loopback ports, so it can run beside another agent.
+certificates, DNS, a deny intention, a canary and an L7 intention, then keeps running until Ctrl-C.
+The demo uses free loopback ports, so it can run beside another agent.
 
 Examples:
   lictor demo
@@ -44,11 +45,11 @@ Examples:
         let _log = log::start(&Log { level, ..Log::default() })?;
         let mut stop = ShutdownSignals::new()?;
         let mut stage = stage::DemoMesh::default();
-        let result = tokio::select! {
-            result = steps::run_all(&mut stage) => result,
-            () = stop.wait() => Ok(()),
+        let (result, is_interrupted) = tokio::select! {
+            result = steps::run_all(&mut stage) => (result, false),
+            () = stop.wait() => (Ok(()), true),
         };
-        if result.is_ok() && !self.once && stage.is_complete() {
+        if result.is_ok() && !self.once && !is_interrupted {
             steps::print_suggestions(&stage);
             stop.wait().await;
         }

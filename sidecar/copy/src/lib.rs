@@ -26,8 +26,8 @@ mod limit;
 mod stalls;
 mod tls;
 
-pub use limit::limit_memory;
-pub use stalls::{CONNECTION_BYTES, Group, MemoryPressure, stalled_bytes};
+pub use limit::{limit_memory, limit_receive_buffer, memory_limit};
+pub use stalls::{CONNECTION_BYTES, Group, MemoryPressure, StalledConnectionGuard, stalled_bytes};
 pub use tls::{HEADER_BYTES, TlsStream};
 
 use std::{

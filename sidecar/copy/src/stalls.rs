@@ -111,12 +111,12 @@ impl Drop for OpenConnectionGuard {
 /// A guard that marks one direction of a connection as stalled, which means that its destination is
 /// not accepting data. Dropping the guard removes the mark.
 #[derive(Debug)]
-pub(crate) struct StalledConnectionGuard(u64);
+pub struct StalledConnectionGuard(u64);
 
 impl StalledConnectionGuard {
     /// Registers a stalled direction of a connection that holds `bytes` of memory. `waker` is woken
     /// if the connection must be reset to free that memory.
-    pub(crate) fn begin(group: Group, bytes: usize, since: Instant, waker: &Waker) -> Self {
+    pub fn begin(group: Group, bytes: usize, since: Instant, waker: &Waker) -> Self {
         let entry = StalledConnection { group, bytes, since, waker: waker.clone() };
         Self(StalledConnections::update(|stalls| stalls.insert(entry, available_bytes())))
     }

@@ -487,12 +487,15 @@ impl AsyncRead for TlsStream {
             // Borrowing the thread's scratch buffer cannot panic here, although the copy loop calls
             // this method while it has borrowed that buffer. The copy loop always passes space for
             // a whole record, so its calls return earlier.
-            let received = THREAD_COPY_BUFFER.with_borrow_mut(|scratch| {
+            return THREAD_COPY_BUFFER.with_borrow_mut(|scratch| {
                 scratch.resize(COPY_BUFFER_BYTES, 0);
                 let record = &mut scratch[..MAX_RECORD_BYTES];
-                stream.poll_receive(cx, record).map_ok(|length| record[..length].to_vec())
+                let length = ready!(stream.poll_receive(cx, record))?;
+                let (fitting, rest) = record[..length].split_at(length.min(buffer.remaining()));
+                buffer.put_slice(fitting);
+                stream.plaintext = rest.to_vec();
+                Poll::Ready(Ok(()))
             });
-            stream.plaintext = ready!(received)?;
         }
         let count = buffer.remaining().min(stream.plaintext.len());
         buffer.put_slice(&stream.plaintext[..count]);

@@ -23,10 +23,7 @@ use lictor_runtime::{
 use tokio::sync::watch;
 
 use crate::{
-    control::{
-        snapshot::{Snapshot, bind_address},
-        state::Listeners,
-    },
+    control::{snapshot::Snapshot, state::Listeners, upstream::bind_address},
     inbound::{Inbound, plaintext},
     metrics,
     net::{
@@ -34,7 +31,7 @@ use crate::{
         race::{BoxFuture, first_completed},
         redirect::loopbacks,
     },
-    outbound::{Destination, Outbound, redirected::Redirected},
+    outbound::{Outbound, redirected::Redirected},
     target::{Bind, Target, UpstreamKey},
 };
 
@@ -61,9 +58,9 @@ struct BoundListener {
     listening: Listening,
 }
 
-/// The upstreams that need a listener, with their endpoints. A value is `None` until the servers
+/// The upstreams that need a listener, with their IDs and endpoints. A value is `None` until the servers
 /// have sent that upstream.
-type DesiredListeners = BTreeMap<UpstreamKey, Option<Arc<Target>>>;
+type DesiredListeners<'a> = BTreeMap<UpstreamKey, Option<(&'a str, &'a Arc<Target>)>>;
 
 /// Pause between attempts to bind ports that were in use.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -106,7 +103,7 @@ impl Supervisor {
             };
             self.close_removed_upstreams(&wanted).await;
             for (key, target) in wanted {
-                let bound = self.open_upstream(&key, target, snapshot.policy.is_some());
+                let bound = self.open_upstream(&key, target, &snapshot);
                 status.upstreams.insert(key, bound);
             }
             status.redirected = self.open_redirected(&snapshot);
@@ -130,11 +127,13 @@ impl Supervisor {
 
     /// Closes the listeners of removed upstreams. This runs first, because a new upstream may need
     /// the same port.
-    async fn close_removed_upstreams(&mut self, wanted: &DesiredListeners) {
+    async fn close_removed_upstreams(&mut self, wanted: &DesiredListeners<'_>) {
         let others = self.open.keys().filter(|key| !wanted.contains_key(*key));
         let others: Vec<UpstreamKey> = others.cloned().collect();
         for key in others {
-            if let Some((_, Ok(bound))) = self.open.remove(&key) {
+            let Some((outbound, bound)) = self.open.remove(&key) else { continue };
+            outbound.retire();
+            if let Ok(bound) = bound {
                 bound.listening.close().await;
             }
         }
@@ -144,8 +143,8 @@ impl Supervisor {
     fn open_upstream(
         &mut self,
         key: &UpstreamKey,
-        target: Option<Arc<Target>>,
-        configured: bool,
+        listed: Option<(&str, &Arc<Target>)>,
+        snapshot: &Snapshot,
     ) -> Result<Bind, String> {
         let Inbound { state, limits, drain, .. } = &*self.inbound;
         let (outbound, bound) = self.open.entry(key.clone()).or_insert_with(|| {
@@ -157,12 +156,15 @@ impl Supervisor {
         // waiting.
         let bind = || Some(key.bind.clone());
         let unknown = || Arc::new(Target::new(key.service.clone(), bind(), Vec::new()));
-        let target = target.or_else(|| configured.then(unknown));
-        outbound.cluster.update(target.as_ref());
+        match listed {
+            Some((id, target)) => outbound.update(id, target, snapshot),
+            None if snapshot.policy.is_some() => outbound.update("", &unknown(), snapshot),
+            None => {}
+        }
         if bound.is_err() {
             let serve = {
                 let outbound = Arc::clone(outbound);
-                move |accepted: Accepted| Arc::clone(&outbound).serve(accepted, Destination::Any)
+                move |accepted: Accepted| Arc::clone(&outbound).serve_listener(accepted)
             };
             let now = listen(&key.bind, &self.slots, &drain.tasks, &drain.connections, serve);
             report_bind(&key.service, bound.as_ref().err(), &now);
@@ -278,14 +280,15 @@ fn ensure_listening(
 
 /// Merges the local upstreams with those from the servers. A local upstream wins a port conflict,
 /// because the servers' list lags behind an edit.
-fn desired_listeners(own: &[Upstream], snapshot: &Snapshot) -> DesiredListeners {
+fn desired_listeners<'a>(own: &[Upstream], snapshot: &'a Snapshot) -> DesiredListeners<'a> {
     // Reversed, so that the first of two targets with the same key wins.
-    let listed = snapshot.targets.values().rev();
-    let listed = listed.filter_map(|target| Some((target.key()?, Some(Arc::clone(target)))));
+    let listed = snapshot.targets.iter().rev();
+    let listed =
+        listed.filter_map(|(id, target)| Some((target.key()?, Some((id.as_str(), target)))));
     let listed = BTreeMap::from_iter(listed);
     let mut wanted = BTreeMap::from_iter(own.iter().map(|upstream| {
         let key = UpstreamKey::from(upstream);
-        let target = listed.get(&key).cloned().flatten();
+        let target = listed.get(&key).copied().flatten();
         (key, target)
     }));
     let taken = BTreeSet::from_iter(own.iter().map(|upstream| Bind::from(upstream.bind())));
@@ -345,7 +348,8 @@ mod tests {
     #[test]
     fn local_upstreams_win_port_conflicts() {
         let own = ["service-1:1", "other:2"].map(|text| text.parse::<Upstream>().unwrap());
-        let wanted = desired_listeners(&own, &snapshot(3));
+        let snapshot = snapshot(3);
+        let wanted = desired_listeners(&own, &snapshot);
         let known = wanted.iter().map(|(key, target)| (&*key.service, target.is_some()));
         let known: Vec<_> = known.collect();
         assert_eq!(known, [("other", false), ("service-1", true), ("service-3", true)]);

@@ -13,18 +13,18 @@
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    path::Path,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use lictor_api::mesh::v1;
 
+use super::upstream::{InvalidConfigItem, parse_cluster, parse_target};
 use crate::{
+    l7::routes::Routes,
     policy::{Policy, Revocations},
-    target::{Bind, Ejection, Endpoint, PodEndpoint, ServicePort, Target},
-    tls::material::{CertificateError, Roots},
+    target::Target,
+    tls::material::Roots,
 };
 
 /// How long older configurations are rejected. This is long enough to try each of five servers.
@@ -49,6 +49,10 @@ pub(crate) struct Snapshot {
     pub(crate) revoked: Arc<Revocations>,
     /// Upstreams by the ID that the stream uses.
     pub(crate) targets: BTreeMap<String, Arc<Target>>,
+    /// The routes of the HTTP upstreams, by upstream ID.
+    pub(crate) routes: Arc<BTreeMap<String, Arc<Routes>>>,
+    /// The groups of endpoints that the routes refer to, by cluster ID.
+    pub(crate) clusters: BTreeMap<String, Arc<Target>>,
 }
 
 impl StaleFilter {
@@ -80,6 +84,7 @@ impl Snapshot {
     /// Applies one message and returns the parts of it that were skipped.
     pub(crate) fn apply(&mut self, message: v1::WatchResponse) -> Vec<InvalidConfigItem> {
         let mut rejected = Vec::new();
+        let previous_routes = message.snapshot.then(|| Arc::clone(&self.routes));
         if message.snapshot {
             let roots = self.roots.take();
             // Keep the roots until they are replaced, because no peer can be verified without them.
@@ -116,13 +121,53 @@ impl Snapshot {
                 Err(error) => rejected.push(error),
             }
         }
+        for id in &message.removed_clusters {
+            self.clusters.remove(id);
+        }
+        for cluster in message.clusters {
+            self.clusters
+                .insert(cluster.id.clone(), Arc::new(parse_cluster(cluster, &mut rejected)));
+        }
+        for id in &message.removed_routings {
+            Arc::make_mut(&mut self.routes).remove(id);
+        }
+        for routing in message.routings {
+            rejected.extend(self.apply_routing(routing, previous_routes.as_deref()).err());
+        }
         rejected
+    }
+
+    /// Replaces the routes of one upstream. If they are invalid, the upstream keeps its current
+    /// routes, or those from before a snapshot, `previous`.
+    fn apply_routing(
+        &mut self,
+        v1::Routing { upstream: id, routes }: v1::Routing,
+        previous: Option<&BTreeMap<String, Arc<Routes>>>,
+    ) -> Result<(), InvalidConfigItem> {
+        let service = self.targets.get(&id).map_or("", |target| &target.service);
+        let (kept, result) = match Routes::compile(service, &routes) {
+            Ok(routes) => (Some(Arc::new(routes)), Ok(())),
+            Err(source) => {
+                let kept = previous.and_then(|previous| previous.get(&id)).cloned();
+                (kept, Err(InvalidConfigItem::Routing { id: id.clone(), source }))
+            }
+        };
+        if let Some(routes) = kept {
+            Arc::make_mut(&mut self.routes).insert(id, routes);
+        }
+        result
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use super::*;
+    use crate::{
+        control::upstream::bind_address,
+        target::{Bind, Ejection},
+    };
 
     const WEB_SPIFFE_ID: &str = "spiffe://td.consul/ns/default/dc/dc1/svc/web";
 
@@ -176,6 +221,21 @@ mod tests {
         let known: Vec<_> =
             snapshot.targets.iter().map(|(id, t)| (id, t.endpoints.len())).collect();
         assert_eq!(known, [(&"b".to_owned(), 0), (&"c".to_owned(), 1)]);
+    }
+
+    #[test]
+    fn invalid_routes_leave_the_last_good_routes() {
+        let routed = |snapshot, cluster: &str, weight| {
+            let splits = vec![v1::Split { cluster: cluster.into(), weight, ..<_>::default() }];
+            let routes = vec![v1::Route { splits, ..<_>::default() }];
+            let routings = vec![v1::Routing { upstream: "a".into(), routes }];
+            v1::WatchResponse { snapshot, routings, ..initial_snapshot() }
+        };
+        let messages =
+            vec![routed(true, "good", 1), routed(false, "bad", 0), routed(true, "bad", 0)];
+        let (snapshot, rejected) = apply_messages(messages);
+        assert_eq!(snapshot.routes["a"].cluster_ids, ["good"]);
+        assert_eq!(rejected.len(), 2, "{rejected:?}");
     }
 
     #[test]

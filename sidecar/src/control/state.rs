@@ -7,6 +7,7 @@
 
 use std::{
     collections::BTreeMap,
+    mem,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -18,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     access_log::failures::Failures,
     control::snapshot::Snapshot,
+    l7::telemetry::Telemetry,
     net::dial::DnsCache,
     policy::Policy,
     target::{Bind, UpstreamKey},
@@ -35,6 +37,7 @@ pub(crate) struct State {
     pub(crate) listeners: watch::Sender<Listeners>,
     /// Recent connection failures, shared by all proxies in this sidecar.
     pub(crate) failures: Arc<Failures>,
+    pub(crate) telemetry: Arc<Telemetry>,
     /// The reason why the latest upstream annotation was rejected, if it was.
     pub(crate) upstreams_error: watch::Sender<Option<String>>,
     /// The error of the last request to the servers, if it failed.
@@ -72,6 +75,7 @@ impl State {
             local_upstreams: watch::Sender::new(Arc::new(local_upstreams)),
             listeners: watch::Sender::default(),
             failures: Arc::default(),
+            telemetry: Arc::default(),
             upstreams_error: watch::Sender::default(),
             server_failure: watch::Sender::default(),
             was_ready: AtomicBool::default(),
@@ -86,12 +90,19 @@ impl State {
         if let Some(roots) = &snapshot.roots {
             self.certs.set_roots(Arc::clone(roots));
         }
-        self.policy.send_if_modified(|policy| {
-            let changed = *policy != snapshot.policy;
-            policy.clone_from(&snapshot.policy);
-            changed
-        });
+        if let Some(proxy) = &snapshot.proxy {
+            self.telemetry.configure(&proxy.service, proxy.http.as_ref());
+        }
+        // Publish the policy last. Connections wait for it, and then need the proxy's settings.
+        let policy = snapshot.policy.clone();
         self.snapshot.send_replace(Arc::new(snapshot));
+        self.policy.send_if_modified(|current| mem::replace(current, policy) != *current);
+    }
+
+    /// Returns the configured limit for the headers of a request, or 0 for the default.
+    pub(crate) fn max_header_bytes(&self) -> u32 {
+        let snapshot = self.snapshot.borrow();
+        snapshot.proxy.as_ref().and_then(|it| it.http.as_ref()).map_or(0, |it| it.max_header_bytes)
     }
 }
 

@@ -37,8 +37,6 @@ pub(crate) enum InvalidConfigItem {
     ServicePort { id: String },
     #[error("upstream {id:?}: the routes are not valid, so the previous routes stay in effect")]
     Routing { id: String, source: lictor_rules::InvalidRule },
-    #[error("the HTTP settings are not valid, so the previous settings stay in effect")]
-    HttpSettings(#[source] lictor_rules::InvalidRule),
     #[error("the roots cannot be used")]
     Roots(#[source] CertificateError),
 }

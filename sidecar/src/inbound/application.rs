@@ -19,7 +19,6 @@ use tokio::{net::TcpStream, time::timeout};
 
 use super::circuit_breaker::AppCircuitBreaker;
 use crate::{
-    access_log::Record,
     control::state::State,
     net::{
         dial::{DialError, connect_locally},
@@ -77,32 +76,21 @@ impl Application {
     }
 
     /// Connects to `port`, or to the default port, for a client of the mesh.
-    pub(super) async fn connect(
-        &self,
-        port: Option<u16>,
-        record: &mut Record,
-    ) -> Result<TcpStream, Outcome> {
+    pub(super) async fn connect(&self, port: Option<u16>) -> Result<TcpStream, Outcome> {
         let proxy = self.state.snapshot.borrow().proxy.clone().unwrap_or_default();
-        if !proxy.service.is_empty() {
-            record.service.clone_from(&proxy.service);
-        }
         let plan = build_dial_plan(&proxy, self.fixed, port)?;
         if proxy.pod.is_some() {
             self.refuse_upstream_port(plan.port)?;
         }
-        self.dial(&plan, &proxy, record).await
+        self.dial(&plan, &proxy).await
     }
 
     /// Connects to the address and port that a client without mTLS has dialed.
-    pub(super) async fn connect_at(
-        &self,
-        to: SocketAddr,
-        record: &mut Record,
-    ) -> Result<TcpStream, Outcome> {
+    pub(super) async fn connect_at(&self, to: SocketAddr) -> Result<TcpStream, Outcome> {
         self.refuse_upstream_port(to.port())?;
         let proxy = self.state.snapshot.borrow().proxy.clone().unwrap_or_default();
         let plan = DialPlan { port: to.port(), first: Address::Pod(to.ip()), second: None };
-        self.dial(&plan, &proxy, record).await
+        self.dial(&plan, &proxy).await
     }
 
     /// Fails if an upstream listens on `port` at an address other than loopback. [`Self::dial_at`]
@@ -117,12 +105,7 @@ impl Application {
     }
 
     /// Connects to the application at the addresses of `plan`, within the local connect timeout.
-    async fn dial(
-        &self,
-        plan: &DialPlan,
-        proxy: &v1::Proxy,
-        record: &mut Record,
-    ) -> Result<TcpStream, Outcome> {
+    async fn dial(&self, plan: &DialPlan, proxy: &v1::Proxy) -> Result<TcpStream, Outcome> {
         let limit = match proxy.local_connect_timeout_ms {
             0 => LOCAL_CONNECT_TIMEOUT,
             millis => Duration::from_millis(millis.into()),
@@ -156,7 +139,6 @@ impl Application {
         // With zero linger, dropping the socket after an error sends a reset instead of a clean
         // close. The call fails only on a closed socket.
         drop(stream.set_zero_linger());
-        record.dst_addr = stream.peer_addr().ok();
         Ok(stream)
     }
 

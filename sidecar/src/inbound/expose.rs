@@ -27,13 +27,13 @@ use lictor_api::{error::chain, mesh::v1};
 use lictor_runtime::accept::{ConnectionLimiter, WhenFull};
 use tokio::time::{sleep, timeout};
 
-use self::forward::{Body, ConnectionTaskExecutor};
+use self::forward::Body;
 use crate::{
     admin::admin_http,
-    control::{snapshot::bind_address, state::State},
+    control::{state::State, upstream::bind_address},
     metrics::{self, Metrics},
     net::{
-        drain::Drain,
+        drain::{ConnectionTaskExecutor, Drain},
         listener::{self, Accepted, Listening},
     },
 };

@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use hyper::rt::Executor;
 use lictor_runtime::{Tasks, accept::Connections};
 use tokio_util::sync::CancellationToken;
 
@@ -73,5 +74,21 @@ impl Drain {
             () = cutting => {}
         }
         self.tasks.shutdown().cancel();
+    }
+}
+
+/// An executor for hyper's background tasks. It tracks them with the sidecar's connections, so that
+/// shutdown waits for them.
+#[derive(Debug, Clone)]
+pub(crate) struct ConnectionTaskExecutor(pub(crate) Connections);
+
+impl<F> Executor<F> for ConnectionTaskExecutor
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    fn execute(&self, task: F) {
+        // Ignore the error of hyper's connection task, because the pending request fails with the
+        // same error.
+        self.0.spawn(async move { drop(task.await) });
     }
 }

@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Instant};
 
 use tokio::sync::watch;
 
-use super::{Destination, Outbound, routes::RoutingTable};
+use super::{Destination, Outbound, http::FindRouter, routes::RoutingTable};
 use crate::{
     config::Limits,
     control::{snapshot::Snapshot, state::State},
@@ -64,7 +64,7 @@ impl Redirected {
                 let (state, limits) = (Arc::clone(&cluster.state), cluster.limits.clone());
                 Arc::new(Outbound::new(&target.service, state, limits, drain.clone()))
             });
-            upstream.cluster.update(Some(target));
+            upstream.update(id, target, snapshot);
             routes.table.add(target, &upstream);
             routes.upstreams.insert(id.clone(), upstream);
         }
@@ -74,9 +74,16 @@ impl Redirected {
 
     /// Routes and proxies one accepted connection.
     pub(crate) async fn serve(self: Arc<Self>, accepted: Accepted) {
-        let (upstream, destination) =
-            self.route(original_destination(&accepted.stream), Instant::now());
-        upstream.serve(accepted, destination).await;
+        let to = original_destination(&accepted.stream);
+        let (upstream, destination) = self.route(to, Instant::now());
+        // The address may lead to another upstream later, so each request is routed anew.
+        let find_router = || -> FindRouter {
+            Box::new(move || match self.route(to, Instant::now()) {
+                (upstream, Destination::Any | Destination::Next(_)) => upstream.router(),
+                _ => None,
+            })
+        };
+        upstream.serve(accepted, destination, find_router).await;
     }
 
     /// Returns the upstream and destination for a connection to `to` that arrives at `now`.

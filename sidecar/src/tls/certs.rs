@@ -19,7 +19,7 @@ use rustls_pki_types::UnixTime;
 use tokio::sync::watch;
 
 use super::{
-    PROTOCOL,
+    Alpn,
     chain_cache::Role,
     material::{Leaf, LeafSummary, Roots},
     verify::{ExactSpiffeIdVerifier, TrustDomainClientVerifier, verify_chain},
@@ -46,9 +46,8 @@ pub(crate) struct Identity {
     leaf: Leaf,
     roots: Arc<Roots>,
     server: Arc<ServerConfig>,
-    /// The TLS server configuration for clients that offer the sidecar protocol ([`PROTOCOL`])
-    /// through ALPN.
-    framed_server: Arc<ServerConfig>,
+    /// The TLS server configurations that select an ALPN protocol, in the order of [`Alpn::ALL`].
+    alpn_servers: [Arc<ServerConfig>; Alpn::ALL.len()],
     /// Client configurations, cached by the expected server identity.
     clients: Mutex<HashMap<SpiffeId, Arc<ClientConfig>>>,
 }
@@ -111,10 +110,12 @@ impl Identity {
         // Allow extracting the traffic keys, because `lictor_copy` encrypts and decrypts the
         // records itself after the handshake.
         server.enable_secret_extraction = true;
-        let mut framed_server = server.clone();
-        framed_server.alpn_protocols = vec![PROTOCOL.to_vec()];
-        let (server, framed_server) = (Arc::new(server), Arc::new(framed_server));
-        Self { leaf, roots, server, framed_server, clients: Mutex::default() }
+        let alpn_servers = Alpn::ALL.map(|protocol| {
+            let mut server = server.clone();
+            server.alpn_protocols = vec![protocol.name().to_vec()];
+            Arc::new(server)
+        });
+        Self { leaf, roots, server: Arc::new(server), alpn_servers, clients: Mutex::default() }
     }
 
     fn has_leaf_and_roots(&self, leaf: &Leaf, roots: &Arc<Roots>) -> bool {
@@ -137,11 +138,10 @@ impl Identity {
         self.leaf.summary()
     }
 
-    /// Returns the TLS configuration for inbound connections. Set `is_framed` only if the client
-    /// offers the sidecar protocol ([`PROTOCOL`]) through ALPN. The configuration for that protocol
-    /// rejects clients that offer only other protocols.
-    pub(crate) fn server(&self, is_framed: bool) -> Arc<ServerConfig> {
-        Arc::clone(if is_framed { &self.framed_server } else { &self.server })
+    /// Returns the TLS configuration for an inbound connection. `protocol` must be one that the
+    /// client offers, because the handshake fails otherwise.
+    pub(crate) fn server(&self, protocol: Option<Alpn>) -> Arc<ServerConfig> {
+        Arc::clone(protocol.map_or(&self.server, |protocol| &self.alpn_servers[protocol as usize]))
     }
 
     /// Returns the TLS configuration for connecting to the endpoint with the ID `expected`.

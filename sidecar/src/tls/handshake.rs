@@ -22,7 +22,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::PROTOCOL;
+use super::Alpn;
 
 /// Size of one socket read during a handshake. Most handshake flights fit in a single read.
 const READ_BYTES: usize = 4 * 1024;
@@ -40,13 +40,11 @@ pub(crate) struct TlsConnection {
     pub(crate) stream: TlsStream,
     /// The peer's certificate chain, leaf first. Empty if the peer presented none.
     pub(crate) chain: Vec<CertificateDer<'static>>,
-    /// Whether ALPN selected [`PROTOCOL`].
-    pub(crate) is_framed: bool,
+    pub(crate) alpn: Option<Alpn>,
 }
 
-/// Runs the client side of the TLS handshake. If `offers` is true, offers the sidecar protocol
-/// ([`PROTOCOL`]) through ALPN. The client's final handshake messages are sent with the first write
-/// or flush.
+/// Runs the client side of the TLS handshake. The client's final handshake messages are sent with
+/// the first write or flush.
 ///
 /// # Errors
 /// The connection failed, or either side rejected the handshake. A rejection is an `InvalidData`
@@ -55,9 +53,9 @@ pub(crate) async fn connect(
     mut socket: TcpStream,
     config: Arc<ClientConfig>,
     name: ServerName<'static>,
-    offers: bool,
+    offers: &[Alpn],
 ) -> io::Result<TlsConnection> {
-    let protocols = if offers { vec![PROTOCOL.to_vec()] } else { Vec::new() };
+    let protocols = offers.iter().map(|protocol| protocol.name().to_vec()).collect();
     let mut client = UnbufferedClientConnection::new_with_alpn(config, name, protocols)
         .map_err(invalid_data_error)?;
     let mut received = Vec::new();
@@ -67,33 +65,34 @@ pub(crate) async fn connect(
     };
     let unsent = drive_handshake(&mut socket, &mut received, process).await?;
     let chain = client.peer_certificates().unwrap_or_default().to_vec();
-    let is_framed = client.alpn_protocol() == Some(PROTOCOL);
+    let alpn = client.alpn_protocol().and_then(Alpn::from_name);
     log_key_exchange_group(&socket, &client);
     let keys = client.dangerous_into_kernel_connection().map_err(invalid_data_error)?;
     let stream = TlsStream::new(socket, Side::Client, keys, &mut received, unsent)?;
-    Ok(TlsConnection { stream, chain, is_framed })
+    Ok(TlsConnection { stream, chain, alpn })
 }
 
-/// Runs the server side of the TLS handshake. `config` returns the TLS configuration, given whether
-/// the client offers the sidecar protocol ([`PROTOCOL`]). Returns the same errors as [`connect`].
+/// Runs the server side of the TLS handshake. `config` returns the TLS configuration, given the
+/// known protocols that the client offers. Returns the same errors as [`connect`].
 pub(crate) async fn accept(
     mut socket: TcpStream,
-    config: impl Fn(bool) -> Arc<ServerConfig>,
+    config: impl FnOnce(&[Alpn]) -> Arc<ServerConfig>,
 ) -> io::Result<TlsConnection> {
     let mut received = Vec::new();
     let offers = receive_alpn_offer(&mut socket, &mut received).await?;
-    let mut server = UnbufferedServerConnection::new(config(offers)).map_err(invalid_data_error)?;
+    let mut server =
+        UnbufferedServerConnection::new(config(&offers)).map_err(invalid_data_error)?;
     let process = |bytes: &mut [u8], out: &mut Vec<u8>| {
         let (discard, next) = handle_tls_state(server.process_tls_records(bytes), out);
         (discard, next, server.wants_write())
     };
     let unsent = drive_handshake(&mut socket, &mut received, process).await?;
     let chain = server.peer_certificates().unwrap_or_default().to_vec();
-    let is_framed = server.alpn_protocol() == Some(PROTOCOL);
+    let alpn = server.alpn_protocol().and_then(Alpn::from_name);
     log_key_exchange_group(&socket, &server);
     let keys = server.dangerous_into_kernel_connection().map_err(invalid_data_error)?;
     let stream = TlsStream::new(socket, Side::Server, keys, &mut received, unsent)?;
-    Ok(TlsConnection { stream, chain, is_framed })
+    Ok(TlsConnection { stream, chain, alpn })
 }
 
 /// Logs the negotiated key exchange group.
@@ -105,8 +104,11 @@ fn log_key_exchange_group(socket: &TcpStream, tls: &CommonState) {
     );
 }
 
-/// Reads the ClientHello, and returns whether it offers [`PROTOCOL`].
-async fn receive_alpn_offer(socket: &mut TcpStream, received: &mut Vec<u8>) -> io::Result<bool> {
+/// Reads the ClientHello, and returns the known protocols that it offers, in its order.
+async fn receive_alpn_offer(
+    socket: &mut TcpStream,
+    received: &mut Vec<u8>,
+) -> io::Result<Vec<Alpn>> {
     let mut acceptor = Acceptor::default();
     loop {
         let before = received.len();
@@ -117,7 +119,12 @@ async fn receive_alpn_offer(socket: &mut TcpStream, received: &mut Vec<u8>) -> i
             match acceptor.accept() {
                 Ok(Some(accepted)) => {
                     let hello = accepted.client_hello();
-                    return Ok(hello.alpn().is_some_and(|mut all| all.any(|one| one == PROTOCOL)));
+                    return Ok(hello
+                        .alpn()
+                        .into_iter()
+                        .flatten()
+                        .filter_map(Alpn::from_name)
+                        .collect());
                 }
                 Ok(None) => {}
                 Err((error, mut alert)) => {

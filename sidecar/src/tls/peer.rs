@@ -46,15 +46,27 @@ impl Peer {
         self.has_valid_chain(&self.roots)
     }
 
+    /// Returns whether the peer's certificate chain is no longer valid. Unlike [`Self::is_valid`],
+    /// this leaves the open connection trusted.
+    pub(crate) fn has_expired(&mut self) -> bool {
+        let since = self.since;
+        let is_valid = self.is_valid();
+        self.since = since;
+        !is_valid
+    }
+
+    pub(crate) fn chain(&self) -> &[CertificateDer<'static>] {
+        &self.chain
+    }
+
     /// Waits until the peer's chain is not trusted by the current roots in `identities`.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub(crate) async fn wait_until_distrusted(
         &mut self,
-        identities: &watch::Sender<Option<Arc<Identity>>>,
+        mut identities: watch::Receiver<Option<Arc<Identity>>>,
     ) {
-        let mut identities = identities.subscribe();
         loop {
             let roots = identities.borrow_and_update().as_ref().map(|now| Arc::clone(now.roots()));
             if let Some(roots) = roots
@@ -71,7 +83,7 @@ impl Peer {
 
     /// Returns whether the peer's certificate chain is trusted under the new set of `roots`. The
     /// chain is verified again only if a root was removed.
-    fn is_trusted_by(&mut self, roots: Arc<Roots>) -> bool {
+    pub(crate) fn is_trusted_by(&mut self, roots: Arc<Roots>) -> bool {
         let trusted = roots.contains_all_roots(&self.roots) || self.has_valid_chain(&roots);
         self.roots = roots;
         trusted

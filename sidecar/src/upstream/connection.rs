@@ -24,6 +24,7 @@ use crate::{
     outcome::Class,
     protocol::{frame::Stream, handshake},
     tls::{
+        Alpn,
         certs::Identity,
         chain_cache::Role,
         handshake::{TlsConnection, connect as secure},
@@ -44,6 +45,22 @@ pub(crate) struct Timeouts {
     pub(crate) handshake: Duration,
 }
 
+impl Timeouts {
+    /// Returns the timeout for all attempts together.
+    pub(super) fn total(self) -> Duration {
+        self.connect + self.handshake
+    }
+}
+
+/// What a connection is for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Purpose {
+    /// A TCP stream, which may reuse a pooled connection if `use_pool` is set.
+    Stream { use_pool: bool },
+    /// HTTP requests in this version.
+    Http(Alpn),
+}
+
 /// A failure to connect to one instance.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -55,6 +72,12 @@ pub(crate) enum Error {
     NoCertificate,
     #[error("no response within {0:?}")]
     TimedOut(Duration),
+    #[error("connection denied by intention")]
+    Denied,
+    #[error("the destination's application is not accepting connections")]
+    NoApplication,
+    #[error("failed to start HTTP")]
+    Http(#[from] io::Error),
 }
 
 impl Error {
@@ -64,7 +87,9 @@ impl Error {
         match self {
             Self::Handshake(error) => handshake::failure(error).class,
             Self::NoCertificate => Class::IdentityRefused,
-            Self::Dial(_) | Self::TimedOut(_) => Class::ConnectFailed,
+            Self::Dial(_) | Self::TimedOut(_) | Self::Http(_) => Class::ConnectFailed,
+            Self::Denied => Class::Denied,
+            Self::NoApplication => Class::DialFailed,
         }
     }
 
@@ -89,30 +114,36 @@ impl Error {
     }
 }
 
-/// Returns a pooled connection if `reused` is set and one is available. Otherwise waits for a
+/// Returns a pooled connection if `purpose` allows it and one is available. Otherwise waits for a
 /// handshake permit, connects, and completes TLS.
 pub(crate) async fn connect(
     dns: &DnsCache,
     identity: &Arc<Identity>,
     instance: Arc<Instance>,
     timeouts: Timeouts,
-    reused: bool,
+    purpose: Purpose,
 ) -> Result<Box<Connection>, Error> {
-    if reused && let Some(connected) = instance.pool.take(identity) {
+    if matches!(purpose, Purpose::Stream { use_pool: true })
+        && let Some(connected) = instance.pool.take(identity)
+    {
         return Ok(connected);
     }
     let limit = timeouts.handshake;
     let permit = timeout(limit, instance.handshakes.wait()).await;
     let _permit = permit.map_err(|_| Error::TimedOut(limit))?;
-    let offers = !instance.refuses_alpn.load(Relaxed);
+    let offers: &[Alpn] = match purpose {
+        _ if instance.refuses_alpn.load(Relaxed) => &[],
+        Purpose::Stream { .. } => &[Alpn::Mesh],
+        Purpose::Http(version) => &[version, Alpn::Mesh],
+    };
     let dial =
         |expected, offers| dial_and_handshake(dns, identity, &instance, expected, timeouts, offers);
     let former_id = instance.pod.as_ref().and_then(|pod| pod.former_id.as_deref());
     let (expected, offers) = match (dial(&instance.spiffe_id, offers).await, former_id) {
         // COMPAT: other proxies may reject a handshake that offers only an unknown ALPN protocol.
-        (Err(Error::Handshake(ref error)), _) if offers && is_alpn_rejection(error) => {
+        (Err(Error::Handshake(ref error)), _) if !offers.is_empty() && is_alpn_rejection(error) => {
             instance.refuses_alpn.store(true, Relaxed);
-            (&instance.spiffe_id, false)
+            (&instance.spiffe_id, &[][..])
         }
         (Err(error), Some(former_id)) if error.class() == Class::IdentityRefused => {
             (former_id, offers)
@@ -139,7 +170,7 @@ async fn dial_and_handshake(
     instance: &Instance,
     expected: &SpiffeId,
     timeouts: Timeouts,
-    offers: bool,
+    offers: &[Alpn],
 ) -> Result<Box<Connection>, Error> {
     let Timeouts { connect, handshake } = timeouts;
     let dialed = timeout(connect, dns.dial(&instance.host, instance.port)).await;
@@ -151,15 +182,17 @@ async fn dial_and_handshake(
     let config = identity.client(expected);
     let secured = timeout(handshake, secure(tcp, config, name, offers)).await;
     let secured = secured.map_err(|_| Error::TimedOut(handshake))?;
-    let TlsConnection { mut stream, chain, is_framed } = secured.map_err(Error::Handshake)?;
+    let TlsConnection { mut stream, chain, alpn } = secured.map_err(Error::Handshake)?;
+    let is_framed = alpn == Some(Alpn::Mesh);
     if !is_framed {
         // This instance does not speak the sidecar protocol, so it will not confirm the connection.
         // Flush the handshake now, as the last chance to notice a failure and try another instance.
         stream.flush().await.map_err(Error::Handshake)?;
     }
     let peer = Peer::new(chain, Role::Server, identity).ok_or(Error::NoCertificate)?;
-    let refuses_reuse = instance.refuses_reuse.load(Relaxed);
-    let opens = is_framed.then_some(if refuses_reuse { Stream::Single } else { Stream::Reusable });
+    // HTTP reuses the connection within one stream.
+    let is_single = instance.refuses_reuse.load(Relaxed) || offers != [Alpn::Mesh];
+    let opens = is_framed.then_some(if is_single { Stream::Single } else { Stream::Reusable });
     if opens == Some(Stream::Reusable) {
         stream.begin(false);
     }

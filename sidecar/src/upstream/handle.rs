@@ -8,7 +8,12 @@ use std::{
 use tokio::{sync::watch, time::timeout};
 
 use super::cluster::{Attempt, Cluster, Instance, Selection};
-use crate::{config::Limits, control::state::State, metrics, target::Target};
+use crate::{
+    config::Limits,
+    control::state::{State, wait_until_set},
+    metrics,
+    target::Target,
+};
 
 /// The current [`Cluster`] of an upstream, with the settings needed to connect to it.
 #[derive(Debug)]
@@ -67,6 +72,11 @@ impl ClusterHandle {
             cluster.as_ref().is_some_and(|cluster| cluster.vacant_since.is_none())
         };
         timeout(limit, changes.wait_for(is_back)).await.is_ok()
+    }
+
+    /// Waits for the first endpoints from the servers. Returns `false` after the connect timeout.
+    pub(crate) async fn wait_for_endpoints(&self) -> bool {
+        wait_until_set(&self.current, self.limits.connect_timeout).await.is_some()
     }
 
     /// Returns the lower of the upstream's and the sidecar's connection limits.

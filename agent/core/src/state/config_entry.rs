@@ -11,7 +11,10 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use lictor_api::types::{
-    config_entry::{ConfigEntry, EntryKind, SERVICE_DEFAULTS, SERVICE_INTENTIONS},
+    config_entry::{
+        ConfigEntry, EntryKind, SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER,
+        SERVICE_ROUTER, SERVICE_SPLITTER,
+    },
     intention::ServiceIntentions,
 };
 
@@ -156,11 +159,15 @@ impl ConfigEntries {
             change.touch(Topic::IntentionsFrom(source));
         }
         let (kind, name) = key;
-        // When `DialedDirectly` changes, also wake the watchers of the service's endpoints.
-        // Transparent proxies rely on this, because they cannot watch the `service-defaults` of
-        // every service.
-        if *kind == *SERVICE_DEFAULTS && is_dialed_directly(old) != is_dialed_directly(new) {
-            change.touch(Topic::Connect(Folded::from_mixed_case(name.as_str())));
+        // Proxies cannot watch four entries for each of thousands of services, so these entries
+        // wake the watchers of the service's endpoints. They also wake those of the services that
+        // they lead to, because a caller of such a service gets a route for the entry's service.
+        if matches!(&*kind, SERVICE_DEFAULTS | SERVICE_RESOLVER | SERVICE_ROUTER | SERVICE_SPLITTER)
+        {
+            let targets = old.into_iter().chain(new).flat_map(ConfigEntry::destinations);
+            for service in targets.chain([name.as_str()]) {
+                change.touch(Topic::Connect(Folded::from_mixed_case(service)));
+            }
         }
         self.indexes.insert(kind.clone(), change.index);
         change.touch(Topic::ConfigEntry(kind.clone(), name));

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use lictor_api::{
     ServiceName,
     types::kubernetes::{RouteName, RouteUpdate, ServiceRoute},
@@ -34,6 +34,8 @@ pub struct StoredRoute {
 #[derive(Debug, Clone, Default)]
 pub struct ServiceRoutes {
     rows: OrdMap<RouteKey, Arc<StoredRoute>>,
+    /// The keys of the routes that lead to each mesh service. Derived from `rows`.
+    by_service: OrdMap<Folded<ServiceName>, OrdSet<RouteKey>>,
 }
 
 /// A route in a snapshot, with the name of its Kubernetes cluster.
@@ -56,6 +58,14 @@ impl ServiceRoutes {
             .map(|(key, stored)| (key, &**stored))
     }
 
+    /// Returns the keys of the routes that lead to a mesh service, in all Kubernetes clusters.
+    pub fn leading_to<'a>(
+        &'a self,
+        service: &Folded<ServiceName>,
+    ) -> impl Iterator<Item = &'a RouteKey> + use<'a> {
+        self.by_service.get(service).into_iter().flatten()
+    }
+
     /// Returns the keys of the routes that were added, changed or removed since `before`. The cost
     /// is proportional to the difference, not to the size of the table.
     pub fn changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = RouteKey> {
@@ -76,15 +86,27 @@ impl ServiceRoutes {
         }
         let (key, new) = (RouteKey::of(cluster, &route), StoredRoute::new(route));
         new.wake_watchers(change);
-        if let Some(old) = self.rows.insert(key, Arc::new(new)) {
-            old.wake_watchers(change);
-        }
+        self.remove(change, &key);
+        self.insert(key, Arc::new(new));
     }
 
     pub(crate) fn remove(&mut self, change: &mut Change<'_>, key: &RouteKey) {
-        if let Some(old) = self.rows.remove(key) {
-            old.wake_watchers(change);
+        let Some(old) = self.rows.remove(key) else { return };
+        old.wake_watchers(change);
+        for service in &old.mesh_services {
+            let Some(keys) = self.by_service.get_mut(service) else { continue };
+            keys.remove(key);
+            if keys.is_empty() {
+                self.by_service.remove(service);
+            }
         }
+    }
+
+    fn insert(&mut self, key: RouteKey, stored: Arc<StoredRoute>) {
+        for service in &stored.mesh_services {
+            self.by_service.entry(service.clone()).or_default().insert(key.clone());
+        }
+        self.rows.insert(key, stored);
     }
 
     pub(super) fn to_records(&self) -> Vec<RouteRecord> {
@@ -92,8 +114,11 @@ impl ServiceRoutes {
     }
 
     pub(super) fn from_records(records: Vec<RouteRecord>) -> Self {
-        let row = |(cluster, stored): RouteRecord| (RouteKey::of(&cluster, &stored.route), stored);
-        Self { rows: records.into_iter().map(row).collect() }
+        let mut routes = Self::default();
+        for (cluster, stored) in records {
+            routes.insert(RouteKey::of(&cluster, &stored.route), stored);
+        }
+        routes
     }
 }
 

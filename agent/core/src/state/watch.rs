@@ -21,9 +21,10 @@ pub enum Topic {
     Services,
     /// The instances of one service with their nodes and checks.
     Service(Folded<ServiceName>),
-    /// The mesh endpoints and virtual IP addresses of one service, and the routes of Kubernetes
-    /// Services that lead to it. A change to an address or a route wakes watchers but does not
-    /// raise the modification index, because no blocking query returns these.
+    /// The mesh endpoints and virtual IP addresses of one service, the routes of Kubernetes
+    /// Services that lead to it, its `service-defaults`, and the routers, splitters and resolvers
+    /// that name it. Only a change to the endpoints raises the modification index, because blocking
+    /// queries on this topic return nothing else.
     Connect(Folded<ServiceName>),
     /// The mesh endpoints, addresses and routes of all services.
     Mesh,

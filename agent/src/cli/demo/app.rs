@@ -69,7 +69,7 @@ Example:
             }
             shutdown.cancel();
         };
-        let app = App { prefix: self.prefix, upstreams: self.upstream };
+        let app = App { prefix: self.prefix, upstreams: self.upstream, pages: Vec::new() };
         tokio::join!(serve(app, listener, tasks), signaled);
         Ok(ExitCode::SUCCESS)
     }
@@ -79,6 +79,8 @@ Example:
 pub(super) struct App {
     pub(super) prefix: String,
     pub(super) upstreams: Vec<Uri>,
+    /// Further paths, each with its fixed response.
+    pub(super) pages: Vec<(&'static str, &'static str)>,
 }
 
 /// Serves until `tasks` shuts down, then finishes the requests in flight.
@@ -130,7 +132,10 @@ impl App {
                 Ok(text) => (StatusCode::OK, text),
                 Err(error) => (StatusCode::BAD_GATEWAY, chain(error.as_ref()) + "\n"),
             },
-            _ => (StatusCode::NOT_FOUND, "not found\n".to_owned()),
+            path => match self.pages.iter().find(|page| page.0 == path) {
+                Some((_, text)) => (StatusCode::OK, format!("{text}\n")),
+                None => (StatusCode::NOT_FOUND, "not found\n".to_owned()),
+            },
         };
         let mut response = Response::new(Full::new(Bytes::from(text)));
         *response.status_mut() = status;

@@ -27,22 +27,47 @@ use super::app::{self, App};
 /// Timeout of each startup step. Even a slow machine needs only a fraction of it.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The version of every application except [`CANARY`].
+pub(super) const STABLE_VERSION: &str = "v1";
+
 /// The definition of a demo application.
 pub(super) struct Service {
     pub(super) name: &'static str,
+    pub(super) version: &'static str,
     prefix: &'static str,
     /// Upstream services, in the order in which their responses are appended.
     pub(super) upstreams: &'static [&'static str],
 }
 
+impl Service {
+    const fn stable(
+        name: &'static str,
+        prefix: &'static str,
+        upstreams: &'static [&'static str],
+    ) -> Self {
+        Self { name, version: STABLE_VERSION, prefix, upstreams }
+    }
+
+    fn instance_id(&self) -> String {
+        match self.version {
+            STABLE_VERSION => self.name.to_owned(),
+            version => format!("{}-{version}", self.name),
+        }
+    }
+}
+
 /// The demo's four applications. hashicorpjapan-app calls hashi-app and corp-app, and corp-app
 /// calls japan-app.
 pub(super) const SERVICES: [Service; 4] = [
-    Service { name: "japan-app", prefix: "Japan", upstreams: &[] },
-    Service { name: "corp-app", prefix: "Corp ", upstreams: &["japan-app"] },
-    Service { name: "hashi-app", prefix: "Hashi", upstreams: &[] },
-    Service { name: "hashicorpjapan-app", prefix: "", upstreams: &["hashi-app", "corp-app"] },
+    Service::stable("japan-app", "Japan", &[]),
+    Service::stable("corp-app", "Corp ", &["japan-app"]),
+    Service::stable("hashi-app", "Hashi", &[]),
+    Service::stable("hashicorpjapan-app", "", &["hashi-app", "corp-app"]),
 ];
+
+/// The second version of hashi-app. Only its response to `/version` differs.
+pub(super) const CANARY: Service =
+    Service { name: "hashi-app", version: "v2", prefix: "Hashi", upstreams: &[] };
 
 /// A running application with its sidecar.
 pub(super) struct Workload {
@@ -65,12 +90,7 @@ pub(super) struct DemoMesh {
 }
 
 impl DemoMesh {
-    /// Returns whether every application is up.
-    pub(super) fn is_complete(&self) -> bool {
-        self.workloads.len() == SERVICES.len()
-    }
-
-    /// Finds an application by service name.
+    /// Finds the first instance of a service.
     pub(super) fn workload(&self, name: &str) -> anyhow::Result<&Workload> {
         self.workloads
             .iter()
@@ -129,7 +149,8 @@ impl DemoMesh {
         let urls = urls.collect::<Result<Vec<Uri>, _>>()?;
         let listener =
             TcpListener::bind(app).await.with_context(|| format!("listening on {app}"))?;
-        let application = App { prefix: service.prefix.to_owned(), upstreams: urls };
+        let pages = vec![("/version", service.version), ("/admin", "admin page")];
+        let application = App { prefix: service.prefix.to_owned(), upstreams: urls, pages };
         self.tasks.spawn("demo.app", app::serve(application, listener, self.tasks.clone()));
         let upstreams: Vec<_> = service
             .upstreams
@@ -138,7 +159,9 @@ impl DemoMesh {
             .map(|(name, local)| json!({"DestinationName": name, "LocalBindPort": local.port()}))
             .collect();
         let definition = json!({
+            "ID": service.instance_id(),
             "Name": service.name,
+            "Meta": {"version": service.version},
             "Address": app.ip().to_string(),
             "Port": app.port(),
             "Check": {"HTTP": format!("http://{app}/healthz"), "Interval": "1s"},
@@ -160,12 +183,13 @@ impl DemoMesh {
 
     fn start_sidecar(&self, service: &Service) -> anyhow::Result<Handle> {
         let uri = format!("http://{}", self.http.context("the agent is not running")?).parse()?;
+        let proxy_id = format!("{}{SIDECAR_PROXY_SUFFIX}", service.instance_id());
         let (sidecar, handle) = Sidecar::new(Config {
             source: SidecarSource::Servers(Servers {
                 addresses: vec![uri],
                 tls: None,
                 credential: Credential::Anonymous,
-                subject: Subject::ProxyId(format!("{}{SIDECAR_PROXY_SUFFIX}", service.name)),
+                subject: Subject::ProxyId(proxy_id),
             }),
             upstreams: Upstreams::Fixed(Vec::new()),
             public_listener: None,
@@ -186,16 +210,17 @@ impl DemoMesh {
     /// Waits until every application and every sidecar passes its checks in the catalog.
     pub(super) async fn wait_until_healthy(&self) -> anyhow::Result<()> {
         let client = self.client()?;
-        let is_healthy = async |path: &str| {
+        let is_healthy = async |path: &str, instances: usize| {
             let rows = client.get_json::<Vec<serde_json::Value>>(path, &[("passing", "")]).await;
-            rows.is_ok_and(|rows| !rows.is_empty())
+            rows.is_ok_and(|rows| rows.len() >= instances)
         };
         let healthy = async {
             for name in SERVICES.iter().map(|service| service.name) {
+                let instances = self.workloads.iter().filter(|it| it.service.name == name).count();
                 for path in
                     [format!("/v1/health/service/{name}"), format!("/v1/health/connect/{name}")]
                 {
-                    while !is_healthy(&path).await {
+                    while !is_healthy(&path, instances).await {
                         tokio::time::sleep(Duration::from_millis(20)).await;
                     }
                 }

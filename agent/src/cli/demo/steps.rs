@@ -13,6 +13,7 @@ use tokio::{
 
 use super::{
     app::fetch,
+    http_steps::{demonstrate_canary, demonstrate_l7_intention},
     print::{command, line, print_verified_step, step},
     stage::{DemoMesh, SERVICES},
 };
@@ -28,7 +29,9 @@ pub(super) async fn run_all(stage: &mut DemoMesh) -> anyhow::Result<()> {
     demonstrate_mesh_request(stage).await?;
     demonstrate_certificates(stage)?;
     demonstrate_dns(stage).await?;
-    demonstrate_deny_intention(stage).await
+    demonstrate_deny_intention(stage).await?;
+    demonstrate_canary(stage).await?;
+    demonstrate_l7_intention(stage).await
 }
 
 async fn start_mesh(stage: &mut DemoMesh) -> anyhow::Result<()> {
@@ -205,12 +208,16 @@ pub(super) fn print_suggestions(stage: &DemoMesh) {
     else {
         return;
     };
-    step(6, "Try it");
+    step(8, "Try it");
     line(&format!("Open the web UI at http://{http}/"));
     command(&format!("curl http://{}/", chain.app));
     command(&format!("dig @{} -p {} corp-app.service.consul SRV", dns.ip(), dns.port()));
     command(&format!("lictor members -http-addr {http}"));
-    command(&format!("lictor intention create -http-addr {http} -deny '*' hashi-app"));
+    command(&format!(
+        "lictor config read -http-addr {http} -kind service-splitter -name hashi-app"
+    ));
+    command(&format!("lictor explain -http-addr {http} -path /admin hashicorpjapan-app hashi-app"));
+    command(&format!("lictor intention create -http-addr {http} -deny '*' corp-app"));
     command(&format!("curl http://{http}/v1/health/connect/japan-app?pretty"));
     line("");
     line("Press Ctrl-C to stop the demo.");

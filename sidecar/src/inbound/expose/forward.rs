@@ -3,27 +3,25 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Request, Response, Uri, Version, header};
+use http::{HeaderValue, Request, Response, Uri, Version, header};
 use http_body_util::{Either, Full};
 use hyper::{
     body::Incoming,
     client::conn::{http1, http2},
-    rt::Executor,
+    rt::Executor as _,
 };
 use hyper_util::rt::TokioIo;
 use lictor_api::mesh::v1::ExposedPath;
-use lictor_runtime::accept::Connections;
 use tokio::{net::TcpStream, time::timeout};
 
-use crate::net::{dial::DnsCache, fetch::Failure, pod_ip, unix};
+use crate::{
+    l7::headers::remove_hop_by_hop_headers,
+    net::{dial::DnsCache, drain::ConnectionTaskExecutor, fetch::Failure, pod_ip, unix},
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of response bytes buffered for a client that reads slowly.
 const MAX_BUFFER_BYTES: u32 = 64 << 10;
-/// Headers that apply to one connection (RFC 9110, section 7.6.1). Without `upgrade`, no request
-/// can turn its connection into a tunnel to the application.
-const HOP_BY_HOP_HEADERS: [&str; 6] =
-    ["connection", "keep-alive", "proxy-connection", "te", "transfer-encoding", "upgrade"];
 /// Headers that an unauthenticated client must not set. Some frameworks route by `x-original-url`
 /// or `x-rewrite-url` instead of the path, and `x-forwarded-client-cert` claims a verified client
 /// certificate.
@@ -31,22 +29,6 @@ const UNTRUSTED_HEADERS: [&str; 3] = ["x-original-url", "x-rewrite-url", "x-forw
 
 /// The application's response body, or a message from the sidecar.
 pub(super) type Body = Either<Incoming, Full<Bytes>>;
-
-/// An executor for hyper's background tasks. It tracks them with the sidecar's connections, so that
-/// shutdown waits for them.
-#[derive(Debug, Clone)]
-pub(super) struct ConnectionTaskExecutor(pub(super) Connections);
-
-impl<F> Executor<F> for ConnectionTaskExecutor
-where
-    F: Future<Output: Send> + Send + 'static,
-{
-    fn execute(&self, task: F) {
-        // Ignore the error of hyper's connection task, because the pending request fails with the
-        // same error.
-        self.0.spawn(async move { drop(task.await) });
-    }
-}
 
 /// Sends `request` to the application and returns the response, whose body is streamed.
 ///
@@ -121,17 +103,4 @@ fn convert_request<B>(request: Request<B>, http2: bool) -> Result<Request<B>, Fa
         (target.build()?, Version::HTTP_11)
     };
     Ok(Request::from_parts(head, body))
-}
-
-fn remove_hop_by_hop_headers(headers: &mut HeaderMap) {
-    let values = headers.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
-    let listed: Vec<String> =
-        values.flat_map(|value| value.split(',')).map(|name| name.trim().to_owned()).collect();
-    // RFC 9112, section 6.3: `Content-Length` must not be forwarded with `Transfer-Encoding`.
-    if headers.contains_key(header::TRANSFER_ENCODING) {
-        headers.remove(header::CONTENT_LENGTH);
-    }
-    for name in listed.iter().map(String::as_str).chain(HOP_BY_HOP_HEADERS) {
-        headers.remove(name);
-    }
 }

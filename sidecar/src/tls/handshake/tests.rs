@@ -86,7 +86,7 @@ async fn connect(
     socket: TcpStream,
     config: Arc<ClientConfig>,
     name: ServerName<'static>,
-    offers: bool,
+    offers: &[Alpn],
 ) -> io::Result<TlsConnection> {
     let mut secured = Box::pin(super::connect(socket, config, name, offers)).await?;
     secured.stream.flush().await?;
@@ -127,8 +127,8 @@ async fn client_survives_key_updates() {
     let peer = tokio::spawn(async move {
         echo(TlsAcceptor::from(server_config()).accept(there).await.unwrap()).await;
     });
-    let mut secured = connect(here, client_config(), server_name(), false).await.unwrap();
-    assert!(!secured.is_framed && secured.chain.len() == 1);
+    let mut secured = connect(here, client_config(), server_name(), &[]).await.unwrap();
+    assert!(secured.alpn.is_none() && secured.chain.len() == 1);
     let bytes = Bytes::default();
     let copied = bidirectional(&mut inner, &mut secured.stream, &bytes, Group::unique());
     let (copied, is_whole) =
@@ -162,7 +162,7 @@ async fn client_handles_hello_retry_request() {
     let provider = CryptoProvider { kx_groups, ..Arc::unwrap_or_clone(provider()) };
     let ((here, there), config) =
         (tcp_pair().await, server_config_with_provider(Arc::new(provider)));
-    let connected = Box::pin(connect(here, client_config(), server_name(), false));
+    let connected = Box::pin(connect(here, client_config(), server_name(), &[]));
     let accepted = Box::pin(accept(there, |_| Arc::clone(&config)));
     let (client, server) = with_timeout(async { tokio::join!(connected, accepted) }).await;
     let (mut client, mut server) = (client.unwrap().stream, server.unwrap().stream);
@@ -184,7 +184,7 @@ async fn rejects_invalid_handshake_immediately() {
         (endless, InvalidMessage::HandshakePayloadTooLarge),
     ] {
         let (here, mut there) = tcp_pair().await;
-        let connecting = connect(here, client_config(), server_name(), false);
+        let connecting = connect(here, client_config(), server_name(), &[]);
         let both = async { tokio::join!(connecting, there.write_all(&answer)) };
         let error = with_timeout(both).await.0.err().unwrap();
         let error = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
@@ -204,7 +204,7 @@ async fn rejects_key_update_flood_after_earlier_data() {
         stream.flush().await.unwrap();
         stream
     });
-    let mut stream = connect(here, client_config(), server_name(), false).await.unwrap().stream;
+    let mut stream = connect(here, client_config(), server_name(), &[]).await.unwrap().stream;
     let _open = peer.await.unwrap();
     let mut answer = [0; 6];
     with_timeout(stream.read_exact(&mut answer)).await.unwrap();
@@ -222,7 +222,7 @@ async fn invalid_record_triggers_bad_record_mac_alert() {
         stream.get_mut().0.write_all(&record).await.unwrap();
         stream.read(&mut [0; 1]).await.unwrap_err()
     });
-    let mut stream = connect(here, client_config(), server_name(), false).await.unwrap().stream;
+    let mut stream = connect(here, client_config(), server_name(), &[]).await.unwrap().stream;
     assert!(with_timeout(stream.read(&mut [0; 1])).await.is_err());
     let error = with_timeout(peer).await.unwrap();
     let error = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
@@ -236,7 +236,7 @@ async fn shutdown_succeeds_after_peer_closed() {
         let mut stream = TlsAcceptor::from(server_config()).accept(there).await.unwrap();
         stream.shutdown().await.unwrap();
     });
-    let mut stream = connect(here, client_config(), server_name(), false).await.unwrap().stream;
+    let mut stream = connect(here, client_config(), server_name(), &[]).await.unwrap().stream;
     peer.await.unwrap();
     assert_eq!(with_timeout(stream.read(&mut [0; 1])).await.unwrap(), 0);
     stream.shutdown().await.unwrap();
@@ -246,7 +246,7 @@ async fn shutdown_succeeds_after_peer_closed() {
 async fn reusable_tls_pair() -> (TlsStream, TlsStream) {
     let ((here, there), config) = (tcp_pair().await, server_config());
     let accepted = Box::pin(accept(there, |_| Arc::clone(&config)));
-    let connected = Box::pin(connect(here, client_config(), server_name(), false));
+    let connected = Box::pin(connect(here, client_config(), server_name(), &[]));
     let (client, server) = with_timeout(async { tokio::join!(connected, accepted) }).await;
     let (mut client, mut server) = (client.unwrap().stream, server.unwrap().stream);
     client.begin(false);
@@ -306,7 +306,7 @@ async fn last_client_flight_is_sent_with_first_write() {
     let ((here, there), config) = (tcp_pair().await, server_config());
     let arrived = SockRef::from(&there).try_clone().unwrap();
     let mut accepted = Box::pin(accept(there, |_| Arc::clone(&config)));
-    let connecting = Box::pin(super::connect(here, client_config(), server_name(), false));
+    let connecting = Box::pin(super::connect(here, client_config(), server_name(), &[]));
     let mut client = tokio::select! {
         biased;
         secured = connecting => secured.unwrap().stream,

@@ -52,6 +52,11 @@ impl Mesh {
         row.into_iter().flat_map(VirtualAddress::all_addresses).collect()
     }
 
+    /// Like [`Self::addresses`], but also for a service that has no mesh endpoints.
+    pub fn reserved_addresses(&self, service: &Folded<ServiceName>) -> Vec<IpAddr> {
+        self.addresses.get(service).into_iter().flat_map(VirtualAddress::all_addresses).collect()
+    }
+
     /// Returns the services whose endpoints or addresses may differ from `before`.
     pub fn changed_since(&self, before: &Self) -> BTreeSet<Folded<ServiceName>> {
         let endpoints = changed_keys(&before.endpoints, &self.endpoints);

@@ -1,0 +1,193 @@
+//! Serves an inbound connection as HTTP, and ends it when its client loses its authorization.
+//!
+//! Intentions decide each request (see [`super::requests`]). A client that may send no request at
+//! all still gets its 403 responses, but it cannot keep the connection.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::time::{sleep, timeout};
+
+use super::{AuthenticatedClient, Inbound, requests::InboundRequests, send_response_frame};
+use crate::{
+    access_log::Record,
+    l7::{
+        authorization::Caller,
+        client_certificate,
+        server::{ClientStream, Ending, HttpServer, Session},
+        telemetry::RequestSource,
+    },
+    net::race::poll_when_woken,
+    outcome::{Class, Outcome, Side},
+    policy::{Denied, Policy},
+    protocol::frame::Answer,
+    tls::{Alpn, certs::Identity, peer::Peer},
+};
+
+/// How long the requests of a client may keep running after the client has been denied entirely.
+/// Short requests end in this time, so only streams are reset.
+const REVOCATION_GRACE: Duration = Duration::from_millis(400);
+/// How long a client that is denied entirely may keep a connection.
+const DENIED_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
+/// Interval at which an open connection checks that the client's certificate has not expired.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Inbound {
+    /// Serves the requests of a client's stream until it ends.
+    pub(super) async fn proxy_http(
+        self: &Arc<Self>,
+        client: &mut AuthenticatedClient,
+        record: &Record,
+    ) -> Result<(), Outcome> {
+        let caller = client.describe(record);
+        let counted = self.admit_connection();
+        let requests = Arc::new(InboundRequests {
+            inbound: Arc::clone(self),
+            client_certificate: client_certificate::header_value(&caller, client.peer.chain()),
+            caller,
+            is_lictor_peer: client.offers_mesh && client.opened.is_none(),
+            was_http2: client.alpn == Some(Alpn::Http2),
+            is_over_limit: counted.is_err(),
+            has_expired: AtomicBool::new(false),
+        });
+        if client.opened.is_some() {
+            self.confirm_http_stream(&requests, counted.is_err()).await?;
+            let sent = send_response_frame(&mut client.stream, Answer::Ok).await;
+            sent.map_err(|error| Outcome::because(Class::Reset, error))?;
+        }
+        let source = RequestSource {
+            side: Side::Inbound,
+            service: record.service.clone(),
+            address: record.src_addr,
+            identity: Some(client.id.clone()),
+            telemetry: Arc::clone(&self.state.telemetry),
+            failures: Arc::clone(&self.state.failures),
+        };
+        let session = Session::new(source, requests.caller.local_address, self.group);
+        if requests.is_over_limit {
+            session.close();
+        }
+        let server = HttpServer {
+            session: &session,
+            handler: Arc::clone(&requests) as _,
+            record,
+            drain: &self.drain,
+            max_header_bytes: self.state.max_header_bytes(),
+            idle_timeout: self.idle_timeout(),
+        };
+        let AuthenticatedClient { stream, peer, identity, .. } = client;
+        let revoked = poll_when_woken(async {
+            tokio::select! {
+                revoked = self.wait_until_revoked(&requests.caller, &session) => revoked,
+                revoked = self.watch_certificate(peer, &requests, &session) => revoked,
+                never = self.close_after_renewal(identity, &session) => match never {},
+            }
+        });
+        let ending = tokio::select! {
+            biased;
+            revoked = revoked => Err(revoked),
+            ended = server.serve(ClientStream::Mesh(stream)) => ended,
+        }?;
+        if ending == Ending::OneSided {
+            // The connection cannot carry another stream.
+            client.opened = None;
+        }
+        Ok(())
+    }
+
+    /// Checks that a `mesh/1` stream can be served, so that its client can try another instance.
+    async fn confirm_http_stream(
+        &self,
+        requests: &InboundRequests,
+        is_over_limit: bool,
+    ) -> Result<(), Outcome> {
+        if is_over_limit {
+            return Err(InboundRequests::over_limit());
+        }
+        if admit_requests(self.state.policy.borrow().as_deref(), &requests.caller).is_err() {
+            return Ok(());
+        }
+        requests.connect_to_application().await
+    }
+
+    /// Returns when the connection of a client that is denied entirely must be reset.
+    async fn wait_until_revoked(&self, caller: &Caller, session: &Session) -> Outcome {
+        let mut policy = self.state.policy.subscribe();
+        let check = |policy: &Option<Arc<Policy>>| admit_requests(policy.as_deref(), caller);
+        'allowed: loop {
+            if policy.wait_for(|it| check(it).is_err()).await.is_err() {
+                // The sender was dropped, so the policy can no longer change.
+                return std::future::pending().await;
+            }
+            for (pause, is_last) in [
+                (REVOCATION_GRACE, false),
+                (DENIED_CONNECTION_LIFETIME, false),
+                (DENIED_CONNECTION_LIFETIME, true),
+            ] {
+                sleep(pause).await;
+                let Err(denied) = check(&policy.borrow()) else { continue 'allowed };
+                if is_last || is_streaming(session).await {
+                    return Outcome::because(Class::Revoked, denied);
+                }
+                if pause == DENIED_CONNECTION_LIFETIME {
+                    session.close();
+                }
+            }
+        }
+    }
+
+    /// Returns when the client's root CA is removed. After the client's certificate has expired,
+    /// running requests may finish, and new ones are rejected.
+    async fn watch_certificate(
+        &self,
+        peer: &mut Peer,
+        requests: &InboundRequests,
+        session: &Session,
+    ) -> Outcome {
+        loop {
+            let distrusted = peer.wait_until_distrusted(self.state.certs.current().subscribe());
+            if timeout(EXPIRY_CHECK_INTERVAL, distrusted).await.is_ok() {
+                return Outcome::because(Class::Revoked, "the peer's root CA was removed");
+            }
+            if peer.has_expired() {
+                requests.has_expired.store(true, Relaxed);
+                session.close();
+            }
+        }
+    }
+
+    /// Closes the connection gracefully once this sidecar has a new certificate or new roots.
+    async fn close_after_renewal(
+        &self,
+        identity: &Arc<Identity>,
+        session: &Session,
+    ) -> std::convert::Infallible {
+        let mut identities = self.state.certs.current().subscribe();
+        let is_new = |now: &Option<_>| now.as_ref().is_none_or(|now| !Arc::ptr_eq(now, identity));
+        drop(identities.wait_for(is_new).await);
+        session.close();
+        std::future::pending().await
+    }
+}
+
+/// Returns whether a request keeps running. The rejection of a denied request takes far less time.
+async fn is_streaming(session: &Session) -> bool {
+    for _ in 0..5 {
+        if !session.has_running_requests() {
+            return false;
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+    true
+}
+
+/// Checks that a client may send at least some requests. Without a policy, every client is denied.
+fn admit_requests(policy: Option<&Policy>, caller: &Caller) -> Result<(), Denied> {
+    let source = caller.id.service_name().unwrap_or_default();
+    policy.map_or(Err(Denied::Intention), |policy| policy.admit_requests(source, caller.pod))
+}

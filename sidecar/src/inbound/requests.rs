@@ -1,0 +1,238 @@
+//! Authorizes inbound HTTP requests, and forwards them to the application.
+//!
+//! INVARIANT: the application sees only the `x-forwarded-client-cert` header of this sidecar, and
+//! the calling sidecar sees only this sidecar's own markers.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use http::{HeaderValue, Response, request::Parts};
+use lictor_api::mesh::v1;
+use tokio::time::timeout;
+
+use super::Inbound;
+use crate::{
+    l7::{
+        authorization::{Caller, Refusal},
+        deadlines::{Deadlines, RequestTimeouts},
+        exchange::{Exchange, ResponseBody},
+        headers::{CLIENT_CERTIFICATE, LICTOR_PEER, REASON, UNREACHED, build_request},
+        pool::{Lease, UpstreamBody},
+        request_body::ClientBody,
+        server::{Handler, PendingResponse},
+        telemetry::RequestRecord,
+        transport::Socket,
+    },
+    outcome::{Class, Outcome},
+};
+
+/// Timeout for getting an HTTP/2 connection to the application, including its first frame.
+const HTTP2_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of connections to the application that one request tries.
+const MAX_CONNECTIONS_PER_REQUEST: u32 = 3;
+const MARKER: HeaderValue = HeaderValue::from_static("1");
+
+/// The requests of one inbound connection.
+pub(super) struct InboundRequests {
+    pub(super) inbound: Arc<Inbound>,
+    pub(super) caller: Caller,
+    /// The value of `x-forwarded-client-cert`.
+    pub(super) client_certificate: Option<HeaderValue>,
+    /// Whether the client is a sidecar that understands the markers of the sidecar protocol.
+    pub(super) is_lictor_peer: bool,
+    /// Whether the client negotiated HTTP/2. Used if the service has stopped being an HTTP service.
+    pub(super) was_http2: bool,
+    /// Whether the connection exceeds a connection or memory limit.
+    pub(super) is_over_limit: bool,
+    /// Whether the client's certificate has expired since the handshake.
+    pub(super) has_expired: AtomicBool,
+}
+
+/// A failure to connect to the application.
+struct DialFailure(Outcome);
+
+impl From<io::Error> for DialFailure {
+    fn from(error: io::Error) -> Self {
+        Self(Outcome::because(Class::DialFailed, error))
+    }
+}
+
+impl Handler for InboundRequests {
+    fn handle(self: Arc<Self>, head: Parts, exchange: Box<Exchange>) -> PendingResponse {
+        Box::pin(async move {
+            let is_first = exchange.is_first_on_connection();
+            let mut response = self.respond(head, exchange).await;
+            if is_first && self.is_lictor_peer {
+                response.headers_mut().insert(LICTOR_PEER, MARKER);
+            }
+            Ok(response)
+        })
+    }
+}
+
+impl InboundRequests {
+    pub(super) fn over_limit() -> Outcome {
+        Outcome::because(Class::TooMany, "the service's connection or memory limit is reached")
+    }
+
+    async fn respond(
+        &self,
+        mut head: Parts,
+        mut exchange: Box<Exchange>,
+    ) -> Response<ResponseBody> {
+        let proxy = self.inbound.proxy_settings();
+        exchange.record.set_route(&self.inbound.route_metrics(&proxy));
+        if proxy.inbound_http.is_none() {
+            exchange.session().close();
+        }
+        if let Err(outcome) = self.check_connection() {
+            return self.reject(exchange, outcome);
+        }
+        let added = match self.inbound.authorizer.authorize_request(&self.caller, &mut head).await {
+            Ok(added) => added,
+            Err(refusal) => {
+                let Refusal { outcome, response } = *refusal;
+                return exchange.reject(outcome, response);
+            }
+        };
+        let mut response = match self.forward(&mut head, &mut exchange, &proxy).await {
+            Ok(response) => response,
+            Err(outcome) => return self.reject(exchange, outcome),
+        };
+        let headers = response.headers_mut();
+        if headers.keys().any(|name| name.as_str().starts_with("x-lictor-")) {
+            for marker in [UNREACHED, LICTOR_PEER, REASON] {
+                headers.remove(marker);
+            }
+        }
+        for (name, value) in added.iter().flat_map(|added| added.iter()) {
+            headers.append(name, value.clone());
+        }
+        exchange.respond(response)
+    }
+
+    fn check_connection(&self) -> Result<(), Outcome> {
+        if self.has_expired.load(Relaxed) {
+            return Err(Outcome::because(
+                Class::IdentityRefused,
+                "the client's certificate has expired",
+            ));
+        }
+        if self.is_over_limit { Err(Self::over_limit()) } else { Ok(()) }
+    }
+
+    /// Rejects a request, and tells a calling sidecar if it can try another instance.
+    fn reject(&self, exchange: Box<Exchange>, outcome: Outcome) -> Response<ResponseBody> {
+        let is_unreached = matches!(
+            outcome.class,
+            Class::DialFailed | Class::TooMany | Class::TooManyRequests | Class::MemoryPressure
+        );
+        let mut response = exchange.reject(outcome, None);
+        if is_unreached && self.is_lictor_peer {
+            response.headers_mut().insert(UNREACHED, MARKER);
+        }
+        response
+    }
+
+    async fn forward(
+        &self,
+        head: &mut Parts,
+        exchange: &mut Exchange,
+        proxy: &Arc<v1::Proxy>,
+    ) -> Result<Response<UpstreamBody>, Outcome> {
+        let inbound = &self.inbound;
+        inbound.group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
+        exchange.permit =
+            Some(inbound.requests.admit_without_waiting(inbound.limits.max_connections)?);
+        let settings = proxy.inbound_http.as_ref();
+        // COMPAT: Consul adds no certificate header for gRPC.
+        let omits_certificate = settings
+            .is_some_and(|it| it.omit_client_certificate || it.protocol() == v1::Protocol::Grpc);
+        match self.client_certificate.as_ref().filter(|_| !omits_certificate) {
+            Some(value) => drop(head.headers.insert(CLIENT_CERTIFICATE, value.clone())),
+            None => drop(head.headers.remove(CLIENT_CERTIFICATE)),
+        }
+        let is_http2 = self.application_speaks_http2(proxy) && !exchange.is_websocket();
+        let Exchange { record, upload, deadlines, .. } = exchange;
+        *deadlines = Deadlines::start(RequestTimeouts {
+            total: Duration::from_millis(settings.map_or(0, |it| it.request_timeout_ms)),
+            total_setting: "LocalRequestTimeoutMs",
+            ..RequestTimeouts::default()
+        });
+        deadlines.limit(upload, self.send(head, upload, record, proxy, is_http2)).await
+    }
+
+    /// Sends a request to the application. Uses another connection if the application had closed
+    /// the first one.
+    async fn send(
+        &self,
+        head: &Parts,
+        upload: &ClientBody,
+        record: &mut RequestRecord,
+        proxy: &Arc<v1::Proxy>,
+        is_http2: bool,
+    ) -> Result<Response<UpstreamBody>, Outcome> {
+        let (pool, mut reason) = (&self.inbound.application_pool, String::new());
+        for _ in 0..MAX_CONNECTIONS_PER_REQUEST {
+            let lease = match pool.take(is_http2, proxy) {
+                Some(lease) => lease,
+                None => Box::pin(self.open_connection(proxy, is_http2)).await?,
+            };
+            let Some(body) = upload.begin_attempt() else { break };
+            record.set_destination(lease.address());
+            let error = match lease.send(build_request(head, is_http2, body)?).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            if let Some(failure) = upload.take_failure() {
+                return Err(failure);
+            }
+            reason = format!("the application: {}", error.reason);
+            if !error.is_unreached {
+                return Err(Outcome::because(Class::UpstreamReset, reason));
+            }
+            pool.drop_idle_connections();
+        }
+        Err(Outcome::because(Class::DialFailed, reason))
+    }
+
+    /// Makes sure that the pool has a connection to the application.
+    pub(super) async fn connect_to_application(&self) -> Result<(), Outcome> {
+        let proxy = self.inbound.proxy_settings();
+        self.open_connection(&proxy, self.application_speaks_http2(&proxy))
+            .await
+            .map(Lease::release)
+    }
+
+    async fn open_connection(
+        &self,
+        proxy: &Arc<v1::Proxy>,
+        is_http2: bool,
+    ) -> Result<Lease, Outcome> {
+        let Inbound { application, application_pool: pool, drain, .. } = &*self.inbound;
+        let dial = async {
+            let stream = application.connect(None).await.map_err(DialFailure)?;
+            // HTTP marks the end of each message, so an abort needs no reset.
+            drop(socket2::SockRef::from(&stream).set_linger(None));
+            // A Unix socket has no IP address.
+            let address = stream.peer_addr().unwrap_or(self.caller.local_address);
+            Ok((Socket::Application(stream), address))
+        };
+        let opening = pool.take_or_open(is_http2, proxy, drain, HTTP2_CONNECT_TIMEOUT, dial);
+        let limit = if is_http2 { 2 * HTTP2_CONNECT_TIMEOUT } else { Duration::MAX };
+        let opened = timeout(limit, opening).await;
+        let opened =
+            opened.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()));
+        opened.map_err(|DialFailure(outcome)| outcome)
+    }
+
+    fn application_speaks_http2(&self, proxy: &v1::Proxy) -> bool {
+        proxy.inbound_http.as_ref().map_or(self.was_http2, |it| it.protocol() != v1::Protocol::Http)
+    }
+}

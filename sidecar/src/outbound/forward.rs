@@ -1,0 +1,239 @@
+//! Sends one HTTP request to the instances of a cluster, with failover and retries.
+//!
+//! INVARIANT: a request that may have reached an application is sent again only if its route has a
+//! matching retry condition.
+
+use std::{
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use http::{HeaderMap, Response, StatusCode, request::Parts};
+use lictor_rules::{RetryConditions, RetryFailure};
+use rand::RngExt as _;
+use tokio::{io::AsyncWriteExt as _, time::timeout};
+
+use super::router::HttpCluster;
+use crate::{
+    control::state::State,
+    l7::{
+        headers::{REASON, UNREACHED, build_request},
+        pool::{Lease, SendError, UpstreamBody},
+        request_body::ClientBody,
+        telemetry::RequestRecord,
+        transport::{InstanceSocket, Socket},
+    },
+    net::drain::Drain,
+    outcome::{Class, Outcome},
+    protocol::{
+        frame::{Answer, Frame, Stream, TargetPort},
+        handshake::FirstFrameReader,
+    },
+    tls::{Alpn, certs::Identity},
+    upstream::{
+        Failover,
+        cluster::{Attempt, Instance, Selection},
+        connection::{self, Purpose, Timeouts},
+        pool::Connection,
+    },
+};
+
+/// The longest pause before the first retry. It doubles with each retry, up to the maximum.
+const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(25);
+const MAX_RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Maximum number of closed pooled connections that one request tries without blaming the instance.
+const MAX_STALE_CONNECTIONS: u32 = 3;
+
+/// One request on its way to a cluster.
+pub(super) struct Forwarding<'a> {
+    pub(super) head: &'a Parts,
+    pub(super) upload: &'a ClientBody,
+    pub(super) record: &'a mut RequestRecord,
+    /// The attempt that is running, or that has produced the response.
+    pub(super) attempt: &'a mut Option<Attempt>,
+    pub(super) cluster: &'a HttpCluster,
+    pub(super) selection: Selection,
+    pub(super) is_http2: bool,
+    pub(super) drain: &'a Drain,
+}
+
+type Forwarded = Result<Response<UpstreamBody>, Outcome>;
+
+impl Forwarding<'_> {
+    /// Sends the request, and retries it as `conditions` and the retry budget allow.
+    pub(super) async fn send_with_retries(
+        &mut self,
+        conditions: Option<&RetryConditions>,
+    ) -> Forwarded {
+        let mut retries = 0;
+        loop {
+            let result = self.send_until_delivered().await;
+            let wants_retry = conditions
+                .is_some_and(|it| retries < it.max_retries() && is_retriable(it, &result));
+            let has_budget = || self.cluster.limiter.take_retry(Instant::now());
+            if !(wants_retry && self.upload.abort_for_retry(has_budget)) {
+                return result;
+            }
+            if let Ok(response) = result {
+                response.into_body().discard();
+            }
+            *self.attempt = None;
+            self.record.count_retry();
+            let longest =
+                FIRST_RETRY_PAUSE.saturating_mul(1 << retries.min(4)).min(MAX_RETRY_PAUSE);
+            let pause = longest.mul_f64(rand::rng().random());
+            Box::pin(tokio::time::sleep(pause)).await;
+            retries += 1;
+        }
+    }
+
+    /// Tries instances until the request may have reached an application.
+    async fn send_until_delivered(&mut self) -> Forwarded {
+        let handle = &*self.cluster.handle;
+        let mut failover = Failover::begin(handle, self.selection).await.map_err(|outcome| {
+            // The status of an unsupported request would blame the application.
+            let is_unsupported = outcome.class == Class::Unsupported;
+            if is_unsupported { Outcome { class: Class::NoEndpoints, ..outcome } } else { outcome }
+        })?;
+        let mut stale_connections = 0;
+        while let Some((lease, attempt)) = self.lease_connection(&mut failover).await {
+            let Some(body) = self.upload.begin_attempt() else { break };
+            let request = build_request(self.head, self.is_http2, body)?;
+            let is_reused = lease.is_reused;
+            self.record.set_destination(lease.address());
+            *self.attempt = Some(attempt);
+            let sent = lease.send(request).await;
+            let Some(attempt) = self.attempt.take() else { break };
+            match sent {
+                Ok(response) if response.headers().contains_key(UNREACHED) => {
+                    let reason = response.headers().get(REASON).and_then(|it| it.to_str().ok());
+                    let reason =
+                        format!("the request was not delivered ({})", reason.unwrap_or_default());
+                    failover.record_failure(&attempt, Class::DialFailed, &reason);
+                    response.into_body().discard();
+                }
+                Ok(response) => {
+                    attempt.succeeded(Instant::now());
+                    handle.record_response(&attempt, response.status().is_server_error());
+                    *self.attempt = Some(attempt);
+                    return Ok(response);
+                }
+                Err(SendError { is_unreached, reason }) => {
+                    if let Some(failure) = self.upload.take_failure() {
+                        return Err(failure);
+                    }
+                    failover.set_last_failure(&attempt.instance, Class::UpstreamReset, &reason);
+                    if !is_unreached {
+                        handle.record_response(&attempt, true);
+                        break;
+                    }
+                    attempt.instance.http_pool.drop_idle_connections();
+                    if is_reused && stale_connections < MAX_STALE_CONNECTIONS {
+                        stale_connections += 1;
+                        failover.allow_again(&attempt);
+                    } else {
+                        failover.record_failure(&attempt, Class::ConnectFailed, &reason);
+                    }
+                }
+            }
+            if !self.upload.abort_for_retry(|| true) {
+                break;
+            }
+        }
+        Err(failover.into_failure())
+    }
+
+    /// Picks the next instance, and returns a pooled or a new connection to it.
+    async fn lease_connection(&mut self, failover: &mut Failover<'_>) -> Option<(Lease, Attempt)> {
+        let first = failover.pick()?;
+        if let Some(lease) = first.instance.http_pool.take(self.is_http2, &failover.identity) {
+            return Some((lease, first));
+        }
+        let dialer = Dialer {
+            state: &self.cluster.handle.state,
+            identity: Arc::clone(&failover.identity),
+            timeouts: failover.timeouts,
+            is_http2: self.is_http2,
+            drain: self.drain,
+        };
+        Box::pin(failover.connect(Some(first), |instance| Box::pin(dialer.lease(instance)))).await
+    }
+}
+
+fn is_retriable(conditions: &RetryConditions, result: &Forwarded) -> bool {
+    match result {
+        Ok(response) => {
+            let is_reset = || {
+                let reason = response.headers().get(REASON);
+                reason.is_some_and(|reason| reason == Class::UpstreamReset.as_str())
+            };
+            conditions.retries_response(response.status(), response.headers())
+                || is_reset() && conditions.retries_failure(RetryFailure::Reset)
+        }
+        Err(outcome) => match outcome.class {
+            Class::UpstreamReset => conditions.retries_failure(RetryFailure::Reset),
+            Class::ConnectFailed | Class::HandshakeFailed | Class::IdentityRefused => {
+                conditions.retries_failure(RetryFailure::Connect)
+            }
+            // COMPAT: with Envoy, an application that is down is a 503 response of its proxy.
+            Class::DialFailed => {
+                conditions.retries_failure(RetryFailure::Connect)
+                    || conditions
+                        .retries_response(StatusCode::SERVICE_UNAVAILABLE, &HeaderMap::new())
+            }
+            _ => false,
+        },
+    }
+}
+
+/// Opens HTTP connections to instances.
+struct Dialer<'a> {
+    state: &'a State,
+    identity: Arc<Identity>,
+    timeouts: Timeouts,
+    is_http2: bool,
+    drain: &'a Drain,
+}
+
+impl Dialer<'_> {
+    async fn lease(&self, instance: Arc<Instance>) -> Result<Lease, connection::Error> {
+        let (dial, limit) = (self.dial(Arc::clone(&instance)), self.timeouts.handshake);
+        instance
+            .http_pool
+            .take_or_open(self.is_http2, &self.identity, self.drain, limit, dial)
+            .await
+    }
+
+    async fn dial(
+        &self,
+        instance: Arc<Instance>,
+    ) -> Result<(Socket, SocketAddr), connection::Error> {
+        let purpose = Purpose::Http(if self.is_http2 { Alpn::Http2 } else { Alpn::Http1 });
+        let (dns, timeouts) = (&self.state.dns, self.timeouts);
+        let connected =
+            connection::connect(dns, &self.identity, instance, timeouts, purpose).await?;
+        let Connection { mut stream, peer, address, opens, .. } = *connected;
+        if opens.is_some() {
+            // The instance proxies this port as TCP, so the requests need a stream.
+            let opening = async {
+                stream
+                    .write_all(&Frame::Open(Stream::Single, TargetPort::Default).encode())
+                    .await?;
+                stream.flush().await?;
+                FirstFrameReader::default().receive(&mut stream).await
+            };
+            let answer = timeout(timeouts.handshake, opening).await;
+            let answer = answer.map_err(|_| connection::Error::TimedOut(timeouts.handshake))?;
+            match answer.map_err(connection::Error::Handshake)? {
+                Frame::Answer(Answer::Ok) => {}
+                Frame::Answer(Answer::Denied) => return Err(connection::Error::Denied),
+                _ => return Err(connection::Error::NoApplication),
+            }
+        }
+        let mut identities = self.state.certs.current().subscribe();
+        // The roots may have changed during the handshake.
+        identities.mark_changed();
+        Ok((Socket::Instance(Box::new(InstanceSocket { stream, peer, identities })), address))
+    }
+}

@@ -1,0 +1,181 @@
+//! Routes the HTTP requests that the application sends to an upstream.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use http::{Response, header, request::Parts};
+use lictor_rules::Variables;
+use rand::RngExt as _;
+use tokio::net::TcpStream;
+
+use super::{
+    Destination, Outbound,
+    forward::Forwarding,
+    router::{HttpCluster, Router},
+};
+use crate::{
+    access_log::Record,
+    l7::{
+        deadlines::Deadlines,
+        exchange::{Exchange, ResponseBody},
+        limits::RequestLimits,
+        pool::UpstreamBody,
+        routes::{Route, Split},
+        server::{ClientStream, Handler, HttpServer, PendingResponse, Session},
+        telemetry::RequestSource,
+    },
+    net::drain::Drain,
+    outcome::{Class, Outcome, Side},
+    upstream::cluster::Selection,
+};
+
+/// Default for the number of requests that may wait for a connection. Envoy uses the same value.
+const MAX_PENDING_REQUESTS: usize = 1024;
+
+/// Returns the router that applies to a connection now, or `None` if its destination is no longer
+/// an HTTP upstream.
+pub(crate) type FindRouter = Box<dyn Fn() -> Option<Arc<Router>> + Send + Sync>;
+
+/// The requests of one connection of the application.
+struct OutboundRequests {
+    find_router: FindRouter,
+    /// Serves the last request if `find_router` finds no router.
+    first_router: Arc<Router>,
+    drain: Drain,
+}
+
+impl Outbound {
+    /// Serves a connection of the application as HTTP.
+    pub(super) async fn proxy_http(
+        &self,
+        application: &mut TcpStream,
+        record: &Record,
+        first_router: Arc<Router>,
+        find_router: FindRouter,
+    ) -> Result<(), Outcome> {
+        let state = &self.cluster.state;
+        let source = RequestSource {
+            side: Side::Outbound,
+            service: self.cluster.service.clone(),
+            address: record.src_addr,
+            identity: None,
+            telemetry: Arc::clone(&state.telemetry),
+            failures: Arc::clone(&state.failures),
+        };
+        // A Unix socket has no IP address.
+        let local_address = application.local_addr().unwrap_or(record.src_addr);
+        let server = HttpServer {
+            session: &Session::new(source, local_address, self.group),
+            handler: Arc::new(OutboundRequests {
+                find_router,
+                first_router,
+                drain: self.drain.clone(),
+            }),
+            record,
+            drain: &self.drain,
+            max_header_bytes: state.max_header_bytes(),
+            // The destination's sidecar enforces the idle timeout of a silent request.
+            idle_timeout: Duration::MAX,
+        };
+        server.serve(ClientStream::Application(application)).await.map(drop)
+    }
+}
+
+impl Handler for OutboundRequests {
+    fn handle(self: Arc<Self>, mut head: Parts, mut exchange: Box<Exchange>) -> PendingResponse {
+        Box::pin(async move {
+            let router = (self.find_router)().unwrap_or_else(|| {
+                exchange.session().close();
+                Arc::clone(&self.first_router)
+            });
+            let Some(route) = router.routes.find(&head) else {
+                let outcome = Outcome::because(Class::NoEndpoints, "no route matches the request");
+                return Ok(exchange.reject(outcome, None));
+            };
+            let split = route.draw_split(&mut rand::rng());
+            exchange.record.set_route(&split.metrics);
+            let cluster = &router.clusters[split.cluster];
+            let session = exchange.session();
+            let (remote, local) = (session.source.address, session.local_address);
+            let variables =
+                Variables { remote, local, version: head.version, request_headers: None };
+            split.request_headers.apply(&mut head.headers, &variables);
+            route.request_headers.apply(&mut head.headers, &variables);
+            let hash = split.hasher.hash(&head, remote.ip(), || rand::rng().random());
+            let forwarded =
+                self.forward(&mut head, &mut exchange, (route, split), cluster, hash.value);
+            let mut response: Response<ResponseBody> = match forwarded.await {
+                Ok(response) => exchange.respond(response),
+                Err(outcome) => exchange.reject(outcome, None),
+            };
+            let variables = Variables { request_headers: Some(&head.headers), ..variables };
+            split.response_headers.apply(response.headers_mut(), &variables);
+            route.response_headers.apply(response.headers_mut(), &variables);
+            for cookie in hash.set_cookies {
+                response.headers_mut().append(header::SET_COOKIE, cookie);
+            }
+            Ok(response)
+        })
+    }
+}
+
+impl OutboundRequests {
+    /// Forwards a request within the limits and timeouts of its route.
+    async fn forward(
+        &self,
+        head: &mut Parts,
+        exchange: &mut Exchange,
+        (route, split): (&Route, &Split),
+        cluster: &HttpCluster,
+        hash: Option<u64>,
+    ) -> Result<Response<UpstreamBody>, Outcome> {
+        if let Some(rewrite) = &route.rewrite {
+            rewrite.apply(head).map_err(|error| Outcome::because(Class::BadRequest, error))?;
+        }
+        let group = exchange.session().group;
+        group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
+        let is_http2 = split.is_http2 && !exchange.is_websocket();
+        let (limits, only) = cluster.admission(is_http2);
+        let Exchange { record, upload, deadlines, permit, attempt, .. } = exchange;
+        *deadlines = Deadlines::start(route.timeouts);
+        let selection = Selection { only, hash, is_request: true };
+        let drain = &self.drain;
+        let mut forwarding =
+            Forwarding { head, upload, record, attempt, cluster, selection, is_http2, drain };
+        let forwarded = deadlines.limit(upload, async {
+            *permit = Some(cluster.limiter.admit(limits).await?);
+            forwarding.send_with_retries(route.retry.as_ref()).await
+        });
+        let forwarded = forwarded.await;
+        // An attempt that is still running has timed out.
+        if let (Err(_), Some(attempt)) = (&forwarded, &attempt) {
+            cluster.handle.record_response(attempt, true);
+        }
+        forwarded
+    }
+}
+
+impl HttpCluster {
+    /// Returns the limits for a new request, and the instance that session affinity requires.
+    fn admission(&self, is_http2: bool) -> (RequestLimits, Option<std::net::IpAddr>) {
+        let (target, most) = (self.handle.target(), self.handle.limits.max_connections);
+        let target = target.as_deref();
+        let limits = RequestLimits {
+            requests: target
+                .and_then(|it| it.max_concurrent_requests)
+                .map_or(most, |it| it.min(most)),
+            connections: target
+                .and_then(|it| it.max_connections.filter(|_| !is_http2))
+                .unwrap_or(most),
+            pending: target.and_then(|it| it.max_pending_requests).unwrap_or(MAX_PENDING_REQUESTS),
+        };
+        let sticky =
+            target.filter(|it| it.service_port.as_ref().is_some_and(|it| it.affinity.is_some()));
+        match sticky.map(|it| self.chooser.choose(it, Instant::now(), &mut rand::rng())) {
+            Some(Destination::Instance(address)) => (limits, Some(address)),
+            _ => (limits, None),
+        }
+    }
+}
