@@ -19,7 +19,7 @@ test('s2_2 and s2_9: the services page, opened directly, has the chain and its s
   const page = await open(agent, '/ui/dc1/services');
   for (const name of APPS) {
     const row = page.getByRole('row').filter({ has: page.getByRole('link', { name, exact: true }) });
-    await row.getByRole('img', { name: '1 instance, all passing' }).waitFor();
+    await row.getByRole('img', { name: `${name === 'hashi-app' ? '2 instances' : '1 instance'}, all passing` }).waitFor();
   }
   await page.getByRole('button', { name: 'Sidecars 4' }).click();
   for (const name of APPS) await page.getByRole('link', { name: `${name}-sidecar-proxy`, exact: true }).waitFor();
@@ -79,7 +79,7 @@ test('a line of the topology is denied and allowed, and the mesh follows', async
   await page.getByRole('button', { name: 'corp-app to japan-app: denied' }).waitFor();
   await until('the chain to break', async () => (await answer()) !== 'HashiCorp Japan');
   await page.getByRole('button', { name: 'Explain' }).click();
-  await page.getByText(/corp-app does not reach japan-app: the intention "corp-app → japan-app: deny"/).waitFor();
+  await page.getByText('corp-app does not reach japan-app: the intention corp-app → japan-app (exact match, precedence 9) denies it').waitFor();
   await page.getByRole('button', { name: 'Close' }).click();
   await shoot(page, 'topology-denied');
   await page.getByRole('button', { name: 'Allow', exact: true }).click();
@@ -232,7 +232,7 @@ test('a service has its instances, connections, names and routes', async () => {
   await page.getByRole('button', { name: 'Close' }).click();
   await page.getByRole('link', { name: 'DNS and routing' }).click();
   await page.getByText('corp-app.service.consul', { exact: true }).waitFor();
-  await page.getByText('Healthy instances of corp-app').waitFor();
+  await page.getByRole('region', { name: 'Default route' }).getByText('1 healthy instance').waitFor();
   await close(page);
 });
 
@@ -276,6 +276,7 @@ const PAGES: [string, string][] = [
   ['services/corp-app/instances', 'HTTP GET'],
   ['services/corp-app/topology', 'Explain'],
   ['services/corp-app/routing', 'corp-app.service.consul'],
+  ['services/hashi-app/routing', 'subset v2 of hashi-app'],
   ['topology', 'Decided by'],
   ['nodes', 'server'],
   ['intentions', 'are allowed by default'],

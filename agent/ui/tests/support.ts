@@ -90,7 +90,8 @@ export async function start(options: { http?: number; wan?: number; hcl?: string
   return it;
 }
 
-/** Starts `lictor demo`: an agent, the HashiCorp Japan chain, and a sidecar for each of its services. */
+/** Starts `lictor demo`: an agent, the HashiCorp Japan chain, and a sidecar for each of its services.
+    hashi-app has a canary and an L7 intention. */
 export async function demo(): Promise<Agent & { front: string }> {
   const { child, output } = run(['demo']);
   const said = async (pattern: RegExp) => pattern.exec(output())?.[1];

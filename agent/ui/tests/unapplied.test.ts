@@ -4,7 +4,9 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { close, end, isAccessible, open, shoot, start, type Agent } from './support';
 
-const NOT_SPLIT = 'service-splitter entries are stored but not applied: traffic is not split';
+const NO_GATEWAYS = 'ingress-gateway entries are stored but not applied: lictor has no gateways';
+const PARTLY_APPLIED = { Kind: 'service-defaults', Name: 'web', BalanceInboundConnections: 'exact_balance' };
+const IGNORED_SETTING = 'BalanceInboundConnections is stored but not applied';
 
 let agent: Agent;
 
@@ -27,58 +29,36 @@ test('the overview does not call a dev agent secure', async () => {
 
 test('an unapplied entry is marked in the editor, the list and the overview', async () => {
   await agent.ask('/v1/config', { Kind: 'service-defaults', Name: 'db', Protocol: 'http' });
-  await agent.ask('/v1/config', { Kind: 'service-defaults', Name: 'web', LocalRequestTimeoutMs: 5 });
-  const page = await open(agent, '/ui/dc1/config/service-splitter/new');
+  await agent.ask('/v1/config', PARTLY_APPLIED);
+  const page = await open(agent, '/ui/dc1/config/ingress-gateway/new');
   const note = page.getByRole('note');
-  await note.getByText(NOT_SPLIT).waitFor();
-  await page.getByLabel('Entry').fill('{"Kind": "service-splitter", "Name": "db", "Splits": [{"Weight": 100}]}');
+  await note.getByText(NO_GATEWAYS).waitFor();
+  await page.getByLabel('Entry').fill('{"Kind": "ingress-gateway", "Name": "edge", "Listeners": [{"Port": 8080, "Protocol": "tcp", "Services": [{"Name": "web"}]}]}');
   await page.getByRole('button', { name: 'Save' }).click();
-  await page.getByText(`Config entry saved. Warning: ${NOT_SPLIT}`).waitFor();
+  await page.getByText(`Config entry saved. Warning: ${NO_GATEWAYS}`).waitFor();
 
   const row = (kind: string, name: string) =>
     page.getByRole('row').filter({ has: page.locator(`a[href$="/${kind}/${name}"]`) });
-  await row('service-splitter', 'db').getByText('Not applied', { exact: true }).waitFor();
-  await row('service-splitter', 'db').getByText(NOT_SPLIT).waitFor();
+  await row('ingress-gateway', 'edge').getByText('Not applied', { exact: true }).waitFor();
+  await row('ingress-gateway', 'edge').getByText(NO_GATEWAYS).waitFor();
   await row('service-defaults', 'web').getByText('Partly applied').waitFor();
   expect(await row('service-defaults', 'db').innerText()).not.toContain('applied');
   await isAccessible(page, 'the list');
   await shoot(page, 'config-unapplied');
 
   await page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name: 'Overview' }).click();
-  await page.getByRole('listitem').filter({ hasText: NOT_SPLIT }).getByText('Not applied', { exact: true }).waitFor();
+  await page.getByRole('listitem').filter({ hasText: NO_GATEWAYS }).getByText('Not applied', { exact: true }).waitFor();
   await shoot(page, 'overview-unapplied');
   await page.getByRole('link', { name: 'service-defaults/web' }).click();
-  await note.getByText('LocalRequestTimeoutMs is stored but not applied').waitFor();
+  await note.getByText(IGNORED_SETTING).waitFor();
   await shoot(page, 'editor-unapplied');
   await close(page);
 });
 
-test('the routing tab does not show a traffic split as active', async () => {
-  await agent.ask('/v1/config', { Kind: 'service-defaults', Name: 'db', Protocol: 'http' });
-  await agent.ask('/v1/config', { Kind: 'service-splitter', Name: 'db', Splits: [{ Weight: 100 }] });
-  const page = await open(agent, '/ui/dc1/services/db/routing');
-  await page.getByRole('note').getByText('Not applied.').waitFor();
-  expect(await page.getByText('100%').isVisible()).toBe(false);
-  await page.getByText('Show the stored rules (not applied)').click();
-  await page.getByText('100%').waitFor();
-  await page.getByText('connect timeout 5s').waitFor();
-  await shoot(page, 'routing-unapplied');
-  await close(page);
-});
-
-test('a connection with L7 permissions is drawn as denied, and explained', async () => {
-  const Sources = [{ Name: 'web', Permissions: [{ Action: 'allow', HTTP: { PathPrefix: '/' } }] }];
-  await agent.ask('/v1/config', { Kind: 'service-defaults', Name: 'db', Protocol: 'http' });
-  await agent.ask('/v1/config', { Kind: 'service-splitter', Name: 'db', Splits: [{ Weight: 100 }] });
-  await agent.ask('/v1/config', { Kind: 'service-intentions', Name: 'db', Sources });
-  const page = await open(agent, '/ui/dc1/topology');
-  const edge = page.getByRole('button', { name: 'web to db: denied, L7 permissions are not applied' });
-  await edge.waitFor({ state: 'attached' });
-  expect((await edge.getAttribute('class'))?.split(' ')).toContain('denied');
-  await page.getByRole('table', { name: 'Connections' }).getByText('L7 (blocked)').waitFor();
-  await page.getByRole('button', { name: 'Change web to db' }).click();
+test('explain names a setting of the connection that is not applied', async () => {
+  await agent.ask('/v1/config', PARTLY_APPLIED);
+  const page = await open(agent, '/ui/dc1/services/web/topology');
   await page.getByRole('button', { name: 'Explain' }).click();
-  await page.getByText('lictor intention create -replace web db').waitFor();
-  await page.getByRole('dialog').getByText(`service-splitter/db: ${NOT_SPLIT}`).waitFor();
+  await page.getByRole('dialog').getByRole('listitem').getByText(`service-defaults/web: ${IGNORED_SETTING}`).waitFor();
   await close(page);
 });

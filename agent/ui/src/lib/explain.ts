@@ -2,9 +2,11 @@
 // questions that only a program on the machine can ask. Pure.
 
 import { byVerdict, type Finding } from './findings';
-import { plural, word } from './format';
+import { plural } from './format';
 import { isPod, withoutIdentityOnly } from './instance';
-import { ANY, fold, sentence, type Decision } from './mesh';
+import { fold, type Decision } from './mesh';
+import { authorizationFindings, destinationShare, routeFindings } from './route-findings';
+import type { IntentionDecision, RouteExplanation } from './routes';
 import type { Instance, Roots, Upstream } from './types';
 import type { UnappliedEntry } from './unapplied';
 
@@ -17,12 +19,17 @@ export type Facts = {
   /** Mesh endpoints of the one that is called. */
   endpoints: Instance[] | undefined;
   instances: Instance[] | undefined;
+  /** The decision for TCP connections to the destination. */
   decision: Decision;
+  /** Absent if the servers are too old to explain routes. */
+  routing?: RouteExplanation;
   roots: Roots | undefined;
   /** Config entries that are not fully applied, of all services. */
   unapplied: UnappliedEntry[];
   now: number;
 };
+
+const HIDDEN = 'the token lacks service:read or node:read';
 
 export const isPassing = (one: Instance) => one.Checks.every((check) => check.Status === 'passing');
 
@@ -30,15 +37,12 @@ export const isPassing = (one: Instance) => one.Checks.every((check) => check.St
 export const isHealthy = (one: Instance) => one.Checks.every((check) => check.Status !== 'critical');
 
 export function explain(facts: Facts): Finding[] {
-  const { source, destination, callers, instances, decision } = facts;
-  const endpoints = facts.endpoints && withoutIdentityOnly(facts.endpoints);
-  const hasOnlyIdentityOnlyPods = !!facts.endpoints?.length && !endpoints?.length;
+  const { source, destination, callers, routing } = facts;
   const steps: Finding[] = [];
   const add = (verdict: Finding['verdict'], subject: string, text: string, mend = '') => {
     steps.push({ verdict, subject, text, mend });
   };
-  const hidden = 'the token lacks service:read or node:read';
-  if (!callers) add('unknown', 'source', hidden);
+  if (!callers) add('unknown', 'source', HIDDEN);
   else if (!callers.length) {
     add('broken', 'source', `${source} has no sidecar`, 'register it with connect { sidecar_service {} }');
   } else {
@@ -61,14 +65,39 @@ export function explain(facts: Facts): Finding[] {
       add('warning', 'upstream', text, `add destination_name = "${destination}" to its upstreams`);
     }
   }
+  const share = destinationShare(routing, destination);
+  if (share === 'all') steps.push(...destinationFindings(facts));
+  // A name that routes to other services needs no registration of its own, and those services can still respond.
+  else if (share === 'part' && facts.instances?.length) steps.push(...destinationFindings(facts).map(atMostWarning));
+  if (routing) steps.push(...routeFindings(routing, facts));
+  steps.push(...authorizationFindings(routing, facts, connectionDecision(facts.decision)));
+  for (const entry of facts.unapplied.filter((entry) => affects(entry, source, destination))) {
+    add('warning', 'config entry', `${entry.Kind}/${entry.Name}: ${entry.Warning}`);
+  }
+  const root = facts.roots?.Roots.find((root) => root.Active);
+  if (root && Date.parse(root.NotAfter) < facts.now) {
+    add('broken', 'certificates', 'the root CA certificate has expired', 'lictor connect ca set-config');
+  }
+  return steps;
+}
+
+/** Reports the instances of the destination name and their sidecars. */
+function destinationFindings(facts: Facts): Finding[] {
+  const { destination, instances } = facts;
+  const endpoints = facts.endpoints && withoutIdentityOnly(facts.endpoints);
+  const hasOnlyIdentityOnlyPods = !!facts.endpoints?.length && !endpoints?.length;
+  const steps: Finding[] = [];
+  const add = (verdict: Finding['verdict'], subject: string, text: string, mend = '') => {
+    steps.push({ verdict, subject, text, mend });
+  };
   const healthy = instances?.filter(isHealthy).length;
-  if (!instances) add('unknown', 'destination', hidden);
+  if (!instances) add('unknown', 'destination', HIDDEN);
   else if (!instances.length && hasOnlyIdentityOnlyPods) add('ok', 'destination', `${destination} has sidecars only`);
   else if (!instances.length) add('broken', 'destination', `no service ${destination} is registered`, 'lictor services register');
   else if (!healthy) add('broken', 'destination', `every instance of ${destination} is critical`, 'read the output of its health checks');
   else add('ok', 'destination', `${healthy} of ${plural(instances.length, 'instance')} of ${destination} ${healthy === 1 ? 'is' : 'are'} healthy`);
   const ready = endpoints?.filter(isHealthy).length;
-  if (!endpoints) add('unknown', 'sidecars', hidden);
+  if (!endpoints) add('unknown', 'sidecars', HIDDEN);
   else if (hasOnlyIdentityOnlyPods) {
     const text = `the pods of ${destination} have its identity but are not instances, so upstreams and DNS do not lead to them; transparent pods can call them by pod or Service address`;
     add('unknown', 'sidecars', text, `to make them instances, select them with a Service named ${destination}`);
@@ -78,20 +107,18 @@ export function explain(facts: Facts): Finding[] {
   } else if (instances?.length) {
     add('broken', 'sidecars', `${destination} has no sidecar`, 'register it with connect { sidecar_service {} }');
   }
-  const { allows, isPart, by } = decision;
-  const reason = by ? `the intention "${sentence(by)}" (precedence ${by.Precedence})` : 'no intention matches, and the default policy';
-  const does = isPart ? 'has L7 permissions, which are not supported, so all connections are denied' : allows ? 'allows the connection' : 'denies the connection';
-  const isExact = by && by.SourceName !== ANY && by.DestinationName !== ANY;
-  const mend = allows ? '' : `to allow the connection, run lictor intention create ${isExact ? '-replace ' : ''}${word(source)} ${word(destination)}`;
-  add(allows ? 'ok' : 'broken', 'intention', `${reason} ${does}`, mend);
-  for (const entry of facts.unapplied.filter((entry) => affects(entry, source, destination))) {
-    add('warning', 'config entry', `${entry.Kind}/${entry.Name}: ${entry.Warning}`);
-  }
-  const root = facts.roots?.Roots.find((root) => root.Active);
-  if (root && Date.parse(root.NotAfter) < facts.now) {
-    add('broken', 'certificates', 'the root CA certificate has expired', 'lictor connect ca set-config');
-  }
   return steps;
+}
+
+const atMostWarning = (finding: Finding): Finding => (finding.verdict === 'ok' ? finding : { ...finding, verdict: 'warning' });
+
+function connectionDecision({ allows, isPart, by }: Decision): IntentionDecision {
+  return {
+    Allowed: !!allows && !isPart,
+    DependsOnRequest: false,
+    Intention: by ? { ...by, IsFromKubernetes: false } : null,
+    Detail: isPart || by?.Permissions?.length ? 'L7 permissions and JWT requirements deny TCP connections' : '',
+  };
 }
 
 /** Whether an entry configures this connection. The intention step reports L7 permissions. */

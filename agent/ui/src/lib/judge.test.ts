@@ -56,7 +56,7 @@ test('a connection is explained step by step, up to what breaks it', () => {
   };
   const says = (changes: Partial<Facts>) => summary(explain({ ...facts, ...changes }), 'web', 'db').text;
   expect(says({})).toBe('web reaches db.');
-  expect(says({ decision: { allows: false, isPart: false } })).toContain('no intention matches, and the default policy denies the connection');
+  expect(says({ decision: { allows: false, isPart: false } })).toContain('no intention matches, and the default policy denies it');
   expect(says({ instances: [] })).toContain('no service db is registered');
   expect(says({ instances: [instance('critical')] })).toContain('every instance of db is critical');
   // Sidecars connect to it all the same.
@@ -68,15 +68,15 @@ test('a connection is explained step by step, up to what breaks it', () => {
   expect(explain(facts).find((step) => step.subject === 'upstream')?.text).toBe('127.0.0.1:5000 forwards to db');
 
   const fix = (SourceName: string) => {
-    const by = { SourceName, DestinationName: 'db', Action: 'deny' } as Intention;
+    const by = { SourceName, DestinationName: 'db', Action: 'deny', Precedence: SourceName === '*' ? 8 : 9 } as Intention;
     return explain({ ...facts, decision: { allows: false, isPart: false, by } }).find((step) => step.subject === 'intention')?.mend;
   };
   expect(fix('web')).toContain('lictor intention create -replace web db');
   expect(fix('*')).toContain('lictor intention create web db');
 
-  const splitter = (Name: string) => [{ Kind: 'service-splitter', Name, Partial: false, Warning: 'not applied' }];
-  expect(says({ unapplied: splitter('DB') })).toContain('check this first: service-splitter/DB: not applied');
-  expect(says({ unapplied: splitter('web') })).toBe('web reaches db.');
+  const resolver = (Name: string) => [{ Kind: 'service-resolver', Name, Partial: true, Warning: 'not applied' }];
+  expect(says({ unapplied: resolver('DB') })).toContain('check this first: service-resolver/DB: not applied');
+  expect(says({ unapplied: resolver('web') })).toBe('web reaches db.');
 });
 
 test('what sidecars count is summed up by service, and refusals apart', () => {

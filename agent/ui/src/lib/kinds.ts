@@ -19,7 +19,7 @@ export const KINDS: Kind[] = [
   {
     name: 'service-resolver',
     about: 'defines subsets, redirects and failover',
-    example: { Name: 'SERVICE', Subsets: { v1: { Filter: 'Service.Meta.version == v1' } }, Failover: { '*': { Datacenters: ['DATACENTER'] } } },
+    example: { Name: 'SERVICE', Subsets: { v1: { Filter: 'Service.Meta.version == v1' } }, Failover: { '*': { Service: 'OTHER-SERVICE' } } },
   },
   {
     name: 'service-intentions',

@@ -7,8 +7,12 @@ import { router } from './router.svelte';
 import { session } from './session.svelte';
 import { backoff, hold, next, pause, seen, shown, slower } from './turns';
 
-/** `datacenter` overrides the datacenter of the current page. */
-export type Asked = { path: string; params?: Params; datacenter?: string };
+/** `datacenter` overrides the datacenter of the current page. With `pollMs`, the data is polled at that
+    interval, which leaves the tab's two blocking queries to other data. */
+export type Asked = { path: string; params?: Params; datacenter?: string; pollMs?: number };
+
+/** The polling interval in milliseconds for data that rarely changes. */
+export const SLOW_POLL = 15_000;
 
 /** How long the agent may hold a question. */
 const WAIT = '1m';
@@ -40,7 +44,7 @@ export class Live<T> {
   }
 
   /** Follows a question until the signal ends. */
-  async follow({ path, params, datacenter: override }: Asked, token: string, datacenter: string, signal: AbortSignal) {
+  async follow({ path, params, datacenter: override, pollMs }: Asked, token: string, datacenter: string, signal: AbortSignal) {
     let [index, failures, last] = [0n, 0, ''];
     while (!signal.aborted) {
       await seen(signal);
@@ -73,8 +77,8 @@ export class Live<T> {
         }
         [this.error, this.isPart, failures] = [undefined, answer.isPart, 0];
         this.defaultPolicy = answer.headers.get('x-lictor-default-intention-policy') ?? '';
-        index = next(index, answer.index);
-        const rest = release || (index > 0 && !isHeldBack()) ? REST : EVERY;
+        if (!pollMs) index = next(index, answer.index);
+        const rest = release || (index > 0 && !isHeldBack()) ? REST : (pollMs ?? EVERY);
         await pause(slower(isCurrent ? rest : LEADERLESS, answer.bytes.length), ended);
       } catch (reason) {
         if (ended.aborted) continue;

@@ -41,9 +41,22 @@ test('what an intention that is not visible may decide is not said to be allowed
   expect(otherwise({ isPart: false, defaultPolicy: 'deny' })).toBe(false);
 });
 
-test('an intention with rules about requests lets no plain connection through', () => {
-  const [by] = [intention('web', 'db', 'allow', { Permissions: [{}], Action: undefined })];
-  expect(decide([by], 'web', 'db', true)).toEqual({ allows: false, isPart: true, by });
+test('L7 permissions deny a source entirely only if neither they nor the default allow anything', () => {
+  const label = (Action: Action, defaultAllow: boolean | undefined) =>
+    outcome(decide([intention('web', 'db', 'allow', { Permissions: [{ Action }], Action: undefined })], 'web', 'db', defaultAllow));
+  expect([label('allow', false), label('deny', true), label('deny', undefined)]).toEqual(['L7 rules', 'L7 rules', 'L7 rules']);
+  expect(label('deny', false)).toBe('deny');
+});
+
+test('a JWT requirement is shown only on an intention that allows', () => {
+  const JWT = { Providers: [{ Name: 'okta' }] };
+  const label = (action: Action) => outcome(decide([intention('web', 'db', action, { JWT })], 'web', 'db', true));
+  expect([label('allow'), label('deny')]).toEqual(['allow + JWT', 'deny']);
+});
+
+test("the intentions of an upstream's target decide", () => {
+  const [edge] = edges([service('web', 'old')], [intention('web', 'new', 'deny')], true, () => ['new']);
+  expect(edge).toMatchObject({ to: 'new', upstream: 'old', decision: { allows: false } });
 });
 
 test('the picture has what sidecars call, and what exact intentions allow besides', () => {
@@ -51,6 +64,7 @@ test('the picture has what sidecars call, and what exact intentions allow beside
     [service('web', 'db', 'mail'), service('db')],
     [intention('*', 'mail', 'deny'), intention('api', 'db', 'allow'), intention('web', 'db', 'allow'), intention('x', 'db', 'deny')],
     true,
+    (upstream) => [upstream],
   );
   expect(all.map(({ from, to, isDeclared, decision }) => [from, to, isDeclared, decision.allows])).toEqual([
     ['web', 'db', true, true],

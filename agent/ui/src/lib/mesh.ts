@@ -3,7 +3,8 @@
 // it takes one question and not thousands.
 
 import { keyOf } from './format';
-import type { Action, Intention, Summary } from './types';
+import { requiresJwt } from './permissions';
+import type { Intention, Summary } from './types';
 
 export const ANY = '*';
 
@@ -20,9 +21,9 @@ export const SIDECAR = `connect {
 }`;
 
 export type Decision = {
-  /** Not there if that is not known. */
+  /** Whether any traffic is allowed. Absent if that is not known. */
   allows?: boolean;
-  /** Some requests only: the intention has rules about paths or methods. */
+  /** Whether L7 permissions or a JWT requirement decide each request separately. */
   isPart: boolean;
   /** What decided; without one, the default. */
   by?: Intention;
@@ -53,17 +54,24 @@ export function decide(
   }
   // Who may not see the intentions about a destination sees none of them, and those come first.
   if (!by || (defaultAllow === undefined && by.DestinationName === ANY)) return { allows: defaultAllow, isPart: false };
-  const isPart = !!by.Permissions?.length;
-  return { allows: !isPart && by.Action === 'allow', isPart, by };
+  if (!by.Permissions?.length) return { allows: by.Action === 'allow', isPart: by.Action === 'allow' && requiresJwt(by.JWT), by };
+  // The default policy decides the requests that match no permission.
+  const allows = by.Permissions.some((permission) => permission.Action === 'allow') || defaultAllow;
+  return { allows, isPart: allows !== false, by };
 }
 
-/** What comes of a connection, in a word. */
-export const outcome = ({ allows, isPart }: Decision) =>
-  isPart ? 'L7 (blocked)' : allows === undefined ? 'unknown' : allows ? 'allow' : 'deny';
+/** Returns the label of a decision. */
+export function outcome({ allows, isPart, by }: Decision) {
+  if (isPart && by) return verdict(by);
+  return allows === undefined ? 'unknown' : allows ? 'allow' : 'deny';
+}
 
-/** What an intention does, in a word. */
-export const verdict = (one: { Action?: Action; Permissions?: unknown[] | null }) =>
-  one.Permissions?.length ? 'L7 (blocked)' : (one.Action ?? 'deny');
+/** Returns the label of an intention's action. */
+export function verdict({ Action, Permissions, JWT }: Intention) {
+  if (Permissions?.length) return [JWT, ...Permissions.map((permission) => permission.JWT)].some(requiresJwt) ? 'L7 + JWT' : 'L7 rules';
+  if (Action !== 'allow') return 'deny';
+  return requiresJwt(JWT) ? 'allow + JWT' : 'allow';
+}
 
 /** An intention in a sentence. */
 export function sentence(one: Intention) {
@@ -76,12 +84,19 @@ export type Edge = {
   to: string;
   /** A sidecar has a local port for it; else somebody only may call. */
   isDeclared: boolean;
+  /** The name that `from` calls. It differs from `to` if a router, splitter or redirect leads there. */
+  upstream: string;
   decision: Decision;
 };
 
-/** Returns the connections that sidecars have ports for, and those that an intention between exactly
+/** Returns the connections to the targets of each upstream, and those that an intention between exactly
     two services allows. */
-export function edges(services: Summary[], intentions: Intention[], defaultAllow: boolean | undefined): Edge[] {
+export function edges(
+  services: Summary[],
+  intentions: Intention[],
+  defaultAllow: boolean | undefined,
+  findTargets: (upstream: string) => string[],
+): Edge[] {
   const found = new Map<string, Edge>();
   // Of thousands of intentions a few are about one destination.
   const about = new Map<string, Intention[]>();
@@ -89,19 +104,20 @@ export function edges(services: Summary[], intentions: Intention[], defaultAllow
     const name = fold(one.DestinationName);
     about.set(name, about.get(name) ?? []).get(name)!.push(one);
   }
-  const add = (from: string, to: string, isDeclared: boolean) => {
+  const add = (from: string, to: string, isDeclared: boolean, upstream = to) => {
     const key = keyOf(fold(from), fold(to));
     if (found.has(key)) return;
     const matching = [...(about.get(fold(to)) ?? []), ...(about.get(ANY) ?? [])];
-    found.set(key, { from, to, isDeclared, decision: decide(matching, from, to, defaultAllow) });
+    found.set(key, { from, to, isDeclared, upstream, decision: decide(matching, from, to, defaultAllow) });
   };
   for (const service of services) {
-    for (const upstream of service.Upstreams) add(service.Name, upstream, true);
-  }
-  for (const { SourceName, DestinationName, Action } of intentions) {
-    if (SourceName !== ANY && DestinationName !== ANY && Action === 'allow') {
-      add(SourceName, DestinationName, false);
+    for (const upstream of service.Upstreams) {
+      for (const target of findTargets(upstream)) add(service.Name, target, true, upstream);
     }
+  }
+  for (const one of intentions) {
+    const { SourceName: from, DestinationName: to } = one;
+    if (from !== ANY && to !== ANY && decide([one], from, to, defaultAllow).allows) add(from, to, false);
   }
   return [...found.values()];
 }

@@ -72,12 +72,33 @@ export type Member = { Name: string; Tags: Record<string, string> };
 
 export type Action = 'allow' | 'deny';
 
+export type JwtRequirement = { Providers?: { Name: string; VerifyClaims?: { Path?: string[]; Value?: string }[] }[] };
+
+export type HeaderCondition = {
+  Name: string;
+  Exact?: string;
+  Prefix?: string;
+  Suffix?: string;
+  Contains?: string;
+  Regex?: string;
+  Invert?: boolean;
+  IgnoreCase?: boolean;
+};
+
+export type Permission = {
+  Action?: Action;
+  HTTP?: { PathExact?: string; PathPrefix?: string; PathRegex?: string; Methods?: string[]; Header?: HeaderCondition[] };
+  JWT?: JwtRequirement;
+};
+
 export type Intention = {
   SourceName: string;
   DestinationName: string;
   SourceType: string;
   Action?: Action;
-  Permissions?: unknown[] | null;
+  Permissions?: Permission[] | null;
+  /** Belongs to the config entry, so it applies to all intentions of the destination. */
+  JWT?: JwtRequirement;
   Precedence: number;
   Description?: string;
   Meta?: Record<string, string> | null;

@@ -28,7 +28,8 @@
 <Page title="Intentions">
   {#snippet acts()}{#if table}<button type="button" class="main" onclick={() => table?.create()}>New intention</button>{/if}{/snippet}
   {#snippet about()}
-    An intention allows or denies connections from one service to another. If several match, the most specific one has precedence.
+    An intention allows or denies connections from one service to another. With L7 permissions, it decides each HTTP request.
+    If several match, the most specific one has precedence.
     {#if answer.defaultPolicy}
       <span class={{ warn: answer.defaultPolicy === 'allow' }}>
         Connections that match no intention are {answer.defaultPolicy === 'allow' ? 'allowed' : 'denied'} by default.

@@ -7,6 +7,7 @@
   import { withoutPodProxyChecks } from '../lib/instance';
   import { link } from '../lib/link.svelte';
   import { live, type Live } from '../lib/live.svelte';
+  import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { edges, fold, isProxy, otherwise, sentence, worst } from '../lib/mesh';
   import { router, to, toQuery } from '../lib/router.svelte';
   import { needsLogin, session } from '../lib/session.svelte';
@@ -39,6 +40,7 @@
   const nodes = live<Node[]>(() => '/v1/catalog/nodes');
   const servers = live<ClusterHealth>(() => '/v1/operator/autopilot/health');
   const intentions = live<Intention[]>(() => '/v1/connect/intentions');
+  const findTargets = liveUpstreamTargets();
   const roots = live<Roots>(() => '/v1/connect/ca/roots');
   const own = live<Self>(() => '/v1/agent/self?diagnosis');
   const report = live<Unapplied>(() => UNAPPLIED);
@@ -61,9 +63,9 @@
   const lostNodes = $derived(broken.filter((check) => check.CheckID === 'serfHealth').length);
   const leader = $derived(servers.value?.Servers.find((server) => server.Leader));
   const root = $derived(roots.value?.Roots.find((root) => root.Active));
-  const denies = $derived(intentions.value?.filter((one) => one.Action !== 'allow').length ?? 0);
+  const denies = $derived(intentions.value?.filter((one) => one.Action === 'deny').length ?? 0);
 
-  const mesh = $derived(edges(all, intentions.value ?? [], otherwise(intentions)));
+  const mesh = $derived(edges(all, intentions.value ?? [], otherwise(intentions), findTargets));
   const denied = $derived(mesh.filter((edge) => edge.isDeclared && edge.decision.allows === false));
   const failingSidecars = $derived(services.value?.filter((one) => isProxy(one) && worst(one) === 'critical').length ?? 0);
   const isLoginRequired = $derived(needsLogin(services) && !nodes.value?.length);

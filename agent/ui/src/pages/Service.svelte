@@ -4,6 +4,7 @@
   import { keyOf, plural, word } from '../lib/format';
   import { addressOf, isIdentityOnly, withoutIdentityOnly, worstStatus } from '../lib/instance';
   import { live } from '../lib/live.svelte';
+  import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { edges, fold, isProxy, otherwise, SIDECAR } from '../lib/mesh';
   import { router, to, toInstance, toQuery } from '../lib/router.svelte';
   import { dashboard, settings } from '../lib/settings';
@@ -38,6 +39,7 @@
   const proxies = live<Instance[]>(() => path`/v1/health/connect/${name}`);
   const services = live<Summary[]>(() => (shown === 'topology' ? '/v1/internal/ui/services' : undefined));
   const intentions = live<Intention[]>(() => (shown === 'topology' || shown === 'intentions' ? '/v1/connect/intentions' : undefined));
+  const findTargets = liveUpstreamTargets(() => shown === 'topology');
   const own = live<Self>(() => (shown === 'routing' ? '/v1/agent/self' : undefined));
   const board = $derived(dashboard(settings.dashboards.service, name, router.datacenter));
 
@@ -52,8 +54,8 @@
       .sort((a, b) => Number(isPassing(a)) - Number(isPassing(b))),
   );
   const around = $derived(
-    edges((services.value ?? []).filter((one) => !isProxy(one)), intentions.value ?? [], otherwise(intentions)).filter(
-      (edge) => fold(edge.from) === fold(name) || fold(edge.to) === fold(name),
+    edges((services.value ?? []).filter((one) => !isProxy(one)), intentions.value ?? [], otherwise(intentions), findTargets).filter(
+      (edge) => [edge.from, edge.to, edge.upstream].map(fold).includes(fold(name)),
     ),
   );
   const deciding = $derived(
@@ -151,7 +153,7 @@
           {/if}
           <div class="stack">
             {#each around.slice(0, MAX_ROWS) as edge (keyOf(edge.from, edge.to))}
-              <Connection source={edge.from} destination={edge.to} decision={edge.decision} changed={() => intentions.refresh()} />
+              <Connection source={edge.from} destination={edge.to} upstream={edge.upstream} decision={edge.decision} changed={() => intentions.refresh()} />
             {/each}
           </div>
           <p class="next">

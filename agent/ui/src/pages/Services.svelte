@@ -1,6 +1,7 @@
 <script lang="ts">
   import { count, plural } from '../lib/format';
   import { live } from '../lib/live.svelte';
+  import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { decide, fold, isProxy, otherwise, worst } from '../lib/mesh';
   import { router, to } from '../lib/router.svelte';
   import type { Intention, Summary } from '../lib/types';
@@ -15,6 +16,7 @@
 
   const answer = live<Summary[]>(() => '/v1/internal/ui/services');
   const intentions = live<Intention[]>(() => '/v1/connect/intentions');
+  const findTargets = liveUpstreamTargets();
   const query = $derived(router.route.query);
 
   const health = $derived(query.get('state') ?? '');
@@ -34,8 +36,8 @@
         (!wanted || one.Name.toLowerCase().includes(wanted) || one.Tags.some((tag) => tag.toLowerCase().includes(wanted))),
     ),
   );
-  function isDenied(from: string, to: string) {
-    return decide(intentions.value ?? [], from, to, otherwise(intentions)).allows === false;
+  function isDenied(from: string, upstream: string) {
+    return findTargets(upstream).some((target) => decide(intentions.value ?? [], from, target, otherwise(intentions)).allows === false);
   }
   const failingSidecars = $derived(new Set(all.filter((one) => isProxy(one) && worst(one) === 'critical').map((one) => fold(one.Name))));
 

@@ -1,6 +1,7 @@
 <script lang="ts">
   import { keyOf, plural } from '../lib/format';
   import { live } from '../lib/live.svelte';
+  import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { edges, fold, isProxy, neighborhood, otherwise, outcome, SIDECAR, type Edge } from '../lib/mesh';
   import { QUERY, rate, traffic, type Vector } from '../lib/metrics';
   import { router, to, toQuery } from '../lib/router.svelte';
@@ -18,6 +19,7 @@
 
   const answer = live<Summary[]>(() => '/v1/internal/ui/services');
   const intentions = live<Intention[]>(() => '/v1/connect/intentions');
+  const findTargets = liveUpstreamTargets();
   // The Prometheus is that of the agent's own datacenter.
   const figures = live<Vector>(() =>
     settings.metrics && router.datacenter === settings.datacenter
@@ -34,7 +36,7 @@
 
   const services = $derived(new Map((answer.value ?? []).map((one) => [fold(one.Name), one])));
   const all = $derived(
-    edges((answer.value ?? []).filter((one) => !isProxy(one)), intentions.value ?? [], otherwise(intentions)),
+    edges((answer.value ?? []).filter((one) => !isProxy(one)), intentions.value ?? [], otherwise(intentions), findTargets),
   );
   const near = $derived(focus ? neighborhood(all, focus, steps) : undefined);
   const shown = $derived(
@@ -97,7 +99,7 @@
           </ul>
         </div>
         {#if current}
-          <Connection source={current.from} destination={current.to} decision={current.decision} changed={() => intentions.refresh()} />
+          <Connection source={current.from} destination={current.to} upstream={current.upstream} decision={current.decision} changed={() => intentions.refresh()} />
         {/if}
         {#if shown.length || focus}
           {#if many <= MAX_SERVICES}

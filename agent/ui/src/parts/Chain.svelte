@@ -1,102 +1,130 @@
-<!-- The discovery chain of a service: what its config entries make of a connection, as steps. -->
+<!-- The routes that sidecars apply to the traffic for a service, with their weights and targets. -->
 <script lang="ts">
   import { path } from '../lib/api';
-  import { live } from '../lib/live.svelte';
+  import { live, SLOW_POLL } from '../lib/live.svelte';
   import { to } from '../lib/router.svelte';
+  import {
+    describeRetries,
+    describeTimeouts,
+    explainPath,
+    hasHttpRoutes,
+    isLocalTarget,
+    targetHealth,
+    targetName,
+    type RouteExplanation,
+    type Split,
+    type Target,
+  } from '../lib/routes';
   import State from './State.svelte';
   import Wait from './Wait.svelte';
 
-  type Step = {
-    Type: 'router' | 'splitter' | 'resolver';
-    Name: string;
-    Routes?: { Definition?: { Match?: { HTTP?: Record<string, unknown> } }; NextNode: string }[];
-    Splits?: { Weight: number; NextNode: string }[];
-    Resolver?: { ConnectTimeout: string; Target: string; Failover?: { Targets: string[] } };
-  };
-  type Answer = { Chain: { Default?: boolean; Protocol: string; StartNode: string; Nodes: Record<string, Step> } };
+  type DiscoveryChain = { Chain: { Targets: Record<string, { Service: string; ConnectTimeout: string }> } };
 
   let { name }: { name: string } = $props();
 
-  const answer = live<Answer>(() => path`/v1/discovery-chain/${name}`);
+  // The source affects only the intention decisions, which this component does not show.
+  const answer = live<RouteExplanation>(() => explainPath(name, name));
+  const chain = live<DiscoveryChain>(() => ({ path: path`/v1/discovery-chain/${name}`, pollMs: SLOW_POLL }));
+  const connectTimeouts = $derived(new Map(Object.values(chain.value?.Chain.Targets ?? {}).map((one) => [one.Service, one.ConnectTimeout])));
 
-  /** The name of a service in a target or a node: `resolver:web.default.default.dc1`. */
-  const short = (id: string) => id.replace(/^\w+:/, '').replace(/\.default\.default\./, ' in ');
-
-  function match(http: Record<string, unknown> | undefined) {
-    const rules = Object.entries(http ?? {}).filter(([, value]) => value);
-    return rules.map(([name, value]) => `${name} ${typeof value === 'string' ? value : JSON.stringify(value)}`).join(', ') || 'All other requests';
+  function targetState(split: Split, target: Target, at: number) {
+    if (target.Healthy === null) return { state: 'unknown', word: at ? 'failover' : 'primary' };
+    if (at === split.ActiveTarget && target.Healthy) return at ? { state: 'warning', word: 'active failover' } : { state: 'ok', word: 'active' };
+    return at ? { state: 'none', word: 'failover' } : { state: 'critical', word: 'unavailable' };
   }
 </script>
 
-{#snippet step(chain: Answer['Chain'], id: string, depth: number)}
-  {const node = $derived(chain.Nodes[id])}
-  {#if node && depth < 8}
-    <li>
-      {#if node.Type === 'router'}
-        <p>Route by HTTP request</p>
-        <ul>
-          {#each node.Routes ?? [] as route, at (at)}
-            <li><p class="quiet">{match(route.Definition?.Match?.HTTP)}</p><ul>{@render step(chain, route.NextNode, depth + 1)}</ul></li>
-          {/each}
-        </ul>
-      {:else if node.Type === 'splitter'}
-        <p>Split by weight</p>
-        <ul>
-          {#each node.Splits ?? [] as split, at (at)}
-            <li><p>{split.Weight}%</p><ul>{@render step(chain, split.NextNode, depth + 1)}</ul></li>
-          {/each}
-        </ul>
-      {:else}
-        <p>
-          Healthy instances of <strong>{short(node.Resolver?.Target ?? node.Name)}</strong>
-          <span class="quiet small">connect timeout {node.Resolver?.ConnectTimeout}</span>
-        </p>
-        {#if node.Resolver?.Failover}<p class="quiet">Failover: {node.Resolver.Failover.Targets.map(short).join(', then ')}</p>{/if}
-      {/if}
-    </li>
-  {/if}
+{#snippet targets(split: Split)}
+  <ul>
+    {#each split.Targets as target, at (at)}
+      {const timeout = $derived(isLocalTarget(target) && connectTimeouts.get(target.Service))}
+      <li class="target">
+        <State {...targetState(split, target, at)} />
+        {#if isLocalTarget(target)}
+          <a href={to('services', target.Service, 'instances')}>{targetName(target)}</a>
+        {:else}
+          <span>{targetName(target)}</span>
+        {/if}
+        <span class="quiet small">{targetHealth(target)}{timeout ? `, connect timeout ${timeout}` : ''}</span>
+      </li>
+    {/each}
+  </ul>
 {/snippet}
 
 <Wait {answer}>
-  {#snippet children({ Chain: chain })}
-    {#if chain.Default}
-      <ul>{@render step(chain, chain.StartNode, 0)}</ul>
-    {:else}
-      <p class="unapplied" role="note">
-        <State state="warning" word="Not applied." />
-        Sidecars ignore the routing rules in this service's <a href={to('config')}>config entries</a>. They send all connections to the
-        healthy instances of {name}.
+  {#snippet children(routing)}
+    <p class="quiet">
+      Protocol: {routing.Protocol}.
+      {#if routing.IsDefaultChain}
+        No router, splitter or resolver applies. To add one, create a <a href={to('config')}>config entry</a>.
+      {:else if routing.Routes.length > 1}
+        Each request takes the first route that matches.
+      {/if}
+    </p>
+    {#each routing.Routes as route (route.Name)}
+      {const title = $derived(route.Name === 'default' ? 'Default route' : `Route ${route.Name}`)}
+      <section aria-label={title}>
+        {#if hasHttpRoutes(routing)}
+          <h3>{title}: {route.Conditions || (routing.Routes.length > 1 ? 'all remaining requests' : 'all requests')}</h3>
+        {:else}
+          <h3>All connections</h3>
+        {/if}
+        <ul>
+          {#each route.Splits as split, at (at)}
+            <li class="split"><strong>{split.Percent}%</strong>{@render targets(split)}</li>
+          {/each}
+        </ul>
+        {#if hasHttpRoutes(routing)}
+          <dl class="small">
+            {#if route.PrefixRewrite}<dt>Path rewrite</dt><dd>replaces the matched path with <code>{route.PrefixRewrite}</code></dd>{/if}
+            <dt>Timeouts</dt><dd>{describeTimeouts(route)}</dd>
+            <dt>Retries</dt><dd>{describeRetries(route)}</dd>
+          </dl>
+        {/if}
+      </section>
+    {/each}
+    {#if routing.IsTruncated}
+      <p class="warn" role="note">
+        More routes or splits apply than this page can list. The <a href={to('config')}>config entries</a> contain all of them.
       </p>
-      <details>
-        <summary>Show the stored rules (not applied)</summary>
-        <ul class="quiet">{@render step(chain, chain.StartNode, 0)}</ul>
-      </details>
     {/if}
-    <p class="small quiet">Protocol: {chain.Protocol}</p>
   {/snippet}
 </Wait>
 
 <style>
-  .unapplied {
-    padding: 9px 12px;
-    border-left: 3px solid var(--warn);
-    background: var(--warn-wash);
+  section {
+    display: grid;
+    gap: 8px;
+    padding: 10px 14px;
+    border: 1px solid var(--line);
+    border-radius: var(--radius);
+    background: var(--ground);
+    overflow-wrap: anywhere;
   }
-  summary {
-    margin-bottom: 6px;
-    color: var(--act);
-    cursor: pointer;
+  h3,
+  strong {
+    margin: 0;
+    font-size: inherit;
+    font-weight: 600;
   }
   ul {
     display: grid;
-    gap: 6px;
+    gap: 4px;
   }
-  li ul {
-    margin-top: 6px;
-    padding-left: 16px;
-    border-left: 2px solid var(--line);
+  .split,
+  dl {
+    display: grid;
+    grid-template-columns: min(6rem, 22%) minmax(0, 1fr);
+    align-items: baseline;
+    gap: 2px 8px;
   }
-  strong {
-    font-weight: 500;
+  .target {
+    display: flex;
+    flex-wrap: wrap;
+    align-items: baseline;
+    gap: 0 10px;
+  }
+  dt {
+    color: var(--quiet);
   }
 </style>

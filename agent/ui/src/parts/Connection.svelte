@@ -10,10 +10,11 @@
   import Explain from './Explain.svelte';
   import Form from './Form.svelte';
   import Problem from './Problem.svelte';
+  import RequestRules from './RequestRules.svelte';
   import State from './State.svelte';
 
-  type Props = { source: string; destination: string; decision: Decision; changed: () => void };
-  let { source, destination, decision, changed }: Props = $props();
+  type Props = { source: string; destination: string; upstream?: string; decision: Decision; changed: () => void };
+  let { source, destination, upstream = destination, decision, changed }: Props = $props();
 
   let error = $state<unknown>();
   let isExplained = $state(false);
@@ -24,7 +25,7 @@
 
   async function decide(action: Action) {
     const pair = path`source=${source}&destination=${destination}`;
-    // It keeps what was written about it.
+    // The servers keep a JWT requirement, because it belongs to the destination's config entry.
     const body = { SourceType: 'consul', Action: action, Description: isExact ? decision.by!.Description : '' };
     await send(`/v1/connect/intentions/exact?${pair}`, { method: 'PUT', body });
     ui.say(`Connections from ${source} to ${destination} are now ${action === 'allow' ? 'allowed' : 'denied'}.`);
@@ -51,16 +52,20 @@
       </span>
     </p>
     <div class="line">
-      {#if decision.isPart && isExact}
+      {#if decision.by?.Permissions?.length && isExact}
         <!-- To allow or deny would delete its rules. -->
         <a class="button" href={to('config', 'service-intentions', destination)}>Edit L7 permissions</a>
       {:else}
-        {#if !decision.allows}<button type="button" onclick={allow}>Allow</button>{/if}
-        {#if decision.allows !== false || decision.isPart}<button type="button" onclick={() => (isConfirmingDeny = true)}>Deny</button>{/if}
+        {#if !decision.allows && !decision.isPart}<button type="button" onclick={allow}>Allow</button>{/if}
+        {#if decision.allows !== false}<button type="button" onclick={() => (isConfirmingDeny = true)}>Deny</button>{/if}
       {/if}
       <button type="button" onclick={() => (isExplained = true)}>Explain</button>
     </div>
   </div>
+  {#if fold(upstream) !== fold(destination)}
+    <p class="small quiet">{source} calls the upstream <a href={to('services', upstream, 'routing')}>{upstream}</a>, which routes to {destination}.</p>
+  {/if}
+  {#if decision.by}<RequestRules intention={decision.by} />{/if}
   {#if error}<Problem {error} />{/if}
 </section>
 {#if isConfirmingDeny}
@@ -68,7 +73,7 @@
     <p>Open connections from {source} to {destination} will be closed immediately, and new connections will be rejected.</p>
   </Form>
 {/if}
-{#if isExplained}<Explain {source} {destination} close={() => (isExplained = false)} />{/if}
+{#if isExplained}<Explain {source} destination={upstream} close={() => (isExplained = false)} />{/if}
 
 <style>
   .connection {

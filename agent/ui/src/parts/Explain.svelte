@@ -6,6 +6,8 @@
   import { word } from '../lib/format';
   import { send } from '../lib/live.svelte';
   import { decide } from '../lib/mesh';
+  import type { ApiError } from '../lib/errors';
+  import { explainPath, type RouteExplanation } from '../lib/routes';
   import type { Instance, Intention, Roots } from '../lib/types';
   import { UNAPPLIED, type Unapplied } from '../lib/unapplied';
   import Copy from './Copy.svelte';
@@ -22,7 +24,7 @@
       const rows = json<Instance[]>(answer);
       return rows.length || !answer.isPart ? rows : undefined;
     };
-    const [callers, endpoints, instances, matches, { Allowed }, roots, report] = await Promise.all([
+    const [callers, endpoints, instances, matches, { Allowed }, roots, report, routing] = await Promise.all([
       rows(path`/v1/health/connect/${source}`),
       rows(path`/v1/health/connect/${destination}`),
       rows(path`/v1/health/service/${destination}`),
@@ -31,11 +33,16 @@
       get<Roots>('/v1/connect/ca/roots'),
       // Servers of older versions lack this endpoint.
       get<Unapplied>(UNAPPLIED).catch(() => undefined),
+      get<RouteExplanation>(explainPath(source, destination)).catch((error: ApiError) => {
+        // Servers of older versions lack this endpoint, and apply no routes.
+        if (error.status !== 404) throw error;
+        return undefined;
+      }),
     ]);
     // Where none matches, what the servers say is the default.
     const decision = decide(Object.values(matches).flat(), source, destination, Allowed);
     const unapplied = report?.Entries ?? [];
-    return explain({ source, destination, callers, endpoints, instances, decision, roots, unapplied, now: Date.now() });
+    return explain({ source, destination, callers, endpoints, instances, decision, routing, roots, unapplied, now: Date.now() });
   }
 </script>
 

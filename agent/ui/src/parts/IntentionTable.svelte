@@ -5,11 +5,13 @@
   import { keyOf } from '../lib/format';
   import { send } from '../lib/live.svelte';
   import { ANY, sentence, verdict } from '../lib/mesh';
+  import { requiresJwt } from '../lib/permissions';
   import type { Action, Intention } from '../lib/types';
   import Choice from './Choice.svelte';
   import Empty from './Empty.svelte';
   import Field from './Field.svelte';
   import Form from './Form.svelte';
+  import RequestRules from './RequestRules.svelte';
   import State from './State.svelte';
   import Table from './Table.svelte';
 
@@ -44,7 +46,7 @@
   }
 
   /** What is seen of an intention; all sources of a destination have the same index. */
-  const content = (one?: Intention) => one && JSON.stringify([one.Action, one.Permissions, one.Description]);
+  const content = (one?: Intention) => one && JSON.stringify([one.Action, one.Permissions, one.JWT, one.Description]);
 
   async function save() {
     const { source, destination, action, description, old } = draft!;
@@ -61,7 +63,7 @@
           : 'Not saved: this intention already exists. Edit the existing intention instead.',
       );
     }
-    // Rules about requests stay as they are; they are written in the config entry.
+    // The request must repeat the permissions. The servers keep the JWT requirement of the config entry.
     const decision = old?.Permissions?.length ? { Permissions: old.Permissions } : { Action: action };
     const body = { SourceType: 'consul', Description: description, ...decision };
     await send(target, { method: 'PUT', body });
@@ -82,7 +84,7 @@
     columns={[
       { title: 'Source' },
       { title: 'Destination' },
-      { title: 'Action', width: rows.some((one) => one.Permissions?.length) ? '8rem' : 'min(8rem, 19vw)' },
+      { title: 'Action', width: rows.some((one) => one.Permissions?.length || requiresJwt(one.JWT)) ? '8rem' : 'min(8rem, 19vw)' },
       { title: 'Precedence', width: '6.5rem', class: 'wide number' },
       { title: 'Description', width: '25%', class: 'wide' },
       { title: '', width: 'min(7rem, 25vw)', class: 'acts' },
@@ -124,9 +126,11 @@
     <Field label="Destination" hint={draft.old ? undefined : 'The service that accepts the connection. Use * for any service.'}>
       <input bind:value={draft.destination} list="services" required disabled={!!draft.old} autocomplete="off" spellcheck="false" />
     </Field>
-    {#if draft.old?.Permissions?.length}
-      <p class="quiet">This intention has L7 permissions, which are not supported, so it blocks all connections. Edit them in the config entry service-intentions/{draft.destination}.</p>
-    {:else}
+    {#if draft.old?.Permissions?.length || requiresJwt(draft.old?.JWT)}
+      <RequestRules intention={draft.old!} />
+      <p class="small quiet">Saving keeps these rules. To change them, edit the config entry service-intentions/{draft.destination}.</p>
+    {/if}
+    {#if !draft.old?.Permissions?.length}
       <Choice
         label="Action"
         value={draft.action}
@@ -144,6 +148,9 @@
 {#if doomed}
   <Form title="Delete this intention?" verb="Delete" isDanger done="Intention deleted." run={remove} close={() => (doomed = undefined)}>
     <p>{sentence(doomed)}</p>
+    {#if requiresJwt(doomed.JWT)}
+      <p class="warn" role="note">If this is the last intention of {doomed.DestinationName}, its JWT requirement is deleted too.</p>
+    {/if}
     <p class="quiet">The next matching intention or the default policy will apply. If that denies the connection, open connections are closed immediately.</p>
   </Form>
 {/if}

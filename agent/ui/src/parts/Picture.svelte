@@ -88,7 +88,7 @@
   }
 
   function how({ decision, isDeclared }: Edge) {
-    if (decision.isPart) return 'denied, L7 permissions are not applied';
+    if (decision.isPart) return isDeclared ? 'decided per request' : 'decided per request, but not an upstream';
     const word = outcome(decision);
     if (word === 'allow') return isDeclared ? 'allowed' : 'allowed, but not an upstream';
     return word === 'deny' ? 'denied' : word;
@@ -96,7 +96,7 @@
 
   function kindOf(edge: Edge) {
     if (edge.decision.allows === false) return 'denied';
-    return how(edge) === 'allowed' ? 'plain' : 'may';
+    return edge.isDeclared && edge.decision.allows ? 'plain' : 'may';
   }
 
   function about(name: string, title: string) {

@@ -2,11 +2,13 @@
 <script lang="ts">
   import { path } from '../lib/api';
   import { isHealthy, local } from '../lib/explain';
+  import { plural } from '../lib/format';
   import { withoutIdentityOnly } from '../lib/instance';
-  import { live, type Live } from '../lib/live.svelte';
+  import { live, SLOW_POLL, type Live } from '../lib/live.svelte';
   import { decide, otherwise, outcome } from '../lib/mesh';
   import { write } from '../lib/route';
   import { router } from '../lib/router.svelte';
+  import { activeTarget, allSplits, explainPath, targetName, type RouteExplanation } from '../lib/routes';
   import { settings } from '../lib/settings';
   import type { Instance, Intention, Upstream } from '../lib/types';
   import State from './State.svelte';
@@ -22,9 +24,22 @@
   const endpoints = live<Instance[]>(() => (isQuery ? undefined : { path: path`/v1/health/connect/${name}`, datacenter }));
   // The destination enforces intentions, so its datacenter decides.
   const remoteIntentions = live<Intention[]>(() => (isRemote && !isQuery ? { path: '/v1/connect/intentions', datacenter } : undefined));
+  const routing = live<RouteExplanation>(() => (isQuery || isRemote ? undefined : { path: explainPath(source, name), pollMs: SLOW_POLL }));
 
   const rules = $derived(isRemote ? remoteIntentions : intentions);
   const healthy = $derived(endpoints.value?.filter(isHealthy).length ?? 0);
+  /** The targets that receive the traffic, if routing rules choose them. */
+  const targets = $derived.by(() => {
+    if (!routing.value || routing.value.IsDefaultChain) return undefined;
+    const active = allSplits(routing.value).flatMap((split) => activeTarget(split) ?? []);
+    return [...new Map(active.map((target) => [targetName(target), target])).values()];
+  });
+
+  function combinedOutcome(visible: Intention[]) {
+    const services = targets?.map((target) => target.Service) ?? [name];
+    const [first = 'unknown', ...others] = services.map((service) => outcome(decide(visible, source, service, otherwise(rules))));
+    return others.every((other) => other === first) ? first : 'by route';
+  }
 </script>
 
 <td class="cut">
@@ -40,11 +55,18 @@
   {#if isQuery || rules.error}
     <State state="unknown" />
   {:else if rules.value}
-    <State state={outcome(decide(rules.value, source, name, otherwise(rules)))} />
+    <State state={combinedOutcome(rules.value)} />
   {/if}
 </td>
 <td>
-  {#if isQuery || endpoints.error || (endpoints.isPart && !endpoints.value?.length)}
+  {#if targets?.some((target) => target.Healthy === null)}
+    <State state="unknown" />
+  {:else if targets}
+    {const available = $derived(targets.filter((target) => target.Healthy).length)}
+    <a href={write(settings.path, datacenter, ['services', name, 'routing'])}>
+      <State state={!available ? 'critical' : available < targets.length ? 'warning' : 'passing'} word="{available} of {plural(targets.length, 'target')}" />
+    </a>
+  {:else if isQuery || endpoints.error || (endpoints.isPart && !endpoints.value?.length)}
     <State state="unknown" />
   {:else if endpoints.value}
     {const total = $derived(withoutIdentityOnly(endpoints.value).length)}

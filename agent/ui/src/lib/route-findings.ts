@@ -1,0 +1,127 @@
+// The steps of an explanation that follow the routes. They match those of `lictor explain`
+// (agent/cli/src/explain/routing.rs and authorization.rs).
+
+import type { Finding } from './findings';
+import { word } from './format';
+import { fold } from './mesh';
+import {
+  activeTarget,
+  allSplits,
+  describeRetries,
+  describeTimeouts,
+  hasHttpRoutes,
+  isLocalTarget,
+  targetHealth,
+  targetName,
+  type IntentionDecision,
+  type RouteExplanation,
+  type Split,
+  type Target,
+} from './routes';
+
+type Call = { source: string; destination: string };
+type Verdict = Finding['verdict'];
+
+const EXACT_PRECEDENCE = 9;
+const SCOPES: Record<number, string> = { [EXACT_PRECEDENCE]: 'exact match', 8: 'any source', 6: 'any destination' };
+
+const finding = (verdict: Verdict, subject: string, text: string, mend = ''): Finding => ({ verdict, subject, text, mend });
+
+const isDestination = (target: Target | undefined, destination: string) =>
+  !!target && isLocalTarget(target) && target.Service === fold(destination);
+
+/** Returns how much of the traffic goes to the instances of the destination name itself. */
+export function destinationShare(routing: RouteExplanation | undefined, destination: string) {
+  const splits = routing ? allSplits(routing) : [];
+  if (splits.every((split) => isDestination(activeTarget(split), destination))) return 'all';
+  return splits.some((split) => split.Targets.some((target) => isDestination(target, destination))) ? 'part' : 'nothing';
+}
+
+/** Returns the verdict for a split that fails. The destination is unreachable only if all fail. */
+function failureVerdict(routing: RouteExplanation): Verdict {
+  const fails = (split: Split) => activeTarget(split)?.Healthy === 0 || split.Decision?.Allowed === false;
+  return !routing.IsTruncated && allSplits(routing).every(fails) ? 'broken' : 'warning';
+}
+
+export function routeFindings(routing: RouteExplanation, call: Call): Finding[] {
+  if (routing.IsDefaultChain) return [];
+  const isHttp = hasHttpRoutes(routing);
+  const onFailure = failureVerdict(routing);
+  const findings = routing.Routes.flatMap((route) => {
+    const targets = route.Splits.map((split) => targetFinding(split, call, isHttp, onFailure));
+    if (!isHttp) return targets;
+    const name = route.Name === 'default' ? 'the default route' : `route ${route.Name}`;
+    const selection = route.Conditions ? `requests whose ${route.Conditions}` : 'all remaining requests';
+    const rewrite = route.PrefixRewrite && `; it rewrites the matched path to ${route.PrefixRewrite}`;
+    return [
+      finding('ok', 'route', `${name} takes ${selection}${rewrite}`),
+      ...targets,
+      finding('ok', 'timeouts', describeTimeouts(route)),
+      finding('ok', 'retries', describeRetries(route)),
+    ];
+  });
+  if (routing.IsTruncated) {
+    const text = `${call.destination} has more routes or splits than can be listed`;
+    findings.push(finding('warning', 'route', text, 'select one route with the flags -path, -method and -header of lictor explain'));
+  }
+  return findings;
+}
+
+function targetFinding(split: Split, call: Call, isHttp: boolean, onFailure: Verdict) {
+  const [primary, ...failover] = split.Targets.map((target) => `${targetName(target)} (${targetHealth(target)})`);
+  const text = `${split.Percent}% to ${primary}${failover.length ? `; failover to ${failover.join(', then ')}` : ''}`;
+  const active = activeTarget(split);
+  if (active?.Healthy === null) {
+    // The catalog steps report the health of the destination's own instances.
+    const verdict = isDestination(active, call.destination) ? 'warning' : 'unknown';
+    return finding(verdict, 'target', text, 'use a token with service:read on the target and node:read on all nodes');
+  }
+  const mend = targetAdvice(split.Targets[0], call);
+  if (!active?.Healthy) return finding(onFailure, 'target', `${text}; ${isHttp ? 'requests get 503' : 'connections are closed'}`, mend);
+  return split.ActiveTarget ? finding('warning', 'target', `${text}; failover is active`, mend) : finding('ok', 'target', text);
+}
+
+function targetAdvice(primary: Target | undefined, { source, destination }: Call) {
+  if (primary?.Subset) return `start an instance that matches the subset's filter in service-resolver/${primary.Service}`;
+  if (primary && !isDestination(primary, destination)) return `check that service: lictor explain ${word(source)} ${word(primary.Service)}`;
+  return `start a healthy instance of ${destination} with a sidecar`;
+}
+
+/** Reports for each active target whether the source may call it. `connection` is the decision for TCP
+    connections to the destination, which older servers and tokens with fewer permissions provide. */
+export function authorizationFindings(routing: RouteExplanation | undefined, call: Call, connection: IntentionDecision): Finding[] {
+  const connectionFinding = decisionFinding(connection, call, call.destination, 'broken');
+  if (!routing) return [connectionFinding];
+  const onDenial = failureVerdict(routing);
+  const findings = allSplits(routing).flatMap((split) => {
+    const service = activeTarget(split)?.Service;
+    if (!service) return [];
+    let intention = finding('unknown', 'intention', `the token lacks intention:read on ${service}`);
+    if (split.Decision) intention = decisionFinding(split.Decision, call, service, onDenial);
+    // A denied connection says nothing about the requests to an HTTP service.
+    else if (service === fold(call.destination) && (!split.IsHttp || connection.Allowed)) intention = connectionFinding;
+    const external = finding('ok', 'ext-authz', `the sidecars of ${service} also ask an external service, which may refuse`);
+    return split.HasExternalAuthorization ? [intention, external] : [intention];
+  });
+  return [...new Map(findings.map((one) => [one.text, one])).values()];
+}
+
+function decisionFinding(decision: IntentionDecision, call: Call, service: string, onDenial: Verdict) {
+  const { Allowed, DependsOnRequest, Intention: intention, Detail } = decision;
+  const traffic = DependsOnRequest ? 'some requests' : fold(service) === fold(call.destination) ? 'it' : `calls to ${service}`;
+  let decider = 'no intention matches, and the default policy';
+  if (intention) {
+    const { SourceName, DestinationName, Precedence } = intention;
+    decider = `the intention ${SourceName} → ${DestinationName} (${SCOPES[Precedence] ?? 'all services'}, precedence ${Precedence})`;
+  }
+  const text = `${decider} ${Allowed ? 'allows' : 'denies'} ${traffic}${Detail && `: ${Detail}`}`;
+  return Allowed ? finding('ok', 'intention', text) : finding(onDenial, 'intention', text, denialAdvice(decision, call.source, service));
+}
+
+function denialAdvice({ Intention: intention, Detail }: IntentionDecision, source: string, service: string) {
+  if (intention?.IsFromKubernetes) return 'edit its ServiceIntentions resource: kubectl get serviceintentions -A';
+  // `intention create` would replace or bypass all of the permissions.
+  if (intention && Detail) return `to allow it, edit the config entry service-intentions/${intention.DestinationName}`;
+  const flag = intention?.Precedence === EXACT_PRECEDENCE ? '-replace ' : '';
+  return `to allow it, run lictor intention create ${flag}${word(source)} ${word(service)}`;
+}

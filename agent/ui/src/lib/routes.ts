@@ -1,0 +1,86 @@
+// The routes of a service, as the servers explain them (agent/api/src/types/explain.rs).
+
+import { path } from './api';
+
+export type Target = {
+  Service: string;
+  Subset: string;
+  /** Empty for the local datacenter. */
+  Datacenter: string;
+  Peer: string;
+  /** `null` if ACLs hide the instances. */
+  Healthy: number | null;
+};
+
+export type IntentionDecision = {
+  Allowed: boolean;
+  DependsOnRequest: boolean;
+  Intention: { SourceName: string; DestinationName: string; Precedence: number; IsFromKubernetes: boolean } | null;
+  /** The effect of permissions and JWT requirements, in words. */
+  Detail: string;
+};
+
+export type Split = {
+  Percent: number;
+  /** The primary target, followed by the failover targets. */
+  Targets: Target[];
+  ActiveTarget: number;
+  IsHttp: boolean;
+  LocalRequestTimeoutMs: number;
+  HasExternalAuthorization: boolean;
+  /** `null` if ACLs hide the intentions of the active target. */
+  Decision: IntentionDecision | null;
+};
+
+export type Route = {
+  /** The position in the router, or `default`. */
+  Name: string;
+  Conditions: string;
+  PrefixRewrite: string;
+  RequestTimeoutMs: number;
+  IdleTimeoutMs: number;
+  MaxRetries: number;
+  RetryOn: string[];
+  Splits: Split[];
+};
+
+export type RouteExplanation = { Protocol: string; IsDefaultChain: boolean; Routes: Route[]; IsTruncated: boolean };
+
+export const explainPath = (source: string, destination: string) => path`/v1/internal/explain?source=${source}&destination=${destination}`;
+
+export const hasHttpRoutes = ({ Protocol }: RouteExplanation) => ['http', 'http2', 'grpc'].includes(Protocol);
+
+export const allSplits = ({ Routes }: RouteExplanation) => Routes.flatMap((route) => route.Splits);
+
+export const activeTarget = (split: Split): Target | undefined => split.Targets[split.ActiveTarget];
+
+export const isLocalTarget = (target: Target) => !target.Datacenter && !target.Peer;
+
+export function targetName({ Service, Subset, Datacenter, Peer }: Target) {
+  const location = Peer ? ` in peer ${Peer}` : Datacenter ? ` in datacenter ${Datacenter}` : '';
+  return `${Subset ? `subset ${Subset} of ` : ''}${Service}${location}`;
+}
+
+export function targetHealth(target: Target) {
+  if (!isLocalTarget(target)) return 'not supported';
+  if (target.Healthy === null) return 'health hidden by ACLs';
+  return `${target.Healthy || 'no'} healthy ${target.Healthy > 1 ? 'instances' : 'instance'}`;
+}
+
+const duration = (milliseconds: number) => (milliseconds < 1000 ? `${milliseconds}ms` : `${milliseconds / 1000}s`);
+
+/** Lists the timeouts of a route, and which sidecar enforces each. */
+export function describeTimeouts(route: Route) {
+  const limits: [number, string][] = [
+    [route.RequestTimeoutMs, 'at the calling sidecar (RequestTimeout)'],
+    [route.IdleTimeoutMs, 'without data at the calling sidecar (IdleTimeout)'],
+  ];
+  for (const split of route.Splits) {
+    limits.push([split.LocalRequestTimeoutMs, `at the sidecar of ${activeTarget(split)?.Service} (LocalRequestTimeoutMs)`]);
+  }
+  const configured = limits.filter(([milliseconds]) => milliseconds).map(([milliseconds, place]) => `${duration(milliseconds)} ${place}`);
+  return [...new Set(configured)].join(', ') || 'neither sidecar has a request timeout';
+}
+
+export const describeRetries = ({ MaxRetries, RetryOn }: Route) =>
+  MaxRetries ? `at most ${MaxRetries} per request, on ${RetryOn.join(', ')}` : 'only requests that reached no application are retried';
