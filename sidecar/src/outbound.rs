@@ -31,7 +31,7 @@ use lictor_copy::{Group, bidirectional};
 use socket2::SockRef;
 use tokio::{net::TcpStream, sync::watch};
 
-pub(crate) use self::destination::Destination;
+use self::destination::Destination;
 use self::{destination::EndpointChooser, http::FindRouter, replay::ReplayBuffer, router::Router};
 use crate::{
     access_log::Record,

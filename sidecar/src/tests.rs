@@ -13,7 +13,7 @@ use crate::{
     control::state::State,
     inbound::Inbound,
     net::{drain::Drain, listener::Accepted},
-    outbound::{Destination, Outbound},
+    outbound::Outbound,
 };
 
 const MAX_INBOUND_FUTURE_BYTES: usize = 2_816;
@@ -40,6 +40,6 @@ async fn inbound_future_stays_small() {
 async fn outbound_future_stays_small() {
     let state = Arc::new(State::new(Vec::new(), true));
     let outbound = Arc::new(Outbound::new("web", state, Limits::default(), Drain::default()));
-    let bytes = size_of_val(&outbound.serve(accepted_connection().await, Destination::Any));
+    let bytes = size_of_val(&outbound.serve_listener(accepted_connection().await));
     assert!(bytes <= MAX_OUTBOUND_FUTURE_BYTES, "{bytes} bytes");
 }

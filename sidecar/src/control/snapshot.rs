@@ -199,7 +199,7 @@ mod tests {
             index: 5,
             snapshot: true,
             proxy: Some(v1::Proxy { service: "api".into(), ..<_>::default() }),
-            intentions: Some(v1::Intentions { default_allow: true, list: vec![] }),
+            intentions: Some(v1::Intentions { default_allow: true, ..<_>::default() }),
             upstreams: vec![upstream("a", 1, &[WEB_SPIFFE_ID]), upstream("b", 2, &[WEB_SPIFFE_ID])],
             ..<_>::default()
         }
@@ -256,7 +256,7 @@ mod tests {
         upstream.passive_health_check = Some(v1::PassiveHealthCheck {
             max_failures: 5,
             base_ejection_time_ms: 30_000,
-            max_ejection_percent: None,
+            ..<_>::default()
         });
         message.upstreams[1].bind_socket_path = "db.sock".into();
         let (snapshot, rejected) = apply_messages(vec![message]);

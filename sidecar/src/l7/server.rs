@@ -155,11 +155,10 @@ impl HttpServer<'_> {
         socket.leave_http1();
         let Err(error) = ended else { return Ok(unread) };
         self.session.replace_tunnel(None);
+        let is_visibly_truncated = error.is_user() && self.session.can_truncate();
         if let Some(status) = socket.held_rejection {
             self.reject_malformed_request(socket, status, &error).await?;
-        } else if !self.session.is_between_requests()
-            && !(error.is_user() && self.session.can_truncate())
-        {
+        } else if !(self.session.is_between_requests() || is_visibly_truncated) {
             return Err(Outcome::because(Class::Reset, chain(&error)));
         }
         Ok(unread)

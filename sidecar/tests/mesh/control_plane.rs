@@ -39,7 +39,7 @@ async fn lagging_server_cannot_revert_a_deny() {
     eventually("the deny is applied", || async { !pair.echoes().await }).await;
     let allow = |index| {
         mesh.update_sidecar_config("echo", |response| {
-            let intentions = v1::Intentions { default_allow: true, list: Vec::new() };
+            let intentions = v1::Intentions { default_allow: true, ..<_>::default() };
             (response.index, response.intentions) = (index, Some(intentions));
         });
     };

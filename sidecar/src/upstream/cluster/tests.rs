@@ -4,6 +4,7 @@ mod policies;
 
 use std::net::SocketAddr;
 
+use lictor_api::SpiffeId;
 use proptest::prelude::*;
 use rand::{SeedableRng as _, rngs::StdRng};
 

@@ -62,7 +62,7 @@ impl Mesh {
                 snapshot: true,
                 roots: Some(self.roots()),
                 proxy: Some(v1::Proxy { service: name.to_owned(), ..<_>::default() }),
-                intentions: Some(v1::Intentions { default_allow: true, list: vec![] }),
+                intentions: Some(v1::Intentions { default_allow: true, ..<_>::default() }),
                 ..<_>::default()
             })
         };
@@ -126,10 +126,11 @@ impl Mesh {
             source: source.to_owned(),
             allow,
             precedence: if source == "*" { 8 } else { 9 },
+            http: None,
         };
         let list = list.iter().map(intention).collect();
         self.update_sidecar_config(destination, |response| {
-            response.intentions = Some(v1::Intentions { default_allow, list });
+            response.intentions = Some(v1::Intentions { default_allow, list, ..<_>::default() });
         });
     }
 
