@@ -256,7 +256,7 @@ impl Inbound {
                 record.service.clone_from(&proxy.service);
             }
             let is_default_port =
-                client.port.is_none_or(|port| u32::from(port) == proxy.local_port);
+                client.port.is_none_or(|port| port == self.application.default_port(&proxy));
             let negotiated_http = matches!(client.alpn, Some(Alpn::Http1 | Alpn::Http2));
             if negotiated_http || proxy.inbound_http.is_some() && is_default_port {
                 return Box::pin(self.proxy_http(client, record)).await;

@@ -75,6 +75,10 @@ impl Application {
         Self { state, fixed, breakers: Mutex::default() }
     }
 
+    pub(super) fn default_port(&self, proxy: &v1::Proxy) -> u16 {
+        self.fixed.map_or(u16::try_from(proxy.local_port).unwrap_or_default(), |it| it.port())
+    }
+
     /// Connects to `port`, or to the default port, for a client of the mesh.
     pub(super) async fn connect(&self, port: Option<u16>) -> Result<TcpStream, Outcome> {
         let proxy = self.state.snapshot.borrow().proxy.clone().unwrap_or_default();

@@ -77,6 +77,7 @@ impl Inbound {
             handler: Arc::clone(&requests) as _,
             record,
             drain: &self.drain,
+            closes_on: &self.drain.begun,
             max_header_bytes: self.state.max_header_bytes(),
             idle_timeout: self.idle_timeout(),
         };

@@ -19,8 +19,8 @@ use lictor_copy::{Group, MemoryPressure, StalledConnectionGuard};
 
 use crate::outcome::{Class, Outcome};
 
-/// A body is counted only after this many bytes. Smaller bodies fit into the reader's buffers.
-const SMALL_BODY_BYTES: usize = 32 << 10;
+/// A body that is known to have at most this many bytes is not counted.
+const SMALL_BODY_BYTES: u64 = 32 << 10;
 /// Estimated memory of a stalled body: the receive window or socket buffer of its source, and the
 /// send buffers toward its reader.
 const STALLED_BODY_BYTES: usize = 512 << 10;
@@ -32,17 +32,17 @@ pub(super) type NextFrame = Option<Result<Frame<Bytes>, Outcome>>;
 pub(super) struct Evictable<B> {
     source: Source<B>,
     group: Group,
-    forwarded_bytes: usize,
+    is_small: bool,
     stall: Option<StalledConnectionGuard>,
 }
 
 enum Source<B> {
-    Small(B),
-    Large(Arc<SharedSource<B>>),
+    Owned(B),
+    Shared(Arc<SharedSource<B>>),
     Empty,
 }
 
-/// The source of a large body. Waking it drops the source.
+/// The source of a body that can be evicted. Waking it drops the source.
 struct SharedSource<B>(Mutex<Option<B>>);
 
 impl<B> Wake for SharedSource<B> {
@@ -58,8 +58,9 @@ where
     B: Body<Data = Bytes, Error = hyper::Error> + Unpin + Send + 'static,
 {
     pub(super) fn new(body: B, group: Group) -> Self {
-        let source = if body.is_end_stream() { Source::Empty } else { Source::Small(body) };
-        Self { source, group, forwarded_bytes: 0, stall: None }
+        let is_small = body.size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BODY_BYTES);
+        let source = if body.is_end_stream() { Source::Empty } else { Source::Owned(body) };
+        Self { source, group, is_small, stall: None }
     }
 
     /// Returns whether the source has ended cleanly.
@@ -75,8 +76,8 @@ where
         };
         let (frame, is_last) = ready!(match &mut self.source {
             Source::Empty => return Poll::Ready(None),
-            Source::Small(body) => poll(body),
-            Source::Large(shared) => {
+            Source::Owned(body) => poll(body),
+            Source::Shared(shared) => {
                 let mut source = shared.0.lock().unwrap_or_else(PoisonError::into_inner);
                 let Some(body) = source.as_mut() else {
                     return Poll::Ready(Some(Err(Outcome::because(
@@ -90,7 +91,7 @@ where
         match &frame {
             Some(Err(_)) => {}
             Some(Ok(frame)) if frame.is_data() && !is_last => {
-                self.count_data(frame.data_ref().map_or(0, Bytes::len));
+                self.begin_stall();
             }
             _ => self.source = Source::Empty,
         }
@@ -98,18 +99,17 @@ where
         Poll::Ready(frame.map(|frame| frame.map_err(failed)))
     }
 
-    fn count_data(&mut self, bytes: usize) {
-        self.forwarded_bytes = self.forwarded_bytes.saturating_add(bytes);
-        if self.forwarded_bytes <= SMALL_BODY_BYTES {
+    fn begin_stall(&mut self) {
+        if self.is_small {
             return;
         }
         let shared = match mem::replace(&mut self.source, Source::Empty) {
-            Source::Small(body) => Arc::new(SharedSource(Mutex::new(Some(body)))),
-            Source::Large(shared) => shared,
+            Source::Owned(body) => Arc::new(SharedSource(Mutex::new(Some(body)))),
+            Source::Shared(shared) => shared,
             Source::Empty => return,
         };
         let evict = Waker::from(Arc::clone(&shared));
-        self.source = Source::Large(shared);
+        self.source = Source::Shared(shared);
         let now = Instant::now();
         self.stall =
             Some(StalledConnectionGuard::begin(self.group, STALLED_BODY_BYTES, now, &evict));

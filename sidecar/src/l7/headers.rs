@@ -119,6 +119,11 @@ fn remove_client_headers(headers: &mut HeaderMap, version: Version) -> Result<()
     Ok(())
 }
 
+/// Removes the fields from a request's trailers that a client may not send as headers either.
+pub(super) fn remove_reserved_trailers(trailers: &mut HeaderMap) {
+    remove_matching(trailers, is_reserved);
+}
+
 pub(super) fn mark_websocket(headers: &mut HeaderMap) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));

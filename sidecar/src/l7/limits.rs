@@ -14,8 +14,6 @@ use crate::outcome::{Class, Outcome};
 pub(super) const MAX_STREAMS: u32 = 1024;
 /// The bytes that a peer may send on an HTTP/2 stream ahead of its reader.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
-/// Large enough for all streams, so that stalled streams never block the others.
-pub(super) const CONNECTION_WINDOW_BYTES: u32 = MAX_STREAMS * STREAM_WINDOW_BYTES;
 /// The bytes that hyper buffers for a stream or an HTTP/1 connection whose reader is slow.
 pub(super) const SEND_BUFFER_BYTES: usize = 64 << 10;
 /// Maximum time that a request waits for a connection because of `MaxConnections`.
@@ -25,6 +23,14 @@ const RETRIES_PER_REQUEST: f64 = 0.2;
 /// The retries that each second adds to the budget, so that a quiet caller can always retry.
 const RETRIES_PER_SECOND: f64 = 10.0;
 const MAX_SAVED_RETRIES: f64 = 100.0;
+
+/// Returns the bytes that a peer may send on all streams of a connection ahead of their readers.
+/// This is enough for every stream, unless memory is so scarce that stalled streams are evicted
+/// before they can fill the window.
+pub(super) fn connection_window_bytes() -> u32 {
+    let share = u32::try_from(lictor_copy::memory_limit() / 2).unwrap_or(u32::MAX);
+    share.clamp(STREAM_WINDOW_BYTES, MAX_STREAMS * STREAM_WINDOW_BYTES)
+}
 
 /// The limits for one request. They are passed on each call, because they can change.
 #[derive(Debug, Clone, Copy)]

@@ -31,6 +31,8 @@ const MAX_IDLE_TOTAL: usize = 512;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which expired connections, and those that the peer has closed, are dropped.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// The idle timeout and the sweep interval during a graceful shutdown, which waits for the pools.
+const SHUTDOWN_IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Maximum size of a response's headers.
 const MAX_RESPONSE_HEADER_BYTES: usize = 96 << 10;
 
@@ -127,9 +129,7 @@ impl HttpPool {
         let origin = ConnectionOrigin { address, generation, pool, drain: drain.clone() };
         let connection = if is_http2 {
             let connection = Http2Connection::open(socket, origin, greeting_timeout).await?;
-            if let Some(mut pooled) = self.lock_for_adding(drain) {
-                pooled.http2.push((Arc::clone(&connection), Instant::now()));
-            }
+            self.lock_for_adding(drain).http2.push((Arc::clone(&connection), Instant::now()));
             LeasedConnection::Http2(connection)
         } else {
             LeasedConnection::Http1(Http1Connection::open(socket, origin).await?)
@@ -146,27 +146,18 @@ impl HttpPool {
     fn keep(connection: Box<Http1Connection>) {
         let Some(pool) = connection.origin.pool.upgrade() else { return };
         let Some(counted) = IDLE_CONNECTION_COUNT.add(MAX_IDLE_TOTAL) else { return };
-        if let Some(mut pooled) = pool.lock_for_adding(&connection.origin.drain) {
-            pooled.http1.push((connection, Instant::now(), counted));
-        }
+        let mut pooled = pool.lock_for_adding(&connection.origin.drain);
+        pooled.http1.push((connection, Instant::now(), counted));
     }
 
-    /// Locks the pool, and makes sure that it is swept. Returns `None` during a graceful shutdown,
-    /// when nothing is pooled.
-    fn lock_for_adding(
-        self: &Arc<Self>,
-        drain: &Drain,
-    ) -> Option<MutexGuard<'_, PooledConnections>> {
+    /// Locks the pool, and makes sure that it is swept.
+    fn lock_for_adding(self: &Arc<Self>, drain: &Drain) -> MutexGuard<'_, PooledConnections> {
         let mut pooled = self.lock();
-        if !pooled.is_swept {
-            if drain.begun.is_cancelled() {
-                return None;
-            }
-            pooled.is_swept = true;
+        if !mem::replace(&mut pooled.is_swept, true) {
             let sweep = sweep_pool(Arc::downgrade(self), drain.begun.clone());
             drain.tasks.spawn_transient("idle HTTP connections", sweep);
         }
-        Some(pooled)
+        pooled
     }
 
     fn lock(&self) -> MutexGuard<'_, PooledConnections> {
@@ -214,25 +205,26 @@ impl Lease {
     }
 }
 
-/// Drops expired and closed connections until the pool is empty. Drops all of them when a graceful
-/// shutdown starts. An HTTP/2 connection closes after its last stream.
-async fn sweep_pool(pool: Weak<HttpPool>, begun: CancellationToken) {
-    while begun.run_until_cancelled(sleep(SWEEP_INTERVAL)).await.is_some() {
+/// Drops expired and closed connections until the pool is empty.
+async fn sweep_pool(pool: Weak<HttpPool>, shutdown: CancellationToken) {
+    loop {
+        let mut limit = IDLE_TIMEOUT;
+        if shutdown.run_until_cancelled(sleep(SWEEP_INTERVAL)).await.is_none() {
+            limit = SHUTDOWN_IDLE_TIMEOUT;
+            sleep(limit).await;
+        }
         let Some(pool) = pool.upgrade() else { return };
         let mut pooled = pool.lock();
-        pooled.http1.retain_mut(|(it, since, _)| since.elapsed() < IDLE_TIMEOUT && it.is_idle());
+        pooled.http1.retain_mut(|(it, since, _)| since.elapsed() < limit && it.is_idle());
         pooled.http2.retain_mut(|(connection, last_used)| {
             if Http2Connection::was_used(connection) {
                 *last_used = Instant::now();
             }
-            last_used.elapsed() < IDLE_TIMEOUT && connection.is_open()
+            last_used.elapsed() < limit && connection.is_open()
         });
         if pooled.http1.is_empty() && pooled.http2.is_empty() {
             pooled.is_swept = false;
             return;
         }
-    }
-    if let Some(pool) = pool.upgrade() {
-        drop(mem::take(&mut *pool.lock()));
     }
 }

@@ -19,7 +19,7 @@ use hyper::body::{Body, Frame, Incoming};
 use lictor_copy::{Group, memory_limit};
 use tokio::time::Instant;
 
-use super::eviction::Evictable;
+use super::{eviction::Evictable, headers::remove_reserved_trailers};
 use crate::outcome::{Class, Outcome};
 
 /// Maximum size of a body that can be sent again. Envoy has the same limit.
@@ -207,7 +207,10 @@ impl Body for RequestBody {
                 Poll::Pending
             }
             Poll::Ready(None) => Poll::Ready(None),
-            Poll::Ready(Some(Ok(frame))) => {
+            Poll::Ready(Some(Ok(mut frame))) => {
+                if let Some(trailers) = frame.trailers_mut() {
+                    remove_reserved_trailers(trailers);
+                }
                 upload.last_read = Some(Instant::now());
                 upload.copy.take_if(|copy| !copy.add(&frame));
                 Poll::Ready(Some(Ok(frame)))

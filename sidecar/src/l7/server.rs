@@ -31,13 +31,16 @@ use tokio::{
 };
 
 use self::socket::ClientSocket;
+use tokio_util::sync::CancellationToken;
+
 pub(crate) use self::socket::ClientStream;
 pub(crate) use super::session::Session;
 use super::{
     coalesce::Coalescing,
     exchange::{Exchange, ResponseBody},
     headers::prepare_request,
-    limits::{CONNECTION_WINDOW_BYTES, MAX_STREAMS, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES},
+    limits::{MAX_STREAMS, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES, connection_window_bytes},
+    telemetry::RequestRecord,
 };
 use crate::{
     access_log::Record,
@@ -77,6 +80,8 @@ pub(crate) struct HttpServer<'a> {
     pub(crate) handler: Arc<dyn Handler>,
     pub(crate) record: &'a Record,
     pub(crate) drain: &'a Drain,
+    /// Closes the connection gracefully when it is canceled.
+    pub(crate) closes_on: &'a CancellationToken,
     /// The configured limit for a request's headers, or 0 for the default.
     pub(crate) max_header_bytes: u32,
     /// Maximum time without any bytes. [`Duration::MAX`] disables it.
@@ -113,7 +118,7 @@ impl HttpServer<'_> {
             () = async {
                 self.wait_until_closing().await;
                 sleep(LAST_REQUEST_WAIT).await;
-                } => None,
+            } => None,
             _ = self.record.track_until_idle(self.idle_timeout) => None,
         };
         match is_http2 {
@@ -148,7 +153,7 @@ impl HttpServer<'_> {
             if let Command::CloseGracefully = command {
                 Pin::new(&mut connection).graceful_shutdown();
             }
-            connection.poll_without_shutdown(cx)
+            Pin::new(&mut connection).poll(cx)
         });
         let ended = ended.await?;
         let unread = connection.into_parts().read_buf;
@@ -178,7 +183,7 @@ impl HttpServer<'_> {
             text.len()
         );
         let (mut head, ()) = Request::new(()).into_parts();
-        let mut record = super::telemetry::RequestRecord::begin(&self.session.source, &mut head);
+        let mut record = RequestRecord::begin(&self.session.source, &mut head);
         record.set_response(status, &head.headers);
         record.fail(outcome);
         match timeout(LINGER, socket.write_all(response.as_bytes())).await {
@@ -193,7 +198,7 @@ impl HttpServer<'_> {
                 .max_concurrent_streams(MAX_STREAMS)
                 .max_pending_accept_reset_streams(MAX_STREAMS as usize)
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
-                .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+                .initial_connection_window_size(connection_window_bytes())
                 .max_send_buf_size(SEND_BUFFER_BYTES)
                 .max_header_list_size(self.header_byte_limit().try_into().unwrap_or(u32::MAX))
                 .serve_connection(TokioIo::new(Coalescing::new(socket)), self.service());
@@ -249,7 +254,7 @@ impl HttpServer<'_> {
     }
 
     async fn wait_until_closing(&self) {
-        self.drain.begun.run_until_cancelled(self.session.close_requested.notified()).await;
+        self.closes_on.run_until_cancelled(self.session.close_requested.notified()).await;
         // Keep the request for the next phase of the connection.
         self.session.close();
     }

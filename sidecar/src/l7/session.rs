@@ -26,9 +26,8 @@ pub(crate) struct Session {
     pub(super) first_ambiguous_request: AtomicU64,
     /// Whether all responses have been written completely.
     is_between_requests: AtomicBool,
-    /// Whether the client would recognize a truncated response without a reset. This is the case
-    /// once the response to an HTTP/1.1 request has started.
-    can_truncate: AtomicBool,
+    /// Whether a part of the response to the latest request has been written.
+    has_responded: AtomicBool,
     is_http10: AtomicBool,
     pub(super) close_requested: Notify,
     /// The destination's socket and its first bytes, after a WebSocket upgrade.
@@ -52,7 +51,7 @@ impl Session {
             running_requests: AtomicUsize::new(0),
             first_ambiguous_request: AtomicU64::new(u64::MAX),
             is_between_requests: AtomicBool::new(true),
-            can_truncate: AtomicBool::new(false),
+            has_responded: AtomicBool::new(false),
             is_http10: AtomicBool::new(false),
             close_requested: Notify::new(),
             tunnel: Mutex::default(),
@@ -62,7 +61,7 @@ impl Session {
     pub(super) fn begin_request(self: &Arc<Self>, is_http10: bool) -> RunningRequest {
         self.running_requests.fetch_add(1, SeqCst);
         self.is_between_requests.store(false, SeqCst);
-        self.can_truncate.store(false, SeqCst);
+        self.has_responded.store(false, SeqCst);
         self.is_http10.store(is_http10, SeqCst);
         RunningRequest {
             session: Arc::clone(self),
@@ -83,18 +82,19 @@ impl Session {
         self.is_between_requests.load(SeqCst)
     }
 
+    /// Returns whether the client would recognize a truncated response without a reset.
     pub(super) fn can_truncate(&self) -> bool {
-        self.can_truncate.load(SeqCst)
+        self.has_responded.load(SeqCst) && !self.is_http10.load(SeqCst)
     }
 
-    /// Records that an HTTP/1 connection has written the head of a final response.
+    /// Records that an HTTP/1 connection has written a part of a response.
     pub(super) fn note_response_written(&self) {
-        self.can_truncate.store(!self.is_http10.load(SeqCst), SeqCst);
+        self.has_responded.store(true, SeqCst);
     }
 
     /// Records that an HTTP/1 connection has written everything that it had buffered.
     pub(super) fn note_flushed(&self) {
-        if !self.has_running_requests() {
+        if !self.has_running_requests() && self.has_responded.load(SeqCst) {
             self.is_between_requests.store(true, SeqCst);
         }
     }

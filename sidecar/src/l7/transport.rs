@@ -5,6 +5,7 @@
 
 use std::{
     io,
+    mem::MaybeUninit,
     pin::Pin,
     sync::{
         Arc,
@@ -15,6 +16,7 @@ use std::{
 
 use lictor_copy::TlsStream;
 use rustls::AlertDescription;
+use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
@@ -50,15 +52,19 @@ pub(super) struct Transport {
 pub(super) struct Progress {
     writes: AtomicU32,
     has_read: AtomicBool,
+    has_body: AtomicBool,
+    /// Whether an earlier request has used the connection.
+    is_reused: AtomicBool,
     /// Whether the peer has closed the connection cleanly.
     has_ended: AtomicBool,
     is_certificate_rejected: AtomicBool,
 }
 
 impl Progress {
-    pub(super) fn begin_request(&self) {
+    pub(super) fn begin_request(&self, has_body: bool) {
         self.writes.store(0, Relaxed);
-        self.has_read.store(false, Relaxed);
+        self.has_body.store(has_body, Relaxed);
+        self.is_reused.store(self.has_read.swap(false, Relaxed), Relaxed);
     }
 }
 
@@ -75,7 +81,8 @@ impl Transport {
     /// After a failed request, returns whether the request provably reached no application.
     /// `is_lictor_peer` is true if the peer is known to follow the sidecar protocol's retry rule.
     pub(super) fn proves_unreached(&self, is_lictor_peer: bool) -> bool {
-        let Progress { writes, has_read, has_ended, is_certificate_rejected } = &*self.progress;
+        let Progress { writes, has_read, has_body, is_reused, has_ended, is_certificate_rejected } =
+            &*self.progress;
         if writes.load(Relaxed) == 0 {
             return true;
         }
@@ -86,13 +93,31 @@ impl Transport {
             Socket::Instance(_) => {
                 is_certificate_rejected.load(Relaxed) || is_lictor_peer && has_ended.load(Relaxed)
             }
-            // The kernel reports EPIPE only if the peer's reset follows its FIN. The only write
-            // caused that reset, so the application had closed the socket before the request came.
+            // The kernel reports EPIPE only if the peer's reset follows its FIN. The application
+            // has then closed the socket without reading all of the request's head.
             Socket::Application(tcp) => {
                 let error = tcp.take_error().ok().flatten();
-                writes.load(Relaxed) == 1
+                is_reused.load(Relaxed)
+                    && !has_body.load(Relaxed)
                     && error.is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
             }
+        }
+    }
+
+    /// Fails if the application has just closed a reused connection, and a request with a body is
+    /// about to be sent. Such a request could not be retried afterwards.
+    fn check_before_write(&self) -> io::Result<()> {
+        let (Socket::Application(tcp), progress) = (&self.socket, &self.progress) else {
+            return Ok(());
+        };
+        let is_first_write = progress.writes.load(Relaxed) == 0;
+        if !(is_first_write && progress.has_body.load(Relaxed) && progress.is_reused.load(Relaxed))
+        {
+            return Ok(());
+        }
+        match SockRef::from(tcp).peek(&mut [MaybeUninit::uninit()]) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+            _ => Err(io::ErrorKind::BrokenPipe.into()),
         }
     }
 
@@ -173,6 +198,7 @@ impl AsyncWrite for Transport {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.check_before_write()?;
         let written = ready!(self.writer().poll_write(cx, bytes));
         // A TLS write can fail after it has sent a part of the bytes.
         if written.is_ok() || matches!(self.socket, Socket::Instance(_)) {
@@ -200,15 +226,19 @@ mod tests {
 
     use super::*;
 
-    async fn application() -> (Transport, TcpStream) {
+    /// Returns a reused connection on which a request is about to be sent.
+    async fn application(has_body: bool) -> (Transport, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let here = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        (Transport::new(Socket::Application(here)), listener.accept().await.unwrap().0)
+        let transport = Transport::new(Socket::Application(here));
+        transport.progress.has_read.store(true, Relaxed);
+        transport.progress.begin_request(has_body);
+        (transport, listener.accept().await.unwrap().0)
     }
 
     #[tokio::test]
     async fn request_to_a_closed_connection_is_unreached() {
-        let (mut transport, there) = application().await;
+        let (mut transport, there) = application(false).await;
         drop(there);
         assert_eq!(transport.read(&mut [0]).await.unwrap(), 0);
         transport.write_all(b"request").await.unwrap();
@@ -218,9 +248,30 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn body_is_not_sent_to_a_closed_connection() {
+        let (mut transport, there) = application(true).await;
+        drop(there);
+        assert_eq!(transport.read(&mut [0]).await.unwrap(), 0);
+        assert!(transport.write_all(b"request").await.is_err());
+        assert!(transport.proves_unreached(false));
+    }
+
+    #[tokio::test]
+    async fn partly_read_body_is_not_unreached() {
+        let (mut transport, mut there) = application(true).await;
+        transport.write_all(b"head, body").await.unwrap();
+        there.read_exact(&mut [0; 4]).await.unwrap();
+        there.shutdown().await.unwrap();
+        drop(there);
+        let Socket::Application(tcp) = &transport.socket else { unreachable!() };
+        tcp.ready(tokio::io::Interest::ERROR).await.unwrap();
+        assert!(!transport.proves_unreached(false));
+    }
+
+    #[tokio::test]
     async fn request_that_was_read_is_not_unreached() {
         for aborts in [false, true] {
-            let (mut transport, mut there) = application().await;
+            let (mut transport, mut there) = application(false).await;
             transport.write_all(b"request").await.unwrap();
             there.read_exact(&mut [0; 7]).await.unwrap();
             if aborts {

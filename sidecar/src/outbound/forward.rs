@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use http::{HeaderMap, Response, StatusCode, request::Parts};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, request::Parts};
 use lictor_rules::{RetryConditions, RetryFailure};
 use rand::RngExt as _;
 use tokio::{io::AsyncWriteExt as _, time::timeout};
@@ -44,6 +44,7 @@ const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(25);
 const MAX_RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Maximum number of closed pooled connections that one request tries without blaming the instance.
 const MAX_STALE_CONNECTIONS: u32 = 3;
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// One request on its way to a cluster.
 pub(super) struct Forwarding<'a> {
@@ -115,7 +116,7 @@ impl Forwarding<'_> {
                 }
                 Ok(response) => {
                     attempt.succeeded(Instant::now());
-                    handle.record_response(&attempt, response.status().is_server_error());
+                    handle.record_response(&attempt, is_server_error(&response));
                     *self.attempt = Some(attempt);
                     return Ok(response);
                 }
@@ -161,6 +162,14 @@ impl Forwarding<'_> {
     }
 }
 
+/// Returns whether a response counts as a failure in passive health checks. The gRPC statuses are
+/// those that correspond to an HTTP server error.
+fn is_server_error(response: &Response<UpstreamBody>) -> bool {
+    let grpc_status = response.headers().get(GRPC_STATUS).map(HeaderValue::as_bytes);
+    response.status().is_server_error()
+        || matches!(grpc_status, Some(b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
+}
+
 fn is_retriable(conditions: &RetryConditions, result: &Forwarded) -> bool {
     match result {
         Ok(response) => {
@@ -176,11 +185,12 @@ fn is_retriable(conditions: &RetryConditions, result: &Forwarded) -> bool {
             Class::ConnectFailed | Class::HandshakeFailed | Class::IdentityRefused => {
                 conditions.retries_failure(RetryFailure::Connect)
             }
-            // COMPAT: with Envoy, an application that is down is a 503 response of its proxy.
+            // COMPAT: with Envoy, an application that is down is a response of its proxy, with
+            // status 503 or the gRPC status UNAVAILABLE.
             Class::DialFailed => {
+                let unavailable = HeaderMap::from_iter([(GRPC_STATUS, 14.into())]);
                 conditions.retries_failure(RetryFailure::Connect)
-                    || conditions
-                        .retries_response(StatusCode::SERVICE_UNAVAILABLE, &HeaderMap::new())
+                    || conditions.retries_response(StatusCode::SERVICE_UNAVAILABLE, &unavailable)
             }
             _ => false,
         },
@@ -198,7 +208,7 @@ struct Dialer<'a> {
 
 impl Dialer<'_> {
     async fn lease(&self, instance: Arc<Instance>) -> Result<Lease, connection::Error> {
-        let (dial, limit) = (self.dial(Arc::clone(&instance)), self.timeouts.handshake);
+        let (dial, limit) = (self.dial(Arc::clone(&instance)), self.timeouts.response);
         instance
             .http_pool
             .take_or_open(self.is_http2, &self.identity, self.drain, limit, dial)
@@ -223,8 +233,8 @@ impl Dialer<'_> {
                 stream.flush().await?;
                 FirstFrameReader::default().receive(&mut stream).await
             };
-            let answer = timeout(timeouts.handshake, opening).await;
-            let answer = answer.map_err(|_| connection::Error::TimedOut(timeouts.handshake))?;
+            let answer = timeout(timeouts.response, opening).await;
+            let answer = answer.map_err(|_| connection::Error::TimedOut(timeouts.response))?;
             match answer.map_err(connection::Error::Handshake)? {
                 Frame::Answer(Answer::Ok) => {}
                 Frame::Answer(Answer::Denied) => return Err(connection::Error::Denied),

@@ -1,7 +1,8 @@
 //! Routes the HTTP requests that the application sends to an upstream.
 
 use std::{
-    sync::Arc,
+    net::IpAddr,
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -41,8 +42,8 @@ pub(crate) type FindRouter = Box<dyn Fn() -> Option<Arc<Router>> + Send + Sync>;
 /// The requests of one connection of the application.
 struct OutboundRequests {
     find_router: FindRouter,
-    /// Serves the last request if `find_router` finds no router.
-    first_router: Arc<Router>,
+    /// The latest result of `find_router`. It serves the last request if there is no router.
+    last_router: Mutex<Arc<Router>>,
     drain: Drain,
 }
 
@@ -70,11 +71,13 @@ impl Outbound {
             session: &Session::new(source, local_address, self.group),
             handler: Arc::new(OutboundRequests {
                 find_router,
-                first_router,
+                last_router: Mutex::new(first_router),
                 drain: self.drain.clone(),
             }),
             record,
             drain: &self.drain,
+            // During an ordinary shutdown, the application may still need its connections.
+            closes_on: &state.replaced,
             max_header_bytes: state.max_header_bytes(),
             // The destination's sidecar enforces the idle timeout of a silent request.
             idle_timeout: Duration::MAX,
@@ -86,10 +89,7 @@ impl Outbound {
 impl Handler for OutboundRequests {
     fn handle(self: Arc<Self>, mut head: Parts, mut exchange: Box<Exchange>) -> PendingResponse {
         Box::pin(async move {
-            let router = (self.find_router)().unwrap_or_else(|| {
-                exchange.session().close();
-                Arc::clone(&self.first_router)
-            });
+            let router = self.current_router(exchange.session());
             let Some(route) = router.routes.find(&head) else {
                 let outcome = Outcome::because(Class::NoEndpoints, "no route matches the request");
                 return Ok(exchange.reject(outcome, None));
@@ -122,6 +122,16 @@ impl Handler for OutboundRequests {
 }
 
 impl OutboundRequests {
+    /// Returns the router for a new request. Closes the connection if its destination has none.
+    fn current_router(&self, session: &Session) -> Arc<Router> {
+        let mut last = self.last_router.lock().unwrap_or_else(PoisonError::into_inner);
+        match (self.find_router)() {
+            Some(router) => *last = router,
+            None => session.close(),
+        }
+        Arc::clone(&last)
+    }
+
     /// Forwards a request within the limits and timeouts of its route.
     async fn forward(
         &self,
@@ -159,7 +169,7 @@ impl OutboundRequests {
 
 impl HttpCluster {
     /// Returns the limits for a new request, and the instance that session affinity requires.
-    fn admission(&self, is_http2: bool) -> (RequestLimits, Option<std::net::IpAddr>) {
+    fn admission(&self, is_http2: bool) -> (RequestLimits, Option<IpAddr>) {
         let (target, most) = (self.handle.target(), self.handle.limits.max_connections);
         let target = target.as_deref();
         let limits = RequestLimits {

@@ -41,14 +41,16 @@ const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Timeouts {
     /// Timeout for name resolution and the TCP handshake together.
     pub(crate) connect: Duration,
-    /// Timeout for the TLS handshake. The wait for a handshake permit has the same timeout.
+    /// Timeout for the TLS handshake.
     pub(crate) handshake: Duration,
+    /// Timeout for a handshake permit, and for the instance's first response after the handshake.
+    pub(crate) response: Duration,
 }
 
 impl Timeouts {
     /// Returns the timeout for all attempts together.
     pub(super) fn total(self) -> Duration {
-        self.connect + self.handshake
+        self.connect + self.response
     }
 }
 
@@ -128,7 +130,7 @@ pub(crate) async fn connect(
     {
         return Ok(connected);
     }
-    let limit = timeouts.handshake;
+    let limit = timeouts.response;
     let permit = timeout(limit, instance.handshakes.wait()).await;
     let _permit = permit.map_err(|_| Error::TimedOut(limit))?;
     let offers: &[Alpn] = match purpose {
@@ -172,7 +174,7 @@ async fn dial_and_handshake(
     timeouts: Timeouts,
     offers: &[Alpn],
 ) -> Result<Box<Connection>, Error> {
-    let Timeouts { connect, handshake } = timeouts;
+    let Timeouts { connect, handshake, .. } = timeouts;
     let dialed = timeout(connect, dns.dial(&instance.host, instance.port)).await;
     let tcp = dialed.map_err(|_| Error::TimedOut(connect))??;
     let address = configure_socket(&tcp).map_err(DialError::from)?;

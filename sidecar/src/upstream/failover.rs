@@ -59,8 +59,9 @@ impl<'a> Failover<'a> {
         };
         // COMPAT: as in Envoy, an upstream's connect timeout also limits the TLS handshake.
         let own = current.target.connect_timeout;
-        let handshake = cluster.limits.handshake_timeout.min(own.unwrap_or(Duration::MAX));
-        let timeouts = Timeouts { connect: own.unwrap_or(limit), handshake };
+        let response = cluster.limits.handshake_timeout;
+        let handshake = response.min(own.unwrap_or(Duration::MAX));
+        let timeouts = Timeouts { connect: own.unwrap_or(limit), handshake, response };
         let deadline = Deadline::now() + timeouts.total();
         let (tried, last_failure) = (Vec::new(), None);
         Ok(Self { cluster, identity, timeouts, deadline, selection, tried, last_failure })

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use hyper::body::{Body, Frame, Incoming};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 
 use super::{http1::Http1Connection, http2::Http2Connection};
 use crate::l7::transport::Socket;
@@ -76,6 +76,10 @@ impl Body for UpstreamBody {
 
     fn is_end_stream(&self) -> bool {
         self.has_ended || self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 }
 

@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use http::{Request, Response};
 use hyper::{
-    body::Incoming,
+    body::{Body as _, Incoming},
     client::conn::http1::{Builder, Connection, Parts, SendRequest},
 };
 use hyper_util::rt::TokioIo;
@@ -86,7 +86,7 @@ impl Http1Connection {
         &mut self,
         request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, SendError> {
-        self.progress.begin_request();
+        self.progress.begin_request(!request.body().is_end_stream());
         // Exempt the response from tokio's cooperative scheduling, which needs a real waker.
         let mut response = pin!(unconstrained(self.sender.send_request(request)));
         let response = poll_fn(|cx| {

@@ -26,7 +26,7 @@ use crate::{
     l7::{
         coalesce::Coalescing,
         headers::LICTOR_PEER,
-        limits::{CONNECTION_WINDOW_BYTES, MAX_STREAMS, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES},
+        limits::{MAX_STREAMS, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES, connection_window_bytes},
         request_body::RequestBody,
         transport::{Socket, Transport},
     },
@@ -58,7 +58,7 @@ impl Http2Connection {
         let connections = &origin.drain.connections;
         let handshake = Builder::new(ConnectionTaskExecutor(connections.clone()))
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_connection_window_size(connection_window_bytes())
             .max_send_buf_size(SEND_BUFFER_BYTES)
             .max_header_list_size(MAX_RESPONSE_HEADER_BYTES as u32)
             .max_concurrent_reset_streams(MAX_STREAMS as usize)
@@ -103,16 +103,16 @@ impl Http2Connection {
         &self,
         request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, SendError> {
-        match self.sender.clone().send_request(request).await {
+        match self.sender.clone().try_send_request(request).await {
             Ok(mut response) => {
                 response.headers_mut().remove(LICTOR_PEER);
                 Ok(response)
             }
-            Err(error) => {
+            Err(mut error) => {
+                let (is_unsent, error) = (error.take_message().is_some(), error.into_error());
                 let cause = error.source().and_then(|cause| cause.downcast_ref::<h2::Error>());
-                // RFC 9113, section 8.7: the peer has not processed such a stream. hyper cancels a
-                // request only if it has not sent it.
-                let is_unreached = error.is_canceled()
+                // RFC 9113, section 8.7: the peer has not processed such a stream.
+                let is_unreached = is_unsent
                     || cause.is_some_and(|cause| {
                         let is_refused = cause.reason() == Some(h2::Reason::REFUSED_STREAM);
                         cause.is_remote() && (cause.is_go_away() || is_refused)
