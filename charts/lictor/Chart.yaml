@@ -47,6 +47,11 @@ annotations:
       name: serviceintentions.consul.hashicorp.com
       displayName: Service intentions
       description: Allows or denies connections to a service
+    - kind: JWTProvider
+      version: v1alpha1
+      name: jwtproviders.consul.hashicorp.com
+      displayName: JWT provider
+      description: An issuer of JSON Web Tokens that intentions can require
     - kind: ServiceDefaults
       version: v1alpha1
       name: servicedefaults.consul.hashicorp.com

@@ -32,6 +32,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     sync::Arc,
 };
 
@@ -147,6 +148,16 @@ impl Naming {
     /// alias.
     pub fn name_and_namespace(self, service: &Service) -> Option<(String, String)> {
         service_selector(service)?;
+        self.addressed_name_and_namespace(service)
+    }
+
+    /// Like [`Self::name_and_namespace`], but also accepts a Service without a selector if it has a
+    /// cluster IP. Such a Service can be the address of a router, splitter or resolver.
+    pub fn addressed_name_and_namespace(self, service: &Service) -> Option<(String, String)> {
+        let is_addressed = !is_ignored(service) && cluster_ips(service).next().is_some();
+        if !is_addressed && service_selector(service).is_none() {
+            return None;
+        }
         let namespace = service.namespace().unwrap_or_default();
         Some((self.service(&service.name_any(), &namespace), namespace))
     }
@@ -174,8 +185,9 @@ pub fn compute_owners<'a>(
     for (service, namespace) in sole_namespaces_by_name(registered) {
         owners.entry(fold(service).into_owned()).or_insert_with(|| namespace.to_owned());
     }
-    let given =
-        services.iter().filter_map(|service| Some((naming.name_and_namespace(service)?, service)));
+    let given = services
+        .iter()
+        .filter_map(|service| Some((naming.addressed_name_and_namespace(service)?, service)));
     let mut given: Vec<_> = given.filter(|((name, _), _)| !owners.contains_key(name)).collect();
     given.sort_by_key(|(_, service)| {
         (service.creation_timestamp().map(|time| time.0), service.uid().unwrap_or_default())
@@ -216,8 +228,10 @@ pub fn new_claims(
     naming: Naming,
 ) -> Vec<Claim> {
     let known: BTreeSet<&str> = claims.iter().map(|claim| claim.service.as_str()).collect();
-    let named: BTreeSet<_> =
-        services.iter().filter_map(|service| naming.name_and_namespace(service)).collect();
+    let named: BTreeSet<_> = services
+        .iter()
+        .filter_map(|service| naming.addressed_name_and_namespace(service))
+        .collect();
     let new = owners.iter().filter(|(service, _)| !known.contains(service.as_str()));
     new.map(|(service, namespace)| {
         let (service, namespace) = (service.clone(), namespace.clone());
@@ -229,10 +243,19 @@ pub fn new_claims(
 }
 
 /// Returns the selector of a Service, or `None` if it is empty or the Service is ignored.
-fn service_selector(service: &Service) -> Option<&BTreeMap<String, String>> {
-    let ignored = annotations::get(service.labels(), SERVICE_IGNORE) == Some("true");
+pub fn service_selector(service: &Service) -> Option<&BTreeMap<String, String>> {
     let selector = service.spec.as_ref()?.selector.as_ref()?;
-    (!selector.is_empty() && !ignored).then_some(selector)
+    (!selector.is_empty() && !is_ignored(service)).then_some(selector)
+}
+
+fn is_ignored(service: &Service) -> bool {
+    annotations::get(service.labels(), SERVICE_IGNORE) == Some("true")
+}
+
+/// Returns the cluster IPs of a Service. Headless and `ExternalName` Services have none.
+pub fn cluster_ips(service: &Service) -> impl Iterator<Item = IpAddr> {
+    let addresses = service.spec.iter().flat_map(|spec| spec.cluster_ips.iter().flatten());
+    addresses.filter_map(|address| address.parse::<IpAddr>().ok())
 }
 
 /// Returns the Services that select a pod, sorted by name. Skips ignored Services.

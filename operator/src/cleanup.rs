@@ -186,9 +186,11 @@ async fn clear_servers(config: &Arc<Config>, mut mesh_roots: watch::Receiver<Opt
         // Ignore the result: if the root CA certificates never arrive, the requests below report
         // the error.
         drop(mesh_roots.wait_for(Option::is_some).await);
-        config_entries::remove_all(&servers, config).await?;
+        // Continue after a failure. Another client's entry can depend on one of this cluster's,
+        // such as a JWT provider, and the servers then reject that deletion.
+        let removed = config_entries::remove_all(&servers, config).await;
         let cleared = pods::clear(&servers, config).await;
-        cleared.and(routes::clear(&servers, config).await)
+        removed.and(cleared).and(routes::clear(&servers, config).await)
     };
     match timeout(SERVERS_TIMEOUT, work).await {
         Ok(Ok(())) => {}

@@ -14,7 +14,8 @@ use lictor_api::{contract::OPERATOR, names::prefix};
 use tokio::sync::watch;
 
 use crate::{
-    claims::Owners, config::Config, exposure::PodExposures, injection::intentions::Intentions,
+    chains::Chains, claims::Owners, config::Config, exposure::PodExposures,
+    injection::intentions::Intentions,
 };
 
 /// The API server's limit for an Event note.
@@ -36,6 +37,11 @@ pub struct Context<S> {
     /// a service. Includes resources that are not synced, because they may be waiting for their
     /// namespace to become the name's owner.
     pub configured_names: watch::Sender<BTreeSet<(String, String)>>,
+    /// The services that have a router, splitter or resolver.
+    pub chains: watch::Sender<Chains>,
+    /// The services that have cluster IPs only because of their discovery chain. The servers cannot
+    /// clear these addresses once the chain is deleted, so the deletion waits for them.
+    pub chain_only_services: watch::Sender<BTreeSet<String>>,
     /// For each registered pod, the ports that accept traffic without mTLS and the Services that
     /// select the pod.
     pub pod_exposures: watch::Sender<PodExposures>,
@@ -55,6 +61,8 @@ impl<S> Context<S> {
             servers,
             owners: watch::Sender::new(None),
             configured_names: watch::Sender::new(BTreeSet::new()),
+            chains: watch::Sender::new(Chains::default()),
+            chain_only_services: watch::Sender::new(BTreeSet::new()),
             pod_exposures: watch::Sender::new(PodExposures::default()),
             intentions: Arc::default(),
             has_former_entries: AtomicBool::new(true),

@@ -9,6 +9,7 @@
 //! reviewed and compared as YAML.
 
 mod convert;
+pub mod jwt_provider;
 pub mod mesh;
 pub mod proxy_defaults;
 pub mod registration;
@@ -21,8 +22,8 @@ pub mod service_splitter;
 
 use kube::api::ApiResource;
 use lictor_api::types::config_entry::{
-    GLOBAL, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER,
-    SERVICE_ROUTER, SERVICE_SPLITTER,
+    GLOBAL, JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
+    SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
 };
 use serde_json::{Value, json};
 
@@ -55,8 +56,9 @@ pub struct Kind {
 
 /// All kinds, in sync order. Intentions come first, so that a deny rule never waits for other
 /// kinds.
-pub static KINDS: [Kind; 8] = [
+pub static KINDS: [Kind; 9] = [
     kind("ServiceIntentions", "serviceintentions", SERVICE_INTENTIONS),
+    kind("JWTProvider", "jwtproviders", JWT_PROVIDER),
     Kind { only_name: Some(GLOBAL), ..kind("ProxyDefaults", "proxydefaults", PROXY_DEFAULTS) },
     kind("ServiceDefaults", "servicedefaults", SERVICE_DEFAULTS),
     kind("ServiceResolver", "serviceresolvers", SERVICE_RESOLVER),
@@ -77,9 +79,16 @@ impl Kind {
         self.entry == REGISTRATION
     }
 
-    /// Returns whether the config entry with this name applies to all services.
+    /// Returns whether the config entry with this name applies to all services. A JWT provider
+    /// does, because the intentions of any service can trust it.
     pub fn is_mesh_wide(&self, entry_name: &str) -> bool {
-        self.only_name.is_some() || entry_name == WILDCARD_DESTINATION
+        self.only_name.is_some() || self.entry == JWT_PROVIDER || entry_name == WILDCARD_DESTINATION
+    }
+
+    /// Returns whether the kind's entries are part of a discovery chain, and can therefore send a
+    /// service's traffic to other services.
+    pub fn is_chain_kind(&self) -> bool {
+        [SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER].contains(&self.entry)
     }
 
     /// Returns the API resource descriptor.
@@ -99,6 +108,7 @@ impl Kind {
             SERVICE_INTENTIONS => {
                 schema::generate_schema::<service_intentions::ServiceIntentions>()
             }
+            JWT_PROVIDER => schema::generate_schema::<jwt_provider::JwtProvider>(),
             PROXY_DEFAULTS => schema::generate_schema::<proxy_defaults::ProxyDefaults>(),
             SERVICE_DEFAULTS => schema::generate_schema::<service_defaults::ServiceDefaults>(),
             SERVICE_RESOLVER => schema::generate_schema::<service_resolver::ServiceResolver>(),

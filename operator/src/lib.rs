@@ -48,6 +48,7 @@ pub mod pod;
 // Utilities.
 pub mod annotations;
 pub mod authority;
+pub mod chains;
 pub mod cluster;
 pub mod corefile;
 pub mod crds;

@@ -75,6 +75,7 @@ fn operator_has_exactly_required_permissions() {
         "serviceintentions: patch",
     ];
     let kinds = [
+        "jwtproviders",
         "meshes",
         "proxydefaults",
         "registrations",

@@ -68,7 +68,7 @@ webhooks:
     rules:
       - apiGroups: [consul.hashicorp.com]
         apiVersions: [v1alpha1]
-        resources: [meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters]
+        resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters]
         operations: [CREATE, UPDATE]
         scope: "*"
     matchPolicy: Equivalent

@@ -7,12 +7,15 @@
 //! INVARIANT: entries of a kind are not touched until all objects of that kind are listed and the
 //! owners of service names are known. Ownership decides which objects may write ([`conflict`]).
 
+mod chain_changes;
 pub mod conflict;
 pub mod entry;
 pub mod objects;
 pub mod owner;
 pub mod plan;
 pub mod status;
+mod substitutes;
+mod writes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,20 +36,22 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
+pub use self::writes::remove_all;
 use self::{
+    chain_changes::ChainChanges,
     conflict::Conflict,
-    entry::owner,
     objects::{Object, Objects, changes},
-    owner::Owner,
-    plan::{Plan, plan},
+    plan::{Plan, StoredEntries, plan},
     status::{SyncFailure, conditions, has_same_content, is_same},
+    substitutes::{Substitutes, refuse_intentions_without_provider},
+    writes::{EntryWrite, apply_writes, read_entries},
 };
 use super::{
     DEBOUNCE_INTERVAL, RESYNC_INTERVAL, backoff, count_failure,
     exposure::{self, rules::MeshSecurityRules},
 };
 use crate::{
-    config::Config,
+    claims::Owners,
     context::Context,
     contract::FORMER_FINALIZER,
     crds::{KINDS, schema::Condition},
@@ -73,6 +78,7 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
 
 async fn run<S: Servers>(mut controller: Controller<S>) {
     let mut owners = controller.context.owners.subscribe();
+    let mut chain_only_services = controller.context.chain_only_services.subscribe();
     let mut changes = changes(&controller.context.client);
     let mut backoff = backoff();
     let mut due = Instant::now() + RESYNC_INTERVAL;
@@ -93,6 +99,7 @@ async fn run<S: Servers>(mut controller: Controller<S>) {
                 controller.objects.entry(kind.name).or_default().apply(kind, event)
             }
             Ok(()) = owners.changed() => true,
+            Ok(()) = chain_only_services.changed() => true,
         };
         if is_changed {
             due = due.min(Instant::now() + DEBOUNCE_INTERVAL);
@@ -103,9 +110,6 @@ async fn run<S: Servers>(mut controller: Controller<S>) {
 /// A custom resource and the result of syncing it. `Ok(true)` means that its config entry was just
 /// written, and `Ok(false)` that the entry was already up to date.
 type SyncOutcome = (Arc<Object>, Result<bool, SyncFailure>);
-/// A pending change to a config entry. With a custom resource, the entry is written. With `None`,
-/// the entry is deleted.
-type EntryWrite = (Option<Arc<Object>>, Entry);
 
 /// State of the controller that syncs custom resources to config entries.
 struct Controller<S> {
@@ -154,6 +158,30 @@ impl<S: Servers> Controller<S> {
         });
     }
 
+    /// Tells the pod controller for which services the custom resources define a chain entry.
+    fn publish_requested_chains(&self) {
+        let objects = self.listed_objects().filter(|object| !object.is_terminating());
+        let requested: BTreeSet<(String, String)> = objects
+            .filter(|object| object.kind.is_chain_kind())
+            .map(|object| (object.namespace().to_owned(), object.name().to_owned()))
+            .collect();
+        self.context.chains.send_if_modified(|chains| {
+            let differs = chains.requested != requested;
+            chains.requested = requested;
+            differs
+        });
+    }
+
+    /// Tells the pod controller which services have a chain on the servers.
+    fn publish_stored_chains(&self, changes: ChainChanges) {
+        let stored = Some(changes.into_stored_chains());
+        self.context.chains.send_if_modified(|chains| {
+            let differs = chains.stored != stored;
+            chains.stored = stored;
+            differs
+        });
+    }
+
     /// Adds the ServiceIntentions objects to `rules`, and passes them to the exposure controller.
     fn publish_security_rules(&self, mut rules: MeshSecurityRules) {
         let objects = self.listed_objects().filter(|object| !object.is_terminating());
@@ -168,66 +196,109 @@ impl<S: Servers> Controller<S> {
     /// already in sync.
     async fn reconcile(&mut self) -> bool {
         self.publish_configured_service_names();
+        self.publish_requested_chains();
         let Some(owners) = self.context.owners.borrow().clone() else { return true };
-        let mut outcomes: Vec<SyncOutcome> = Vec::new();
-        let (mut removals, mut writes): (Vec<EntryWrite>, Vec<EntryWrite>) =
-            (Vec::new(), Vec::new());
-        let (mut has_former, mut is_waiting, mut rules) =
-            (false, false, MeshSecurityRules::default());
-        for kind in &KINDS {
-            let objects = self.objects.get(kind.name).and_then(|objects| objects.known.as_ref());
-            let Some(objects) = objects else { continue };
-            let found = match self.context.servers.entries(kind.entry).await {
-                Ok(found) => found,
-                Err(error) => return self.report_unreachable(&error).await,
-            };
-            if kind.entry == SERVICE_INTENTIONS {
-                self.allowed =
-                    Arc::new(IntentionTable::new(found.iter().filter_map(Entry::intentions)));
-                self.context.intentions.share(&self.allowed);
-            }
-            for entry in &found {
-                if let Entry::Config(entry) = entry {
-                    rules.record_mtls_mode(entry);
-                }
-            }
-            let plan = plan(objects, &found, &owners, &self.context.config);
-            has_former |= plan.has_former;
-            let Plan { removals: gone, writes: changed, synced, refused, .. } = plan;
-            removals.extend(gone.into_iter().map(|entry| (None, entry)));
-            writes.extend(changed.into_iter().map(|(object, entry)| (Some(object), entry)));
-            outcomes.extend(synced.into_iter().map(|object| (object, Ok(false))));
-            for (object, why) in refused {
-                if matches!(why, Conflict::NoOwner { .. }) && is_in_owner_grace_period(&object) {
-                    is_waiting = true;
-                } else {
-                    outcomes.push((object, Err((&why).into())));
-                }
+        let stored = match read_entries(&self.context.servers).await {
+            Ok(stored) => stored,
+            Err(error) => return self.report_unreachable(&error).await,
+        };
+        let intentions = stored.values().flatten().filter_map(Entry::intentions);
+        self.allowed = Arc::new(IntentionTable::new(intentions));
+        self.context.intentions.share(&self.allowed);
+
+        let mut plan = self.plan_listed_kinds(&stored, &owners);
+        self.context.has_former_entries.store(plan.has_former, Ordering::Relaxed);
+        let mut is_in_sync = plan.removals.is_empty() && plan.writes.is_empty();
+        for substitutes in
+            refuse_intentions_without_provider(&mut plan, &stored, &self.context.config)
+        {
+            self.store_substitutes(substitutes, &stored).await;
+        }
+        let mut outcomes: Vec<SyncOutcome> =
+            plan.synced.drain(..).map(|object| (object, Ok(false))).collect();
+        for (object, why) in plan.refused.drain(..) {
+            if matches!(why, Conflict::NoOwner { .. }) && is_in_owner_grace_period(&object) {
+                is_in_sync = false;
+            } else {
+                outcomes.push((object, Err((&why).into())));
             }
         }
-        self.context.has_former_entries.store(has_former, Ordering::Relaxed);
-        removals.append(&mut writes);
-        let mut is_in_sync = removals.is_empty() && !is_waiting;
-        for ((object, entry), result) in apply_writes(&self.context.servers, removals).await {
+        outcomes.extend(self.apply_plan(plan, &stored).await);
+        is_in_sync &= outcomes.iter().all(|(_, outcome)| outcome.is_ok());
+        is_in_sync &= self.update_statuses(outcomes).await;
+        self.remove_legacy_finalizers().await && is_in_sync
+    }
+
+    /// Plans the writes for every kind whose objects have been fully listed.
+    fn plan_listed_kinds(&self, stored: &StoredEntries, owners: &Owners) -> Plan {
+        let mut all = Plan::default();
+        for kind in &KINDS {
+            let objects = self.objects.get(kind.name).and_then(|objects| objects.known.as_ref());
+            if let Some((objects, found)) = objects.zip(stored.get(kind.entry)) {
+                all.append(plan(objects, found, owners, &self.context.config));
+            }
+        }
+        all
+    }
+
+    /// Applies the removals and writes of `plan`, and tells the other controllers what the servers
+    /// store afterwards. Returns the outcomes of the written objects.
+    async fn apply_plan(&self, mut plan: Plan, stored: &StoredEntries) -> Vec<SyncOutcome> {
+        let mut rules = MeshSecurityRules::default();
+        for entry in stored.values().flatten() {
+            if let Entry::Config(entry) = entry {
+                rules.record_mtls_mode(entry);
+            }
+        }
+        let mut chains = ChainChanges::new(stored, &plan);
+        chains.postpone_last_removals(&mut plan, &self.context.chain_only_services.borrow());
+        let mut writes: Vec<EntryWrite> =
+            plan.removals.into_iter().map(|entry| (None, entry)).collect();
+        writes.extend(plan.writes.into_iter().map(|(object, entry)| (Some(object), entry)));
+        let mut outcomes: Vec<SyncOutcome> = Vec::new();
+        for ((object, entry), result) in apply_writes(&self.context.servers, writes).await {
+            if result.is_ok() {
+                chains.record_applied(&entry);
+            }
             if let (Some(_), Entry::Config(entry), Ok(())) = (&object, &entry, &result) {
                 rules.record_mtls_mode(entry);
             }
+            let is_rejected = matches!(result, Err(ServersError::Refused { .. }));
             if let Err(error) = &result
-                && !(object.is_some() && matches!(error, ServersError::Refused { .. }))
+                && !(object.is_some() && is_rejected)
             {
                 log_failure(error, "write config entry");
+            }
+            let substitutes = match &object {
+                _ if !is_rejected => None,
+                Some(_) => Substitutes::for_rejected_write(&entry),
+                None => Substitutes::for_rejected_removal(&entry),
+            };
+            let mut outcome = result.as_ref().map(|()| true).map_err(SyncFailure::from);
+            if let Some(substitutes) = substitutes {
+                self.store_substitutes(substitutes, stored).await;
+                if let Err(failure) = &mut outcome {
+                    failure
+                        .text
+                        .push_str("; sources that need a JWT are denied until this is fixed");
+                }
             }
             // Do not report a check-and-set conflict in the status, because the next reconciliation
             // rereads the entry and retries.
             if !matches!(result, Err(ServersError::Changed(_))) {
-                let outcome = result.map(|()| true).map_err(|error| SyncFailure::from(&error));
                 outcomes.extend(object.map(|object| (object, outcome)));
             }
         }
+        self.publish_stored_chains(chains);
         self.publish_security_rules(rules);
-        is_in_sync &= outcomes.iter().all(|(_, outcome)| outcome.is_ok());
-        is_in_sync &= self.update_statuses(outcomes).await;
-        self.remove_legacy_finalizers().await && is_in_sync
+        outcomes
+    }
+
+    /// Logs a failure. The next reconciliation retries, because the original change is still due.
+    async fn store_substitutes(&self, substitutes: Substitutes, stored: &StoredEntries) {
+        if let Err(error) = substitutes.store(&self.context.servers, stored).await {
+            log_failure(&error, "write substitute config entry");
+        }
     }
 
     /// Reports that the servers are unreachable in the status of every object that is not yet
@@ -311,52 +382,6 @@ fn is_in_owner_grace_period(object: &Object) -> bool {
     created.is_some_and(|created| {
         (Timestamp::now().as_second() - created.0.as_second()).abs() < OWNER_GRACE_SECONDS
     })
-}
-
-/// Applies the writes in sequence and returns their results. Stops early if the servers are
-/// unreachable.
-///
-/// Entries can depend on each other: a router needs its service's protocol to be set first.
-/// Rejected writes are therefore retried while other writes make progress.
-async fn apply_writes(
-    servers: &impl Servers,
-    mut writes: Vec<EntryWrite>,
-) -> Vec<(EntryWrite, Result<(), ServersError>)> {
-    let mut results = Vec::new();
-    loop {
-        let (mut refused, before) = (Vec::new(), results.len());
-        for (object, entry) in writes {
-            let result = match &object {
-                Some(_) => servers.put_entry(&entry).await,
-                None => servers.delete_entry(&entry).await,
-            };
-            match result {
-                Err(error @ ServersError::Refused { .. }) => refused.push(((object, entry), error)),
-                Err(error @ ServersError::Unreachable { .. }) => {
-                    results.push(((object, entry), Err(error)));
-                    return results;
-                }
-                other => results.push(((object, entry), other)),
-            }
-        }
-        if refused.is_empty() || results.len() == before {
-            results.extend(refused.into_iter().map(|(write, error)| (write, Err(error))));
-            return results;
-        }
-        writes = refused.into_iter().map(|(write, _)| write).collect();
-    }
-}
-
-/// Deletes every config entry that this cluster created. Tries all entries before returning the
-/// first error.
-pub async fn remove_all(servers: &impl Servers, config: &Config) -> Result<(), ServersError> {
-    let mut own: Vec<EntryWrite> = Vec::new();
-    for kind in &KINDS {
-        let mut entries = servers.entries(kind.entry).await?;
-        entries.retain(|entry| matches!(owner(entry, config), Owner::Object(_)));
-        own.extend(entries.into_iter().map(|entry| (None, entry)));
-    }
-    apply_writes(servers, own).await.into_iter().try_for_each(|(_, result)| result)
 }
 
 /// Writes an object's conditions and publishes an Event about a new failure. Returns the

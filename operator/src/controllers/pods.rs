@@ -12,7 +12,7 @@ mod registrar;
 mod view;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
     time::Duration,
 };
@@ -33,7 +33,7 @@ use tokio::{
 
 pub use self::registrar::{clear, clear_node, reasons};
 use self::{
-    addresses::Addresses,
+    addresses::WantedAddresses,
     registrar::{Claims, Registrar},
     view::View,
 };
@@ -74,10 +74,18 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     start_watches(tasks, &context.client, &shared, Arc::clone(&routes));
     tasks.spawn_until_shutdown(
         "controllers.pods.names",
-        watch_configured_service_names(context.configured_names.subscribe(), Arc::clone(&shared)),
+        copy_to_view(
+            context.configured_names.subscribe(),
+            Arc::clone(&shared),
+            View::set_configured_names,
+        ),
+    );
+    tasks.spawn_until_shutdown(
+        "controllers.pods.chains",
+        copy_to_view(context.chains.subscribe(), Arc::clone(&shared), View::set_chains),
     );
     let (is_current, current) = watch::channel(false);
-    let (addresses, wanted) = watch::channel(Addresses::new());
+    let (addresses, wanted) = watch::channel(WantedAddresses::default());
     tasks.spawn_until_shutdown(
         "controllers.pods",
         run(Arc::clone(context), shared, events, is_current, addresses, routes),
@@ -124,16 +132,16 @@ fn start_watches(
     follow(tasks, nodes, all, move |event| view.update(|view| view.node(event)));
 }
 
-/// Keeps the pod controller's cache up to date with the names of the services that custom resources
-/// configure.
-async fn watch_configured_service_names(
-    mut names: watch::Receiver<BTreeSet<(String, String)>>,
+/// Keeps the pod controller's cache up to date with a value that another controller publishes.
+async fn copy_to_view<T: Clone>(
+    mut published: watch::Receiver<T>,
     shared: Arc<SharedView>,
+    store: fn(&mut View, T),
 ) {
-    names.mark_changed();
-    while names.changed().await.is_ok() {
-        let current = names.borrow_and_update().clone();
-        shared.update(|view| view.set_configured_names(current));
+    published.mark_changed();
+    while published.changed().await.is_ok() {
+        let current = published.borrow_and_update().clone();
+        shared.update(|view| store(view, current));
     }
     // The channel closes only when the controllers exit. Wait forever, so that the failure is not
     // reported for this task.
@@ -178,7 +186,7 @@ async fn run<S: Servers>(
     shared: Arc<SharedView>,
     events: mpsc::Sender<Notice>,
     is_current: watch::Sender<bool>,
-    addresses: watch::Sender<Addresses>,
+    addresses: watch::Sender<WantedAddresses>,
     routes: Arc<routes::RouteControllerHandle>,
 ) {
     while !lock(&shared.view).is_synced() {
@@ -206,8 +214,8 @@ async fn run<S: Servers>(
             continue;
         }
         publish_owners(&registrar, &context.owners);
-        let found = registrar.addresses(&lock(&shared.view));
         addresses.send_if_modified(|known| {
+            let found = registrar.wanted_addresses(&lock(&shared.view), &known.by_service);
             let differs = *known != found;
             *known = found;
             differs

@@ -160,6 +160,11 @@ impl JsonSchema for Json {
 #[schemars(extend("maxLength" = 32, "pattern" = r"^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$"))]
 pub struct Duration(pub String);
 
+/// A duration in Go format, for example `1m30s`. Zero or a negative value means no timeout.
+#[derive(JsonSchema)]
+#[schemars(extend("maxLength" = 32, "pattern" = r"^(0|-?([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$"))]
+pub struct Timeout(pub String);
+
 // === objects ===
 
 /// Use of mesh gateways for connections to other datacenters.

@@ -131,7 +131,7 @@ pub struct Jwt {
 #[derive(JsonSchema)]
 #[schemars(rename_all = "camelCase")]
 pub struct JwtProvider {
-    /// Name of an existing `jwt-provider` config entry.
+    /// Name of a JWTProvider resource or of a `jwt-provider` config entry.
     pub name: String,
     /// Claims that the token must contain.
     pub verify_claims: Option<Vec<JwtClaim>>,

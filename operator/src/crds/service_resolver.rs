@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 
-use super::schema::{Duration, Json, LocalityPriority, Peer, Tenancy};
+use super::schema::{Duration, Json, LocalityPriority, Peer, Tenancy, Timeout};
 
 /// Defines which instances receive the traffic for the service that has this object's name.
 #[derive(JsonSchema)]
@@ -26,7 +26,7 @@ pub struct ServiceResolver {
     /// Timeout for opening a connection.
     pub connect_timeout: Option<Duration>,
     /// Timeout for a request.
-    pub request_timeout: Option<Duration>,
+    pub request_timeout: Option<Timeout>,
     /// Load balancing settings.
     pub load_balancer: Option<LoadBalancer>,
     /// Preference for instances in the caller's own zone and region.

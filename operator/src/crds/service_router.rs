@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 
-use super::schema::{Duration, HeaderModifiers, Tenancy};
+use super::schema::{HeaderModifiers, Tenancy, Timeout};
 
 /// Routes HTTP requests for the service that has this object's name.
 #[derive(JsonSchema)]
@@ -102,9 +102,9 @@ pub struct Destination {
     /// Replacement for the matched path or path prefix.
     pub prefix_rewrite: Option<String>,
     /// Timeout for a request.
-    pub request_timeout: Option<Duration>,
+    pub request_timeout: Option<Timeout>,
     /// Idle timeout.
-    pub idle_timeout: Option<Duration>,
+    pub idle_timeout: Option<Timeout>,
     /// Maximum number of retries.
     pub num_retries: Option<u32>,
     /// Whether to retry after a connection failure.

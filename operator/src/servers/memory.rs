@@ -12,6 +12,7 @@ use lictor_api::{
     types::{
         catalog::NodeService,
         claim::{EndedPod, MACHINES},
+        config_entry::{JWT_PROVIDER, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER},
         health::HealthCheck,
         kubernetes::RouteName,
         txn::{CheckTxnOp, NodeTxnOp, ServiceTxnOp},
@@ -59,7 +60,8 @@ pub(crate) struct State {
     /// Injected faults. `catalog`, `claim`, `txn`, an instance ID or an entry kind makes those
     /// requests fail. `panic` makes catalog reads panic. `ipv6` and `transparent` reject IPv6
     /// addresses and transparent proxies, as older servers do. `route response` applies route
-    /// changes but loses the response.
+    /// changes but loses the response. `tcp` rejects intentions with L7 rules. `in use` rejects the
+    /// deletion of resolvers.
     pub(crate) broken: BTreeSet<String>,
     /// Log of writes: `VERB NODE`, `VERB ID` or `VERB CHECK` for each applied operation, `refused`
     /// for a rolled-back transaction, `entry KIND/NAME` and `addresses SERVICE`.
@@ -163,6 +165,10 @@ impl State {
     }
 }
 
+fn entry_rejection(reason: &str) -> ServersError {
+    ServersError::Refused { what: "config entry".to_owned(), status: 500, body: reason.to_owned() }
+}
+
 /// Fails if the stored modify index differs from the index that a check-and-set operation expects.
 fn check_index(expected: u64, found: Option<u64>) -> Result<(), String> {
     let is_same = found.unwrap_or_default() == expected;
@@ -260,7 +266,10 @@ impl Servers for MemoryServers {
             return Err(ServersError::Refused { what, status: 500, body });
         }
         let mut proxies = state.instances.values().map(|one| &one.service.proxy);
-        if !proxies.any(|proxy| proxy.destination_service_name == service) {
+        let has_chain = [SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER]
+            .into_iter()
+            .any(|kind| state.entries.contains_key(&(kind.to_owned(), service.to_owned())));
+        if !has_chain && !proxies.any(|proxy| proxy.destination_service_name == service) {
             return Err(ServersError::Changed(service.to_owned()));
         }
         state.addresses.insert(service.to_owned(), addresses.to_vec());
@@ -314,6 +323,19 @@ impl Servers for MemoryServers {
     async fn put_entry(&self, entry: &Entry) -> Result<(), ServersError> {
         let mut state = self.state();
         let key = state.check_entry(entry)?;
+        if let Some(intentions) = entry.intentions() {
+            let exists = |name: &str| {
+                state.entries.contains_key(&(JWT_PROVIDER.to_owned(), name.to_owned()))
+            };
+            let is_l7 = intentions.jwt.is_some()
+                || intentions.sources.iter().any(|source| !source.permissions.is_empty());
+            if !intentions.jwt_provider_names().all(exists) {
+                return Err(entry_rejection("the JWT provider does not exist"));
+            }
+            if is_l7 && state.broken.contains("tcp") {
+                return Err(entry_rejection("the protocol is tcp"));
+            }
+        }
         let (mut entry, index) = (entry.clone(), state.writes.len() as u64);
         if let Entry::Config(entry) = &mut entry {
             entry.set_indexes(index, index);
@@ -325,6 +347,17 @@ impl Servers for MemoryServers {
     async fn delete_entry(&self, entry: &Entry) -> Result<(), ServersError> {
         let mut state = self.state();
         let key = state.check_entry(entry)?;
+        let is_in_use = match key.0.as_str() {
+            JWT_PROVIDER => {
+                let mut intentions = state.entries.values().filter_map(Entry::intentions);
+                intentions.any(|it| it.jwt_provider_names().any(|name| name == key.1))
+            }
+            SERVICE_RESOLVER => state.broken.contains("in use"),
+            _ => false,
+        };
+        if is_in_use {
+            return Err(entry_rejection("the entry is in use"));
+        }
         state.entries.remove(&key);
         Ok(())
     }

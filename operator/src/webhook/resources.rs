@@ -135,9 +135,12 @@ mod tests {
         config.inject.admin_namespaces.push("consul".to_owned());
         let sources = json!([{"name": "*", "action": "deny"}]);
         let deny_all = json!({"destination": {"name": "*"}, "sources": sources});
-        for (kind, spec) in
-            [("ServiceIntentions", deny_all), ("ProxyDefaults", json!({})), ("Mesh", json!({}))]
-        {
+        for (kind, spec) in [
+            ("ServiceIntentions", deny_all),
+            ("ProxyDefaults", json!({})),
+            ("Mesh", json!({})),
+            ("JWTProvider", json!({"jsonWebKeySet": {"local": {"filename": "/keys.json"}}})),
+        ] {
             for (namespace, is_warned) in [("shop", true), ("lictor", false), ("consul", false)] {
                 let mut request = request(kind, &spec, None);
                 request.namespace = Some(namespace.to_owned());

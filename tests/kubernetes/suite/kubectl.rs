@@ -240,7 +240,7 @@ impl Cluster {
             show(&["-n", namespace, "get", "events", "--sort-by=.lastTimestamp"]);
         }
         let ours = "serviceintentions,servicedefaults,serviceresolvers,servicesplitters,\
-                    servicerouters,proxydefaults,meshes,registrations";
+                    servicerouters,proxydefaults,meshes,registrations,jwtproviders";
         show(&["get", ours, "-A"]);
         for component in ["server", "operator"] {
             let label = format!("app.kubernetes.io/component={component}");

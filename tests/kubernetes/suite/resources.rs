@@ -6,7 +6,7 @@ use crate::kubectl::{Cluster, DEMO, SYSTEM, eventually, request};
 /// path for it, and a string expected in that API's response. `N` is replaced with a version
 /// number.
 #[rustfmt::skip]
-const VALID_RESOURCES: [[&str; 5]; 8] = [
+const VALID_RESOURCES: [[&str; 5]; 9] = [
     ["ServiceDefaults", "ledger", "{protocol: http, localConnectTimeoutMs: 900N}",
         "config/service-defaults/ledger", "900N"],
     ["ServiceResolver", "ledger", "{subsets: {vN: {onlyPassing: true}}}",
@@ -18,6 +18,8 @@ const VALID_RESOURCES: [[&str; 5]; 8] = [
     ["ServiceIntentions", "ledger",
         "{destination: {name: ledger}, sources: [{name: vN, action: allow}]}",
         "config/service-intentions/ledger", "\"vN\""],
+    ["JWTProvider", "login", "{jsonWebKeySet: {local: {filename: /keys.json}}, issuer: vN}",
+        "config/jwt-provider/login", "\"vN\""],
     ["ProxyDefaults", "global", "{config: {by: vN}}", "config/proxy-defaults/global", "\"vN\""],
     ["Mesh", "mesh", "{tls: {incoming: {tlsMinVersion: TLSv1_N}}}", "config/mesh/mesh", "TLSv1_N"],
     ["Registration", "ledger",
@@ -27,7 +29,7 @@ const VALID_RESOURCES: [[&str; 5]; 8] = [
 
 /// Invalid objects: kind, name, spec and the expected error message.
 #[rustfmt::skip]
-const INVALID_RESOURCES: [[&str; 4]; 7] = [
+const INVALID_RESOURCES: [[&str; 4]; 8] = [
     ["ServiceIntentions", "a", "{destination: {name: a}, sources: [{name: b}]}",
         "exactly one of action and permissions must be set"],
     ["ServiceIntentions", "a",
@@ -41,6 +43,7 @@ const INVALID_RESOURCES: [[&str; 4]; 7] = [
         "the weights of all splits together must be 100"],
     ["ServiceRouter", "a", "{routes: [{destination: {prefixRewrite: /}}]}",
         "destination.prefixRewrite needs match.http.pathExact or match.http.pathPrefix"],
+    ["JWTProvider", "a", "{jsonWebKeySet: {}}", "exactly one of local and remote must be set"],
     ["Mesh", "a", "{}", "there is one Mesh for the whole mesh, called mesh"],
 ];
 

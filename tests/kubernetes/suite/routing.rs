@@ -131,6 +131,21 @@ fn deploy_services(cluster: &Cluster) {
     wait_for_response(cluster, "/admin", "v1");
 }
 
+/// Checks that a Service without a selector follows the ServiceResolver of the same name.
+fn check_virtual_service(cluster: &Cluster) {
+    apply_resources(
+        cluster,
+        &[
+            ("ServiceDefaults", "specials", json!({ "protocol": "http" })),
+            ("ServiceResolver", "specials", json!({ "redirect": { "service": "menu-backup" } })),
+        ],
+    );
+    eventually("the virtual service leads to its redirect target", 30, || {
+        let output = cluster.exec(ROUTING_NAMESPACE, "diner", &request_command("specials", "/"))?;
+        if output.trim() == "backup" { Ok(()) } else { Err(output) }
+    });
+}
+
 pub(crate) fn canary_intention_and_failover_fail_no_request(cluster: &Cluster) {
     deploy_services(cluster);
     let mut traffic = Traffic::start();
@@ -166,5 +181,6 @@ pub(crate) fn canary_intention_and_failover_fail_no_request(cluster: &Cluster) {
     traffic.wait_for_versions(&["backup"]);
 
     drop(traffic);
+    check_virtual_service(cluster);
     cluster.kubectl(&["delete", "namespace", ROUTING_NAMESPACE, "--wait=false"]);
 }

@@ -14,6 +14,8 @@ items:
     kind: Service
     metadata: {name: menu-backup}
     spec: {selector: {app: menu-backup}, ports: *ports}
+  # A virtual service: it has no selector, and only a ServiceResolver leads anywhere.
+  - {apiVersion: v1, kind: Service, metadata: {name: specials}, spec: {ports: *ports}}
 
   # Each server responds with its version.
   - apiVersion: apps/v1

@@ -17,7 +17,7 @@ use crate::{
     claims::{self, Owners},
     config::Config,
     contract::MIGRATE_ENTRY,
-    crds::is_admin_namespace,
+    crds::{Kind, is_admin_namespace},
 };
 
 /// A reason why a custom resource may not write its config entry. The message is published in the
@@ -82,6 +82,16 @@ pub enum Conflict {
         /// The release's namespace.
         release: String,
     },
+    /// The object's intentions require a JWT provider that does not exist or is being deleted.
+    #[error(
+        "JWT provider {provider:?} does not exist, so sources that need its tokens are denied: \
+         create the JWTProvider in namespace {release:?}"
+    )]
+    MissingJwtProvider {
+        provider: String,
+        /// The release's namespace.
+        release: String,
+    },
     /// The object sets a metadata key that is reserved for the operator.
     #[error("meta key {0:?} is reserved for pods: remove it")]
     ReservedMeta(String),
@@ -100,20 +110,29 @@ impl Conflict {
             | Self::NoOwner { .. }
             | Self::Outside { .. }
             | Self::WholeMesh { .. } => "DestinationNotOwned",
+            Self::MissingJwtProvider { .. } => "MissingJWTProvider",
             Self::ReservedMeta(_) | Self::Invalid(_) => "Invalid",
         }
     }
 
     /// Returns whether the custom resource's existing config entry must be deleted, because the
     /// resource's namespace may not configure that service.
-    pub fn revokes(&self) -> bool {
-        matches!(self, Self::NotOwner { .. } | Self::WholeMesh { .. })
+    ///
+    /// A chain entry can redirect the service's traffic, so it is deleted as soon as the namespace
+    /// stops owning the name. Other entries stay unless another namespace owns the name, because
+    /// they may protect the service.
+    pub fn revokes(&self, kind: &Kind) -> bool {
+        match self {
+            Self::NotOwner { .. } | Self::WholeMesh { .. } => true,
+            Self::NoOwner { .. } | Self::Outside { .. } => kind.is_chain_kind(),
+            _ => false,
+        }
     }
 }
 
 /// Checks that a custom resource may write the config entry `name`. `owner` is the creator of the
 /// existing entry, if any. A resource may still update its existing entry when no namespace owns
-/// the service name anymore.
+/// the service name anymore, unless it is a chain entry.
 pub fn may_write(
     object: &Object,
     name: &str,
@@ -155,7 +174,7 @@ fn check_namespace(
     match check_owner(name, &namespace, claims::owner(owners, name)) {
         Ok(()) => Ok(()),
         Err(ClaimError::Taken { owner, .. }) => Err(Conflict::NotOwner { service, owner, release }),
-        Err(ClaimError::Unclaimed(_)) if owns_entry => Ok(()),
+        Err(ClaimError::Unclaimed(_)) if owns_entry && !object.kind.is_chain_kind() => Ok(()),
         Err(ClaimError::Unclaimed(_)) => Err(Conflict::NoOwner { service, namespace, release }),
         Err(ClaimError::OfMachines { .. } | ClaimError::OfServers(_)) => {
             Err(Conflict::Outside { service, release })

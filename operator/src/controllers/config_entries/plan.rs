@@ -33,6 +33,20 @@ pub struct Plan {
     pub has_former: bool,
 }
 
+impl Plan {
+    /// Adds the plan for another kind.
+    pub fn append(&mut self, mut other: Self) {
+        self.removals.append(&mut other.removals);
+        self.writes.append(&mut other.writes);
+        self.synced.append(&mut other.synced);
+        self.refused.append(&mut other.refused);
+        self.has_former |= other.has_former;
+    }
+}
+
+/// The servers' entries, by config entry kind.
+pub type StoredEntries = BTreeMap<&'static str, Vec<Entry>>;
+
 /// Plans the writes for one kind. `objects` is keyed by `namespace/name`, and `found` holds the
 /// servers' entries.
 pub fn plan(
@@ -66,7 +80,7 @@ pub fn plan(
             }
         };
         if let Some((object, conflict)) = refused {
-            if is_own && !conflict.revokes() {
+            if is_own && !conflict.revokes(object.kind) {
                 kept.insert(name);
             }
             plan.refused.push((Arc::clone(object), conflict));

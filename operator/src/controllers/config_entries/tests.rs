@@ -1,5 +1,8 @@
 //! Tests of the entries and statuses that the controller writes.
 
+mod chains;
+mod jwt;
+
 use std::sync::Mutex;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -7,7 +10,7 @@ use lictor_api::upstream;
 
 use super::{objects::object, *};
 use crate::{
-    config::Inject,
+    config::{Config, Inject},
     controllers::api_server,
     metrics,
     servers::memory::{MemoryServers, State},
@@ -47,6 +50,14 @@ impl Fixture {
             let known = &mut self.controller.objects.entry(object.kind.name).or_default().known;
             known.get_or_insert_default().insert(object.resource(), Arc::clone(object));
         }
+    }
+
+    fn delete_objects(&mut self, kind: &'static str) {
+        self.controller.objects.entry(kind).or_default().known = Some(BTreeMap::new());
+    }
+
+    fn stored_entry(&self, kind: &str, name: &str) -> Value {
+        self.servers().entries[&(kind.to_owned(), name.to_owned())].to_json()
     }
 
     fn servers(&self) -> std::sync::MutexGuard<'_, State> {

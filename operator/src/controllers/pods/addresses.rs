@@ -1,13 +1,18 @@
 //! Sends the cluster IPs of mesh Services to the servers.
 //!
 //! An application that calls `http://web` connects to the cluster IP of Service `web`. With a
-//! transparent proxy, the sidecar must map that address back to the service.
+//! transparent proxy, the sidecar must map that address back to the service. A service without
+//! instances also gets its addresses if it has a router, splitter or resolver.
 //!
 //! Addresses are sent when they change. All addresses are also resent periodically, because a
 //! restored snapshot may hold different ones. Nothing is sent unless a pod uses the transparent
 //! proxy.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
@@ -18,7 +23,7 @@ use tokio::{
 };
 
 use crate::{
-    claims::Naming,
+    claims::{Naming, cluster_ips},
     context::Context,
     controllers::{LastError, RESYNC_INTERVAL, backoff, count_failure},
     servers::{Servers, ServersError},
@@ -26,6 +31,15 @@ use crate::{
 
 /// Cluster IPs by lowercase service name. Empty for a service without a Kubernetes Service.
 pub(super) type Addresses = BTreeMap<String, Vec<IpAddr>>;
+
+/// The cluster IPs that the servers should store.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct WantedAddresses {
+    /// The servers keep the stored addresses of a service that is not listed.
+    pub(super) by_service: Addresses,
+    /// The services that have addresses only because of their discovery chain.
+    pub(super) chain_only: BTreeSet<String>,
+}
 
 /// Returns the cluster IPs of the `registered` (service, namespace) pairs, taken from the Service
 /// that provides each name.
@@ -38,16 +52,15 @@ pub(super) fn cluster_ips_by_service<'a>(
         registered.map(|(service, namespace)| (fold(service).into_owned(), namespace)).collect();
     let mut addresses: Addresses = owners.keys().map(|name| (name.clone(), Vec::new())).collect();
     for service in services {
-        let Some((given, namespace)) = naming.name_and_namespace(service) else { continue };
+        let Some((given, namespace)) = naming.addressed_name_and_namespace(service) else {
+            continue;
+        };
         // Also try the Service's plain name, because a name from a pod annotation has no namespace
         // suffix.
         let mut names = [given, service.name_any()].into_iter();
         let is_registered = |name: &String| owners.get(name) == Some(&namespace.as_str());
         let Some(name) = names.find(is_registered) else { continue };
-        let found = service.spec.iter().flat_map(|spec| spec.cluster_ips.iter().flatten());
-        // Headless Services have the address `None`.
-        let found = found.filter_map(|address| address.parse::<IpAddr>().ok());
-        addresses.entry(name).or_default().extend(found);
+        addresses.entry(name).or_default().extend(cluster_ips(service));
     }
     addresses
 }
@@ -56,7 +69,7 @@ pub(super) fn cluster_ips_by_service<'a>(
 /// failures.
 pub(super) async fn sync_addresses<S: Servers>(
     context: Arc<Context<S>>,
-    mut wanted: watch::Receiver<Addresses>,
+    mut wanted: watch::Receiver<WantedAddresses>,
 ) {
     let (mut assigned, mut backoff, mut last_error) =
         (Addresses::new(), backoff(), LastError::default());
@@ -68,8 +81,8 @@ pub(super) async fn sync_addresses<S: Servers>(
             assigned.clear();
             assigns_all_at = Instant::now() + RESYNC_INTERVAL;
         }
-        let addresses = wanted.borrow_and_update().clone();
-        let pause = match update(&context.servers, &addresses, &mut assigned).await {
+        let WantedAddresses { by_service, chain_only } = wanted.borrow_and_update().clone();
+        let pause = match update(&context.servers, &by_service, &mut assigned).await {
             Ok(()) => {
                 backoff.reset_delay();
                 last_error = LastError::default();
@@ -86,6 +99,12 @@ pub(super) async fn sync_addresses<S: Servers>(
                 pause
             }
         };
+        // Publish after a failure too, so that rejected addresses never block a chain's deletion.
+        context.chain_only_services.send_if_modified(|known| {
+            let differs = *known != chain_only;
+            *known = chain_only;
+            differs
+        });
         tokio::select! {
             // Ignore a closed channel. The pod controller has then exited, and its own task reports
             // the failure.
@@ -104,7 +123,7 @@ pub(super) async fn update(
     wanted: &Addresses,
     assigned: &mut Addresses,
 ) -> Result<(), ServersError> {
-    // Forget services that have no pods, because the servers may drop their addresses.
+    // Forget services that are not listed, because the servers may drop their addresses.
     assigned.retain(|service, _| wanted.contains_key(service));
     let (mut result, mut are_old) = (Ok(()), false);
     for (service, all) in wanted {

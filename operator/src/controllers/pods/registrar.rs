@@ -4,6 +4,7 @@
 //! every write is a check-and-set against that state. A change by another writer fails the
 //! transaction and triggers a new read.
 
+mod cluster_ips;
 mod deregister;
 mod desired_state;
 mod exposure;
@@ -34,9 +35,7 @@ pub use self::deregister::{clear, clear_node};
 use self::{registered_pod::RegisteredPod, write::WritePhase};
 use super::{
     super::{RESYNC_INTERVAL, backoff, count_failure},
-    Notices,
-    addresses::{Addresses, cluster_ips_by_service},
-    lock,
+    Notices, lock,
     view::View,
 };
 use crate::{
@@ -192,40 +191,6 @@ impl<'a, S: Servers> Registrar<'a, S> {
     /// Returns the namespace that owns each service name, or `None` while that data is out of date.
     pub(super) fn known_owners(&self) -> Option<&Owners> {
         (self.claims.is_some() && !self.are_owners_stale).then_some(&self.owners)
-    }
-
-    /// Returns the cluster IPs of the services that this cluster's pods are instances of. Empty
-    /// if no pod uses the transparent proxy.
-    ///
-    /// A service with only identity-only pods gets an empty list, so that older sidecars pass its
-    /// connections through to Kubernetes. It is omitted, which keeps its stored addresses, if its
-    /// Service still selects an injected pod, as during a selector change. It is also omitted if
-    /// the catalog is shared, because the addresses may belong to another cluster.
-    pub(super) fn addresses(&self, view: &View) -> Addresses {
-        if !view.has_transparent_pods() {
-            return Addresses::new();
-        }
-        let instances = self.registered_names(false);
-        let mut addresses = cluster_ips_by_service(instances, view.services(), self.naming);
-        if !self.is_shared {
-            let in_mesh = view.services().filter(|service| view.selects_injected_pod(service));
-            let others = cluster_ips_by_service(self.registered_names(true), in_mesh, self.naming);
-            for (service, _) in others.into_iter().filter(|(_, found)| found.is_empty()) {
-                addresses.entry(service).or_default();
-            }
-        }
-        addresses
-    }
-
-    /// Returns the service name and namespace of each registered proxy that matches
-    /// `is_identity_only`. An identity-only proxy has no service instance in the catalog.
-    fn registered_names(&self, is_identity_only: bool) -> impl Iterator<Item = (&str, &str)> {
-        self.pods.iter().flat_map(move |((namespace, _), known)| {
-            let rows = known.rows().iter();
-            let rows = rows.filter(move |row| row.is_identity_only == is_identity_only);
-            let proxies = rows.filter_map(|row| row.proxy.as_deref());
-            proxies.map(move |proxy| (proxy.endpoint.service.as_str(), namespace.as_str()))
-        })
     }
 
     /// Returns whether `cluster` is this cluster's current or former name.

@@ -1,5 +1,6 @@
 //! Tests of pod registration against in-memory servers.
 
+mod chains;
 mod identity;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::LazyLock};
@@ -12,8 +13,13 @@ use lictor_api::types::{
 };
 use serde_json::json;
 
-use super::*;
-use crate::{config::Config, metrics, servers::memory::MemoryServers};
+use super::{addresses::Addresses, *};
+use crate::{
+    chains::{Chains, StoredChains},
+    config::Config,
+    metrics,
+    servers::memory::MemoryServers,
+};
 
 static EAST_CONFIG: LazyLock<Config> =
     LazyLock::new(|| Config { cluster: "east".to_owned(), ..Config::for_tests() });
@@ -30,7 +36,14 @@ impl<'a> Leader<'a> {
     }
 
     fn of(servers: &'a MemoryServers, config: &'a Config) -> Self {
-        Self { registrar: Registrar::new(servers, config), view: Mutex::default() }
+        let mut view = View::default();
+        view.set_chains(Chains { stored: Some(StoredChains::default()), ..Chains::default() });
+        Self { registrar: Registrar::new(servers, config), view: Mutex::new(view) }
+    }
+
+    /// Returns the cluster IPs that a leader without earlier assignments would send.
+    fn addresses(&self) -> Addresses {
+        self.registrar.wanted_addresses(&lock(&self.view), &Addresses::new()).by_service
     }
 
     /// Replaces the cached Kubernetes objects with exactly these objects, reconciles, and returns
@@ -518,7 +531,7 @@ async fn sends_addresses_once_and_only_for_transparent_pods() {
     ] {
         leader.reconcile(vec![Arc::clone(pod)], &at(address), all_namespaces()).await;
         servers.state().writes.clear();
-        let wanted = leader.registrar.addresses(&lock(&leader.view));
+        let wanted = leader.addresses();
         addresses::update(&servers, &wanted, &mut published).await.unwrap();
         assert_eq!(servers.state().writes.len(), requests, "{address}");
     }
@@ -529,7 +542,7 @@ async fn sends_addresses_once_and_only_for_transparent_pods() {
     renamed.metadata.annotations = Some([name].into());
     renamed.spec.as_mut().unwrap().service_account_name = Some("api".to_owned());
     leader.reconcile(vec![Arc::new(renamed)], &at("10.96.0.2"), all_namespaces()).await;
-    let wanted = leader.registrar.addresses(&lock(&leader.view));
+    let wanted = leader.addresses();
     assert_eq!(json!(wanted), json!({"api": []}), "the former name has no instances");
 }
 

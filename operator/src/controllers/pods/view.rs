@@ -26,6 +26,7 @@ use lictor_api::{
 use self::labels::LabelHashes;
 use crate::{
     annotations::remove_consul_keys,
+    chains::Chains,
     contract::{REGION_LABEL, ZONE_LABEL},
     injection::prometheus::{PORT_ANNOTATION, SCRAPE_ANNOTATION},
     pod,
@@ -46,6 +47,7 @@ pub(super) struct View {
     selected_pods: BTreeMap<Key, usize>,
     /// The service names that custom resources configure, as namespace and lowercase name.
     configured_names: BTreeSet<(String, String)>,
+    chains: Chains,
     /// For each namespace, whether it is terminating.
     namespaces: ObjectCache<bool>,
     /// The region and zone labels of each Kubernetes node. A missing label is an empty string.
@@ -174,6 +176,15 @@ impl View {
     pub(super) fn set_configured_names(&mut self, names: BTreeSet<(String, String)>) {
         self.dirty.names |= names != self.configured_names;
         self.configured_names = names;
+    }
+
+    pub(super) fn set_chains(&mut self, chains: Chains) {
+        self.dirty.names |= chains != self.chains;
+        self.chains = chains;
+    }
+
+    pub(super) fn chains(&self) -> &Chains {
+        &self.chains
     }
 
     /// Applies a watch event for namespaces.

@@ -1,5 +1,6 @@
 {{- $group := "consul.hashicorp.com" }}
 {{- $definitions := list
+  (list "JWTProvider" "jwtproviders" $group)
   (list "Mesh" "meshes" $group)
   (list "ProxyDefaults" "proxydefaults" $group)
   (list "Registration" "registrations" $group)

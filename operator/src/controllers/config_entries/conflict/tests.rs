@@ -6,6 +6,10 @@ use serde_json::json;
 use super::*;
 use crate::controllers::config_entries::objects::object;
 
+fn revokes(conflict: &Conflict, kind: &str) -> bool {
+    conflict.revokes(object(kind, "any/any", json!({})).kind)
+}
+
 /// Checks whether an object in `namespace` may write the config entry for `service`. Namespace
 /// `bank` owns the service `payments`, and hosts outside Kubernetes own `ledger`.
 fn check_write_permission(
@@ -29,7 +33,7 @@ fn only_owner_and_release_namespace_may_write() {
         assert_eq!(check_write_permission(kind, "lictor", "payments", false), Ok(()));
         for owns_entry in [false, true] {
             let refused = check_write_permission(kind, "evil", "payments", owns_entry).unwrap_err();
-            assert!(refused.revokes(), "its existing entry must be deleted too");
+            assert!(revokes(&refused, kind), "its existing entry must be deleted too");
             assert_eq!(
                 refused.to_string(),
                 "service \"payments\" belongs to namespace \"bank\": create this object there, or \
@@ -41,11 +45,15 @@ fn only_owner_and_release_namespace_may_write() {
 
 #[test]
 fn mesh_wide_entries_require_release_namespace() {
-    for (kind, name) in [("ServiceIntentions", "*"), ("ProxyDefaults", "global"), ("Mesh", "mesh")]
-    {
+    for (kind, name) in [
+        ("ServiceIntentions", "*"),
+        ("ProxyDefaults", "global"),
+        ("Mesh", "mesh"),
+        ("JWTProvider", "payments"),
+    ] {
         assert_eq!(check_write_permission(kind, "lictor", name, false), Ok(()));
         let refused = check_write_permission(kind, "bank", name, false).unwrap_err();
-        assert_eq!((refused.reason(), refused.revokes()), ("DestinationNotOwned", true));
+        assert_eq!((refused.reason(), revokes(&refused, kind)), ("DestinationNotOwned", true));
     }
 }
 
@@ -53,7 +61,7 @@ fn mesh_wide_entries_require_release_namespace() {
 fn unowned_service_allows_updates_but_no_new_entry() {
     assert_eq!(check_write_permission("ServiceDefaults", "lictor", "legacy", false), Ok(()));
     let refused = check_write_permission("ServiceDefaults", "evil", "legacy", false).unwrap_err();
-    assert!(matches!(refused, Conflict::NoOwner { .. }) && !refused.revokes());
+    assert!(matches!(refused, Conflict::NoOwner { .. }) && !revokes(&refused, "ServiceDefaults"));
     let kept = check_write_permission("ServiceDefaults", "bank", "legacy", true);
     assert_eq!(kept, Ok(()), "rules outlive the service's last pod");
 }
@@ -64,7 +72,18 @@ fn only_release_namespace_configures_services_outside_kubernetes() {
     for owns_entry in [false, true] {
         let refused =
             check_write_permission("ServiceIntentions", "evil", "ledger", owns_entry).unwrap_err();
-        assert!(matches!(refused, Conflict::Outside { .. }) && !refused.revokes(), "{refused}");
+        assert!(matches!(refused, Conflict::Outside { .. }), "{refused}");
+        assert!(!revokes(&refused, "ServiceIntentions"));
+    }
+}
+
+#[test]
+fn a_chain_entry_is_revoked_once_its_namespace_does_not_own_the_name() {
+    for kind in ["ServiceResolver", "ServiceRouter", "ServiceSplitter"] {
+        for service in ["payments", "ledger", "unowned"] {
+            let refused = check_write_permission(kind, "shop", service, true).unwrap_err();
+            assert!(revokes(&refused, kind), "{kind} {service}: {refused}");
+        }
     }
 }
 

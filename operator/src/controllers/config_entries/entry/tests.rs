@@ -81,6 +81,26 @@ fn converts_every_kind_to_server_format() {
     }
 }
 
+#[test]
+fn a_jwt_provider_converts_to_server_format() {
+    let tls = json!({"tlsCertificates": {"trustedCA": {"filename": "/ca.pem"}}});
+    let remote = json!({"uri": "https://login.example/keys", "jwksCluster": tls});
+    let spec = json!({"jsonWebKeySet": {"remote": remote}, "issuer": "login"});
+    let entry = entry_json("JWTProvider", "lictor/login", spec);
+    assert_eq!((text(&entry, "Kind"), text(&entry, "Name")), ("jwt-provider", "login"));
+    let tls = &entry["JSONWebKeySet"]["Remote"]["JWKSCluster"]["TLSCertificates"];
+    assert_eq!(tls["TrustedCA"]["Filename"], "/ca.pem");
+}
+
+#[test]
+fn a_negative_route_timeout_is_stored_as_unset() {
+    let router = |destination: Value| {
+        entry_json("ServiceRouter", "shop/web", json!({"routes": [{"destination": destination}]}))
+    };
+    let negative = json!({"service": "api", "requestTimeout": "-1s", "idleTimeout": "-1s"});
+    assert_eq!(router(negative), router(json!({"service": "api"})));
+}
+
 /// Returns an object's intention sources by name, without the fields that servers set.
 fn intentions(spec: &Value) -> Value {
     let entry = entry_json("ServiceIntentions", "shop/corp", spec.clone());

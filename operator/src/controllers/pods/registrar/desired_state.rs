@@ -75,18 +75,23 @@ impl<S: Servers> Registrar<'_, S> {
     /// namespaces from using its name.
     fn naming_services(&self, view: &View) -> Vec<Arc<Service>> {
         let is_in_mesh = |service: &Service| {
-            let Some((name, namespace)) = self.naming.name_and_namespace(service) else {
+            let Some((name, namespace)) = self.naming.addressed_name_and_namespace(service) else {
                 return false;
             };
+            if self.config.excludes(&namespace) {
+                return false;
+            }
+            if claims::service_selector(service).is_none() {
+                return view.chains().is_requested(&namespace, &name);
+            }
             // Catalog sync usually adds a suffix. The Service then does not use the plain name.
             let is_synced = || {
                 let synced = sync::synced_name(service, self.config);
                 synced.is_some_and(|synced| synced.eq_ignore_ascii_case(&name))
             };
-            !self.config.excludes(&namespace)
-                && (view.selects_injected_pod(service)
-                    || view.is_configured(&namespace, &name)
-                    || is_synced())
+            view.selects_injected_pod(service)
+                || view.is_configured(&namespace, &name)
+                || is_synced()
         };
         view.services().filter(|service| is_in_mesh(service)).cloned().collect()
     }

@@ -244,6 +244,6 @@ async fn addresses_are_cleared_once_the_service_selects_no_injected_pod() {
         web.spec.as_mut().unwrap().cluster_ips = Some(vec!["10.96.0.1".to_owned()]);
         let pods = vec![Arc::clone(&blue), Arc::clone(&pending)];
         leader.reconcile(pods, &[Arc::new(web)], all_namespaces()).await;
-        assert_eq!(json!(leader.registrar.addresses(&lock(&leader.view))), expected, "{color}");
+        assert_eq!(json!(leader.addresses()), expected, "{color}");
     }
 }

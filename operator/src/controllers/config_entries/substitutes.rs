@@ -1,0 +1,188 @@
+//! Builds the entries that the operator stores while a change cannot be applied.
+//!
+//! Without a substitute, the previous entry or the default intention policy would stay in effect.
+//! That could allow requests without a JWT, or keep redirecting a service's traffic.
+//!
+//! INVARIANT: a substitute for intentions allows no request that the custom resource denies.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use lictor_api::{
+    names::fold,
+    types::config_entry::{
+        ConfigEntry, IntentionAction, IntentionPermission, JWT_PROVIDER, JwtRequirement,
+        SERVICE_INTENTIONS, ServiceIntentions,
+    },
+};
+use lictor_mesh::intention::ANY;
+
+use super::{
+    conflict::Conflict,
+    entry::{self, normal},
+    objects::Object,
+    plan::{Plan, StoredEntries},
+};
+use crate::{
+    config::Config,
+    servers::{Entry, Servers, ServersError},
+};
+
+/// The possible substitutes for one entry, in order of preference.
+pub(super) struct Substitutes(Vec<ConfigEntry>);
+
+impl Substitutes {
+    /// Returns the substitutes for intentions that the servers rejected. Returns `None` if they
+    /// require no JWT.
+    pub(super) fn for_rejected_write(entry: &Entry) -> Option<Self> {
+        let intentions = entry.intentions()?;
+        find_missing_provider(intentions, &BTreeSet::new())?;
+        Some(Self::for_intentions(intentions, &BTreeSet::new()))
+    }
+
+    /// Returns the substitute for a resolver whose deletion the servers rejected. Any namespace can
+    /// prevent that deletion by routing to one of the resolver's subsets.
+    pub(super) fn for_rejected_removal(entry: &Entry) -> Option<Self> {
+        let Entry::Config(ConfigEntry::ServiceResolver(resolver)) = entry else { return None };
+        let mut resolver = resolver.clone();
+        resolver.redirect = None;
+        resolver.failover.clear();
+        Some(Self(vec![ConfigEntry::ServiceResolver(resolver)]))
+    }
+
+    /// The second substitute has no L7 rule at all, so the servers accept it for any protocol.
+    fn for_intentions(intentions: &ServiceIntentions, providers: &BTreeSet<String>) -> Self {
+        let restricted = restrict_to_providers(intentions, providers);
+        let mut l4_only = restrict_to_providers(intentions, &BTreeSet::new());
+        for source in l4_only.sources.iter_mut().filter(|source| !source.permissions.is_empty()) {
+            (source.action, source.permissions) = (Some(IntentionAction::Deny), Vec::new());
+        }
+        Self(vec![
+            ConfigEntry::ServiceIntentions(restricted),
+            ConfigEntry::ServiceIntentions(l4_only),
+        ])
+    }
+
+    /// Writes the first substitute that the servers accept, unless they already store it.
+    pub(super) async fn store(
+        self,
+        servers: &impl Servers,
+        stored: &StoredEntries,
+    ) -> Result<(), ServersError> {
+        let mut result = Ok(());
+        for substitute in self.0 {
+            let kind = substitute.kind().to_owned();
+            let substitute = Entry::Config(substitute);
+            let known = find_stored(stored, &kind, &entry::key(&substitute));
+            if known.is_some_and(|known| normal(known) == normal(&substitute)) {
+                return Ok(());
+            }
+            result = servers.put_entry(&substitute).await;
+            if !matches!(result, Err(ServersError::Refused { .. })) {
+                break;
+            }
+        }
+        result
+    }
+}
+
+/// Marks the ServiceIntentions objects in `plan` as refused if they require a JWT provider that
+/// will not exist once the plan is applied. Returns the substitutes for their entries.
+///
+/// The servers delete a provider only if no intentions name it, so the substitutes must be stored
+/// before the plan is applied.
+pub(super) fn refuse_intentions_without_provider(
+    plan: &mut Plan,
+    stored: &StoredEntries,
+    config: &Config,
+) -> Vec<Substitutes> {
+    let providers = planned_providers(plan, stored);
+    let mut substitutes = Vec::new();
+    let mut check = |object: &Arc<Object>, entry: &Entry| {
+        let Some(intentions) = entry.intentions() else { return true };
+        let Some(provider) = find_missing_provider(intentions, &providers) else { return true };
+        let (provider, release) = (provider.to_owned(), config.namespace.clone());
+        plan.refused.push((Arc::clone(object), Conflict::MissingJwtProvider { provider, release }));
+        substitutes.push(Substitutes::for_intentions(intentions, &providers));
+        false
+    };
+    plan.writes.retain(|(object, entry)| check(object, entry));
+    let intentions = stored.get(SERVICE_INTENTIONS).into_iter().flatten();
+    let intentions: BTreeMap<String, &Entry> =
+        intentions.map(|found| (entry::key(found), found)).collect();
+    plan.synced.retain(|object| {
+        object.kind.entry != SERVICE_INTENTIONS
+            || intentions.get(&entry::name(object)).is_none_or(|found| check(object, found))
+    });
+    substitutes
+}
+
+/// Returns the lowercase names of the JWT providers that exist once `plan` is applied.
+fn planned_providers(plan: &Plan, stored: &StoredEntries) -> BTreeSet<String> {
+    let written = plan.writes.iter().map(|(_, entry)| entry);
+    let all = stored.get(JWT_PROVIDER).into_iter().flatten().chain(written);
+    let mut providers: BTreeSet<String> = all.filter_map(provider_name).collect();
+    for removed in plan.removals.iter().filter_map(provider_name) {
+        providers.remove(&removed);
+    }
+    providers
+}
+
+fn provider_name(entry: &Entry) -> Option<String> {
+    matches!(entry, Entry::Config(config) if config.kind() == JWT_PROVIDER)
+        .then(|| entry::key(entry))
+}
+
+fn find_stored<'a>(stored: &'a StoredEntries, kind: &str, key: &str) -> Option<&'a Entry> {
+    stored.get(kind)?.iter().find(|found| entry::key(found) == key)
+}
+
+/// Returns a provider that `intentions` require and that is not one of `providers`.
+///
+/// Ignores the destination `*`. The servers never accept a JWT requirement for it, and a substitute
+/// would deny traffic in the whole mesh.
+fn find_missing_provider<'a>(
+    intentions: &'a ServiceIntentions,
+    providers: &BTreeSet<String>,
+) -> Option<&'a str> {
+    let missing = intentions.jwt_provider_names().find(|name| !providers.contains(&*fold(name)));
+    missing.filter(|_| intentions.name != ANY)
+}
+
+/// Removes all other providers from the JWT requirements of `intentions`. Denies each source that
+/// has a requirement without any remaining provider.
+fn restrict_to_providers(
+    intentions: &ServiceIntentions,
+    providers: &BTreeSet<String>,
+) -> ServiceIntentions {
+    let mut restricted = intentions.clone();
+    let denies_all = !retain_providers(&mut restricted.jwt, providers);
+    for source in &mut restricted.sources {
+        let mut is_denied = denies_all;
+        for permission in &mut source.permissions {
+            if let IntentionPermission::Parsed(permission) = permission {
+                is_denied |= !retain_providers(&mut permission.jwt, providers);
+            }
+        }
+        if is_denied {
+            (source.action, source.permissions) = (Some(IntentionAction::Deny), Vec::new());
+        }
+    }
+    restricted
+}
+
+/// Removes all other providers from a requirement, and removes a requirement that is then empty.
+/// Returns false if the requirement has lost its last provider.
+fn retain_providers(
+    requirement: &mut Option<JwtRequirement>,
+    providers: &BTreeSet<String>,
+) -> bool {
+    let Some(mut jwt) = requirement.take().filter(|jwt| !jwt.providers.is_empty()) else {
+        return true;
+    };
+    jwt.providers.retain(|provider| providers.contains(&*fold(&provider.name)));
+    *requirement = (!jwt.providers.is_empty()).then_some(jwt);
+    requirement.is_some()
+}

@@ -1,0 +1,67 @@
+//! Reads and writes the servers' entries of all kinds.
+
+use std::sync::Arc;
+
+use super::{entry::owner, objects::Object, owner::Owner, plan::StoredEntries};
+use crate::{
+    config::Config,
+    crds::KINDS,
+    servers::{Entry, Servers, ServersError},
+};
+
+/// A pending change to a config entry. With a custom resource, the entry is written. With `None`,
+/// the entry is deleted.
+pub(super) type EntryWrite = (Option<Arc<Object>>, Entry);
+
+/// Reads the entries of every kind, even if its CRD is not installed. Other clients may have
+/// written JWT providers and chain entries that this cluster depends on.
+pub(super) async fn read_entries(servers: &impl Servers) -> Result<StoredEntries, ServersError> {
+    let mut stored = StoredEntries::new();
+    for kind in &KINDS {
+        stored.insert(kind.entry, servers.entries(kind.entry).await?);
+    }
+    Ok(stored)
+}
+
+/// Applies the writes in sequence and returns their results. Stops early if the servers are
+/// unreachable.
+///
+/// Entries can depend on each other: a router needs its service's protocol to be set first.
+/// Rejected writes are therefore retried while other writes make progress.
+pub(super) async fn apply_writes(
+    servers: &impl Servers,
+    mut writes: Vec<EntryWrite>,
+) -> Vec<(EntryWrite, Result<(), ServersError>)> {
+    let mut results = Vec::new();
+    loop {
+        let (mut refused, before) = (Vec::new(), results.len());
+        for (object, entry) in writes {
+            let result = match &object {
+                Some(_) => servers.put_entry(&entry).await,
+                None => servers.delete_entry(&entry).await,
+            };
+            match result {
+                Err(error @ ServersError::Refused { .. }) => refused.push(((object, entry), error)),
+                Err(error @ ServersError::Unreachable { .. }) => {
+                    results.push(((object, entry), Err(error)));
+                    return results;
+                }
+                other => results.push(((object, entry), other)),
+            }
+        }
+        if refused.is_empty() || results.len() == before {
+            results.extend(refused.into_iter().map(|(write, error)| (write, Err(error))));
+            return results;
+        }
+        writes = refused.into_iter().map(|(write, _)| write).collect();
+    }
+}
+
+/// Deletes every config entry that this cluster created. Tries all entries before returning the
+/// first error.
+pub async fn remove_all(servers: &impl Servers, config: &Config) -> Result<(), ServersError> {
+    let entries = read_entries(servers).await?.into_values().flatten();
+    let own = entries.filter(|entry| matches!(owner(entry, config), Owner::Object(_)));
+    let own: Vec<EntryWrite> = own.map(|entry| (None, entry)).collect();
+    apply_writes(servers, own).await.into_iter().try_for_each(|(_, result)| result)
+}
