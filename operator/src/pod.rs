@@ -38,11 +38,16 @@ pub const MAX_SERVICES: usize = 8;
 /// Maximum number of ports per service in a pod.
 pub const MAX_PORTS: usize = 100;
 /// The supported keys of [`PROXY_CONFIG`].
-pub const PROXY_SETTINGS: [&str; 4] = [
+pub const PROXY_SETTINGS: [&str; 9] = [
     "local_connect_timeout_ms",
     "local_idle_timeout_ms",
+    "local_request_timeout_ms",
     "handshake_timeout_ms",
     "max_inbound_connections",
+    "max_request_headers_kb",
+    "tracing_otlp_url",
+    "tracing_propagation",
+    "tracing_sample_percent",
 ];
 
 /// Returns the application's own containers, without the sidecar of an earlier injection.

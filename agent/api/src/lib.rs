@@ -18,6 +18,7 @@ pub mod network;
 pub mod pattern;
 pub mod pod;
 pub mod pod_rules;
+pub mod proxy_config;
 pub mod query;
 #[cfg(feature = "resolve")]
 pub mod resolve;

@@ -57,6 +57,9 @@ pub const RATE_LIMITS_LEVEL: u32 = 9;
 /// The feature level that adds `PrioritizeByLocality` to `service-resolver` and `proxy-defaults`
 /// config entries.
 pub const LOCALITY_PRIORITY_LEVEL: u32 = 9;
+/// The feature level from which every server enforces a `Required` `builtin/ext-authz` extension.
+/// Older servers store the extension, but do not send it to their sidecars.
+pub const REQUIRED_EXT_AUTHZ_LEVEL: u32 = 9;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

@@ -150,6 +150,8 @@ impl mesh_server::Mesh for Mesh {
             target,
             upstreams: request.upstreams,
             protocol_version: request.protocol_version,
+            supports_http: request.supports_http,
+            has_logged_omitted_rules: false,
             encoder: DeltaEncoder::default(),
             not_before: Instant::now(),
             _slot: slot,
@@ -180,6 +182,9 @@ struct Watch {
     upstreams: Vec<UpstreamRequest>,
     /// The version of the mesh protocol that the client supports.
     protocol_version: u32,
+    /// Whether the sidecar, and the agent that relays its stream, support HTTP.
+    supports_http: bool,
+    has_logged_omitted_rules: bool,
     encoder: DeltaEncoder<RandomState>,
     not_before: Instant,
     _slot: Slot,
@@ -272,7 +277,7 @@ impl Watch {
             find_query: &find_query,
             supports_transparent: self.protocol_version >= 2,
             supports_target_ports: self.protocol_version >= 3,
-            supports_http: self.protocol_version >= lictor_api::mesh::HTTP_PROTOCOL_VERSION,
+            supports_http: self.supports_http,
             node: match &self.target {
                 Target::Proxy { node, .. } | Target::Pod { node, .. } => Some(node.as_str()),
                 Target::Service(_) => None,
@@ -280,6 +285,15 @@ impl Watch {
             viewer: viewer.as_ref(),
         };
         let mut compiled = proxy::compile(state, topics, subject, options)?;
+        if compiled.omits_http_rules && !self.has_logged_omitted_rules {
+            self.has_logged_omitted_rules = true;
+            tracing::warn!(
+                service = subject.service(),
+                node = options.node,
+                "a sidecar or its client agent does not support HTTP, so its HTTP routes, L7 \
+                 permissions, limits and ext-authz are not applied; upgrade both"
+            );
+        }
         if let Some(inbound) = &mut compiled.inbound
             && inbound.exposed_paths.iter().any(|path| path.agent_only)
         {
@@ -349,9 +363,12 @@ fn status(error: CaError) -> Status {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use lictor_api::types::acl::{ServiceIdentity, Token};
+    use lictor_api::types::{
+        acl::{ServiceIdentity, Token},
+        config_entry::ConfigEntry,
+    };
     use lictor_core::{
-        fsm::{self, AclCommand, Command},
+        fsm::{self, AclCommand, Command, ConfigEntryCommand},
         state::{acl::StoredToken, watch::ChangedTopics},
     };
 
@@ -369,6 +386,8 @@ mod tests {
             target: Target::Service("web".to_owned()),
             upstreams: vec![db],
             protocol_version: 1,
+            supports_http: false,
+            has_logged_omitted_rules: false,
             encoder: DeltaEncoder::default(),
             not_before: Instant::now(),
             _slot: ConnectionLimiter::with_connection_limits(1, 0)
@@ -404,6 +423,27 @@ mod tests {
             assert_eq!(waiter.changed().now_or_never().is_some(), exists, "{secret}");
         }
         drop(watch);
+        test.stop().await;
+    }
+
+    #[tokio::test]
+    async fn required_authorization_denies_unless_the_request_declares_http_support() {
+        let test = TestAgent::start_with(|config| config.connect.default_allow = true).await;
+        let agent = test.running.agent();
+        let entry = r#"{"Kind": "service-defaults", "Name": "web", "EnvoyExtensions": [{
+            "Name": "builtin/ext-authz", "Required": true,
+            "Arguments": {"Config": {"GrpcService": {"Target": {"URI": "127.0.0.1:9191"}}}}}]}"#;
+        let entry = ConfigEntry::read(entry.parse().unwrap()).unwrap();
+        let command = Box::new(ConfigEntryCommand::Upsert { entry, expected: None });
+        agent.server().unwrap().propose(Command::ConfigEntry(command)).await.unwrap();
+        for supports_http in [false, true] {
+            let requester = identity::identify(agent, &<_>::default(), Some(Peer::Unix)).await;
+            let mut watch = web_service_watch(agent, requester.unwrap());
+            (watch.protocol_version, watch.supports_http) = (u32::MAX, supports_http);
+            let intentions = watch.next().await.unwrap().intentions.unwrap();
+            assert_eq!(intentions.default_allow, supports_http);
+            assert_eq!(watch.has_logged_omitted_rules, !supports_http);
+        }
         test.stop().await;
     }
 

@@ -145,6 +145,7 @@ impl TestAgent {
             subject: Some(subject),
             upstreams,
             node: String::new(),
+            supports_http: true,
         };
         Ok(self.client.clone().watch(request).await?.into_inner())
     }

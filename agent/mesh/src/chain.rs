@@ -33,7 +33,7 @@ use self::{compiled::DEFAULT_TENANCY, target::TargetKey};
 
 /// The protocol of a service for which no entry sets a protocol.
 const TCP: &str = "tcp";
-const DEFAULT_CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
+pub(crate) const DEFAULT_CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 /// Maximum number of consecutive redirects, and of nested splitters.
 const MAX_DEPTH: usize = 64;
 /// Maximum total JSON size of the routes, splits and targets built for one discovery chain. Without
@@ -83,15 +83,23 @@ pub fn compile(
 /// Returns the protocol of a service. `proxy-defaults` applies only if the service has no
 /// `service-defaults` entry.
 pub fn protocol(entries: &ConfigEntries, service: &str) -> String {
-    let global = || {
-        let mut config = entries.find::<ProxyDefaults>(GLOBAL)?.config.iter();
-        config.find(|(key, _)| key.eq_ignore_ascii_case("protocol"))?.1.as_str()
-    };
     let own = entries.find::<ServiceDefaults>(service).map(|entry| entry.protocol.as_str());
-    match own.or_else(global) {
+    match own.or_else(|| global_protocol(entries)) {
         None | Some("") => TCP.to_owned(),
         Some(protocol) => protocol.to_ascii_lowercase(),
     }
+}
+
+/// Returns the HTTP-based protocol of `proxy-defaults` if the service has a `service-defaults`
+/// entry without a protocol. Proxies use this protocol, although [`protocol`] returns `tcp`.
+pub(crate) fn inherited_protocol(entries: &ConfigEntries, service: &str) -> Option<String> {
+    entries.find::<ServiceDefaults>(service).filter(|entry| entry.protocol.is_empty())?;
+    Some(global_protocol(entries)?.to_ascii_lowercase()).filter(|protocol| is_http(protocol))
+}
+
+fn global_protocol(entries: &ConfigEntries) -> Option<&str> {
+    let mut config = entries.find::<ProxyDefaults>(GLOBAL)?.config.iter();
+    config.find(|(key, _)| key.eq_ignore_ascii_case("protocol"))?.1.as_str()
 }
 
 /// Returns whether a protocol is based on HTTP, so that proxies can see individual requests.

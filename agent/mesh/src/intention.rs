@@ -12,6 +12,7 @@ mod row;
 mod validate;
 
 pub use request::{RequestDecision, compile_request_rules, decide_request};
+pub(crate) use request::{convert_permissions, convert_request_rules};
 pub use row::IntentionRef;
 pub use validate::{InvalidIntention, validate};
 

@@ -10,6 +10,7 @@ pub mod central;
 pub mod chain;
 pub mod explain;
 pub mod gateway;
+mod inline_key_set;
 pub mod intention;
 pub mod locality;
 mod normalization;

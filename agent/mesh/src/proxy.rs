@@ -30,13 +30,13 @@ use lictor_api::{
     mesh::v1::UpstreamRequest,
     types::{
         catalog::{Node, NodeService},
-        config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS},
+        config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_ROUTER, SERVICE_SPLITTER},
         prepared_query::PreparedQuery,
     },
 };
 use lictor_core::{
     acl::Caller,
-    state::{State, Topic, WatchSet},
+    state::{ConfigEntries, State, Topic, WatchSet},
 };
 
 pub(crate) use self::external_authorization::ext_authz_extensions;
@@ -76,6 +76,8 @@ pub struct ProxyConfig {
     pub clusters: BTreeMap<String, Cluster>,
     /// `None` unless the proxy is in transparent mode.
     pub transparent: Option<TransparentListener>,
+    /// Whether routes, permissions or limits are left out because the proxy does not support HTTP.
+    pub omits_http_rules: bool,
 }
 
 /// The proxy to compile a configuration for.
@@ -159,7 +161,7 @@ pub fn compile(
             TransparentListener::compile(state, topics, ca, registered, &merged, locality, options);
     }
     let (policy, request_handling) = compile_inbound_rules(state, topics, subject, options);
-    Some(ProxyConfig {
+    let mut config = ProxyConfig {
         service: service.to_owned(),
         trust_bundle: TrustBundle::new(ca, options.datacenter),
         inbound,
@@ -168,10 +170,33 @@ pub fn compile(
         listeners,
         clusters,
         transparent,
-    })
+        omits_http_rules: false,
+    };
+    if !options.supports_http {
+        config.omits_http_rules = has_http_rules(&state.config_entries, &config);
+        config.request_handling.restrict_to_tcp(&mut config.policy);
+    }
+    Some(config)
 }
 
-/// Compiles the authorization policy and the HTTP settings, limited to what the proxy supports.
+/// Returns whether the proxy has routes, permissions or limits that need HTTP support.
+fn has_http_rules(entries: &ConfigEntries, config: &ProxyConfig) -> bool {
+    let has_routes = |service: &str| {
+        [SERVICE_ROUTER, SERVICE_SPLITTER].iter().any(|kind| entries.get(kind, service).is_some())
+    };
+    let has_upstream_rules = |cluster: &Cluster| {
+        let limit = cluster.limits.max_concurrent_requests.or(cluster.limits.max_pending_requests);
+        limit.is_some() || has_routes(&cluster.service)
+    };
+    let handling = &config.request_handling;
+    config.policy.rules.iter().any(|rule| rule.http.is_some())
+        || !handling.external_authorization.is_empty()
+        || handling.inbound_http.as_ref().is_some_and(|http| !http.rate_limits.is_empty())
+        || config.clusters.values().any(has_upstream_rules)
+        || config.transparent.as_ref().is_some_and(TransparentListener::reaches_router_or_splitter)
+}
+
+/// Compiles the authorization policy and the HTTP settings.
 fn compile_inbound_rules(
     state: &State,
     topics: &mut WatchSet,
@@ -183,12 +208,9 @@ fn compile_inbound_rules(
         Subject::Proxy(registered) => Some(&registered.proxy),
         Subject::Service(_) => None,
     };
-    let mut policy = Policy::compile(state, topics, service, options.default_allow);
-    let mut handling =
+    let policy = Policy::compile(state, topics, service, options.default_allow);
+    let handling =
         RequestHandling::compile(entries, topics, service, registration, options.upstreams);
-    if !options.supports_http {
-        handling.restrict_to_tcp(&mut policy);
-    }
     (policy, handling)
 }
 

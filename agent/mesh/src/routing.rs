@@ -125,13 +125,13 @@ impl RouteCompiler<'_> {
         let mut compiled = self.catch_all_route(&route.next_node);
         let RouteDefinition::Configured(configured) = &route.definition else { return compiled };
         compiled.name = position.to_string();
+        // COMPAT: a configured route does not inherit the timeout of its resolver.
+        compiled.request_timeout_ms = 0;
         let conditions = configured.matcher.as_ref().and_then(|matcher| matcher.http.as_ref());
         compiled.r#match = conditions.map(lictor_rules::route_match);
         let Some(destination) = &configured.destination else { return compiled };
-        if !destination.request_timeout.is_zero() {
-            compiled.request_timeout_ms = timeout_millis(destination.request_timeout.0);
-        }
         v1::Route {
+            request_timeout_ms: timeout_millis(destination.request_timeout.0),
             prefix_rewrite: destination.prefix_rewrite.clone(),
             idle_timeout_ms: timeout_millis(destination.idle_timeout.0),
             retry: lictor_rules::retry_policy(destination),

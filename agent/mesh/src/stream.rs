@@ -102,6 +102,7 @@ impl From<ProxyConfig> for StreamMessages {
             listeners,
             mut clusters,
             transparent,
+            omits_http_rules: _,
         } = config;
         let mut outbound = OutboundMessages::default();
         for (id, listener) in listeners {

@@ -1,4 +1,4 @@
-//! Validation of config entry writes. Stored entries and log entries are never validated.
+//! Validation of config entry writes. Stored entries and log entries are never rejected.
 //!
 //! A write passes three stages:
 //!
@@ -11,13 +11,15 @@
 mod jwt_provider;
 mod proxy_settings;
 mod request_rules;
+mod warnings;
 
-use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry};
+use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry, unapplied::UnappliedEntry};
 use lictor_core::{
     fsm::{Command, ConfigEntryCommand, IntentionCommand},
-    state::State,
+    state::{ConfigEntries, State},
 };
 
+pub use self::warnings::unapplied_settings;
 use crate::{chain, intention};
 
 /// Checks the cheap validation rules for a config entry that only servers enforce.
@@ -42,6 +44,28 @@ pub fn check_sidecar_settings(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
         _ => Ok(()),
     };
     checked.map_err(InvalidEntry::Rule)
+}
+
+/// Like [`unapplied_settings`], but also reports the error that a write of `entry` would get. An
+/// older version may have stored such an entry. As costly as [`check_sidecar_settings`].
+pub fn review_stored_entry(entries: &ConfigEntries, entry: &ConfigEntry) -> Option<UnappliedEntry> {
+    let unapplied = unapplied_settings(entries, entry);
+    let checked = entry.check_required_extensions().and_then(|()| check_stored_permissions(entry));
+    match checked.and_then(|()| check_sidecar_settings(entry)) {
+        Ok(()) => unapplied,
+        Err(error) => Some(warnings::append_error(entry, unapplied, &error)),
+    }
+}
+
+/// Repeats the checks that [`ConfigEntry::read`] applies to the permissions of a new entry.
+fn check_stored_permissions(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
+    let ConfigEntry::ServiceIntentions(entry) = entry else { return Ok(()) };
+    for source in &entry.sources {
+        intention::convert_permissions(&source.permissions).map_err(|error| {
+            InvalidEntry::Rule(format!("the source {:?} is denied: {error}", source.name))
+        })?;
+    }
+    Ok(())
 }
 
 /// Checks that sidecars can use what `command` writes, and that the config entries would still be

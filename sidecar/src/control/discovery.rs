@@ -255,5 +255,6 @@ fn request(config: &Servers, upstreams: &[lictor_api::upstream::Upstream]) -> v1
         subject: Some(subject),
         upstreams: upstreams.iter().map(upstream).collect(),
         node: String::new(),
+        supports_http: true,
     }
 }

@@ -1,7 +1,8 @@
 //! Load balancing: chooses the instance of an upstream that a connection or request tries.
 //!
 //! A cluster has primary instances and backup instances. Each [`group`] applies the upstream's load
-//! balancing policy. The backup group is used only after the primary group has been tried.
+//! balancing policy. The backup group is used after the primary group has been tried, or first if
+//! every primary instance is ejected for server errors.
 //!
 //! An instance is ejected for a while after connection failures (see [`health`]) or HTTP server
 //! errors (see [`server_errors`]).
@@ -88,10 +89,17 @@ impl Cluster {
         let backup_attempts = tried.iter().filter(|it| self.backup.contains(it)).count();
         let context =
             |attempts| PickContext { target: &self.target, selection, tried, attempts, now };
-        let instance = match self.primary.pick(&context(tried.len() - backup_attempts), rng) {
-            Some(instance) => instance,
-            None => self.backup.pick(&context(backup_attempts), rng)?,
-        };
+        let mut groups = [
+            (&self.primary, context(tried.len() - backup_attempts)),
+            (&self.backup, context(backup_attempts)),
+        ];
+        if !self.backup.is_vacant()
+            && self.primary.is_ejected_for_server_errors(now)
+            && self.backup.has_available_instance(&context(backup_attempts))
+        {
+            groups.reverse();
+        }
+        let instance = groups.iter().find_map(|(group, context)| group.pick(context, rng))?;
         Some(Attempt::begin(instance, now))
     }
 

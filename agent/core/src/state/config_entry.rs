@@ -162,8 +162,11 @@ impl ConfigEntries {
         // Proxies cannot watch four entries for each of thousands of services, so these entries
         // wake the watchers of the service's endpoints. They also wake those of the services that
         // they lead to, because a caller of such a service gets a route for the entry's service.
-        if matches!(&*kind, SERVICE_DEFAULTS | SERVICE_RESOLVER | SERVICE_ROUTER | SERVICE_SPLITTER)
-        {
+        let affects_callers = match &*kind {
+            SERVICE_DEFAULTS => settings_for_callers(old) != settings_for_callers(new),
+            kind => matches!(kind, SERVICE_RESOLVER | SERVICE_ROUTER | SERVICE_SPLITTER),
+        };
+        if affects_callers {
             let targets = old.into_iter().chain(new).flat_map(ConfigEntry::destinations);
             for service in targets.chain([name.as_str()]) {
                 change.touch(Topic::Connect(Folded::from_mixed_case(service)));
@@ -173,6 +176,14 @@ impl ConfigEntries {
         change.touch(Topic::ConfigEntry(kind.clone(), name));
         change.touch(Topic::ConfigKind(kind));
     }
+}
+
+/// Returns the fields of a `service-defaults` entry that the proxies of callers depend on. An empty
+/// entry differs from none, because it hides the default protocol from discovery chains.
+fn settings_for_callers(defaults: Option<&ConfigEntry>) -> Option<(&str, &str, bool)> {
+    let ConfigEntry::ServiceDefaults(entry) = defaults? else { return None };
+    let dialed_directly = entry.transparent_proxy.dialed_directly;
+    Some((entry.protocol.as_str(), entry.external_sni.as_str(), dialed_directly))
 }
 
 /// Returns whether a `service-defaults` or `proxy-defaults` entry lets transparent proxies connect

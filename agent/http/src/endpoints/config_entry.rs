@@ -26,9 +26,6 @@ use tokio::task;
 use super::{Context, HttpError, Request, Response};
 use crate::{RequestExt, ResponseExt};
 
-/// Maximum number of config entries to scan directly in the handler. Larger scans run in the thread
-/// pool, so that they do not delay other requests.
-const MAX_INLINE_SCAN: usize = 500;
 /// Maximum size of the text that [`parse`] accepts. It is small, because any caller may send one.
 const MAX_PARSED_BYTES: usize = 128 << 10;
 
@@ -84,7 +81,11 @@ pub(super) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
             cx.authorize(&Access::read_service(&destination.into()))?;
         }
     }
-    let unapplied = entry.unapplied();
+    let unapplied = if entry.kind() == SERVICE_RESOLVER {
+        validation::unapplied_settings(&cx.current().await?.config_entries, &entry)
+    } else {
+        entry.unapplied()
+    };
     let command = ConfigEntryCommand::Upsert { entry, expected: request.number("cas")? };
     let is_written = propose(&cx, command).await?;
     Ok(with_warning(Response::json(&is_written)?, unapplied.filter(|_| is_written)))
@@ -118,18 +119,20 @@ fn with_warning(response: Response, unapplied: Option<UnappliedEntry>) -> Respon
 }
 
 /// `GET /v1/internal/unapplied-config`: lists the config entry kinds and stored entries with
-/// settings that have no effect.
+/// settings that have no effect or are invalid.
 pub(super) async fn list_unapplied(cx: Context, request: Request) -> Result<Response, HttpError> {
     let mut topics = WatchSet::default();
     kinds::all().iter().for_each(|kind| topics.add(Topic::ConfigKind(kind.name.into())));
     let (meta, stored) = cx.read(&request, topics, |state| state.config_entries.clone()).await?;
-    let is_costly = stored.all().nth(MAX_INLINE_SCAN).is_some();
-    let scan = || stored.all().filter_map(|entry| entry.unapplied()).collect();
-    let mut entries: Vec<UnappliedEntry> = pool::run_if(is_costly, scan).await;
-    let filtered = cx.retain_visible(&mut entries, |caller, entry| {
-        let name = entry.name.as_str().into();
-        required_permission(&entry.kind, &name, false).is_none_or(|access| caller.may(&access))
+    // Filter first, because reviewing an entry compiles its regular expressions.
+    let mut readable: Vec<_> = stored.all().collect();
+    let filtered = cx.retain_visible(&mut readable, |caller, entry| {
+        let name = entry.name().into();
+        required_permission(entry.kind(), &name, false).is_none_or(|access| caller.may(&access))
     })?;
+    let review =
+        || readable.iter().filter_map(|it| validation::review_stored_entry(&stored, it)).collect();
+    let entries: Vec<UnappliedEntry> = pool::run(review).await;
     let report = Report { kinds: unapplied::kinds(), entries };
     Ok(Response::json(&report)?.with_meta(&meta).filtered(filtered))
 }

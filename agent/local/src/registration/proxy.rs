@@ -6,6 +6,7 @@ use std::{
 };
 
 use lictor_api::{
+    proxy_config::check_proxy_setting,
     spiffe::is_service_name,
     types::{
         agent::ServiceDefinition,
@@ -19,17 +20,22 @@ use crate::error::RegistrationError;
 /// The kernel's limit for a Unix socket path.
 const MAX_SOCKET_PATH_BYTES: usize = 107;
 
-/// Keys of `proxy.config` that the sidecar supports. `protocol` is accepted but has no effect.
-const SUPPORTED_PROXY_KEYS: [&str; 9] = [
+/// Keys of `proxy.config` that the sidecar supports. `protocol` affects only inbound traffic.
+const SUPPORTED_PROXY_KEYS: [&str; 14] = [
     "bind_address",
     "bind_port",
     "envoy_prometheus_bind_addr",
     "handshake_timeout_ms",
     "local_connect_timeout_ms",
     "local_idle_timeout_ms",
+    "local_request_timeout_ms",
     "local_service_address",
     "max_inbound_connections",
+    "max_request_headers_kb",
     "protocol",
+    "tracing_otlp_url",
+    "tracing_propagation",
+    "tracing_sample_percent",
 ];
 /// Keys of an upstream's `config` that the sidecar supports.
 const SUPPORTED_UPSTREAM_KEYS: [&str; 4] =
@@ -198,6 +204,20 @@ fn listener_accepts_address(address: IpAddr, other: IpAddr) -> bool {
 
 /// Warns about proxy settings that are stored but that the sidecar ignores.
 pub(super) fn warn_of_unsupported_settings(service: &str, proxy: &ConnectProxyConfig) {
+    for error in invalid_settings(proxy) {
+        tracing::warn!(target: "agent", service, error, "a setting of the proxy is invalid");
+    }
+    let unsupported = unsupported_settings(proxy);
+    if !unsupported.is_empty() {
+        tracing::warn!(target: "agent", service, settings = unsupported.join(", "), "the sidecar does not follow these settings of the proxy");
+    }
+}
+
+fn invalid_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
+    proxy.config.iter().filter_map(|(key, value)| check_proxy_setting(key, value).err()).collect()
+}
+
+fn unsupported_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
     let uses_gateway = !matches!(proxy.mesh_gateway.mode.as_str(), "" | "none");
     let named = uses_gateway.then(|| "mesh_gateway".to_owned()).into_iter();
     let is_known =
@@ -207,8 +227,26 @@ pub(super) fn warn_of_unsupported_settings(service: &str, proxy: &ConnectProxyCo
     let of_upstreams = of_upstreams.filter(|key| !SUPPORTED_UPSTREAM_KEYS.contains(&key.as_str()));
     let opaque = own.map(|key| format!("config.{key}"));
     let opaque = opaque.chain(of_upstreams.map(|key| format!("upstreams.config.{key}")));
-    let unsupported: Vec<_> = BTreeSet::from_iter(named.chain(opaque)).into_iter().collect();
-    if !unsupported.is_empty() {
-        tracing::warn!(target: "agent", service, settings = unsupported.join(", "), "the sidecar does not follow these settings of the proxy");
+    BTreeSet::from_iter(named.chain(opaque)).into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn http_and_tracing_keys_are_supported_and_their_values_are_checked() {
+        let config = json!({"local_request_timeout_ms": "5s", "max_request_headers_kb": 96,
+            "tracing_otlp_url": "http://user:secret@collector", "tracing_propagation": "b3",
+            "tracing_sample_percent": 5, "unknown": 1});
+        let config = serde_json::from_value(config).unwrap();
+        let proxy = ConnectProxyConfig { config, ..ConnectProxyConfig::default() };
+        assert_eq!(unsupported_settings(&proxy), ["config.unknown"]);
+        let errors = invalid_settings(&proxy);
+        let [timeout, url] = &errors[..] else { panic!("{errors:?}") };
+        assert!(timeout.contains("\"5s\""), "{timeout}");
+        assert!(url.contains("tracing_otlp_url") && !url.contains("secret"), "{url}");
     }
 }

@@ -64,21 +64,31 @@ pub fn compile_request_rules(
     intention: IntentionRef<'_>,
     default_allow: bool,
 ) -> Option<Result<(v1::HttpIntention, Permissions), InvalidRule>> {
+    let converted = convert_request_rules(intention, default_allow)?;
+    Some(converted.and_then(|rules| Permissions::compile(&rules).map(|it| (rules, it))))
+}
+
+/// Like [`compile_request_rules`], but does not compile regular expressions, which is costly. A
+/// sidecar denies a source whose permissions it cannot compile.
+pub(crate) fn convert_request_rules(
+    intention: IntentionRef<'_>,
+    default_allow: bool,
+) -> Option<Result<v1::HttpIntention, InvalidRule>> {
     intention.inspects_requests().then(|| {
         let stored = &intention.source.permissions;
-        let rules = v1::HttpIntention {
+        Ok(v1::HttpIntention {
             permissions: convert_permissions(stored)?,
             // Without permissions, this is an `allow` intention that only adds a JWT requirement.
             otherwise_allow: stored.is_empty() || default_allow,
             jwt: intention.entry.jwt.as_ref().and_then(lictor_rules::jwt_requirement),
-        };
-        let permissions = Permissions::compile(&rules)?;
-        Ok((rules, permissions))
+        })
     })
 }
 
 /// COMPAT: the first release stored permissions without validating them.
-fn convert_permissions(stored: &[IntentionPermission]) -> Result<Vec<v1::Permission>, InvalidRule> {
+pub(crate) fn convert_permissions(
+    stored: &[IntentionPermission],
+) -> Result<Vec<v1::Permission>, InvalidRule> {
     if stored.is_empty() {
         return Ok(Vec::new());
     }

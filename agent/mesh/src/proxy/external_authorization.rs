@@ -34,21 +34,21 @@ pub(crate) fn ext_authz_extensions<'a>(
 }
 
 /// Returns the authorization services that a proxy for `service` must ask. An extension that the
-/// proxy cannot use denies all traffic if it is `Required`, and is skipped otherwise.
+/// proxy cannot use denies all traffic if it is `Required`, and is only logged otherwise.
 pub(super) fn compile(
     entries: &ConfigEntries,
     service: &str,
     is_http: bool,
     upstreams: DeclaredUpstreams<'_>,
 ) -> Vec<v1::ExternalAuthorization> {
-    let compiled = ext_authz_extensions(entries, service).filter_map(|extension| {
-        match compile_extension(extension, is_http, upstreams) {
-            Ok(compiled) => Some(compiled),
-            Err(reason) => extension.required.then(|| v1::ExternalAuthorization {
-                unavailable: format!("the required extension {EXT_AUTHZ} cannot be used: {reason}"),
+    let compiled = ext_authz_extensions(entries, service).map(|extension| {
+        compile_extension(extension, is_http, upstreams).unwrap_or_else(|reason| {
+            v1::ExternalAuthorization {
+                unavailable: format!("the extension {EXT_AUTHZ} cannot be used: {reason}"),
+                allow_on_error: !extension.required,
                 ..v1::ExternalAuthorization::default()
-            }),
-        }
+            }
+        })
     });
     compiled.collect()
 }

@@ -13,14 +13,14 @@ use super::{
     upstream_chain::{UpstreamChain, UpstreamResolver, UpstreamTarget},
     upstream_settings::UpstreamSettings,
 };
-use crate::{locality::Locality, routing::SubsetFilter};
+use crate::{chain::DEFAULT_CONNECT_TIMEOUT, locality::Locality, routing::SubsetFilter};
 
 /// Maximum total number of endpoints in all explicit upstreams of one proxy, and of instances that
 /// are examined for one discovery chain. This many endpoints take about 25 MiB. Without this limit,
 /// thousands of upstreams or subsets could each copy the endpoints of the same large service.
 pub(super) const MAX_ENDPOINTS: usize = 131_072;
-/// The connect timeout if neither the upstream nor its resolver sets one.
-const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default connect timeout of a TCP upstream without a resolver.
+const PLAIN_TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A function that finds the instances of a target. Its error is a message for the administrator.
 pub(super) type FindCandidates<'a> = &'a dyn Fn(&TargetSelector<'_>) -> Result<Candidates, String>;
@@ -96,13 +96,15 @@ impl ResolvedUpstream {
         settings: &UpstreamSettings,
     ) -> (Cluster, Option<HttpRouting>) {
         let Self { own, mut routes, others } = self;
+        let default_timeout =
+            if routes.is_empty() { PLAIN_TCP_CONNECT_TIMEOUT } else { DEFAULT_CONNECT_TIMEOUT.0 };
         let cluster = |group: EndpointGroup| Cluster {
             service: group.service,
             datacenter: datacenter.to_owned(),
             connect_timeout: settings
                 .connect_timeout
                 .or(group.connect_timeout)
-                .unwrap_or(DEFAULT_CONNECT_TIMEOUT),
+                .unwrap_or(default_timeout),
             limits: settings.limits.clone(),
             load_balancer: group.load_balancer,
             endpoints: group.endpoints,

@@ -14,6 +14,8 @@ use lictor_api::{
 };
 use lictor_core::state::{ConfigEntries, Topic, WatchSet};
 
+use crate::inline_key_set::InlineKeySet;
+
 /// Returns the providers that `rules` name, sorted by name. Adds all of the named entries to the
 /// watch set `topics`, including those that do not exist yet.
 pub(super) fn compile<'a>(
@@ -54,7 +56,10 @@ fn compile_keys(keys: &JsonWebKeySet) -> Option<Keys> {
         (Some(local), None) if local.jwks.is_empty() => {
             Some(Keys::KeySetFile(local.filename.clone()))
         }
-        (Some(local), None) => decode_base64(&local.jwks).map(Keys::KeySet),
+        (Some(local), None) => {
+            let keys = InlineKeySet::parse(decode_base64(&local.jwks)?.as_bytes());
+            Some(Keys::KeySet(keys.to_public_json()))
+        }
         (None, Some(remote)) => compile_remote_keys(remote).map(Keys::RemoteKeySet),
         _ => None,
     }

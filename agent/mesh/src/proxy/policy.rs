@@ -55,9 +55,8 @@ impl Policy {
                 allow: intention.allows(),
                 precedence: intention.source.precedence,
                 // Invalid permissions deny the source entirely, because `allow` is false.
-                http: intention::compile_request_rules(intention, default_allow)
-                    .and_then(Result::ok)
-                    .map(|(rules, _)| rules),
+                http: intention::convert_request_rules(intention, default_allow)
+                    .and_then(Result::ok),
             })
             .collect();
         let revocations = allowed_source_revocations(state, topics, &rules, default_allow);

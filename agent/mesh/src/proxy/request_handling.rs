@@ -66,10 +66,10 @@ impl RequestHandling {
     }
 
     /// Adapts the settings and `policy` to a proxy whose version handles only TCP. That proxy
-    /// cannot ask an authorization service, so it must deny everything if one applies.
+    /// cannot ask an authorization service, so it must deny everything if one is required.
     pub(super) fn restrict_to_tcp(&mut self, policy: &mut Policy) {
         policy.remove_request_rules();
-        if !self.external_authorization.is_empty() {
+        if self.external_authorization.iter().any(|service| !service.allow_on_error) {
             policy.deny_all();
         }
         *self = Self::default();

@@ -18,7 +18,8 @@ use lictor_api::{
     types::{
         catalog::{ConnectProxyConfig, NodeService},
         config_entry::{
-            GLOBAL, MESH, MeshConfig, PROXY_DEFAULTS, SERVICE_DEFAULTS, ServiceDefaults,
+            GLOBAL, MESH, MeshConfig, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_ROUTER,
+            SERVICE_SPLITTER, ServiceDefaults,
         },
     },
 };
@@ -127,6 +128,14 @@ impl TransparentListener {
             locality: locality.cloned(),
             location: CallerLocation::from_pod_proxy(registered).filter(|_| gets_service_routes),
             service_routes: state.service_routes.clone(),
+        })
+    }
+
+    /// Returns whether any service in the listener's scope has a router or a splitter.
+    pub(super) fn reaches_router_or_splitter(&self) -> bool {
+        [SERVICE_ROUTER, SERVICE_SPLITTER].into_iter().any(|kind| match &self.scope {
+            Some(scope) => scope.iter().any(|it| self.entries.get(kind, it.as_str()).is_some()),
+            None => self.entries.list(kind).next().is_some(),
         })
     }
 

@@ -14,7 +14,7 @@ use lictor_api::{
 use lictor_core::state::ConfigEntries;
 
 use crate::{
-    chain::{self, CompiledChain, Location},
+    chain::{self, CompiledChain, DEFAULT_CONNECT_TIMEOUT, Location, Node},
     routing,
 };
 
@@ -65,6 +65,8 @@ impl UpstreamChain {
     /// Compiles the chain of `service`. A non-empty `protocol` overrides that of the service.
     pub(super) fn compile(context: ChainContext<'_>, service: &str, protocol: &str) -> Self {
         let ChainContext { entries, location, supports_http } = context;
+        let inherited = chain::inherited_protocol(entries, service).filter(|_| protocol.is_empty());
+        let protocol = inherited.as_deref().unwrap_or(protocol);
         if !routing::has_chain(entries, service) {
             return Self::without_entries(context, service, protocol);
         }
@@ -73,18 +75,21 @@ impl UpstreamChain {
             let overrides = ChainOverrides { protocol, ..ChainOverrides::default() };
             chain::compile(entries, service, location, &overrides)
         };
-        // A TCP chain ignores routers and splitters, so it starts at the service's own resolver.
-        let own = match compile_as("tcp") {
-            Ok(chain) => UpstreamResolver::from_node(entries, &chain, &chain.start_node),
-            Err(error) => UpstreamResolver::from_error(&error),
+        let own_resolver =
+            |chain: &CompiledChain| UpstreamResolver::from_node(entries, chain, &chain.start_node);
+        let chain = match compile_as(if supports_http { protocol } else { "tcp" }) {
+            Ok(chain) => chain,
+            Err(error) => return Self::tcp(UpstreamResolver::from_error(&error)),
         };
-        if !supports_http {
-            return Self::tcp(own);
-        }
-        match compile_as(protocol) {
-            Ok(chain) => Self::with_routes(entries, &chain, own),
-            Err(error) => Self::tcp(UpstreamResolver::from_error(&error)),
-        }
+        let own = match chain.nodes.get(&chain.start_node) {
+            Some(Node::Resolver { .. }) => own_resolver(&chain),
+            // A TCP chain ignores routers and splitters, so it starts at the service's resolver.
+            _ => match compile_as("tcp") {
+                Ok(tcp_chain) => own_resolver(&tcp_chain),
+                Err(error) => UpstreamResolver::from_error(&error),
+            },
+        };
+        Self::with_routes(entries, &chain, own)
     }
 
     /// Returns the services of all targets in this datacenter.
@@ -168,13 +173,15 @@ impl UpstreamResolver {
                 subset: target.subset.clone(),
                 is_local: routing::unsupported_location(target, &chain.datacenter).is_none(),
             });
-        // The chain reports Consul's default for an unset timeout, so read the entry itself.
         let entry = entries.find::<ServiceResolver>(&primary.service);
+        // The chain reports a default timeout even for a service without a resolver.
+        let any_resolver = entry.or_else(|| entries.find::<ServiceResolver>(&chain.service_name));
+        let timeout = entry.map(|it| it.connect_timeout.0).filter(|it| !it.is_zero());
         Self {
             id: primary.id.clone(),
             targets: targets.collect(),
             rejection: routing::unsupported_location(primary, &chain.datacenter),
-            connect_timeout: entry.map(|it| it.connect_timeout.0).filter(|it| !it.is_zero()),
+            connect_timeout: any_resolver.map(|_| timeout.unwrap_or(DEFAULT_CONNECT_TIMEOUT.0)),
             load_balancer: entry.and_then(|it| it.load_balancer.as_ref()).map(convert_balancer),
             prioritizes_locality: prioritizes_locality(entries, entry),
         }

@@ -1,17 +1,10 @@
 //! Checks that sidecars can load the keys of a `jwt-provider` entry and use its header names.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use http::HeaderName;
+use http::{HeaderName, Uri};
 use lictor_api::types::config_entry::{JwtProvider, RemoteJwks, TrustedCa};
-use serde::{Deserialize, de::IgnoredAny};
 
-use super::proxy_settings::is_http_url;
-
-/// The outline of a JSON Web Key Set (RFC 7517 section 5).
-#[derive(Deserialize)]
-struct KeySet {
-    keys: Vec<IgnoredAny>,
-}
+use crate::inline_key_set::InlineKeySet;
 
 pub(super) fn check_provider(provider: &JwtProvider) -> Result<(), String> {
     if let Some(keys) = &provider.key_set {
@@ -42,10 +35,24 @@ pub(super) fn check_provider(provider: &JwtProvider) -> Result<(), String> {
 fn check_inline_keys(encoded: &str) -> Result<(), String> {
     let json = decode_base64(encoded)
         .ok_or("JSONWebKeySet.Local.JWKS must be a valid base64 encoded string")?;
-    if serde_json::from_slice::<KeySet>(&json).is_ok_and(|set| !set.keys.is_empty()) {
+    let keys = InlineKeySet::parse(&json);
+    let problem = if keys.has_symmetric_key() {
+        "must not contain a symmetric key (\"kty\": \"oct\"), because the owner of any service \
+         could read it; put the key set in a file and set JSONWebKeySet.Local.Filename"
+    } else if keys.public_keys().next().is_none() {
+        "must encode a JSON object whose \"keys\" list has a key with the \"kty\" RSA, EC or OKP"
+    } else {
         return Ok(());
-    }
-    Err("JSONWebKeySet.Local.JWKS must encode a JSON object with a non-empty \"keys\" list".into())
+    };
+    Err(format!("JSONWebKeySet.Local.JWKS {problem}"))
+}
+
+/// Returns whether `text` is an absolute `http` or `https` URL.
+fn is_http_url(text: &str) -> bool {
+    text.parse::<Uri>().is_ok_and(|url| {
+        matches!(url.scheme_str(), Some("http" | "https"))
+            && url.host().is_some_and(|host| !host.is_empty())
+    })
 }
 
 fn check_remote_keys(remote: &RemoteJwks) -> Result<(), String> {

@@ -23,6 +23,8 @@ use lictor_rules::{
 const LARGEST_RING: i64 = 128 << 10;
 /// The limit of `MaximumRingSize`, as in Envoy. A smaller ring also satisfies that setting.
 const MAX_RING_SIZE: i64 = 8 << 20;
+/// Maximum number of instances that `least_request` compares.
+const MAX_CHOICE_COUNT: i64 = 100;
 /// Maximum rate and burst of a rate limit. Sidecars receive them as 32-bit numbers.
 const MAX_RATE: i64 = u32::MAX as i64;
 
@@ -109,6 +111,11 @@ pub(super) fn check_resolver(resolver: &ServiceResolver) -> Result<(), String> {
     let Some(balancer) = &resolver.load_balancer else { return Ok(()) };
     RequestHasher::compile(&hash_policies(balancer))
         .map_err(|error| format!("LoadBalancer.HashPolicies: {error}"))?;
+    // 0 selects the default.
+    if let Some(config) = balancer.least_request_config.as_ref().filter(|it| it.choice_count != 0) {
+        let field = "LoadBalancer.LeastRequestConfig.ChoiceCount";
+        check_range(field, config.choice_count.into(), 2, MAX_CHOICE_COUNT)?;
+    }
     let checked = balancer.ring_hash_config.as_ref().map_or(Ok(()), check_ring_sizes);
     checked.map_err(|problem| format!("LoadBalancer.RingHashConfig.{problem}"))
 }

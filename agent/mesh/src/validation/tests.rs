@@ -1,10 +1,11 @@
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use lictor_core::{fsm, state::watch::ChangedTopics};
 use serde_json::{Value, json};
 
 use super::*;
 
-/// `{"keys":[{}]}` in base64.
-const KEY_SET: &str = "eyJrZXlzIjpbe31dfQ==";
+/// `{"keys":[{"kty":"EC"}]}` in base64.
+const KEY_SET: &str = "eyJrZXlzIjpbeyJrdHkiOiJFQyJ9XX0=";
 
 fn entry(kind: &str, mut fields: Value) -> ConfigEntry {
     fields["Kind"] = kind.into();
@@ -105,6 +106,8 @@ fn http_keys_of_the_proxy_config_are_checked() {
         ("local_request_timeout_ms", json!("5000"), json!("5s")),
         ("max_request_headers_kb", json!(96), json!(100_000)),
         ("tracing_otlp_url", json!("http://collector:4318/v1/traces"), json!("collector:4318")),
+        ("tracing_otlp_url", json!("http://[::1]"), json!("https://collector:4318")),
+        ("tracing_otlp_url", json!("http://collector"), json!("http://collector:port")),
         ("tracing_sample_percent", json!(0.5), json!(101)),
         ("tracing_propagation", json!("b3"), json!("jaeger")),
     ] {
@@ -118,7 +121,10 @@ fn http_keys_of_the_proxy_config_are_checked() {
 #[test]
 fn unusable_key_sets_are_rejected() {
     let plugin = json!({"TLSCertificates": {"CaCertificateProviderInstance": {}}});
+    let inline = |json: &str| json!({"Local": {"JWKS": BASE64_STANDARD.encode(json)}});
     for (keys, text) in [
+        (inline(r#"{"keys": [{"kty": "EC"}, {"kty": "oct", "k": "AA"}]}"#), "Local.Filename"),
+        (inline(r#"{"keys": [{"kty": "DSA"}, 1]}"#), "RSA, EC or OKP"),
         (json!({"Local": {"JWKS": "{}"}}), "base64"),
         (json!({"Local": {"JWKS": "e30="}}), "\"keys\""),
         (json!({"Remote": {"URI": "file:///keys"}}), "file:///keys"),
@@ -200,4 +206,36 @@ fn rejected_protocol_change_names_the_dependent_entry() {
         let error = delete(state, "service-defaults").unwrap_err();
         assert!(error.contains(&format!("the {kind} entry \"web\"")), "{error}");
     }
+}
+
+#[test]
+fn choice_count_must_be_between_2_and_100() {
+    for (count, is_valid) in [(0, true), (1, false), (2, true), (100, true), (101, false)] {
+        let config = json!({"ChoiceCount": count});
+        let balancer = json!({"Policy": "least_request", "LeastRequestConfig": config});
+        let resolver = entry("service-resolver", json!({"LoadBalancer": balancer}));
+        assert_eq!(check_sidecar_settings(&resolver).is_ok(), is_valid, "{count}");
+    }
+}
+
+#[test]
+fn hash_policies_of_a_tcp_service_get_a_warning() {
+    let balancer = json!({"Policy": "maglev", "HashPolicies": [{"SourceIP": true}]});
+    let resolver = entry("service-resolver", json!({"LoadBalancer": balancer}));
+    let state = &mut State::default();
+    let warning = unapplied_settings(&state.config_entries, &resolver).unwrap().warning;
+    assert!(warning.contains("SourceIP"), "{warning}");
+    write(state, "service-defaults", json!({"Protocol": "http"})).unwrap();
+    assert_eq!(unapplied_settings(&state.config_entries, &resolver), None);
+}
+
+#[test]
+fn invalid_stored_entry_is_reported_with_its_error() {
+    let review = |regex: &str| {
+        let routes = json!({"Routes": [{"Match": {"HTTP": {"PathRegex": regex}}}]});
+        review_stored_entry(&ConfigEntries::default(), &entry("service-router", routes))
+    };
+    assert_eq!(review("/a+"), None);
+    let warning = review("/(\u{e9}").unwrap().warning;
+    assert!(warning.contains("Routes[0].Match.HTTP") && warning.is_ascii(), "{warning}");
 }

@@ -1,8 +1,8 @@
 //! Asks external services whether a request or connection is allowed (`builtin/ext-authz`). The
 //! services see the same protocols as with Envoy.
 //!
-//! INVARIANT: a service that fails denies the request, unless its settings allow requests on
-//! errors. A service with unusable settings always denies.
+//! INVARIANT: a service that fails or has unusable settings denies the request, unless its settings
+//! allow requests on errors.
 
 mod client;
 mod grpc_service;
@@ -103,7 +103,8 @@ impl ExternalService {
             HttpService::new(settings, connector).map(ServiceProtocol::Http)
         };
         let protocol = protocol.unwrap_or_else(|error| {
-            tracing::warn!(%error, "ext-authz is unusable, so all inbound traffic is denied");
+            let effect = if settings.allow_on_error { "allowed without it" } else { "denied" };
+            tracing::warn!(%error, "ext-authz is unusable, so inbound traffic is {effect}");
             ServiceProtocol::Unusable(error.to_string())
         });
         Self { settings: settings.clone(), protocol, ignored_failures: LogThrottle::default() }
@@ -123,6 +124,9 @@ impl ExternalService {
                 let reason = "an HTTP ext-authz service cannot authorize a TCP connection; use a \
                               GrpcService, or give this service an HTTP protocol";
                 return Err(external_refusal(reason, None));
+            }
+            (ServiceProtocol::Unusable(reason), _) if self.settings.allow_on_error => {
+                return self.handle_failure(reason).map(|()| HeaderMap::new());
             }
             (ServiceProtocol::Unusable(reason), _) => {
                 return Err(external_refusal(&format!("ext-authz is unusable: {reason}"), None));

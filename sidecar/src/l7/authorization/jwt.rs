@@ -68,9 +68,14 @@ impl JwtProviders {
         Self { by_name: providers.iter().map(compile).collect() }
     }
 
+    /// Also removes spellings with `_` for `-`, which CGI-style frameworks treat as the same name.
     pub(super) fn remove_payload_headers(&self, headers: &mut HeaderMap) {
         for name in self.by_name.values().filter_map(|provider| provider.payload_header.as_ref()) {
-            headers.remove(name);
+            let spellings = headers.keys().filter(|other| is_same_cgi_name(name, other));
+            let spellings: Vec<HeaderName> = spellings.cloned().collect();
+            for spelling in spellings {
+                headers.remove(spelling);
+            }
         }
     }
 
@@ -200,4 +205,9 @@ fn refusal_outcome(permission: Option<usize>, problems: &[String]) -> Outcome {
         None => format!("the intention requires a valid JWT: {problems}"),
     };
     Outcome::because(Class::JwtRefused, reason)
+}
+
+fn is_same_cgi_name(first: &HeaderName, second: &HeaderName) -> bool {
+    let normalize = |byte: u8| if byte == b'_' { b'-' } else { byte };
+    first.as_str().bytes().map(normalize).eq(second.as_str().bytes().map(normalize))
 }

@@ -99,6 +99,17 @@ impl Group {
         (ejected + 1) * 100 <= self.weighted_positions().count() * max_percent as usize
     }
 
+    /// Returns whether every instance is ejected for server errors.
+    pub(super) fn is_ejected_for_server_errors(&self, now: Instant) -> bool {
+        let is_ejected = |at: usize| self.instances[at].health().server_errors.is_ejected(now);
+        self.weighted_positions().all(is_ejected)
+    }
+
+    /// Returns whether any untried instance is ready.
+    pub(super) fn has_available_instance(&self, context: &PickContext<'_>) -> bool {
+        self.weighted_positions().any(|at| self.is_available(at, context))
+    }
+
     /// Chooses an untried instance. Returns `None` if no instance is left or the attempt limit is
     /// reached.
     pub(super) fn pick(

@@ -13,7 +13,8 @@ use super::*;
 use crate::{
     feature_level::{
         CHECK_DEFINITION_LEVEL, FEATURE_LEVEL, INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL,
-        NAMED_PORTS_LEVEL, RATE_LIMITS_LEVEL, TRANSPARENT_PROXY_LEVEL, UNIX_SOCKETS_LEVEL,
+        NAMED_PORTS_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL, TRANSPARENT_PROXY_LEVEL,
+        UNIX_SOCKETS_LEVEL,
     },
     fsm::{ClaimCommand, Command, ConfigEntryCommand, KvCommand, apply},
     state::Topic,
@@ -251,6 +252,27 @@ fn newer_config_entry_fields_require_feature_level() {
         server.state.cluster.feature_level = FEATURE_LEVEL;
         server.apply(command);
         assert_eq!(feature_level(&server.state), level);
+    }
+}
+
+#[test]
+fn required_ext_authz_needs_its_feature_level_but_survives_older_snapshots() {
+    let older_level = REQUIRED_EXT_AUTHZ_LEVEL - 1;
+    for (kind, name) in [("service-defaults", "a"), ("proxy-defaults", "global")] {
+        let write = |required: bool| {
+            let extensions = json!([{"Name": "builtin/ext-authz", "Required": required}]);
+            write_entry_command(json!({"Kind": kind, "Name": name, "EnvoyExtensions": extensions}))
+        };
+        assert!(write(false).feature_level() <= older_level);
+        assert_eq!(write(true).feature_level(), REQUIRED_EXT_AUTHZ_LEVEL);
+        let (mut older, mut replica) = (TestServer::default(), TestServer::default());
+        older.state.cluster.feature_level = older_level;
+        replica.state.cluster.feature_level = older_level;
+        older.apply(write(true));
+        assert_eq!(feature_level(&older.state), older_level);
+        assert_eq!(replica.restore("r", &older.state.to_snapshot().unwrap()), Response::Done);
+        let restored = replica.state.config_entries.get(kind, name).unwrap();
+        assert_eq!(entry_feature_level(restored), REQUIRED_EXT_AUTHZ_LEVEL);
     }
 }
 

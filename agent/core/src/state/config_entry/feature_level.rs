@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
-use lictor_api::types::{config_entry::ConfigEntry, intention::SourceIntention};
+use lictor_api::types::{
+    config_entry::{ConfigEntry, EnvoyExtension, ext_authz::EXT_AUTHZ},
+    intention::SourceIntention,
+};
 
 use super::{ConfigEntries, config_entry_key};
 use crate::feature_level::{
     ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL,
-    RATE_LIMITS_LEVEL,
+    RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL,
 };
 
 /// Returns the lowest feature level at which servers store and apply every field of the entry.
@@ -24,8 +27,18 @@ pub(crate) fn entry_feature_level(entry: &ConfigEntry) -> u32 {
         ConfigEntry::ProxyDefaults(entry) if entry.prioritize_by_locality.is_some() => {
             LOCALITY_PRIORITY_LEVEL
         }
+        ConfigEntry::ServiceDefaults(entry) if requires_ext_authz(&entry.envoy_extensions) => {
+            REQUIRED_EXT_AUTHZ_LEVEL
+        }
+        ConfigEntry::ProxyDefaults(entry) if requires_ext_authz(&entry.envoy_extensions) => {
+            REQUIRED_EXT_AUTHZ_LEVEL
+        }
         _ => CONFIG_ENTRIES_LEVEL,
     }
+}
+
+fn requires_ext_authz(extensions: &[EnvoyExtension]) -> bool {
+    extensions.iter().any(|extension| extension.required && extension.name == EXT_AUTHZ)
 }
 
 /// Returns the lowest feature level at which servers store every field of the intention.

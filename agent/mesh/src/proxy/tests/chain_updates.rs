@@ -94,6 +94,23 @@ fn proxy_wakes_only_for_the_services_of_its_chains() {
     }
 }
 
+#[test]
+fn service_defaults_wake_callers_only_for_settings_that_they_use() {
+    let mut state = http_mesh(&["db"]);
+    for (mut entry, expected) in [
+        (json!({"Protocol": "http"}), true),
+        (json!({"Protocol": "http", "MaxInboundConnections": 5, "Meta": {"a": "b"}}), false),
+        (json!({"Protocol": "grpc"}), true),
+        (json!({"Protocol": "grpc", "TransparentProxy": {"DialedDirectly": true}}), true),
+    ] {
+        entry["Kind"] = "service-defaults".into();
+        entry["Name"] = "db".into();
+        let command = upsert_entry_command(entry.clone());
+        let touched = apply_command_and_list_changed_topics(&mut state, command);
+        assert_eq!(touched.contains(&Topic::Mesh), expected, "{entry}");
+    }
+}
+
 /// Returns a command that may change a chain or its endpoints. The chains may be invalid.
 fn generated_command(kind: u8, service: &str, other: &str, flag: bool) -> Command {
     let entry = |kind: &str, mut fields: Value| {

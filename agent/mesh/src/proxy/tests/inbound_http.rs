@@ -1,5 +1,6 @@
 //! The HTTP settings, L7 intentions and external authorization that a sidecar receives.
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use lictor_api::{
     mesh::v1::{self, jwt_provider::Keys, remote_key_set::TrustedCa},
     types::{catalog::NodeService, config_entry::ConfigEntry},
@@ -163,14 +164,20 @@ fn invalid_stored_permission_denies_the_source_entirely() {
         let sources = json!([{"Name": "a", "Permissions": permissions}]);
         let state = state_with_entries(&[web_intentions(&sources, &Value::Null)]);
         let received = compile(&state, &web_proxy()).intentions.list.remove(0);
-        assert!(!received.allow && received.http.is_none(), "{invalid}");
+        assert!(!received.allow, "{invalid}");
+        // Only sidecars compile regular expressions.
+        let compiles = received.http.map(|it| lictor_rules::Permissions::compile(&it).is_ok());
+        assert_eq!(compiles, invalid["HTTP"].get("PathRegex").map(|_| false), "{invalid}");
+        let entries = &state.config_entries;
+        let stored = entries.get("service-intentions", "web").unwrap();
+        assert!(crate::validation::review_stored_entry(entries, stored).is_some(), "{invalid}");
         let (mut request, ()) = http::Request::new(()).into_parts();
         assert!(!intention::decide_request(&state, "a", "web", true, &mut request).allow);
     }
 }
 
 #[test]
-fn unusable_extension_denies_if_required_and_is_skipped_otherwise() {
+fn unusable_extension_denies_if_required_and_is_reported_otherwise() {
     let (loopback, db) = (json!({"URI": "localhost:9191"}), json!({"Service": {"Name": "DB"}}));
     let unknown = json!({"Service": {"Name": "authz"}});
     let state = state_with_entries(&[
@@ -186,9 +193,9 @@ fn unusable_extension_denies_if_required_and_is_skipped_otherwise() {
     let services = compile(&state, &web_proxy()).proxy.external_authorization;
     let addresses = Vec::from_iter(services.iter().map(|it| (&*it.address, it.allow_on_error)));
     let usable = [("127.0.0.1:9191", true), ("127.0.0.1:5000", false)];
-    assert_eq!(addresses, [usable[0], usable[1], ("", false), ("", false)]);
+    assert_eq!(addresses, [usable[0], usable[1], ("", true), ("", false), ("", false)]);
     assert!(services[2].unavailable.contains("no upstream for \"authz\""));
-    assert!(services[3].unavailable.contains("cannot authorize TCP connections"));
+    assert!(services[4].unavailable.contains("cannot authorize TCP connections"));
 
     let service = "other".to_owned();
     let conflict = [v1::UpstreamRequest { service, bind_port: 5000, ..Default::default() }];
@@ -199,7 +206,7 @@ fn unusable_extension_denies_if_required_and_is_skipped_otherwise() {
 }
 
 #[test]
-fn sidecar_without_http_support_never_allows_more() {
+fn sidecar_without_http_support_denies_what_it_cannot_enforce() {
     let permissions = json!([{"Action": "allow", "HTTP": {"PathPrefix": "/"}}]);
     let sources =
         json!([{"Name": "a", "Permissions": permissions}, {"Name": "b", "Action": "allow"}]);
@@ -220,10 +227,22 @@ fn sidecar_without_http_support_never_allows_more() {
         (intentions.default_allow, Vec::from_iter(intentions.list.iter().map(|it| it.allow)))
     };
     let (loopback, unknown) = (json!({"URI": "localhost:1"}), json!({"Service": {"Name": "x"}}));
-    let skipped = json!([ext_authz("GrpcService", &unknown, false)]);
-    assert_eq!(compile_old(skipped), (true, vec![false, true]));
-    for (target, required) in [(&loopback, false), (&unknown, true)] {
-        let extensions = json!([ext_authz("GrpcService", target, required)]);
+    for target in [&loopback, &unknown] {
+        let optional = json!([ext_authz("GrpcService", target, false)]);
+        assert_eq!(compile_old(optional), (true, vec![false, true]));
+        let extensions = json!([ext_authz("GrpcService", target, true)]);
         assert_eq!(compile_old(extensions), (false, Vec::new()));
     }
+}
+
+#[test]
+fn stored_symmetric_keys_are_not_sent_to_sidecars() {
+    let keys = BASE64_STANDARD.encode(r#"{"keys": [{"kty": "oct", "k": "AA"}, {"kty": "EC"}]}"#);
+    let sources = json!([{"Name": "a", "Action": "allow"}]);
+    let state = state_with_entries(&[
+        web_intentions(&sources, &json!({"Providers": [{"Name": "sso"}]})),
+        json!({"Kind": "jwt-provider", "Name": "sso", "JSONWebKeySet": {"Local": {"JWKS": keys}}}),
+    ]);
+    let provider = compile(&state, &web_proxy()).intentions.jwt_providers.remove(0);
+    assert_eq!(provider.keys, Some(Keys::KeySet(r#"{"keys":[{"kty":"EC"}]}"#.to_owned())));
 }

@@ -143,7 +143,7 @@ fn target_that_the_token_may_not_read_has_no_endpoints() {
 fn upstream_connect_timeout_overrides_that_of_the_resolver() {
     let mut state = state_with_ca();
     write_resolver(&mut state, "db", json!({"RequestTimeout": "1s"}));
-    assert_eq!(db_upstream(&state).connect_timeout_ms, 10_000);
+    assert_eq!(db_upstream(&state).connect_timeout_ms, 5_000);
     write_resolver(&mut state, "db", json!({"ConnectTimeout": "2s"}));
     assert_eq!(db_upstream(&state).connect_timeout_ms, 2_000);
     let defaults = json!({"UpstreamConfig": {"Defaults": {"ConnectTimeoutMs": 300}}});

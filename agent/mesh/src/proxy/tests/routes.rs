@@ -70,12 +70,12 @@ fn splitter_has_one_cluster_per_target_with_a_weight() {
 }
 
 #[test]
-fn route_timeout_overrides_that_of_the_resolver() {
+fn only_the_default_route_uses_the_timeout_of_the_resolver() {
     let mut state = http_mesh(&["a", "db"]);
     write_resolver(&mut state, "db", json!({"RequestTimeout": "7s"}));
     let settings = json!({"RequestTimeout": "2s", "IdleTimeout": "1s", "PrefixRewrite": "/",
         "NumRetries": 3, "RetryOn": ["5xx"]});
-    let routes = [("/own", settings), ("/inherited", json!({})), ("/a", json!({"Service": "a"}))];
+    let routes = [("/own", settings), ("/unset", json!({})), ("/a", json!({"Service": "a"}))];
     write_router(
         &mut state,
         "db",
@@ -83,7 +83,7 @@ fn route_timeout_overrides_that_of_the_resolver() {
     );
     let routes = db_routes(&state);
     let timeouts: Vec<_> = routes.iter().map(|it| (&*it.name, it.request_timeout_ms)).collect();
-    assert_eq!(timeouts, [("1", 2_000), ("2", 7_000), ("3", 0), ("default", 7_000)]);
+    assert_eq!(timeouts, [("1", 2_000), ("2", 0), ("3", 0), ("default", 7_000)]);
     assert_eq!((routes[0].idle_timeout_ms, &*routes[0].prefix_rewrite), (1_000, "/"));
     assert_eq!(routes[0].retry.as_ref().unwrap().max_retries, 3);
     assert!(routes[0].r#match.is_some() && routes[3].r#match.is_none());
@@ -215,4 +215,37 @@ fn endpoint_limit_counts_the_endpoints_of_all_clusters() {
     let upstream = |port: u16| json!({"DestinationName": "db", "LocalBindPort": port});
     let compiled = compile(&state, &web_proxy_with_upstreams((1..=140).map(upstream).collect()));
     assert_eq!(compiled.clusters.len(), 131);
+}
+
+#[test]
+fn omitted_routes_are_reported_for_sidecars_without_http_support() {
+    let omits_rules = |state: &State, supports_http| {
+        let (options, proxy) = (CompileOptions { supports_http, ..TEST_OPTIONS }, web_proxy());
+        let topics = &mut WatchSet::default();
+        let config = crate::proxy::compile(state, topics, Subject::Proxy(&proxy), options);
+        config.unwrap().omits_http_rules
+    };
+    let mut state = http_mesh(&["a", "db"]);
+    assert!(!omits_rules(&state, false));
+    write_router(&mut state, "db", json!([prefix_route("/a", json!({"Service": "a"}))]));
+    assert!(omits_rules(&state, false) && !omits_rules(&state, true));
+}
+
+#[test]
+fn service_defaults_without_a_protocol_inherit_that_of_proxy_defaults() {
+    let mut state = http_mesh(&["db"]);
+    write_entry(&mut state, "service-defaults", "db", json!({"MaxInboundConnections": 5}));
+    assert_eq!(db_routes(&state)[0].splits[0].protocol(), Protocol::Http);
+    write_resolver(&mut state, "db", json!({"ConnectTimeout": "1s"}));
+    assert_eq!(db_routes(&state)[0].splits[0].protocol(), Protocol::Http);
+    write_entry(&mut state, "service-defaults", "db", json!({"Protocol": "tcp"}));
+    assert!(compile(&state, &web_proxy()).routings.is_empty());
+}
+
+#[test]
+fn default_connect_timeout_is_shorter_for_http() {
+    for (state, expected) in [(http_mesh(&["db"]), 5_000), (state_with_services(&["db"]), 10_000)] {
+        let compiled = compile(&state, &web_proxy());
+        assert_eq!(compiled.upstreams[DB_UPSTREAM].connect_timeout_ms, expected);
+    }
 }

@@ -141,15 +141,23 @@ async fn failing_or_silent_service_denies() {
 }
 
 #[tokio::test]
-async fn service_that_cannot_be_asked_denies_even_if_errors_are_allowed() {
+async fn http_service_denies_tcp_connections_even_if_errors_are_allowed() {
     let server = MockServer::start(None).await;
     server.respond_with(response(200, &[], ""));
     let service =
         v1::ExternalAuthorization { allow_on_error: true, ..http_service(server.address) };
-    let outcome =
-        authorizer_for(service.clone()).authorize_connection(&caller()).await.unwrap_err();
+    let outcome = authorizer_for(service).authorize_connection(&caller()).await.unwrap_err();
     assert!(outcome.reason.unwrap().contains("cannot authorize a TCP connection"));
-    let unavailable = v1::ExternalAuthorization { unavailable: "no upstream".into(), ..service };
+}
+
+#[tokio::test]
+async fn unavailable_service_denies_unless_errors_are_allowed() {
+    let unavailable =
+        v1::ExternalAuthorization { unavailable: "no upstream".into(), ..<_>::default() };
+    let optional =
+        authorizer_for(v1::ExternalAuthorization { allow_on_error: true, ..unavailable.clone() });
+    assert!(authorize(&optional, request("/", &[])).await.is_ok());
+    assert!(optional.authorize_connection(&caller()).await.is_ok());
     let refusal = authorize(&authorizer_for(unavailable), request("/", &[])).await.unwrap_err();
     assert!(refusal.outcome.reason.unwrap().contains("no upstream"));
 }

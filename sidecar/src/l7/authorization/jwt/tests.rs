@@ -224,9 +224,10 @@ async fn payload_header_never_comes_from_the_client() {
         v1::HttpIntention { permissions: vec![permission], otherwise_allow: true, jwt: None };
     let authorizer = authorizer(intentions(provider, http), v1::Proxy::default());
     let bearer = format!("Bearer {}", issuer.token());
-    let headers = [("x-claims", "forged"), ("authorization", bearer.as_str())];
+    let headers =
+        [("x-claims", "forged"), ("x_claims", "forged"), ("authorization", bearer.as_str())];
     let public = authorize(&authorizer, request("/public", &headers)).await.unwrap();
-    assert!(!public.headers.contains_key("x-claims"));
+    assert!(!public.headers.contains_key("x-claims") && !public.headers.contains_key("x_claims"));
     let private = authorize(&authorizer, request("/private", &headers)).await.unwrap();
     assert_eq!(private.headers["x-claims"], BASE64_URL_SAFE.encode(r#"{"sub":"anna"}"#));
 }

@@ -90,3 +90,17 @@ fn ejected_instance_is_used_if_no_other_is_ready() {
     assert_eq!(fail_five_times(&mut setup, 1), Some(BASE_TIME));
     assert_eq!(setup.pick().instance.port, 1);
 }
+
+#[test]
+fn ready_backup_is_preferred_while_every_primary_instance_is_ejected() {
+    let mut setup = http_cluster(2, rules_with_percent(100));
+    setup.change_target(|target| target.backup_endpoints = weighted_endpoints(&[(3, 1)]));
+    fail_five_times(&mut setup, 1).unwrap();
+    assert_eq!(setup.pick().instance.port, 2);
+    fail_five_times(&mut setup, 2).unwrap();
+    assert_eq!(setup.pick().instance.port, 3);
+    let backup = Arc::clone(&setup.cluster.backup.instances[0]);
+    assert_ne!(setup.pick_untried(std::slice::from_ref(&backup)).unwrap().instance.port, 3);
+    backup.health().server_errors.eject(rules_with_percent(100), setup.now).unwrap();
+    assert_ne!(setup.pick().instance.port, 3);
+}

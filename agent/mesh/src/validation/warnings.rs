@@ -1,0 +1,55 @@
+//! Warnings about stored config entries that sidecars cannot apply in full.
+
+use lictor_api::{
+    names::prefix,
+    types::config_entry::{ConfigEntry, InvalidEntry, unapplied::UnappliedEntry},
+};
+use lictor_core::state::ConfigEntries;
+
+use crate::chain;
+
+/// Maximum length of a validation error in a warning.
+const MAX_ERROR_BYTES: usize = 500;
+
+/// Describes the settings of `entry` that have no effect, including those that depend on the other
+/// `entries`. Returns `None` if all settings apply.
+pub fn unapplied_settings(entries: &ConfigEntries, entry: &ConfigEntry) -> Option<UnappliedEntry> {
+    let unapplied = entry.unapplied();
+    let ConfigEntry::ServiceResolver(resolver) = entry else { return unapplied };
+    let has_hashing = resolver.load_balancer.iter().any(|it| !it.hash_policies.is_empty());
+    let is_http = chain::is_http(&chain::protocol(entries, entry.name()))
+        || chain::inherited_protocol(entries, entry.name()).is_some();
+    if !has_hashing || is_http {
+        return unapplied;
+    }
+    let warning = "LoadBalancer.HashPolicies are not applied while the service has the protocol \
+                   tcp, not even SourceIP: connections go to random instances";
+    Some(append_warning(entry, unapplied, warning))
+}
+
+pub(super) fn append_error(
+    entry: &ConfigEntry,
+    unapplied: Option<UnappliedEntry>,
+    error: &InvalidEntry,
+) -> UnappliedEntry {
+    let error = error.to_string();
+    let printable = prefix(&error, MAX_ERROR_BYTES)
+        .replace(|character: char| !(' '..='~').contains(&character), "?");
+    append_warning(entry, unapplied, &format!("the entry is invalid: {printable}"))
+}
+
+fn append_warning(
+    entry: &ConfigEntry,
+    unapplied: Option<UnappliedEntry>,
+    warning: &str,
+) -> UnappliedEntry {
+    match unapplied {
+        Some(known) => UnappliedEntry { warning: format!("{}; {warning}", known.warning), ..known },
+        None => UnappliedEntry {
+            kind: entry.kind().to_owned(),
+            name: entry.name().to_owned(),
+            partial: true,
+            warning: warning.to_owned(),
+        },
+    }
+}
