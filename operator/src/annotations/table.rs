@@ -98,7 +98,8 @@ pub const PODS: &[Annotation] = &[
         "path of the application's metrics"),
     pod_annotation("proxy-config-map", r#"{"local_connect_timeout_ms": 500}"#, "",
         "a JSON object; `local_connect_timeout_ms`, `local_idle_timeout_ms`, \
-         `handshake_timeout_ms` and `max_inbound_connections` have an effect"),
+         `local_request_timeout_ms`, `handshake_timeout_ms`, `max_inbound_connections`, \
+         `max_request_headers_kb` and the `tracing_*` keys have an effect"),
     pod_annotation("consul-envoy-proxy-concurrency", "4", "one per CPU, up to 2",
         "number of sidecar worker threads"),
     pod_annotation("probe-localhost", "true", "false",
