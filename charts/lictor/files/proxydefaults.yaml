@@ -45,7 +45,7 @@ spec:
                     description: Whether to omit connections that did not match a service.
                     type: boolean
                   enabled:
-                    description: Whether access logs are enabled.
+                    description: Whether sidecars log every HTTP request.
                     type: boolean
                   jsonFormat:
                     description: Template for log lines in JSON format.
@@ -159,9 +159,16 @@ spec:
                 - permissive
                 type: string
               prioritizeByLocality:
-                description: Consul Enterprise only. The servers reject this field.
+                description: Preference for instances in the caller's own zone and region.
+                properties:
+                  mode:
+                    description: '`failover` uses more distant instances only if no nearer one is healthy. `none` ignores zones and regions.'
+                    enum:
+                    - ''
+                    - none
+                    - failover
+                    type: string
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               transparentProxy:
                 description: Transparent proxy settings.
                 properties:

@@ -136,6 +136,10 @@ spec:
                 description: Maximum number of concurrent inbound connections per instance. 0 means no limit.
                 minimum: 0
                 type: integer
+              maxRequestHeadersKB:
+                description: Maximum size of a request's headers, in KiB. The default is 60.
+                minimum: 0
+                type: integer
               meshGateway:
                 description: Use of mesh gateways for connections to other datacenters.
                 properties:
@@ -172,9 +176,49 @@ spec:
                 - grpc
                 type: string
               rateLimits:
-                description: Consul Enterprise only. The servers reject this field.
+                description: Limits on the rate of inbound requests. They require a protocol other than `tcp`.
+                properties:
+                  instanceLevel:
+                    description: Limits that apply to each instance separately.
+                    properties:
+                      requestsMaxBurst:
+                        description: Maximum number of requests in a burst. The default is `requestsPerSecond`.
+                        minimum: 0
+                        type: integer
+                      requestsPerSecond:
+                        description: Average number of requests per second, for requests that match no route. 0 means no limit.
+                        minimum: 0
+                        type: integer
+                      routes:
+                        description: Limits for individual paths. The first match applies.
+                        items:
+                          description: The rate limit for some paths. Set exactly one of `pathExact`, `pathPrefix` and `pathRegex`.
+                          properties:
+                            pathExact:
+                              description: Exact path to match.
+                              maxLength: 4096
+                              type: string
+                            pathPrefix:
+                              description: Path prefix to match.
+                              maxLength: 4096
+                              type: string
+                            pathRegex:
+                              description: Regular expression that must match the whole path.
+                              maxLength: 4096
+                              type: string
+                            requestsMaxBurst:
+                              description: Maximum number of requests in a burst. The default is `requestsPerSecond`.
+                              minimum: 0
+                              type: integer
+                            requestsPerSecond:
+                              description: Average number of requests per second. Must be at least 1.
+                              minimum: 0
+                              type: integer
+                          type: object
+                        maxItems: 64
+                        type: array
+                    type: object
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               transparentProxy:
                 description: Transparent proxy settings.
                 properties:

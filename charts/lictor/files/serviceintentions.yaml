@@ -65,7 +65,7 @@ spec:
                 - name
                 type: object
               jwt:
-                description: JWT requirement for all requests. Sidecars do not verify JWTs, so setting this denies all sources.
+                description: JWT that every allowed request from these sources must carry. The destination's protocol must be `http`, `http2` or `grpc`.
                 properties:
                   providers:
                     description: Accepted JWT providers.
@@ -73,7 +73,7 @@ spec:
                       description: A JWT provider.
                       properties:
                         name:
-                          description: Name of the `jwt-provider` config entry.
+                          description: Name of a JWTProvider resource or of a `jwt-provider` config entry.
                           maxLength: 4096
                           type: string
                         verifyClaims:
@@ -144,7 +144,7 @@ spec:
                       - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
                         rule: self == ''
                     permissions:
-                      description: Rules for HTTP requests. The first match applies. Sidecars do not inspect requests, so a source with permissions is denied.
+                      description: Rules for HTTP requests. The first match applies. If none matches, the default intention policy applies. The destination's protocol must be `http`, `http2` or `grpc`.
                       items:
                         description: A rule for HTTP requests.
                         properties:
@@ -232,7 +232,7 @@ spec:
                                   description: A JWT provider.
                                   properties:
                                     name:
-                                      description: Name of the `jwt-provider` config entry.
+                                      description: Name of a JWTProvider resource or of a `jwt-provider` config entry.
                                       maxLength: 4096
                                       type: string
                                     verifyClaims:

@@ -206,9 +206,16 @@ spec:
                     type: object
                 type: object
               prioritizeByLocality:
-                description: Consul Enterprise only. The servers reject this field.
+                description: Preference for instances in the caller's own zone and region.
+                properties:
+                  mode:
+                    description: '`failover` uses more distant instances only if no nearer one is healthy. `none` ignores zones and regions.'
+                    enum:
+                    - ''
+                    - none
+                    - failover
+                    type: string
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               redirect:
                 description: Sends all traffic for this service to another service.
                 properties:
@@ -256,7 +263,7 @@ spec:
               requestTimeout:
                 description: Timeout for a request.
                 maxLength: 32
-                pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                pattern: ^(0|-?([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
                 type: string
               subsets:
                 additionalProperties:

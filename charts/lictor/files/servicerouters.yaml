@@ -49,7 +49,7 @@ spec:
                         idleTimeout:
                           description: Idle timeout.
                           maxLength: 32
-                          pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                          pattern: ^(0|-?([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
                           type: string
                         namespace:
                           description: Consul namespace. Only `default` is supported.
@@ -101,7 +101,7 @@ spec:
                         requestTimeout:
                           description: Timeout for a request.
                           maxLength: 32
-                          pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                          pattern: ^(0|-?([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
                           type: string
                         responseHeaders:
                           description: Changes to the headers of responses.
