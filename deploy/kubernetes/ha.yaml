@@ -316,6 +316,327 @@ metadata:
     app.kubernetes.io/name: lictor
     app.kubernetes.io/version: 0.1.0
     helm.sh/chart: lictor-0.1.0
+  name: jwtproviders.consul.hashicorp.com
+spec:
+  group: consul.hashicorp.com
+  names:
+    kind: JWTProvider
+    listKind: JWTProviderList
+    plural: jwtproviders
+    shortNames:
+    - jwt-provider
+    singular: jwtprovider
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - description: Whether the servers store the object
+      jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - description: Time of the last successful sync
+      jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - description: Whether all fields are applied
+      jsonPath: .status.conditions[?(@.type=="Effective")].status
+      name: Effective
+      type: string
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: An issuer of JSON Web Tokens. Intentions refer to it by this
+          object's name.
+        properties:
+          spec:
+            description: An issuer of JSON Web Tokens. Intentions refer to it by this
+              object's name.
+            properties:
+              audiences:
+                description: Accepted values of the `aud` claim. If empty, the claim
+                  is not checked.
+                items:
+                  maxLength: 4096
+                  type: string
+                maxItems: 64
+                type: array
+              cacheConfig:
+                description: Cache of verified tokens.
+                properties:
+                  size:
+                    description: Maximum number of cached tokens.
+                    minimum: 0
+                    type: integer
+                type: object
+              clockSkewSeconds:
+                description: Tolerance for the `exp` and `nbf` claims, in seconds.
+                  Defaults to 30.
+                minimum: 0
+                type: integer
+              forwarding:
+                description: Header that passes the claims of a verified token to
+                  the application.
+                properties:
+                  headerName:
+                    description: Header name. The value is the token's payload, encoded
+                      in base64url.
+                    maxLength: 4096
+                    type: string
+                  padForwardPayloadHeader:
+                    description: Whether the value has base64 padding.
+                    type: boolean
+                required:
+                - headerName
+                type: object
+              issuer:
+                description: Required value of the `iss` claim.
+                maxLength: 4096
+                type: string
+              jsonWebKeySet:
+                description: Source of the keys that verify tokens.
+                properties:
+                  local:
+                    description: A key set given inline or as a file.
+                    properties:
+                      filename:
+                        description: Path of the key set in the sidecar's file system.
+                        maxLength: 4096
+                        type: string
+                      jwks:
+                        description: The key set, encoded in base64.
+                        maxLength: 262144
+                        type: string
+                    type: object
+                  remote:
+                    description: A key set that sidecars download.
+                    properties:
+                      cacheDuration:
+                        description: Time after which the key set is downloaded again.
+                        maxLength: 32
+                        pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                        type: string
+                      fetchAsynchronously:
+                        description: Whether to download the key set before a request
+                          needs it.
+                        type: boolean
+                      jwksCluster:
+                        description: Connection settings for the key set server.
+                        properties:
+                          connectTimeout:
+                            description: Timeout for connecting to the server.
+                            maxLength: 32
+                            pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                            type: string
+                          discoveryType:
+                            description: Envoy's method of resolving the server's
+                              name. Sidecars do not apply it.
+                            enum:
+                            - ""
+                            - STRICT_DNS
+                            - STATIC
+                            - LOGICAL_DNS
+                            - EDS
+                            - ORIGINAL_DST
+                            type: string
+                          tlsCertificates:
+                            description: The CA that verifies the server.
+                            properties:
+                              caCertificateProviderInstance:
+                                description: 'A certificate provider plugin of Envoy.
+                                  Not supported: use `trustedCA`.'
+                                properties:
+                                  certificateName:
+                                    description: Name of the certificate.
+                                    maxLength: 4096
+                                    type: string
+                                  instanceName:
+                                    description: Name of the plugin instance.
+                                    maxLength: 4096
+                                    type: string
+                                type: object
+                              trustedCA:
+                                description: Source of the CA certificate.
+                                properties:
+                                  environmentVariable:
+                                    description: Name of the sidecar's environment
+                                      variable that holds the PEM text.
+                                    maxLength: 4096
+                                    type: string
+                                  filename:
+                                    description: Path of a PEM file in the sidecar's
+                                      file system.
+                                    maxLength: 4096
+                                    type: string
+                                  inlineBytes:
+                                    description: The PEM text, encoded in base64.
+                                    maxLength: 262144
+                                    type: string
+                                  inlineString:
+                                    description: The PEM text.
+                                    maxLength: 262144
+                                    type: string
+                                type: object
+                            type: object
+                        type: object
+                      requestTimeoutMs:
+                        description: Timeout of a download, in milliseconds.
+                        minimum: 0
+                        type: integer
+                      retryPolicy:
+                        description: Retries of a failed download.
+                        properties:
+                          numRetries:
+                            description: Maximum number of retries.
+                            minimum: 0
+                            type: integer
+                          retryPolicyBackOff:
+                            description: Exponential backoff between retries.
+                            properties:
+                              baseInterval:
+                                description: Delay before the first retry.
+                                maxLength: 32
+                                pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                                type: string
+                              maxInterval:
+                                description: Maximum delay between retries.
+                                maxLength: 32
+                                pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                                type: string
+                            type: object
+                        type: object
+                      uri:
+                        description: The `http://` or `https://` URL of the key set.
+                        maxLength: 4096
+                        type: string
+                      useSNI:
+                        description: Has no effect, because sidecars always send the
+                          server's host name in the TLS handshake.
+                        type: boolean
+                    required:
+                    - uri
+                    type: object
+                type: object
+                x-kubernetes-validations:
+                - message: exactly one of local and remote must be set
+                  rule: has(self.local) != has(self.remote)
+              locations:
+                description: 'Parts of a request that can carry the token. Defaults
+                  to the header `Authorization: Bearer` and the query parameter `access_token`.'
+                items:
+                  description: A part of a request that can carry the token.
+                  properties:
+                    cookie:
+                      description: A cookie that carries the token.
+                      properties:
+                        name:
+                          description: Name of the query parameter or cookie.
+                          maxLength: 4096
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    header:
+                      description: A header that carries the token.
+                      properties:
+                        forward:
+                          description: Whether the application receives the header.
+                          type: boolean
+                        name:
+                          description: Header name.
+                          maxLength: 4096
+                          type: string
+                        valuePrefix:
+                          description: Text before the token, such as `Bearer `.
+                          maxLength: 4096
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    queryParam:
+                      description: A query parameter that carries the token.
+                      properties:
+                        name:
+                          description: Name of the query parameter or cookie.
+                          maxLength: 4096
+                          type: string
+                      required:
+                      - name
+                      type: object
+                  type: object
+                  x-kubernetes-validations:
+                  - message: exactly one of header, queryParam and cookie must be
+                      set
+                    rule: '(has(self.header) ? 1 : 0) + (has(self.queryParam) ? 1
+                      : 0) + (has(self.cookie) ? 1 : 0) == 1'
+                maxItems: 64
+                type: array
+            required:
+            - jsonWebKeySet
+            type: object
+          status:
+            description: Sync status of the object.
+            properties:
+              conditions:
+                description: '`Synced` reports whether the servers store the object.
+                  `Effective` reports whether all of its fields are applied.'
+                items:
+                  description: A standard Kubernetes status condition.
+                  properties:
+                    lastTransitionTime:
+                      description: Time of the last change of `status`, in RFC 3339
+                        format.
+                      maxLength: 4096
+                      type: string
+                    message:
+                      description: Human-readable explanation.
+                      maxLength: 4096
+                      type: string
+                    observedGeneration:
+                      description: The `metadata.generation` that this condition describes.
+                      type: integer
+                    reason:
+                      description: Machine-readable reason, in CamelCase.
+                      maxLength: 4096
+                      type: string
+                    status:
+                      description: '`True` or `False`.'
+                      maxLength: 4096
+                      type: string
+                    type:
+                      description: '`Synced` or `Effective`.'
+                      maxLength: 4096
+                      type: string
+                  type: object
+                maxItems: 64
+                type: array
+              lastSyncedTime:
+                description: Time of the last successful sync, in RFC 3339 format.
+                maxLength: 4096
+                type: string
+            type: object
+        required:
+        - spec
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+# Source: lictor/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    app.kubernetes.io/component: crd
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: lictor-0.1.0
   name: meshes.consul.hashicorp.com
 spec:
   group: consul.hashicorp.com
@@ -591,7 +912,7 @@ spec:
                       service.
                     type: boolean
                   enabled:
-                    description: Whether access logs are enabled.
+                    description: Whether sidecars log every HTTP request.
                     type: boolean
                   jsonFormat:
                     description: Template for log lines in JSON format.
@@ -710,9 +1031,18 @@ spec:
                 - permissive
                 type: string
               prioritizeByLocality:
-                description: Consul Enterprise only. The servers reject this field.
+                description: Preference for instances in the caller's own zone and
+                  region.
+                properties:
+                  mode:
+                    description: '`failover` uses more distant instances only if no
+                      nearer one is healthy. `none` ignores zones and regions.'
+                    enum:
+                    - ""
+                    - none
+                    - failover
+                    type: string
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               transparentProxy:
                 description: Transparent proxy settings.
                 properties:
@@ -1349,6 +1679,11 @@ spec:
                   instance. 0 means no limit.
                 minimum: 0
                 type: integer
+              maxRequestHeadersKB:
+                description: Maximum size of a request's headers, in KiB. The default
+                  is 60.
+                minimum: 0
+                type: integer
               meshGateway:
                 description: Use of mesh gateways for connections to other datacenters.
                 properties:
@@ -1389,9 +1724,57 @@ spec:
                 - grpc
                 type: string
               rateLimits:
-                description: Consul Enterprise only. The servers reject this field.
+                description: Limits on the rate of inbound requests. They require
+                  a protocol other than `tcp`.
+                properties:
+                  instanceLevel:
+                    description: Limits that apply to each instance separately.
+                    properties:
+                      requestsMaxBurst:
+                        description: Maximum number of requests in a burst. The default
+                          is `requestsPerSecond`.
+                        minimum: 0
+                        type: integer
+                      requestsPerSecond:
+                        description: Average number of requests per second, for requests
+                          that match no route. 0 means no limit.
+                        minimum: 0
+                        type: integer
+                      routes:
+                        description: Limits for individual paths. The first match
+                          applies.
+                        items:
+                          description: The rate limit for some paths. Set exactly
+                            one of `pathExact`, `pathPrefix` and `pathRegex`.
+                          properties:
+                            pathExact:
+                              description: Exact path to match.
+                              maxLength: 4096
+                              type: string
+                            pathPrefix:
+                              description: Path prefix to match.
+                              maxLength: 4096
+                              type: string
+                            pathRegex:
+                              description: Regular expression that must match the
+                                whole path.
+                              maxLength: 4096
+                              type: string
+                            requestsMaxBurst:
+                              description: Maximum number of requests in a burst.
+                                The default is `requestsPerSecond`.
+                              minimum: 0
+                              type: integer
+                            requestsPerSecond:
+                              description: Average number of requests per second.
+                                Must be at least 1.
+                              minimum: 0
+                              type: integer
+                          type: object
+                        maxItems: 64
+                        type: array
+                    type: object
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               transparentProxy:
                 description: Transparent proxy settings.
                 properties:
@@ -1767,8 +2150,8 @@ spec:
                 - name
                 type: object
               jwt:
-                description: JWT requirement for all requests. Sidecars do not verify
-                  JWTs, so setting this denies all sources.
+                description: JWT that every allowed request from these sources must
+                  carry. The destination's protocol must be `http`, `http2` or `grpc`.
                 properties:
                   providers:
                     description: Accepted JWT providers.
@@ -1776,7 +2159,8 @@ spec:
                       description: A JWT provider.
                       properties:
                         name:
-                          description: Name of the `jwt-provider` config entry.
+                          description: Name of a JWTProvider resource or of a `jwt-provider`
+                            config entry.
                           maxLength: 4096
                           type: string
                         verifyClaims:
@@ -1853,8 +2237,8 @@ spec:
                         rule: self == ''
                     permissions:
                       description: Rules for HTTP requests. The first match applies.
-                        Sidecars do not inspect requests, so a source with permissions
-                        is denied.
+                        If none matches, the default intention policy applies. The
+                        destination's protocol must be `http`, `http2` or `grpc`.
                       items:
                         description: A rule for HTTP requests.
                         properties:
@@ -1948,8 +2332,8 @@ spec:
                                   description: A JWT provider.
                                   properties:
                                     name:
-                                      description: Name of the `jwt-provider` config
-                                        entry.
+                                      description: Name of a JWTProvider resource
+                                        or of a `jwt-provider` config entry.
                                       maxLength: 4096
                                       type: string
                                     verifyClaims:
@@ -2292,9 +2676,18 @@ spec:
                     type: object
                 type: object
               prioritizeByLocality:
-                description: Consul Enterprise only. The servers reject this field.
+                description: Preference for instances in the caller's own zone and
+                  region.
+                properties:
+                  mode:
+                    description: '`failover` uses more distant instances only if no
+                      nearer one is healthy. `none` ignores zones and regions.'
+                    enum:
+                    - ""
+                    - none
+                    - failover
+                    type: string
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               redirect:
                 description: Sends all traffic for this service to another service.
                 properties:
@@ -2346,7 +2739,7 @@ spec:
               requestTimeout:
                 description: Timeout for a request.
                 maxLength: 32
-                pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                pattern: ^(0|-?([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
                 type: string
               subsets:
                 additionalProperties:
@@ -2478,7 +2871,7 @@ spec:
                         idleTimeout:
                           description: Idle timeout.
                           maxLength: 32
-                          pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                          pattern: ^(0|-?([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
                           type: string
                         namespace:
                           description: Consul namespace. Only `default` is supported.
@@ -2534,7 +2927,7 @@ spec:
                         requestTimeout:
                           description: Timeout for a request.
                           maxLength: 32
-                          pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                          pattern: ^(0|-?([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
                           type: string
                         responseHeaders:
                           description: Changes to the headers of responses.
@@ -3000,8 +3393,8 @@ rules:
   # because a server-side apply request names its object.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [list, watch, create, patch]}
   # Read custom resources and update their status.
-  - {apiGroups: [consul.hashicorp.com], resources: [meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters], verbs: [list, watch]}
-  - {apiGroups: [consul.hashicorp.com], resources: [meshes/status, proxydefaults/status, registrations/status, servicedefaults/status, serviceintentions/status, serviceresolvers/status, servicerouters/status, servicesplitters/status], verbs: [patch]}
+  - {apiGroups: [consul.hashicorp.com], resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters], verbs: [list, watch]}
+  - {apiGroups: [consul.hashicorp.com], resources: [jwtproviders/status, meshes/status, proxydefaults/status, registrations/status, servicedefaults/status, serviceintentions/status, serviceresolvers/status, servicerouters/status, servicesplitters/status], verbs: [patch]}
   # Remove finalizers that earlier versions set.
   - {apiGroups: [consul.hashicorp.com], resources: [serviceintentions], verbs: [patch]}
   # Set the caBundle of the operator's webhook.
@@ -3766,7 +4159,7 @@ webhooks:
     rules:
       - apiGroups: [consul.hashicorp.com]
         apiVersions: [v1alpha1]
-        resources: [meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters]
+        resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters]
         operations: [CREATE, UPDATE]
         scope: "*"
     matchPolicy: Equivalent

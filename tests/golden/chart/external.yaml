@@ -269,8 +269,8 @@ rules:
   # because a server-side apply request names its object.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [list, watch, create, patch]}
   # Read custom resources and update their status.
-  - {apiGroups: [consul.hashicorp.com], resources: [meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters], verbs: [list, watch]}
-  - {apiGroups: [consul.hashicorp.com], resources: [meshes/status, proxydefaults/status, registrations/status, servicedefaults/status, serviceintentions/status, serviceresolvers/status, servicerouters/status, servicesplitters/status], verbs: [patch]}
+  - {apiGroups: [consul.hashicorp.com], resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters], verbs: [list, watch]}
+  - {apiGroups: [consul.hashicorp.com], resources: [jwtproviders/status, meshes/status, proxydefaults/status, registrations/status, servicedefaults/status, serviceintentions/status, serviceresolvers/status, servicerouters/status, servicesplitters/status], verbs: [patch]}
   # Remove finalizers that earlier versions set.
   - {apiGroups: [consul.hashicorp.com], resources: [serviceintentions], verbs: [patch]}
   # Set the caBundle of the operator's webhook.
@@ -785,7 +785,7 @@ webhooks:
     rules:
       - apiGroups: [consul.hashicorp.com]
         apiVersions: [v1alpha1]
-        resources: [meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters]
+        resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters]
         operations: [CREATE, UPDATE]
         scope: "*"
     matchPolicy: Equivalent
