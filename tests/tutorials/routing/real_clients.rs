@@ -11,7 +11,10 @@ use crate::text;
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tutorials/routing");
 
 /// The h2spec cases that fail, each as `SECTION: DESCRIPTION` with the reason.
-const EXPECTED_H2SPEC_FAILURES: &[(&str, &str)] = &[];
+const EXPECTED_H2SPEC_FAILURES: &[(&str, &str)] = &[(
+    "http2/3.5: Sends invalid connection preface",
+    "The port also serves HTTP/1.1, so the sidecar responds with status 400 before it closes.",
+)];
 
 #[test]
 #[ignore = "needs curl, nghttp and h2load"]

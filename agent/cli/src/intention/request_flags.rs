@@ -39,6 +39,9 @@ impl RequestFlags {
         })?;
         let (leading, trailing) = (&self.leading, RequestParts::from_arg_matches(&matches)?);
         let path = trailing.path.or_else(|| leading.path.clone());
+        if let Some(path) = path.as_deref().filter(|path| !path.starts_with('/')) {
+            anyhow::bail!("invalid path {path:?}: a path starts with '/'");
+        }
         let method = trailing.method.or_else(|| leading.method.clone());
         let headers = leading.header.iter().cloned().chain(trailing.header);
         let mut parameters = Vec::from_iter(path.map(|path| ("path", path)));
