@@ -9,7 +9,7 @@ use kube::{
     api::DynamicObject,
     core::admission::{AdmissionRequest, AdmissionResponse},
 };
-use lictor_mesh::validation::{check_entry, check_sidecar_settings};
+use lictor_mesh::validation::check_sidecar_settings;
 use serde_json::Map;
 
 use crate::{
@@ -39,7 +39,11 @@ pub(super) fn admit(
         ));
     }
     let entry = kind.config_entry(&name, spec, Map::new());
-    match entry.map(|entry| check_entry(&entry).and_then(|()| check_sidecar_settings(&entry))) {
+    // The CRD's schema checks the rest, and its messages use the resource's field names.
+    let checked = entry.map(|entry| {
+        entry.check_required_extensions().and_then(|()| check_sidecar_settings(&entry))
+    });
+    match checked {
         Err(error) if kind.entry != REGISTRATION => {
             warnings.push(format!("has no effect until it is corrected: {error}"));
         }
