@@ -70,7 +70,16 @@ fn synced_kinds(cluster: &Cluster, n: &str) -> Vec<&'static str> {
     };
     let answers = cluster.client(&VALID_RESOURCES.map(ask).concat());
     let found = VALID_RESOURCES.iter().zip(answers.lines());
-    let found = found.filter(|([.., seen], response)| response.contains(&seen.replace('N', n)));
+    let found = found.filter(|([kind, name, .., seen], response)| {
+        let seen = seen.replace('N', n);
+        if *kind != "JWTProvider" {
+            return response.contains(&seen);
+        }
+        // Reading a provider needs `mesh:read`, which the client pod lacks.
+        let read = ["/lictor", "config", "read", "-kind", "jwt-provider", "-name", name];
+        let exec = [&["-n", SYSTEM, "exec", "lictor-server-0", "--"], &read[..]].concat();
+        cluster.try_kubectl(&exec).is_ok_and(|entry| entry.contains(&seen))
+    });
     found.map(|([kind, ..], _)| *kind).collect()
 }
 
