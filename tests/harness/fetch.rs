@@ -22,13 +22,23 @@ pub fn put(url: &str, body: &str) -> String {
 }
 
 fn send_request(method: &str, url: &str, body: Option<&str>) -> io::Result<String> {
+    send_with_headers(method, url, "", body)
+}
+
+/// Each line of `headers` ends with CRLF.
+pub(crate) fn send_with_headers(
+    method: &str,
+    url: &str,
+    headers: &str,
+    body: Option<&str>,
+) -> io::Result<String> {
     let target = url.strip_prefix("http://").expect("the URL starts with http://");
     let (address, path) = target.split_once('/').unwrap_or((target, ""));
     let rest = match body {
         Some(body) => format!("Content-Length: {}\r\n\r\n{body}", body.len()),
         None => "\r\n".to_owned(),
     };
-    let request = format!("{method} /{path} HTTP/1.1\r\nHost: {address}\r\n{rest}");
+    let request = format!("{method} /{path} HTTP/1.1\r\nHost: {address}\r\n{headers}{rest}");
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(READ_TIMEOUT))?;
     stream.write_all(request.as_bytes())?;

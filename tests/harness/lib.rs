@@ -16,6 +16,7 @@ pub mod ports;
 pub mod process;
 pub mod systemd;
 pub mod tools;
+pub mod vault;
 pub mod wait;
 
 pub use agent::Agent;
@@ -23,4 +24,5 @@ pub use machine::Machine;
 pub use network::Network;
 pub use process::Process;
 pub use systemd::Systemd;
+pub use vault::Vault;
 pub use wait::{eventually, within};

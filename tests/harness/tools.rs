@@ -120,3 +120,8 @@ pub fn from_conda(program: &str, version: &str) -> PathBuf {
 pub fn nomad() -> PathBuf {
     if is_on_path("nomad") { PathBuf::from("nomad") } else { from_conda("nomad", "1.11.3") }
 }
+
+/// Returns `vault` from conda-forge.
+pub fn vault() -> PathBuf {
+    from_conda("vault", "2.0.1")
+}

@@ -8,6 +8,7 @@ mod config;
 mod connect;
 mod error;
 mod transfer;
+mod transport;
 
 use std::{io, time::Duration};
 
@@ -30,6 +31,7 @@ use crate::{
 pub use config::{Config, ConfigError, Token};
 pub use error::ClientError;
 pub use transfer::{Download, Upload};
+pub use transport::{Transport, TransportError};
 
 /// Characters escaped in a name: everything except letters, digits and `-_.~/`. Slashes are kept
 /// because KV keys are paths.
