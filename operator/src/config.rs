@@ -352,7 +352,7 @@ impl Config {
     }
 
     fn parse(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read(path)
+        let text = lictor_api::text_file::read_bytes(path)
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         serde_json::from_slice(&text)
             .map_err(|source| ConfigError::Invalid { path: path.to_owned(), source })

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use lictor_api::{
-    GoDuration, SpiffeId,
+    GoDuration, SpiffeId, text_file,
     upstream::{self, Reason},
     wire,
 };
@@ -173,4 +173,17 @@ pub(crate) fn check_name_length_limit(input: &[u8]) {
     let body = [b"[", input, name.as_bytes()].concat();
     let checked = check_body(&body, Names::Limited);
     assert!(checked.is_err() || wire::parse(&body).is_err());
+}
+
+/// Any input decodes without a panic, and any text survives being saved with a byte order mark.
+pub(crate) fn check_text_file_decoding(input: &[u8]) {
+    if let Ok(token) = text_file::decode_token(input.to_vec()) {
+        assert!(!token.contains(char::is_control));
+    }
+    let text = String::from_utf8_lossy(input);
+    let marked = format!("\u{feff}{text}");
+    let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    for saved in [utf16, marked.into_bytes()] {
+        assert_eq!(text_file::decode(saved).expect("the encoding is valid"), text);
+    }
 }

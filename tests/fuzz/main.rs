@@ -21,6 +21,7 @@ mod http_rules;
 mod input;
 mod kubernetes;
 mod log;
+mod pattern;
 mod stored;
 mod template;
 mod tls_records;
@@ -57,6 +58,8 @@ targets! {
     request_fields: http_rules::check_request_fields, ["a=", "&", "; ", "\"", "ä"];
     header_template: http_rules::check_header_template, ["%", "%%", "REQ(", ")", "DOWNSTREAM_", "DIRECT_", "LOCAL_PORT", "\r\n"];
     path_expression: http_rules::check_path_expression, ["(", ")", "|", "?", "*", "{0}", "(?i)", "(?x)", "[", "]", "-", "\\w", "\\Q", "\\E", "^"];
+    pattern: pattern::check_go_regex_translation, ["(", ")", "|", "?", "*", "{2,}", "{", "(?i)", "(?U:", "(?P<n>", "[", "[^", "]", "-", "[:word:]", "\\", "\\w", "\\b", "\\Q", "\\E", "\\x{D800}", "\\p{^L}"];
+    text_file: api::check_text_file_decoding, ["\u{feff}", "\0", "a\0b\0", "\r\n", "😀"];
     rules: stored::check_acl_rule_consistency, ["{", "}", "= ", "\"", "policy", "key_prefix ", "service ", "deny", "<<-E\n", "\nE\n", "${", "#", "/*", ":", "["];
     hcl: hcl::check_hcl_syntax_tree, ["{", "}", "[", "]", "=", ",", "\"", "${", "\\303", "<<E\n", "<<-E\n", "\n E\n", "\r\n", "/*/", "#", "\u{a0}"];
     template: template::check_template_rendering, ["{{", "}}", "{{- ", " -}}", "{{end}}", "{{else}}", "{{if .}}", "{{with ", "{{range $i, $x := ", "service \"web\"", "$x := ", ".Port", " | ", "(", ")", "\"\\u00e9\"", "`", "/*", "printf \"%05.1f\" ", "index ", "{{break}}"];

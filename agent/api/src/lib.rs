@@ -25,6 +25,7 @@ pub mod resolve;
 mod secret;
 pub mod server;
 pub mod spiffe;
+pub mod text_file;
 #[cfg(feature = "tls")]
 pub mod tls;
 pub mod types;

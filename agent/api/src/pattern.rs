@@ -1,51 +1,30 @@
-//! Regular expressions from users: in filters, event filters, prepared queries and templates.
+//! Compiles the regular expressions that users write, such as filters, templates and HTTP routes.
 //!
-//! INVARIANT: the time and memory of a compilation are bounded before it begins. The size limit of
-//! the `regex` crate is not enough, because it applies after character classes are built. Case
-//! folding visits every code point of a class, and `(?i)[\w\W]{0}` has a million of them but compiles
-//! to nothing. The work is therefore estimated from the syntax tree first.
+//! Expressions have the syntax and meaning of Go's `regexp` package, which follows RE2. They are
+//! translated for the `regex` crate, so [`Regex::as_str`] does not return what the user wrote.
+//!
+//! COMPAT: an expression that violates Go's syntax is compiled with the `regex` crate's own syntax,
+//! because stored query templates, binding rules and intentions may contain such expressions.
+//!
+//! INVARIANT: the state machine never compiles an expression, so versions that disagree about an
+//! expression still have the same state.
+
+mod class;
+mod cost;
+mod error;
+mod go_syntax;
+mod stored_rules;
 
 use regex::{Regex, RegexBuilder};
-use regex_syntax::{
-    ast::{self, Ast, ClassBracketed, ClassPerlKind, ClassSet, ClassSetItem, ClassUnicode, Flag},
-    hir::{Class, HirKind},
-};
+use regex_syntax::ast::{Ast, parse::Parser};
+
+pub use error::PatternError;
 
 /// Maximum length of one expression in a request.
 const MAX_LENGTH: usize = 4 << 10;
 /// The compilation budget that all regular expressions of one request share. One unit is the work
 /// of case-folding one code point.
 const MAX_WORK: usize = 8_000_000;
-/// Fixed cost of compiling an expression.
-const EXPRESSION_WORK: usize = 20_000;
-/// Cost of looking up a class such as `\p{Greek}`.
-const UNICODE_CLASS_WORK: usize = 50_000;
-/// Cost of looking up `\w`, `\d` or `\s`.
-const PERL_CLASS_WORK: usize = 5_000;
-/// Cost of adding one item to a bracketed class.
-const ITEM_WORK: usize = 500;
-/// The number of code points in Unicode. The next two constants are upper bounds for the number of
-/// code points that `\w` matches, and that `\d` or `\s` matches.
-const ALL: usize = 0x11_0000;
-const WORD: usize = 150_000;
-const DIGIT_OR_SPACE: usize = 1_000;
-
-/// Error returned by [`Compiler::compile`].
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum PatternError {
-    /// The expression is longer than this many bytes.
-    #[error("it is longer than {0} bytes")]
-    TooLong(usize),
-    /// The regular expressions of the request would take too long to compile.
-    #[error(
-        "it takes too long to compile: use fewer expressions, or fewer Unicode character classes, \
-         especially with (?i)"
-    )]
-    TooCostly,
-    /// The expression has a syntax error, or is too large when compiled.
-    #[error("{0}")]
-    Invalid(String),
-}
 
 /// Compiles the expressions of one request within a shared work budget.
 #[derive(Debug)]
@@ -69,171 +48,60 @@ impl Compiler {
 
     /// Compiles an expression and deducts its cost from the budget.
     pub fn compile(&mut self, pattern: &str) -> Result<Regex, PatternError> {
+        self.check_length(pattern)?;
+        match go_syntax::translate(pattern) {
+            Ok(translated) => self.build(&translated),
+            Err(error) => self.build(pattern).map_err(|other| prefer_go_error(error.0, other)),
+        }
+    }
+
+    /// Like [`Self::compile`], but the expression must match a whole value, as in HTTP rules.
+    pub fn compile_anchored(&mut self, pattern: &str) -> Result<Regex, PatternError> {
+        self.check_length(pattern)?;
+        match go_syntax::translate(pattern) {
+            Ok(translated) => self.build(&format!("^(?:{translated})$")),
+            Err(error) => {
+                let rewritten = stored_rules::rewrite_escapes(pattern);
+                // Parsing without the anchors rejects `a)|(b`, which would escape from them.
+                parse(&rewritten)
+                    .and_then(|_| self.build(&format!("^(?:{rewritten})$")))
+                    .map_err(|other| prefer_go_error(error.0, other))
+            }
+        }
+    }
+
+    fn check_length(&self, pattern: &str) -> Result<(), PatternError> {
         if pattern.len() > self.max_length {
             return Err(PatternError::TooLong(self.max_length));
         }
-        let tree = ast::parse::Parser::new().parse(pattern);
-        let tree = tree.map_err(|error| PatternError::Invalid(error.to_string()))?;
-        let mut estimate = Estimate { pattern, work_left: &mut self.work_left, folds_case: false };
-        estimate.charge(EXPRESSION_WORK)?;
-        estimate.expression(&tree)?;
-        let mut builder = RegexBuilder::new(pattern);
-        builder.size_limit(self.max_bytes).dfa_size_limit(self.max_bytes);
-        builder.build().map_err(|error| PatternError::Invalid(error.to_string()))
-    }
-}
-
-/// Estimates the cost of compiling a regular expression from its syntax tree, and subtracts that
-/// cost from `work_left`. Recursion is bounded, because the parser limits the depth of the tree
-/// to 250.
-///
-/// The methods for character classes return an upper bound for the number of code points in the
-/// class.
-struct Estimate<'a> {
-    pattern: &'a str,
-    work_left: &'a mut usize,
-    /// Whether `(?i)` has appeared. Its scope is ignored, which can only raise the estimate.
-    folds_case: bool,
-}
-
-impl Estimate<'_> {
-    /// Subtracts `work` from the compilation budget. Fails if too little is left.
-    fn charge(&mut self, work: usize) -> Result<(), PatternError> {
-        *self.work_left = self.work_left.checked_sub(work).ok_or(PatternError::TooCostly)?;
         Ok(())
     }
 
-    /// Subtracts the cost of case-folding `code_points` from the budget, if `(?i)` is in effect.
-    fn fold(&mut self, code_points: usize) -> Result<(), PatternError> {
-        self.charge(if self.folds_case { code_points } else { 0 })
-    }
-
-    fn flags(&mut self, flags: &ast::Flags) {
-        self.folds_case |= flags.flag_state(Flag::CaseInsensitive) == Some(true);
-    }
-
-    fn expression(&mut self, tree: &Ast) -> Result<(), PatternError> {
-        match tree {
-            Ast::Empty(_) | Ast::Literal(_) | Ast::Dot(_) | Ast::Assertion(_) => Ok(()),
-            Ast::Flags(set) => {
-                self.flags(&set.flags);
-                Ok(())
-            }
-            Ast::ClassPerl(_) => self.charge(PERL_CLASS_WORK),
-            Ast::ClassUnicode(class) => self.unicode(class).map(drop),
-            Ast::ClassBracketed(class) => self.bracketed(class).map(drop),
-            Ast::Repetition(repetition) => self.expression(&repetition.ast),
-            Ast::Group(group) => {
-                group.flags().into_iter().for_each(|flags| self.flags(flags));
-                self.expression(&group.ast)
-            }
-            Ast::Alternation(all) => all.asts.iter().try_for_each(|part| self.expression(part)),
-            Ast::Concat(all) => all.asts.iter().try_for_each(|part| self.expression(part)),
-        }
-    }
-
-    fn unicode(&mut self, class: &ClassUnicode) -> Result<usize, PatternError> {
-        self.charge(UNICODE_CLASS_WORK)?;
-        if !self.folds_case {
-            return Ok(ALL);
-        }
-        let text = &self.pattern[class.span.start.offset..class.span.end.offset];
-        let size = match regex_syntax::parse(text).map(regex_syntax::hir::Hir::into_kind) {
-            Ok(HirKind::Class(Class::Unicode(set))) if !class.is_negated() => {
-                set.iter().map(|range| range.len()).sum()
-            }
-            _ => ALL,
-        };
-        self.fold(size).map(|()| size)
-    }
-
-    fn bracketed(&mut self, class: &ClassBracketed) -> Result<usize, PatternError> {
-        // The `regex` crate case-folds a class before negating it, so the cost depends on the size
-        // before negation.
-        let size = self.set(&class.kind)?;
-        self.fold(size)?;
-        Ok(if class.negated { ALL } else { size })
-    }
-
-    fn set(&mut self, set: &ClassSet) -> Result<usize, PatternError> {
-        match set {
-            ClassSet::Item(item) => self.item(item),
-            ClassSet::BinaryOp(operation) => {
-                let size = self.set(&operation.lhs)? + self.set(&operation.rhs)?;
-                self.fold(size).map(|()| size.min(ALL))
-            }
-        }
-    }
-
-    fn item(&mut self, item: &ClassSetItem) -> Result<usize, PatternError> {
-        self.charge(ITEM_WORK)?;
-        Ok(match item {
-            ClassSetItem::Empty(_) | ClassSetItem::Literal(_) => 1,
-            ClassSetItem::Range(range) => (range.start.c as usize).abs_diff(range.end.c as usize),
-            ClassSetItem::Ascii(class) if class.negated => ALL,
-            ClassSetItem::Ascii(_) => 128,
-            ClassSetItem::Unicode(class) => self.unicode(class)?,
-            ClassSetItem::Perl(class) => {
-                self.charge(PERL_CLASS_WORK)?;
-                match class.kind {
-                    _ if class.negated => ALL,
-                    ClassPerlKind::Word => WORD,
-                    ClassPerlKind::Digit | ClassPerlKind::Space => DIGIT_OR_SPACE,
-                }
-            }
-            ClassSetItem::Bracketed(class) => self.bracketed(class)?,
-            ClassSetItem::Union(union) => {
-                let sizes = union.items.iter().map(|item| self.item(item));
-                sizes.sum::<Result<usize, _>>()?.min(ALL)
-            }
+    /// Compiles an expression in the syntax of the `regex` crate.
+    fn build(&mut self, pattern: &str) -> Result<Regex, PatternError> {
+        cost::deduct(pattern, &parse(pattern)?, &mut self.work_left)?;
+        let mut builder = RegexBuilder::new(pattern);
+        builder.size_limit(self.max_bytes).dfa_size_limit(self.max_bytes);
+        builder.build().map_err(|error| {
+            // The first lines quote the translated text, which the user did not write.
+            let message = error.to_string();
+            let problem = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
+            PatternError::Invalid(problem.to_owned())
         })
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn parse(pattern: &str) -> Result<Ast, PatternError> {
+    Parser::new().parse(pattern).map_err(|error| PatternError::Invalid(error.kind().to_string()))
+}
 
-    const MAX_BYTES: usize = 4 << 20;
-
-    #[test]
-    fn ordinary_expressions_compile() {
-        for (pattern, text) in [
-            (r"(?i)^[\w-]+\.[\w.-]+$", "Web-1.Example.org"),
-            (r"(?i)^[\p{L}\p{N}]+-\pL+[^/]*$", "Ünï7-x"),
-            (r"(?i)begin[\s\S]*end", "BEGIN\nEND"),
-            (&r"[\w\W]{0}".repeat(400), ""),
-            (&"(?i)[a-z0-9]".repeat(100), &"A".repeat(100)),
-        ] {
-            assert!(Compiler::new(MAX_BYTES).compile(pattern).unwrap().is_match(text), "{pattern}");
-        }
-    }
-
-    #[test]
-    fn rejects_costly_case_folding_of_large_classes() {
-        for class in [
-            r"[\s\S]",
-            r"[\x00-\x{10FFFF}]",
-            r"\p{Any}",
-            r"\P{Any}",
-            r"[[^a]b]",
-            r"[[:^alpha:]]",
-            r"[\D&&a]",
-            r"[\p{Any}--\pL]",
-        ] {
-            let classes = format!("{class}{{0}}").repeat(8);
-            for pattern in [format!("(?i){classes}"), format!("a|(?si:({classes})+)")] {
-                let result = Compiler::new(MAX_BYTES).compile(&pattern);
-                assert_eq!(result.err(), Some(PatternError::TooCostly), "{pattern}");
-            }
-        }
-    }
-
-    #[test]
-    fn expressions_share_one_budget() {
-        let mut compiler = Compiler::new(MAX_BYTES);
-        let pattern = r"\pL{0}".repeat(100);
-        compiler.compile(&pattern).unwrap();
-        assert_eq!(compiler.compile(&pattern).err(), Some(PatternError::TooCostly));
+/// Selects the error to report for an expression that is invalid in both syntaxes.
+fn prefer_go_error(go_error: String, other: PatternError) -> PatternError {
+    match other {
+        PatternError::Invalid(_) => PatternError::Invalid(go_error),
+        limit => limit,
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,6 +10,7 @@
 //! COMPAT: Go's `encoding/json`, and Consul's key translation.
 
 mod decoder;
+mod weak;
 
 use std::fmt;
 
@@ -66,6 +67,15 @@ pub fn from_value<T: DeserializeOwned>(value: Value) -> Result<T, DecodeError> {
     Ok(decoded)
 }
 
+/// Decodes a free-form `Config` map. Like [`from_value`], but converts values to the types of their
+/// fields: `"a"` to `["a"]`, `"5"` to `5`, and a list of objects to one object.
+pub fn from_value_weakly<T: DeserializeOwned>(value: Value) -> Result<T, DecodeError> {
+    let mut findings = Findings { is_weak: true, ..Findings::default() };
+    let decoded = T::deserialize(Decoder::new(value, &mut findings))?;
+    findings.reject_unknown_keys()?;
+    Ok(decoded)
+}
+
 /// Parses any JSON document. Skips a leading byte-order mark, which Windows editors write.
 pub fn parse(text: &[u8]) -> Result<Value, DecodeError> {
     let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
@@ -81,6 +91,8 @@ pub struct Findings {
     pub refused: Option<String>,
     /// Whether the rules of [`from_document`] for files apply.
     is_file: bool,
+    /// Whether the conversions of [`from_value_weakly`] apply.
+    is_weak: bool,
 }
 
 impl Findings {

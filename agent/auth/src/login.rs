@@ -94,7 +94,7 @@ impl Settings {
     }
 }
 
-/// Decodes an auth method's `Config`.
+/// Decodes an auth method's `Config`, with Consul's weak type conversions.
 ///
 /// COMPAT: zero values are ignored, because the Go client sends every key, including the keys of
 /// other auth method types.
@@ -109,7 +109,7 @@ fn decode<T: DeserializeOwned>(method: &AuthMethod) -> Result<T, LoginError> {
     };
     let given = method.config.0.iter().filter(|(_, value)| !is_zero(value));
     let given = given.map(|(key, value)| (key.clone(), value.clone())).collect();
-    wire::from_value(Value::Object(given))
+    wire::from_value_weakly(Value::Object(given))
         .map_err(|error| LoginError::Method(format!("error decoding Config: {error}")))
 }
 

@@ -178,6 +178,7 @@ async fn execute_action(
             }
         }
     };
+    output::print_response_warning(&response);
     let object: Value = response.json()?;
     if is_json {
         output::print_json(&object)?;

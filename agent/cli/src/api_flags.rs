@@ -168,12 +168,24 @@ mod tests {
     }
 
     #[test]
+    fn empty_token_file_falls_back_to_the_token() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "\r\n").unwrap();
+        let flags = parse::<AgentFlags>(&["-token-file", file.path().to_str().unwrap()]).unwrap();
+        let token = |name: &str| (name == "CONSUL_HTTP_TOKEN").then(|| "t".to_owned());
+        assert_eq!(flags.config_with_env(token).unwrap().token, Token::Acl("t".to_owned()));
+        let without_token = flags.config_with_env(|_| None).unwrap().token;
+        assert_eq!(without_token, Token::AclFile(file.path().to_owned()));
+    }
+
+    #[test]
     fn rereads_token_file_after_change() {
         let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "first").unwrap();
         let words = ["-token=other", "-token-file", file.path().to_str().unwrap()];
         let token = parse::<ApiFlags>(&words).unwrap().config().unwrap().token;
         for text in ["old", "new"] {
-            std::fs::write(file.path(), format!("{text}\n")).unwrap();
+            std::fs::write(file.path(), format!("\u{feff}{text}\r\n")).unwrap();
             assert_eq!(token.read().unwrap().as_deref(), Some(text));
         }
     }

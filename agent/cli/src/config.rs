@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::Method;
 use lictor_api::{
     client::{Answer, escape},
-    types::config_entry::{ConfigEntry, unapplied::WARNING_HEADER},
+    types::config_entry::ConfigEntry,
 };
 use lictor_config::files;
 use serde_json::Value;
@@ -55,24 +55,18 @@ Examples:
             .with_context(|| format!("Error writing config entry {kind}/{name}"))?;
         ensure!(answer.text().trim() == "true", "Config entry not updated: {kind}/{name}");
         output::print_line(format!("Config entry written: {kind}/{name}"));
-        if let Some(warning) = answer.headers.get(WARNING_HEADER) {
-            output::print_error_line(format!(
-                "Warning: {}",
-                String::from_utf8_lossy(warning.as_bytes())
-            ));
-        }
+        output::print_response_warning(&answer);
         Ok(ExitCode::SUCCESS)
     }
 }
 
 /// Reads and validates a config entry from an HCL or JSON file, or from stdin for `-`.
 fn read_config_entry(file: &str) -> anyhow::Result<ConfigEntry> {
-    let bytes = match file {
-        "-" => output::read_data_argument(file),
-        file => output::read_data_argument(&format!("@{file}")),
+    let text = match file {
+        "-" => output::read_text_argument(file),
+        file => output::read_text_argument(&format!("@{file}")),
     };
-    let text = files::decode_text(bytes.context("Failed to load data")?);
-    let text = text.with_context(|| format!("Failed to load data: {file}"))?;
+    let text = text.context("Failed to load data")?;
     let document = files::to_json(&text).map_err(anyhow::Error::msg);
     document
         .and_then(|document| Ok(ConfigEntry::read(document)?))

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, process::ExitCode};
 use anyhow::Context;
 use lictor_api::{
     contract::{ROLE_SERVER, TAG_ROLE},
+    pattern::Compiler,
     types::agent::Member,
 };
 
@@ -12,6 +13,7 @@ use super::{Subcommand, api_flags::LocalFlags, hints, output};
 
 /// Gossip tag in which an agent announces its lictor version. Older agents do not set this tag.
 const LICTOR_VERSION_TAG: &str = "lictor";
+const MAX_STATUS_REGEX_BYTES: usize = 10 << 20;
 
 #[derive(Debug, clap::Args)]
 pub struct MembersCommand {
@@ -46,7 +48,8 @@ Examples:
   lictor members -status failed";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
-        let status = regex::Regex::new(&self.status)
+        let status = Compiler::new(MAX_STATUS_REGEX_BYTES)
+            .compile(&self.status)
             .with_context(|| format!("-status {:?}", self.status))?;
         let mut query = vec![("segment", self.segment.as_deref().unwrap_or("_all"))];
         if self.wan {

@@ -8,7 +8,9 @@ use std::{
 };
 
 use anyhow::Context;
-use lictor_api::error::plain;
+use lictor_api::{
+    client::Answer, error::plain, text_file, types::config_entry::unapplied::WARNING_HEADER,
+};
 use lictor_runtime::log::{escape_message, needs_escaping};
 use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
@@ -217,9 +219,34 @@ pub fn read_data_argument(argument: &str) -> anyhow::Result<Vec<u8>> {
     }
 }
 
+/// Like [`read_data_argument`], for text. The text may have a byte order mark or be UTF-16.
+pub fn read_text_argument(argument: &str) -> anyhow::Result<String> {
+    let source = argument.strip_prefix('@').unwrap_or("stdin");
+    text_file::decode(read_data_argument(argument)?).with_context(|| format!("reading {source}"))
+}
+
+/// Prints the warning of a response to stderr, if the response has one.
+pub fn print_response_warning(response: &Answer) {
+    if let Some(warning) = response.headers.get(WARNING_HEADER) {
+        print_error_line(format!("Warning: {}", String::from_utf8_lossy(warning.as_bytes())));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_text_arguments_are_converted_from_utf16() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let argument = format!("@{}", file.path().display());
+        std::fs::write(file.path(), b"\xff\xfe[\0]\0").unwrap();
+        assert_eq!(read_text_argument(&argument).unwrap(), "[]");
+        assert_eq!(read_data_argument(&argument).unwrap(), b"\xff\xfe[\0]\0");
+        std::fs::write(file.path(), b"Z\xfcrich").unwrap();
+        let error = format!("{:#}", read_text_argument(&argument).unwrap_err());
+        assert!(error.contains(&argument[1..]) && error.contains("not UTF-8"), "{error}");
+    }
 
     #[test]
     fn escapes_terminal_control_characters() {

@@ -72,7 +72,7 @@ struct Peer {
 /// [`StartError::Peers`] if the file is invalid. The membership is then unchanged.
 pub(super) fn apply_peers_file(directory: &RaftDirectory, this: &str) -> Result<(), StartError> {
     let path = directory.root().join("peers.json");
-    let text = match fs::read(&path) {
+    let text = match lictor_api::text_file::read_bytes(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(source) => return Err(StartError::Directory { path, source }),

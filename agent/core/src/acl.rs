@@ -23,7 +23,7 @@ use lictor_api::{NodeName, types::catalog::NodeService};
 
 pub use access::Access;
 pub use permissions::{DefaultPolicy, Permissions};
-pub use rules::{Rules, RulesError};
+pub use rules::{DecodedRules, Rules, RulesError};
 pub use table::{Resource, RuleTable};
 
 /// The role in which a service instance appears in a query result. The role determines which

@@ -60,6 +60,11 @@ pub const LOCALITY_PRIORITY_LEVEL: u32 = 9;
 /// The feature level from which every server enforces a `Required` `builtin/ext-authz` extension.
 /// Older servers store the extension, but do not send it to their sidecars.
 pub const REQUIRED_EXT_AUTHZ_LEVEL: u32 = 9;
+/// The feature level from which a new ACL policy may contain rules that have no effect. Older
+/// servers cannot parse such a policy, and deny every request of its tokens.
+pub const LENIENT_ACL_RULES_LEVEL: u32 = 9;
+/// The feature level that adds Vault as the CA provider.
+pub const VAULT_CA_LEVEL: u32 = 9;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

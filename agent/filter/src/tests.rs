@@ -133,7 +133,7 @@ fn limits_regex_size_and_evaluation_time() {
     };
     assert_eq!(parse(1, r"^\w{8}-\w{4}$"), Ok(()));
     assert_eq!(parse(100, "^web-[0-9]+$"), Ok(()));
-    for (count, pattern) in [(1, r"\w{200}"), (20, r"\w{20}"), (1, "a".repeat(5000).as_str())] {
+    for (count, pattern) in [(1, r"\pL{400}"), (20, r"\pL{40}"), (1, "a".repeat(5000).as_str())] {
         assert!(matches!(parse(count, pattern), Err(FilterError::Regex(_))), "{pattern}");
     }
     let costly = r"\pL{0}".repeat(100);

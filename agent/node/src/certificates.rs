@@ -10,6 +10,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use lictor_api::text_file;
 use lictor_config::RuntimeConfig;
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use tokio::{task::spawn_blocking, time::sleep};
@@ -38,7 +39,7 @@ pub fn expiry_times(config: &RuntimeConfig) -> BTreeMap<String, i64> {
 }
 
 fn read_expiry_time(file: &Path) -> Option<i64> {
-    let certificate = CertificateDer::from_pem_file(file).ok()?;
+    let certificate = CertificateDer::from_pem_slice(&text_file::read_bytes(file).ok()?).ok()?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).ok()?;
     Some(parsed.validity().not_after.timestamp())
 }

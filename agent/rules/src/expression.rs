@@ -9,8 +9,6 @@ use regex_syntax::ast::{Ast, parse::Parser};
 use crate::error::InvalidRule;
 
 const MAX_SOURCE_BYTES: usize = 4 << 10;
-/// Maximum length after [`translate_re2`], which makes a text at most seven times as long.
-const MAX_TRANSLATED_BYTES: usize = 8 * MAX_SOURCE_BYTES;
 const MAX_COMPILED_BYTES: usize = 256 << 10;
 /// Maximum number of expressions in one list of routes or permissions.
 const MAX_EXPRESSIONS: usize = 2_000;
@@ -61,83 +59,23 @@ impl ExpressionCompiler {
                  matches instead"
             )));
         }
-        let invalid = |problem: String| {
-            // The library's first lines quote the translated text, which the user did not write.
-            let problem = problem.lines().last().unwrap_or_default().trim_start_matches("error: ");
-            InvalidRule(format!("invalid regular expression {source:?}: {problem}"))
-        };
-        let translated = translate_re2(source);
-        // Parsing without the anchors rejects `a)|(b`, which would escape from them.
-        let tree = Parser::new().parse(&translated);
-        let tree = tree.map_err(|error| invalid(error.kind().to_string()))?;
-        let regex = self.budget.compile(&format!("^(?:{translated})$"));
-        let regex = regex.map_err(|error| invalid(error.to_string()))?;
+        let regex = self.budget.compile_anchored(source).map_err(|error| {
+            InvalidRule(format!("invalid regular expression {source:?}: {error}"))
+        })?;
         self.count += 1;
         if self.count.is_multiple_of(EXPRESSIONS_PER_BUDGET) {
             self.budget = new_budget();
         }
         let mut literal_prefix = String::new();
-        collect_literal_prefix(&tree, &mut literal_prefix);
+        if let Ok(tree) = Parser::new().parse(regex.as_str()) {
+            collect_literal_prefix(&tree, &mut literal_prefix);
+        }
         Ok(Expression { regex, literal_prefix })
     }
 }
 
 fn new_budget() -> Compiler {
-    Compiler::new(MAX_COMPILED_BYTES).with_max_length(MAX_TRANSLATED_BYTES)
-}
-
-/// Rewrites the escapes that mean something else in RE2 than in the `regex` crate.
-///
-/// In RE2, `\d`, `\s` and `\w` match only ASCII characters. The ASCII classes also need far less
-/// memory than the Unicode classes.
-fn translate_re2(source: &str) -> String {
-    let mut output = String::with_capacity(source.len());
-    let mut characters = source.chars();
-    while let Some(character) = characters.next() {
-        let rest = characters.as_str();
-        if let Some(class) = rest.chars().next().and_then(ascii_class)
-            && character == '\\'
-        {
-            output.push_str(class);
-            characters.next();
-        } else if character == '\\' {
-            match characters.next() {
-                Some('Q') => {
-                    let quoted = characters.as_str();
-                    let (literal, after) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
-                    output.push_str(&regex::escape(literal));
-                    characters = after.chars();
-                }
-                Some(bracket @ ('<' | '>')) => output.push(bracket),
-                escaped => {
-                    output.push('\\');
-                    output.extend(escaped);
-                }
-            }
-        } else if character == '-' && starts_with_class(rest) {
-            // Without the backslash, `[.-\w]` would become a range that ends at `[`.
-            output.push_str(r"\-");
-        } else {
-            output.push(character);
-        }
-    }
-    output
-}
-
-fn ascii_class(letter: char) -> Option<&'static str> {
-    match letter {
-        'd' => Some("[[:digit:]]"),
-        'D' => Some("[[:^digit:]]"),
-        's' => Some("[[:space:]]"),
-        'S' => Some("[[:^space:]]"),
-        'w' => Some("[[:word:]]"),
-        'W' => Some("[[:^word:]]"),
-        _ => None,
-    }
-}
-
-fn starts_with_class(text: &str) -> bool {
-    text.strip_prefix('\\').and_then(|rest| rest.chars().next()).and_then(ascii_class).is_some()
+    Compiler::new(MAX_COMPILED_BYTES).with_max_length(MAX_SOURCE_BYTES)
 }
 
 /// Appends the ASCII characters with which every match of `tree` starts. Returns whether they are

@@ -260,7 +260,7 @@ impl Server {
 
     /// Waits until the cluster reaches the `wanted` feature level. A new cluster sets its level
     /// shortly after the first election.
-    async fn wait_for_feature_level(&self, wanted: u32) -> Result<(), ServerError> {
+    pub async fn wait_for_feature_level(&self, wanted: u32) -> Result<(), ServerError> {
         let deadline = Instant::now() + self.hold_timeout;
         loop {
             let level = self.store.snapshot().cluster.feature_level;

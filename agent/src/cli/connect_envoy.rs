@@ -264,9 +264,9 @@ fn read_ca(file: Option<PathBuf>, directory: Option<&Path>) -> anyhow::Result<St
     // Only certificates are copied: a key in the same file must not end up in the bootstrap.
     let mut certificates = Vec::new();
     for path in &files {
-        let bytes = fs::read(path).with_context(|| format!("reading {path:?}"))?;
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-        for certificate in CertificateDer::pem_slice_iter(bytes) {
+        let bytes =
+            lictor_api::text_file::read_bytes(path).with_context(|| format!("reading {path:?}"))?;
+        for certificate in CertificateDer::pem_slice_iter(&bytes) {
             let der =
                 certificate.with_context(|| format!("reading the certificates in {path:?}"))?;
             certificates.push(pem::Pem::new("CERTIFICATE", der.to_vec()));

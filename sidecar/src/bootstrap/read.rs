@@ -11,7 +11,7 @@ use std::{
     slice,
 };
 
-use lictor_api::{Secret, mesh::ACL_TOKEN, wire::same_key};
+use lictor_api::{Secret, mesh::ACL_TOKEN, text_file, wire::same_key};
 use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use serde_json::Value;
 
@@ -63,7 +63,7 @@ impl Bootstrap {
             {
                 return Err(InvalidBootstrap::TooLarge);
             }
-            Self::from_json(&bytes)
+            Self::from_json(&text_file::to_utf8(bytes)?)
         };
         read().map_err(|source| ReadError { path: path.to_owned(), source })
     }

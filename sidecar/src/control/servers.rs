@@ -22,6 +22,7 @@ use hyper_util::rt::TokioIo;
 use lictor_api::{
     mesh::{ACL_TOKEN, AUTHORIZATION, v1::mesh_client::MeshClient},
     resolve::{connect_any, lookup_with_port},
+    text_file,
     tls::{Roots, ServerVerifier},
 };
 use rand::seq::SliceRandom as _;
@@ -128,9 +129,8 @@ pub(crate) async fn request<T>(credential: &Credential, message: T) -> Result<Re
 }
 
 async fn read_token_file(path: &Path) -> Result<String, Error> {
-    let token = tokio::fs::read_to_string(path).await;
-    let token = token.map_err(|source| Error::TokenFile { path: path.to_owned(), source })?;
-    Ok(token.trim_start_matches('\u{feff}').trim().to_owned())
+    let token = tokio::fs::read(path).await.and_then(text_file::decode_token);
+    token.map_err(|source| Error::TokenFile { path: path.to_owned(), source })
 }
 
 /// Returns whether a status should stop a sidecar that is still starting, because a retry would get
@@ -218,9 +218,11 @@ async fn dial_tcp(uri: &Uri) -> io::Result<TcpStream> {
 async fn dial_tls(plain: Box<dyn Stream>, settings: &ServerTls) -> io::Result<impl Stream + use<>> {
     let pem = match &settings.roots {
         TrustedCas::Pem(text) => text.clone().into_bytes(),
-        TrustedCas::File(path) => tokio::fs::read(path).await.map_err(|error| {
-            io::Error::new(error.kind(), format!("failed to read {path:?}: {error}"))
-        })?,
+        TrustedCas::File(path) => {
+            tokio::fs::read(path).await.and_then(text_file::to_utf8).map_err(|error| {
+                io::Error::new(error.kind(), format!("failed to read {path:?}: {error}"))
+            })?
+        }
     };
     let mut roots = Roots::empty();
     for certificate in CertificateDer::pem_slice_iter(&pem) {

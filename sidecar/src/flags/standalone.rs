@@ -5,7 +5,7 @@ use std::{net::SocketAddr, path::PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
-use lictor_api::SpiffeId;
+use lictor_api::{SpiffeId, text_file};
 use lictor_sidecar::{
     Config, Endpoint, Leaf, Policy, Roots, Target,
     config::{Limits, Source, Static, Upstreams},
@@ -50,7 +50,7 @@ pub(crate) struct StaticFlags {
 impl StaticFlags {
     pub(super) fn into_config(self, limits: Limits) -> anyhow::Result<Config> {
         let read = |path: &PathBuf| {
-            std::fs::read(path).with_context(|| format!("failed to read {path:?}"))
+            text_file::read_bytes(path).with_context(|| format!("failed to read {path:?}"))
         };
         let leaf = Leaf::from_pem(&read(&self.cert)?, &read(&self.key)?)
             .with_context(|| format!("certificate {:?} with key {:?}", self.cert, self.key))?;

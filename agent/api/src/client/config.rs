@@ -5,7 +5,7 @@ use std::{fmt, path::PathBuf};
 use http::{HeaderName, HeaderValue, header};
 
 use super::ClientError;
-use crate::{Secret, go::parse_bool};
+use crate::{Secret, go::parse_bool, text_file::decode_token};
 
 /// Settings of a [`super::Client`].
 #[derive(Debug, Clone, Default)]
@@ -90,9 +90,8 @@ impl Token {
             Self::Acl(token) => return Ok(Some(token.clone())),
             Self::AclFile(path) | Self::BearerFile(path) => path,
         };
-        let token = std::fs::read_to_string(path);
-        let token = token.map_err(|source| ClientError::Token { path: path.clone(), source })?;
-        Ok(Some(token.trim().to_owned()))
+        let token = std::fs::read(path).and_then(decode_token);
+        token.map(Some).map_err(|source| ClientError::Token { path: path.clone(), source })
     }
 
     /// Returns the request header that carries the token.
@@ -117,7 +116,7 @@ impl Config {
 
     /// Builds a configuration from `CONSUL_HTTP_ADDR` and related variables, looked up with `var`.
     ///
-    /// COMPAT: a token file takes precedence over a token.
+    /// COMPAT: a token file takes precedence over a token, unless the file is empty.
     pub fn from_vars(var: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let flag = |name: &'static str| {
             let value = var(name)
@@ -125,7 +124,11 @@ impl Config {
             value.transpose()
         };
         let token = match (var("CONSUL_HTTP_TOKEN_FILE"), var("CONSUL_HTTP_TOKEN")) {
-            (Some(file), _) => Self::token_from_file(file.into())?,
+            (Some(file), token) => {
+                let from_file = Self::token_from_file(file.into())?;
+                let is_empty = matches!(from_file.read(), Ok(Some(text)) if text.is_empty());
+                token.filter(|_| is_empty).map_or(from_file, Token::Acl)
+            }
             (None, Some(token)) => Token::Acl(token),
             (None, None) => Token::None,
         };
@@ -151,9 +154,9 @@ impl Config {
     /// A regular file is reread for every request, because some commands outlive their token. Other
     /// files, such as pipes, are read once.
     pub fn token_from_file(path: PathBuf) -> Result<Token, ConfigError> {
-        match std::fs::read_to_string(&path) {
+        match std::fs::read(&path).and_then(decode_token) {
             Ok(_) if path.is_file() => Ok(Token::AclFile(path)),
-            Ok(token) => Ok(Token::Acl(token.trim().to_owned())),
+            Ok(token) => Ok(Token::Acl(token)),
             Err(error) => Err(ConfigError::File { path, problem: error.to_string() }),
         }
     }

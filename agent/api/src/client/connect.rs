@@ -34,6 +34,7 @@ use super::{Config, ConfigError};
 use crate::{
     error::{NO_TLS, as_go, plain},
     resolve::{LookupError, connect_any, lookup_with_port},
+    text_file,
     tls::{AnyServer, Roots, ServerVerifier, certified_key, provider},
 };
 
@@ -291,8 +292,8 @@ fn tls(config: &Config) -> Result<ClientConfig, ConfigError> {
     let (Some(cert), Some(key)) = (&config.client_cert, &config.client_key) else {
         return Ok(builder.with_no_client_auth());
     };
-    let chain = read_pem(cert, CertificateDer::pem_file_iter(cert))?;
-    let key = PrivateKeyDer::from_pem_file(key)
+    let chain = parse_certificates(cert, &read_pem_file(cert)?)?;
+    let key = PrivateKeyDer::from_pem_slice(&read_pem_file(key)?)
         .map_err(|error| ConfigError::File { path: key.clone(), problem: error.to_string() })?;
     let own = certified_key(chain, key).map_err(|error| ConfigError::Tls(error.to_string()))?;
     Ok(builder.with_client_cert_resolver(own))
@@ -303,18 +304,15 @@ fn roots(config: &Config) -> Result<Roots, ConfigError> {
     let mut roots = Roots::empty();
     let mut given = Vec::new();
     if let Some(path) = &config.ca_file {
-        given.extend(read_pem(path, CertificateDer::pem_file_iter(path))?);
+        given.extend(parse_certificates(path, &read_pem_file(path)?)?);
     }
     if let Some(directory) = &config.ca_path {
         for file in files(directory)? {
-            given.extend(read_pem(&file, CertificateDer::pem_file_iter(&file))?);
+            given.extend(parse_certificates(&file, &read_pem_file(&file)?)?);
         }
     }
     if let Some(pem) = &config.ca_pem {
-        given.extend(read_pem(
-            Path::new("roots"),
-            Ok(CertificateDer::pem_slice_iter(pem.as_bytes())),
-        )?);
+        given.extend(parse_certificates(Path::new("roots"), pem.as_bytes())?);
     }
     if config.ca_file.is_none() && config.ca_path.is_none() && config.ca_pem.is_none() {
         // Missing system roots are not an error, because plain HTTP works without them.
@@ -344,14 +342,16 @@ fn files(directory: &Path) -> Result<Vec<PathBuf>, ConfigError> {
     Ok(files)
 }
 
-fn read_pem(
+fn read_pem_file(path: &Path) -> Result<Vec<u8>, ConfigError> {
+    text_file::read_bytes(path)
+        .map_err(|error| ConfigError::File { path: path.to_owned(), problem: error.to_string() })
+}
+
+fn parse_certificates(
     path: &Path,
-    certificates: Result<
-        impl Iterator<Item = Result<CertificateDer<'static>, rustls_pki_types::pem::Error>>,
-        rustls_pki_types::pem::Error,
-    >,
+    pem: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-    certificates
-        .and_then(Iterator::collect)
+    CertificateDer::pem_slice_iter(pem)
+        .collect::<Result<_, _>>()
         .map_err(|error| ConfigError::File { path: path.to_owned(), problem: error.to_string() })
 }

@@ -8,7 +8,7 @@ use serde::de::{
 };
 use serde_json::{Map, Value};
 
-use super::{DecodeError, Findings, UnknownKey, same_key, whole};
+use super::{DecodeError, Findings, UnknownKey, same_key, weak, whole};
 use crate::GoDuration;
 
 /// Returns the field that matches `key`. An exact match is the common case, so it is tried first.
@@ -49,6 +49,13 @@ impl<'a> Decoder<'a> {
         Self { value, path: Path::Root, findings }
     }
 
+    /// Applies `convert` to the value if the document is decoded weakly.
+    fn convert_if_weak(&mut self, convert: impl FnOnce(Value) -> Value) {
+        if self.findings.is_weak {
+            self.value = convert(self.value.take());
+        }
+    }
+
     fn wrong_type(self, expected: &str) -> DecodeError {
         let found = match &self.value {
             Value::Null => "null",
@@ -79,7 +86,8 @@ impl<'a> Decoder<'a> {
     }
 
     /// Returns the items of a list.
-    fn items(self) -> Result<Items<'a>, DecodeError> {
+    fn items(mut self) -> Result<Items<'a>, DecodeError> {
+        self.convert_if_weak(weak::to_list);
         let is_file = self.findings.is_file;
         let (items, next) = match self.value {
             Value::Null => (Vec::new(), None),
@@ -105,7 +113,11 @@ impl<'a> Decoder<'a> {
 
     /// Returns the members of an object. `fields` holds a struct's field names. It is `None` for a
     /// map, whose keys are kept as written.
-    fn members(self, fields: Option<&'static [&'static str]>) -> Result<Members<'a>, DecodeError> {
+    fn members(
+        mut self,
+        fields: Option<&'static [&'static str]>,
+    ) -> Result<Members<'a>, DecodeError> {
+        self.convert_if_weak(weak::to_object);
         let members = match self.value {
             Value::Null => Map::new(),
             Value::Object(members) => members,
@@ -170,7 +182,8 @@ fn normalize(value: Value, is_file: bool) -> Value {
 
 macro_rules! scalar {
     ($($method:ident => $expected:literal, $zero:ident($value:expr), $pattern:pat,)*) => {
-        $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
+        $(fn $method<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, DecodeError> {
+            self.convert_if_weak(|value| weak::to_scalar(value, $expected));
             let result = match self.value {
                 Value::Null => visitor.$zero::<DecodeError>($value),
                 $pattern => visit_scalar(normalize(self.value, self.findings.is_file), visitor),

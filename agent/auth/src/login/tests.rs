@@ -101,6 +101,19 @@ fn validates_issuer_audience_and_time_claims() {
 }
 
 #[test]
+fn config_accepts_a_string_for_a_list() {
+    let key = new_key();
+    let mut config = config_for_key(&key);
+    config["BoundAudiences"] = json!("us");
+    config["JWTValidationPubKeys"] = json!(key.public_key_pem());
+    let method = method("jwt", config);
+    for (audience, is_accepted) in [("us", true), ("others", false)] {
+        let token = sign_token(&key, None, &claims(&json!({"aud": audience})));
+        assert_eq!(verify(&method, &token).is_ok(), is_accepted, "{audience}");
+    }
+}
+
+#[test]
 fn rejects_other_keys_and_algorithms() {
     let (key, other) = (new_key(), new_key());
     let method = method("jwt", config_for_key(&key));

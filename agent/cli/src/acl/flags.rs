@@ -3,7 +3,6 @@
 use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches};
 use lictor_api::client::Client;
-use lictor_config::files;
 use serde_json::{Value, json};
 
 use super::{
@@ -11,7 +10,7 @@ use super::{
     input::{AclFlag, FlagType, parse_variables, read_templated_policies},
     kind::{AclObjectKind, kind},
 };
-use crate::output;
+use crate::output::read_text_argument;
 
 impl AclFlag {
     /// Returns the JSON list field that this flag adds to, such as `Policies`. Returns `None` if
@@ -183,11 +182,6 @@ fn set_field_from_flag(
     };
     object.insert(field.to_owned(), value);
     Ok(())
-}
-
-/// Reads `@file`, or stdin for `-`. Any other argument is returned unchanged.
-fn read_text_argument(argument: &str) -> anyhow::Result<String> {
-    Ok(files::decode_text(output::read_data_argument(argument)?)?)
 }
 
 /// Converts a flag value into a list item: a link, an identity or a templated policy.

@@ -1,6 +1,7 @@
 //! Flag descriptions and value parsers shared by the ACL commands.
 
 use anyhow::{Context, ensure};
+use lictor_api::text_file;
 use lictor_config::files;
 use serde_json::{Map, Value, json};
 
@@ -56,8 +57,7 @@ pub(super) fn parse_variables(pairs: &[&str]) -> anyhow::Result<Value> {
 /// Reads templated policies from a file with blocks such as
 /// `TemplatedPolicy "builtin/service" { Name = "web" }`.
 pub(super) fn read_templated_policies(path: &str) -> anyhow::Result<Vec<Value>> {
-    let text = std::fs::read(path).and_then(files::decode_text);
-    let text = text.with_context(|| format!("reading {path}"))?;
+    let text = text_file::read(path).with_context(|| format!("reading {path}"))?;
     let document = files::to_json(&text).map_err(anyhow::Error::msg);
     let document = document.with_context(|| format!("failed to parse {path}"))?;
     let mut policies = Vec::new();

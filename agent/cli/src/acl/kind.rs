@@ -104,7 +104,7 @@ const ACL_OBJECT_KINDS: &[AclObjectKind] = &[
                 FlagType::Switch("Local"),
                 "Make the token valid in this datacenter only",
             ),
-            flag("expires-ttl", FlagType::Text("ExpirationTTL"), "Token lifetime, 1m to 24h"),
+            flag("expires-ttl", FlagType::Text("ExpirationTTL"), "Token lifetime, at least 1m"),
         ],
         width: 18,
         lines: &[
@@ -189,7 +189,7 @@ const ACL_OBJECT_KINDS: &[AclObjectKind] = &[
             flag(
                 "max-token-ttl",
                 FlagType::Text("MaxTokenTTL"),
-                "Lifetime of the tokens it issues, 1m to 24h",
+                "Lifetime of the tokens it issues, at least 1m",
             ),
             flag(
                 "token-locality",

@@ -8,6 +8,7 @@ use http::Method;
 use lictor_api::{
     Secret,
     client::{Answer, Client, Config, Token},
+    text_file,
     types::acl::{self, LoginRequest},
 };
 
@@ -54,7 +55,7 @@ Example:
     async fn run(self) -> anyhow::Result<ExitCode> {
         let file = &self.bearer_token_file;
         let bearer =
-            std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
+            text_file::read(file).with_context(|| format!("reading {}", file.display()))?;
         let meta: Vec<&str> = self.meta.iter().map(String::as_str).collect();
         let body = LoginRequest {
             auth_method: self.method,

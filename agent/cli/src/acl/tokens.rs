@@ -33,12 +33,8 @@ Examples:
     async fn run(self) -> anyhow::Result<ExitCode> {
         let secret = match self.file.as_deref() {
             None => String::new(),
-            Some("-") => {
-                String::from_utf8(output::read_data_argument("-")?).context("reading the secret")?
-            }
-            Some(path) => {
-                std::fs::read_to_string(path).with_context(|| format!("reading {path}"))?
-            }
+            Some("-") => output::read_text_argument("-")?,
+            Some(path) => output::read_text_argument(&format!("@{path}"))?,
         };
         let body = BootstrapRequest { bootstrap_secret: Secret::new(secret.trim().to_owned()) };
         let made: Value = client_without_token(&self.api)?

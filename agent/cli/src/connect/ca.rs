@@ -3,7 +3,7 @@
 use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::Context;
-use lictor_api::{client::escape, types::connect::CaConfiguration};
+use lictor_api::{client::escape, text_file, types::connect::CaConfiguration};
 use serde::Serialize;
 
 use crate::{Subcommand, api_flags::ApiFlags, output};
@@ -52,7 +52,7 @@ impl Subcommand for SetConfigCommand {
 
     async fn run(self) -> anyhow::Result<ExitCode> {
         let path = self.config_file.display();
-        let text = std::fs::read(&self.config_file)
+        let text = text_file::read_bytes(&self.config_file)
             .with_context(|| format!("Error reading config file {path}"))?;
         let mut config: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(&text)
             .with_context(|| format!("Error parsing config file {path}"))?;

@@ -7,6 +7,7 @@ use http::{Method, StatusCode};
 use lictor_api::contract::SOURCE_TYPE_CONSUL;
 use lictor_api::{
     client::{Answer, Client},
+    text_file,
     types::intention::Intention,
     wire,
 };
@@ -134,7 +135,8 @@ fn source_and_destination_query(intention: &Intention) -> [(&'static str, &str);
 }
 
 fn read(path: &Path) -> anyhow::Result<Intention> {
-    let text = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+    let text =
+        text_file::read_bytes(path).with_context(|| format!("reading {}", path.display()))?;
     wire::from_slice(&text).with_context(|| format!("reading {}", path.display()))
 }
 

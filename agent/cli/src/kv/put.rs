@@ -59,11 +59,13 @@ Examples:
             "Error! Failed writing data: Invalid key. Key must not begin with a '/': {}",
             self.key
         );
-        let mut value = output::read_data_argument(self.value.as_deref().unwrap_or_default())?;
-        if self.base64 {
-            value =
-                super::decode(value.trim_ascii()).context("Error! Cannot base64 decode data")?;
-        }
+        let argument = self.value.as_deref().unwrap_or_default();
+        let value = if self.base64 {
+            let text = output::read_text_argument(argument)?;
+            super::decode(text.trim().as_bytes()).context("Error! Cannot base64 decode data")?
+        } else {
+            output::read_data_argument(argument)?
+        };
         let (flags, index) = (self.flags.to_string(), self.modify_index.to_string());
         let mut query = vec![("flags", flags.as_str())];
         if self.cas {

@@ -88,7 +88,7 @@ Example:
 
     async fn run(self) -> anyhow::Result<ExitCode> {
         let document: Vec<ExportedKey> =
-            wire::from_slice_lossy(&output::read_data_argument(&self.data)?)
+            wire::from_slice_lossy(output::read_text_argument(&self.data)?.as_bytes())
                 .context("Error! Cannot unmarshal data")?;
         let keys = document.into_iter().map(|entry| set_key_operation(&self.prefix, entry));
         let keys = keys.collect::<anyhow::Result<Vec<_>>>()?;

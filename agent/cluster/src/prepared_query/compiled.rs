@@ -16,8 +16,11 @@ const MAX_ENTRIES: usize = 32;
 
 pub(super) static CACHE: Cache = Cache::new();
 
+/// An expression as the user wrote it, and its compiled form.
+type Entry = (String, Arc<Regex>);
+
 /// Compiled expressions, the most recently used first.
-pub(super) struct Cache(Mutex<VecDeque<Arc<Regex>>>);
+pub(super) struct Cache(Mutex<VecDeque<Entry>>);
 
 impl Cache {
     const fn new() -> Self {
@@ -26,9 +29,9 @@ impl Cache {
 
     pub(super) fn find(&self, pattern: &str) -> Option<Arc<Regex>> {
         let mut entries = self.entries();
-        let position = entries.iter().position(|regex| regex.as_str() == pattern)?;
-        let regex = entries.remove(position)?;
-        entries.push_front(regex.clone());
+        let position = entries.iter().position(|(source, _)| source == pattern)?;
+        let (source, regex) = entries.remove(position)?;
+        entries.push_front((source, regex.clone()));
         Some(regex)
     }
 
@@ -40,13 +43,13 @@ impl Cache {
         let regex = Arc::new(Compiler::new(MAX_REGEXP_BYTES).compile(pattern)?);
         let mut entries = self.entries();
         // Remove any duplicate, because a concurrent request may have cached the same pattern.
-        entries.retain(|other| other.as_str() != pattern);
-        entries.push_front(regex.clone());
+        entries.retain(|(source, _)| source != pattern);
+        entries.push_front((pattern.to_owned(), regex.clone()));
         entries.truncate(MAX_ENTRIES);
         Ok(regex)
     }
 
-    fn entries(&self) -> MutexGuard<'_, VecDeque<Arc<Regex>>> {
+    fn entries(&self) -> MutexGuard<'_, VecDeque<Entry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -58,10 +61,10 @@ mod tests {
     #[test]
     fn evicts_least_recently_used_expression() {
         let cache = Cache::new();
-        let first = cache.compile("^geo-(.*)$").unwrap();
+        let first = cache.compile(r"^geo-(\w*)$").unwrap();
         for number in 0..MAX_ENTRIES {
             cache.compile(&number.to_string()).unwrap();
-            assert!(Arc::ptr_eq(&cache.compile("^geo-(.*)$").unwrap(), &first));
+            assert!(Arc::ptr_eq(&cache.compile(r"^geo-(\w*)$").unwrap(), &first));
         }
         assert!(cache.find("0").is_none());
         assert!(cache.find("1").is_some());

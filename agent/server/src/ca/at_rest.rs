@@ -35,7 +35,7 @@ pub enum EncryptionKeyError {
 
 impl KeyEncryption {
     pub fn load(path: &Path) -> Result<Self, EncryptionKeyError> {
-        let text = std::fs::read_to_string(path).map_err(EncryptionKeyError::Read)?;
+        let text = lictor_api::text_file::read(path).map_err(EncryptionKeyError::Read)?;
         let bytes = BASE64_STANDARD.decode(text.trim()).map_err(|_| EncryptionKeyError::Content)?;
         let key = RandomizedNonceKey::new(&AES_256_GCM, &bytes);
         key.map(Self).map_err(|_| EncryptionKeyError::Content)

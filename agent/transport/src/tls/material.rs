@@ -4,10 +4,16 @@
 
 use std::{fs, path::Path, sync::Arc};
 
-use lictor_api::tls::{ClientVerifier, Roots, certified_key, provider};
+use lictor_api::{
+    text_file,
+    tls::{ClientVerifier, Roots, certified_key, provider},
+};
 use lictor_config::runtime::{MinVersion, TlsProtocol};
 use rustls::{ServerConfig, SupportedProtocolVersion};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::{
+    CertificateDer, PrivateKeyDer,
+    pem::{self, PemObject},
+};
 
 use super::TlsError;
 
@@ -29,11 +35,9 @@ pub fn identity(files: &TlsProtocol) -> Result<Option<Identity>, TlsError> {
         return Ok(None);
     };
     let chain = certificates("certificate", certificate)?;
-    let key = PrivateKeyDer::from_pem_file(key).map_err(|source| TlsError::File {
-        what: "key",
-        path: key.clone(),
-        source,
-    })?;
+    let key = read_pem_file(key)
+        .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
+        .map_err(|source| TlsError::File { what: "key", path: key.clone(), source })?;
     Ok(Some(Identity { chain, key }))
 }
 
@@ -100,5 +104,10 @@ pub fn versions(oldest: MinVersion) -> &'static [&'static SupportedProtocolVersi
 
 fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let failed = |source| TlsError::File { what, path: path.to_owned(), source };
-    CertificateDer::pem_file_iter(path).map_err(failed)?.collect::<Result<_, _>>().map_err(failed)
+    let text = read_pem_file(path).map_err(failed)?;
+    CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(failed)
+}
+
+fn read_pem_file(path: &Path) -> Result<Vec<u8>, pem::Error> {
+    text_file::read_bytes(path).map_err(pem::Error::Io)
 }

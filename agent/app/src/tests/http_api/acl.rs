@@ -278,6 +278,33 @@ async fn write_after_restore_returns_stored_index() {
 }
 
 #[tokio::test]
+async fn policy_with_ineffective_rule_is_stored_with_a_warning() {
+    let agent = start_acl_agent(false).await;
+    let rules = r#"node "" { policy = "read" } key_prefix "shop/" { policy = "write" }"#;
+    let policy = json!({"Name": "team/shop", "Rules": rules});
+    let created = agent.send_as_root("PUT /v1/acl/policy", policy).await;
+    let read = agent.as_bearer(ROOT_TOKEN, "GET /v1/acl/policy/name/team/shop", "").await;
+    for response in [created, read] {
+        let warning = response.header("x-lictor-warning").unwrap();
+        assert!(warning.starts_with("1:1: node \"\" matches only the empty name"), "{warning}");
+    }
+    let token = json!({"Policies": [{"Name": "team/shop"}], "ExpirationTTL": "720h"});
+    let token = agent.send_as_root("PUT /v1/acl/token", token).await.json();
+    let secret = token["SecretID"].as_str().unwrap();
+    assert_eq!(agent.as_bearer(secret, "PUT /v1/kv/shop/a", "").await.status, 200);
+    assert_eq!(agent.as_bearer(secret, "PUT /v1/kv/other", "").await.status, 403);
+    for (policy, error) in [
+        (json!({"Name": "x", "Rules": r#"acl = "read" acl = "write""#}), "acl appears twice"),
+        (json!({"Name": "builtin/x"}), "is reserved"),
+        (json!({"Name": "a/b/c"}), "invalid Name"),
+    ] {
+        let rejected = agent.send_as_root("PUT /v1/acl/policy", policy).await;
+        assert!(rejected.text().contains(error), "{}", rejected.text());
+    }
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn creates_reads_updates_and_deletes_acl_objects() {
     let agent = start_acl_agent(false).await;
     let policy = agent.send_as_root(

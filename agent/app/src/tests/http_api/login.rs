@@ -131,7 +131,7 @@ async fn rejects_invalid_methods_and_rules_and_hides_credentials() {
             "PUT /v1/acl/auth-method",
             json!({"Name": "m", "Type": "jwt", "MaxTokenTTL": "1s",
                 "Config": {"JWTValidationPubKeys": [pem]}}),
-            "MaxTokenTTL 1s, expected 1m0s to 24h0m0s",
+            "MaxTokenTTL 1s, expected at least 1m0s",
         ),
         (
             "PUT /v1/acl/binding-rule",

@@ -10,7 +10,7 @@ use lictor_core::{acl::Access, fsm::AclCommand};
 
 use super::{
     authorize, check_name, delete_acl_object, id_in_path, read, store_acl_object,
-    token::TOKEN_LIFETIME_RANGE, up_to_date_state,
+    token::MIN_TOKEN_LIFETIME, up_to_date_state,
 };
 use crate::{
     RequestExt, ResponseExt,
@@ -93,10 +93,10 @@ fn validate_auth_method(method: &AuthMethod) -> Result<(), HttpError> {
         let locality = &method.token_locality;
         return refuse(format!("TokenLocality {locality:?}, expected \"local\" or \"global\""));
     }
-    let [shortest, longest] = TOKEN_LIFETIME_RANGE.map(GoDuration);
+    let shortest = GoDuration(MIN_TOKEN_LIFETIME);
     let ttl = method.max_token_ttl;
-    if !ttl.is_zero() && (ttl < shortest || ttl > longest) {
-        return refuse(format!("MaxTokenTTL {ttl}, expected {shortest} to {longest}"));
+    if !ttl.is_zero() && ttl < shortest {
+        return refuse(format!("MaxTokenTTL {ttl}, expected at least {shortest}"));
     }
     Ok(())
 }

@@ -1,8 +1,12 @@
 //! `/v1/acl/policy` and `/v1/acl/policies`.
 
-use lictor_api::types::acl::{GLOBAL_MANAGEMENT_ID, GLOBAL_READ_ONLY_ID, Policy, PolicyListStub};
+use lictor_api::types::{
+    acl::{GLOBAL_MANAGEMENT_ID, GLOBAL_READ_ONLY_ID, Policy, PolicyListStub},
+    config_entry::unapplied::WARNING_HEADER,
+};
 use lictor_core::{
-    acl::{Rules, binding::MAX_POLICY_NAME_BYTES},
+    acl::{DecodedRules, binding::MAX_POLICY_NAME_BYTES},
+    feature_level::LENIENT_ACL_RULES_LEVEL,
     fsm::AclCommand,
 };
 
@@ -17,6 +21,8 @@ use crate::{
 
 /// The term for this kind of ACL object in error messages.
 const ACL_OBJECT_KIND: &str = "policy";
+const INVALID_RULES_WARNING: &str = "the rules are invalid, so every request of the policy's \
+    tokens is denied: update the policy to see the error";
 
 /// `GET /v1/acl/policies`.
 pub(crate) async fn list(cx: Context, request: Request) -> Result<Response, HttpError> {
@@ -42,7 +48,7 @@ fn to_list_stub(policy: &Policy) -> PolicyListStub {
 /// `GET /v1/acl/policy/:id`.
 pub(crate) async fn get(cx: Context, request: Request) -> Result<Response, HttpError> {
     get_acl_object(&cx, &request, ACL_OBJECT_KIND, |state, id| {
-        Some(Response::json(&*state.acl.policy(id)?))
+        Some(respond_with_stored_policy(&*state.acl.policy(id)?))
     })
     .await
 }
@@ -50,8 +56,25 @@ pub(crate) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
 /// `GET /v1/acl/policy/name/:name`.
 pub(crate) async fn get_by_name(cx: Context, request: Request) -> Result<Response, HttpError> {
     let find: AclObjectLookup =
-        |state, name| Some(Response::json(&*state.acl.policy_by_name(name)?));
+        |state, name| Some(respond_with_stored_policy(&*state.acl.policy_by_name(name)?));
     get_acl_object(&cx, &request, ACL_OBJECT_KIND, find).await
+}
+
+/// Responds with a policy and its warnings. A restored or replicated policy may even be invalid.
+fn respond_with_stored_policy(policy: &Policy) -> Result<Response, HttpError> {
+    let warning = match DecodedRules::decode(&policy.rules) {
+        Ok(decoded) => decoded.warning(),
+        Err(_) => Some(INVALID_RULES_WARNING.to_owned()),
+    };
+    respond_with_warning(policy, warning)
+}
+
+fn respond_with_warning(policy: &Policy, warning: Option<String>) -> Result<Response, HttpError> {
+    let response = Response::json(policy)?;
+    Ok(match warning {
+        Some(warning) => response.with_header(WARNING_HEADER, &warning),
+        None => response,
+    })
 }
 
 /// `PUT /v1/acl/policy`: creates a policy.
@@ -83,8 +106,8 @@ async fn write_policy(
     wanted: Policy,
     old: Option<&Policy>,
 ) -> Result<Response, HttpError> {
-    check_name("Policy", &wanted.name, MAX_POLICY_NAME_BYTES)?;
-    Rules::parse(&wanted.rules).map_err(HttpError::AclRules)?;
+    check_policy_name(&wanted.name)?;
+    let warning = validate_rules(cx, &wanted.rules).await?;
     let mut policy = Policy { create_index: 0, modify_index: 0, hash: String::new(), ..wanted };
     policy.hash =
         content_hash(&(&policy.name, &policy.description, &policy.rules, &policy.datacenters))?;
@@ -92,7 +115,38 @@ async fn write_policy(
     policy.modify_index =
         store_acl_object(cx, command).await?.ok_or(HttpError::AclNotFound(ACL_OBJECT_KIND))?;
     policy.create_index = old.map_or(policy.modify_index, |old| old.create_index);
-    Response::json(&policy)
+    if let Some(warning) = &warning {
+        tracing::warn!(policy = %policy.name, "{warning}");
+    }
+    respond_with_warning(&policy, warning)
+}
+
+/// COMPAT: Consul allows one `/` in a policy name, and reserves the prefix `builtin/`.
+fn check_policy_name(name: &str) -> Result<(), HttpError> {
+    match name.split_once('/') {
+        Some(("builtin", _)) => Err(HttpError::AclInvalid(
+            "Invalid Policy: invalid Name. The prefix \"builtin/\" is reserved".to_owned(),
+        )),
+        Some((group, rest)) if !group.is_empty() => {
+            check_name("Policy", &format!("{group}-{rest}"), MAX_POLICY_NAME_BYTES)
+        }
+        _ => check_name("Policy", name, MAX_POLICY_NAME_BYTES),
+    }
+}
+
+/// Checks that the rules are valid and that every server can parse them. Returns their warning.
+///
+/// The feature level is not tied to the Raft command, because a secondary datacenter with older
+/// servers must keep replicating ACLs, including the deletion of tokens.
+async fn validate_rules(cx: &Context, text: &str) -> Result<Option<String>, HttpError> {
+    let mut decoded = DecodedRules::decode(text).map_err(HttpError::AclRules)?;
+    if let Some(conflict) = decoded.conflict.take() {
+        return Err(HttpError::AclRules(conflict));
+    }
+    if decoded.needs_lenient_parser {
+        cx.server()?.wait_for_feature_level(LENIENT_ACL_RULES_LEVEL).await?;
+    }
+    Ok(decoded.warning())
 }
 
 /// `DELETE /v1/acl/policy/:id`.

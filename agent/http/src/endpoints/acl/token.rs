@@ -25,9 +25,8 @@ use crate::{
 
 /// The term for this kind of ACL object in error messages.
 const ACL_OBJECT_KIND: &str = "token";
-/// Minimum and maximum lifetime of an expiring token.
-pub(super) const TOKEN_LIFETIME_RANGE: [Duration; 2] =
-    [Duration::from_secs(60), Duration::from_secs(24 * 60 * 60)];
+/// Minimum lifetime of an expiring token. COMPAT: Consul has no maximum.
+pub(super) const MIN_TOKEN_LIFETIME: Duration = Duration::from_secs(60);
 
 /// `GET /v1/acl/tokens`, filtered by at most one of `?policy=`, `?role=`, `?servicename=` and
 /// `?authmethod=`.
@@ -295,20 +294,12 @@ pub(super) fn set_expiration(token: &mut Token) -> Result<(), HttpError> {
     let end: Timestamp = time.parse().map_err(|_| invalid_expiration_error(time))?;
     let left = end.as_millisecond() - Timestamp::now().as_millisecond();
     let left = Duration::from_millis(u64::try_from(left).unwrap_or(0));
-    let [shortest, longest] = TOKEN_LIFETIME_RANGE;
     // Allow one second of slack, because the expiration time was computed slightly earlier.
     let slack = Duration::from_secs(1);
-    if left + slack < shortest {
+    if left + slack < MIN_TOKEN_LIFETIME {
         return refuse(format!(
             "ExpirationTime cannot be less than {} in the future (was {})",
-            GoDuration(shortest),
-            GoDuration(left)
-        ));
-    }
-    if left > longest + slack {
-        return refuse(format!(
-            "ExpirationTime cannot be more than {} in the future (was {})",
-            GoDuration(longest),
+            GoDuration(MIN_TOKEN_LIFETIME),
             GoDuration(left)
         ));
     }

@@ -99,7 +99,7 @@ pub(crate) async fn configure(cx: Context, request: Request) -> Result<Response,
         }
     }
     let config: BuiltinCaConfig =
-        wire::from_value(Value::Object(settings)).map_err(HttpError::Decode)?;
+        wire::from_value_weakly(Value::Object(settings)).map_err(HttpError::Decode)?;
     if !config.cluster_id.is_empty() && config.cluster_id != old.cluster_id {
         return Err(CaError::Config("ClusterID cannot be changed".to_owned()).into());
     }

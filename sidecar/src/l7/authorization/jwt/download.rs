@@ -12,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use lictor_api::{
     error::chain,
     mesh::v1::{self, remote_key_set::TrustedCa},
+    text_file,
     tls::{Roots, ServerVerifier, provider},
 };
 use rustls::ClientConfig;
@@ -44,7 +45,7 @@ pub(super) async fn read_small_file(path: &str) -> Result<Vec<u8>, Failure> {
         if file.read_to_end(&mut content).await? > MAX_DOCUMENT_BYTES {
             return Err(format!("it is larger than {MAX_DOCUMENT_BYTES} bytes").into());
         }
-        Ok(content)
+        Ok(text_file::to_utf8(content)?)
     };
     let content = within(DEFAULT_TIMEOUT, read).await;
     content.map_err(|error| format!("cannot read {path}: {error}").into())

@@ -1,0 +1,80 @@
+//! Tests of the policy forms that Consul accepts leniently.
+
+use super::*;
+use crate::acl::{Access, DefaultPolicy, Permissions};
+
+#[test]
+fn lenient_forms_have_a_warning_and_the_meaning_of_consul() {
+    let node = r#"node "a" { policy = "read" }"#;
+    for (text, equivalent, warning) in [
+        (r#"keys "a" { policy = "read" }"#, "", "1:1: \"keys\" grants and denies nothing"),
+        (r#"namespace_prefix "" { acl = "write" }"#, "", "Consul Enterprise"),
+        (r#"{"partition": {"default": {"mesh": "write"}}}"#, "", "Consul Enterprise"),
+        (r#"policy = "write""#, "", "belongs inside a block"),
+        (r#"operator = """#, "", "operator is empty"),
+        (r#"{"acl": null}"#, "", "acl is empty"),
+        (r#"acl = "Write""#, "", "has no effect: write \"write\""),
+        (r#"mesh = "read" mesh = "read""#, r#"mesh = "read""#, "1:15: mesh appears twice"),
+        (r#"node "a" { policy = "read" intentions = 5 }"#, node, "1:28: \"intentions\""),
+        (r#"node "a" { sentinel { code = "x" } policy = "read" }"#, node, "\"sentinel\""),
+        (r#"node "a" "b" "c" { policy = "read" }"#, node, "only the first name"),
+        (r#"node { policy = "read" }"#, r#"node "policy" { policy = "read" }"#, "has no name"),
+        (
+            r#"service "a" { policy = "read" intentions = "" }"#,
+            r#"service "a" { policy = "read" }"#,
+            "intentions is empty",
+        ),
+    ] {
+        let (decoded, strict) = (DecodedRules::decode(text), DecodedRules::decode(equivalent));
+        let (decoded, strict) = (decoded.unwrap(), strict.unwrap());
+        assert_eq!(decoded.rules, strict.rules, "{text}");
+        assert!(decoded.warning().unwrap().contains(warning), "{text}: {decoded:?}");
+        assert!(decoded.needs_lenient_parser && decoded.conflict.is_none(), "{text}");
+        assert!(!strict.needs_lenient_parser && strict.warning().is_none(), "{equivalent}");
+    }
+}
+
+#[test]
+fn keys_ignore_letter_case() {
+    let text = "ACL = \"Deny\" \"\u{17f}ervice_Prefix\" \"a\" { Policy = \"deny\" }";
+    let decoded = DecodedRules::decode(text).unwrap();
+    let expected = Rules::parse(r#"acl = "deny" service_prefix "a" { policy = "deny" }"#);
+    assert_eq!(decoded.rules, expected.unwrap());
+    assert!(decoded.needs_lenient_parser && decoded.warning().is_none());
+}
+
+#[test]
+fn empty_name_matches_only_the_empty_name() {
+    let text = r#"query "" { policy = "write" }
+        key "" { policy = "read" }
+        key_prefix "" { policy = "write" }"#;
+    let decoded = DecodedRules::decode(text).unwrap();
+    assert!(decoded.warning().unwrap().contains("use query_prefix \"\" for all names"));
+    let permissions = Permissions::new([&decoded.rules], DefaultPolicy::Deny);
+    assert!(permissions.allow(&Access::Query { name: "", write: true }));
+    assert!(!permissions.allow(&Access::Query { name: "a", write: false }));
+    assert!(permissions.allow(&Access::KeyTree { prefix: "a" }));
+    assert!(!permissions.allow(&Access::KeyTree { prefix: "" }));
+}
+
+#[test]
+fn last_of_conflicting_values_wins_unless_one_denies() {
+    for (text, equivalent) in [
+        (r#"acl = "write" acl = "read""#, r#"acl = "read""#),
+        (r#"acl = "write" acl = """#, ""),
+        (r#"acl = "deny" acl = "write""#, r#"acl = "deny""#),
+        (r#"key "a" { policy = "write" policy = "read" }"#, r#"key "a" { policy = "read" }"#),
+    ] {
+        let decoded = DecodedRules::decode(text).unwrap();
+        assert_eq!(decoded.rules, Rules::parse(equivalent).unwrap(), "{text}");
+        assert!(matches!(decoded.conflict, Some(RulesError::Repeated { .. })), "{text}");
+    }
+}
+
+#[test]
+fn warning_fits_into_a_header() {
+    let text = format!("\"\\n{}\" = 1\n", "😀".repeat(100)).repeat(20);
+    let warning = DecodedRules::decode(&text).unwrap().warning().unwrap();
+    assert!(warning.len() < 4096 && warning.ends_with("; and 12 more"), "{warning}");
+    assert!(warning.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()), "{warning}");
+}
