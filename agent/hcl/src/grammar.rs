@@ -62,7 +62,7 @@ impl Reader {
             let Value::Object(body) = self.object(text, input)? else {
                 return fail(input.current_token_start(), "an object");
             };
-            self.skip_whitespace(input)?;
+            self.skip_json_trailer(input)?;
             return match input.is_empty() {
                 true => Ok(body),
                 false => fail(input.current_token_start(), "the end"),
@@ -73,6 +73,20 @@ impl Reader {
             true => Ok(body),
             false => fail(input.current_token_start(), "a key"),
         }
+    }
+
+    /// Skips comments and stray punctuation after the root object of a JSON document.
+    ///
+    /// COMPAT: the Go library ignores everything after the object. Any other trailing text is an
+    /// error here, because it may hold settings that would be lost.
+    fn skip_json_trailer(&mut self, input: &mut Input<'_>) -> ModalResult<(), Expected> {
+        self.json = false;
+        self.skip_whitespace(input)?;
+        while input.starts_with(['}', ']', ',', ';']) {
+            input.next_slice(1);
+            self.skip_whitespace(input)?;
+        }
+        Ok(())
     }
 
     /// Skips whitespace and, in HCL, comments.
@@ -110,6 +124,9 @@ impl Reader {
             if !body.items.is_empty() && self.json {
                 self.expect(input, ',', "',' or '}'")?;
                 self.skip_whitespace(input)?;
+                if input.starts_with('}') {
+                    return Ok(body);
+                }
             }
             body.items.push(self.item(text, input)?);
             self.skip_whitespace(input)?;
@@ -203,15 +220,19 @@ impl Reader {
         let mut values = Vec::new();
         loop {
             self.skip_whitespace(input)?;
-            if input.starts_with(']') && (values.is_empty() || !self.json) {
-                break;
-            }
-            values.push(self.value(text, input)?);
-            self.skip_whitespace(input)?;
             if input.starts_with(']') {
                 break;
             }
-            self.expect(input, ',', "',' or ']'")?;
+            // COMPAT: the Go library skips surplus commas, and needs none in a JSON list.
+            if input.starts_with(',') {
+                input.next_slice(1);
+                continue;
+            }
+            values.push(self.value(text, input)?);
+            self.skip_whitespace(input)?;
+            if !self.json && !input.starts_with(']') {
+                self.expect(input, ',', "',' or ']'")?;
+            }
         }
         input.next_slice(1);
         self.depth -= 1;

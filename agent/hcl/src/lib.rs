@@ -17,12 +17,16 @@
 //!
 //! - input that the Go library silently drops, such as a key without a value, or JSON after a
 //!   misplaced brace;
-//! - commas without a value in lists;
 //! - malformed numbers, such as `1e` or `1b`;
 //! - escapes that produce invalid UTF-8.
 //!
-//! JSON follows RFC 8259, and nested objects stay nested, whereas the Go library turns their keys
-//! into labels. Identifiers may contain Unicode marks and numerals as well as letters and digits.
+//! Nested JSON objects stay nested, whereas the Go library turns their keys into labels.
+//! Identifiers may contain Unicode marks and numerals as well as letters and digits.
+//!
+//! # Differences from RFC 8259
+//!
+//! Like the Go library, the JSON form accepts trailing commas, missing and repeated commas in
+//! lists, control characters in strings, and comments or punctuation after the root object.
 
 #![forbid(unsafe_code)]
 

@@ -23,7 +23,6 @@ pub(super) fn quoted(input: &mut Input<'_>, json: bool) -> ModalResult<String, E
                 return String::from_utf8(text).or_else(|_| fail(start, "a valid UTF-8 string"));
             }
             '\n' if braces == 0 => return fail(start + length - 1, "'\"' before the line ends"),
-            c if json && c < ' ' => return fail(start + length - 1, "no control character"),
             '$' if !json && braces == 0 && chars.peek() == Some(&'{') => {
                 chars.next();
                 length += 1;

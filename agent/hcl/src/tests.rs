@@ -48,7 +48,7 @@ fn rejects_input_that_go_library_truncates() {
         "a { b = } }",
         "a { b = [1 } }",
         "{ } a = 1",
-        r#"{"a": 1,}"#,
+        r#"{"a": 1}}, "b": 2}"#,
         r#"{"a": 1} x"#,
         r#"{"a": {"b": 1 "c": 2}}"#,
         r#"{"a": [1, 2}"#,
@@ -63,8 +63,22 @@ fn rejects_input_that_go_library_truncates() {
 
 #[test]
 fn rejects_malformed_lists_and_numbers() {
-    for text in ["a = [,]", "a = [1,,2]", "a = [[1] [2]]", "a = 1b = 2", "a = 08", "a = 1e"] {
+    for text in ["a = [[1] [2]]", "a = 1b = 2", "a = 08", "a = 1e"] {
         assert_eq!(outcome(text), "error", "{text}");
+    }
+}
+
+#[test]
+fn accepts_sloppy_punctuation_that_loses_no_value() {
+    for (text, expected) in [
+        (r#"{"a": {"b": 1,},}"#, r#"{"a":{"b":#1}}"#),
+        (r#"{"a": ["x",]}"#, r#"{"a":["x"]}"#),
+        (r#"{"a": [, "x" "y",, {} {}]}"#, r#"{"a":["x","y",{},{}]}"#),
+        ("{\"a\": \"x\ty\"}", r#"{"a":"x\ty"}"#),
+        ("{\"a\": 1}}; # end\n", r#"{"a":#1}"#),
+        ("a = [,1,,2]", r#"{"a":[#1,#2]}"#),
+    ] {
+        assert_eq!(outcome(text), expected, "{text}");
     }
 }
 
