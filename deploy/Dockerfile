@@ -6,12 +6,18 @@ COPY . .
 RUN cargo build --release --locked -p lictor -p lictor-sidecar -p lictor-operator
 RUN for name in lictor lictor-sidecar lictor-operator; do \
       mkdir -p /$name && strip -o /$name/$name target/*/release/$name; \
-    done && ln -s lictor /lictor/consul
+    done && deploy/image-root.sh /lictor /lictor-home
 
 FROM scratch AS lictor
 COPY --from=build /lictor/ /
+COPY --from=build --chown=65532:65532 /lictor-home/ /consul/
+ENV PATH=/bin:/usr/local/bin
 USER 65532:65532
-ENTRYPOINT ["/lictor"]
+VOLUME /consul/data
+EXPOSE 8300 8301 8301/udp 8302 8302/udp 8500 8600 8600/udp
+# A link to /lictor. Under this name the program follows the conventions of Consul's image.
+ENTRYPOINT ["/usr/local/bin/docker-entrypoint.sh"]
+CMD ["agent", "-dev", "-client", "0.0.0.0"]
 
 FROM scratch AS lictor-sidecar
 COPY --from=build /lictor-sidecar/ /

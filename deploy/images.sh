@@ -23,7 +23,7 @@ for name in $names; do
   strip -o "$work/$name/$name" "$binary"
   ! readelf -l "$work/$name/$name" | grep -q INTERP || { echo "images.sh: $name is not a static executable" >&2; exit 1; }
 done
-ln -s lictor "$work/lictor/consul"
+deploy/image-root.sh "$work/lictor" "$work/lictor-home"
 size=$(stat -c %s "$work/lictor/lictor")
 [ "$profile" != release ] || [ "$size" -lt $limit ] || { echo "images.sh: lictor has $size bytes, more than $limit" >&2; exit 1; }
 

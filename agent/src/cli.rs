@@ -9,6 +9,7 @@ pub mod cni;
 pub mod completion;
 pub mod connect_envoy;
 pub mod connect_proxy;
+mod container;
 pub mod demo;
 pub mod redirect_traffic;
 pub mod snapshot;
@@ -18,7 +19,7 @@ pub mod watch;
 
 use std::process::ExitCode;
 
-use lictor_cli::{CommandEntry, Subcommand, command_entry};
+use lictor_cli::{CommandEntry, Subcommand, command_entry, output};
 
 /// The commands defined in this crate.
 static AGENT_COMMANDS: &[CommandEntry] = &[
@@ -50,10 +51,17 @@ pub fn main(args: &[String]) -> ExitCode {
     if args.first().is_some_and(|program| program.rsplit('/').next() == Some(cni::NAME)) {
         return cni::main();
     }
+    let args = match container::prepare_process(args) {
+        Ok(args) => args,
+        Err(error) => {
+            output::print_error_line(format!("{error:#}"));
+            return ExitCode::FAILURE;
+        }
+    };
     if args.get(1).is_some_and(|subcommand| subcommand == agent::AgentCommand::PATH) {
         agent::clear_ambient_capabilities();
     }
-    lictor_cli::run(args, &all_commands())
+    lictor_cli::run(&args, &all_commands())
 }
 
 #[cfg(test)]

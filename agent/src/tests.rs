@@ -91,7 +91,7 @@ fn missing_config_keys() -> Vec<String> {
     let table = Source::table().rows();
     let is_ignored = |key: &str| {
         let mut rows = table.iter().filter(|row| row.dotted() == key);
-        rows.any(|row| matches!(row.key.kind, Kind::Ignored { .. }))
+        rows.any(|row| row.key.kind == Kind::Ignored)
     };
     let is_unknown = |key: &str| {
         let document = key.rsplit('.').fold(Value::Null, |inner, name| json!({ name: inner }));

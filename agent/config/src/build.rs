@@ -7,6 +7,8 @@ mod bootstrap;
 mod checks;
 mod cluster;
 mod dns;
+mod fallbacks;
+mod gossip_timing;
 mod http;
 mod limits;
 mod log;
@@ -22,7 +24,11 @@ use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
 use lictor_api::contract::{DEFAULT_DATACENTER, DEFAULT_DOMAIN};
 use lictor_api::types::{catalog::Locality, session::MIN_TTL};
 
+pub use self::log::facility as syslog_facility;
+pub use dns::recursor_host;
+
 use super::{
+    keys::Kind,
     runtime::{self, RuntimeConfig},
     source::{self, Source},
 };
@@ -106,8 +112,7 @@ pub fn build(
     dev: bool,
     sources: Vec<PathBuf>,
 ) -> Result<RuntimeConfig, ConfigError> {
-    let mut warnings = warnings(&source);
-    template::expand(&mut source, &mut warnings)?;
+    let mut warnings = normalize(&mut source)?;
     let server = source.server.unwrap_or(dev);
     let bootstrap_expect = bootstrap::expect(&source, server, dev, &mut warnings)?;
     let data_dir = source.data_dir.as_deref().filter(|dir| !dir.is_empty()).map(PathBuf::from);
@@ -149,7 +154,7 @@ pub fn build(
         performance: cluster::performance(&source.performance)?,
         raft: cluster::raft(&source)?,
         autopilot: cluster::autopilot(&source.autopilot)?,
-        queries: cluster::queries(&source)?,
+        queries: cluster::queries(&source),
         session_ttl_min: source.session_ttl_min.map_or(MIN_TTL, |d| d.0),
         translate_wan_addrs: source.translate_wan_addrs.unwrap_or(false),
         sidecar_ports: addresses::sidecar_ports(&source.ports)?,
@@ -188,13 +193,32 @@ pub fn build(
     Ok(config)
 }
 
+/// Evaluates address templates and replaces unusable values. Returns the warnings so far.
+fn normalize(source: &mut Source) -> Result<Vec<String>, ConfigError> {
+    let mut warnings = warnings(source);
+    template::expand(source, &mut warnings)?;
+    fallbacks::apply(source, &mut warnings);
+    Ok(warnings)
+}
+
 /// Returns warnings about keys that are ignored or deprecated.
 fn warnings(source: &Source) -> Vec<String> {
-    let mut warnings: Vec<String> = source
-        .ignored_keys_to_warn_about()
-        .into_iter()
-        .map(|key| format!("the configuration key {key:?} is accepted but has no effect yet"))
-        .collect();
+    let mut warnings = Vec::new();
+    for row in source.keys_in_use() {
+        let key = row.dotted();
+        match row.key.kind {
+            Kind::Ignored => warnings.push(format!(
+                "the configuration key {key:?} has no effect. {}",
+                row.key.description()
+            )),
+            Kind::LegacyAlias { of } if source::is_deprecated_alias(&row) => {
+                // Renaming only this key would turn ACLs off.
+                let also = if key == "acl_datacenter" { " and \"acl.enabled\"" } else { "" };
+                warnings.push(format!("the key {key:?} is deprecated; use {of:?}{also}"));
+            }
+            _ => {}
+        }
+    }
     for (key, flag, list) in [
         ("start_join", "-join", &source.start_join),
         ("start_join_wan", "-join-wan", &source.start_join_wan),
@@ -202,14 +226,6 @@ fn warnings(source: &Source) -> Vec<String> {
         if !list.is_empty() {
             let successor = key.replace("start", "retry");
             warnings.push(format!("the key {key:?} ({flag}) is deprecated; use {successor:?}"));
-        }
-    }
-    if source.disable_host_node_id == Some(false) {
-        warnings.push("\"disable_host_node_id\" is false: node IDs are always random".to_owned());
-    }
-    for (key, set) in [("ui", source.ui.is_some()), ("ui_dir", source.ui_dir.is_some())] {
-        if set {
-            warnings.push(format!("the key {key:?} is deprecated; use \"ui_config.enabled\""));
         }
     }
     warnings

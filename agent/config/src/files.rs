@@ -11,13 +11,14 @@ mod consul_keys;
 mod document;
 
 use std::{
+    collections::HashSet,
     fs, io,
     path::{Path, PathBuf},
 };
 
 use lictor_api::wire::{self, DecodeError, Findings, UnknownKey, same_key};
 use lictor_hcl::Position;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use strsim::levenshtein;
 
@@ -68,6 +69,16 @@ pub enum FileError {
     },
 }
 
+/// Configuration text that is merged as if it were a file on disk.
+pub struct InlineFile {
+    /// Name of the text's origin in error messages.
+    pub name: &'static str,
+    /// The file that the text stands in for. If neither the file nor its directory is loaded, the
+    /// text is merged before all files.
+    pub path: PathBuf,
+    pub text: String,
+}
+
 /// Reads and merges files and directories in order.
 ///
 /// Without `format`, each file's extension determines its format, and files in a directory with
@@ -76,8 +87,17 @@ pub enum FileError {
 /// # Errors
 /// Reports the first invalid file, with all of its unknown keys.
 pub fn load(paths: &[PathBuf], format: Option<Format>) -> Result<Source, FileError> {
+    load_with_inline_file(paths, format, None)
+}
+
+/// Like [`load`], but also merges `inline`.
+pub fn load_with_inline_file(
+    paths: &[PathBuf],
+    format: Option<Format>,
+    inline: Option<&InlineFile>,
+) -> Result<Source, FileError> {
     let (mut merged, mut definitions) = (Value::Null, Source::default());
-    for (file, format, text) in read(paths, format)? {
+    for (file, format, text) in read(paths, format, inline)? {
         let mut source = decode_source(&file, format, &text)?;
         move_definitions(&mut source, &mut definitions);
         // Skip the merge for files that define only services and checks. There may be many.
@@ -107,7 +127,7 @@ fn move_definitions(from: &mut Source, to: &mut Source) {
 pub fn load_files_separately<T: DeserializeOwned + Default>(
     paths: &[PathBuf],
 ) -> Result<Vec<T>, FileError> {
-    let files = read(paths, Some(Format::Hcl))?.into_iter();
+    let files = read(paths, Some(Format::Hcl), None)?.into_iter();
     files.map(|(file, format, text)| decode(&file, format, &text, |_| None)).collect()
 }
 
@@ -115,17 +135,49 @@ pub fn load_files_separately<T: DeserializeOwned + Default>(
 fn read(
     paths: &[PathBuf],
     format: Option<Format>,
+    inline: Option<&InlineFile>,
 ) -> Result<Vec<(PathBuf, Format, String)>, FileError> {
     let mut files = Vec::new();
-    for path in paths {
-        for (file, format) in expand(path, format)? {
-            match fs::read(&file).and_then(decode_text) {
-                Ok(text) => files.push((file, format, text)),
-                Err(source) => return Err(FileError::Read { path: file, source }),
-            }
+    for (file, format) in list_files(paths, format, inline.map(|inline| &*inline.path))? {
+        if let Some(inline) = inline.filter(|inline| inline.path == file) {
+            files.push((PathBuf::from(inline.name), format, inline.text.clone()));
+            continue;
+        }
+        match fs::read(&file).and_then(decode_text) {
+            Ok(text) => files.push((file, format, text)),
+            Err(source) => return Err(FileError::Read { path: file, source }),
         }
     }
     Ok(files)
+}
+
+/// Lists the files under `paths` in merge order, including the path of an [`InlineFile`].
+///
+/// A repeated file keeps only its last position, so that its services are not defined twice.
+fn list_files(
+    paths: &[PathBuf],
+    format: Option<Format>,
+    inline: Option<&Path>,
+) -> Result<Vec<(PathBuf, Format)>, FileError> {
+    let inline_entry = inline.map(|path| (path.to_owned(), format.unwrap_or(Format::Json)));
+    let mut listed = Vec::from_iter(inline_entry.clone());
+    for path in paths {
+        if inline == Some(path.as_path()) {
+            listed.extend(inline_entry.clone());
+            continue;
+        }
+        let mut files = expand(path, format)?;
+        if inline.and_then(Path::parent) == Some(path.as_path()) {
+            files.extend(inline_entry.clone());
+            files.sort_by(|(a, _), (b, _)| a.cmp(b));
+        }
+        listed.append(&mut files);
+    }
+    let mut seen = HashSet::new();
+    listed.reverse();
+    listed.retain(|(file, _)| seen.insert(file.clone()));
+    listed.reverse();
+    Ok(listed)
 }
 
 /// Decodes a file as UTF-8 and strips the byte-order mark that Windows editors add.
@@ -241,6 +293,7 @@ fn at(position: Position) -> String {
 
 fn decode_source(path: &Path, format: Format, text: &str) -> Result<Source, FileError> {
     let mut source: Source = decode(path, format, text, consul_keys::migration_hint)?;
+    source.apply_legacy_keys();
     source.services.append(&mut source.service);
     source.checks.append(&mut source.check);
     Ok(source)
@@ -262,8 +315,14 @@ where
         return Err(error("not a JSON object: expected '{'".to_owned()));
     }
     let document = read_document(text).map_err(error)?;
+    if format == Format::Json {
+        // The document parser also accepts HCL's lenient form of JSON.
+        serde_json::from_str::<IgnoredAny>(text).map_err(|cause| error(cause.to_string()))?;
+    }
+    let mut json = document.to_json();
+    consul_keys::remove_default_tenancy(&mut json);
     let mut findings = Findings::default();
-    match wire::from_document::<T>(document.to_json(), &mut findings) {
+    match wire::from_document::<T>(json, &mut findings) {
         Ok(decoded) if findings.unknown.is_empty() => Ok(decoded),
         outcome => Err(error(explain(&document, outcome.err().as_ref(), &findings, hint))),
     }
@@ -477,12 +536,8 @@ mod tests {
     #[test]
     fn rejected_consul_key_names_its_replacement_or_is_called_unsupported() {
         for (key, hint) in [
-            ("acl_master_token", "use acl.tokens.initial_management instead"),
-            ("acl_datacenter", "use primary_datacenter and acl.enabled = true instead"),
-            (
-                "gossip_lan",
-                "this Consul key is not supported because gossip timing is fixed; remove it",
-            ),
+            ("recursor", "use recursors instead"),
+            ("atlas_token", "this key of older Consul versions is not supported; remove it"),
         ] {
             let error = error_of("x.hcl", &format!("{key} = \"secret\""));
             let expected = format!("invalid config key {key} at line 1 column 1; {hint}");

@@ -55,6 +55,13 @@ pub struct Key {
     pub section: fn() -> Option<&'static Section>,
 }
 
+impl Key {
+    /// Returns the key's description on one line.
+    pub fn description(&self) -> String {
+        self.effect.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ")
+    }
+}
+
 /// What a configuration key represents, for example a block of other keys or a single value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -74,11 +81,9 @@ pub enum Kind {
         /// Full path of the current key.
         of: &'static str,
     },
-    /// A key that has no effect. It is accepted so that existing Consul configurations load.
-    Ignored {
-        /// Whether setting the key logs a warning at startup, because operators may rely on it.
-        warn_if_set: bool,
-    },
+    /// A key that has no effect. It is accepted with a warning, so that existing Consul
+    /// configurations load.
+    Ignored,
 }
 
 /// When a changed value takes effect.

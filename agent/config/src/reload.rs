@@ -107,6 +107,8 @@ fn blocks(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
             disable_keyring_file: "disable_keyring_file",
             reconnect_timeout: "reconnect_timeout",
             reconnect_timeout_wan: "reconnect_timeout_wan",
+            timing_lan: "gossip_lan",
+            timing_wan: "gossip_wan",
             allowed_lan: "serf_lan_allowed_cidrs",
             allowed_wan: "serf_wan_allowed_cidrs",
         }

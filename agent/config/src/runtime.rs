@@ -30,8 +30,8 @@ use lictor_api::{
 
 pub use acl::{Acl, AgentTokens, DownPolicy};
 pub use cluster::{
-    AutoEncrypt, Autopilot, Gossip, GossipKey, InvalidGossipKey, Join, JoinPool, Performance,
-    Queries, Raft, Snapshots,
+    AutoEncrypt, Autopilot, Gossip, GossipKey, GossipTiming, InvalidGossipKey, Join, JoinPool,
+    Performance, Queries, Raft, Snapshots,
 };
 pub use lictor_api::network::{InvalidNetwork, Network};
 pub use telemetry::{PrefixFilter, Telemetry};

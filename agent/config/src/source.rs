@@ -5,7 +5,7 @@
 //!
 //! Key names follow Consul's "Agent configuration file reference" and ignore case and underscores.
 //! `files.rs` rejects unknown keys. Keys marked `ignored` are accepted so that existing Consul
-//! configurations load. Those marked `warn_if_set` log a warning at startup.
+//! configurations load. Setting one logs a warning at startup.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +23,7 @@ mod cluster;
 mod dns;
 mod http;
 mod inspect;
+mod legacy;
 mod limits;
 mod listen;
 mod mesh;
@@ -32,10 +33,12 @@ mod ui;
 
 pub use acl::{AclSource, AclTokensSource};
 pub use cluster::{
-    AutoEncryptSource, AutopilotSource, LocalitySource, PerformanceSource, SnapshotSource,
+    AutoEncryptSource, AutopilotSource, GossipTimingSource, LocalitySource, PerformanceSource,
+    SnapshotSource,
 };
 pub use dns::{DnsConfig, SoaSource};
 pub use http::HttpSource;
+pub(crate) use legacy::is_deprecated_alias;
 pub use lictor_api::Secret;
 pub use limits::{LimitsSource, QuotasSource, RequestLimitsSource};
 pub use listen::{Addresses, Ports};
@@ -114,7 +117,7 @@ section! {
             /// Minimum level of logged messages.
             log_level: Option<String> {
                 default: "info; debug with `-dev`",
-                bounds: "`trace`, `debug`, `info`, `warn`, `error` or `err`, in any case",
+                bounds: "`trace`, `debug`, `info`, `warn(ing)` or `err(or)`, in any case",
                 reload: Live, example: r#""WARN""#
             },
             /// Writes log lines as JSON instead of text.
@@ -168,7 +171,11 @@ section! {
             ui_config: UiSource { block },
             /// Enables the web UI.
             ui: Option<bool> { legacy_alias_of: "ui_config.enabled", example: "true" },
-            /// Directory of the web UI's files. Setting it logs a deprecation warning.
+            /// URL path of the web UI.
+            ui_content_path: Option<String> {
+                legacy_alias_of: "ui_config.content_path", example: r#""/old-ui/""#
+            },
+            /// The web UI is built in. Set `ui_config.enabled` to serve it.
             ui_dir: Option<String> { ignored, example: r#""/ui""# },
         }
         "Addresses" {
@@ -271,7 +278,7 @@ section! {
             /// The agent exits if it has not joined after this many times `retry_interval`. As in
             /// Consul, an agent that lists itself counts as joined.
             retry_max: Option<i64> {
-                default: "0 (no limit)", bounds: "0 or more", reload: Restart,
+                default: "0 (no limit)", bounds: "0 or less means no limit", reload: Restart,
                 example: "7"
             },
             /// One server or a list of servers in other datacenters to join.
@@ -291,7 +298,7 @@ section! {
             },
             /// Like `retry_max`, for the WAN pool and `retry_interval_wan`.
             retry_max_wan: Option<i64> {
-                default: "0 (no limit)", bounds: "0 or more", reload: Restart,
+                default: "0 (no limit)", bounds: "0 or less means no limit", reload: Restart,
                 example: "9"
             },
             /// On startup after a `leave`, rejoins the previously known members.
@@ -336,6 +343,10 @@ section! {
                 default: "72h", bounds: "at least 1s; 8h or more is safe", reload: Restart,
                 example: r#""36h""#
             },
+            /// Failure detection and gossip timing of the LAN pool.
+            gossip_lan: GossipTimingSource { block },
+            /// Failure detection and gossip timing of the WAN pool.
+            gossip_wan: GossipTimingSource { block },
             /// Networks from which members may join the LAN pool. Members in other networks are
             /// rejected even if they have the gossip key.
             serf_lan_allowed_cidrs: Vec<String> {
@@ -357,7 +368,8 @@ section! {
             autopilot: AutopilotSource { block },
             /// Number of log entries between Raft snapshots.
             raft_snapshot_threshold: Option<i64> {
-                default: "8192", bounds: "at least 1", reload: Restart, example: "4096"
+                default: "8192", bounds: "0 or more; 0 selects the default", reload: Restart,
+                example: "4096"
             },
             /// Minimum time between Raft snapshots. It does not apply once the log has grown by 64
             /// MiB and by twice the size of the last snapshot.
@@ -387,6 +399,50 @@ section! {
         "Access control" {
             /// Access control lists (ACLs).
             acl: AclSource { block },
+            /// Also enables ACLs.
+            acl_datacenter: Option<String> {
+                legacy_alias_of: "primary_datacenter", example: r#""main""#
+            },
+            /// Decision for requests that match no rule.
+            acl_default_policy: Option<String> {
+                legacy_alias_of: "acl.default_policy", example: r#""deny""#
+            },
+            /// Authorization while no server responds.
+            acl_down_policy: Option<String> {
+                legacy_alias_of: "acl.down_policy", example: r#""deny""#
+            },
+            /// How long a client agent caches a token.
+            acl_ttl: Option<GoDuration> {
+                legacy_alias_of: "acl.token_ttl", example: r#""20s""#
+            },
+            /// Requires a `list` rule to list keys.
+            acl_enable_key_list_policy: Option<bool> {
+                legacy_alias_of: "acl.enable_key_list_policy", example: "true"
+            },
+            /// Replicates the primary datacenter's tokens.
+            enable_acl_replication: Option<bool> {
+                legacy_alias_of: "acl.enable_token_replication", example: "true"
+            },
+            /// Secret of the first management token.
+            acl_master_token: Option<Secret> {
+                legacy_alias_of: "acl.tokens.initial_management", example: r#""0ld-r00t""#
+            },
+            /// Token for HTTP requests that carry no token.
+            acl_token: Option<Secret> {
+                legacy_alias_of: "acl.tokens.default", example: r#""0ld-d3fault""#
+            },
+            /// Token that registers the node.
+            acl_agent_token: Option<Secret> {
+                legacy_alias_of: "acl.tokens.agent", example: r#""0ld-ag3nt""#
+            },
+            /// Token that grants write access to this agent.
+            acl_agent_master_token: Option<Secret> {
+                legacy_alias_of: "acl.tokens.agent_recovery", example: r#""0ld-r3cov""#
+            },
+            /// Also enables token replication.
+            acl_replication_token: Option<Secret> {
+                legacy_alias_of: "acl.tokens.replication", example: r#""0ld-r3pl""#
+            },
         }
         "Services and checks" {
             /// One service of this agent. In HCL the block may be repeated.
@@ -531,10 +587,11 @@ section! {
                 default: "none", bounds: "a DNS name; labels of 1 to 63 bytes", reload: Live,
                 example: r#""alt.example""#
             },
-            /// DNS servers to which queries for other domains are forwarded, in this order.
+            /// DNS servers to which queries for other domains are forwarded, in this order. Host
+            /// names are resolved at startup and at each reload.
             recursors: Vec<String> {
                 default: "none: such queries are refused",
-                bounds: "IP addresses, with or without a port", reload: Live,
+                bounds: "IP addresses or host names, with or without a port", reload: Live,
                 example: r#"["192.0.2.53"]"#
             },
             /// DNS server settings.
@@ -542,28 +599,28 @@ section! {
         }
         "Ignored keys" {
             /// Audit log, a feature of Consul Enterprise.
-            audit: Option<Value> { ignored, warn_if_set, example: r#"{"enabled":true}"# },
-            /// Automatic configuration of client agents by the servers.
-            auto_config: Option<Value> { ignored, warn_if_set, example: r#"{"enabled":true}"# },
+            audit: Option<Value> { ignored, example: r#"{"enabled":true}"# },
+            /// Servers do not configure client agents. Use `auto_encrypt` for certificates, and
+            /// files for the gossip key and ACL settings.
+            auto_config: Option<Value> { ignored, example: r#"{"enabled":true}"# },
             /// HashiCorp Cloud Platform (HCP) integration.
             cloud: Option<Value> { ignored, example: r#"{"resource_id":"x"}"# },
             /// The agent sends no usage data.
             disable_anonymous_signature: Option<Value> { ignored, example: "true" },
-            /// Node IDs are always random. `false`, which in Consul derives the ID from the host,
-            /// logs a warning.
+            /// Node IDs are always random.
             disable_host_node_id: Option<bool> { ignored, example: "true" },
             /// The agent never checks for updates.
             disable_update_check: Option<Value> { ignored, example: "true" },
             /// Maximum staleness of service discovery responses from followers.
-            discovery_max_stale: Option<Value> { ignored, warn_if_set, example: r#""5s""# },
+            discovery_max_stale: Option<Value> { ignored, example: r#""5s""# },
             /// Central service and proxy configuration is always enabled.
             enable_central_service_config: Option<Value> { ignored, example: "true" },
             /// Experimental features of Consul.
             experiments: Option<Value> { ignored, example: r#"["x"]"# },
             /// License of Consul Enterprise.
             license_path: Option<Value> { ignored, example: r#""/x""# },
-            /// Legacy alias of `read_replica`.
-            non_voting_server: Option<Value> { ignored, warn_if_set, example: "true" },
+            /// Non-voting servers, a feature of Consul Enterprise.
+            non_voting_server: Option<Value> { ignored, example: "true" },
             /// Admin partition, a feature of Consul Enterprise.
             partition: Option<Value> { ignored, example: r#""default""# },
             /// Cluster peering.
@@ -575,19 +632,75 @@ section! {
             /// Raft protocol version. Only one version exists.
             raft_protocol: Option<Value> { ignored, example: "3" },
             /// Non-voting servers, a feature of Consul Enterprise.
-            read_replica: Option<Value> { ignored, warn_if_set, example: "true" },
+            read_replica: Option<Value> { ignored, example: "true" },
             /// License reporting to HashiCorp. The agent sends no reports.
             reporting: Option<Value> { ignored, example: r#"{"license":{"enabled":false}}"# },
             /// Network segment, a feature of Consul Enterprise.
-            segment: Option<Value> { ignored, warn_if_set, example: r#""a""# },
+            segment: Option<Value> { ignored, example: r#""a""# },
             /// Network segments, a feature of Consul Enterprise.
-            segments: Option<Value> { ignored, warn_if_set, example: r#"[{"name":"a"}]"# },
+            segments: Option<Value> { ignored, example: r#"[{"name":"a"}]"# },
             /// Owner and mode of Unix sockets. Only the agent's user can access them.
-            unix_sockets: Option<Value> { ignored, warn_if_set, example: r#"{"mode":"0777"}"# },
+            unix_sockets: Option<Value> { ignored, example: r#"{"mode":"0777"}"# },
             /// Written by the test harness of Consul's Go client.
             version: Option<Value> { ignored, example: r#""1.0""# },
             /// Rate limits of the Envoy control plane (xDS).
             xds: Option<Value> { ignored, example: r#"{"update_max_per_second":250}"# },
+            /// All ACL rules are always enforced.
+            acl_enforce_version_8: Option<Value> { ignored, example: "true" },
+            /// Set `reconnect_timeout` on the other agents instead.
+            advertise_reconnect_timeout: Option<Value> { ignored, example: r#""1h""# },
+            /// Client agents always stream catalog updates from the servers.
+            cache: Option<Value> { ignored, example: r#"{"entry_fetch_rate":1}"# },
+            /// Network coordinates are always enabled.
+            disable_coordinates: Option<Value> { ignored, example: "true" },
+            /// A KV key may contain any character.
+            disable_http_unprintable_char_filter: Option<Value> { ignored, example: "true" },
+            /// Health checks use the system's CAs and present no client certificate.
+            enable_agent_tls_for_checks: Option<Value> { ignored, example: "true" },
+            /// There is no xDS server.
+            enable_xds_load_balancing: Option<Value> { ignored, example: "false" },
+            /// Mesh gateways are not supported. Use `retry_join_wan`.
+            primary_gateways: Option<Value> { ignored, example: r#"["gw:443"]"# },
+            /// Mesh gateways are not supported.
+            primary_gateways_interval: Option<Value> { ignored, example: r#""30s""# },
+            /// The Raft log does not use BoltDB.
+            raft_boltdb: Option<Value> { ignored, example: r#"{"NoFreelistSync":true}"# },
+            /// Raft elections have no such option.
+            raft_prevote_disabled: Option<Value> { ignored, example: "true" },
+            /// Client agents always stream catalog updates from the servers.
+            rpc: Option<Value> { ignored, example: r#"{"enable_streaming":true}"# },
+            /// Agents identify servers by the name `server.<datacenter>.<domain>`.
+            server_name: Option<Value> { ignored, example: r#""a.example""# },
+            /// Snapshot agent, a feature of Consul Enterprise. Use the `snapshot` block.
+            snapshot_agent: Option<Value> { ignored, example: r#"{"snapshot":{"retain":3}}"# },
+            /// The agent offers only secure cipher suites.
+            tls_cipher_suites: Option<Value> { ignored, example: r#""TLS_X""# },
+            /// The order of cipher suites is fixed.
+            tls_prefer_server_cipher_suites: Option<Value> { ignored, example: "true" },
+            /// Client agents always stream catalog updates from the servers.
+            use_streaming_backend: Option<Value> { ignored, example: "false" },
+            /// An internal setting that Consul ignores too.
+            ae_interval: Option<Value> { ignored, example: r#""1m""# },
+            /// An internal setting that Consul ignores too.
+            check_deregister_interval_min: Option<Value> { ignored, example: r#""1m""# },
+            /// An internal setting that Consul ignores too.
+            check_reap_interval: Option<Value> { ignored, example: r#""30s""# },
+            /// An internal setting that Consul ignores too.
+            consul: Option<Value> { ignored, example: r#"{"raft":{"election_timeout":"1s"}}"# },
+            /// An internal setting that Consul ignores too.
+            revision: Option<Value> { ignored, example: r#""abc""# },
+            /// An internal setting that Consul ignores too.
+            segment_limit: Option<Value> { ignored, example: "64" },
+            /// An internal setting that Consul ignores too.
+            segment_name_limit: Option<Value> { ignored, example: "64" },
+            /// An internal setting that Consul ignores too.
+            sync_coordinate_interval_min: Option<Value> { ignored, example: r#""15s""# },
+            /// An internal setting that Consul ignores too.
+            sync_coordinate_rate_target: Option<Value> { ignored, example: "64" },
+            /// An internal setting that Consul ignores too.
+            version_metadata: Option<Value> { ignored, example: r#""x""# },
+            /// An internal setting that Consul ignores too.
+            version_prerelease: Option<Value> { ignored, example: r#""dev""# },
         }
     }
 }

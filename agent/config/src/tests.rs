@@ -2,6 +2,7 @@
 //!
 //! Run with `UPDATE_GOLDEN=1` to regenerate `golden/full.txt` and the reference page.
 
+mod consul_files;
 mod full;
 mod reference;
 mod reload;

@@ -3,6 +3,7 @@
 #![expect(clippy::print_stdout, reason = "the banner goes to stdout, as Consul's")]
 
 mod flags;
+mod recursors;
 mod systemd;
 
 use std::{process::ExitCode, time::Duration};
@@ -25,6 +26,7 @@ use tokio::{
     sync::oneshot,
 };
 
+use super::container::Environment;
 use flags::Flags;
 
 /// Maximum time to wait for pending log lines before printing to stdout.
@@ -59,7 +61,7 @@ Examples:
         let report = listen(SignalKind::user_defined1())?;
         // COMPAT: scripts wait for this line and for the last line of the banner.
         println!("==> Starting Consul agent...");
-        let config = match self.load() {
+        let config = match self.load().await {
             Ok(config) => config,
             Err(error) => {
                 println!("==> {}", chain(error.as_ref()));
@@ -99,14 +101,27 @@ pub(super) fn clear_ambient_capabilities() {
 }
 
 impl AgentCommand {
-    /// Builds the configuration from files and flags.
-    fn load(&self) -> anyhow::Result<RuntimeConfig> {
-        let sources = &self.flags.paths.0;
-        let format = self.flags.format();
-        let source = self.flags.merge_with_files(files::load(sources, format)?)?;
-        let config = lictor_config::build(source, self.flags.dev, sources.clone());
+    /// Builds the configuration from files, flags and the environment.
+    async fn load(&self) -> anyhow::Result<RuntimeConfig> {
+        let (paths, format) = (&self.flags.paths.0, self.flags.format());
+        let environment = Environment::from_process();
+        let mut warnings = environment.warnings();
+        let local_config = environment.local_config();
+        // Boxed because `Source` is large and would otherwise be part of the agent's main future.
+        let mut source = Box::new(self.flags.merge_with_files(files::load_with_inline_file(
+            paths,
+            format,
+            local_config.as_ref(),
+        )?)?);
+        recursors::resolve_host_names(&mut source.recursors, &mut warnings).await;
         let flags = self.flags.merge_with_files(Source::default())?;
-        Ok(config.map_err(|error| files::locate(error, sources, format, &flags))?)
+        if !self.flags.dev && flags.data_dir.is_none() {
+            environment.apply_default_data_dir(&mut source.data_dir, &mut warnings)?;
+        }
+        let mut config = lictor_config::build(*source, self.flags.dev, paths.clone())
+            .map_err(|error| files::locate(error, paths, format, &flags))?;
+        config.warnings.append(&mut warnings);
+        Ok(config)
     }
 
     /// Handles signals and requests until the agent stops.
@@ -176,7 +191,7 @@ impl AgentCommand {
         // Reopen the log file even if the new configuration is invalid, because logrotate also
         // sends SIGHUP.
         log::reopen();
-        let config = self.load()?;
+        let config = self.load().await?;
         let filter = log::filter(&config.log.level);
         let before = agent.config.load_full();
         let restart_required = agent.reload(config).await?;

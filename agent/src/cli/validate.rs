@@ -5,7 +5,7 @@ use std::{path::PathBuf, process::ExitCode};
 use lictor_api::{error::chain, types::agent::ServiceDefinition};
 use lictor_cli::{Subcommand, output};
 use lictor_config::{
-    Source,
+    RuntimeConfig, Source,
     files::{self, Format},
 };
 
@@ -28,11 +28,15 @@ impl ValidateCommand {
     fn validate_config_files(&self) -> anyhow::Result<Vec<String>> {
         let format = self.config_format.as_deref().and_then(Format::from_name);
         let mut source = files::load(&self.paths, format)?;
-        if !self.paths.iter().any(|path| path.is_dir()) {
+        let is_partial = !self.paths.iter().any(|path| path.is_dir());
+        if is_partial {
             add_placeholders(&mut source);
         }
-        let config = lictor_config::validate(source, self.paths.clone())
+        let mut config = lictor_config::validate(source, self.paths.clone())
             .map_err(|error| files::locate(error, &self.paths, format, &Source::default()))?;
+        if is_partial {
+            skip_incomplete_tls_verification(&mut config);
+        }
         lictor_app::validate(&config)?;
         Ok(config.warnings)
     }
@@ -53,12 +57,36 @@ fn add_placeholders(source: &mut Source) {
     }
 }
 
+/// Turns off, with a warning, the TLS verification whose CA or certificate may be set in other
+/// files. The remaining TLS settings are still validated.
+fn skip_incomplete_tls_verification(config: &mut RuntimeConfig) {
+    let tls = &mut config.tls;
+    let mut is_incomplete = false;
+    for protocol in [&mut tls.internal_rpc, &mut tls.https, &mut tls.grpc] {
+        if protocol.ca_file.is_none() && protocol.ca_path.is_none() {
+            is_incomplete |= protocol.verify_incoming || protocol.verify_outgoing;
+            (protocol.verify_incoming, protocol.verify_outgoing) = (false, false);
+        }
+    }
+    let rpc = &mut tls.internal_rpc;
+    tls.verify_server_hostname &= rpc.verify_outgoing;
+    if rpc.verify_incoming && rpc.cert_file.is_none() && !config.auto_encrypt.tls {
+        (is_incomplete, rpc.verify_incoming) = (true, false);
+    }
+    if is_incomplete {
+        let warning = "TLS verification is enabled without its CA or certificate; the agent starts \
+                       only if another file sets them";
+        config.warnings.push(warning.to_owned());
+    }
+}
+
 impl Subcommand for ValidateCommand {
     const PATH: &'static str = "validate";
     const ABOUT: &'static str = "Check configuration files";
     const DETAILS: &'static str = "\
 A directory is validated as the complete configuration of an agent. Individual files are treated as
-partial: other files may enable their script checks and declare the services of their checks.
+partial: other files may enable their script checks, declare the services of their checks and set
+the CA for their TLS verification.
 
 Examples:
   lictor validate /etc/consul.d
@@ -109,6 +137,19 @@ mod tests {
             let error = check(dir.path()).unwrap_err();
             assert!(error.contains(missing), "{error}");
         }
+    }
+
+    #[test]
+    fn ca_for_tls_verification_may_be_in_another_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("x.hcl");
+        std::fs::write(&file, "verify_incoming = true verify_server_hostname = true").unwrap();
+        let check = |path: &std::path::Path| {
+            parse::<ValidateCommand>(&[path.to_str().unwrap()]).unwrap().validate_config_files()
+        };
+        assert!(check(&file).unwrap()[0].contains("only if another file sets them"));
+        let error = format!("{:#}", check(dir.path()).unwrap_err());
+        assert!(error.contains("ca_file"), "{error}");
     }
 
     #[test]

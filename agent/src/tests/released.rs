@@ -33,7 +33,7 @@ fn released_http_routes_still_exist() {
 #[test]
 fn released_config_keys_still_exist() {
     let keys = Source::table().rows().into_iter().map(|row| {
-        let is_applied = !matches!(row.key.kind, Kind::Ignored { .. });
+        let is_applied = row.key.kind != Kind::Ignored;
         (row.dotted(), Vec::from_iter(is_applied.then(|| "applied".to_owned())))
     });
     lists::check("config.txt", keys);

@@ -16,7 +16,10 @@ use super::{
 };
 
 pub(super) fn parse_ip(key: &str, text: &str) -> Result<IpAddr, ConfigError> {
-    text.parse().map_err(|_| ConfigError::invalid(key, format!("{text:?} is not an IP address")))
+    // COMPAT: Consul's documentation writes IPv6 addresses in brackets, as in `[::]`.
+    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    let address = bare.trim().parse();
+    address.map_err(|_| ConfigError::invalid(key, format!("{text:?} is not an IP address")))
 }
 
 /// Parses a bind address. The default is loopback with `-dev`, and `0.0.0.0` otherwise.

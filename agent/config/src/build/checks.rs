@@ -7,11 +7,11 @@ use super::{
 };
 
 /// Upper limit for `check_output_max_size`. Check output is stored in the catalog and the Raft log.
-const MAX_OUTPUT_BYTES: u32 = 1 << 20;
+pub(super) const MAX_OUTPUT_BYTES: u32 = 1 << 20;
 
 pub(super) fn output(source: &Source) -> Result<CheckOutput, ConfigError> {
     let max_bytes = source.check_output_max_size.unwrap_or(4096);
-    if max_bytes == 0 || max_bytes > MAX_OUTPUT_BYTES {
+    if max_bytes == 0 {
         let problem = format!("is {max_bytes}; it must be between 1 and {MAX_OUTPUT_BYTES}");
         return Err(ConfigError::invalid("check_output_max_size", problem));
     }

@@ -11,6 +11,7 @@ use lictor_api::GoDuration;
 use super::{
     ConfigError, addresses,
     dns::networks,
+    gossip_timing,
     runtime::{
         Autopilot, Gossip, GossipKey, Join, JoinPool, Network, Performance, Queries, Raft,
         Snapshots,
@@ -54,12 +55,7 @@ pub(super) fn join(source: &Source) -> Result<Join, ConfigError> {
         }
         Ok(JoinPool {
             targets,
-            interval: at_least(
-                &format!("retry_interval{suffix}"),
-                interval,
-                Duration::from_secs(30),
-                SECOND,
-            )?,
+            interval: interval.map_or(30 * SECOND, |time| time.0),
             max: count(&format!("retry_max{suffix}"), max, 0)?,
         })
     };
@@ -141,6 +137,8 @@ pub(super) fn gossip(
         disable_keyring_file: source.disable_keyring_file.unwrap_or(dev),
         reconnect_timeout: reconnect("reconnect_timeout", source.reconnect_timeout)?,
         reconnect_timeout_wan: reconnect("reconnect_timeout_wan", source.reconnect_timeout_wan)?,
+        timing_lan: gossip_timing::build("gossip_lan", &source.gossip_lan)?,
+        timing_wan: gossip_timing::build("gossip_wan", &source.gossip_wan)?,
         allowed_lan: allowed("serf_lan_allowed_cidrs", lan, Some(own.lan))?,
         // Client agents do not join the WAN pool.
         allowed_wan: allowed("serf_wan_allowed_cidrs", wan, server.then_some(own.wan))?,
@@ -191,9 +189,6 @@ pub(super) fn performance(source: &PerformanceSource) -> Result<Performance, Con
 
 pub(super) fn raft(source: &Source) -> Result<Raft, ConfigError> {
     let threshold = count("raft_snapshot_threshold", source.raft_snapshot_threshold, 8192)?;
-    if threshold == 0 {
-        return Err(ConfigError::invalid("raft_snapshot_threshold", "cannot be 0"));
-    }
     Ok(Raft {
         snapshot_threshold: threshold,
         snapshot_interval: source.raft_snapshot_interval.map_or(30 * SECOND, |time| time.0),
@@ -239,11 +234,10 @@ pub(super) fn snapshots(
     }))
 }
 
-pub(super) fn queries(source: &Source) -> Result<Queries, ConfigError> {
-    let max_wait = at_least("max_query_time", source.max_query_time, 600 * SECOND, SECOND)?;
-    let given = source.default_query_time;
-    let default_wait = at_least("default_query_time", given, 300 * SECOND, SECOND)?;
-    Ok(Queries { default_wait: default_wait.min(max_wait), max_wait })
+pub(super) fn queries(source: &Source) -> Queries {
+    let max_wait = source.max_query_time.map_or(600 * SECOND, |time| time.0);
+    let default_wait = source.default_query_time.map_or(300 * SECOND, |time| time.0);
+    Queries { default_wait: default_wait.min(max_wait), max_wait }
 }
 
 /// Returns the configured or default duration. Fails if it is shorter than `bound`.

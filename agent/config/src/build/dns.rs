@@ -1,17 +1,14 @@
 //! Builds the DNS settings from `dns_config` and `recursors`.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, SocketAddr},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use super::{
-    ConfigError,
+    ConfigError, addresses,
     runtime::{Dns, InvalidNetwork, Network, Soa},
     source::Source,
 };
 
+const DNS_PORT: u16 = 53;
 /// The largest UDP payload that is never fragmented: the minimum IPv6 MTU minus headers, as
 /// recommended by DNS Flag Day 2020. It also limits amplification through spoofed queries.
 const DEFAULT_UDP_ANSWER_BYTES: u16 = 1232;
@@ -49,7 +46,7 @@ pub(super) fn build(source: &Source) -> Result<Dns, ConfigError> {
             expire: config.soa.expire.unwrap_or(86400),
             min_ttl: config.soa.min_ttl.unwrap_or(0),
         },
-        recursors: source.recursors.iter().map(|text| recursor(text)).collect::<Result<_, _>>()?,
+        recursors: recursors(&source.recursors)?,
         recursor_timeout: config.recursor_timeout.map_or(Duration::from_secs(2), |d| d.0),
         recursor_random,
         allow_recursion_from: match &config.allow_recursion_from[..] {
@@ -77,9 +74,24 @@ pub(super) fn networks(key: &str, texts: &[String]) -> Result<Vec<Network>, Conf
     texts.iter().map(|text| text.parse::<Network>().map_err(invalid)).collect()
 }
 
-/// Parses an IP address with an optional port, which defaults to 53.
-fn recursor(text: &str) -> Result<SocketAddr, ConfigError> {
-    text.parse::<SocketAddr>()
-        .or_else(|_| text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, 53)))
-        .map_err(|_| ConfigError::invalid("recursors", format!("{text:?} is not an IP address")))
+/// Parses IP addresses with optional ports. Host names are skipped, so that validation needs no
+/// network. The agent replaces them with addresses before it builds its configuration.
+fn recursors(texts: &[String]) -> Result<Vec<SocketAddr>, ConfigError> {
+    let parse = |text: &String| {
+        text.parse::<SocketAddr>().or_else(|_| {
+            addresses::parse_ip("recursors", text).map(|ip| SocketAddr::new(ip, DNS_PORT))
+        })
+    };
+    texts.iter().filter(|text| recursor_host(text).is_none()).map(parse).collect()
+}
+
+/// Returns the host name and port of an entry of `recursors`, or `None` if it has no host name.
+pub fn recursor_host(text: &str) -> Option<(&str, u16)> {
+    let (host, port) = match text.split_once(':') {
+        Some((host, port)) => (host, port.parse().ok()?),
+        None => (text, DNS_PORT),
+    };
+    let is_name = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        && host.bytes().any(|byte| byte.is_ascii_alphabetic());
+    is_name.then_some((host, port))
 }

@@ -26,7 +26,7 @@ pub(super) fn build(source: &Source) -> Result<Http, ConfigError> {
         max_header_bytes: source
             .max_header_bytes
             .filter(|bytes| *bytes > 0)
-            .map(|bytes| bytes.max(MIN_HEADER_BYTES)),
+            .map(|bytes| bytes.unsigned_abs().max(MIN_HEADER_BYTES)),
     })
 }
 

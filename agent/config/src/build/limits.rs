@@ -6,21 +6,21 @@ use lictor_api::{GoDuration, types::kv};
 
 use super::{
     ConfigError,
-    runtime::{Limits, MAX_KV_VALUE_BYTES, Quotas, Rate, RequestLimits},
+    runtime::{Limits, Quotas, Rate, RequestLimits},
     source::{LimitsSource, RequestLimitsSource},
 };
 
 pub(super) fn build(source: &LimitsSource) -> Result<Limits, ConfigError> {
-    let burst = source.rpc_max_burst.unwrap_or(1000) as f64;
-    let kv_max_value_bytes = body_bytes("limits.kv_max_value_size", source.kv_max_value_size)?;
-    let txn_max_bytes = body_bytes("limits.txn_max_req_len", source.txn_max_req_len)?;
+    let burst = source.rpc_max_burst.unwrap_or(1000).max(0) as f64;
+    let kv_max_value_bytes = source.kv_max_value_size.unwrap_or(kv::MAX_VALUE_BYTES);
+    let txn_max_bytes = source.txn_max_req_len.unwrap_or(kv::MAX_VALUE_BYTES);
     Ok(Limits {
-        http_max_conns_per_client: source.http_max_conns_per_client.unwrap_or(200),
+        http_max_conns_per_client: connection_limit(source.http_max_conns_per_client, 200),
         kv_max_value_bytes,
         txn_max_bytes: txn_max_bytes.max(kv_max_value_bytes),
         https_handshake_timeout: handshake_timeout(source.https_handshake_timeout),
         rpc_handshake_timeout: handshake_timeout(source.rpc_handshake_timeout),
-        rpc_max_conns_per_client: source.rpc_max_conns_per_client.unwrap_or(100),
+        rpc_max_conns_per_client: connection_limit(source.rpc_max_conns_per_client, 100),
         rpc_rate: source
             .rpc_rate
             .filter(|per_second| *per_second >= 0.0)
@@ -61,13 +61,9 @@ fn request_limits(source: &RequestLimitsSource) -> Result<RequestLimits, ConfigE
     })
 }
 
-fn body_bytes(key: &str, given: Option<usize>) -> Result<usize, ConfigError> {
-    let bytes = given.unwrap_or(kv::MAX_VALUE_BYTES);
-    if bytes > MAX_KV_VALUE_BYTES {
-        let problem = format!("is {bytes}; it must be between 0 and {MAX_KV_VALUE_BYTES}");
-        return Err(ConfigError::invalid(key, problem));
-    }
-    Ok(bytes)
+/// Returns the configured limit, or 0 for no limit. COMPAT: a negative number means no limit.
+fn connection_limit(given: Option<i64>, default: usize) -> usize {
+    given.map_or(default, |limit| usize::try_from(limit).unwrap_or(0))
 }
 
 /// Returns the configured timeout, or 5 s by default. COMPAT: 0 disables the timeout.

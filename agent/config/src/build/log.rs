@@ -57,7 +57,7 @@ fn level(given: Option<&str>, dev: bool) -> Result<String, ConfigError> {
     let written = given.unwrap_or(if dev { "debug" } else { "info" });
     let level = match written.to_ascii_lowercase().as_str() {
         "err" | "error" => "error",
-        "warn" => "warn",
+        "warn" | "warning" => "warn",
         "info" => "info",
         "debug" => "debug",
         "trace" => "trace",
@@ -92,7 +92,8 @@ fn max_files(given: i64) -> Result<Option<usize>, ConfigError> {
     }
 }
 
-fn facility(name: &str) -> Result<u8, ConfigError> {
+/// Returns the code of a syslog facility such as `LOCAL0`, ignoring case.
+pub fn facility(name: &str) -> Result<u8, ConfigError> {
     let known = FACILITIES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
     known.map(|(_, number)| *number).ok_or_else(|| {
         let names = FACILITIES.map(|(name, _)| name).join(", ");

@@ -133,9 +133,6 @@ fn errors_name_the_key_and_value() {
         (r#"{"retry_join":["a b"]}"#, "retry_join \"a b\""),
         (r#"{"retry_join":["a,b"]}"#, "retry_join \"a,b\""),
         (r#"{"retry_join":["provider=aws tag_key=x"]}"#, "provider \"aws\""),
-        (r#"{"retry_interval":"1ms"}"#, "retry_interval is 1ms; it must be at least 1s"),
-        (r#"{"retry_max":-1}"#, "retry_max cannot be -1"),
-        (r#"{"reconnect_timeout":"0s"}"#, "reconnect_timeout is 0s; it must be at least 1s"),
         (
             r#"{"serf_lan_allowed_cidrs":["10.0.0.0/8"]}"#,
             "serf_lan_allowed_cidrs does not include this agent's own address 127.0.0.1",
@@ -143,25 +140,25 @@ fn errors_name_the_key_and_value() {
         (r#"{"server_rejoin_age_max":"1h"}"#, "server_rejoin_age_max is 1h0m0s"),
         (r#"{"performance":{"raft_multiplier":11}}"#, "raft_multiplier cannot be 11"),
         (r#"{"autopilot":{"max_trailing_logs":-1}}"#, "autopilot.max_trailing_logs cannot be -1"),
-        (r#"{"raft_snapshot_threshold":0}"#, "raft_snapshot_threshold cannot be 0"),
         (r#"{"snapshot":{"interval":"1h"}}"#, "snapshot.path is required"),
         (r#"{"snapshot":{"path":"/x","retain":0}}"#, "snapshot.retain is 0"),
         (r#"{"primary_datacenter":"a b"}"#, "primary_datacenter \"a b\""),
         (r#"{"tls":{"https":{"cert_file":"/x"}}}"#, "tls.https has cert_file but no key_file"),
-        (r#"{"tls":{"defaults":{"tls_min_version":"TLSv1_0"}}}"#, "tls_min_version \"TLSv1_0\""),
+        (r#"{"tls":{"defaults":{"tls_min_version":"SSLv3"}}}"#, "tls_min_version \"SSLv3\""),
         (r#"{"auto_encrypt":{"tls":true}}"#, "auto_encrypt.tls can only be used on a client"),
         (r#"{"auto_encrypt":{"allow_tls":true,"dns_san":["server.dc1.consul"]}}"#, "dns_san"),
         (r#"{"connect":{"ca_config":{"leaf_cert_ttl":"1s"}}}"#, "leaf_cert_ttl is 1s"),
         (r#"{"default_intention_policy":"maybe"}"#, "\"maybe\""),
-        (r#"{"recursors":["dns.example"]}"#, "\"dns.example\""),
+        (r#"{"recursors":["10.0.0.256"]}"#, "recursors \"10.0.0.256\""),
+        (r#"{"gossip_lan":{"probe_interval":"0s"}}"#, "gossip_lan.probe_interval is 0s"),
         (r#"{"dns_config":{"allow_recursion_from":["lan"]}}"#, "\"lan\" is neither"),
         (r#"{"dns_config":{"udp_answer_max_bytes":511}}"#, "511 is not between 512 and 4096"),
         (r#"{"dns_config":{"udp_answer_max_bytes":70000}}"#, "70000 is not between 512 and 4096"),
         (r#"{"ports":{"http":8600}}"#, "ports.http and ports.dns are both 8600"),
         (r#"{"ports":{"https":8300}}"#, "ports.https and ports.server are both 8300"),
         (
-            r#"{"ports":{"https":8501},"addresses":{"https":"unix:///run/x.sock"}}"#,
-            "addresses.https \"unix:///run/x.sock\": only HTTP without TLS",
+            r#"{"addresses":{"dns":"unix:///run/x.sock"}}"#,
+            "addresses.dns \"unix:///run/x.sock\": only HTTP without TLS",
         ),
         (
             r#"{"http_config":{"allow_write_http_from":["lan"]}}"#,
@@ -182,7 +179,6 @@ fn errors_name_the_key_and_value() {
         (r#"{"telemetry":{"statsd_address":"here"}}"#, "telemetry.statsd_address \"here\""),
         (r#"{"telemetry":{"dogstatsd_addr":"here:0"}}"#, "telemetry.dogstatsd_addr \"here:0\""),
         (r#"{"ports":{"sidecar_min_port":9,"sidecar_max_port":8}}"#, "ports.sidecar_min_port is 9"),
-        (r#"{"max_query_time":"1ms"}"#, "max_query_time is 1ms; it must be at least 1s"),
         (
             r#"{"kubernetes":{},"acl":{"enabled":true,"default_policy":"deny"}}"#,
             "kubernetes.operator_service_account",
@@ -450,10 +446,7 @@ fn kv_value_limit_cannot_exceed_forwarding_limit() {
     };
     assert_eq!(non_dev("{}").unwrap().limits.kv_max_value_bytes, 524_288);
     assert_eq!((bytes("0"), bytes("66060288")), (Ok(0), Ok(66_060_288)));
-    assert_eq!(
-        bytes("66060289").unwrap_err(),
-        "limits.kv_max_value_size is 66060289; it must be between 0 and 66060288"
-    );
+    assert_eq!(bytes("66060289"), Ok(66_060_288));
     let txn = |given: &str| non_dev(given).unwrap().limits.txn_max_bytes;
     assert_eq!(txn(r#"{"limits":{"txn_max_req_len":1000000}}"#), 1_000_000);
     assert_eq!(txn(r#"{"limits":{"txn_max_req_len":1,"kv_max_value_size":9}}"#), 9);

@@ -44,12 +44,17 @@ pub(super) fn build(
     if server && auto && tls.https.cert_file.as_ref().is_none_or(String::is_empty) {
         (https.cert_file, https.key_file) = (None, None);
     }
+    let mut grpc = protocol("grpc", &[&tls.grpc])?;
+    if grpc.verify_incoming && grpc.ca_file.is_none() && grpc.ca_path.is_none() {
+        let inherited = protocol("grpc", &[&tls.grpc, defaults, &legacy])?;
+        (grpc.ca_file, grpc.ca_path) = (inherited.ca_file, inherited.ca_path);
+    }
     Ok(Tls {
         auto,
         auto_names: tls.auto_names.clone(),
         internal_rpc,
         https,
-        grpc: protocol("grpc", &[&tls.grpc])?,
+        grpc,
         verify_server_hostname,
     })
 }

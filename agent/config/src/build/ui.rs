@@ -11,10 +11,6 @@ pub(super) fn build(source: &Source, dev: bool) -> Result<Ui, ConfigError> {
         check_url("ui_config.dashboard_url_templates", url)?;
     }
     let provider = given.metrics_provider.as_deref().filter(|name| !name.is_empty());
-    if let Some(other) = provider.filter(|name| *name != "prometheus") {
-        let problem = format!("cannot be {other:?}; only \"prometheus\" is supported");
-        return Err(ConfigError::invalid("ui_config.metrics_provider", problem));
-    }
     let metrics_url = given.metrics_proxy.base_url.clone().filter(|url| !url.is_empty());
     if let Some(url) = &metrics_url {
         let key = "ui_config.metrics_proxy.base_url";

@@ -4,21 +4,12 @@
 //! reason why the key is not supported.
 
 use lictor_api::wire::same_key;
+use serde_json::Value;
 
 /// Keys that Consul has renamed, each with its current name.
 const RENAMED_KEYS: &[(&str, &str)] = &[
-    ("acl_agent_master_token", "acl.tokens.agent_recovery"),
-    ("acl_agent_token", "acl.tokens.agent"),
-    ("acl_default_policy", "acl.default_policy"),
-    ("acl_down_policy", "acl.down_policy"),
-    ("acl_enable_key_list_policy", "acl.enable_key_list_policy"),
-    ("acl_master_token", "acl.tokens.initial_management"),
-    ("acl_replication_token", "acl.tokens.replication"),
-    ("acl_token", "acl.tokens.default"),
-    ("acl_ttl", "acl.token_ttl"),
     ("dogstatsd_addr", "telemetry.dogstatsd_addr"),
     ("dogstatsd_tags", "telemetry.dogstatsd_tags"),
-    ("enable_acl_replication", "acl.enable_token_replication"),
     ("http_api_response_headers", "http_config.response_headers"),
     ("recursor", "recursors"),
     ("serf_lan_bind", "serf_lan"),
@@ -26,65 +17,15 @@ const RENAMED_KEYS: &[(&str, &str)] = &[
     ("statsd_addr", "telemetry.statsd_address"),
     ("statsite_prefix", "telemetry.metrics_prefix"),
     ("telemetry.statsite_prefix", "telemetry.metrics_prefix"),
-    ("ui_content_path", "ui_config.content_path"),
 ];
 
 /// Groups of keys without a direct replacement, each with its hint. A key that starts with `*.`
 /// matches inside any block.
 const UNSUPPORTED_KEYS: &[(&[&str], &str)] = &[
-    // In Consul this key also enables ACLs. Only renaming it would leave the cluster unprotected.
-    (&["acl_datacenter"], "use primary_datacenter and acl.enabled = true instead"),
     (
-        &["gossip_lan", "gossip_wan"],
-        "this Consul key is not supported because gossip timing is fixed; remove it",
+        &["*.upstreams.destination_namespace", "*.upstreams.destination_partition"],
+        "namespaces and partitions other than \"default\" are not supported; remove it",
     ),
-    (
-        &["advertise_reconnect_timeout"],
-        "this Consul key is not supported; set reconnect_timeout on the other agents instead",
-    ),
-    (
-        &["disable_coordinates"],
-        "this Consul key is not supported because network coordinates are always enabled; remove it",
-    ),
-    (
-        &["cache", "rpc", "use_streaming_backend"],
-        "this Consul key is not supported because client agents always stream catalog updates \
-         from the servers; remove it",
-    ),
-    (
-        &["limits.rpc_client_timeout"],
-        "this Consul key is not supported because the RPC timeout is fixed; remove it",
-    ),
-    (
-        &["raft_boltdb", "raft_prevote_disabled"],
-        "this Consul key is not supported because lictor has no such Raft option; remove it",
-    ),
-    (
-        &["disable_http_unprintable_char_filter"],
-        "this Consul key is not supported because a KV key may contain any character; remove it",
-    ),
-    (
-        &["enable_agent_tls_for_checks"],
-        "this Consul key is not supported: health checks never present the agent's certificate",
-    ),
-    (
-        &["server_name"],
-        "this Consul key is not supported; remove it, and see docs/operations/security.md for the \
-         names that certificates need",
-    ),
-    (
-        &["tls_cipher_suites", "tls_prefer_server_cipher_suites"],
-        "this Consul key is not supported because the cipher suites are fixed; remove it",
-    ),
-    (
-        &["primary_gateways", "primary_gateways_interval"],
-        "mesh gateways are not supported; connect datacenters with retry_join_wan instead",
-    ),
-    (
-        &["performance.enable_xds_load_balancing"],
-        "this Consul key is not supported because there is no xDS server; remove it",
-    ),
-    (&["*.upstreams.destination_peer"], "cluster peering is not supported"),
     (
         &[
             "connect.ca_config.address",
@@ -112,40 +53,24 @@ const UNSUPPORTED_KEYS: &[(&[&str], &str)] = &[
          set-config instead",
     ),
     (
-        &["connect.ca_config.private_key_bits", "connect.ca_config.private_key_type"],
-        "this Consul key is not supported because the CA generates P-256 keys; remove it",
-    ),
-    (
-        &["connect.ca_config.csr_max_concurrent"],
-        "this Consul key is not supported; use connect.ca_config.csr_max_per_second instead",
-    ),
-    (
         &["retry_join_azure", "retry_join_ec2", "retry_join_gce"],
         "cloud auto-join is not supported; list addresses or DNS names in retry_join instead",
     ),
     (&["statsite_addr"], "statsite is not supported; use telemetry.statsd_address instead"),
     (&["advertise_addrs"], "use advertise_addr and advertise_addr_wan instead"),
     (
-        &[
-            "*.connect.proxy",
-            "connect.proxy_defaults",
-            "ports.proxy_max_port",
-            "ports.proxy_min_port",
-        ],
+        &["*.connect.proxy", "connect.proxy_defaults"],
         "managed proxies are not supported; define connect.sidecar_service in the service and run \
          lictor connect proxy instead",
     ),
     (
         &[
-            "acl.disabled_ttl",
-            "acl_enforce_version_8",
             "addresses.rpc",
             "atlas_acl_token",
             "atlas_endpoint",
             "atlas_infrastructure",
             "atlas_join",
             "atlas_token",
-            "connect.ca_config.rotation_period",
             "ports.rpc",
             "telemetry.enable_deprecated_names",
         ],
@@ -165,6 +90,25 @@ pub(super) fn migration_hint(path: &str) -> Option<String> {
         .map(|(_, hint)| (*hint).to_owned())
 }
 
+/// Removes `destination_namespace` and `destination_partition` from the upstreams in `document` if
+/// they name the default, which is the only namespace and partition. Any other value stays and is
+/// rejected, because the upstream would reach a different service.
+pub(super) fn remove_default_tenancy(document: &mut Value) {
+    match document {
+        Value::Array(items) => items.iter_mut().for_each(remove_default_tenancy),
+        Value::Object(members) => {
+            let is_upstream = members.keys().any(|key| same_key(key, "destination_name"));
+            members.retain(|key, value| {
+                let is_tenancy = same_key(key, "destination_namespace")
+                    || same_key(key, "destination_partition");
+                !(is_upstream && is_tenancy && matches!(value.as_str(), Some("" | "default")))
+            });
+            members.values_mut().for_each(remove_default_tenancy);
+        }
+        _ => {}
+    }
+}
+
 /// Returns whether `path` names the key `pattern`. List indexes, case and underscores are ignored.
 fn path_matches(pattern: &str, path: &str) -> bool {
     let in_any_block = pattern.strip_prefix("*.");
@@ -181,7 +125,7 @@ mod tests {
     use std::{fs, path::Path};
 
     use lictor_api::wire::{Findings, from_document};
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
     use crate::source::Source;
@@ -205,7 +149,7 @@ mod tests {
             let keys = names.split(' ').map(|name| format!("{prefix}{name}"));
             rejected.extend(keys.filter(|key| is_unknown_key(key)));
         }
-        assert!(rejected.iter().any(|key| key == "gossip_lan"), "{rejected:?}");
+        assert!(is_unknown_key("no_such_key"));
         rejected.retain(|key| migration_hint(key).is_none());
         assert!(rejected.is_empty(), "add a hint for {rejected:?}");
     }
@@ -222,7 +166,7 @@ mod tests {
     fn hints_ignore_spelling_and_list_indexes_but_not_the_block() {
         for (path, has_hint) in [
             ("connect.ca_config.RootPKIPath", true),
-            ("services[1].connect.sidecar_service.proxy.upstreams[0].destination_peer", true),
+            ("services[1].connect.sidecar_service.proxy.upstreams[0].destination_partition", true),
             ("service.connect.proxy", true),
             ("proxy", false),
             ("service.cache", false),

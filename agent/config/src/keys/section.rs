@@ -14,7 +14,6 @@
 /// - `block`
 /// - `legacy_alias_of: "key", example: "…"`
 /// - `ignored, example: "…"`
-/// - `ignored, warn_if_set, example: "…"`
 ///
 /// Rows may be grouped under headings: `"Title" { … }`.
 macro_rules! section {
@@ -126,11 +125,8 @@ macro_rules! key_kind {
     (legacy_alias_of: $of:literal, $($rest:tt)*) => {
         keys::Kind::LegacyAlias { of: $of }
     };
-    (ignored, warn_if_set, $($rest:tt)*) => {
-        keys::Kind::Ignored { warn_if_set: true }
-    };
     (ignored, $($rest:tt)*) => {
-        keys::Kind::Ignored { warn_if_set: false }
+        keys::Kind::Ignored
     };
 }
 
@@ -156,11 +152,8 @@ macro_rules! key_docs {
     (legacy_alias_of: $of:literal, $($rest:tt)*) => {
         concat!("Legacy alias of `", $of, "`.")
     };
-    (ignored, warn_if_set, $($rest:tt)*) => {
-        "Accepted without effect; the agent warns at start when it is set."
-    };
     (ignored, $($rest:tt)*) => {
-        "Accepted without effect."
+        "Accepted without effect; the agent warns at start when it is set."
     };
 }
 

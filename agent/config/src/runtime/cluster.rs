@@ -50,10 +50,25 @@ pub struct Gossip {
     /// How long to try reconnecting to a failed WAN member before reaping it.
     /// `key: reconnect_timeout_wan`
     pub reconnect_timeout_wan: Duration,
+    /// Timing of the LAN pool. `key: gossip_lan`
+    pub timing_lan: GossipTiming,
+    /// Timing of the WAN pool. `key: gossip_wan`
+    pub timing_wan: GossipTiming,
     /// Networks allowed in the LAN pool. Empty allows all. `key: serf_lan_allowed_cidrs`
     pub allowed_lan: Vec<Network>,
     /// Networks allowed in the WAN pool. Empty allows all. `key: serf_wan_allowed_cidrs`
     pub allowed_wan: Vec<Network>,
+}
+
+/// Failure detection and gossip timing of one pool. `None` selects the pool's default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GossipTiming {
+    pub probe_interval: Option<Duration>,
+    pub probe_timeout: Option<Duration>,
+    pub suspicion_mult: Option<usize>,
+    pub gossip_interval: Option<Duration>,
+    pub gossip_nodes: Option<usize>,
+    pub retransmit_mult: Option<usize>,
 }
 
 /// A gossip encryption key: 16, 24 or 32 bytes; prints as `<redacted>`.

@@ -63,6 +63,8 @@ section! {
         enable_token_persistence: Option<bool> {
             default: "false", bounds: "none", reload: Restart, example: "true"
         },
+        /// Agents do not probe whether the servers enforce ACLs.
+        disabled_ttl: Option<Value> { ignored, example: r#""30s""# },
         /// A feature of Consul Enterprise.
         msp_disable_bootstrap: Option<Value> { ignored, example: "true" },
     }
@@ -113,6 +115,8 @@ section! {
             default: "the `default` token", bounds: "any string", reload: Live,
             example: r#""c7e9a1f2-3b4d-4e5f-8a6b-7c8d9e0f1a2b""#
         },
+        /// A feature of Consul Enterprise.
+        managed_service_provider: Option<Value> { ignored, example: r#"[{"accessor_id":"a"}]"# },
         /// Token that servers in a secondary datacenter use to replicate policies and roles from
         /// the primary. Replicating tokens requires `acl = "write"` in the primary.
         replication: Option<Secret> {

@@ -1,4 +1,5 @@
-//! Keys of the `locality`, `performance`, `autopilot`, `snapshot` and `auto_encrypt` blocks.
+//! Keys of the `locality`, `gossip_lan`, `gossip_wan`, `performance`, `autopilot`, `snapshot` and
+//! `auto_encrypt` blocks.
 
 use lictor_api::GoDuration;
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,42 @@ section! {
 }
 
 section! {
+    /// Failure detection and gossip timing of one pool. Use the same values on all members.
+    GossipTimingSource {
+        /// Time between two probes of a random member. A shorter time detects failures sooner.
+        probe_interval: Option<GoDuration> {
+            default: "1s on the LAN, 5s on the WAN", bounds: "1ms to 1h", reload: Restart,
+            example: r#""2s""#
+        },
+        /// How long to wait for the response to a probe.
+        probe_timeout: Option<GoDuration> {
+            default: "500ms on the LAN, 3s on the WAN", bounds: "1ms to 1h", reload: Restart,
+            example: r#""1s""#
+        },
+        /// An unresponsive member is declared failed after this many times `probe_interval`,
+        /// scaled by the logarithm of the pool's size.
+        suspicion_mult: Option<usize> {
+            default: "4 on the LAN, 6 on the WAN", bounds: "1 to 1000", reload: Restart,
+            example: "5"
+        },
+        /// Time between two rounds of gossip.
+        gossip_interval: Option<GoDuration> {
+            default: "200ms on the LAN, 500ms on the WAN", bounds: "1ms to 1h", reload: Restart,
+            example: r#""300ms""#
+        },
+        /// Number of members that receive each round of gossip.
+        gossip_nodes: Option<usize> {
+            default: "3 on the LAN, 4 on the WAN", bounds: "1 to 1000", reload: Restart,
+            example: "5"
+        },
+        /// A message is retransmitted this many times, scaled by the logarithm of the pool's size.
+        retransmit_mult: Option<usize> {
+            default: "4", bounds: "1 to 1000", reload: Restart, example: "3"
+        },
+    }
+}
+
+section! {
     /// Election, leave and RPC hold timeouts.
     PerformanceSource {
         /// Scales the election and heartbeat timeouts. With 1, an election takes about a second.
@@ -37,6 +74,8 @@ section! {
         rpc_hold_timeout: Option<GoDuration> {
             default: "7s", bounds: "0s or more", reload: Restart, example: r#""8s""#
         },
+        /// There is no xDS server.
+        enable_xds_load_balancing: Option<Value> { ignored, example: "false" },
         /// Keepalive interval of connections to servers.
         grpc_keepalive_interval: Option<Value> { ignored, example: r#""30s""# },
         /// Keepalive timeout of connections to servers.
@@ -71,9 +110,9 @@ section! {
         /// Upgrade migration, a feature of Consul Enterprise.
         disable_upgrade_migration: Option<Value> { ignored, example: "true" },
         /// Redundancy zones, a feature of Consul Enterprise.
-        redundancy_zone_tag: Option<Value> { ignored, warn_if_set, example: r#""zone""# },
+        redundancy_zone_tag: Option<Value> { ignored, example: r#""zone""# },
         /// Upgrade migration, a feature of Consul Enterprise.
-        upgrade_version_tag: Option<Value> { ignored, warn_if_set, example: r#""version""# },
+        upgrade_version_tag: Option<Value> { ignored, example: r#""version""# },
     }
 }
 

@@ -34,9 +34,9 @@ section! {
             example: r#"{"X-A":"b"}"#
         },
         /// Maximum size of a request's headers, in bytes.
-        max_header_bytes: Option<u32> {
+        max_header_bytes: Option<i32> {
             default: "65536, and 16384 over HTTP/2",
-            bounds: "0 selects the default; other values are raised to at least 8192",
+            bounds: "0 or less selects the default; other values are raised to at least 8192",
             reload: Restart, example: "1048576"
         },
         /// Whether `?cached` requests use the agent's cache. They always do.

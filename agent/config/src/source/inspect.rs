@@ -4,22 +4,16 @@ use serde_json::Value;
 
 use super::{
     Source,
-    keys::{self, KeyType as _, Kind},
+    keys::{self, KeyPath, KeyType as _},
 };
 
 impl Source {
-    /// Returns the ignored keys that are set and marked `warn_if_set`.
-    pub fn ignored_keys_to_warn_about(&self) -> Vec<String> {
+    /// Returns the keys that are set.
+    pub fn keys_in_use(&self) -> Vec<KeyPath> {
         let written = serde_json::to_value(self).expect("Source always serializes to JSON");
-        Self::table()
-            .rows()
-            .into_iter()
-            .filter(|row| row.key.kind == Kind::Ignored { warn_if_set: true })
-            .filter(|row| is_set(row.value_in(&written)))
-            // Disabling an unsupported feature needs no warning.
-            .filter(|row| row.value_in(&written) != Some(&Value::Bool(false)))
-            .map(|row| row.dotted())
-            .collect()
+        let mut rows = Self::table().rows();
+        rows.retain(|row| is_set(row.value_in(&written)));
+        rows
     }
 
     /// Returns whether the key at a dotted path, such as `ports.http`, is set.

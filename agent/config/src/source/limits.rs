@@ -2,6 +2,7 @@
 
 use lictor_api::GoDuration;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::keys;
 
@@ -9,8 +10,8 @@ section! {
     /// Resource and rate limits for clients.
     LimitsSource {
         /// Maximum HTTP and HTTPS connections per client address. Further ones get status 429.
-        http_max_conns_per_client: Option<usize> {
-            default: "200", bounds: "0 or more; 0 means no limit", reload: Live, example: "100"
+        http_max_conns_per_client: Option<i64> {
+            default: "200", bounds: "0 or less means no limit", reload: Live, example: "100"
         },
         /// Maximum size of a KV value, in bytes.
         kv_max_value_size: Option<usize> {
@@ -32,8 +33,8 @@ section! {
             example: r#""4s""#
         },
         /// Maximum RPC connections per client address.
-        rpc_max_conns_per_client: Option<usize> {
-            default: "100", bounds: "0 or more; 0 means no limit", reload: Restart,
+        rpc_max_conns_per_client: Option<i64> {
+            default: "100", bounds: "0 or less means no limit", reload: Restart,
             example: "50"
         },
         /// Maximum HTTP requests per second that a client agent forwards to servers. Its own
@@ -44,8 +45,8 @@ section! {
             reload: Live, example: "250.5"
         },
         /// Burst size of the `rpc_rate` limit.
-        rpc_max_burst: Option<usize> {
-            default: "1000", bounds: "0 or more", reload: Live, example: "500"
+        rpc_max_burst: Option<i64> {
+            default: "1000", bounds: "a negative number means 0", reload: Live, example: "500"
         },
         /// Maximum number of checks on this agent, not counting maintenance mode. Registrations
         /// beyond it are rejected.
@@ -56,6 +57,8 @@ section! {
         quotas: QuotasSource { block },
         /// Request rate limits of a server.
         request_limits: RequestLimitsSource { block },
+        /// The RPC timeout is fixed.
+        rpc_client_timeout: Option<Value> { ignored, example: r#""60s""# },
     }
 }
 

@@ -1,6 +1,7 @@
 //! Keys of the `addresses` and `ports` blocks.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::keys;
 
@@ -94,5 +95,9 @@ section! {
         expose_max_port: Option<i32> {
             default: "21755", bounds: "at most 65535", reload: Live, example: "21999"
         },
+        /// Managed proxies are not supported. Use `sidecar_min_port`.
+        proxy_min_port: Option<Value> { ignored, example: "20000" },
+        /// Managed proxies are not supported. Use `sidecar_max_port`.
+        proxy_max_port: Option<Value> { ignored, example: "20255" },
     }
 }

@@ -64,6 +64,14 @@ section! {
             default: "50", bounds: "0 to 4294967295; 0 means no limit", reload: Restart,
             example: "20"
         },
+        /// Use `csr_max_per_second` to limit signing.
+        csr_max_concurrent: Option<Value> { ignored, example: "2" },
+        /// The CA generates P-256 keys.
+        private_key_bits: Option<Value> { ignored, example: "256" },
+        /// The CA generates P-256 keys.
+        private_key_type: Option<Value> { ignored, example: r#""ec""# },
+        /// Consul ignores this key too.
+        rotation_period: Option<Value> { ignored, example: r#""2160h""# },
         /// Provider state that the tests of Consul's Go client store and read back.
         test_state: BTreeMap<String, String> {
             default: "none", bounds: "none", reload: Restart, example: r#"{"a":"b"}"#

@@ -47,7 +47,7 @@ section! {
             default: "none", bounds: "none", reload: Restart, example: r#"["team:mesh"]"#
         },
         /// Address of a statsite server.
-        statsite_address: Option<Value> { ignored, warn_if_set, example: r#""127.0.0.1:8127""# },
+        statsite_address: Option<Value> { ignored, example: r#""127.0.0.1:8127""# },
         /// Host metrics.
         enable_host_metrics: Option<Value> { ignored, example: "true" },
         /// Usage metrics by namespace and partition.
@@ -58,7 +58,7 @@ section! {
         #[serde(rename = "disable_compat_1.9")]
         disable_compat_1_9: Option<Value> { ignored, example: "true" },
         /// A setting of the Circonus sink.
-        circonus_api_token: Option<Value> { ignored, warn_if_set, example: r#""x""# },
+        circonus_api_token: Option<Value> { ignored, example: r#""x""# },
         /// A setting of the Circonus sink.
         circonus_api_app: Option<Value> { ignored, example: r#""x""# },
         /// A setting of the Circonus sink.
@@ -66,7 +66,7 @@ section! {
         /// A setting of the Circonus sink.
         circonus_submission_interval: Option<Value> { ignored, example: r#""20s""# },
         /// A setting of the Circonus sink.
-        circonus_submission_url: Option<Value> { ignored, warn_if_set, example: r#""https://x.example""# },
+        circonus_submission_url: Option<Value> { ignored, example: r#""https://x.example""# },
         /// A setting of the Circonus sink.
         circonus_check_id: Option<Value> { ignored, example: r#""x""# },
         /// A setting of the Circonus sink.

@@ -20,7 +20,7 @@ section! {
         defaults: TlsFiles { block },
         /// Settings for HTTPS.
         https: TlsFiles { block },
-        /// Settings for gRPC.
+        /// Settings for gRPC. With `verify_incoming` and no CA, the CAs of `defaults` apply.
         grpc: TlsFiles { block },
         /// Settings for incoming and outgoing server RPC.
         internal_rpc: TlsFiles { block },
@@ -72,7 +72,7 @@ section! {
             example: r#""TLSv1_3""#
         },
         /// TLS 1.2 cipher suites. The agent offers only secure suites.
-        tls_cipher_suites: Option<Value> { ignored, warn_if_set, example: r#""TLS_X""# },
+        tls_cipher_suites: Option<Value> { ignored, example: r#""TLS_X""# },
         /// Not needed: gRPC uses the `auto_encrypt` certificate whenever `tls.grpc` names none.
         use_auto_cert: Option<Value> { ignored, example: "true" },
     }

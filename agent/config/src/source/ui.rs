@@ -51,7 +51,7 @@ section! {
         },
         /// Headers added to proxied requests.
         add_headers: Option<Value> {
-            ignored, warn_if_set, example: r#"[{"name":"X-A","value":"b"}]"#
+            ignored, example: r#"[{"name":"X-A","value":"b"}]"#
         },
         /// Paths that may be proxied. Only the query endpoints are ever allowed.
         path_allowlist: Option<Value> { ignored, example: r#"["/api/v1/query"]"# },

@@ -18,7 +18,11 @@ underscores. An unknown key is an error. Durations are strings with a unit, such
 `"1h30m"`.
 
 In HCL, a block and a map are equivalent, and a repeated block forms a list. `${…}` is not
-interpolated.
+interpolated. A `.hcl` file may also contain JSON, with trailing commas. A `.json` file must be
+valid JSON. A file that is named twice is read once, at its last position.
+
+The agent also reads JSON configuration from the environment variable
+[`CONSUL_LOCAL_CONFIG`](../install.md#run-the-agent-in-a-container).
 
 ```hcl
 server    = true
@@ -94,7 +98,7 @@ fn topics(page: &mut String, section: &Section) {
             write!(page, "\n## {}\n", group.title).unwrap();
         }
         let (ignored, settings): (Vec<&Key>, Vec<&Key>) =
-            group.keys.iter().partition(|key| matches!(key.kind, Kind::Ignored { .. }));
+            group.keys.iter().partition(|key| key.kind == Kind::Ignored);
         if !settings.is_empty() {
             page.push_str("\n| Key | Type | Default | Allowed values | Change | Description |\n");
             page.push_str("|---|---|---|---|---|---|\n");
@@ -114,7 +118,7 @@ fn topics(page: &mut String, section: &Section) {
                     page,
                     "| `{name}` | {type_name} | | | | {effect} Legacy alias of `{of}`. |"
                 ),
-                Kind::Block | Kind::Ignored { .. } => {
+                Kind::Block | Kind::Ignored => {
                     writeln!(
                         page,
                         "| `{name}` | {type_name} | | | | {effect} See the block's section below. |"
@@ -124,11 +128,10 @@ fn topics(page: &mut String, section: &Section) {
             .unwrap();
         }
         if !ignored.is_empty() {
-            page.push_str("\nAccepted but ignored (* logs a warning at startup):\n\n");
+            page.push_str("\nAccepted without effect. Setting one logs a warning at startup:\n\n");
         }
         for key in ignored {
-            let star = if key.kind == (Kind::Ignored { warn_if_set: true }) { "\\*" } else { "" };
-            writeln!(page, "- `{}`{star}: {}", key.name, prose(key.effect)).unwrap();
+            writeln!(page, "- `{}`: {}", key.name, key.description()).unwrap();
         }
     }
 }

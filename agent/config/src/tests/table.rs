@@ -51,27 +51,28 @@ fn every_key_has_complete_metadata() {
                 );
             }
             Kind::LegacyAlias { of } => assert!(names.contains(of), "{key}: {of} is not a key"),
-            Kind::Ignored { .. } => {}
+            Kind::Ignored => {}
         }
     }
 }
 
 #[test]
-fn warns_about_ignored_keys_marked_warn_if_set() {
-    let document = full();
-    let warned: Vec<String> = settings()
-        .into_iter()
-        .filter(|row| row.key.kind == Kind::Ignored { warn_if_set: true })
-        .map(|row| row.dotted())
-        .collect();
-    assert_eq!(source(&document).ignored_keys_to_warn_about(), warned);
-    assert!(warned.iter().any(|key| key == "auto_config"), "{warned:?}");
-    assert!(warned.iter().any(|key| key == "telemetry.statsite_address"), "{warned:?}");
-    let warnings = built(&document).unwrap().warnings;
-    for key in warned {
-        let words = format!("{key:?} is accepted but has no effect yet");
-        assert!(warnings.iter().any(|warning| warning.contains(&words)), "{key}: {warnings:?}");
+fn each_ignored_key_gives_one_warning() {
+    let without_key = built(&small(false)).unwrap().warnings;
+    assert!(without_key.is_empty(), "{without_key:?}");
+    for row in settings().into_iter().filter(|row| row.key.kind == Kind::Ignored) {
+        let mut document = small(false);
+        put(&mut document, &row, example(&row));
+        let warnings = built(&document).unwrap().warnings;
+        let [warning] = &warnings[..] else { panic!("{}: {warnings:?}", row.dotted()) };
+        assert!(warning.contains(&format!("{:?} has no effect", row.dotted())), "{warning}");
     }
-    let empty = json!({"cloud": {}, "auto_config": [], "read_replica": false});
-    assert!(source(&empty).ignored_keys_to_warn_about().is_empty());
+}
+
+#[test]
+fn empty_ignored_blocks_give_no_warning() {
+    let mut document = small(false);
+    document["cloud"] = json!({});
+    document["auto_config"] = json!([]);
+    assert_eq!(built(&document).unwrap().warnings, [""; 0]);
 }

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, value_parser};
 use lictor_api::GoDuration;
 use lictor_config::{
@@ -10,6 +9,7 @@ use lictor_config::{
     files::{self, Format},
     source::{HttpSource, Ports, Secret, UiSource},
 };
+use serde_json::Value;
 
 /// Flags of `agent`.
 #[derive(Clone, clap::Args)]
@@ -219,6 +219,9 @@ pub(super) struct Flags {
     /// Ignored; for Consul compatibility (the web UI is built in)
     #[arg(long, help_heading = "Ignored flags")]
     ui_dir: Option<String>,
+    /// Ignored; mesh gateways are not supported, so use -retry-join-wan
+    #[arg(long, help_heading = "Ignored flags")]
+    primary_gateway: Vec<String>,
 }
 
 /// Configuration files and directories in merge order. COMPAT: `-config-file` and `-config-dir` are
@@ -277,9 +280,9 @@ impl Flags {
     /// flags and is merged like an additional file.
     ///
     /// # Errors
-    /// Fails if a `-node-meta` value is not `key:value`, or an `-hcl` value is invalid.
+    /// Fails if an `-hcl` value is invalid.
     pub(super) fn merge_with_files(&self, read: Source) -> anyhow::Result<Source> {
-        let mut source = files::with_flags(read, self.source()?);
+        let mut source = files::with_flags(read, self.source());
         for text in &self.hcl {
             source = files::overlay(source, files::parse_flag(text)?);
         }
@@ -287,7 +290,7 @@ impl Flags {
     }
 
     /// Converts all flags except `-hcl` to configuration keys.
-    fn source(&self) -> anyhow::Result<Source> {
+    fn source(&self) -> Source {
         let flags = self.clone();
         let mut source = Source {
             server: flags.server,
@@ -296,7 +299,6 @@ impl Flags {
             data_dir: flags.data_dir,
             node_name: flags.node,
             node_id: flags.node_id,
-            disable_host_node_id: flags.disable_host_node_id,
             datacenter: flags.datacenter,
             primary_datacenter: flags.primary_datacenter,
             domain: flags.domain,
@@ -345,13 +347,11 @@ impl Flags {
                 content_path: flags.ui_content_path,
                 ..UiSource::default()
             },
-            ui_dir: flags.ui_dir,
-            ..Source::default()
+            ..self.ignored_keys()
         };
         for pair in &flags.node_meta {
-            let (key, value) = pair
-                .split_once(':')
-                .with_context(|| format!("-node-meta {pair:?} is not key:value"))?;
+            // COMPAT: a key without a colon has an empty value.
+            let (key, value) = pair.split_once(':').unwrap_or((pair.as_str(), ""));
             source.node_meta.insert(key.to_owned(), value.to_owned());
         }
         source.ports = Ports {
@@ -365,7 +365,23 @@ impl Flags {
             serf_wan: flags.serf_wan_port,
             ..Ports::default()
         };
-        Ok(source)
+        source
+    }
+
+    /// Converts the ignored flags to their configuration keys, so that each one logs a warning.
+    fn ignored_keys(&self) -> Source {
+        let gateways = &self.primary_gateway;
+        Source {
+            disable_host_node_id: self.disable_host_node_id,
+            protocol: self.protocol.clone().map(Value::from),
+            raft_protocol: self.raft_protocol.clone().map(Value::from),
+            segment: self.segment.clone().map(Value::from),
+            read_replica: self.read_replica.map(Value::from),
+            non_voting_server: self.non_voting_server.map(Value::from),
+            ui_dir: self.ui_dir.clone(),
+            primary_gateways: (!gateways.is_empty()).then(|| Value::from(gateways.clone())),
+            ..Source::default()
+        }
     }
 }
 
@@ -470,6 +486,13 @@ mod tests {
         assert_eq!((rotation.every.as_secs(), rotation.bytes), (3600, 10));
         assert_eq!((rotation.max_files, config.log.syslog), (Some(0), true));
         assert_eq!(config.pid_file, Some("/p".into()));
+    }
+
+    #[test]
+    fn ignored_flags_give_one_warning_each() {
+        let source = source(&["-primary-gateway=gw:443", "-raft-protocol=3"]).unwrap();
+        let warnings = lictor_config::build(source, true, Vec::new()).unwrap().warnings;
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
     }
 
     #[test]
