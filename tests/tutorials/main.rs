@@ -20,6 +20,8 @@ mod nomad;
 mod routing;
 mod sidecar_status;
 mod template;
+mod template_vault;
+mod vault_ca;
 mod watch;
 
 use std::{

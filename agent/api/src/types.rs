@@ -26,6 +26,7 @@ pub mod operator;
 pub mod prepared_query;
 pub mod session;
 pub mod txn;
+pub mod vault_ca;
 
 use serde::{Serialize, Serializer};
 

@@ -17,6 +17,7 @@ mod telemetry;
 mod template;
 mod tls;
 mod ui;
+mod vault_ca;
 mod watches;
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
@@ -149,7 +150,7 @@ pub fn build(
         serf_lan_port: addresses::required_port("ports.serf_lan", source.ports.serf_lan, 8301)?,
         serf_wan_bind: cluster::pool_address("serf_wan", source.serf_wan.as_deref(), bind_addr)?,
         serf_wan_port: cluster::wan_port(source.ports.serf_wan, server)?,
-        join: cluster::join(&source)?,
+        join: cluster::join(&source, &mut warnings)?,
         gossip: cluster::gossip(&source, dev, &advertised, &mut warnings)?,
         performance: cluster::performance(&source.performance)?,
         raft: cluster::raft(&source)?,
@@ -167,7 +168,7 @@ pub fn build(
         check_update_interval: source.check_update_interval.map_or(CHECK_UPDATE_INTERVAL, |d| d.0),
         check_output: checks::output(&source)?,
         check_dialing: checks::dialing(&source)?,
-        connect: mesh::connect(&source, &auto_encrypt, &acl)?,
+        connect: mesh::connect(&source, &auto_encrypt, &acl, &mut warnings)?,
         kubernetes: mesh::kubernetes(source.kubernetes.as_ref(), &acl)?,
         acl,
         tls: tls::build(&source, server, &auto_encrypt)?,

@@ -316,7 +316,7 @@ pub struct Connect {
     /// File with the key that encrypts the CA's private key at rest.
     /// `key: connect.ca_encryption_key_file`
     pub ca_encryption_key_file: Option<PathBuf>,
-    /// Initial settings of the built-in CA. `key: connect.ca_config`
+    /// Initial settings of the CA. `key: connect.ca_config`
     pub ca: BuiltinCaConfig,
     /// Whether to allow connections that match no intention. `key: default_intention_policy`
     pub default_allow: bool,

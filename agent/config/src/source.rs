@@ -42,7 +42,9 @@ pub(crate) use legacy::is_deprecated_alias;
 pub use lictor_api::Secret;
 pub use limits::{LimitsSource, QuotasSource, RequestLimitsSource};
 pub use listen::{Addresses, Ports};
-pub use mesh::{CaConfigSource, ConfigEntriesSource, ConnectSource, KubernetesSource};
+pub use mesh::{
+    CaConfigSource, ConfigEntriesSource, ConnectSource, KubernetesSource, VaultAuthMethodSource,
+};
 pub use telemetry::TelemetrySource;
 pub use tls::{TlsFiles, TlsSource};
 pub use ui::UiSource;
@@ -260,10 +262,10 @@ section! {
             },
             /// One agent or a list of agents to join. Joining is retried until one of them
             /// responds. Hostnames are resolved again on each attempt.
-            /// `provider=k8s label_selector=… namespace=…` discovers pods.
+            /// An entry with `provider=` finds [cloud instances or pods](../vms/auto-join.md).
             #[serde(deserialize_with = "one_or_many")]
             retry_join: Vec<String> {
-                default: "none", bounds: "hosts, addresses, or `provider=k8s …`", reload: Restart,
+                default: "none", bounds: "hosts, addresses, or `provider=…`", reload: Restart,
                 example: r#"["10.0.0.9","n2.example:8301"]"#
             },
             /// Agents to join.

@@ -65,6 +65,9 @@ pub const REQUIRED_EXT_AUTHZ_LEVEL: u32 = 9;
 pub const LENIENT_ACL_RULES_LEVEL: u32 = 9;
 /// The feature level that adds Vault as the CA provider.
 pub const VAULT_CA_LEVEL: u32 = 9;
+/// The feature level that allows restoring a snapshot that Consul saved. Older servers would drop
+/// some of its fields, and could assign one of its virtual IP addresses a second time.
+pub const CONSUL_IMPORT_LEVEL: u32 = 9;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

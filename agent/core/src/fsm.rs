@@ -229,14 +229,7 @@ impl Command {
             Self::ConfigEntry(command) => command.feature_level(),
             Self::Intention(command) => command.feature_level(),
             Self::VirtualAddress(command) => command.feature_level(),
-            Self::Ca(command) => match **command {
-                CaCommand::Prune { .. }
-                | CaCommand::ReplaceKey { .. }
-                | CaCommand::RemoveRoot { .. } => ACL_AND_CLUSTER_ID_LEVEL,
-                CaCommand::Initialize { .. }
-                | CaCommand::Configure { .. }
-                | CaCommand::Rotate { .. } => 0,
-            },
+            Self::Ca(command) => command.feature_level(),
             Self::Register(request) => {
                 let checks = request.checks.iter().chain(&request.check).map(check_feature_level);
                 checks.chain(request.service.iter().map(service_feature_level)).max().unwrap_or(0)

@@ -345,7 +345,9 @@ fn not_a_server() -> Status {
 /// Maps a CA error to a status. `UNAVAILABLE` and `RESOURCE_EXHAUSTED` are retryable.
 fn status(error: CaError) -> Status {
     match &error {
-        CaError::NotInitialized | CaError::Server(_) => Status::unavailable(error.to_string()),
+        CaError::NotInitialized | CaError::NoIntermediate | CaError::Server(_) => {
+            Status::unavailable(error.to_string())
+        }
         CaError::RateLimited => Status::resource_exhausted(error.to_string()),
         CaError::Request(CertificateRequestError::OtherIdentity(..)) => {
             Status::permission_denied(error.to_string())

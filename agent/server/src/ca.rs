@@ -1,4 +1,4 @@
-//! The built-in certificate authority (CA), which manages the mesh's roots and signs certificates.
+//! The certificate authority (CA), which manages the mesh's roots and signs certificates.
 //!
 //! The leader creates the first root. The roots, the configuration and the signing key are
 //! replicated, so every server can sign locally.
@@ -6,8 +6,8 @@
 //! INVARIANT: no response contains the signing key. The identity in a certificate is chosen by the
 //! caller of [`MeshCa::sign`], never by the certificate request.
 //!
-//! See Consul "Connect certificate authority" and "Connect certificates". External CA providers and
-//! intermediates for other datacenters are deliberately not supported.
+//! See Consul "Connect certificate authority" and "Connect certificates". The root is either built
+//! in or held by Vault. Intermediates for other datacenters are deliberately not supported.
 
 pub mod at_rest;
 pub mod leaf;
@@ -17,12 +17,14 @@ mod renewal;
 pub mod roots;
 pub mod server_tls;
 pub mod sign;
+mod vault;
 
 use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
+use arc_swap::ArcSwapOption;
 use lictor_api::{
     SpiffeId,
     pod::PodId,
@@ -33,6 +35,7 @@ use lictor_core::{
     fsm::{CaCommand, Command},
     state::{CertificateAuthority, State, Topic, WatchSet},
 };
+use lictor_runtime::Backoff;
 use lictor_transport::tls::auto_encrypt::{SignRequest, SignedCertificate};
 use tokio_util::sync::CancellationToken;
 
@@ -44,8 +47,9 @@ use sign::{CertificateIdentity, CertificateRequestError, IssuedLeafCertificate};
 
 /// How long a request waits for the first leader to initialize the CA.
 const CA_INIT_TIMEOUT: Duration = Duration::from_secs(7);
-/// Delay before the leader retries a failed initialization of the CA.
-const CA_INIT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Delays before the leader retries a failed initialization of the CA.
+const MIN_CA_INIT_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_CA_INIT_RETRY_DELAY: Duration = Duration::from_secs(15);
 
 /// Fraction of the certificate signing rate limit (`CSRMaxPerSecond`) that one service or agent may
 /// use continuously.
@@ -84,6 +88,20 @@ pub enum CaError {
          PrivateKey)"
     )]
     RootExpired,
+    /// The intermediate has expired, or the state has no key for it. Retryable.
+    #[error("the servers have no valid intermediate certificate: the leader needs one from Vault")]
+    NoIntermediate,
+    #[error(transparent)]
+    Vault(#[from] lictor_vault::Error),
+    #[error("the root certificate in Vault is expiring: replace it, or set a new RootPKIPath")]
+    VaultRootExpired,
+    #[error(
+        "the Vault mount in RootPKIPath has no root certificate: restore it, or run lictor connect \
+         ca set-config to create a new root"
+    )]
+    VaultRootMissing,
+    #[error("the CA configuration changed during this operation: try again")]
+    ConcurrentRotation,
     /// The signing key is encrypted, and this server has no encryption key configured.
     #[error(
         "the certificate authority's key is encrypted: set connect.ca_encryption_key_file to the \
@@ -146,6 +164,7 @@ pub struct MeshCa {
     per_identity_signing_limits: Buckets,
     leaf_cache: LeafCache,
     encryption: Option<KeyEncryption>,
+    vault_error: ArcSwapOption<String>,
 }
 
 impl MeshCa {
@@ -157,35 +176,55 @@ impl MeshCa {
             per_identity_signing_limits: Buckets::default(),
             leaf_cache: LeafCache::default(),
             encryption: None,
+            vault_error: ArcSwapOption::empty(),
         }
     }
 
     /// Maintains the CA until `shutdown` is cancelled. While this server is the leader, the task
-    /// creates the CA if none exists. It also encrypts a plaintext signing key if encryption is
-    /// configured.
+    /// creates the CA if none exists, and renews the Vault token and intermediate. It also encrypts
+    /// a plaintext signing key if encryption is configured.
     pub async fn maintain_ca(&self, config: &BuiltinCaConfig, shutdown: CancellationToken) {
+        tokio::select! {
+            () = shutdown.cancelled() => {}
+            () = Box::pin(self.maintain_stored_key(config)) => {}
+            () = Box::pin(self.maintain_vault()) => {}
+        }
+    }
+
+    /// Creates the CA and encrypts its key whenever that is necessary. Never returns.
+    async fn maintain_stored_key(&self, config: &BuiltinCaConfig) {
         let mut leader = self.server.consensus().leader();
+        let mut backoff = Backoff::new(MIN_CA_INIT_RETRY_DELAY, MAX_CA_INIT_RETRY_DELAY);
         loop {
             let leads = leader.borrow_and_update().as_ref().is_some_and(|leader| leader.is_self);
-            let mut retry = false;
             let known = self.server.store().snapshot().ca.clone();
-            if leads && known.is_none_or(|ca| self.signing_key_needs_encryption(&ca)) {
-                match self.initialize_ca(config).await {
-                    Ok(()) => {}
-                    Err(error) => {
-                        tracing::warn!(%error, "failed to initialize the CA, retrying");
-                        retry = true;
-                    }
-                }
+            let is_builtin = known.as_ref().is_some_and(|ca| ca.config.vault.is_none());
+            if leads && is_builtin && config.vault.is_some() {
+                tracing::warn!(
+                    "connect.ca_provider applies only to a new cluster: run lictor connect ca \
+                     set-config to switch to Vault"
+                );
             }
+            let mut retry = false;
+            if leads
+                && known.is_none_or(|ca| self.signing_key_needs_encryption(&ca))
+                && let Err(error) = self.initialize_ca(config).await
+            {
+                tracing::warn!(%error, "failed to initialize the CA, retrying");
+                if config.vault.is_some() && !matches!(error, CaError::Server(_)) {
+                    self.set_vault_error(Some(&error));
+                }
+                retry = true;
+            } else {
+                backoff.reset_delay();
+            }
+            let retry_delay = if retry { backoff.next_pause() } else { Duration::ZERO };
             tokio::select! {
-                () = shutdown.cancelled() => return,
                 changed = leader.changed() => if changed.is_err() {
-                    // Raft has stopped. Another task reports that failure, so this task only waits
-                    // for shutdown.
-                    return shutdown.cancelled().await;
+                    // Raft has stopped, which another task reports.
+                    return std::future::pending().await;
                 },
-                () = tokio::time::sleep(CA_INIT_RETRY_INTERVAL), if retry => {}
+                () = tokio::time::sleep(retry_delay), if retry => {}
                 // A snapshot restore or another server may store a plaintext key, which the leader
                 // must then encrypt.
                 () = self.wait_for_unencrypted_key(), if leads && !retry => {}
@@ -207,8 +246,12 @@ impl MeshCa {
             "" => uuid::Uuid::new_v4().to_string(),
             given => given.to_ascii_lowercase(),
         };
-        let NewRoot { root, key } =
-            roots::create_root(&cluster_id, config, None, SystemTime::now())?;
+        let NewRoot { root, key } = match &config.vault {
+            Some(settings) => {
+                vault::log_in_and_request_intermediate(&cluster_id, config, settings).await?
+            }
+            None => roots::create_root(&cluster_id, config, None, SystemTime::now())?,
+        };
         let id = root.id.clone();
         let created = self
             .propose(CaCommand::Initialize {
@@ -241,7 +284,14 @@ impl MeshCa {
     /// Returns the error that prevents this server from signing with the current CA, if any.
     pub fn signing_error(&self) -> Option<CaError> {
         let ca = self.server.store().snapshot().ca.clone()?;
-        self.decrypt_signing_key(&ca).err()
+        let ca = match self.decrypt_signing_key(&ca) {
+            Ok(ca) if ca.config.vault.is_some() => ca,
+            builtin_or_failed => return builtin_or_failed.err(),
+        };
+        match roots::signing_certificate(&ca).and_then(|(pem, _)| sign::pem_expiry(pem)) {
+            Ok(end) => (end <= SystemTime::now()).then_some(CaError::NoIntermediate),
+            Err(error) => Some(error),
+        }
     }
 
     /// Returns the CA state with a decrypted signing key.
@@ -305,8 +355,8 @@ impl MeshCa {
         self.leaf_cache.get_or_wait_for_newer(self, service, index, wait).await
     }
 
-    /// Updates the CA configuration. A new private key rotates the root. The old root cross-signs
-    /// the new root unless `force` is set.
+    /// Updates the CA configuration. A new private key, another provider or another root in Vault
+    /// rotates the root. The old signing key cross-signs the new root unless `force` is set.
     ///
     /// An invalid setting fails with [`CaError::Config`] and changes nothing.
     pub async fn update_ca_config(
@@ -317,20 +367,41 @@ impl MeshCa {
         force: bool,
     ) -> Result<(), CaError> {
         check_ca_config(&config)?;
+        if let Some(vault) = &config.vault {
+            if key_pem.or(root_pem).is_some() {
+                let problem = "PrivateKey and RootCert apply only to the built-in provider";
+                return Err(CaError::Config(problem.to_owned()));
+            }
+            return Box::pin(self.configure_vault(&config, vault, force)).await;
+        }
         let stored = self.current_ca().await?;
         let old = self.decrypt_signing_key(&stored);
         let signs = |pem: &str| old.as_ref().is_ok_and(|old| pem == old.signing_key.expose());
-        let Some(key_pem) = key_pem.filter(|pem| !signs(pem)) else {
+        let key_pem = key_pem.filter(|pem| !signs(pem));
+        if key_pem.is_none() && stored.config.vault.is_none() {
             self.propose(CaCommand::Configure { config }).await?;
             return Ok(());
+        }
+        let cluster_id = &stored.cluster_id;
+        let new = match (root_pem, key_pem) {
+            (Some(root), Some(key)) => roots::adopt_external_root(cluster_id, root, key)?,
+            (Some(_), None) => return Err(CaError::Config("RootCert needs PrivateKey".to_owned())),
+            (None, key) => roots::create_root(cluster_id, &config, key, SystemTime::now())?,
         };
+        self.activate_root(&stored, config, new, force).await
+    }
+
+    /// Makes `new` the active root. The old signing key cross-signs it unless `force` is set.
+    async fn activate_root(
+        &self,
+        stored: &Arc<CertificateAuthority>,
+        config: BuiltinCaConfig,
+        mut new: NewRoot,
+        force: bool,
+    ) -> Result<(), CaError> {
         let now = SystemTime::now();
-        let mut new = match root_pem {
-            Some(root_pem) => roots::adopt_external_root(&stored.cluster_id, root_pem, key_pem)?,
-            None => roots::create_root(&stored.cluster_id, &config, Some(key_pem), now)?,
-        };
         if !force {
-            new.root.intermediate_certs.push(roots::cross_sign(&*old?, &new, now)?);
+            add_cross_signed_chain(&*self.decrypt_signing_key(stored)?, &mut new, now)?;
         }
         let id = new.root.id.clone();
         let (root, signing_key) = (new.root, self.encrypt_signing_key(new.key)?);
@@ -364,6 +435,32 @@ impl MeshCa {
     }
 }
 
+/// Adds the intermediates that let peers which trust only the old root accept leaves of `new`.
+///
+/// If Vault holds the old root, the old intermediate cross-signs. This needs no Vault permission,
+/// and works while Vault is unreachable.
+fn add_cross_signed_chain(
+    old: &CertificateAuthority,
+    new: &mut NewRoot,
+    now: SystemTime,
+) -> Result<(), CaError> {
+    let impossible = |problem: &dyn std::fmt::Display| {
+        CaError::Config(format!(
+            "the current intermediate cannot cross-sign the new root ({problem}); set \
+             ForceWithoutCrossSigning to rotate without cross-signing"
+        ))
+    };
+    let old_root = &old.active_root().ok_or(CaError::NotInitialized)?.root_cert;
+    let (signer, _) = roots::signing_certificate(old).map_err(|error| impossible(&error))?;
+    let cross_signed = roots::cross_sign(old, new, now)?;
+    new.root.intermediate_certs.push(cross_signed);
+    if signer != old_root.as_str() {
+        new.root.intermediate_certs.push(signer.to_owned());
+        sign::verify_test_leaf(old, new, old_root).map_err(|error| impossible(&error))?;
+    }
+    Ok(())
+}
+
 fn check_ca_config(config: &BuiltinCaConfig) -> Result<(), CaError> {
     const HOUR: Duration = Duration::from_secs(3600);
     let (leaf, root) = (config.leaf_cert_ttl.0, config.root_cert_ttl.0);
@@ -376,7 +473,8 @@ fn check_ca_config(config: &BuiltinCaConfig) -> Result<(), CaError> {
     if root <= leaf {
         return Err(CaError::Config("root cert TTL must be greater than the leaf cert TTL".into()));
     }
-    Ok(())
+    let Some(vault) = &config.vault else { return Ok(()) };
+    vault.validate(leaf, config.intermediate_cert_ttl.0).map_err(CaError::Config)
 }
 
 #[cfg(test)]

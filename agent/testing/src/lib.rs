@@ -10,3 +10,4 @@ pub mod kubernetes;
 // import them from here, because they would then see two incompatible builds of `lictor-transport`.
 #[path = "../../transport/src/tls/testing.rs"]
 pub mod tls;
+pub mod vault;

@@ -17,3 +17,6 @@ pub use config::Config;
 pub use error::Error;
 pub use secret::{Auth, Secret, WrapInfo};
 pub use token::TokenInfo;
+
+#[cfg(test)]
+mod tests;

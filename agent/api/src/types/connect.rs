@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::is_default;
+use super::{is_default, vault_ca::VaultCaConfig};
 use crate::GoDuration;
 
 /// A root certificate of the mesh CA.
@@ -117,7 +117,7 @@ pub struct AuthorizeResponse {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CaConfiguration {
-    /// `consul`, the built-in CA.
+    /// `consul` for the built-in CA, or `vault`.
     pub provider: String,
     /// Settings of the provider.
     pub config: BTreeMap<String, serde_json::Value>,
@@ -130,7 +130,8 @@ pub struct CaConfiguration {
     pub modify_index: u64,
 }
 
-/// Settings of the built-in CA, read from `connect.ca_config` and `CaConfiguration.config`.
+/// Settings with which the servers sign certificates, read from `connect.ca_config` and
+/// `CaConfiguration.config`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BuiltinCaConfig {
@@ -143,8 +144,7 @@ pub struct BuiltinCaConfig {
     /// Lifetime of a root certificate. Defaults to 87600h.
     #[serde(rename = "RootCertTTL")]
     pub root_cert_ttl: GoDuration,
-    /// Lifetime of a secondary datacenter's intermediate. Stored only for client compatibility.
-    /// Defaults to 8760h.
+    /// Lifetime of the intermediate that Vault signs. Defaults to 8760h.
     #[serde(rename = "IntermediateCertTTL")]
     pub intermediate_cert_ttl: GoDuration,
     /// Rate limit for signing requests, above which clients must retry later. 0 disables the limit.
@@ -153,6 +153,10 @@ pub struct BuiltinCaConfig {
     /// COMPAT: the Go client's tests store provider state through this key and read it back.
     #[serde(rename = "test_state", skip_serializing_if = "is_default")]
     pub test_state: BTreeMap<String, String>,
+    /// Set if Vault holds the root. The servers then sign with an intermediate. If the state has no
+    /// key for one, the leader requests a new intermediate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vault: Option<Box<VaultCaConfig>>,
 }
 
 /// Returns whether the CSR rate limit has its default value. The field is then omitted, because
@@ -171,6 +175,7 @@ impl Default for BuiltinCaConfig {
             intermediate_cert_ttl: GoDuration::from_secs(8760 * 3600),
             csr_max_per_second: 50,
             test_state: BTreeMap::new(),
+            vault: None,
         }
     }
 }

@@ -3,7 +3,15 @@
 use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::Context;
-use lictor_api::{client::escape, text_file, types::connect::CaConfiguration};
+use lictor_api::{
+    client::escape,
+    text_file,
+    types::{
+        connect::CaConfiguration,
+        vault_ca::{UNUSED_INTERMEDIATE_MOUNT, VaultCaConfig},
+    },
+    wire,
+};
 use serde::Serialize;
 
 use crate::{Subcommand, api_flags::ApiFlags, output};
@@ -64,9 +72,19 @@ impl Subcommand for SetConfigCommand {
             .put_json("/v1/connect/ca/configuration", &[], &config)
             .await
             .context("Error setting CA configuration")?;
+        if names_intermediate_mount(config) {
+            output::print_error_line(format!("Warning: {UNUSED_INTERMEDIATE_MOUNT}"));
+        }
         output::print_line("Configuration updated!");
         Ok(ExitCode::SUCCESS)
     }
+}
+
+fn names_intermediate_mount(document: serde_json::Map<String, serde_json::Value>) -> bool {
+    let vault = wire::from_value::<CaConfiguration>(document.into()).and_then(|document| {
+        VaultCaConfig::take_from(&mut serde_json::Map::from_iter(document.config))
+    });
+    vault.is_ok_and(|vault| vault.names_intermediate_mount())
 }
 
 #[derive(Debug, clap::Args)]

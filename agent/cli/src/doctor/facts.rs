@@ -126,6 +126,8 @@ pub(super) struct Diagnosis {
     pub(super) certificates: BTreeMap<String, i64>,
     /// The error that prevents this server from signing mesh certificates.
     pub(super) authority: Option<String>,
+    /// The error from this server's last contact with Vault, if Vault is the CA provider.
+    pub(super) vault: Option<String>,
     /// The error from the last join attempt, for each gossip pool (LAN or WAN) in which the agent
     /// has not found another member.
     pub(super) joining: BTreeMap<String, String>,

@@ -42,7 +42,7 @@ const RAISE_REPLICAS_ADVICE: &str = "if the chart value server.replicas was lowe
                                      otherwise find out why the other servers are not running";
 /// Advice to show when the agent fails to join a cluster. Each element pairs a substring of the
 /// join error with the advice for that error. The last element matches any error.
-const JOIN_ERROR_ADVICE: [(&str, &str); 5] = [
+const JOIN_ERROR_ADVICE: [(&str, &str); 6] = [
     (
         "does not speak encrypted",
         "check that retry_join uses the gossip port (8301, or 8302 for the WAN) and that all \
@@ -55,6 +55,11 @@ const JOIN_ERROR_ADVICE: [(&str, &str); 5] = [
     ),
     ("is of datacenter", "set datacenter to match, or join that datacenter with retry_join_wan"),
     ("is used by", "change node_name on one of the two agents"),
+    (
+        "auto-join",
+        "check the provider= entry, the agent's cloud credentials and its access to the cloud \
+         API; see docs/vms/auto-join.md",
+    ),
     (
         "",
         "list running agents with their gossip port in retry_join (8301) or retry_join_wan \
@@ -100,6 +105,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     }
     if let Ok(own) = own {
         findings.extend(duplicate_datacenter_finding(own));
+        findings.extend(vault_finding(own));
         findings.extend(certificate_signing_finding(own));
         findings.extend(rejected_registration_finding(own));
         findings.extend(disk_space_finding(own));
@@ -451,13 +457,26 @@ fn duplicate_datacenter_finding(own: &AgentSelf) -> Option<Finding> {
     Some(Finding::new(Verdict::Broken, "datacenter", text, mend))
 }
 
+/// Reports that this server cannot use Vault. It keeps signing until the intermediate expires.
+fn vault_finding(own: &AgentSelf) -> Option<Finding> {
+    let reason = one_line(own.diagnosis.vault.as_deref()?);
+    let text = format!("the Vault CA provider fails: {reason}");
+    let mend = "start or unseal Vault, or correct its address and credentials with lictor connect \
+                ca set-config (see docs/operations/vault-ca.md)";
+    Some(Finding::new(Verdict::Warning, "vault", text, mend))
+}
+
 /// Reports that this server cannot sign certificates. Sidecars keep working until their current
 /// certificates expire.
 fn certificate_signing_finding(own: &AgentSelf) -> Option<Finding> {
     let reason = one_line(own.diagnosis.authority.as_deref()?);
     let text = format!("this server cannot sign sidecar certificates: {reason}");
-    let mend = "copy the original cluster's CA encryption key file to all servers, or create a \
-                new root (see docs/operations/recovery.md)";
+    let mend = if own.diagnosis.vault.is_some() {
+        "fix the Vault error first"
+    } else {
+        "copy the original cluster's CA encryption key file to all servers, or create a new root \
+         (see docs/operations/recovery.md)"
+    };
     Some(Finding::new(Verdict::Broken, "authority", text, mend))
 }
 

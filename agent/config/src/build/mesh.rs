@@ -10,22 +10,16 @@ use super::{
     ConfigError,
     runtime::{Acl, ApiServer, AutoEncrypt, Connect, Kubernetes, KubernetesAcl},
     source::{CaConfigSource, KubernetesSource, Source},
+    vault_ca,
 };
 
 pub(super) fn connect(
     source: &Source,
     auto_encrypt: &AutoEncrypt,
     acl: &Acl,
+    warnings: &mut Vec<String>,
 ) -> Result<Connect, ConfigError> {
     let config = &source.connect;
-    if let Some(provider) =
-        config.ca_provider.as_deref().filter(|name| !matches!(*name, "" | "consul"))
-    {
-        return Err(ConfigError::invalid(
-            "connect.ca_provider",
-            format!("{provider:?} is not supported; use the built-in provider \"consul\""),
-        ));
-    }
     let default_allow = match source.default_intention_policy.as_deref() {
         None | Some("") => acl.default_allow,
         Some("allow") => true,
@@ -42,7 +36,7 @@ pub(super) fn connect(
     Ok(Connect {
         enabled,
         ca_encryption_key_file: config.ca_encryption_key_file.as_ref().map(PathBuf::from),
-        ca: ca_config(&config.ca_config)?,
+        ca: vault_ca::with_provider(ca_config(&config.ca_config)?, config, warnings)?,
         default_allow,
         bootstrap_entries: entries(&source.config_entries.bootstrap)?,
     })
@@ -72,6 +66,7 @@ fn ca_config(source: &CaConfigSource) -> Result<BuiltinCaConfig, ConfigError> {
             .unwrap_or(default.intermediate_cert_ttl),
         csr_max_per_second: source.csr_max_per_second.unwrap_or(default.csr_max_per_second),
         test_state: source.test_state.clone(),
+        vault: None,
     };
     if !(HOUR..=8760 * HOUR).contains(&ca.leaf_cert_ttl.0) {
         return Err(ConfigError::invalid(

@@ -27,25 +27,8 @@ const UNSUPPORTED_KEYS: &[(&[&str], &str)] = &[
         "namespaces and partitions other than \"default\" are not supported; remove it",
     ),
     (
-        &[
-            "connect.ca_config.address",
-            "connect.ca_config.auth_method",
-            "connect.ca_config.ca_file",
-            "connect.ca_config.ca_path",
-            "connect.ca_config.cert_file",
-            "connect.ca_config.delete_on_exit",
-            "connect.ca_config.existing_arn",
-            "connect.ca_config.intermediate_pki_namespace",
-            "connect.ca_config.intermediate_pki_path",
-            "connect.ca_config.key_file",
-            "connect.ca_config.namespace",
-            "connect.ca_config.root_pki_namespace",
-            "connect.ca_config.root_pki_path",
-            "connect.ca_config.tls_server_name",
-            "connect.ca_config.tls_skip_verify",
-            "connect.ca_config.token",
-        ],
-        "the Vault and AWS CA providers are not supported; remove this key to use the built-in CA",
+        &["connect.ca_config.delete_on_exit", "connect.ca_config.existing_arn"],
+        "the AWS CA provider is not supported; remove this key to use the built-in CA or Vault",
     ),
     (
         &["connect.ca_config.private_key", "connect.ca_config.root_cert"],
@@ -165,7 +148,7 @@ mod tests {
     #[test]
     fn hints_ignore_spelling_and_list_indexes_but_not_the_block() {
         for (path, has_hint) in [
-            ("connect.ca_config.RootPKIPath", true),
+            ("connect.ca_config.ExistingARN", true),
             ("services[1].connect.sidecar_service.proxy.upstreams[0].destination_partition", true),
             ("service.connect.proxy", true),
             ("proxy", false),

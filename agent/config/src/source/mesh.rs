@@ -16,9 +16,9 @@ section! {
             default: "true", bounds: "none; always enabled with `auto_encrypt.allow_tls`",
             reload: Restart, example: "false"
         },
-        /// CA provider of the mesh.
+        /// CA provider of a new cluster.
         ca_provider: Option<String> {
-            default: "consul", bounds: "`consul`, the built-in CA", reload: Restart,
+            default: "consul", bounds: "`consul` (built in) or `vault`", reload: Restart,
             example: r#""consul""#
         },
         /// File with the key that encrypts the mesh CA's private key at rest: 32 bytes in base64,
@@ -37,8 +37,8 @@ section! {
 }
 
 section! {
-    /// Initial settings of the built-in CA in a new cluster. Change them later with `lictor connect
-    /// ca set-config`.
+    /// Initial settings of the CA in a new cluster. Change them later with `lictor connect ca
+    /// set-config`.
     CaConfigSource {
         /// UUID that names the trust domain.
         cluster_id: Option<String> {
@@ -54,9 +54,10 @@ section! {
             default: "87600h", bounds: "0s or more; must exceed `leaf_cert_ttl`",
             reload: Restart, example: r#""43800h""#
         },
-        /// Lifetime of intermediate certificates. It is stored, but none are issued yet.
+        /// Lifetime of the intermediate certificate that Vault signs.
         intermediate_cert_ttl: Option<GoDuration> {
-            default: "8760h", bounds: "0s or more", reload: Restart, example: r#""4380h""#
+            default: "8760h", bounds: "with Vault, at least three times `leaf_cert_ttl`",
+            reload: Restart, example: r#""4380h""#
         },
         /// Maximum certificates signed per second. Excess requests are told to retry. A single
         /// identity may use a tenth of this rate, with a burst of half this rate.
@@ -66,15 +67,110 @@ section! {
         },
         /// Use `csr_max_per_second` to limit signing.
         csr_max_concurrent: Option<Value> { ignored, example: "2" },
-        /// The CA generates P-256 keys.
-        private_key_bits: Option<Value> { ignored, example: "256" },
-        /// The CA generates P-256 keys.
-        private_key_type: Option<Value> { ignored, example: r#""ec""# },
         /// Consul ignores this key too.
         rotation_period: Option<Value> { ignored, example: r#""2160h""# },
+        /// URL of Vault.
+        address: Option<String> {
+            default: "none", bounds: "required for Vault", reload: Restart,
+            example: r#""https://vault.example:8200""#
+        },
+        /// Vault token. The leader renews it if it is renewable.
+        token: Option<Secret> {
+            default: "none", bounds: "Vault needs either this or `auth_method`", reload: Restart,
+            example: r#""hvs.mesh-ca-example""#
+        },
+        /// Vault auth method that the servers log in with.
+        auth_method: VaultAuthMethodSource { block },
+        /// Vault namespace of the token and the root mount.
+        namespace: Option<String> {
+            default: "none", bounds: "none", reload: Restart,
+            example: r#""platform""#
+        },
+        /// Vault PKI mount that holds the root. It is created if it is missing.
+        root_pki_path: Option<String> {
+            default: "none", bounds: "required for Vault", reload: Restart,
+            example: r#""connect-root""#
+        },
+        /// Vault namespace of the root mount.
+        root_pki_namespace: Option<String> {
+            default: "`namespace`", bounds: "none", reload: Restart,
+            example: r#""security""#
+        },
+        /// Has no effect and logs a warning. The servers do not use an intermediate mount in Vault.
+        intermediate_pki_path: Option<String> {
+            default: "none", bounds: "none", reload: Restart,
+            example: r#""connect-intermediate""#
+        },
+        /// Has no effect and logs a warning. The servers do not use an intermediate mount in Vault.
+        intermediate_pki_namespace: Option<String> {
+            default: "none", bounds: "none", reload: Restart,
+            example: r#""mesh""#
+        },
+        /// PEM file with the CA certificates that verify Vault's certificate.
+        ca_file: Option<String> {
+            default: "the system's roots", bounds: "a file", reload: Restart,
+            example: r#""/etc/vault/ca.pem""#
+        },
+        /// Directory of PEM files with the CA certificates that verify Vault's certificate.
+        ca_path: Option<String> {
+            default: "the system's roots", bounds: "a directory", reload: Restart,
+            example: r#""/etc/vault/ca""#
+        },
+        /// PEM file with the client certificate for Vault.
+        cert_file: Option<String> {
+            default: "none", bounds: "requires `key_file`", reload: Restart,
+            example: r#""/etc/vault/client.pem""#
+        },
+        /// PEM file with the key of the client certificate for Vault.
+        key_file: Option<String> {
+            default: "none", bounds: "requires `cert_file`", reload: Restart,
+            example: r#""/etc/vault/client-key.pem""#
+        },
+        /// Name to verify in Vault's certificate.
+        tls_server_name: Option<String> {
+            default: "the host in `address`", bounds: "a host name", reload: Restart,
+            example: r#""vault.internal""#
+        },
+        /// Accepts any certificate from Vault.
+        tls_skip_verify: Option<bool> {
+            default: "false", bounds: "none", reload: Restart,
+            example: "true"
+        },
+        /// Key type of the intermediate and of a new root in Vault.
+        private_key_type: Option<String> {
+            default: "ec", bounds: "`ec` or `rsa`", reload: Restart,
+            example: r#""rsa""#
+        },
+        /// Key size of the intermediate and of a new root in Vault.
+        private_key_bits: Option<u32> {
+            default: "256; 2048 for `rsa`", bounds: "256, 384, 521, 2048 or 4096", reload: Restart,
+            example: "4096"
+        },
         /// Provider state that the tests of Consul's Go client store and read back.
         test_state: BTreeMap<String, String> {
             default: "none", bounds: "none", reload: Restart, example: r#"{"a":"b"}"#
+        },
+    }
+}
+
+section! {
+    /// A Vault auth method.
+    VaultAuthMethodSource {
+        /// Type of the auth method, such as `approle`, `jwt` or `kubernetes`.
+        #[serde(rename = "type")]
+        kind: Option<String> {
+            default: "none", bounds: "required", reload: Restart,
+            example: r#""kubernetes""#
+        },
+        /// Path below `auth/` at which the method is mounted.
+        mount_path: Option<String> {
+            default: "`type`", bounds: "none", reload: Restart,
+            example: r#""cluster-1""#
+        },
+        /// Parameters of the login request.
+        params: Option<Map<String, Value>> {
+            default: "none", bounds: "depends on `type`", reload: Restart,
+            example: r#"{"role":"mesh"}"#
         },
     }
 }

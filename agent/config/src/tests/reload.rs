@@ -5,7 +5,7 @@ use super::{
     *,
 };
 
-/// Keys with no observable effect. `ca_provider` has only one valid value, and
+/// Keys with no observable effect. `ca_provider` needs other keys to change, and
 /// `verify_server_hostname` applies only to server RPC.
 const UNOBSERVABLE_KEYS: [&str; 3] =
     ["connect.ca_provider", "tls.https.verify_server_hostname", "tls.grpc.verify_server_hostname"];
@@ -22,7 +22,10 @@ const DEPENDENT: [&str; 4] = [
 fn every_setting_has_effect_and_reloads_as_documented() {
     for row in settings() {
         let (Kind::Setting { reload, .. }, key) = (row.key.kind, row.dotted()) else { continue };
-        if UNOBSERVABLE_KEYS.contains(&key.as_str()) {
+        // Vault keys take effect only together, which `build/vault_ca.rs` tests.
+        let is_vault_key = key.starts_with("connect.ca_config.")
+            && (key.contains(".auth_method.") || row.key.effect.concat().contains("Vault"));
+        if is_vault_key || UNOBSERVABLE_KEYS.contains(&key.as_str()) {
             continue;
         }
         let [old, new] = change_of(&row).unwrap_or_else(|| panic!("{key} changes nothing"));

@@ -6,8 +6,11 @@ use lictor_api::types::connect::{BuiltinCaConfig, CaRoot};
 use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Response};
-use crate::state::{
-    CertificateAuthority, State, Topic, certificate_authority::PrivateKeyPem, watch::Change,
+use crate::{
+    feature_level::{ACL_AND_CLUSTER_ID_LEVEL, VAULT_CA_LEVEL},
+    state::{
+        CertificateAuthority, State, Topic, certificate_authority::PrivateKeyPem, watch::Change,
+    },
 };
 
 /// A change to the CA. The server that proposes the command generates the keys and certificates.
@@ -49,6 +52,29 @@ pub enum CaCommand {
     },
     /// Remove an inactive root certificate, even if it has not expired yet.
     RemoveRoot { id: String },
+    /// Replace the intermediate that signs leaf certificates, and its key.
+    RenewIntermediate {
+        /// ID of the root that signed the intermediate. The command has no effect if another root
+        /// is active.
+        root: String,
+        /// All intermediates of the root, beginning with the new one.
+        intermediate_certs: Vec<String>,
+        signing_key: PrivateKeyPem,
+    },
+}
+
+impl CaCommand {
+    pub(super) fn feature_level(&self) -> u32 {
+        match self {
+            Self::Initialize { config, .. }
+            | Self::Configure { config }
+            | Self::Rotate { config, .. } => config.vault.as_ref().map_or(0, |_| VAULT_CA_LEVEL),
+            Self::Prune { .. } | Self::ReplaceKey { .. } | Self::RemoveRoot { .. } => {
+                ACL_AND_CLUSTER_ID_LEVEL
+            }
+            Self::RenewIntermediate { .. } => VAULT_CA_LEVEL,
+        }
+    }
 }
 
 pub(super) fn apply(state: &mut State, change: &mut Change<'_>, command: CaCommand) -> Response {
@@ -74,11 +100,20 @@ pub(super) fn apply(state: &mut State, change: &mut Change<'_>, command: CaComma
     let response = match command {
         CaCommand::Initialize { .. } => Response::Applied(false),
         CaCommand::Configure { config } => {
+            // The leader's Vault task watches this topic.
+            if config.vault != ca.config.vault {
+                change.touch(Topic::Roots);
+            }
             ca.configure(config);
             ca.config_index = change.index;
             Response::Applied(true)
         }
         CaCommand::Rotate { config, root, signing_key, now } => {
+            // Vault keeps its root, so a return to Vault activates a root that may still be listed.
+            if config.vault.is_some() {
+                ca.roots.retain(|listed| listed.id != root.id);
+                ca.trusted_until.remove(&root.id);
+            }
             rotate_root(&mut ca, root, now, change.index);
             ca.configure(config);
             ca.signing_key = signing_key;
@@ -98,6 +133,14 @@ pub(super) fn apply(state: &mut State, change: &mut Change<'_>, command: CaComma
             Response::Applied(is_active)
         }
         CaCommand::RemoveRoot { id } => remove_root(&mut ca, &id),
+        CaCommand::RenewIntermediate { root, intermediate_certs, signing_key } => {
+            let active = ca.roots.iter_mut().find(|listed| listed.active && listed.id == root);
+            let Some(active) = active else { return Response::Applied(false) };
+            active.intermediate_certs = intermediate_certs;
+            active.modify_index = change.index;
+            ca.signing_key = signing_key;
+            Response::Applied(true)
+        }
     };
     if response != Response::Applied(true) {
         return response;

@@ -25,6 +25,7 @@ use super::{Rejection, Response};
 use crate::{
     feature_level::{
         CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL,
+        VAULT_CA_LEVEL,
     },
     state::{
         PreparedQueries, RestoreBuffer, ServiceRoutes, State,
@@ -81,8 +82,12 @@ impl std::fmt::Debug for RestoreCommand {
 /// Returns the feature level that the cluster needs before it can restore the snapshot `saved`.
 /// Older servers may fail to decode the snapshot's config entries, or may drop its ACL tokens and
 /// the owners of service names. Their state would then differ from that of newer servers. They
-/// would also ignore newer config entry fields, such as the JWT requirement of intentions.
+/// would also ignore newer config entry fields, such as the JWT requirement of intentions, and
+/// would mistake the key of a Vault intermediate for the root's key.
 pub fn feature_level(saved: &State) -> u32 {
+    if saved.ca.as_ref().is_some_and(|ca| ca.config.vault.is_some()) {
+        return VAULT_CA_LEVEL;
+    }
     let levels = saved.config_entries.all().map(|entry| entry_feature_level(entry));
     saved.cluster.feature_level.min(levels.fold(CONFIG_ENTRIES_LEVEL, u32::max))
 }

@@ -44,7 +44,9 @@ pub struct CertificateAuthority {
     pub config: BuiltinCaConfig,
     /// Trusted roots. Exactly one is active.
     pub roots: Vec<CaRoot>,
-    /// Key of the active root in PKCS #8, encrypted if `connect.ca_encryption_key_file` is set.
+    /// Key of the active root, or of its first intermediate if Vault holds the root. It is in PKCS
+    /// #8, and encrypted if `connect.ca_encryption_key_file` is set. Empty after the restore of a
+    /// Consul snapshot whose CA is Vault.
     pub signing_key: PrivateKeyPem,
     /// Raft index at which the CA configuration was created.
     pub create_index: u64,
@@ -87,7 +89,7 @@ impl CertificateAuthority {
 
     /// Returns the time until which a root certificate stays trusted if it is replaced at `now`.
     /// Both times are Unix seconds.
-    pub(crate) fn root_trust_deadline(&self, now: u64) -> u64 {
+    pub fn root_trust_deadline(&self, now: u64) -> u64 {
         let leaf_lifetime = self.config.leaf_cert_ttl.0.as_secs();
         now.saturating_add(leaf_lifetime.saturating_mul(TRUSTED_LEAF_LIFETIMES))
     }

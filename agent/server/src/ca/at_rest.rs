@@ -95,7 +95,8 @@ impl MeshCa {
 
     /// Returns whether the CA's stored signing key is plaintext although encryption is configured.
     pub(super) fn signing_key_needs_encryption(&self, ca: &CertificateAuthority) -> bool {
-        self.encryption.is_some() && !is_encrypted(&ca.signing_key)
+        let key = &ca.signing_key;
+        self.encryption.is_some() && !key.expose().is_empty() && !is_encrypted(key)
     }
 
     /// Waits until [`Self::signing_key_needs_encryption`] is true. Never completes if encryption is

@@ -35,8 +35,8 @@ pub async fn prune_old_roots_periodically(authority: Arc<MeshCa>, until: Cancell
             tracing::warn!(
                 days_left,
                 "the mesh's root certificate is expiring, which will break all mesh connections: \
-                 rotate it \
-                 (lictor connect ca set-config with a new PrivateKey)"
+                 rotate it (lictor connect ca set-config with a new PrivateKey, or with a new \
+                 RootPKIPath for Vault)"
             );
         }
         tokio::select! {

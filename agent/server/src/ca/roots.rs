@@ -14,7 +14,7 @@ use lictor_api::types::connect::{BuiltinCaConfig, CaRoot};
 use lictor_core::state::{CertificateAuthority, certificate_authority::PrivateKeyPem};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, Issuer,
-    KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SubjectPublicKeyInfo,
     string::{Ia5String, PrintableString},
 };
 use rustls_pki_types::{CertificateDer, pem::PemObject};
@@ -38,7 +38,8 @@ const CROSS_SIGNED_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 pub struct NewRoot {
     /// The root as the API returns it.
     pub root: CaRoot,
-    /// The private key in PKCS #8 format.
+    /// The signing key in PKCS #8 format. It belongs to the root, or to the root's first
+    /// intermediate if Vault holds the root.
     pub key: PrivateKeyPem,
 }
 
@@ -109,7 +110,7 @@ pub fn adopt_external_root(
     Ok(NewRoot { root, key: PrivateKeyPem::new(key.serialize_pem()) })
 }
 
-/// Signs the new root certificate with the old root's key, and returns the result as PEM. The
+/// Signs the new root certificate with the old signing key, and returns the result as PEM. The
 /// cross-signed certificate lets peers that trust only the old root accept leaf certificates from
 /// the new root.
 pub fn cross_sign(
@@ -117,13 +118,13 @@ pub fn cross_sign(
     new: &NewRoot,
     now: SystemTime,
 ) -> Result<String, CaError> {
-    let signer = active_root_issuer(old)?;
-    let key = KeyPair::from_pem(new.key.expose())
-        .map_err(CaError::wrap_certificate_error("reading the new root's key"))?;
+    let signer = active_issuer(old)?.0;
     let serial = rand::random_range(1..=u64::MAX >> 1);
     let new_der = parse_pem_certificate(&new.root.root_cert)?;
     let (_, parsed) =
         x509_parser::parse_x509_certificate(&new_der).map_err(|_| CaError::BadRoot)?;
+    let key = SubjectPublicKeyInfo::from_der(parsed.public_key().raw)
+        .map_err(CaError::wrap_certificate_error("reading the new root's key"))?;
     let mut params =
         root_certificate_params(&old.trust_domain(), serial, now, now + CROSS_SIGNED_TTL)?;
     params.distinguished_name = copy_x509_name(parsed.subject());
@@ -140,8 +141,9 @@ pub fn cross_sign(
         x509_parser::parse_x509_certificate(certificate.der()).map_err(|_| CaError::BadRoot)?;
     if signed.subject().as_raw() != parsed.subject().as_raw() {
         return Err(CaError::Config(
-            "RootCert's subject has a string that is neither UTF-8 nor ASCII, so it cannot be \
-             cross-signed; set ForceWithoutCrossSigning to rotate without cross-signing"
+            "the new root's subject has a repeated attribute or a string that is neither UTF-8 nor \
+             ASCII, so it cannot be cross-signed; set ForceWithoutCrossSigning to rotate without \
+             cross-signing"
                 .to_owned(),
         ));
     }
@@ -167,15 +169,34 @@ fn copy_x509_name(name: &X509Name<'_>) -> DistinguishedName {
     copy
 }
 
-/// Returns the active root as an issuer, or [`CaError::NotInitialized`] if there is none.
-pub(super) fn active_root_issuer(
-    ca: &CertificateAuthority,
-) -> Result<Issuer<'static, KeyPair>, CaError> {
+/// Returns the signing key and its certificate, which is the active root or one of that root's
+/// intermediates.
+pub(super) fn signing_certificate(ca: &CertificateAuthority) -> Result<(&str, KeyPair), CaError> {
     let root = ca.active_root().ok_or(CaError::NotInitialized)?;
+    if ca.signing_key.expose().is_empty() {
+        return Err(CaError::NoIntermediate);
+    }
     let key = KeyPair::from_pem(ca.signing_key.expose())
-        .map_err(CaError::wrap_certificate_error("reading the active root's key"))?;
-    Issuer::from_ca_cert_pem(&root.root_cert, key)
-        .map_err(CaError::wrap_certificate_error("reading the active root"))
+        .map_err(CaError::wrap_certificate_error("reading the signing key"))?;
+    for pem in std::iter::once(&root.root_cert).chain(&root.intermediate_certs) {
+        let der = parse_pem_certificate(pem)?;
+        let (_, parsed) =
+            x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::BadRoot)?;
+        if parsed.public_key().subject_public_key.data.as_ref() == key.public_key_raw() {
+            return Ok((pem.as_str(), key));
+        }
+    }
+    Err(CaError::NoIntermediate)
+}
+
+/// Returns the issuer of new certificates, and the issuer's own certificate.
+pub(super) fn active_issuer(
+    ca: &CertificateAuthority,
+) -> Result<(Issuer<'static, KeyPair>, &str), CaError> {
+    let (pem, key) = signing_certificate(ca)?;
+    let issuer = Issuer::from_ca_cert_pem(pem, key)
+        .map_err(CaError::wrap_certificate_error("reading the signing certificate"))?;
+    Ok((issuer, pem))
 }
 
 /// Parses the first certificate in a PEM string.
@@ -204,7 +225,7 @@ fn root_certificate_params(
     params.not_after = not_after.into();
     params.serial_number = Some(serial.into());
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, random_root_common_name(trust_domain));
+    params.distinguished_name.push(DnType::CommonName, random_common_name("consul", trust_domain));
     let uri = format!("spiffe://{trust_domain}")
         .try_into()
         .map_err(CaError::wrap_certificate_error("naming a root"))?;
@@ -218,19 +239,19 @@ fn root_certificate_params(
     Ok(params)
 }
 
-/// Returns a random common name for a root certificate, in the form `pri-<8 random base-36
-/// digits>.consul.ca.<first 8 characters of the trust domain>.consul`.
-fn random_root_common_name(trust_domain: &str) -> String {
+/// Returns a random common name for a CA certificate, in the form `pri-<8 random base-36
+/// digits>.<provider>.ca.<first 8 characters of the trust domain>.consul`.
+pub(super) fn random_common_name(provider: &str, trust_domain: &str) -> String {
     const BASE36_DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     let random: String = (0..8)
         .map(|_| char::from(BASE36_DIGITS[rand::random_range(0..BASE36_DIGITS.len())]))
         .collect();
     let short: String = trust_domain.chars().take(8).collect();
-    format!("pri-{random}.consul.ca.{short}.consul")
+    format!("pri-{random}.{provider}.ca.{short}.consul")
 }
 
 /// Builds the API representation of a root.
-fn build_ca_root(cluster_id: &str, root_pem: &str) -> Result<CaRoot, CaError> {
+pub(super) fn build_ca_root(cluster_id: &str, root_pem: &str) -> Result<CaRoot, CaError> {
     let der = parse_pem_certificate(root_pem)?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::BadRoot)?;
     let key = parsed.public_key().parsed().map_err(|_| CaError::BadRoot)?;

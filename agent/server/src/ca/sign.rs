@@ -2,19 +2,25 @@
 //!
 //! INVARIANT: only two parts of a certificate request are used: the public key, and the signature
 //! that proves possession of the private key. The server chooses the identity, and the CA
-//! configuration sets the lifetime. No leaf outlives its root.
+//! configuration sets the lifetime. No leaf outlives its issuer or its root.
 //!
 //! Sources: RFC 2986 (PKCS #10), RFC 5280, SPIFFE X509-SVID, Consul "Connect certificates".
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lictor_api::{SpiffeId, pod::PodId, spiffe::is_service_name};
+use lictor_api::{
+    SpiffeId,
+    pod::PodId,
+    spiffe::is_service_name,
+    tls::{Purpose, Roots},
+    types::connect::CaRoot,
+};
 use lictor_core::state::CertificateAuthority;
 use rcgen::{
-    CertificateParams, DistinguishedName, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, SanType,
-    SubjectPublicKeyInfo,
+    CertificateParams, DistinguishedName, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
+    SanType, SubjectPublicKeyInfo,
 };
-use rustls_pki_types::CertificateDer;
+use rustls_pki_types::{CertificateDer, UnixTime};
 use x509_parser::{
     certification_request::X509CertificationRequest,
     extensions::{GeneralName, ParsedExtension},
@@ -24,7 +30,7 @@ use x509_parser::{
 
 use super::{
     CaError,
-    roots::{self, MAX_BACKDATE},
+    roots::{self, MAX_BACKDATE, NewRoot},
 };
 
 /// Maximum size of a certificate request. A P-256 request is about 300 bytes.
@@ -159,8 +165,8 @@ fn requested_uris<'a>(request: &'a X509CertificationRequest<'_>) -> Vec<&'a str>
     uris
 }
 
-/// Issues a leaf certificate that is signed by the active root. Fails if there is no root or the
-/// root has expired.
+/// Issues a leaf certificate that is signed by the active root or its intermediate. Fails if either
+/// is missing or has expired.
 pub fn issue_identity_certificate(
     ca: &CertificateAuthority,
     key: &impl rcgen::PublicKeyData,
@@ -168,11 +174,17 @@ pub fn issue_identity_certificate(
     now: SystemTime,
 ) -> Result<IssuedLeafCertificate, CaError> {
     let root = ca.active_root().ok_or(CaError::NotInitialized)?;
-    let root_end = certificate_expiry(&roots::parse_pem_certificate(&root.root_cert)?)?;
+    let root_end = pem_expiry(&root.root_cert)?;
     if root_end <= now {
         return Err(CaError::RootExpired);
     }
-    let lifetime = ca.config.leaf_cert_ttl.0;
+    let (issuer, issuer_pem) = roots::active_issuer(ca)?;
+    let issuer_end = pem_expiry(issuer_pem)?;
+    if issuer_end <= now {
+        return Err(CaError::NoIntermediate);
+    }
+    let issuer_time_left = issuer_end.duration_since(now).unwrap_or_default();
+    let lifetime = ca.config.leaf_cert_ttl.0.min(issuer_time_left);
     let not_before = now - MAX_BACKDATE.min(lifetime / BACKDATE_DIVISOR);
     let not_after = (now + lifetime).min(root_end);
     let serial = match identity {
@@ -197,7 +209,7 @@ pub fn issue_identity_certificate(
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     let leaf = params
-        .signed_by(key, &roots::active_root_issuer(ca)?)
+        .signed_by(key, &issuer)
         .map_err(CaError::wrap_certificate_error("signing a certificate"))?;
 
     let mut chain = vec![leaf.der().clone()];
@@ -218,12 +230,42 @@ pub fn issue_identity_certificate(
     })
 }
 
+/// Signs a leaf certificate with `new`, and verifies it as a peer that trusts only `trusted_pem`.
+/// This detects constraints in a chain before it is put to use. `ca` supplies the trust domain.
+pub(super) fn verify_test_leaf(
+    ca: &CertificateAuthority,
+    new: &NewRoot,
+    trusted_pem: &str,
+) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    let roots = vec![CaRoot { active: true, ..new.root.clone() }];
+    let ca = CertificateAuthority { roots, signing_key: new.key.clone(), ..ca.clone() };
+    let identity = CertificateIdentity::Service { datacenter: "dc1", service: "test", pod: None };
+    let leaf = issue_identity_certificate(&ca, &KeyPair::generate()?, identity, SystemTime::now())?;
+    let mut trusted = Roots::empty();
+    trusted.add(roots::parse_pem_certificate(trusted_pem)?)?;
+    Ok(trusted.verify(Purpose::Server, &leaf.chain[0], &leaf.chain[1..], UnixTime::now())?)
+}
+
 /// Returns the expiry time of a CA certificate.
 pub(super) fn certificate_expiry(certificate: &CertificateDer<'_>) -> Result<SystemTime, CaError> {
+    Ok(certificate_validity(certificate)?.1)
+}
+
+pub(super) fn pem_expiry(pem: &str) -> Result<SystemTime, CaError> {
+    Ok(pem_validity(pem)?.1)
+}
+
+/// Returns the start and the end of a CA certificate's validity.
+pub(super) fn pem_validity(pem: &str) -> Result<(SystemTime, SystemTime), CaError> {
+    certificate_validity(&roots::parse_pem_certificate(pem)?)
+}
+
+fn certificate_validity(certificate: &[u8]) -> Result<(SystemTime, SystemTime), CaError> {
     let (_, parsed) =
         x509_parser::parse_x509_certificate(certificate).map_err(|_| CaError::BadRoot)?;
-    let end = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
-    Ok(UNIX_EPOCH + Duration::from_secs(end))
+    let time = |seconds: i64| UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
+    let validity = parsed.validity();
+    Ok((time(validity.not_before.timestamp()), time(validity.not_after.timestamp())))
 }
 
 fn subject_alternative_names(

@@ -75,10 +75,10 @@ async fn ca_config_update_rotates_root_only_for_new_key() {
     assert_eq!(rotated.roots.len(), 2);
     assert!(!agent.get(path).await.text().contains("PRIVATE"));
 
-    let body = json!({"Provider": "vault", "Config": {}});
+    let body = json!({"Provider": "aws-pca", "Config": {}});
     let response = agent.send(&format!("PUT {path}"), body.to_string()).await;
     assert_eq!(response.status, 500);
-    assert!(response.text().contains("unknown CA provider \"vault\""), "{}", response.text());
+    assert!(response.text().contains("unknown CA provider \"aws-pca\""), "{}", response.text());
     agent.stop().await;
 }
 

@@ -230,6 +230,8 @@ fn reports_agent_problems() {
             facts.own.as_mut().unwrap().diagnosis.authority = problem;
         },
     );
+    let sealed = own(|own| own["Diagnosis"]["Vault"] = json!("Vault is sealed"));
+    assert_fault_is_reported(Verdict::Warning, "provider fails: Vault is sealed", sealed);
     let full = own(|own| own["Diagnosis"]["Disk"]["FreeBytes"] = json!(50 << 20));
     assert_fault_is_reported(Verdict::Broken, "low disk space: 50 MiB", full);
     let low = own(|own| own["Diagnosis"]["Disk"]["FreeBytes"] = json!(5u64 << 30));

@@ -78,6 +78,7 @@ variants! { authority, AUTHORITY, CaCommand:
     CaCommand::Prune { .. } => "Ca.Prune",
     CaCommand::ReplaceKey { .. } => "Ca.ReplaceKey",
     CaCommand::RemoveRoot { .. } => "Ca.RemoveRoot",
+    CaCommand::RenewIntermediate { .. } => "Ca.RenewIntermediate",
 }
 variants! { session, SESSION, SessionCommand:
     SessionCommand::Create(_) => "Session.Create",

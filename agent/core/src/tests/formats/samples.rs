@@ -77,7 +77,26 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_unix_socket_sample(&mut script);
     push_dual_stack_sample(&mut script);
     push_service_route_samples(&mut script);
+    push_vault_ca_samples(&mut script);
     script.commands
+}
+
+fn push_vault_ca_samples(script: &mut SampleCommandList) {
+    let vault = from_json(json!({
+        "Address": "https://vault.example", "Token": "a token", "Namespace": "a",
+        "AuthMethod": {"Type": "approle", "MountPath": "login", "Params": {"role_id": "r"}},
+        "RootPKIPath": "root", "RootPKINamespace": "b", "IntermediatePKIPath": "leaves",
+        "IntermediatePKINamespace": "c", "CAFile": "/ca.pem", "CAPath": "/ca",
+        "CertFile": "/cert.pem", "KeyFile": "/key.pem", "TLSServerName": "vault",
+        "TLSSkipVerify": true, "PrivateKeyType": "rsa", "PrivateKeyBits": 2048
+    }));
+    let config = BuiltinCaConfig { vault: Some(vault), ..sample_ca_config() };
+    script.push(Command::Ca(Box::new(CaCommand::Configure { config })));
+    script.push(Command::Ca(Box::new(CaCommand::RenewIntermediate {
+        root: "third".into(),
+        intermediate_certs: vec!["an intermediate".into()],
+        signing_key: PrivateKeyPem::new("the intermediate's key".to_owned()),
+    })));
 }
 
 fn restore_command(command: RestoreCommand) -> Command {

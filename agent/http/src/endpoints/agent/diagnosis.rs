@@ -16,6 +16,7 @@ use crate::endpoints::HttpError;
 /// - `Disk`: free and total space of the data directory's file system.
 /// - `Certificates`: expiration of the configured certificate files.
 /// - `Authority`: the error that prevents this server from signing sidecar certificates.
+/// - `Vault`: the error from this server's last contact with Vault, if Vault is the CA provider.
 /// - `Joining`: the join error of each gossip pool in which the agent is alone.
 /// - `Namesakes`: servers of other clusters that use the same datacenter name.
 /// - `Refusal`: the error with which the servers reject this agent's registrations.
@@ -46,6 +47,7 @@ pub(super) async fn collect_diagnostics(agent: &Agent) -> Result<Value, HttpErro
         "Disk": disk,
         "Certificates": certificates,
         "Authority": agent.authority().and_then(|it| it.signing_error()).map(|error| error.to_string()),
+        "Vault": agent.authority().and_then(|it| it.vault_error()),
         "Joining": BTreeMap::from_iter(joining),
         "Namesakes": namesakes.iter().map(|server| &server.name).collect::<Vec<_>>(),
         "Refusal": agent.local.refusal(),

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use http::StatusCode;
 use lictor_api::{
     query::QueryMeta,
-    types::connect::{BuiltinCaConfig, CaConfiguration, CaRootList},
+    types::{
+        connect::{BuiltinCaConfig, CaConfiguration, CaRootList},
+        vault_ca::{VAULT_CA_PROVIDER, VaultCaConfig},
+    },
     wire,
 };
 use lictor_core::{
@@ -13,7 +16,7 @@ use lictor_core::{
     state::{CertificateAuthority, Topic},
 };
 use lictor_server::ca::CaError;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::super::{Context, HttpError, Request, Response};
 use crate::{RequestExt, ResponseExt};
@@ -53,17 +56,23 @@ async fn read<T: Default>(
     cx.read(request, Topic::Roots, |state| state.ca.as_deref().map(show).unwrap_or_default()).await
 }
 
-/// `GET /v1/connect/ca/configuration`.
+/// `GET /v1/connect/ca/configuration`. Vault credentials are hidden.
 pub(crate) async fn get_ca_configuration(cx: Context, _: Request) -> Result<Response, HttpError> {
     cx.authorize(&Access::Operator { write: false })?;
     let (_, ca) = super::initialized_ca(&cx).await?;
     let state = Some(ca.config.test_state.clone()).filter(|state| !state.is_empty());
-    let shown = BuiltinCaConfig { test_state: BTreeMap::new(), ..ca.config.clone() };
-    let config = serde_json::to_value(shown).map_err(HttpError::Encode)?;
-    let config = config.as_object().cloned().unwrap_or_default();
+    let shown = BuiltinCaConfig { test_state: BTreeMap::new(), vault: None, ..ca.config.clone() };
+    let vault = ca.config.vault.as_ref().map(|vault| vault.with_hidden_credentials());
+    let provider = if vault.is_some() { VAULT_CA_PROVIDER } else { BUILTIN_CA_PROVIDER };
+    let mut config = BTreeMap::new();
+    for part in [serde_json::to_value(shown), serde_json::to_value(vault)] {
+        if let Value::Object(settings) = part.map_err(HttpError::Encode)? {
+            config.extend(settings);
+        }
+    }
     Response::json(&CaConfiguration {
-        provider: BUILTIN_CA_PROVIDER.to_owned(),
-        config: BTreeMap::from_iter(config),
+        provider: provider.to_owned(),
+        config,
         state,
         force_without_cross_signing: false,
         create_index: ca.create_index,
@@ -71,22 +80,17 @@ pub(crate) async fn get_ca_configuration(cx: Context, _: Request) -> Result<Resp
     })
 }
 
-/// `PUT /v1/connect/ca/configuration`: updates the CA settings. A new `PrivateKey` rotates the
-/// root.
+/// `PUT /v1/connect/ca/configuration`: updates the CA settings. A new `PrivateKey`, provider or
+/// Vault root rotates the root.
 pub(crate) async fn configure(cx: Context, request: Request) -> Result<Response, HttpError> {
     cx.authorize(&Access::Operator { write: true })?;
     let wanted: CaConfiguration = request.decode()?;
     let (authority, old) = super::initialized_ca(&cx).await?;
-    if !matches!(wanted.provider.as_str(), "" | BUILTIN_CA_PROVIDER) {
-        let text = format!(
-            "unknown CA provider {:?}, expected \"{BUILTIN_CA_PROVIDER}\"",
-            wanted.provider
-        );
-        return Err(CaError::Config(text).into());
-    }
-    let mut settings = serde_json::Map::new();
+    let mut given = Map::from_iter(wanted.config);
+    let vault = take_vault_settings(&wanted.provider, &mut given, &old)?;
+    let mut settings = Map::new();
     let (mut key, mut root) = (None, None);
-    for (name, value) in wanted.config {
+    for (name, value) in given {
         let is = |known: &str| wire::same_key(&name, known);
         if is("PrivateKey") {
             key = non_empty_string(value);
@@ -94,6 +98,9 @@ pub(crate) async fn configure(cx: Context, request: Request) -> Result<Response,
             root = non_empty_string(value);
         } else if let Some(fixed) = FIXED_CA_SETTINGS.iter().find(|(known, ..)| is(known)) {
             check_fixed_setting(fixed, &value)?;
+        } else if is("Vault") {
+            // This field of the stored configuration is not part of the API.
+            return Err(HttpError::Decode(wire::DecodeError::UnknownField(name)));
         } else if !is("SkipValidate") {
             settings.insert(name, value);
         }
@@ -103,10 +110,34 @@ pub(crate) async fn configure(cx: Context, request: Request) -> Result<Response,
     if !config.cluster_id.is_empty() && config.cluster_id != old.cluster_id {
         return Err(CaError::Config("ClusterID cannot be changed".to_owned()).into());
     }
-    let config = BuiltinCaConfig { cluster_id: old.config.cluster_id.clone(), ..config };
+    let config = BuiltinCaConfig { cluster_id: old.config.cluster_id.clone(), vault, ..config };
     let force = wanted.force_without_cross_signing;
     authority.update_ca_config(config, key.as_deref(), root.as_deref(), force).await?;
     Ok(Response::empty(StatusCode::OK))
+}
+
+/// Removes the Vault settings from `settings` and returns them, if `provider` selects Vault.
+fn take_vault_settings(
+    provider: &str,
+    settings: &mut Map<String, Value>,
+    old: &CertificateAuthority,
+) -> Result<Option<Box<VaultCaConfig>>, HttpError> {
+    let stored = old.config.vault.as_deref();
+    match provider {
+        BUILTIN_CA_PROVIDER => Ok(None),
+        // An omitted provider must not switch from Vault to the built-in CA.
+        "" if stored.is_none() => Ok(None),
+        "" | VAULT_CA_PROVIDER => {
+            let mut vault = VaultCaConfig::take_from(settings).map_err(HttpError::Decode)?;
+            vault.restore_hidden_credentials(stored).map_err(CaError::Config)?;
+            Ok(Some(Box::new(vault)))
+        }
+        other => Err(CaError::Config(format!(
+            "unknown CA provider {other:?}, expected \"{BUILTIN_CA_PROVIDER}\" or \
+             \"{VAULT_CA_PROVIDER}\""
+        ))
+        .into()),
+    }
 }
 
 /// `DELETE /v1/connect/ca/roots/:id`: removes an inactive root. This is a lictor extension: Consul
