@@ -387,6 +387,11 @@ fn doctor_reports_why_join_fails() {
     let dir = tempfile::tempdir().unwrap();
     let join = |port: u16| json!([local(port)]);
     let (there, key) = (join(gossip), GOSSIP_KEYS[0]);
+    // With a region, a key and an endpoint, the agent asks no metadata service.
+    let cloud = format!(
+        "provider=aws tag_key=a tag_value=b region=r access_key_id=c secret_access_key=d \
+         endpoint=http://127.0.0.1:{closed}"
+    );
     let faults = [
         (
             json!({ "encrypt": GOSSIP_KEYS[1], "retry_join": there }),
@@ -412,6 +417,11 @@ fn doctor_reports_why_join_fails() {
         ),
         (json!({ "retry_join": join(closed) }), "Connection refused"),
         (json!({ "retry_join": ["agent.invalid"] }), "no such host"),
+        (
+            json!({ "retry_join": [cloud] }),
+            "auto-join with aws tag \"a\"=\"b\": request to http://127",
+        ),
+        (json!({ "retry_join": ["provider=linode"] }), "provider \"linode\" is not supported"),
         (
             json!({ "server": true, "bootstrap_expect": 3 }),
             "waiting for 3 servers (bootstrap_expect), found 1",

@@ -101,7 +101,7 @@ fn validate_rejects_configs_that_fail_at_startup() {
             "kubernetes.ca_cert cannot be used",
         ),
         (r#"{"retry_join":["n1:serf"]}"#, "retry_join: \"n1:serf\" has no valid port"),
-        (r#"{"retry_join_wan":["provider=k8s web"]}"#, "retry_join_wan: \"web\" is not key=value"),
+        (r#"{"retry_join_wan":["n1:wan"]}"#, "retry_join_wan: \"n1:wan\" has no valid port"),
     ] {
         let error = check_config(document).unwrap_err();
         assert!(error.contains(words), "{document}: {error}");

@@ -12,7 +12,7 @@ mod key_set;
 mod keys;
 mod kubernetes;
 mod peer;
-mod proxy;
+pub mod proxy;
 
 use std::{collections::HashMap, sync::Arc, sync::Mutex, sync::PoisonError, time::Duration};
 

@@ -20,7 +20,9 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use lictor_runtime::backoff::jittered_delay;
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{Member, Pool, Profile};
@@ -33,7 +35,7 @@ const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The targets and retry timing of [`run`].
 #[derive(Clone)]
 pub struct JoinSettings {
-    /// Looks up names and pods.
+    /// Looks up names, pods and cloud instances.
     pub resolver: Arc<dyn Resolve>,
     /// Join targets in configuration order.
     pub targets: Vec<Target>,
@@ -177,8 +179,13 @@ async fn rejoin_while_alone(pool: &Pool, settings: &JoinSettings) -> Result<(), 
 /// The result of one attempt to join through all `retry_join` targets.
 #[derive(Debug, PartialEq, Eq)]
 enum JoinOutcome {
-    /// The number of addresses contacted.
-    Contacted(usize),
+    /// At least one agent was joined.
+    Contacted {
+        /// The number of addresses contacted.
+        count: usize,
+        /// The errors of other groups of targets.
+        problems: Vec<String>,
+    },
     /// This agent is the only target, as on the first server of a cluster.
     OnlySelf,
     /// No other agent was joined.
@@ -194,19 +201,70 @@ impl JoinOutcome {
     /// Returns the reason to report if the agent is still alone after this attempt.
     fn problem(&self) -> Option<String> {
         match self {
-            Self::Contacted(_) => Some("the agents there know no server".to_owned()),
+            Self::Contacted { problems, .. } => {
+                let problems = problems.iter().map(String::as_str);
+                let problems: Vec<_> =
+                    problems.chain(["the agents there know no server"]).collect();
+                Some(problems.join("; "))
+            }
             Self::OnlySelf => None,
             Self::Failed { problem, .. } => Some(problem.clone()),
         }
     }
+
+    /// Combines the outcomes of two groups of targets.
+    fn merge(self, other: Self) -> Self {
+        use JoinOutcome::{Contacted, Failed, OnlySelf};
+        match (self, other) {
+            (Contacted { count, problems }, Contacted { count: more, problems: others }) => {
+                Contacted { count: count + more, problems: [problems, others].concat() }
+            }
+            (Contacted { count, mut problems }, Failed { problem, .. })
+            | (Failed { problem, .. }, Contacted { count, mut problems }) => {
+                problems.push(problem);
+                Contacted { count, problems }
+            }
+            (Failed { problem, is_target }, Failed { problem: next, is_target: is_also }) => {
+                Failed { problem: format!("{problem}; {next}"), is_target: is_target || is_also }
+            }
+            (Failed { problem, .. }, OnlySelf) | (OnlySelf, Failed { problem, .. }) => {
+                Failed { problem, is_target: true }
+            }
+            (outcome, OnlySelf) | (OnlySelf, outcome) => outcome,
+        }
+    }
 }
 
+/// Joins through all targets. Each cloud is its own group, because a cloud API can take a minute to
+/// fail and must not delay the other targets.
 async fn attempt_join(pool: &Pool, settings: &JoinSettings) -> JoinOutcome {
-    let (mut addresses, problems) = target::resolve(&settings.targets, &*settings.resolver).await;
+    let (clouds, others): (Vec<Target>, Vec<Target>) =
+        settings.targets.iter().cloned().partition(Target::is_cloud);
     let is_live_peer = |member: &Member| member.name != pool.name() && member.is_alive();
-    if !pool.members().iter().any(is_live_peer) {
-        addresses.extend(pool.saved_peer_addresses());
+    let has_live_peer = pool.members().iter().any(is_live_peer);
+    let saved = if has_live_peer { Vec::new() } else { pool.saved_peer_addresses() };
+    let (resolver, turn) = (&*settings.resolver, Mutex::new(()));
+    let mut groups = Vec::new();
+    for cloud in clouds.chunks(1) {
+        groups.push(join_group(pool, resolver, cloud, Vec::new(), &turn));
     }
+    if !others.is_empty() || !saved.is_empty() {
+        groups.push(join_group(pool, resolver, &others, saved, &turn));
+    }
+    join_all(groups).await.into_iter().reduce(JoinOutcome::merge).unwrap_or(JoinOutcome::OnlySelf)
+}
+
+/// Joins through `targets` and the `saved` addresses. `turn` lets one group join at a time, because
+/// the pool records name conflicts in one place.
+async fn join_group(
+    pool: &Pool,
+    resolver: &dyn Resolve,
+    targets: &[Target],
+    saved: Vec<SocketAddr>,
+    turn: &Mutex<()>,
+) -> JoinOutcome {
+    let (mut addresses, problems) = target::resolve(targets, resolver).await;
+    addresses.extend(saved);
     let own = pool.local_address();
     let is_target = addresses.contains(&own);
     let only_self = problems.is_empty() && addresses.iter().all(|address| *address == own);
@@ -218,8 +276,9 @@ async fn attempt_join(pool: &Pool, settings: &JoinSettings) -> JoinOutcome {
         return JoinOutcome::Failed { problem: problems.join("; "), is_target };
     }
     tracing::debug!(target: "agent", "({}) joining: addresses={addresses:?}", pool.profile().name());
+    let _turn = turn.lock().await;
     match pool.join(&addresses).await {
-        Ok(contacted) => JoinOutcome::Contacted(contacted),
+        Ok(count) => JoinOutcome::Contacted { count, problems: Vec::new() },
         Err(error) => {
             let problems = problems.into_iter().chain([error.to_string()]);
             JoinOutcome::Failed { problem: problems.collect::<Vec<_>>().join("; "), is_target }
@@ -248,15 +307,15 @@ impl AttemptLog {
         let Self { joined, is_notable, has_targets, retry_interval } = *self;
         match attempt {
             JoinOutcome::OnlySelf => {}
-            JoinOutcome::Contacted(number) if joined => {
+            JoinOutcome::Contacted { count: number, .. } if joined => {
                 tracing::info!(target: "agent", cluster, num_agents = number, "Join cluster completed. Synced with initial agents");
             }
-            JoinOutcome::Contacted(_) | JoinOutcome::Failed { .. }
+            JoinOutcome::Contacted { .. } | JoinOutcome::Failed { .. }
                 if !(joined || is_notable && has_targets) =>
             {
                 tracing::debug!(target: "agent", cluster, ?retry_interval, ?attempt, "servers are still missing");
             }
-            JoinOutcome::Contacted(_) => {
+            JoinOutcome::Contacted { .. } => {
                 tracing::warn!(target: "agent", cluster, ?retry_interval, "Join cluster reached agents but not the servers that are missing, will retry");
             }
             JoinOutcome::Failed { problem: error, .. } => {
@@ -356,6 +415,16 @@ mod tests {
         let mut local = initial_retry_state();
         assert!(!local.lacks_members(&all) && !local.lacks_members(&own));
         assert!(local.lacks_members(&own[..1]));
+    }
+
+    #[test]
+    fn merged_outcome_keeps_the_error_of_a_failed_cloud() {
+        let failed = || JoinOutcome::Failed { problem: "no API".to_owned(), is_target: false };
+        let contacted = failed().merge(JoinOutcome::Contacted { count: 1, problems: Vec::new() });
+        assert!(matches!(contacted, JoinOutcome::Contacted { count: 1, .. }));
+        assert_eq!(contacted.problem().unwrap(), "no API; the agents there know no server");
+        let listed = JoinOutcome::Failed { problem: "no API".to_owned(), is_target: true };
+        assert_eq!(JoinOutcome::OnlySelf.merge(failed()), listed);
     }
 
     #[test]

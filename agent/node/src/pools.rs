@@ -58,7 +58,7 @@ pub struct Pools {
     pub lan: Option<Pool>,
     /// The servers of all datacenters.
     pub wan: Option<Pool>,
-    /// Resolves the host names and pod selectors in join targets.
+    /// Resolves the host names and auto-join entries in join targets.
     pub resolver: Arc<dyn Resolve>,
     join_lan: join::JoinSettings,
     join_wan: join::JoinSettings,
@@ -99,7 +99,7 @@ impl Pools {
     pub fn joins(
         config: &RuntimeConfig,
     ) -> Result<(join::JoinSettings, join::JoinSettings), PoolError> {
-        let resolver: Arc<dyn Resolve> = Arc::new(lookup::JoinResolver);
+        let resolver: Arc<dyn Resolve> = Arc::new(lookup::JoinResolver::from_environment());
         let join = |key, pool, port| join_settings(key, pool, port, resolver.clone());
         Ok((
             join("retry_join", &config.join.lan, config.serf_lan_port)?,
@@ -228,7 +228,7 @@ fn join_settings(
     port: u16,
     resolver: Arc<dyn Resolve>,
 ) -> Result<join::JoinSettings, PoolError> {
-    let parsed = configured.targets.iter().map(|target| Target::parse(target, port));
+    let parsed = configured.targets.iter().map(|target| Target::parse_configured(target, port));
     Ok(join::JoinSettings {
         resolver,
         targets: parsed

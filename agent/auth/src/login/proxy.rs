@@ -1,5 +1,5 @@
-//! Egress proxies for requests to identity providers. `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`
-//! work as in Go programs. Loopback addresses always bypass the proxy.
+//! Egress proxies for requests to identity providers and cloud APIs. `HTTPS_PROXY`, `HTTP_PROXY`
+//! and `NO_PROXY` work as in Go programs. Loopback addresses always bypass the proxy.
 
 use std::net::IpAddr;
 
@@ -19,20 +19,20 @@ use url::Url;
 
 /// The values of the proxy environment variables. Unset variables are empty.
 #[derive(Default)]
-pub(super) struct Proxies {
+pub struct Proxies {
     http: String,
     https: String,
     exceptions: String,
 }
 
 /// The proxy selected for a request.
-pub(super) struct Proxy {
-    pub(super) url: Url,
+pub struct Proxy {
+    pub url: Url,
 }
 
 impl Proxies {
     /// Reads the variables with `get`. Upper-case names take precedence over lower-case names.
-    pub(super) fn read(get: impl Fn(&str) -> Option<String>) -> Self {
+    pub fn read(get: impl Fn(&str) -> Option<String>) -> Self {
         let variable = |name: &str| {
             let upper = get(name).filter(|value| !value.is_empty());
             upper.or_else(|| get(&name.to_ascii_lowercase())).unwrap_or_default()
@@ -48,7 +48,7 @@ impl Proxies {
     ///
     /// # Errors
     /// Fails if the variable is invalid. The message omits the value, which may contain a password.
-    pub(super) fn find(&self, target: &Url) -> Result<Option<Proxy>, String> {
+    pub fn find(&self, target: &Url) -> Result<Option<Proxy>, String> {
         let (variable, value) = match target.scheme() {
             "https" => ("HTTPS_PROXY", &self.https),
             _ => ("HTTP_PROXY", &self.http),
@@ -90,7 +90,7 @@ impl Proxies {
 
 impl Proxy {
     /// Adds the credentials from the proxy URL to a request as `Proxy-Authorization`.
-    pub(super) fn authorize<B>(&self, request: &mut Request<B>) -> Result<(), String> {
+    pub fn authorize<B>(&self, request: &mut Request<B>) -> Result<(), String> {
         let (user, password) = (self.url.username(), self.url.password());
         if user.is_empty() && password.is_none() {
             return Ok(());
@@ -105,11 +105,7 @@ impl Proxy {
     }
 
     /// Turns a connection to the proxy into a tunnel to `address` (RFC 9110 section 9.3.6).
-    pub(super) async fn tunnel(
-        &self,
-        stream: Box<dyn Io>,
-        address: &str,
-    ) -> Result<Box<dyn Io>, String> {
+    pub async fn tunnel(&self, stream: Box<dyn Io>, address: &str) -> Result<Box<dyn Io>, String> {
         let failed = |error: hyper::Error| format!("proxyconnect: {}", chain(&error));
         let request = Request::connect(address).header(HOST, address).body(Empty::<Bytes>::new());
         let mut request = request.map_err(|error| error.to_string())?;

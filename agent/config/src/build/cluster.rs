@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use lictor_api::GoDuration;
+use lictor_api::{
+    GoDuration,
+    auto_join::{AutoJoin, is_auto_join},
+};
 
 use super::{
     ConfigError, addresses,
@@ -42,16 +45,16 @@ pub(super) fn wan_port(given: Option<i32>, server: bool) -> Result<u16, ConfigEr
     Ok(if server { port } else { 0 })
 }
 
-pub(super) fn join(source: &Source) -> Result<Join, ConfigError> {
-    let pool = |suffix: &str,
-                lists: [&Vec<String>; 2],
-                interval: Option<GoDuration>,
-                max: Option<i64>|
+pub(super) fn join(source: &Source, warnings: &mut Vec<String>) -> Result<Join, ConfigError> {
+    let mut pool = |suffix: &str,
+                    lists: [&Vec<String>; 2],
+                    interval: Option<GoDuration>,
+                    max: Option<i64>|
      -> Result<JoinPool, ConfigError> {
         let targets: Vec<String> =
             lists.into_iter().flatten().map(|target| target.trim().to_owned()).collect();
-        for target in &targets {
-            check_target(&format!("retry_join{suffix}"), target)?;
+        for (position, target) in (1..).zip(&targets) {
+            warnings.extend(check_target(&format!("retry_join{suffix}"), position, target)?);
         }
         Ok(JoinPool {
             targets,
@@ -82,23 +85,27 @@ pub(super) fn join(source: &Source) -> Result<Join, ConfigError> {
     })
 }
 
-/// Checks that a join target is a single host or uses a supported discovery provider.
-fn check_target(key: &str, target: &str) -> Result<(), ConfigError> {
-    let provider = target.split_whitespace().find_map(|word| word.strip_prefix("provider="));
-    match provider {
-        Some("k8s") => Ok(()),
-        Some(other) => Err(ConfigError::invalid(
-            key,
-            format!("has provider {other:?}; only \"k8s\" is supported"),
-        )),
-        None if target.contains(|c: char| c.is_whitespace() || c == ',') => {
-            Err(ConfigError::invalid(
-                key,
-                format!("{target:?} is neither a single address nor provider=…"),
-            ))
-        }
-        None => Ok(()),
+/// Checks that a join target is a single host or an auto-join entry, and returns its warnings.
+/// Text with arguments is identified by its position, because it may contain a secret.
+///
+/// COMPAT: Consul starts with any auto-join entry, so an unusable one is only a warning.
+fn check_target(key: &str, position: usize, target: &str) -> Result<Vec<String>, ConfigError> {
+    if is_auto_join(target) {
+        let name_entry = |warning: &String| format!("{key} entry {position}: {warning}");
+        return Ok(match AutoJoin::parse(target) {
+            Ok(entry) => entry.warnings.iter().map(name_entry).collect(),
+            Err(problem) => vec![format!("{key} entry {position} is ignored: {problem}")],
+        });
     }
+    if target.contains('=') {
+        let problem = format!("entry {position} has arguments but no provider=…");
+        return Err(ConfigError::invalid(key, problem));
+    }
+    if target.contains(|c: char| c.is_whitespace() || c == ',') {
+        let problem = format!("{target:?} is neither a single address nor provider=…");
+        return Err(ConfigError::invalid(key, problem));
+    }
+    Ok(Vec::new())
 }
 
 pub(super) fn gossip(

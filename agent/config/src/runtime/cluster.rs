@@ -3,7 +3,7 @@
 use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use lictor_api::types::operator::AutopilotConfiguration;
+use lictor_api::{auto_join::is_auto_join, types::operator::AutopilotConfiguration};
 
 use super::Network;
 
@@ -21,16 +21,29 @@ pub struct Join {
 }
 
 /// Join targets and retry settings for one gossip pool.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct JoinPool {
-    /// Each target is `host`, `host:port`, an IP address or
-    /// `provider=k8s label_selector=… namespace=…`. Targets are resolved again on every attempt.
+    /// Each target is `host`, `host:port`, an IP address or an auto-join entry (`provider=…`),
+    /// which may contain secrets. Targets are resolved again on every attempt.
     pub targets: Vec<String>,
     /// Maximum delay between attempts. `key: retry_interval(_wan)`
     pub interval: Duration,
     /// The agent exits if it has not joined after `max` times `interval`. With 0, it retries
     /// forever. `key: retry_max(_wan)`
     pub max: u32,
+}
+
+impl fmt::Debug for JoinPool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let targets = self.targets.iter().map(String::as_str);
+        let targets: Vec<_> =
+            targets.map(|it| if is_auto_join(it) { "<redacted>" } else { it }).collect();
+        f.debug_struct("JoinPool")
+            .field("targets", &targets)
+            .field("interval", &self.interval)
+            .field("max", &self.max)
+            .finish()
+    }
 }
 
 /// Encryption, timeouts and allowlists of the LAN and WAN gossip pools.

@@ -1,22 +1,22 @@
-//! Values of `retry_join`: `host`, `host:port`, `ip`, `[v6]:port`, and
+//! Values of `retry_join`: `host`, `host:port`, `ip`, `[v6]:port`, and auto-join entries such as
 //! `provider=k8s label_selector="app=consul" namespace=consul`.
 //!
-//! Source: Consul's `retry_join` and go-discover's Kubernetes provider.
+//! Source: Consul's `retry_join`.
 
 use std::{
-    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     str::FromStr,
     time::Duration,
 };
 
 use futures_util::future::{BoxFuture, join_all};
+use lictor_api::auto_join::{AutoJoin, CloudQuery, PodQuery, Provider, is_auto_join};
 
-/// How long resolving one target may take.
+/// How long resolving a name or listing pods may take.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Resolves DNS names and Kubernetes pods to addresses. Implemented by the caller, so that this
-/// crate depends on neither.
+/// Resolves DNS names, Kubernetes pods and cloud instances to addresses. Implemented by the caller,
+/// so that this crate depends on none of them.
 pub trait Resolve: Send + Sync {
     /// Returns the current addresses of `host`, or an error message.
     fn name<'a>(
@@ -30,6 +30,11 @@ pub trait Resolve: Send + Sync {
         &'a self,
         pods: &'a KubernetesPods,
     ) -> BoxFuture<'a, Result<Vec<SocketAddr>, String>>;
+
+    /// Returns the addresses of the matching cloud instances, or an error message. The
+    /// implementation must limit its own duration.
+    fn instances<'a>(&'a self, query: &'a CloudQuery)
+    -> BoxFuture<'a, Result<Vec<IpAddr>, String>>;
 }
 
 /// One entry of `retry_join`.
@@ -45,6 +50,16 @@ pub enum Target {
     },
     /// The pods of a Kubernetes cluster.
     Pods(KubernetesPods),
+    /// The instances of a cloud.
+    Cloud {
+        query: Box<CloudQuery>,
+        /// The gossip port.
+        port: u16,
+    },
+    /// An auto-join entry that cannot find any agent, with the reason.
+    ///
+    /// COMPAT: Consul starts with such an entry, and reports it on each attempt to join.
+    Unusable(String),
 }
 
 /// Selects pods of a Kubernetes cluster.
@@ -70,22 +85,33 @@ pub enum TargetError {
     /// The port is not a number up to 65535.
     #[error("{0:?} has no valid port")]
     Port(String),
-    /// Kubernetes is the only discovery provider.
-    #[error("discovery provider {0:?} is not supported; use k8s, a DNS name or an address")]
-    Provider(String),
-    #[error("{0:?} is not key=value")]
-    Argument(String),
+    #[error("{0}")]
+    AutoJoin(String),
+    #[error("cloud auto-join works only in retry_join and retry_join_wan")]
+    CloudNotAllowed,
 }
 
 impl Target {
-    /// Parses one entry of `retry_join`.
+    /// Parses the target of an API request.
+    ///
+    /// Cloud entries are rejected. Their arguments would let the caller read the agent's files, or
+    /// send the agent's cloud credentials to any endpoint.
     pub fn parse(text: &str, default_port: u16) -> Result<Self, TargetError> {
+        match Self::parse_configured(text, default_port)? {
+            Self::Cloud { .. } => Err(TargetError::CloudNotAllowed),
+            Self::Unusable(problem) => Err(TargetError::AutoJoin(problem)),
+            target => Ok(target),
+        }
+    }
+
+    /// Parses one entry of `retry_join`.
+    pub fn parse_configured(text: &str, default_port: u16) -> Result<Self, TargetError> {
         let text = text.trim();
         if text.is_empty() {
             return Err(TargetError::Empty);
         }
-        if text.contains("provider=") {
-            return pods(text, default_port).map(Self::Pods);
+        if is_auto_join(text) {
+            return Ok(Self::parse_auto_join(text, default_port));
         }
         if let Ok(address) = SocketAddr::from_str(text) {
             return Ok(Self::Address(address));
@@ -104,17 +130,41 @@ impl Target {
         }
     }
 
-    /// Returns the target's current addresses, at least one. Times out after [`RESOLVE_TIMEOUT`].
+    fn parse_auto_join(text: &str, port: u16) -> Self {
+        match AutoJoin::parse(text).map(|entry| entry.provider) {
+            Ok(Provider::Kubernetes(query)) => {
+                let PodQuery { namespace, label_selector, field_selector, host_network } = query;
+                Self::Pods(KubernetesPods {
+                    namespace,
+                    label_selector,
+                    field_selector,
+                    host_network,
+                    port,
+                })
+            }
+            Ok(Provider::Cloud(query)) => Self::Cloud { query, port },
+            Err(problem) => Self::Unusable(problem),
+        }
+    }
+
+    pub(super) fn is_cloud(&self) -> bool {
+        matches!(self, Self::Cloud { .. })
+    }
+
+    /// Returns the target's current addresses, at least one.
     ///
     /// # Errors
     /// Returns a message that names the target.
     pub async fn resolve(&self, resolver: &dyn Resolve) -> Result<Vec<SocketAddr>, String> {
-        let found = async {
-            match self {
-                Self::Address(address) => Ok(vec![*address]),
-                Self::Name { host, port } => resolver.name(host, *port).await,
-                Self::Pods(pods) => resolver.pods(pods).await,
+        let found = match self {
+            Self::Address(address) => return Ok(vec![*address]),
+            Self::Name { host, port } => resolver.name(host, *port),
+            Self::Pods(pods) => resolver.pods(pods),
+            Self::Cloud { query, port } => {
+                let instances = resolver.instances(query).await?;
+                return Ok(instances.into_iter().map(|ip| SocketAddr::new(ip, *port)).collect());
             }
+            Self::Unusable(problem) => return Err(format!("{self} is ignored: {problem}")),
         };
         tokio::time::timeout(RESOLVE_TIMEOUT, found)
             .await
@@ -130,6 +180,8 @@ impl std::fmt::Display for Target {
             Self::Pods(pods) => {
                 write!(f, "pods {:?} in namespace {:?}", pods.label_selector, pods.namespace)
             }
+            Self::Cloud { query, .. } => write!(f, "{query}"),
+            Self::Unusable(_) => f.write_str("an auto-join entry"),
         }
     }
 }
@@ -151,41 +203,6 @@ pub(super) async fn resolve(
     (addresses, problems)
 }
 
-fn pods(text: &str, default_port: u16) -> Result<KubernetesPods, TargetError> {
-    let mut values = parse_key_values(text)?;
-    let mut take = |key: &str| values.remove(key).unwrap_or_default();
-    match take("provider").as_str() {
-        "k8s" => {}
-        other => return Err(TargetError::Provider(other.to_owned())),
-    }
-    Ok(KubernetesPods {
-        namespace: take("namespace"),
-        label_selector: take("label_selector"),
-        field_selector: take("field_selector"),
-        host_network: take("host_network") == "true",
-        port: default_port,
-    })
-}
-
-/// Parses `key=value key="value with spaces"`.
-fn parse_key_values(text: &str) -> Result<BTreeMap<String, String>, TargetError> {
-    let mut values = BTreeMap::new();
-    let mut rest = text.trim();
-    while !rest.is_empty() {
-        let (key, after) =
-            rest.split_once('=').ok_or_else(|| TargetError::Argument(rest.to_owned()))?;
-        let (value, after) = match after.strip_prefix('"') {
-            Some(quoted) => {
-                quoted.split_once('"').ok_or_else(|| TargetError::Argument(rest.to_owned()))?
-            }
-            None => after.split_once(char::is_whitespace).unwrap_or((after, "")),
-        };
-        values.insert(key.trim().to_owned(), value.to_owned());
-        rest = after.trim();
-    }
-    Ok(values)
-}
-
 /// A resolver that fails every lookup.
 #[cfg(test)]
 pub(crate) struct NoLookup;
@@ -201,6 +218,13 @@ impl Resolve for NoLookup {
         pods: &'a KubernetesPods,
     ) -> BoxFuture<'a, Result<Vec<SocketAddr>, String>> {
         Box::pin(async move { Err(format!("{pods:?} are not looked up")) })
+    }
+
+    fn instances<'a>(
+        &'a self,
+        query: &'a CloudQuery,
+    ) -> BoxFuture<'a, Result<Vec<IpAddr>, String>> {
+        Box::pin(async move { Err(format!("{query} is not looked up")) })
     }
 }
 
@@ -234,10 +258,18 @@ mod tests {
     }
 
     #[test]
-    fn rejects_unsupported_provider() {
-        assert_eq!(
-            parse_to_string("provider=aws tag_key=x"),
-            "discovery provider \"aws\" is not supported; use k8s, a DNS name or an address"
-        );
+    fn only_configuration_may_name_a_cloud() {
+        let text = "provider=aws tag_key=role tag_value=server";
+        assert!(Target::parse_configured(text, 8301).unwrap().is_cloud());
+        assert_eq!(Target::parse(text, 8301), Err(TargetError::CloudNotAllowed));
+    }
+
+    #[tokio::test]
+    async fn unsupported_provider_does_not_hide_other_targets() {
+        let targets = ["provider=linode tag_name=a", "10.0.0.2"]
+            .map(|text| Target::parse_configured(text, 8301).unwrap());
+        let (addresses, problems) = resolve(&targets, &NoLookup).await;
+        assert_eq!(addresses, [SocketAddr::from(([10, 0, 0, 2], 8301))]);
+        assert!(problems[0].contains("provider \"linode\" is not supported"), "{problems:?}");
     }
 }

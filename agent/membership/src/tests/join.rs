@@ -1,8 +1,9 @@
 //! Tests of joining at startup, after a restart, and before the other agents are up.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use futures_util::future::BoxFuture;
+use lictor_api::auto_join::CloudQuery;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -115,6 +116,42 @@ impl Resolve for CountingResolver {
 
     fn pods<'a>(&'a self, _: &'a KubernetesPods) -> BoxFuture<'a, Result<Vec<SocketAddr>, String>> {
         unreachable!("no target is a pod")
+    }
+
+    /// Finds the fixed addresses on AWS. The APIs of the other clouds never respond.
+    fn instances<'a>(
+        &'a self,
+        query: &'a CloudQuery,
+    ) -> BoxFuture<'a, Result<Vec<IpAddr>, String>> {
+        if !matches!(query, CloudQuery::Aws(_)) {
+            return Box::pin(std::future::pending());
+        }
+        Box::pin(async move { Ok(self.addresses.iter().map(SocketAddr::ip).collect()) })
+    }
+}
+
+#[tokio::test]
+async fn unresponsive_cloud_does_not_delay_other_targets() {
+    for working in ["servers.example", "provider=aws tag_key=role tag_value=server"] {
+        let (first, second) = (start("a").await, start("b").await);
+        let (address, attempts) = (first.local_address(), watch::channel(0).0);
+        let targets = ["provider=gce tag_value=server", working]
+            .map(|text| Target::parse_configured(text, address.port()).unwrap());
+        let search = join::JoinSettings {
+            resolver: Arc::new(CountingResolver { addresses: vec![address], attempts }),
+            targets: targets.into(),
+            retry_interval: Duration::from_secs(1),
+            retry_max: 0,
+        };
+        let mut members = second.changes();
+        let joined = async { members.wait_for(|members| members.len() == 2).await.is_ok() };
+        tokio::select! {
+            _ = join::run(second.clone(), search, CancellationToken::new()) => panic!("gave up"),
+            joined = timeout(TEST_TIMEOUT, joined) => {
+                assert!(joined.unwrap(), "{working}");
+            }
+        }
+        stop([first, second]).await;
     }
 }
 

@@ -1,14 +1,25 @@
-//! Resolves `retry_join` targets: host names through DNS, and pods through the Kubernetes API.
+//! Resolves `retry_join` targets: host names through DNS, pods through the Kubernetes API, and
+//! instances through their cloud's API.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use futures_util::future::BoxFuture;
+use lictor_api::auto_join::CloudQuery;
 use lictor_auth::kubernetes::pods::{self, RunningPod};
+use lictor_discovery::Discovery;
 use lictor_membership::join::{KubernetesPods, Resolve};
 use lictor_transport::dial;
 
-/// A resolver without a cache, so every join attempt sees current addresses.
-pub(super) struct JoinResolver;
+/// Names and pods are not cached, so every join attempt sees their current addresses.
+pub(super) struct JoinResolver {
+    clouds: Discovery,
+}
+
+impl JoinResolver {
+    pub(super) fn from_environment() -> Self {
+        Self { clouds: Discovery::from_environment() }
+    }
+}
 
 impl Resolve for JoinResolver {
     fn name<'a>(
@@ -34,6 +45,13 @@ impl Resolve for JoinResolver {
             }
             Ok(addresses)
         })
+    }
+
+    fn instances<'a>(
+        &'a self,
+        query: &'a CloudQuery,
+    ) -> BoxFuture<'a, Result<Vec<IpAddr>, String>> {
+        Box::pin(self.clouds.addresses(query))
     }
 }
 
@@ -63,7 +81,7 @@ mod tests {
     #[tokio::test]
     async fn resolves_localhost() {
         let target = Target::parse("localhost:9301", 8301).unwrap();
-        let found = target.resolve(&JoinResolver).await.unwrap();
+        let found = target.resolve(&JoinResolver::from_environment()).await.unwrap();
         assert!(found.contains(&"127.0.0.1:9301".parse().unwrap()));
     }
 }
