@@ -64,6 +64,11 @@ impl Child {
         if let Some(stdin) = stdin {
             command.stdin(stdin);
         }
+        Self::spawn(command, own_group)
+    }
+
+    /// Starts a prepared command. See [`Self::start`] for `own_group`.
+    pub fn spawn(mut command: Command, own_group: bool) -> io::Result<Self> {
         if own_group {
             command.process_group(0);
         }

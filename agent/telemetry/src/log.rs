@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use lictor_config::runtime::Log;
+use lictor_config::runtime::{Log, LogRotation};
 use lictor_runtime::log::{self, Format, LogHandle, LogLines, Monitor, SubscribeError};
 use tracing::Level;
 
@@ -29,6 +29,7 @@ const LOG_COMPONENTS: &[(&str, &str)] = &[
     ("lictor_app", "agent.app"),
     ("lictor_auth", "agent"),
     ("lictor_cluster", "agent"),
+    ("lictor_discovery", "agent"),
     ("lictor_dns", "agent.dns"),
     ("lictor_grpc", "agent.rpc"),
     ("lictor_http::endpoints", "agent.http"),
@@ -117,6 +118,18 @@ pub fn start(log: &Log) -> Result<LogHandle, StartError> {
     // time.
     LOG_MONITORS.get_or_init(|| monitors);
     Ok(handle)
+}
+
+/// Opens a rotated log file, for programs other than the agent.
+pub fn file_output(path: &Path, rotation: LogRotation) -> io::Result<Box<dyn Write + Send>> {
+    Ok(Box::new(LogFile::open(path, rotation)?))
+}
+
+/// Connects to syslog, for programs other than the agent. `tag` is the program name.
+pub fn syslog_output(facility: u8, tag: &str) -> io::Result<Box<dyn Write + Send>> {
+    let mut syslog = Syslog::open(Path::new(SYSLOG), facility)?;
+    tag.clone_into(&mut syslog.tag);
+    Ok(Box::new(syslog))
 }
 
 #[expect(clippy::disallowed_methods, reason = "syslog has no readiness notification")]

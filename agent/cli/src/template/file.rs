@@ -1,10 +1,11 @@
 //! Writes the output file of a template.
 //!
-//! INVARIANT: the file is replaced atomically, and only if its contents differ. Readers never see a
-//! partial file, and commands only run after real changes.
+//! INVARIANT: the file is replaced atomically, and only if its contents or its owner differ.
+//! Readers never see a partial file or a file with the wrong owner, and commands only run after
+//! real changes.
 
 use std::{
-    fs::{self, File, Permissions},
+    fs::{self, File, Metadata, Permissions},
     io,
     os::unix::fs::{MetadataExt, PermissionsExt, fchown},
     path::Path,
@@ -13,41 +14,58 @@ use std::{
 use anyhow::Context;
 use lictor_runtime::files::replace;
 
-use super::config::TemplateBlock;
+use super::{owner, schema::TemplateBlock};
 
 /// Default mode of a new file.
 const DEFAULT_FILE_MODE: u32 = 0o644;
+const MODE_BITS: u32 = 0o7777;
 
-/// Writes the rendered text and returns whether the file changed. On error, the old file is left
+/// Writes the rendered output and returns whether the file changed. On error, the old file is left
 /// intact.
-pub(super) fn write_output_file(entry: &TemplateBlock, text: &str) -> anyhow::Result<bool> {
-    let path = &entry.destination;
-    let failed = || format!("writing {}", path.display());
-    let old = match fs::read(path) {
+pub(super) fn write_output_file(entry: &TemplateBlock, output: &[u8]) -> anyhow::Result<bool> {
+    let path = entry.destination.as_deref().context("the template has no destination")?;
+    write_file(entry, path, output).with_context(|| format!("writing {}", path.display()))
+}
+
+fn write_file(entry: &TemplateBlock, path: &Path, output: &[u8]) -> anyhow::Result<bool> {
+    let uid = entry.user.as_deref().map(owner::user_id).transpose()?;
+    let gid = entry.group.as_deref().map(owner::group_id).transpose()?;
+    let old = match fs::metadata(path) {
         Ok(old) => Some(old),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(error).with_context(failed),
+        Err(error) => return Err(error.into()),
     };
-    if old.as_deref() == Some(text.as_bytes()) {
+    let old_mode = old.as_ref().map_or(DEFAULT_FILE_MODE, |old| old.mode() & MODE_BITS);
+    let mode = entry.perms.map_or(old_mode, |mode| mode.0);
+    let has_owner = |old: &Metadata| {
+        uid.is_none_or(|uid| uid == old.uid()) && gid.is_none_or(|gid| gid == old.gid())
+    };
+    if old.as_ref().is_some_and(has_owner) && fs::read(path)? == output {
+        if mode != old_mode {
+            fs::set_permissions(path, Permissions::from_mode(mode))?;
+        }
         return Ok(false);
     }
     if let Some(dir) = path.parent().filter(|_| entry.create_dest_dirs != Some(false)) {
-        fs::create_dir_all(dir).with_context(failed)?;
+        fs::create_dir_all(dir)?;
     }
-    if entry.backup && old.is_some() {
-        back_up_file(path).with_context(failed)?;
+    if entry.backup == Some(true) && old.is_some() {
+        back_up_file(path)?;
     }
-    let before = fs::metadata(path).ok();
     let set_owner_and_mode = |file: &File| {
-        if let Some(before) = &before
-            && let Err(error) = fchown(file, Some(before.uid()), Some(before.gid()))
+        if let Some(old) = &old
+            && let Err(error) = fchown(file, Some(old.uid()), Some(old.gid()))
         {
             tracing::debug!(target: "template", %error, "failed to preserve file owner");
         }
-        let mode = before.as_ref().map_or(DEFAULT_FILE_MODE, |before| before.mode() & 0o7777);
-        file.set_permissions(Permissions::from_mode(entry.perms.unwrap_or(mode)))
+        if uid.is_some() || gid.is_some() {
+            fchown(file, uid, gid).map_err(|error| {
+                io::Error::new(error.kind(), format!("setting its user and group: {error}"))
+            })?;
+        }
+        file.set_permissions(Permissions::from_mode(mode))
     };
-    replace(path, text.as_bytes(), &set_owner_and_mode).with_context(failed)?;
+    replace(path, output, &set_owner_and_mode)?;
     Ok(true)
 }
 

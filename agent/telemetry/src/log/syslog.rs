@@ -21,6 +21,8 @@ pub(super) struct Syslog {
     socket: UnixDatagram,
     path: PathBuf,
     facility: u8,
+    /// The program name in each message.
+    pub(super) tag: String,
 }
 
 impl Syslog {
@@ -29,7 +31,9 @@ impl Syslog {
         UnixDatagram::unbound()?.connect(path)?;
         // Use an unconnected socket, because a restarted syslog creates a new socket at the same
         // path.
-        Ok(Self { socket: UnixDatagram::unbound()?, path: path.to_owned(), facility })
+        let socket = UnixDatagram::unbound()?;
+        // COMPAT: the default tag is Consul's.
+        Ok(Self { socket, path: path.to_owned(), facility, tag: "consul".to_owned() })
     }
 }
 
@@ -40,8 +44,7 @@ impl Write for Syslog {
         let line = String::from_utf8_lossy(&lines[..end]);
         let (severity, text) = severity_and_text(line.trim_end());
         let priority = self.facility * 8 + severity;
-        // COMPAT: the tag is Consul's.
-        let message = format!("<{priority}>consul[{}]: {text}", std::process::id());
+        let message = format!("<{priority}>{}[{}]: {text}", self.tag, std::process::id());
         self.socket.send_to(message.as_bytes(), &self.path)?;
         Ok(end)
     }

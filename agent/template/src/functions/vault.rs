@@ -1,0 +1,68 @@
+//! Functions that read from and write to Vault.
+//!
+//! INVARIANT: errors never quote an argument, because arguments may be secret.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::{ANY, Arguments, Function, Scope, builder, text};
+use crate::query::{Kind, Query, VaultOperation, VaultRequest};
+
+pub(super) static FUNCTIONS: &[Function] = &[
+    builder("pkiCert", 0, ANY, |scope, a| {
+        let destination = scope.source.destination().to_owned();
+        lookup(scope, VaultOperation::IssueCertificate { destination }, a)
+    }),
+    // COMPAT: any further argument makes the call a write, even an empty one.
+    builder("secret", 0, ANY, |scope, a| {
+        lookup(scope, if a.len() > 1 { VaultOperation::Write } else { VaultOperation::Read }, a)
+    }),
+    builder("secrets", 1, 1, |scope, a| {
+        let names = if text(a, 0)?.is_empty() {
+            Value::Null
+        } else {
+            lookup(scope, VaultOperation::List, a)?
+        };
+        Ok(if names.is_null() { json!([]) } else { names })
+    }),
+];
+
+/// Returns the result for a path and its `name=value` arguments, or nil if it is not available yet.
+fn lookup(
+    scope: &mut Scope<'_>,
+    operation: VaultOperation,
+    a: &Arguments,
+) -> Result<Value, String> {
+    if a.is_empty() {
+        return Ok(Value::Null);
+    }
+    let path = text(a, 0)?.trim().trim_matches('/');
+    if path.is_empty() {
+        return Err("the path is empty".to_owned());
+    }
+    let is_write = !matches!(operation, VaultOperation::Read | VaultOperation::List);
+    let mut query = Query::parse(Kind::Vault, "")?;
+    path.clone_into(&mut query.name);
+    query.vault = Some(VaultRequest { operation, arguments: parse_arguments(a)? });
+    // While other data is missing, the arguments may be placeholders. A write must not send those.
+    if is_write && !scope.missing.is_empty() && scope.source.query_result(&query).is_none() {
+        return Ok(Value::Null);
+    }
+    Ok(scope.lookup(&query).cloned().unwrap_or_default())
+}
+
+fn parse_arguments(a: &Arguments) -> Result<BTreeMap<String, String>, String> {
+    let mut arguments = BTreeMap::new();
+    for at in 1..a.len() {
+        let pair = text(a, at)?;
+        match pair.split_once('=') {
+            Some((name, value)) => {
+                arguments.insert(name.trim().to_owned(), value.trim().to_owned());
+            }
+            None if pair.is_empty() => {}
+            None => return Err(format!("argument {} is not name=value", at + 1)),
+        }
+    }
+    Ok(arguments)
+}
