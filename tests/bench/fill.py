@@ -18,7 +18,7 @@ import time
 import urllib.request
 
 CONNECTIONS = 8
-MAX_OPERATIONS = 128
+MAX_OPERATIONS = int(os.environ.get("MAX_OPERATIONS", 128))
 WAIT_TIMEOUT = 300
 
 
@@ -39,10 +39,17 @@ class Connection:
     def request(self, method, path, body=b""):
         self.send(method, path, body)
         status, length = self.responses.readline(), 0
+        is_chunked = False
         while (header := self.responses.readline().lower()).strip():
             if header.startswith(b"content-length:"):
                 length = int(header.split(b":")[1])
+            is_chunked |= header.startswith(b"transfer-encoding: chunked")
         text = self.responses.read(length)
+        # Consul sends large responses in chunks.
+        while is_chunked:
+            size = int(self.responses.readline(), 16)
+            text += self.responses.read(size + 2)[:size]
+            is_chunked = size > 0
         if b" 200 " not in status:
             sys.exit(f"{method} {path}: {status.decode().strip()} {text[:300].decode()}")
         return text

@@ -1,5 +1,7 @@
-//! Migration from Consul: `deploy/from-consul.sh` copies a cluster's data, and Consul's own files
-//! are rejected. The source is Consul 1.7.3, the newest version on conda-forge.
+//! Migration from Consul: `deploy/from-consul.sh` copies a cluster's data, and a server rejects
+//! Consul's data directory. The source is Consul 1.7.3, the newest version on conda-forge.
+
+mod snapshot;
 
 use std::{
     env, fs,
@@ -10,6 +12,7 @@ use std::{
 
 use harness::{Agent, Process, binary::binary, eventually, ports, tools};
 use serde_json::json;
+use tempfile::TempDir;
 
 /// Management tokens of the old and the new cluster.
 const OLD_CLUSTER_TOKEN: &str = "11111111-1111-4111-8111-111111111111";
@@ -27,7 +30,6 @@ echo '{"Kind": "service-defaults", "Name": "web", "Protocol": "http"}' | consul 
 consul intention create -deny a web
 curl -sf -H "X-Consul-Token: $CONSUL_HTTP_TOKEN" "$CONSUL_HTTP_ADDR/v1/query" \
   -d '{"Name": "nearby", "Service": {"Service": "web"}}'
-consul snapshot save old.snap
 "$DEPLOY/from-consul.sh" save saved
 "#;
 
@@ -74,6 +76,9 @@ fn write_server_config(dir: &Path, http: u16) -> PathBuf {
         "server": true,
         "bootstrap_expect": 1,
         "bind_addr": "127.0.0.1",
+        "disable_update_check": true,
+        "performance": { "raft_multiplier": 1 },
+        "connect": { "enabled": true },
         "data_dir": dir.join("data"),
         "ports": {
             "http": http,
@@ -89,30 +94,42 @@ fn write_server_config(dir: &Path, http: u16) -> PathBuf {
     file
 }
 
-#[test]
-#[ignore = "needs curl, jq, micromamba and a download of Consul"]
-fn migrates_consul_data_and_rejects_consul_files() {
-    tools::require(&["curl", "jq"]);
-    let consul = tools::from_conda("consul", "1.7.3");
-    let dir = tempfile::tempdir().unwrap();
-    let (dir, http) = (dir.path(), ports::free());
-    let file = write_server_config(dir, http);
-    let mut command = Command::new(&consul);
-    command.args(["agent", "-config-file"]).arg(&file);
-    let mut server = Process::start(&mut command, &dir.join("consul.log"));
-    let old = ScriptEnvironment {
-        http,
-        token: OLD_CLUSTER_TOKEN,
-        programs: consul.parent().unwrap(),
-        dir,
-    };
-    eventually("a leader that knows the first token", || {
-        old.run("consul kv put ready").0.then_some(())
-    });
-    let (done, printed) = old.run(POPULATE_AND_EXPORT_SCRIPT);
-    assert!(done, "{printed}");
-    server.kill();
+/// A single Consul server with ACLs.
+struct ConsulServer {
+    process: Process,
+    program: PathBuf,
+    http: u16,
+    dir: TempDir,
+}
 
+impl ConsulServer {
+    /// Starts the server, and waits until it accepts the management token.
+    fn start() -> Self {
+        tools::require(&["curl", "jq"]);
+        let program = tools::from_conda("consul", "1.7.3");
+        let (dir, http) = (tempfile::tempdir().unwrap(), ports::free());
+        let mut command = Command::new(&program);
+        command.args(["agent", "-config-file"]).arg(write_server_config(dir.path(), http));
+        let process = Process::start(&mut command, &dir.path().join("consul.log"));
+        let server = Self { process, program, http, dir };
+        eventually("a leader that knows the first token", || {
+            server.environment().run("consul kv put ready").0.then_some(())
+        });
+        server
+    }
+
+    fn environment(&self) -> ScriptEnvironment<'_> {
+        ScriptEnvironment {
+            http: self.http,
+            token: OLD_CLUSTER_TOKEN,
+            programs: self.program.parent().unwrap(),
+            dir: self.dir.path(),
+        }
+    }
+}
+
+/// Starts an empty lictor server with ACLs, whose directory has a `consul` command.
+fn start_lictor() -> Agent {
     let acl = json!({
         "enabled": true,
         "default_policy": "deny",
@@ -120,6 +137,18 @@ fn migrates_consul_data_and_rejects_consul_files() {
     });
     let agent = Agent::dev(json!({ "acl": acl }));
     symlink(binary("lictor"), agent.dir().join("consul")).unwrap();
+    agent
+}
+
+#[test]
+#[ignore = "needs curl, jq, micromamba and a download of Consul"]
+fn migrates_consul_data_and_rejects_consul_files() {
+    let mut consul = ConsulServer::start();
+    let (done, printed) = consul.environment().run(POPULATE_AND_EXPORT_SCRIPT);
+    assert!(done, "{printed}");
+    consul.process.kill();
+
+    let (agent, dir) = (start_lictor(), consul.dir.path());
     let new = ScriptEnvironment {
         http: agent.ports.http,
         token: NEW_CLUSTER_TOKEN,
@@ -131,7 +160,6 @@ fn migrates_consul_data_and_rejects_consul_files() {
     assert_eq!(new.run(IMPORT_AND_READ_SCRIPT), (true, carried.to_owned()));
 
     for (command, refusal) in [
-        ("consul snapshot restore old.snap", "Consul snapshots cannot be restored"),
         (
             "timeout 10 consul agent -config-file=consul.json -grpc-port=-1 -grpc-tls-port=-1",
             "has the state of HashiCorp's Consul",

@@ -9,7 +9,7 @@ use lictor_core::{
     fsm::{self, Command},
     state::{State, watch::ChangedTopics},
 };
-use lictor_server::archive;
+use lictor_server::{archive, consul_import};
 
 fn compress_with_gzip(bytes: &[u8]) -> Vec<u8> {
     let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
@@ -103,6 +103,21 @@ pub(crate) fn check_snapshot_round_trip(input: &[u8]) {
         assert_state_round_trip(
             &State::from_snapshot(&bytes).expect("a saved state can be loaded"),
         );
+    }
+}
+
+/// Converts the input as the records of a state that Consul saved. Checks that the servers can load
+/// every converted state, and that each lock has a session.
+pub(crate) fn check_consul_state_conversion(input: &[u8]) {
+    let saved = [consul_import::CONSUL_STATE_PREFIX, &[9u8][..], input].concat();
+    let Ok((state, _)) = consul_import::convert_consul_state(&mut &saved[..], 16 << 20) else {
+        return;
+    };
+    let bytes = state.to_snapshot().expect("a converted state can be saved");
+    let loaded = State::from_snapshot(&bytes).expect("a converted state can be loaded");
+    assert_state_round_trip(&loaded);
+    for pair in loaded.kv.list("") {
+        assert!(pair.session.is_empty() || loaded.sessions.get(&pair.session).is_some());
     }
 }
 

@@ -3,8 +3,8 @@
 //!
 //! An archive is a gzip-compressed tar of `meta.json`, `state.bin` and `SHA256SUMS`. This is
 //! Consul's layout (Consul "Snapshot HTTP API"), so existing tools can list and verify it.
-//! `state.bin` uses lictor's own encoding ([`State::to_snapshot`]). Archives written by Consul are
-//! recognized and rejected.
+//! `state.bin` uses lictor's own encoding ([`State::to_snapshot`]). The state in an archive that
+//! Consul saved is converted while it is read ([`crate::consul_import`]).
 //!
 //! INVARIANT: reading an archive either succeeds completely or fails. The SHA-256 sums, the sizes,
 //! the gzip trailer and the state's own checksum are all verified. Each file's length is checked
@@ -39,6 +39,7 @@ use lictor_runtime::{files::is_disk_full, memory::memory_bytes};
 use serde::{Deserialize, Serialize};
 use tar::EntryType;
 
+use crate::consul_import::{self, CONSUL_STATE_PREFIX, ImportError, ImportReport};
 pub use file::{ArchiveDraft, UNVERIFIED_FILE_SUFFIX, UploadedArchive, create_unlinked_file};
 
 /// Smallest value that [`max_state_bytes`] returns, even on a machine with little memory.
@@ -49,6 +50,8 @@ const MIN_STATE_BYTES: u64 = 512 << 20;
 /// records are small, each state takes up to twice its encoded size. The server also holds the
 /// encoded bytes twice: in the Raft log, and in the state's buffer for the unfinished restore.
 const RESTORE_MEMORY_PER_STATE_BYTE: u64 = 8;
+/// Bytes of memory that a decoded state may use for each byte of [`max_state_bytes`].
+const DECODED_MEMORY_PER_STATE_BYTE: u64 = 2;
 const MAX_META_BYTES: u64 = 1 << 20;
 /// Tar pads each file to a multiple of this size.
 const TAR_BLOCK_BYTES: u64 = 512;
@@ -101,12 +104,11 @@ pub enum ArchiveError {
     /// An uploaded archive does not fit into the data directory.
     #[error("the disk of the data directory has no space for the archive; enlarge the disk")]
     DiskFull,
-    /// `state.bin` was written by Consul or is not a state at all.
-    #[error(
-        "state.bin is not a lictor state; Consul snapshots cannot be restored, see \
-         docs/migrate.md for how to migrate the data"
-    )]
+    #[error("state.bin was written by neither lictor nor Consul")]
     Foreign,
+    /// The archive was saved by Consul, and its state cannot be converted.
+    #[error(transparent)]
+    Import(#[from] ImportError),
     #[error("state.bin: {0}")]
     State(SnapshotError),
     /// `meta.json` describes a different state than `state.bin`.
@@ -170,6 +172,8 @@ pub struct ArchivedRaftServer {
 pub struct UnpackedArchive {
     pub meta: ArchiveMetadata,
     pub state: State,
+    /// Set if Consul saved the archive.
+    pub import: Option<ImportReport>,
 }
 
 impl fmt::Debug for UnpackedArchive {
@@ -241,16 +245,52 @@ pub fn pack<W: Write>(
 
 /// Reads and verifies a whole archive, and decodes its state.
 pub fn unpack(archive: impl Read) -> Result<UnpackedArchive, ArchiveError> {
-    let (meta, state) =
-        read_archive_and_decode_state(archive, max_state_bytes(), State::read_snapshot)?;
-    UnsupportedLevel::check(state.cluster.feature_level).map_err(ArchiveError::Level)?;
-    check_meta_field("index", meta.index, state.index)?;
-    Ok(UnpackedArchive { meta, state })
+    let (meta, (mut state, import)) =
+        read_archive_and_decode_state(archive, max_state_bytes(), decode_state)?;
+    if import.is_some() {
+        // Consul's clients may have seen any index up to that of the last log entry.
+        state.index = state.index.max(meta.index);
+    } else {
+        UnsupportedLevel::check(state.cluster.feature_level).map_err(ArchiveError::Level)?;
+        check_meta_field("index", meta.index, state.index)?;
+    }
+    Ok(UnpackedArchive { meta, state, import })
 }
 
 /// Verifies an archive of any size. Unlike [`unpack`], this does not decode the state.
 pub fn verify(archive: impl Read) -> Result<ArchiveMetadata, ArchiveError> {
-    Ok(read_archive_and_decode_state(archive, u64::MAX, snapshot::verify)?.0)
+    Ok(read_archive_and_decode_state(archive, u64::MAX, verify_state)?.0)
+}
+
+/// The program that wrote `state.bin`.
+#[derive(Debug, Clone, Copy)]
+enum StateFormat {
+    Lictor,
+    Consul,
+}
+
+fn decode_state(
+    format: StateFormat,
+    encoded: &mut dyn Read,
+) -> Result<(State, Option<ImportReport>), ArchiveError> {
+    match format {
+        StateFormat::Lictor => {
+            Ok((State::read_snapshot(encoded).map_err(snapshot_error_to_archive_error)?, None))
+        }
+        StateFormat::Consul => {
+            let max_memory_bytes = max_state_bytes() * DECODED_MEMORY_PER_STATE_BYTE;
+            let (state, report) = consul_import::convert_consul_state(encoded, max_memory_bytes)?;
+            Ok((state, Some(report)))
+        }
+    }
+}
+
+fn verify_state(format: StateFormat, encoded: &mut dyn Read) -> Result<(), ArchiveError> {
+    match format {
+        StateFormat::Lictor => snapshot::verify(encoded).map_err(snapshot_error_to_archive_error),
+        // Consul's state has no checksum besides the one in `SHA256SUMS`.
+        StateFormat::Consul => Ok(()),
+    }
 }
 
 /// Reads an archive whose state is at most `max_bytes` long, and passes the state to `decode`.
@@ -259,13 +299,17 @@ pub fn verify(archive: impl Read) -> Result<ArchiveMetadata, ArchiveError> {
 fn read_archive_and_decode_state<T>(
     archive: impl Read,
     max_bytes: u64,
-    decode: fn(&mut dyn Read) -> Result<T, SnapshotError>,
+    decode: fn(StateFormat, &mut dyn Read) -> Result<T, ArchiveError>,
 ) -> Result<(ArchiveMetadata, T), ArchiveError> {
     let (mut decoded, mut size) = (Err(ArchiveError::Missing(STATE_FILE_NAME)), 0);
     let meta =
         read_and_verify_archive(archive, ArchiveSizeLimits::for_state_size(max_bytes), |state| {
             let mut counted = state.take(u64::MAX);
-            decoded = decode(&mut counted).map_err(snapshot_error_to_archive_error);
+            let mut start = Vec::new();
+            Read::take(&mut counted, CONSUL_STATE_PREFIX.len() as u64).read_to_end(&mut start)?;
+            let is_consul = start == CONSUL_STATE_PREFIX;
+            let format = if is_consul { StateFormat::Consul } else { StateFormat::Lictor };
+            decoded = decode(format, &mut Read::chain(&start[..], &mut counted));
             io::copy(&mut counted, &mut io::sink())?;
             size = u64::MAX - counted.limit();
             Ok(())
@@ -478,4 +522,4 @@ fn sha256_hex(bytes: &[u8]) -> String {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

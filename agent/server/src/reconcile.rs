@@ -25,7 +25,7 @@ use lictor_api::{
 };
 use lictor_core::{
     fsm::Command,
-    state::{Catalog, Folded, catalog::fold},
+    state::{Catalog, Folded, State, Topic, WatchSet, catalog::fold},
 };
 use lictor_membership::{Member, MemberStatus};
 use lictor_telemetry::metrics;
@@ -36,6 +36,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Server, ServerError};
+use crate::consul_import::AWAITING_AGENT_OUTPUT;
 
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(30);
 const RECONCILE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,6 +49,9 @@ const MAX_CONCURRENT_PROPOSALS: usize = 64;
 ///
 /// The same timeout removes a node that was registered again after its agent left the pool.
 const MISSING_NODE_CRITICAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Replaces [`MISSING_NODE_CRITICAL_TIMEOUT`] for a node from a Consul snapshot until its agent has
+/// joined. A critical check would end the node's sessions while agents are still being replaced.
+const IMPORTED_NODE_CRITICAL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// A catalog node is deregistered after it has been missing from the gossip pool for this long.
 const MISSING_NODE_REMOVAL_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -84,9 +88,13 @@ pub fn plan_catalog_reconciliation(
         }
         let Some(check) = catalog.check(&node.name, SERF_CHECK_ID) else { continue };
         let absent = absent(&key);
+        let critical_timeout = match check.output.as_str() {
+            AWAITING_AGENT_OUTPUT => IMPORTED_NODE_CRITICAL_TIMEOUT,
+            _ => MISSING_NODE_CRITICAL_TIMEOUT,
+        };
         if absent >= MISSING_NODE_REMOVAL_TIMEOUT || renamed(node).is_some() {
             commands.push(deregister_node_command(&node.name));
-        } else if absent >= MISSING_NODE_CRITICAL_TIMEOUT && check.status != CheckStatus::Critical {
+        } else if absent >= critical_timeout && check.status != CheckStatus::Critical {
             let check = serf_check(&node.name, false);
             commands.push(Command::Register(Box::new(RegisterRequest {
                 node: node.name.clone(),
@@ -251,8 +259,15 @@ pub async fn sync_gossip_members_to_catalog(
                 sleep(pause).await;
             }
         };
+        // A restored catalog may lack current members and the `consul` service.
+        let restored_at = state.restored_at();
+        let restored = server.store().wait_for(|state: &State, topics: &mut WatchSet| {
+            topics.add(Topic::Nodes);
+            (state.restored_at() != restored_at).then_some(())
+        });
         tokio::select! {
             () = until.cancelled() => return,
+            () = restored => absences = NodeAbsenceTimes::default(),
             () = work => {}
         }
     }
@@ -301,10 +316,7 @@ async fn propose_reconcile_command(server: &Server, command: Command) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lictor_core::{
-        fsm,
-        state::{State, watch::ChangedTopics},
-    };
+    use lictor_core::{fsm, state::watch::ChangedTopics};
 
     fn gossip_member_with_role(name: &str, role: &str, status: MemberStatus) -> Member {
         let tags = [("role", role), ("id", name), ("dc", "dc1"), ("port", "8300")];
@@ -449,6 +461,30 @@ mod tests {
         assert_eq!(serf_check_status(&state, "c1"), Some(CheckStatus::Critical));
         apply_reconcile_plan(&mut state, &[], MISSING_NODE_REMOVAL_TIMEOUT);
         assert!(state.catalog.node("c1").is_none());
+    }
+
+    #[test]
+    fn imported_node_stays_passing_longer_until_its_agent_joins() {
+        let mut imported = State::default();
+        let output = AWAITING_AGENT_OUTPUT.to_owned();
+        let request = RegisterRequest {
+            node: "c1".into(),
+            address: "10.0.0.1".to_owned(),
+            check: Some(HealthCheck { output, ..serf_check(&"c1".into(), true) }),
+            ..RegisterRequest::default()
+        };
+        let command = Command::Register(Box::new(request));
+        fsm::apply(&mut imported, 1, command, &mut ChangedTopics::default());
+        assert_eq!(apply_reconcile_plan(&mut imported, &[], MISSING_NODE_CRITICAL_TIMEOUT), 0);
+
+        let mut joined = imported.clone();
+        let member = gossip_member_with_role("c1", "node", MemberStatus::Alive);
+        apply_reconcile_plan(&mut joined, &[member], Duration::ZERO);
+        apply_reconcile_plan(&mut joined, &[], MISSING_NODE_CRITICAL_TIMEOUT);
+        assert_eq!(serf_check_status(&joined, "c1"), Some(CheckStatus::Critical));
+
+        apply_reconcile_plan(&mut imported, &[], IMPORTED_NODE_CRITICAL_TIMEOUT);
+        assert_eq!(serf_check_status(&imported, "c1"), Some(CheckStatus::Critical));
     }
 
     #[test]

@@ -5,6 +5,8 @@
 //! server receives it. The Raft log, membership and leadership are unchanged. The archive is read
 //! twice, so that the restoring server needs no more memory than the others.
 //!
+//! An archive that Consul saved is converted once, and the converted state is replicated.
+//!
 //! INVARIANT: a server runs one restore at a time. It never starts a restore for a disconnected
 //! client, because that client may have restored another archive since.
 
@@ -20,7 +22,7 @@ use futures_util::TryFutureExt as _;
 use lictor_api::query::{Consistency, QueryMeta};
 use lictor_cluster::message::Parts;
 use lictor_core::{
-    feature_level::LARGE_STATE_LEVEL,
+    feature_level::{CONSUL_IMPORT_LEVEL, LARGE_STATE_LEVEL},
     fsm::{
         Command, RestoreCommand,
         restore::{self, LEGACY_MAX_STATE_BYTES},
@@ -37,8 +39,11 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{Server, ServerError};
-use crate::archive::{
-    self, ArchiveError, ArchiveMetadata, ArchivedRaftServer, UnpackedArchive, UploadedArchive,
+use crate::{
+    archive::{
+        self, ArchiveError, ArchiveMetadata, ArchivedRaftServer, UnpackedArchive, UploadedArchive,
+    },
+    consul_import::ImportWarning,
 };
 pub use schedule::save_snapshots_on_schedule;
 
@@ -68,6 +73,13 @@ pub enum SnapshotError {
     /// The archive cannot be written or is invalid.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
+}
+
+/// The source of the encoded state that a restore replicates.
+enum RestoreSource {
+    Archive(UploadedArchive),
+    /// The converted state of an archive that Consul saved.
+    Converted(Vec<u8>),
 }
 
 /// A point-in-time copy of the replicated state.
@@ -122,7 +134,8 @@ impl Server {
         Ok((meta, CapturedServerState { state, term, servers, unix_millis: current_unix_millis() }))
     }
 
-    /// Restores a snapshot archive on every server.
+    /// Restores a snapshot archive on every server. If Consul saved the archive, returns warnings
+    /// about the records that were skipped or changed.
     ///
     /// Once this server has started to write the snapshot to the Raft log, the restore continues
     /// even if this future is dropped. That happens, for example, when the client disconnects.
@@ -133,42 +146,66 @@ impl Server {
     pub async fn restore_snapshot(
         self: &Arc<Self>,
         archive: UploadedArchive,
-    ) -> Result<(), SnapshotError> {
+    ) -> Result<Vec<ImportWarning>, SnapshotError> {
         let (server, runtime) = (self.clone(), Handle::current());
         let restore_guard = self.restore_lock.clone().lock_owned().await;
         let client_gone = CancellationToken::new();
         let _client = client_gone.clone().drop_guard();
-        let restore = move || {
+        let restore = move || -> Result<Vec<ImportWarning>, SnapshotError> {
             let _restore_guard = restore_guard;
             // Decode the state only to verify it. Each server decodes it again from the log.
-            let UnpackedArchive { meta, state } =
+            let UnpackedArchive { meta, state, import } =
                 archive::unpack(archive.open().map_err(ArchiveError::Read)?)?;
-            let level = restore::feature_level(&state);
-            drop(state);
+            let (level, source) = if import.is_some() {
+                (CONSUL_IMPORT_LEVEL, RestoreSource::Converted(server.encode_import(state)?))
+            } else {
+                let level = restore::feature_level(&state);
+                drop(state);
+                (level, RestoreSource::Archive(archive))
+            };
             if client_gone.is_cancelled() {
                 tracing::info!(
                     snapshot = meta.id,
                     "snapshot not restored: the client disconnected"
                 );
-                return Ok(());
+                return Ok(Vec::new());
             }
-            runtime.block_on(server.apply_restore(&meta, level, archive))
+            runtime.block_on(server.apply_restore(&meta, level, source))?;
+            let warnings = import.map(|report| report.warnings()).unwrap_or_default();
+            for warning in &warnings {
+                tracing::warn!(snapshot = meta.id, "Consul snapshot: {warning}");
+            }
+            Ok(warnings)
         };
         let restored = task::spawn_blocking(restore).await;
         restored.map_err(|panic| ArchiveError::Read(io::Error::other(panic)))?
+    }
+
+    /// Encodes the converted state of an archive that Consul saved.
+    fn encode_import(&self, mut state: State) -> Result<Vec<u8>, ArchiveError> {
+        // The leader creates a CA only after an election, and agents may already trust this one.
+        if state.ca.is_none() {
+            state.ca.clone_from(&self.store().snapshot().ca);
+        }
+        let encoded = state.to_snapshot().map_err(ArchiveError::State)?;
+        let (bytes, limit) = (encoded.len() as u64, archive::max_state_bytes());
+        if bytes > limit {
+            return Err(ArchiveError::Memory { name: "the converted state", bytes, limit });
+        }
+        Ok(encoded)
     }
 
     async fn apply_restore(
         &self,
         meta: &ArchiveMetadata,
         level: u32,
-        archive: UploadedArchive,
+        source: RestoreSource,
     ) -> Result<(), SnapshotError> {
         let is_large = meta.size > LEGACY_MAX_STATE_BYTES;
         self.wait_for_feature_level(level.max(if is_large { LARGE_STATE_LEVEL } else { 0 }))
             .await?;
         let (id, before) = (Uuid::new_v4().to_string(), self.store().snapshot().restored_at());
-        let mut restored = self.replicate_and_commit_restore(&id, archive).await;
+        let mut restored = self.replicate_and_commit_restore(&id, source).await;
         // The restore may have been committed even though the response timed out. The command that
         // abandons the restore comes later in the Raft log. Once that command is applied, the local
         // state shows whether the restore succeeded.
@@ -208,16 +245,20 @@ impl Server {
     async fn replicate_and_commit_restore(
         &self,
         id: &str,
-        archive: UploadedArchive,
+        source: RestoreSource,
     ) -> Result<(), SnapshotError> {
         let step = async |step: RestoreCommand| self.propose(Command::Restore(step)).await;
         let id = || id.to_owned();
         step(RestoreCommand::Begin { id: id() }).await?;
         // Write the snapshot to the Raft log in chunks. No overall timeout is needed, because the
         // proposal of each chunk has its own timeout.
-        let mut parts = Parts::written_by(RESTORE_CHUNK_BYTES, Duration::MAX, move |to| {
-            archive::copy_state(archive.open()?, to).map_err(io::Error::other)
-        });
+        let mut parts =
+            Parts::written_by(RESTORE_CHUNK_BYTES, Duration::MAX, move |to| match source {
+                RestoreSource::Archive(archive) => {
+                    archive::copy_state(archive.open()?, to).map_err(io::Error::other)
+                }
+                RestoreSource::Converted(encoded) => to.write_all(&encoded),
+            });
         let (mut number, mut length, mut checksum) = (0, 0, crc32fast::Hasher::new());
         while let Some(data) = parts.next().await.map_err(ArchiveError::Read)? {
             length += data.len() as u64;

@@ -10,6 +10,9 @@
 //! INVARIANT: the streaming functions never hold the whole encoded snapshot in memory. Readers and
 //! writers are trait objects, so the serialization code of each type is compiled only once.
 
+mod import;
+mod records;
+
 use std::{
     io::{self, BufWriter, Read, Write},
     sync::Arc,
@@ -34,6 +37,10 @@ use lictor_api::{
 };
 use serde::{Deserialize, Serialize};
 
+pub use self::{
+    import::{ImportedTables, ImportedVirtualAddress},
+    records::NamedRecord,
+};
 use super::{
     Acl, Catalog, CertificateAuthority, Claims, Cluster, ConfigEntries, Coordinates, Folded, Kv,
     PreparedQueries, RestoreBuffer, ServiceRoutes, Sessions, State,

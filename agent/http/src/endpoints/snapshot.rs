@@ -11,7 +11,7 @@ use std::{io, time::Duration};
 use http::StatusCode;
 use lictor_cluster::message::Parts;
 use lictor_core::acl::Access;
-use lictor_server::archive::UploadedArchive;
+use lictor_server::{archive::UploadedArchive, consul_import::RestoreResponse};
 
 use super::{Context, HttpError, Request, Response};
 use crate::{RequestExt, ResponseExt};
@@ -37,13 +37,17 @@ pub(super) async fn save(cx: Context, request: Request) -> Result<Response, Http
     Ok(response.with_header("content-type", "application/x-gzip").with_meta(&meta))
 }
 
-/// `PUT /v1/snapshot`: restores an archive on all servers.
+/// `PUT /v1/snapshot`: restores an archive on all servers. The response has a body only if records
+/// of a Consul snapshot were skipped or changed.
 pub(super) async fn restore(cx: Context, request: Request) -> Result<Response, HttpError> {
     cx.authorize(&Access::Snapshot)?;
     let archive = match &request.archive {
         Some(file) => UploadedArchive::File(file.clone()),
         None => UploadedArchive::Memory(request.body.clone()),
     };
-    cx.server()?.restore_snapshot(archive).await?;
-    Ok(Response::empty(StatusCode::OK))
+    let warnings = cx.server()?.restore_snapshot(archive).await?;
+    if warnings.is_empty() {
+        return Ok(Response::empty(StatusCode::OK));
+    }
+    Response::json(&RestoreResponse { warnings })
 }

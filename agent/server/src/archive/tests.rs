@@ -43,6 +43,15 @@ fn checksum_lines(files: &[(&str, &[u8])]) -> String {
     files.iter().map(|(name, content)| format!("{}  {name}\n", sha256_hex(content))).collect()
 }
 
+/// Wraps a state in Consul's format into an archive whose last log entry has the index 500.
+pub(crate) fn consul_archive(state: &[u8]) -> Vec<u8> {
+    let size = state.len() as u64;
+    let meta = ArchiveMetadata { version: 1, index: 500, size, ..ArchiveMetadata::default() };
+    let meta = serde_json::to_vec(&meta).unwrap();
+    let files = [(META_FILE_NAME, &meta[..]), (STATE_FILE_NAME, state)];
+    build_tar_gz(&[files[0], files[1], (CHECKSUM_FILE_NAME, checksum_lines(&files).as_bytes())])
+}
+
 /// Returns the error message for an invalid archive, and checks that `unpack` and `verify` agree.
 fn error_message(bytes: &[u8]) -> String {
     let text = unpack(bytes).unwrap_err().to_string();

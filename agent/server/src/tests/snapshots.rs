@@ -1,12 +1,17 @@
 //! Tests snapshots and autopilot with several servers.
 
 use lictor_api::types::operator::AutopilotConfiguration;
-use lictor_core::fsm::RestoreCommand;
+use lictor_core::fsm::{ClusterCommand, FEATURE_LEVEL, RestoreCommand};
 use lictor_membership::MemberStatus;
 use tokio::sync::watch;
 
 use super::*;
-use crate::{archive::UploadedArchive, autopilot, snapshots};
+use crate::{
+    archive::{UploadedArchive, tests::consul_archive},
+    autopilot,
+    consul_import::tests::consul_state,
+    snapshots,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_through_follower_reaches_every_server() {
@@ -35,6 +40,31 @@ async fn restore_through_follower_reaches_every_server() {
     let bytes = |at: usize| cluster.members[at].server.store().snapshot().to_snapshot().unwrap();
     assert!(bytes(0) == bytes(1) && bytes(1) == bytes(2));
     cluster.stop().await;
+}
+
+#[tokio::test]
+async fn consul_archive_is_converted_and_indexes_continue_above_it() {
+    let server = crate::testing::start_single_server().await;
+    let cluster = ClusterCommand { id: "c".to_owned(), feature_level: FEATURE_LEVEL };
+    server.propose(Command::Cluster(cluster)).await.unwrap();
+    let authority = crate::ca::MeshCa::new(server.clone(), "dc1");
+    authority.initialize_ca(&Default::default()).await.unwrap();
+    server.propose(kv_set_command("replaced", "v")).await.unwrap();
+    let key = serde_json::json!({"Key": "saved", "Value": "v", "ModifyIndex": 40});
+    let state = consul_state(&[(2, key), (35, serde_json::json!("a peering"))]);
+    let upload = |state: &[u8]| UploadedArchive::Memory(consul_archive(state).into());
+
+    server.restore_snapshot(upload(&state[..state.len() - 1])).await.unwrap_err();
+    assert!(server.store().snapshot().kv.get("replaced").is_some());
+
+    let warnings = server.restore_snapshot(upload(&state)).await.unwrap();
+    assert_eq!((&*warnings[0].record_type, warnings[0].count), ("Peering", 1));
+    server.propose(kv_set_command("later", "v")).await.unwrap();
+    let restored = server.store().snapshot();
+    assert!(restored.kv.get("replaced").is_none());
+    assert_eq!(restored.kv.get("saved").unwrap().modify_index, 40);
+    assert!(restored.kv.get("later").unwrap().modify_index > 500);
+    assert!(restored.ca.is_some(), "a snapshot without a CA keeps the cluster's CA");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -16,7 +16,8 @@ impl Subcommand for DecodeCommand {
     const PATH: &'static str = "snapshot decode";
     const ABOUT: &'static str = "Print the contents of a snapshot as JSON lines";
     const DETAILS: &'static str = "\
-Does not need a running agent. The CA's private key is not printed.
+Does not need a running agent. The CA's private key, token secrets and the configuration of auth
+methods are not printed. For a snapshot that Consul saved, prints what a restore would store.
 
 Examples:
   lictor snapshot decode backup.snap | jq 'select(.Type == \"KVS\") | .Data.Key'";
@@ -26,7 +27,7 @@ Examples:
         let header =
             json!({ "Type": "SnapshotHeader", "Data": { "LastIndex": archive.meta.index } });
         output::print_line(header.to_string());
-        for (kind, data) in super::records(&archive.state) {
+        for (kind, data) in archive.state.records() {
             output::print_line(output::escape_json(
                 &json!({ "Type": kind, "Data": data }).to_string(),
             ));

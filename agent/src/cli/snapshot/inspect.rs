@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf, process::ExitCode};
 use clap::ValueEnum;
 use lictor_cli::{Subcommand, output};
 use lictor_core::state::State;
-use lictor_server::archive::UnpackedArchive;
+use lictor_server::{archive::UnpackedArchive, consul_import::ImportReport};
 use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -33,7 +33,8 @@ pub struct InspectCommand {
     file: PathBuf,
 }
 
-/// Count and total size of the records of one type. Sizes are measured as JSON.
+/// Count and total size of the records of one type. Sizes are measured as JSON, except that
+/// the record types of a Consul snapshot have their saved size.
 #[derive(Debug, Default, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct RecordStats {
@@ -72,6 +73,8 @@ impl Subcommand for InspectCommand {
 Does not need a running agent. Verifies the whole file and loads the state into memory. The state
 may use up to an eighth of the machine's memory, or 512 MiB if that is more.
 
+For a snapshot that Consul saved, also warns about the records that a restore would skip or change.
+
 Examples:
   lictor snapshot inspect backup.snap
   lictor snapshot inspect -kvdetails -kvdepth 3 -kvfilter app/ backup.snap";
@@ -85,17 +88,19 @@ Examples:
             Format::Json => output::print_encoded_json(&serde_json::to_vec_pretty(&report)?)?,
             Format::Pretty => output::print_line(format_report(&report).trim_end()),
         }
+        if let Some(import) = &archive.import {
+            super::print_import_warnings(&import.warnings());
+        }
         Ok(ExitCode::SUCCESS)
     }
 }
 
 fn build_report(archive: &UnpackedArchive, keys: Option<Vec<RecordStats>>) -> Report {
     let meta = &archive.meta;
-    let mut stats = BTreeMap::new();
-    for (kind, row) in super::records(&archive.state) {
-        add_record(&mut stats, kind, row.to_string().len());
-    }
-    let stats = sort_by_size(stats);
+    let stats = sort_by_size(match &archive.import {
+        Some(import) => consul_record_stats(import),
+        None => record_stats(&archive.state),
+    });
     Report {
         meta: SnapshotMetadata {
             id: meta.id.clone(),
@@ -111,12 +116,28 @@ fn build_report(archive: &UnpackedArchive, keys: Option<Vec<RecordStats>>) -> Re
     }
 }
 
+fn record_stats(state: &State) -> BTreeMap<String, RecordStats> {
+    let mut stats = BTreeMap::new();
+    for (kind, row) in state.records() {
+        add_record(&mut stats, kind, row.to_string().len());
+    }
+    stats
+}
+
+fn consul_record_stats(import: &ImportReport) -> BTreeMap<String, RecordStats> {
+    let stats = import.totals().map(|(name, totals)| {
+        (name, RecordStats { sum: totals.bytes, count: totals.count, ..RecordStats::default() })
+    });
+    stats.collect()
+}
+
 /// Groups the keys under `prefix` by their first `depth` segments.
 fn key_prefix_stats(state: &State, depth: usize, prefix: &str) -> Vec<RecordStats> {
     let mut stats = BTreeMap::new();
     for pair in state.kv.list(prefix) {
         let parts: Vec<&str> = pair.key.split('/').take(depth.max(1)).collect();
-        add_record(&mut stats, &parts.join("/"), super::json(pair).to_string().len());
+        let bytes = serde_json::to_vec(pair).map_or(0, |json| json.len());
+        add_record(&mut stats, &parts.join("/"), bytes);
     }
     sort_by_size(stats)
 }

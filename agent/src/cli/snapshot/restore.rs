@@ -5,7 +5,7 @@ use std::{fs::File, io::Seek, path::PathBuf, process::ExitCode, time::Duration};
 use anyhow::Context;
 use lictor_api::client::Upload;
 use lictor_cli::{Subcommand, api_flags::ApiFlags, output};
-use lictor_server::archive;
+use lictor_server::{archive, consul_import::RestoreResponse};
 
 /// Timeout of a restore. It is long enough to upload the largest snapshot over a slow connection
 /// and for the servers to apply it.
@@ -28,8 +28,10 @@ All changes made since the snapshot are lost, including ACL tokens. This command
 both verify the whole file before anything changes. The set of servers does not change.
 
 connect.ca_encryption_key_file must be the key file of the cluster that saved the snapshot. To
-recover a lost cluster, see docs/operations/recovery.md. Snapshots from HashiCorp Consul are
-rejected; to migrate its data, see docs/migrate.md.
+recover a lost cluster, see docs/operations/recovery.md.
+
+Snapshots that Consul 1.7 to 1.21 saved are converted. The command warns about the records that
+were skipped or changed. See docs/migrate.md.
 
 Servers accept a state of up to an eighth of their memory (1 GiB for 8 GiB), or 512 MiB if that is
 more. Send a file larger than 64 MiB directly to a server, because other agents do not forward it.
@@ -48,7 +50,11 @@ Examples:
         let upload = Upload::new(file, length, move |bytes| progress.add(bytes));
         let client = self.api.client()?.with_timeout(RESTORE_TIMEOUT);
         let restored = client.upload("/v1/snapshot", &[], upload).await;
-        restored.context("Error restoring snapshot")?;
+        let answer = restored.context("Error restoring snapshot")?;
+        // The body is empty if there are no warnings.
+        if let Ok(response) = serde_json::from_slice::<RestoreResponse>(&answer.body) {
+            super::print_import_warnings(&response.warnings);
+        }
         output::print_line("Restored snapshot");
         Ok(ExitCode::SUCCESS)
     }

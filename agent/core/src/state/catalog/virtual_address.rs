@@ -42,6 +42,24 @@ pub(in crate::state) struct VirtualAddress {
 }
 
 impl VirtualAddress {
+    /// Returns the record of a service whose automatic address is `offset` above 240.0.0.0.
+    pub(in crate::state) fn at_offset(
+        offset: u32,
+        mut manual_addresses: Vec<IpAddr>,
+        unused_since: u64,
+    ) -> Self {
+        manual_addresses.sort_unstable();
+        let (mut manual, mut manual_v6) = (Vec::new(), Vec::new());
+        for address in manual_addresses {
+            match address {
+                IpAddr::V4(address) => manual.push(address),
+                IpAddr::V6(address) => manual_v6.push(address),
+            }
+        }
+        let address = Ipv4Addr::from_bits(VIRTUAL_NETWORK_BASE | offset);
+        Self { address, unused_since, manual, manual_v6 }
+    }
+
     /// Returns the automatic virtual IP address, followed by the manually assigned addresses.
     pub(super) fn all_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let v4 = iter::once(&self.address).chain(&self.manual).copied().map(IpAddr::V4);
@@ -144,9 +162,10 @@ impl Catalog {
             true => unused.min_by_key(|(_, row)| row.unused_since).map(|(name, _)| name.clone()),
             false => None,
         };
-        // Virtual IP addresses are allocated consecutively, so the next free address follows from
-        // the number allocated.
-        let next = VIRTUAL_NETWORK_BASE | (self.virtual_addresses.len() as u32 + 1);
+        // Continue after the highest address, because the addresses from a Consul snapshot may have
+        // gaps.
+        let highest = self.virtual_addresses.values().map(|row| row.address.to_bits()).max();
+        let next = highest.unwrap_or(VIRTUAL_NETWORK_BASE).saturating_add(1);
         let reused = gone.and_then(|name| self.virtual_addresses.remove(&name));
         let address = reused.map_or(Ipv4Addr::from_bits(next), |row| row.address);
         let (manual, manual_v6) = (Vec::new(), Vec::new());

@@ -1,0 +1,132 @@
+//! Lists the records of every table, for the commands that show the contents of a snapshot.
+
+use lictor_api::{
+    Secret,
+    types::{
+        acl::{AuthMethod, AuthMethodConfig, Token},
+        connect::BuiltinCaConfig,
+        prepared_query::PreparedQuery,
+    },
+};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::SnapshotBody;
+use crate::state::State;
+
+/// A record as JSON, with the name of its type. Types that Consul has use Consul's name.
+pub type NamedRecord = (&'static str, Value);
+
+type Table = Box<dyn Iterator<Item = NamedRecord>>;
+
+impl State {
+    /// Lists all records. The CA's key and credentials, token secrets, the configuration of auth
+    /// methods and the tokens of prepared queries are omitted.
+    pub fn records(&self) -> impl Iterator<Item = NamedRecord> + use<> {
+        // The pattern names every field, so that the compiler reports a table that is not listed.
+        let SnapshotBody {
+            nodes,
+            services: _,
+            checks,
+            kv,
+            graveyard,
+            lock_delays,
+            config_entries,
+            ca,
+            autopilot,
+            sessions,
+            coordinates,
+            prepared_queries,
+            acl_tokens,
+            acl_policies,
+            acl_roles,
+            acl_auth_methods,
+            acl_binding_rules,
+            claims,
+            revoked_pods,
+            virtual_addresses,
+            service_routes,
+            index: _,
+            index_offset: _,
+            index_floor: _,
+            catalog_indexes: _,
+            kv_index: _,
+            graveyard_floor: _,
+            config_indexes: _,
+            sessions_index: _,
+            coordinate_index: _,
+            prepared_query_index: _,
+            acl_index: _,
+            acl_bootstrap_index: _,
+            claims_index: _,
+            staging: _,
+            cluster: _,
+        } = self.to_snapshot_body();
+        let roots = ca.as_ref().map(|ca| ca.roots.clone()).unwrap_or_default();
+        let tables = [
+            table("Register", nodes, to_json),
+            self.instance_table(),
+            table("Register", checks, to_json),
+            table("KVS", kv, to_json),
+            table("Tombstone", graveyard, |(key, at)| json!({ "Key": key, "ModifyIndex": at })),
+            table("LockDelay", lock_delays, |(key, delay)| json!({ "Key": key, "Delay": delay })),
+            table("ConfigEntry", config_entries, to_json),
+            table("ConnectCA", roots, to_json),
+            table("ConnectCAConfig", ca, |ca| ca_config_without_credentials(&ca.config)),
+            table("Autopilot", autopilot, to_json),
+            table("Session", sessions, to_json),
+            table("CoordinateBatchUpdate", coordinates, |(_, entry)| to_json(entry)),
+            table("PreparedQuery", prepared_queries, |query| query_without_token(&query)),
+            table("ACLToken", acl_tokens, |stored| token_without_secret(&stored.token)),
+            table("ACLPolicy", acl_policies, to_json),
+            table("ACLRole", acl_roles, to_json),
+            table("ACLAuthMethod", acl_auth_methods, |method| method_without_config(&method)),
+            table("ACLBindingRule", acl_binding_rules, to_json),
+            table("ServiceVirtualIP", virtual_addresses, service_record),
+            table("ServiceClaim", claims, to_json),
+            table("RevokedPods", revoked_pods, service_record),
+            table("ServiceRoute", service_routes, to_json),
+        ];
+        tables.into_iter().flatten()
+    }
+
+    /// Lists the service instances with the original spelling of their node's name.
+    fn instance_table(&self) -> Table {
+        let instances = self.catalog.instances();
+        let rows = instances.map(|it| (it.node.clone(), it.service.clone()));
+        table("Register", rows, |(node, service)| json!({ "Node": node.name, "Service": service }))
+    }
+}
+
+fn table<T: 'static>(
+    name: &'static str,
+    rows: impl IntoIterator<Item = T>,
+    convert: fn(T) -> Value,
+) -> Table {
+    Box::new(Vec::from_iter(rows).into_iter().map(move |row| (name, convert(row))))
+}
+
+fn to_json<T: Serialize>(value: T) -> Value {
+    serde_json::to_value(value).unwrap_or_default()
+}
+
+fn service_record<S: Serialize, T: Serialize>((service, record): (S, T)) -> Value {
+    json!({ "Service": to_json(service), "Record": to_json(record) })
+}
+
+fn ca_config_without_credentials(config: &BuiltinCaConfig) -> Value {
+    let vault = config.vault.as_ref().map(|vault| Box::new(vault.with_hidden_credentials()));
+    to_json(BuiltinCaConfig { vault, ..config.clone() })
+}
+
+fn query_without_token(query: &PreparedQuery) -> Value {
+    to_json(PreparedQuery { token: Secret::default(), ..query.clone() })
+}
+
+fn token_without_secret(token: &Token) -> Value {
+    to_json(Token { secret_id: Secret::default(), ..token.clone() })
+}
+
+fn method_without_config(method: &AuthMethod) -> Value {
+    to_json(AuthMethod { config: AuthMethodConfig::default(), ..method.clone() })
+}
