@@ -39,7 +39,7 @@ api connect/ca/roots | jq -c '[.TrustDomain, .ActiveRootID]'
 
 const USE_RESTORED_STATE_SCRIPT: &str = r#"
 consul snapshot inspect old.snap | grep -E '^ ACLToken +3 '
-other=$(api session/create -XPUT | jq -r .ID)
+other=$(api session/create -XPUT -d '{"Node": "external", "NodeChecks": ["up"]}' | jq -r .ID)
 [ "$(api "kv/app/lock?acquire=$other" -XPUT)" = false ]
 api connect/ca/roots | jq -r '.Roots[0].RootCert' > root.pem
 api agent/connect/ca/leaf/web | jq -r .CertPEM > leaf.pem
