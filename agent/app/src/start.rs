@@ -158,7 +158,7 @@ impl Running {
 
     async fn start_inner(
         connect: kubernetes::Connect,
-        config: RuntimeConfig,
+        mut config: RuntimeConfig,
         routes: &'static [Route],
     ) -> Result<Self, StartError> {
         install_crypto_provider();
@@ -172,7 +172,7 @@ impl Running {
         let zone = lictor_dns::Zone::new(&config)?;
         let cluster = start_cluster_runtime(&config)?;
         let server_rpc = cluster.enter(listeners::bind_server_rpc(&config)).await?;
-        let _data_dir = config.data_dir.as_deref().map(data_dir::open).transpose()?;
+        let _data_dir = data_dir::open_configured(&mut config)?;
         if let Some(dir) = config.data_dir.as_deref().filter(|_| config.server) {
             last_seen::check_downtime(dir, config.join.server_rejoin_age_max, SystemTime::now())?;
         }

@@ -98,6 +98,15 @@ pub(super) fn restore(data_dir: &Path, table: &mut LocalRegistrations) {
     }
 }
 
+/// Saves check results that were converted from a Consul agent's files.
+pub(super) fn save_imported(
+    data_dir: &Path,
+    checks: BTreeMap<CheckId, CheckState>,
+) -> io::Result<()> {
+    let contents = SavedResults { format: FORMAT_VERSION, checks };
+    write(&state_file_path(data_dir), &serde_json::to_vec(&contents)?)
+}
+
 /// Writes check results as they change, and a final time when `until` is cancelled.
 pub async fn save_on_change(local: Arc<LocalState>, data_dir: PathBuf, until: CancellationToken) {
     let (path, mut results) = (state_file_path(&data_dir), local.results());

@@ -15,6 +15,7 @@ pub mod anti_entropy;
 pub mod check_kind;
 pub mod check_states;
 pub mod checks;
+pub mod consul_import;
 mod declared;
 pub mod error;
 pub mod node;

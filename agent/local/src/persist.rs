@@ -202,7 +202,10 @@ fn persisted_check(table: &LocalRegistrations, id: &CheckId) -> Option<Persisted
     })
 }
 
-fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PersistError {
+pub(crate) fn io_error(
+    action: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> PersistError + use<> {
     let path = path.to_owned();
     move |source| PersistError::Io { action, path, source }
 }

@@ -3,15 +3,21 @@
 //! INVARIANT: the agent's files, which include mesh keys, gossip keys and check tokens, are
 //! readable only by their owner. An existing directory keeps the mode that the operator gave it.
 
+mod takeover;
+
 use std::{
     fs::{self, File, TryLockError},
     io,
     path::{Path, PathBuf},
 };
 
+use lictor_config::RuntimeConfig;
+use lictor_local::error::PersistError;
 use lictor_runtime::files::{
     create_private_directory, create_private_file, make_private, write_atomically,
 };
+
+pub use takeover::state_directory;
 
 /// The files and subdirectories that the agent owns in the data directory. The agent never changes
 /// anything else there.
@@ -25,10 +31,6 @@ const AGENT_FILES: [&str; 8] = [
     "server_metadata.json",
     "services",
 ];
-/// The gossip member list, which both Consul and lictor write. lictor always creates the file
-/// `lock` first and Consul never does, so this file without `lock` identifies a Consul data
-/// directory.
-const GOSSIP_SNAPSHOT_FILE: &str = "serf/local.snapshot";
 
 /// A failure to use the data directory. Nothing in the directory was changed.
 #[derive(Debug, thiserror::Error)]
@@ -39,13 +41,18 @@ pub enum DataDirError {
     /// Another agent holds the lock.
     #[error("data_dir {path} is in use by another agent; stop it or choose another directory", path = path.display())]
     InUse { path: PathBuf },
-    /// The directory contains a Consul agent's state.
+    /// A server was started on a Consul agent's data directory.
     #[error(
-        "data_dir {path} has the state of HashiCorp's Consul, which lictor cannot read; \
-         see docs/migrate.md to migrate it, or move the directory away to start without it",
+        "data_dir {path} has the state of HashiCorp's Consul, which a lictor server cannot read. \
+         Run `consul snapshot save` against the Consul cluster, and move this directory away. \
+         Copy its node-id, acl-tokens.json and serf/*.keyring to an empty data_dir, start \
+         lictor, and run `lictor snapshot restore`. See docs/migrate.md",
         path = path.display()
     )]
     OfConsul { path: PathBuf },
+    /// A Consul agent's services and checks cannot be read, or their copies cannot be written.
+    #[error("taking over the services and checks in Consul's data_dir")]
+    Takeover(#[source] PersistError),
     #[error("node_id {0:?} is not a UUID")]
     NodeId(String),
 }
@@ -54,17 +61,21 @@ pub enum DataDirError {
 /// exits.
 pub struct Lock(#[expect(dead_code, reason = "closing the file releases the lock")] File);
 
+/// Opens and locks the configured data directory, if there is one.
+///
+/// A client agent takes over a Consul data directory, and `config.data_dir` then becomes the
+/// [`state_directory`]. A server rejects a Consul data directory and leaves it unchanged.
+pub fn open_configured(config: &mut RuntimeConfig) -> Result<Option<Lock>, DataDirError> {
+    let Some(configured) = config.data_dir.clone() else { return Ok(None) };
+    takeover::take_over_if_needed(&configured, config)?;
+    open(config.data_dir.insert(state_directory(&configured))).map(Some)
+}
+
 /// Creates the directory with owner-only permissions if it is missing, and locks it.
 ///
-/// Also restricts the permissions of files that older versions left readable. A Consul data
-/// directory is rejected and left unchanged.
-pub fn open(dir: &Path) -> Result<Lock, DataDirError> {
+/// Also restricts the permissions of files that older versions left readable.
+fn open(dir: &Path) -> Result<Lock, DataDirError> {
     let lock = dir.join("lock");
-    // Starting in a Consul data directory would silently lose data: a server would bootstrap an
-    // empty cluster, and a client would forget its registrations.
-    if dir.join(GOSSIP_SNAPSHOT_FILE).exists() && !lock.exists() {
-        return Err(DataDirError::OfConsul { path: dir.to_owned() });
-    }
     let failed = |source| DataDirError::Io { path: dir.to_owned(), source };
     create_private_directory(dir).map_err(failed)?;
     let file = create_private_file(&lock).map_err(failed)?;
@@ -131,24 +142,6 @@ mod tests {
         assert!(matches!(open(&path), Err(DataDirError::InUse { .. })));
         drop(first);
         assert!(open(&path).is_ok());
-    }
-
-    #[test]
-    fn rejects_consul_data_dir_without_changing_it() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::create_dir(dir.path().join("serf")).unwrap();
-        fs::write(dir.path().join(GOSSIP_SNAPSHOT_FILE), "alive: n1 127.0.0.1:8301\n").unwrap();
-        assert!(matches!(open(dir.path()), Err(DataDirError::OfConsul { .. })));
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
-    }
-
-    #[test]
-    fn reopens_own_directory_with_gossip_snapshot() {
-        let dir = tempfile::tempdir().unwrap();
-        drop(open(dir.path()).unwrap());
-        fs::create_dir(dir.path().join("serf")).unwrap();
-        fs::write(dir.path().join(GOSSIP_SNAPSHOT_FILE), r#"["10.0.0.2:8301"]"#).unwrap();
-        assert!(open(dir.path()).is_ok());
     }
 
     #[test]

@@ -172,6 +172,8 @@ impl Agent {
     ///
     /// Changed keys that need a restart keep their running values, and are logged and returned.
     pub async fn reload(&self, config: RuntimeConfig) -> Result<Vec<&'static str>, ReloadError> {
+        let data_dir = config.data_dir.as_deref().map(data_dir::state_directory);
+        let config = RuntimeConfig { data_dir, ..config };
         let ReloadPlan { config, restart_required } = plan_reload(&self.config.load(), config);
         let zone = lictor_dns::Zone::new(&config)?;
         let certificates = ListenerFiles::load(&config)?;

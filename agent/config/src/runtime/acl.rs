@@ -72,6 +72,8 @@ pub struct AgentTokens {
     pub agent: Option<Secret>,
     /// Grants write access to this agent, even when no server is reachable.
     /// `key: acl.tokens.agent_recovery`
+    #[serde(alias = "agent_master")]
+    // COMPAT: the key in `acl-tokens.json` before Consul 1.11.
     pub agent_recovery: Option<Secret>,
     /// Used to authorize DNS queries. `key: acl.tokens.dns`
     pub dns: Option<Secret>,
