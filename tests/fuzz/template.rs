@@ -1,8 +1,11 @@
-//! Fuzz target for the templates of `lictor template`.
+//! Fuzz targets for the templates of `lictor template` and for address templates.
 
 use std::sync::LazyLock;
 
-use lictor_template::{Kind, Query, Rendering, Source, Template};
+use lictor_template::{
+    InterfaceAddress, Kind, Query, Rendering, Source, Template, bytes_to_text,
+    render_address_template, text_to_bytes,
+};
 use serde_json::{Value, json};
 
 /// A mock agent that returns the same instances for every service, and no other data.
@@ -35,7 +38,8 @@ fn render_template(text: &str) -> Option<Rendering> {
 
 /// Checks that wrapping a template in an `if` block does not change its output or its error.
 pub(crate) fn check_template_rendering(input: &[u8]) {
-    let text = String::from_utf8_lossy(input);
+    let text = bytes_to_text(input);
+    assert_eq!(*text_to_bytes(&text), *input);
     let Some(alone) = render_template(&text) else { return };
     let Some(inside) = render_template(&format!("{{{{if true}}}}({text}){{{{end}}}}")) else {
         // Wrapping the template in an `if` block may exceed the parser's nesting limit. That can
@@ -51,4 +55,23 @@ pub(crate) fn check_template_rendering(input: &[u8]) {
     }
     assert_eq!(inside.text, alone.text.map(|text| format!("({text})")));
     assert_eq!((inside.used, inside.missing), (alone.used, alone.missing));
+}
+
+/// Checks that text in front of an address template does not change its output or its error.
+pub(crate) fn check_address_template(input: &[u8]) {
+    let networks = [("127.0.0.1", 8), ("10.1.2.3", 32), ("0.0.0.0", 0), ("fd00::5", 64), ("::", 0)];
+    let addresses = networks.map(|(ip, prefix)| InterfaceAddress {
+        ip: ip.parse().unwrap(),
+        prefix,
+        name: format!("eth{prefix}"),
+        index: prefix,
+        flags: vec!["up".to_owned()],
+        is_default: prefix == 32,
+    });
+    let text = bytes_to_text(input);
+    let alone = render_address_template(&text, &addresses);
+    let prefixed = render_address_template(&format!("<{text}"), &addresses);
+    if !prefixed.as_ref().is_err_and(|error| error.message.contains("more than")) {
+        assert_eq!(prefixed, alone.map(|output| format!("<{output}")));
+    }
 }

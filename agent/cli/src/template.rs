@@ -9,6 +9,7 @@ mod config;
 mod environment;
 mod file;
 mod flags;
+mod local_host;
 mod logging;
 mod owner;
 mod processes;

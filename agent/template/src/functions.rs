@@ -3,11 +3,17 @@
 //! To add a function, add a table entry with its name, its minimum and maximum argument count, and
 //! its implementation. A value piped into a function becomes its last argument.
 
+mod addresses;
+mod host;
 mod lists;
+mod maps;
 mod numbers;
 mod scratch;
 mod source;
+mod sprig;
 mod strings;
+mod unsupported;
+mod vault;
 mod yaml;
 
 use std::{
@@ -15,15 +21,18 @@ use std::{
     sync::Arc,
 };
 
+use regex::Regex;
 use serde_json::Value;
 
 pub(crate) use numbers::integer_range;
 
 use crate::{
     MAX_STEPS, Source,
+    host::{Host, InterfaceAddress},
+    interface::Address,
     query::Query,
     shared::Shared,
-    value::{as_integer, kind, size},
+    value::{as_integer, kind, size, struct_name},
 };
 
 /// Maximum argument count of a variadic function.
@@ -31,15 +40,30 @@ const ANY: usize = usize::MAX;
 /// Steps charged for each stored value. This limits a template's stored values to about 300 MB.
 const VALUE_STEPS: usize = 4;
 
+/// The functions that Go's `text/template` predefines, apart from `and` and `or`. Address templates
+/// have them too, and a denylist does not apply to them.
+const GO_FUNCTIONS: [&str; 17] = [
+    "call", "eq", "ge", "gt", "html", "index", "js", "le", "len", "lt", "ne", "not", "print",
+    "printf", "println", "slice", "urlquery",
+];
+
 /// The state that functions can access during one rendering.
 pub(crate) struct Scope<'a> {
     pub(crate) source: &'a dyn Source,
+    pub(crate) host: Option<&'a dyn Host>,
+    /// The directory that `file` and `writeToFile` are limited to. Empty for no limit.
+    pub(crate) sandbox_path: &'a str,
     pub(crate) used: BTreeSet<Query>,
     pub(crate) missing: BTreeSet<Query>,
     /// Values stored with the `scratch.*` functions.
     scratch: BTreeMap<String, Arc<Value>>,
     /// Results of `node`, copied from the source once per rendering.
     nodes: BTreeMap<Query, Shared>,
+    /// The local addresses, read from the host once per rendering.
+    addresses: Option<Shared>,
+    /// Recently compiled regular expressions, by pattern.
+    regexes: BTreeMap<String, Arc<Regex>>,
+    changed_maps: sprig::ChangedMaps,
     /// Steps used so far, limited to [`MAX_STEPS`].
     steps: usize,
 }
@@ -66,13 +90,51 @@ pub(crate) struct Function {
 /// Looks up a function by name.
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
     let families = [
+        host::FUNCTIONS,
         lists::FUNCTIONS,
+        maps::FUNCTIONS,
         numbers::FUNCTIONS,
         scratch::FUNCTIONS,
         source::FUNCTIONS,
         strings::FUNCTIONS,
+        unsupported::FUNCTIONS,
+        vault::FUNCTIONS,
     ];
-    families.into_iter().flatten().find(|function| function.name == name)
+    let own = families.into_iter().flatten().find(|function| function.name == name);
+    own.or_else(|| sprig::find(name))
+}
+
+/// Looks up a function of address templates by name.
+pub(crate) fn find_for_addresses(name: &str) -> Option<&'static Function> {
+    let own = addresses::FUNCTIONS.iter().find(|function| function.name == name);
+    own.or_else(|| find(name).filter(|_| GO_FUNCTIONS.contains(&name)))
+}
+
+/// Looks up a method of a struct or a list. A method is a function named `Type.Method` or
+/// `list.Method` whose first argument is the receiver.
+pub(crate) fn find_method(receiver: &Value, method: &str) -> Option<&'static Function> {
+    let owner = if receiver.is_array() { "list" } else { struct_name(receiver.as_object()?)? };
+    let name = format!("{owner}.{method}");
+    find(&name).or_else(|| find_for_addresses(&name))
+}
+
+/// Returns whether one of the patterns in `denylist` disables the function or method `name`.
+pub(crate) fn is_denied(denylist: &[String], name: &str) -> bool {
+    let function = if name.starts_with("scratch.") { "scratch" } else { name };
+    denylist.iter().any(|pattern| matches_glob(pattern, function))
+        && !function.contains('.')
+        && !GO_FUNCTIONS.contains(&function)
+}
+
+/// Matches a pattern in which `*` stands for any text.
+fn matches_glob(pattern: &str, name: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let (first, last) = (parts.next().unwrap_or_default(), parts.next_back());
+    let Some(last) = last else { return name == first };
+    let middle = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    middle.is_some_and(|middle| {
+        parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1)).is_some()
+    })
 }
 
 const fn builder(name: &'static str, min: usize, max: usize, call: Call<Value>) -> Function {
@@ -84,6 +146,10 @@ const fn selector(name: &'static str, min: usize, max: usize, call: Call<Shared>
 }
 
 impl Function {
+    pub(crate) fn name(&self) -> &'static str {
+        self.name
+    }
+
     /// Checks the argument count, calls the function and charges its steps.
     ///
     /// # Errors
@@ -126,12 +192,48 @@ impl<'a> Scope<'a> {
     pub(crate) fn new(source: &'a dyn Source) -> Self {
         Self {
             source,
+            host: None,
+            sandbox_path: "",
             used: BTreeSet::new(),
             missing: BTreeSet::new(),
             scratch: BTreeMap::new(),
             nodes: BTreeMap::new(),
+            addresses: None,
+            regexes: BTreeMap::new(),
+            changed_maps: sprig::ChangedMaps::default(),
             steps: 0,
         }
+    }
+
+    fn host(&self) -> Result<&'a dyn Host, String> {
+        self.host.ok_or_else(|| "this template has no access to the local machine".to_owned())
+    }
+
+    /// Fails if `path` leads out of the sandbox, directly or through a symbolic link.
+    fn check_sandbox(&self, path: &str) -> Result<(), String> {
+        let sandbox = self.sandbox_path;
+        if sandbox.is_empty() {
+            return Ok(());
+        }
+        let host = self.host()?;
+        if !host.resolve_path(path)?.starts_with(host.resolve_path(sandbox)?) {
+            return Err(format!("{path:?} is outside of sandbox_path {sandbox:?}"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_interface_addresses(&mut self, addresses: &[InterfaceAddress]) {
+        let records = addresses.iter().filter_map(Address::new).map(|it| it.to_record());
+        self.addresses = Some(records.collect::<Value>().into());
+    }
+
+    /// Returns the list of all local addresses.
+    pub(crate) fn interface_addresses(&mut self) -> Result<Shared, String> {
+        if self.addresses.is_none() {
+            let addresses = self.host()?.interface_addresses();
+            self.set_interface_addresses(&addresses);
+        }
+        Ok(self.addresses.clone().unwrap_or_default())
     }
 
     /// Records that the template uses `query`, and returns its result. Marks the query as missing

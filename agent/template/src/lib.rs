@@ -3,17 +3,13 @@
 //!
 //! Rendering performs no I/O. Each piece of data that a template needs is a [`Query`], and a
 //! [`Source`] supplies the results fetched so far. The [`Rendering`] lists the queries that were
-//! used and those that are still missing.
+//! used and those that are still missing. Functions with side effects go through a [`Host`].
 //!
 //! No published crate fits. `gotmpl` has 17,000 lines and a single maintainer, and lacks the method
 //! calls that `scratch` needs. `gtmpl` has had no release since 2021.
 //!
 //! Values are JSON, and the `value` module describes how Go structs are represented. Output matches
-//! Go's, except that:
-//!
-//! - JSON integers stay integers. Go prints a million as `1e+06`.
-//! - A missing key in a map of strings is empty. Go prints `<no value>` if the map came from JSON.
-//! - YAML output uses single quotes where Go's library uses double quotes.
+//! Go's, with the exceptions in `docs/reference/template-functions.md`.
 //!
 //! INVARIANT: any input parses to a template or to an error with a line number, and rendering
 //! always terminates. [`MAX_DEPTH`] limits nesting in parsing, rendering and values. [`MAX_STEPS`]
@@ -21,12 +17,17 @@
 
 #![forbid(unsafe_code)]
 
+mod bytes;
+mod encode;
 mod functions;
+mod host;
+mod interface;
 mod parse;
 mod print;
 mod query;
 mod render;
 mod shared;
+mod sockaddr;
 mod value;
 
 #[cfg(test)]
@@ -36,7 +37,13 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-pub use query::{Kind, Query};
+pub use bytes::{bytes_to_text, text_to_bytes};
+pub use host::{
+    FileWrite, Host, InterfaceAddress, MAX_PLUGIN_OUTPUT_BYTES, Options, PLUGIN_TIMEOUT,
+};
+pub use query::{Kind, Query, VaultOperation, VaultRequest};
+pub use sockaddr::render_address_template;
+pub use value::record;
 
 /// Maximum nesting depth of blocks, parentheses, template calls, lists and maps.
 pub const MAX_DEPTH: usize = 100;
@@ -54,6 +61,11 @@ pub trait Source {
 
     /// Returns the current Unix time in seconds.
     fn now(&self) -> i64;
+
+    /// Returns the path of the output file, in which `pkiCert` looks for a certificate to reuse.
+    fn destination(&self) -> &str {
+        ""
+    }
 }
 
 /// A failure to parse or render a template.
@@ -75,7 +87,8 @@ pub struct Template {
 /// The result of rendering a template.
 #[derive(Debug)]
 pub struct Rendering {
-    /// The output or the error. Both are meaningless unless `missing` is empty.
+    /// The output or the error. Both are meaningless unless `missing` is empty. Convert the output
+    /// with [`text_to_bytes`] to write it.
     pub text: Result<String, Error>,
     /// All queries that the template used.
     pub used: BTreeSet<Query>,
@@ -84,17 +97,23 @@ pub struct Rendering {
 }
 
 impl Template {
-    /// Parses a template. `delimiters` enclose its actions, usually `{{` and `}}`.
+    /// Parses a template. `delimiters` enclose its actions, usually `{{` and `}}`. Convert the
+    /// contents of a template file with [`bytes_to_text`].
     ///
     /// # Errors
     /// Returns the first syntax error or undefined function.
     pub fn parse(text: &str, delimiters: (&str, &str)) -> Result<Self, Error> {
-        let (body, named) = parse::parse(text, delimiters)?;
+        let (body, named) = parse::parse(text, delimiters, functions::find)?;
         Ok(Self { body, named })
     }
 
     /// Renders the template with data from `source`. With `strict`, a missing map key is an error.
     pub fn render(&self, source: &dyn Source, strict: bool) -> Rendering {
-        render::render(self, source, strict)
+        self.render_with(source, Options { strict, ..Options::default() })
+    }
+
+    /// Renders the template with a [`Host`], a function denylist and a sandbox.
+    pub fn render_with(&self, source: &dyn Source, options: Options<'_>) -> Rendering {
+        render::render(self, source, options)
     }
 }

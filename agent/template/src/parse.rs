@@ -4,23 +4,25 @@
 //! text   : (plain | "{{" ["- "] action [" -"] "}}")*
 //! action : pipe | ("if" | "with" | "range") pipe … ["else" …] "end" | "template" name [pipe] | …
 //! pipe   : ["$x" ["," "$y"] (":=" | "=")] operand+ ("|" operand+)*
-//! operand: ("." | "$x" | word | number | string | "(" pipe ")") ("." word)*
+//! operand: ("." | "$x" | word | number | char | string | "(" pipe ")") ("." word)*
 //! ```
+
+mod literals;
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
-use serde_json::{Number, Value};
+use serde_json::Value;
 
-use crate::{
-    Error, MAX_DEPTH,
-    functions::{self, Function},
-};
+use crate::{Error, MAX_DEPTH, functions::Function};
 
 /// Whitespace removed by the trim markers `{{-` and `-}}`.
 const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 
 /// Templates declared with `define` and `block`, by name.
 pub(crate) type Named = BTreeMap<String, Vec<Node>>;
+
+/// Looks up a function by name. It determines which functions a kind of template has.
+pub(crate) type FindFunction = fn(&str) -> Option<&'static Function>;
 
 /// A node of the syntax tree.
 pub(crate) enum Node {
@@ -92,6 +94,7 @@ struct Parser<'t> {
     /// The unparsed remainder of `text`.
     rest: &'t str,
     delimiters: (&'t str, &'t str),
+    find_function: FindFunction,
     named: Named,
     depth: usize,
     /// Number of enclosing `range` blocks.
@@ -102,11 +105,16 @@ struct Parser<'t> {
 }
 
 /// Parses a whole template into its body and its named templates.
-pub(crate) fn parse(text: &str, delimiters: (&str, &str)) -> Result<(Vec<Node>, Named), Error> {
+pub(crate) fn parse(
+    text: &str,
+    delimiters: (&str, &str),
+    find_function: FindFunction,
+) -> Result<(Vec<Node>, Named), Error> {
     let mut parser = Parser {
         text,
         rest: text,
         delimiters,
+        find_function,
         named: Named::new(),
         depth: 0,
         ranges: 0,
@@ -248,7 +256,11 @@ impl<'t> Parser<'t> {
         let body = self.body()?;
         self.ranges = ranges;
         self.depth -= 1;
-        self.named.insert(name, body);
+        // COMPAT: an empty definition does not replace an earlier one.
+        let is_blank = |node: &Node| matches!(node, Node::Text(text) if text.trim().is_empty());
+        if !(body.iter().all(is_blank) && self.named.contains_key(&name)) {
+            self.named.insert(name, body);
+        }
         Ok(())
     }
 
@@ -277,6 +289,10 @@ impl<'t> Parser<'t> {
                     break;
                 }
                 command.push(self.operand()?);
+            }
+            // COMPAT: a pipeline may end with `|`.
+            if command.is_empty() && !commands.is_empty() && !self.rest.starts_with('|') {
+                break;
             }
             if command.is_empty() {
                 return self.fail("expected a value or a function");
@@ -318,17 +334,18 @@ impl<'t> Parser<'t> {
         let mut chars = self.rest.chars();
         let (first, second) = (chars.next().unwrap_or(' '), chars.next().unwrap_or(' '));
         let base = match first {
-            '"' => self.string()?,
+            '"' => self.literal(literals::parse_string)?,
+            '\'' => self.literal(literals::parse_character)?,
             '`' => match self.rest[1..].split_once('`') {
                 Some((text, rest)) => {
                     self.rest = rest;
-                    constant(text)
+                    constant(text.replace('\r', ""))
                 }
                 None => return self.fail("unterminated string"),
             },
             '(' => {
                 self.rest = &self.rest[1..];
-                let pipe = self.pipe(0)?;
+                let pipe = self.pipe(1)?;
                 self.expect(")")?;
                 Base::Pipe(pipe)
             }
@@ -336,8 +353,8 @@ impl<'t> Parser<'t> {
                 self.rest = &self.rest[1..];
                 Base::Variable(self.word().to_owned())
             }
-            '0'..='9' => self.number()?,
-            '-' | '+' | '.' if second.is_ascii_digit() => self.number()?,
+            '0'..='9' | '-' | '+' => self.literal(literals::parse_number)?,
+            '.' if second.is_ascii_digit() => self.literal(literals::parse_number)?,
             '.' => {
                 // In `.Name`, leave the dot for the field access below.
                 self.rest = &self.rest[usize::from(!is_letter(second))..];
@@ -367,38 +384,27 @@ impl<'t> Parser<'t> {
             "executeTemplate" => return Ok(Base::Execute),
             _ => {}
         }
-        // `scratch` is the only value with methods.
+        // Resolving these methods while parsing reports a typo early.
         if name == "scratch"
             && let Some(rest) = self.rest.strip_prefix('.')
         {
             self.rest = rest;
             name = format!("scratch.{}", self.word());
         }
-        match functions::find(&name) {
+        match (self.find_function)(&name) {
             Some(function) => Ok(Base::Function(function)),
             None => self.fail(format!("function {name:?} not defined")),
         }
     }
 
-    fn number(&mut self) -> Result<Base, Error> {
-        let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_');
-        let end = self.rest[1..].find(|c| !is_part(c)).map_or(self.rest.len(), |end| end + 1);
-        let (written, rest) = self.rest.split_at(end);
-        let digits = written.replace('_', "");
-        let whole = match digits.strip_prefix("0x") {
-            Some(digits) => i64::from_str_radix(digits, 16),
-            None => digits.parse(),
-        };
-        if let Ok(whole) = whole {
-            self.rest = rest;
-            return Ok(constant(whole));
-        }
-        match digits.parse().ok().and_then(Number::from_f64) {
-            Some(number) => {
+    /// Parses a constant with one of the functions of [`literals`].
+    fn literal(&mut self, parse: fn(&str) -> literals::Parsed<'_>) -> Result<Base, Error> {
+        match parse(self.rest) {
+            Ok((value, rest)) => {
                 self.rest = rest;
-                Ok(constant(number))
+                Ok(constant(value))
             }
-            None => self.fail(format!("{written:?} is not a number")),
+            Err(message) => self.fail(message),
         }
     }
 
@@ -410,28 +416,6 @@ impl<'t> Parser<'t> {
             Base::Constant(name) => Ok(name.as_str().unwrap_or_default().to_owned()),
             _ => self.fail("expected the template's name in quotes"),
         }
-    }
-
-    /// Parses a double-quoted string.
-    fn string(&mut self) -> Result<Base, Error> {
-        let mut text = String::new();
-        let mut chars = self.rest[1..].chars();
-        while let Some(c) = chars.next() {
-            let decoded = match c {
-                '"' => {
-                    self.rest = chars.as_str();
-                    return Ok(constant(text));
-                }
-                '\n' => break,
-                '\\' => escape(&mut chars),
-                other => Some(other),
-            };
-            let Some(decoded) = decoded else {
-                return self.fail("invalid escape sequence in string");
-            };
-            text.push(decoded);
-        }
-        self.fail("unterminated string")
     }
 
     /// Returns the next word without consuming it. The result may be empty.
@@ -501,27 +485,4 @@ impl<'t> Parser<'t> {
     fn fail<T>(&mut self, message: impl Into<String>) -> Result<T, Error> {
         Err(Error { line: self.line(), message: message.into() })
     }
-}
-
-/// Parses the escape sequence after a backslash.
-fn escape(chars: &mut std::str::Chars<'_>) -> Option<char> {
-    let digits = match chars.next()? {
-        'n' => return Some('\n'),
-        't' => return Some('\t'),
-        'r' => return Some('\r'),
-        'a' => return Some('\u{7}'),
-        'b' => return Some('\u{8}'),
-        'v' => return Some('\u{b}'),
-        'f' => return Some('\u{c}'),
-        mark @ ('"' | '\\') => return Some(mark),
-        'x' => 2,
-        'u' => 4,
-        'U' => 8,
-        _ => return None,
-    };
-    let code = (0..digits).try_fold(0_u32, |code, _| {
-        code.checked_mul(16)?.checked_add(chars.next()?.to_digit(16)?)
-    })?;
-    // `\x80` to `\xff` are raw bytes, which are not valid characters on their own.
-    char::from_u32(code).filter(|c| digits > 2 || c.is_ascii())
 }

@@ -1,14 +1,17 @@
-//! Prints values as Go does, for `{{ .x }}` and `printf`.
+//! Prints values as Go does, for `{{ .x }}` and `print`.
 
-use serde_json::{Number, Value};
+mod dump;
+mod verbs;
+
+use serde_json::{Map, Number, Value};
+
+pub(crate) use dump::dump;
+pub(crate) use verbs::{printf, spew_printf};
 
 use crate::{
-    shared::Shared,
-    value::{as_integer, kind, members},
+    bytes::raw_byte,
+    value::{has_integer_keys, members, struct_name},
 };
-
-/// Maximum field width and precision in `printf`. Larger values are capped.
-const MAX_WIDTH: usize = 1000;
 
 /// Formats a value as an action such as `{{ .x }}` prints it.
 pub(crate) fn display(value: &Value) -> String {
@@ -16,7 +19,7 @@ pub(crate) fn display(value: &Value) -> String {
 }
 
 /// Formats a value like `%v`. Unlike in [`display`], nil is printed as `<nil>`.
-fn format_value(value: &Value) -> String {
+pub(crate) fn format_value(value: &Value) -> String {
     let joined = |parts: Vec<String>| parts.join(" ");
     match value {
         Value::Null => "<nil>".to_owned(),
@@ -25,94 +28,129 @@ fn format_value(value: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Array(items) => format!("[{}]", joined(items.iter().map(format_value).collect())),
         Value::Object(object) => {
-            let member =
-                |(name, value): (&String, &Value)| format!("{name}:{}", format_value(value));
-            format!("map[{}]", joined(members(object).into_iter().map(member).collect()))
+            if let Some(text) = string_method(object) {
+                return text.to_owned();
+            }
+            let members = members(object).into_iter();
+            if struct_name(object).is_some() {
+                let fields = members.map(|(_, value)| format_value(value));
+                return format!("{{{}}}", joined(fields.collect()));
+            }
+            let entries = members.map(|(name, value)| format!("{name}:{}", format_value(value)));
+            format!("map[{}]", joined(entries.collect()))
         }
     }
 }
 
-fn number(number: &Number) -> String {
-    let Some(float) = number.as_f64().filter(|_| number.is_f64()) else {
-        return number.to_string();
-    };
-    let scientific = format!("{float:e}");
-    let parts = scientific.split_once('e').map(|(digits, power)| (digits, power.parse::<i32>()));
-    match parts {
-        Some((digits, Ok(power))) if !(-4..6).contains(&power) => format!("{digits}e{power:+03}"),
-        _ => float.to_string(),
+/// Returns the text of a struct whose Go type has a `String` method, which is stored as a field.
+fn string_method(object: &Map<String, Value>) -> Option<&str> {
+    struct_name(object).and_then(|_| object.get("String")?.as_str())
+}
+
+/// Formats a number like `%v`.
+pub(crate) fn number(number: &Number) -> String {
+    match number.as_f64().filter(|_| number.is_f64()) {
+        Some(float) => general_float(float, None),
+        None => number.to_string(),
     }
 }
 
-/// Quotes and escapes a string.
-pub(crate) fn quoted(text: &str) -> String {
-    Value::from(text).to_string()
+/// Formats a float like `%g`, with at most `digits` significant digits. Without `digits`, it uses
+/// the fewest that identify the float.
+fn general_float(float: f64, digits: Option<usize>) -> String {
+    let digits = digits.map(|digits| digits.max(1));
+    let (mantissa, power) = scientific_parts(float, digits.map(|digits| digits - 1));
+    let trimmed = |text: String| {
+        if !text.contains('.') {
+            return text;
+        }
+        text.trim_end_matches('0').trim_end_matches('.').to_owned()
+    };
+    let limit = i32::try_from(digits.unwrap_or(6)).unwrap_or(i32::MAX);
+    if !(-4..limit).contains(&power) {
+        return format!("{}e{power:+03}", trimmed(mantissa));
+    }
+    match digits {
+        Some(_) => trimmed(format!("{float:.*}", usize::try_from(limit - 1 - power).unwrap_or(0))),
+        None => float.to_string(),
+    }
 }
 
-/// Formats like Go's `Sprintf`.
+/// Returns the mantissa and the exponent of a float in scientific notation.
+pub(crate) fn scientific_parts(float: f64, decimals: Option<usize>) -> (String, i32) {
+    let text = match decimals {
+        Some(decimals) => format!("{float:.decimals$e}"),
+        None => format!("{float:e}"),
+    };
+    let (mantissa, power) = text.split_once('e').unwrap_or((text.as_str(), "0"));
+    (mantissa.to_owned(), power.parse().unwrap_or(0))
+}
+
+/// Returns the name of the value's Go type, for `%T`.
 ///
-/// # Errors
-/// Fails on an unknown verb, an argument of the wrong type or a missing argument.
-pub(crate) fn printf(format: &str, arguments: &[Shared]) -> Result<String, String> {
-    let (mut text, mut rest) = (String::new(), format);
-    let mut arguments = arguments.iter();
-    while let Some((before, after)) = rest.split_once('%') {
-        text.push_str(before);
-        let is_flag = |c: char| c.is_ascii_digit() || matches!(c, '-' | '+' | ' ' | '#' | '.');
-        let directive = after.trim_start_matches(is_flag);
-        let flags = &after[..after.len() - directive.len()];
-        let verb = directive.chars().next().ok_or("incomplete verb at the end of the format")?;
-        rest = &directive[verb.len_utf8()..];
-        if verb == '%' {
-            text.push('%');
-            continue;
-        }
-        let value = arguments.next().ok_or_else(|| format!("no argument for %{flags}{verb}"))?;
-        text.push_str(&format_argument(flags, verb, value)?);
-    }
-    text.push_str(rest);
-    Ok(text)
+/// Lists and maps do not record their Go type, so they get the types of decoded JSON.
+fn go_type(value: &Value) -> String {
+    let name = match value {
+        Value::Null => "<nil>",
+        Value::Bool(_) => "bool",
+        Value::Number(number) if number.is_f64() => "float64",
+        Value::Number(_) => "int",
+        Value::String(_) => "string",
+        Value::Array(items) => match items.first() {
+            Some(first) if first.as_object().and_then(struct_name).is_some() => {
+                return format!("[]{}", go_type(first));
+            }
+            _ => "[]interface {}",
+        },
+        Value::Object(object) => match struct_name(object) {
+            Some("Time") => "time.Time",
+            Some("IfAddr") => "sockaddr.IfAddr",
+            Some(name @ ("AgentWeights" | "HealthCheckDefinition" | "ServiceAddress")) => {
+                return format!("api.{name}");
+            }
+            Some(name @ ("CARoot" | "HealthCheck" | "LeafCert")) => return format!("*api.{name}"),
+            Some(name) => return format!("*dependency.{name}"),
+            None if has_integer_keys(object) => "map[int][]interface {}",
+            None => "map[string]interface {}",
+        },
+    };
+    name.to_owned()
 }
 
-/// Formats one argument according to its flags and verb.
-fn format_argument(flags: &str, verb: char, value: &Value) -> Result<String, String> {
-    let sizes = flags.trim_start_matches(['-', '+', ' ', '#', '0']);
-    let has = |flag: char| flags[..flags.len() - sizes.len()].contains(flag);
-    let (width, decimals) = sizes.split_once('.').map_or((sizes, None), |(a, b)| (a, Some(b)));
-    let size = |digits: &str| digits.parse::<usize>().unwrap_or(0).min(MAX_WIDTH);
-    let wrong_type = || format!("%{verb} cannot format {}", kind(value));
-    let integer = || as_integer(value).ok_or_else(wrong_type);
-    let mut text = match verb {
-        's' | 'v' => format_value(value),
-        'q' => quoted(&format_value(value)),
-        't' if value.is_boolean() => format_value(value),
-        'd' => integer()?.to_string(),
-        'x' => format!("{:x}", integer()?),
-        'X' => format!("{:X}", integer()?),
-        'o' => format!("{:o}", integer()?),
-        'b' => format!("{:b}", integer()?),
-        'f' => format!("{:.*}", decimals.map_or(6, size), value.as_f64().ok_or_else(wrong_type)?),
-        'g' if value.is_number() => format_value(value),
-        't' | 'g' => return Err(wrong_type()),
-        _ => return Err(format!("unknown verb %{verb}")),
-    };
-    if verb == 's'
-        && let Some(decimals) = decimals
-    {
-        text = text.chars().take(size(decimals)).collect();
+/// Quotes and escapes a string like `%q`.
+pub(crate) fn quoted(text: &str) -> String {
+    go_literal(text, '"', false)
+}
+
+/// Writes `text` as a Go literal between two `quote` characters.
+fn go_literal(text: &str, quote: char, is_ascii_only: bool) -> String {
+    let mut literal = String::from(quote);
+    for c in text.chars() {
+        let code = u32::from(c);
+        match (c, raw_byte(c)) {
+            (_, Some(byte)) => literal.push_str(&format!("\\x{byte:02x}")),
+            _ if c == quote || c == '\\' => literal.extend(['\\', c]),
+            _ if is_printable(c) && (c.is_ascii() || !is_ascii_only) => literal.push(c),
+            ('\u{7}', _) => literal.push_str("\\a"),
+            ('\u{8}', _) => literal.push_str("\\b"),
+            ('\u{b}', _) => literal.push_str("\\v"),
+            ('\u{c}', _) => literal.push_str("\\f"),
+            ('\t' | '\n' | '\r', _) => literal.extend(c.escape_default()),
+            ('\0'..='\u{7f}', _) => literal.push_str(&format!("\\x{code:02x}")),
+            ('\u{80}'..='\u{ffff}', _) => literal.push_str(&format!("\\u{code:04x}")),
+            _ => literal.push_str(&format!("\\U{code:08x}")),
+        }
     }
-    let is_number = value.is_number();
-    if is_number && has('+') && !text.starts_with('-') {
-        text.insert(0, '+');
+    literal.push(quote);
+    literal
+}
+
+/// Returns whether Go prints `c` without an escape.
+pub(crate) fn is_printable(c: char) -> bool {
+    if c.is_ascii() {
+        return !c.is_ascii_control();
     }
-    let missing = size(width).saturating_sub(text.chars().count());
-    if has('-') {
-        text.push_str(&" ".repeat(missing));
-    } else if has('0') {
-        let sign = usize::from(is_number && text.starts_with(['-', '+']));
-        text.insert_str(sign, &"0".repeat(missing));
-    } else {
-        text.insert_str(0, &" ".repeat(missing));
-    }
-    Ok(text)
+    // Rust escapes the same Unicode categories as Go. It also escapes a combining mark at the start
+    // of a string, which the leading letter prevents.
+    String::from_iter(['a', c]).escape_debug().count() == 2
 }

@@ -4,12 +4,19 @@
 //! COMPAT: structs have the same fields as in consul-template, in the same order. Namespaces,
 //! partitions and peers are not supported.
 
+mod records;
+mod vault;
+
 use std::fmt;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-use crate::value::record;
+pub use self::vault::{VaultOperation, VaultRequest};
+use crate::{
+    bytes::bytes_to_text,
+    value::{NIL_FIELDS, check_definition, record},
+};
 
 /// The kind of data that a query reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +25,8 @@ pub enum Kind {
     Connect,
     /// The names of all datacenters.
     Datacenters,
+    /// The services that are exported to peers.
+    ExportedServices,
     /// A local file. The query's name is the path.
     File,
     /// The value of one KV key.
@@ -29,12 +38,18 @@ pub enum Kind {
     /// One node with its services. An empty name selects the agent's own node.
     Node,
     Nodes,
+    /// The cluster peerings. An agent without the endpoint has none.
+    Peerings,
+    /// Like `Datacenters`, but the caller drops each datacenter that fails a consistent read.
+    ReachableDatacenters,
     /// The mesh CA's root certificates.
     Roots,
     /// The instances of a service.
     Service,
     /// The names of all services with their tags.
     Services,
+    /// A secret, a list of secrets or a certificate. The query's name is the path in Vault.
+    Vault,
 }
 
 /// A piece of external data that a template depends on.
@@ -43,6 +58,8 @@ pub struct Query {
     pub kind: Kind,
     /// The service name, node name, key or path. Empty for kinds that list everything.
     pub name: String,
+    /// Set if the kind is [`Kind::Vault`].
+    pub vault: Option<VaultRequest>,
     tag: String,
     datacenter: String,
     near: String,
@@ -59,7 +76,16 @@ enum ZeroValue {
     Number,
     Bool,
     List,
+    /// A list that is never nil in Go.
+    EmptyList,
     Map,
+    Time,
+    OptionalTime,
+    CheckDefinition,
+    /// A nested struct, a list of structs and a map of structs, each with the struct's type name.
+    Struct(&'static str, &'static [Field]),
+    ListOf(&'static str, &'static [Field]),
+    MapOf(&'static str, &'static [Field]),
 }
 
 const INSTANCE: &[Field] = &[
@@ -70,14 +96,18 @@ const INSTANCE: &[Field] = &[
     ("NodeMeta", "/Node/Meta", ZeroValue::Map),
     ("ServiceMeta", "/Service/Meta", ZeroValue::Map),
     ("Address", "/Service/Address", ZeroValue::Text),
-    ("ServiceTaggedAddresses", "/Service/TaggedAddresses", ZeroValue::Map),
+    (
+        "ServiceTaggedAddresses",
+        "/Service/TaggedAddresses",
+        ZeroValue::MapOf("ServiceAddress", records::SERVICE_ADDRESS),
+    ),
     ("ID", "/Service/ID", ZeroValue::Text),
     ("Name", "/Service/Service", ZeroValue::Text),
     ("Tags", "/Service/Tags", ZeroValue::List),
-    ("Checks", "/Checks", ZeroValue::List),
+    ("Checks", "/Checks", ZeroValue::ListOf("HealthCheck", records::CHECK)),
     ("Status", "/Status", ZeroValue::Text),
     ("Port", "/Service/Port", ZeroValue::Number),
-    ("Weights", "/Service/Weights", ZeroValue::Map),
+    ("Weights", "/Service/Weights", ZeroValue::Struct("AgentWeights", records::WEIGHTS)),
 ];
 
 const NODE: &[Field] = &[
@@ -114,8 +144,8 @@ const LEAF: &[Field] = &[
     ("PrivateKeyPEM", "/PrivateKeyPEM", ZeroValue::Text),
     ("Service", "/Service", ZeroValue::Text),
     ("ServiceURI", "/ServiceURI", ZeroValue::Text),
-    ("ValidAfter", "/ValidAfter", ZeroValue::Text),
-    ("ValidBefore", "/ValidBefore", ZeroValue::Text),
+    ("ValidAfter", "/ValidAfter", ZeroValue::Time),
+    ("ValidBefore", "/ValidBefore", ZeroValue::Time),
     ("CreateIndex", "/CreateIndex", ZeroValue::Number),
     ("ModifyIndex", "/ModifyIndex", ZeroValue::Number),
 ];
@@ -143,7 +173,9 @@ impl Query {
         let mut datacenter = "";
         if !matches!(kind, Kind::File | Kind::Leaf) {
             datacenter = split_suffix(&mut rest, '@');
-            if rest.contains('?') {
+            let tenancy = split_suffix(&mut rest, '?');
+            let is_default = |part: &str| matches!(part, "" | "ns=default" | "partition=default");
+            if rest.contains('?') || !tenancy.split('&').all(is_default) {
                 return Err(format!(
                     "{written:?} uses a namespace, partition or peer, which is unsupported"
                 ));
@@ -161,7 +193,7 @@ impl Query {
             rest = rest.strip_prefix('/').unwrap_or(rest);
         }
         let [name, tag, datacenter, near] = [rest, tag, datacenter, near].map(str::to_owned);
-        Ok(Self { kind, name, tag, datacenter, near, states })
+        Ok(Self { kind, name, vault: None, tag, datacenter, near, states })
     }
 
     /// Returns the endpoint and the query parameters of the HTTP request. If the endpoint ends in a
@@ -183,15 +215,18 @@ impl Query {
     fn endpoint(&self) -> &'static str {
         match self.kind {
             Kind::Connect => "/v1/health/connect/",
-            Kind::Datacenters => "/v1/catalog/datacenters",
+            Kind::Datacenters | Kind::ReachableDatacenters => "/v1/catalog/datacenters",
+            Kind::ExportedServices => "/v1/exported-services",
             Kind::File => "file ",
             Kind::Key | Kind::Keys => "/v1/kv/",
             Kind::Leaf => "/v1/agent/connect/ca/leaf/",
             Kind::Node => "/v1/catalog/node/",
             Kind::Nodes => "/v1/catalog/nodes",
+            Kind::Peerings => "/v1/peerings",
             Kind::Roots => "/v1/agent/connect/ca/roots",
             Kind::Service => "/v1/health/service/",
             Kind::Services => "/v1/catalog/services",
+            Kind::Vault => "Vault ",
         }
     }
 
@@ -199,22 +234,26 @@ impl Query {
     /// `null` for a KV key that does not exist.
     ///
     /// # Errors
-    /// Fails if a KV value is not valid base64, or if a single key's value is not UTF-8.
+    /// Fails if a KV value is not valid base64.
     pub fn read(&self, mut body: Value) -> Result<Value, String> {
         Ok(match self.kind {
-            Kind::File => body,
+            Kind::File | Kind::Vault => body,
             Kind::Leaf => object("LeafCert", LEAF, &mut body),
             Kind::Roots => {
                 let root = |mut root: Value| object("CARoot", ROOT, &mut root);
                 entries(take_member(&mut body, "Roots")).into_iter().map(root).collect()
             }
-            Kind::Datacenters => sorted(body),
+            Kind::Datacenters | Kind::ReachableDatacenters => sorted(body),
+            Kind::ExportedServices => {
+                let services = objects("ExportedService", records::EXPORTED_SERVICE, body);
+                self.ordered(services, ["Service", ""])
+            }
+            Kind::Peerings => {
+                self.ordered(objects("Peering", records::PEERING, body), ["PeeringState", "Name"])
+            }
             Kind::Key => match entries(body).first() {
                 None => Value::Null,
-                Some(entry) => {
-                    let text = String::from_utf8(bytes(entry)?);
-                    text.map_err(|_| "its value is not valid UTF-8")?.into()
-                }
+                Some(entry) => bytes_to_text(&bytes(entry)?).into(),
             },
             Kind::Keys => self.pairs(entries(body))?,
             Kind::Connect | Kind::Service => self.instances(entries(body)),
@@ -260,8 +299,7 @@ impl Query {
         for mut entry in entries {
             let path = entry["Key"].as_str().unwrap_or_default().to_owned();
             let key = path.strip_prefix(&self.name).unwrap_or(&path).trim_start_matches('/');
-            // Convert lossily, so that one binary value does not fail the whole listing.
-            entry["Value"] = String::from_utf8_lossy(&bytes(&entry)?).into();
+            entry["Value"] = bytes_to_text(&bytes(&entry)?).into();
             entry["Key"] = key.into();
             entry["Path"] = path.into();
             pairs.push(object("KeyPair", PAIR, &mut entry));
@@ -347,19 +385,48 @@ fn take_member(value: &mut Value, name: &str) -> Value {
 
 /// Builds the struct `name` by moving `fields` out of a response entry.
 fn object(name: &str, fields: &[Field], entry: &mut Value) -> Value {
-    let field = |(name, pointer, zero): &Field| {
-        let found = entry.pointer_mut(pointer).map_or(Value::Null, Value::take);
-        let value = match zero {
-            _ if !found.is_null() => found,
-            ZeroValue::Text => "".into(),
-            ZeroValue::Number => 0.into(),
-            ZeroValue::Bool => false.into(),
-            ZeroValue::List => json!([]),
-            ZeroValue::Map => json!({}),
-        };
-        (*name, value)
-    };
-    record(name, fields.iter().map(field).collect())
+    let (mut values, mut nil_fields) = (Vec::with_capacity(fields.len() + 1), Vec::new());
+    for (field, pointer, zero) in fields {
+        // `Value::pointer_mut` would allocate for each part of the pointer.
+        let found = pointer.split('/').skip(1).try_fold(&mut *entry, Value::get_mut);
+        let found = found.map_or(Value::Null, Value::take);
+        if found.is_null()
+            && matches!(zero, ZeroValue::List | ZeroValue::Map | ZeroValue::MapOf(..))
+        {
+            nil_fields.push(*field);
+        }
+        values.push((*field, field_value(found, *zero)));
+    }
+    if !nil_fields.is_empty() {
+        values.push((NIL_FIELDS, nil_fields.into()));
+    }
+    record(name, values)
+}
+
+/// Builds a struct from each object of a JSON array.
+fn objects(name: &str, fields: &[Field], list: Value) -> Vec<Value> {
+    entries(list).into_iter().map(|mut entry| object(name, fields, &mut entry)).collect()
+}
+
+/// Converts a member of a response, which is `null` if absent, to the value of a struct field.
+fn field_value(mut found: Value, zero: ZeroValue) -> Value {
+    match zero {
+        ZeroValue::OptionalTime if found.is_null() => Value::Null,
+        ZeroValue::Time | ZeroValue::OptionalTime => records::time_record(&found),
+        ZeroValue::CheckDefinition => check_definition(&found),
+        ZeroValue::Struct(name, fields) => object(name, fields, &mut found),
+        ZeroValue::ListOf(name, fields) => objects(name, fields, found).into(),
+        ZeroValue::MapOf(name, fields) => {
+            let entries = found.as_object_mut().into_iter().flatten();
+            entries.map(|(key, entry)| (key.clone(), object(name, fields, entry))).collect()
+        }
+        _ if !found.is_null() => found,
+        ZeroValue::Text => "".into(),
+        ZeroValue::Number => 0.into(),
+        ZeroValue::Bool => false.into(),
+        ZeroValue::List | ZeroValue::EmptyList => json!([]),
+        ZeroValue::Map => json!({}),
+    }
 }
 
 /// Decodes the base64 value of a KV entry.
@@ -369,7 +436,7 @@ fn bytes(entry: &Value) -> Result<Vec<u8>, String> {
 }
 
 /// Returns the worst status among an instance's checks.
-fn status(checks: &Value) -> &'static str {
+pub(crate) fn status(checks: &Value) -> &'static str {
     let order = ["passing", "warning", "critical", "maintenance"];
     let worst = checks.as_array().into_iter().flatten().map(|check| {
         let id = check["CheckID"].as_str().unwrap_or_default();

@@ -1,16 +1,17 @@
 //! Evaluates a parsed template to produce its output.
 
-use std::{mem, sync::Arc};
+use std::{mem, slice, sync::Arc};
 
 use serde_json::Value;
 
 use crate::{
     Error, MAX_DEPTH, Rendering, Source, Template,
-    functions::{Scope, integer_range},
+    functions::{Function, Scope, find_method, integer_range, is_denied},
+    host::Options,
     parse::{Base, Branch, Keyword, Node, Operand, Pipe},
     print::display,
     shared::Shared,
-    value::{as_integer, is_true, kind, members},
+    value::{as_integer, has_integer_keys, is_true, kind, members},
 };
 
 /// Control flow after a node is evaluated.
@@ -21,10 +22,11 @@ enum Flow {
     Continue,
 }
 
-struct Renderer<'a> {
+struct Renderer<'a, 's> {
     template: &'a Template,
-    scope: Scope<'a>,
+    scope: &'a mut Scope<'s>,
     strict: bool,
+    function_denylist: &'a [String],
     output: String,
     /// Variables in scope, innermost last.
     variables: Vec<(&'a str, Shared)>,
@@ -34,24 +36,37 @@ struct Renderer<'a> {
 }
 
 /// Renders a template; see [`Template::render`].
-pub(crate) fn render(template: &Template, source: &dyn Source, strict: bool) -> Rendering {
-    let nil = Shared::default();
-    let mut renderer = Renderer {
-        template,
-        scope: Scope::new(source),
-        strict,
-        output: String::new(),
-        variables: vec![("", nil.clone())],
-        line: 1,
-        depth: 0,
-    };
-    let result = renderer.nodes(&template.body, &nil);
-    let Renderer { output, line, scope, .. } = renderer;
-    let text = result.map(|_| output).map_err(|message| Error { line, message });
+pub(crate) fn render(template: &Template, source: &dyn Source, options: Options<'_>) -> Rendering {
+    let mut scope = Scope::new(source);
+    scope.host = options.host;
+    scope.sandbox_path = options.sandbox_path;
+    let text = render_text(template, &mut scope, options, &Shared::default());
     Rendering { text, used: scope.used, missing: scope.missing }
 }
 
-impl<'a> Renderer<'a> {
+/// Renders a template in an existing scope, which supplies the host and the sandbox.
+pub(crate) fn render_text(
+    template: &Template,
+    scope: &mut Scope<'_>,
+    options: Options<'_>,
+    dot: &Shared,
+) -> Result<String, Error> {
+    let mut renderer = Renderer {
+        template,
+        scope,
+        strict: options.strict,
+        function_denylist: options.function_denylist,
+        output: String::new(),
+        variables: vec![("", dot.clone())],
+        line: 1,
+        depth: 0,
+    };
+    let result = renderer.nodes(&template.body, dot);
+    let Renderer { output, line, .. } = renderer;
+    result.map(|_| output).map_err(|message| Error { line, message })
+}
+
+impl<'a> Renderer<'a, '_> {
     fn nodes(&mut self, nodes: &'a [Node], dot: &Shared) -> Result<Flow, String> {
         self.enter()?;
         let scope_start = self.variables.len();
@@ -198,25 +213,57 @@ impl<'a> Renderer<'a> {
             }
             return piped.or(last).ok_or_else(|| "and/or needs at least 1 argument".to_owned());
         }
-        if !matches!(first.base, Base::Function(_) | Base::Execute) || !first.fields.is_empty() {
-            if rest.is_empty() && piped.is_none() {
-                return self.operand(first, dot);
-            }
-            return Err("only functions take arguments".to_owned());
+        let is_function =
+            matches!(first.base, Base::Function(_) | Base::Execute) && first.fields.is_empty();
+        if !is_function && rest.is_empty() && piped.is_none() {
+            return self.operand(first, dot);
         }
         let mut arguments = Vec::with_capacity(rest.len() + 1);
         for operand in rest {
             arguments.push(self.operand(operand, dot)?);
         }
         arguments.extend(piped);
-        match first.base {
-            Base::Function(function) => function.call(&mut self.scope, &arguments),
-            _ => self.execute(&arguments),
+        let not_callable = || "only functions and methods take arguments".to_owned();
+        match (&first.base, first.fields.split_last()) {
+            (Base::Function(function), None) => self.call(function, &arguments),
+            (Base::Execute, None) => self.execute(&arguments),
+            (_, None) => Err(not_callable()),
+            (base, Some((name, fields))) => {
+                let receiver = self.select(base, fields, dot)?;
+                let method = find_method(&receiver, name).ok_or_else(not_callable)?;
+                // The state of `scratch` is in the scope, so its methods take no receiver.
+                if !method.name().starts_with("scratch.") {
+                    arguments.insert(0, receiver);
+                }
+                self.call(method, &arguments)
+            }
         }
     }
 
+    fn call(&mut self, function: &Function, arguments: &[Shared]) -> Result<Shared, String> {
+        self.check_allowed(function.name())?;
+        function.call(self.scope, arguments)
+    }
+
+    fn check_allowed(&self, name: &str) -> Result<(), String> {
+        if is_denied(self.function_denylist, name) {
+            return Err(format!("{name}: the function is disabled by function_denylist"));
+        }
+        Ok(())
+    }
+
     fn operand(&mut self, operand: &'a Operand, dot: &Shared) -> Result<Shared, String> {
-        let value = match &operand.base {
+        self.select(&operand.base, &operand.fields, dot)
+    }
+
+    /// Evaluates `base`, then each of its `fields`. A field may be a method without arguments.
+    fn select(
+        &mut self,
+        base: &'a Base,
+        fields: &[String],
+        dot: &Shared,
+    ) -> Result<Shared, String> {
+        let value = match base {
             Base::Dot => dot.clone(),
             Base::Constant(value) => Arc::clone(value).into(),
             Base::Variable(name) => {
@@ -224,8 +271,8 @@ impl<'a> Renderer<'a> {
                 let (_, value) = known.ok_or_else(|| undefined(name))?;
                 value.clone()
             }
-            Base::Function(function) => function.call(&mut self.scope, &[])?,
-            Base::Pipe(pipe) => self.value(pipe, dot)?,
+            Base::Function(function) => self.call(function, &[])?,
+            Base::Pipe(pipe) => self.pipe(pipe, dot)?,
             Base::Logic(_) | Base::Execute => {
                 return Err(
                     "and, or and executeTemplate must start a command or be in parentheses"
@@ -234,14 +281,20 @@ impl<'a> Renderer<'a> {
             }
         };
         // COMPAT: any field of nil is nil.
-        if operand.fields.is_empty() || value.is_null() && !self.strict {
+        if fields.is_empty() || value.is_null() && !self.strict {
             return Ok(value);
         }
-        operand.fields.iter().try_fold(value, |value, name| value.member(name, self.strict))
+        fields.iter().try_fold(value, |value, name| {
+            value.member(name, self.strict).or_else(|problem| {
+                let method = find_method(&value, name).ok_or(problem)?;
+                self.call(method, slice::from_ref(&value))
+            })
+        })
     }
 
     /// Implements `executeTemplate`: runs a named template and returns its output as a string.
     fn execute(&mut self, arguments: &[Shared]) -> Result<Shared, String> {
+        self.check_allowed("executeTemplate")?;
         let (name, data) = match arguments {
             [name] => (name, Shared::default()),
             [name, data] => (name, data.clone()),
@@ -280,7 +333,11 @@ fn items(value: &Shared) -> Result<Vec<(Value, Shared)>, String> {
         }
         Value::Object(object) => {
             let keys = members(object).into_iter().map(|(key, _)| key.as_str());
-            keys.map(|key| Ok((key.into(), value.member(key, false)?))).collect()
+            let typed = |key: &str| match key.parse::<i64>() {
+                Ok(number) if has_integer_keys(object) => Value::from(number),
+                _ => Value::from(key),
+            };
+            keys.map(|key| Ok((typed(key), value.member(key, false)?))).collect()
         }
         other => Err(format!("range cannot iterate over {}", kind(other))),
     }

@@ -3,6 +3,8 @@
 //! A template often looks up one entry of a large map in every iteration of a `range`. Copying the
 //! map for each lookup would make rendering quadratic.
 
+mod versions;
+
 use std::{ops::Deref, sync::Arc};
 
 use serde_json::Value;
@@ -30,6 +32,8 @@ impl Shared {
             // Small values are copied. This also covers missing keys, which have no path.
             scalar @ (Value::Null | Value::Bool(_) | Value::Number(_)) => Ok(scalar.clone().into()),
             Value::String(text) if text.is_empty() => Ok(Value::from("").into()),
+            // An implied field of a struct has no path either.
+            implied if self.get(name).is_none() => Ok(implied.clone().into()),
             _ => Ok(self.select(Step::Key(name.into()))),
         }
     }

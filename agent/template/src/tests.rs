@@ -1,5 +1,8 @@
 //! Rendering tests, based on the documentation of Go's `text/template` and of consul-template.
 
+mod host;
+mod language;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -172,7 +175,7 @@ fn helper_functions_match_consul_template() {
             r#"{"a":"\u003c\u0026\u003e","b":[1.5,null]}"#,
         ),
         ("{{parseJSON `{\"a\": 1000000}` | toJSONPretty}}", "{\n  \"a\": 1000000\n}"),
-        ("{{parseYAML `{b: [1, x], a: \"2\"}` | toYAML}}", "a: '2'\nb:\n- 1\n- x"),
+        ("{{parseYAML `{b: [1, x], a: \"2\"}` | toYAML}}", "a: \"2\"\nb:\n- 1\n- x"),
         (
             "{{scratch.Set `a` 1}}{{scratch.SetX `a` 2}}{{scratch.Get `a`}} {{scratch.Key `b`}}",
             "1 false",
@@ -281,7 +284,7 @@ fn errors_include_line_and_cause() {
         Err(error) => error.to_string(),
     };
     for (text, expected) in [
-        ("\n{{secret `x`}}", "line 2: function \"secret\" not defined"),
+        ("\n{{unknown `x`}}", "line 2: function \"unknown\" not defined"),
         ("{{if true}}", "line 1: missing {{end}}"),
         ("{{end}}", "line 1: unexpected {{end}} or {{else}}"),
         ("{{.x", "line 1: unclosed action"),

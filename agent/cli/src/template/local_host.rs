@@ -109,8 +109,8 @@ fn read_in_thread(
     thread::spawn(move || sender.send(read_all()));
 }
 
-/// Waits until the plugin has exited and closed both pipes. Returns its exit status, standard output
-/// and standard error.
+/// Waits until the plugin has exited and closed both pipes. Returns its exit status, standard
+/// output and standard error.
 fn collect_events(
     events: &Receiver<EventResult>,
     timeout: Duration,
@@ -155,7 +155,7 @@ fn write_in_place(request: &FileWrite<'_>) -> anyhow::Result<()> {
 fn resolve_symlinks(path: &Path) -> io::Result<PathBuf> {
     let absolute = path::absolute(path)?;
     let (mut existing, mut missing) = (absolute.as_path(), Vec::new());
-    // A dangling link counts as existing and then fails to resolve, because a write would follow it.
+    // A write would follow a dangling link, so it counts as existing and then fails to resolve.
     while let Err(error) = fs::symlink_metadata(existing) {
         // `file_name` is `None` for `..`, which has no meaning after a missing directory.
         let (Some(parent), Some(name)) = (existing.parent(), existing.file_name()) else {
@@ -193,7 +193,8 @@ mod tests {
     fn files_are_replaced_or_appended_to_with_the_given_mode() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("new/key.pem");
-        for (content, appends, mode) in [("long", false, 0o644), ("a", false, 0o640), ("b", true, 0o600)]
+        for (content, appends, mode) in
+            [("long", false, 0o644), ("a", false, 0o640), ("b", true, 0o600)]
         {
             let (path, content) = (path.to_str().unwrap(), content.as_bytes());
             let file = FileWrite { path, user: "", group: "", mode, appends, content };

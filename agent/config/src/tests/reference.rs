@@ -44,7 +44,8 @@ service {
 ```
 
 The keys that hold addresses (`bind_addr`, `client_addr`, `advertise_addr*`, `serf_lan`, `serf_wan`,
-`addresses`, `recursors`, `retry_join*`) take templates: `GetPrivateIP`, `GetPublicIP`,
+`addresses`, `recursors`, `retry_join*`) take
+[address templates](template-functions.md#address-templates): `GetPrivateIP`, `GetPublicIP`,
 `GetInterfaceIP "NAME"`, or a pipeline such as
 `{{ GetAllInterfaces | include "network" "10.0.0.0/8" | attr "address" }}`. A template without a
 result is an error in `bind_addr`, `serf_lan`, `serf_wan` and `addresses`. In other keys it is

@@ -1,14 +1,18 @@
-//! List and map functions: membership, indexing, grouping, and JSON and YAML conversion.
+//! List and map functions: membership, indexing, grouping, and JSON, YAML and TOML conversion.
 
 use std::cmp::Ordering;
 
 use serde_json::{Map, Value, json};
 
-use super::{ANY, Arguments, Function, Scope, builder, integer, list, selector, text, yaml};
+use super::{
+    ANY, Arguments, Function, Scope, builder, integer, list, maps::insert_nested, selector, text,
+    yaml,
+};
 use crate::{
-    MAX_DEPTH,
+    bytes::{bytes_to_text, text_to_bytes},
+    encode::{JsonStyle, to_json, to_toml, to_yaml},
     shared::Shared,
-    value::{compare, is_true, kind, plain},
+    value::{compare, has_integer_keys, is_true, kind},
 };
 
 pub(super) static FUNCTIONS: &[Function] = &[
@@ -27,20 +31,20 @@ pub(super) static FUNCTIONS: &[Function] = &[
     builder("in", 2, 2, |_, a| Ok(is_in(&a[0], &a[1]).into())),
     selector("index", 1, ANY, index),
     builder("len", 1, 1, |_, a| match &*a[0] {
-        Value::String(text) => Ok(text.len().into()),
+        Value::String(text) => Ok(text_to_bytes(text).len().into()),
         Value::Array(items) => Ok(items.len().into()),
-        Value::Object(object) => Ok(object.len().into()),
+        Value::Object(object) => Ok((object.len() - usize::from(has_integer_keys(object))).into()),
         other => Err(format!("{} has no length", kind(other))),
     }),
     builder("parseJSON", 1, 1, |_, a| match text(a, 0)? {
         "" => Ok(json!({})),
-        text => serde_json::from_str(text).map_err(|error| error.to_string()),
+        text => serde_json::from_str(text).map(with_floats).map_err(|error| error.to_string()),
     }),
     builder("parseYAML", 1, 1, |_, a| match text(a, 0)? {
         "" => Ok(json!({})),
         text => yaml::read(text),
     }),
-    builder("slice", 1, 3, slice),
+    builder("slice", 1, 4, slice),
     selector("sprig_coalesce", 0, ANY, |_, a| {
         Ok(a.iter().find(|value| is_true(value)).cloned().unwrap_or_default())
     }),
@@ -53,14 +57,12 @@ pub(super) static FUNCTIONS: &[Function] = &[
     }),
     builder("sprig_list", 0, ANY, |scope, a| a.iter().map(|value| scope.copy(value)).collect()),
     selector("sprig_ternary", 3, 3, |_, a| Ok(a[usize::from(!is_true(&a[2]))].clone())),
-    builder("toJSON", 1, 1, |_, a| Ok(escaped(&plain(&a[0]).to_string()).into())),
-    builder("toJSONPretty", 1, 1, |_, a| Ok(escaped(&format!("{:#}", plain(&a[0]))).into())),
-    builder("toUnescapedJSON", 1, 1, |_, a| Ok(plain(&a[0]).to_string().into())),
-    builder("toUnescapedJSONPretty", 1, 1, |_, a| Ok(format!("{:#}", plain(&a[0])).into())),
-    builder("toYAML", 1, 1, |_, a| {
-        let text = serde_yaml::to_string(&plain(&a[0])).map_err(|error| error.to_string())?;
-        Ok(text.trim().into())
-    }),
+    builder("toJSON", 1, 1, |_, a| json_text(a, false, true)),
+    builder("toJSONPretty", 1, 1, |_, a| json_text(a, true, true)),
+    builder("toTOML", 1, 1, |_, a| Ok(to_toml(&a[0])?.into())),
+    builder("toUnescapedJSON", 1, 1, |_, a| json_text(a, false, false)),
+    builder("toUnescapedJSONPretty", 1, 1, |_, a| json_text(a, true, false)),
+    builder("toYAML", 1, 1, |_, a| Ok(to_yaml(&a[0])?.into())),
 ];
 
 /// Returns whether a list contains an element, or a string contains a substring.
@@ -109,21 +111,7 @@ fn explode(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
     let mut root = Map::new();
     for pair in list(a, 0)? {
         let key = pair["Key"].as_str().unwrap_or_default();
-        if key.split('/').count() > MAX_DEPTH {
-            return Err(format!("{key:?} has more than {MAX_DEPTH} parts"));
-        }
-        let (path, name) = key.rsplit_once('/').unwrap_or(("", key));
-        let mut map = &mut root;
-        for part in path.split('/').filter(|_| !path.is_empty()) {
-            let inner = map.entry(part).or_insert_with(|| json!({}));
-            let Value::Object(inner) = inner else {
-                return Err(format!("{key:?}: {part:?} is both a key and a folder"));
-            };
-            map = inner;
-        }
-        if !name.is_empty() {
-            map.insert(name.to_owned(), pair["Value"].clone());
-        }
+        insert_nested(&mut root, key, pair["Value"].clone())?;
     }
     Ok(root.into())
 }
@@ -141,12 +129,23 @@ fn dict(scope: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
 /// Indexes into nested lists and maps: `index x 1 "a"` is `x[1]["a"]`.
 fn index(_: &mut Scope<'_>, a: &Arguments) -> Result<Shared, String> {
     (1..a.len()).try_fold(a[0].clone(), |found, at| {
-        if !found.is_array() {
+        if !found.is_array() && !a[at].is_number() {
             return found.member(text(a, at)?, false);
         }
         let index = integer(a, at)?;
-        let item = usize::try_from(index).ok().and_then(|index| found.item(index));
-        item.ok_or_else(|| format!("the list has no item {index}"))
+        let position = usize::try_from(index).ok();
+        match &*found {
+            Value::Array(_) => {
+                let item = position.and_then(|position| found.item(position));
+                item.ok_or_else(|| format!("the list has no item {index}"))
+            }
+            Value::String(text) => {
+                let byte = position.and_then(|position| text_to_bytes(text).get(position).copied());
+                let byte = byte.ok_or_else(|| format!("the string has no byte {index}"))?;
+                Ok(Value::from(byte).into())
+            }
+            _ => found.member(&index.to_string(), false),
+        }
     })
 }
 
@@ -160,14 +159,27 @@ fn slice(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
     };
     let (from, to) = (index_at(1)?.unwrap_or(0), index_at(2)?);
     let part = match &*a[0] {
-        Value::String(text) => text.get(from..to.unwrap_or(text.len())).map(Value::from),
+        Value::String(text) => {
+            let bytes = text_to_bytes(text);
+            bytes.get(from..to.unwrap_or(bytes.len())).map(bytes_to_text).map(Value::from)
+        }
         Value::Array(items) => items.get(from..to.unwrap_or(items.len())).map(Value::from),
         other => return Err(format!("cannot slice {}", kind(other))),
     };
     part.ok_or_else(|| "invalid slice range".to_owned())
 }
 
-/// COMPAT: Go's JSON encoder escapes `&`, `<` and `>` for use in HTML.
-fn escaped(json: &str) -> String {
-    json.replace('&', "\\u0026").replace('<', "\\u003c").replace('>', "\\u003e")
+fn json_text(a: &Arguments, is_pretty: bool, escapes_html: bool) -> Result<Value, String> {
+    Ok(to_json(&a[0], JsonStyle { is_pretty, escapes_html })?.into())
+}
+
+/// COMPAT: Go decodes every JSON number as a float. A million therefore prints as `1e+06`, and
+/// `divide` does not round.
+fn with_floats(value: Value) -> Value {
+    match value {
+        Value::Number(number) => number.as_f64().into(),
+        Value::Array(items) => items.into_iter().map(with_floats).collect(),
+        Value::Object(map) => map.into_iter().map(|(key, it)| (key, with_floats(it))).collect(),
+        other => other,
+    }
 }

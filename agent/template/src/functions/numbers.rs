@@ -42,9 +42,12 @@ pub(super) static FUNCTIONS: &[Function] = &[
         text => finite_float(text.parse().unwrap_or(f64::NAN), &format!("{text:?}")),
     }),
     builder("parseInt", 1, 1, |_, a| Ok(parse(text(a, 0)?)?.into())),
-    builder("parseUint", 1, 1, |_, a| match parse(text(a, 0)?)? {
-        number @ 0.. => Ok(number.into()),
-        number => Err(format!("{number} is negative")),
+    builder("parseUint", 1, 1, |_, a| match text(a, 0)? {
+        "" => Ok(0.into()),
+        text => {
+            let number = text.parse::<u64>();
+            Ok(number.map_err(|_| format!("{text:?} is not an unsigned integer"))?.into())
+        }
     }),
     builder("subtract", 2, 2, |_, a| compute(a, i64::checked_sub, |a, b| a - b)),
 ];

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 
 use super::{Arguments, Function, Scope, builder, selector, text};
-use crate::value::members;
+use crate::value::{members, record};
 
 pub(super) static FUNCTIONS: &[Function] = &[
+    builder("scratch", 0, 0, |_, _| Ok(record("scratch", Vec::new()))),
     selector("scratch.Get", 1, 1, |scope, a| {
         Ok(scope.scratch.get(text(a, 0)?).cloned().unwrap_or_default().into())
     }),

@@ -5,25 +5,38 @@ use serde_json::{Value, json};
 
 use super::{ANY, Arguments, Function, Scope, builder, selector, text};
 use crate::{
-    query::{Kind, Query},
+    query::{Kind, Query, status},
     shared::Shared,
+    value::kind,
 };
 
 pub(super) static FUNCTIONS: &[Function] = &[
-    builder("caLeaf", 1, 1, |scope, a| match text(a, 0)? {
+    builder("Time.Format", 2, 2, |_, a| timestamp(a[0]["Unix"].as_i64().unwrap_or(0), text(a, 1)?)),
+    builder("caLeaf", 0, ANY, |scope, a| match optional(a)? {
         "" => Ok(Value::Null),
         service => lookup(scope, Kind::Leaf, service, Value::Null),
     }),
-    builder("caRoots", 0, 0, |scope, _| lookup(scope, Kind::Roots, "", json!([]))),
+    builder("caRoots", 0, ANY, |scope, _| lookup(scope, Kind::Roots, "", json!([]))),
     builder("connect", 0, ANY, |scope, a| instances(scope, Kind::Connect, a)),
-    builder("datacenters", 0, 0, |scope, _| lookup(scope, Kind::Datacenters, "", json!([]))),
+    builder("datacenters", 0, 1, |scope, a| match a.first().map(|value| &**value) {
+        None | Some(Value::Bool(false)) => lookup(scope, Kind::Datacenters, "", json!([])),
+        Some(Value::Bool(true)) => lookup(scope, Kind::ReachableDatacenters, "", json!([])),
+        Some(other) => Err(format!("expected a boolean, not {}", kind(other))),
+    }),
     builder("env", 1, 1, |scope, a| Ok(variable(scope, text(a, 0)?).into())),
     builder("envOrDefault", 2, 2, |scope, a| {
         Ok(scope.source.variable(text(a, 0)?).map_or(text(a, 1)?.into(), Value::from))
     }),
+    builder("exportedServices", 0, 1, |scope, a| match optional(a)? {
+        "" | "default" => lookup(scope, Kind::ExportedServices, "", json!([])),
+        partition => Err(format!("the partition {partition:?} is unsupported")),
+    }),
     builder("file", 1, 1, |scope, a| match text(a, 0)?.trim() {
         "" => Ok("".into()),
-        path => lookup(scope, Kind::File, path, "".into()),
+        path => {
+            scope.check_sandbox(path)?;
+            lookup(scope, Kind::File, path, "".into())
+        }
     }),
     builder("key", 1, 1, key),
     builder("keyExists", 1, 1, |scope, a| Ok(value_of(scope, text(a, 0)?)?.is_some().into())),
@@ -31,17 +44,19 @@ pub(super) static FUNCTIONS: &[Function] = &[
         let value = value_of(scope, text(a, 0)?)?.filter(|value| *value != "");
         Ok(value.map_or(text(a, 1)?.into(), Value::clone))
     }),
+    builder("list.AggregatedStatus", 1, 1, |_, a| Ok(status(&a[0]).into())),
     builder("ls", 1, 1, |scope, a| pairs(scope, text(a, 0)?, false, false)),
     builder("mustEnv", 1, 1, |scope, a| match variable(scope, text(a, 0)?) {
         value if value.is_empty() => Err(format!("{} is not set", text(a, 0)?)),
         value => Ok(value.into()),
     }),
-    selector("node", 0, 1, node),
-    builder("nodes", 0, 1, |scope, a| lookup(scope, Kind::Nodes, optional(a)?, json!([]))),
+    selector("node", 0, ANY, node),
+    builder("nodes", 0, ANY, |scope, a| lookup(scope, Kind::Nodes, &joined(a)?, json!([]))),
+    builder("peerings", 0, ANY, |scope, a| lookup(scope, Kind::Peerings, &joined(a)?, json!([]))),
     builder("safeLs", 1, 1, |scope, a| pairs(scope, text(a, 0)?, false, true)),
     builder("safeTree", 1, 1, |scope, a| pairs(scope, text(a, 0)?, true, true)),
     builder("service", 0, ANY, |scope, a| instances(scope, Kind::Service, a)),
-    builder("services", 0, 1, |scope, a| lookup(scope, Kind::Services, optional(a)?, json!([]))),
+    builder("services", 0, ANY, |scope, a| lookup(scope, Kind::Services, &joined(a)?, json!([]))),
     builder("timestamp", 0, 1, |scope, a| match optional(a)? {
         "" => timestamp(scope.source.now(), "2006-01-02T15:04:05Z07:00"),
         "unix" => Ok(scope.source.now().to_string().into()),
@@ -51,7 +66,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
 ];
 
 /// Elements of Go's time layouts and their `strftime` equivalents. Times are in UTC.
-const LAYOUT: [(&str, &str); 25] = [
+const LAYOUT: [(&str, &str); 33] = [
     ("%", "%%"),
     ("2006", "%Y"),
     ("January", "%B"),
@@ -60,8 +75,16 @@ const LAYOUT: [(&str, &str); 25] = [
     ("Mon", "%a"),
     ("MST", "UTC"),
     ("Z07:00", "Z"),
+    ("Z0700", "Z"),
+    ("Z07", "Z"),
     ("-07:00", "+00:00"),
     ("-0700", "+0000"),
+    ("-07", "+00"),
+    (".999999999", ""),
+    (".999999", ""),
+    (".999", ""),
+    ("_2006", "_%Y"),
+    ("002", "%j"),
     ("01", "%m"),
     ("02", "%d"),
     ("03", "%I"),
@@ -93,10 +116,15 @@ fn lookup(
 /// Returns a node with its services. The result is cached, because templates often look up single
 /// fields of it in loops.
 fn node(scope: &mut Scope<'_>, a: &Arguments) -> Result<Shared, String> {
-    let query = Query::parse(Kind::Node, optional(a)?)?;
+    let query = Query::parse(Kind::Node, &joined(a)?)?;
     let result = scope.lookup(&query);
     let copy = || result.cloned().unwrap_or_default().into();
     Ok(scope.nodes.entry(query).or_insert_with(copy).clone())
+}
+
+/// Concatenates the arguments, so that `nodes "@dc2" "~_agent"` is `nodes "@dc2~_agent"`.
+fn joined(arguments: &Arguments) -> Result<String, String> {
+    (0..arguments.len()).map(|at| text(arguments, at)).collect()
 }
 
 /// Returns the optional first argument, or an empty string.
@@ -108,7 +136,7 @@ fn optional(arguments: &Arguments) -> Result<&str, String> {
 fn instances(scope: &mut Scope<'_>, kind: Kind, a: &Arguments) -> Result<Value, String> {
     let parts: Result<Vec<&str>, String> = (0..a.len()).map(|at| text(a, at)).collect();
     match parts?.join("|").as_str() {
-        "" => Ok(json!([])),
+        _ if optional(a)?.is_empty() => Ok(json!([])),
         written => lookup(scope, kind, written, json!([])),
     }
 }

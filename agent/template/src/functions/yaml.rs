@@ -9,7 +9,7 @@ use granit_parser::{ErrorKind, Scanner, StrInput};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-use crate::value::VALUE_BYTES;
+use crate::{encode::resolve_plain_scalar, value::VALUE_BYTES};
 
 /// Number of values allowed beyond one per input byte. Only aliases can use this allowance.
 const MAX_ALIASED_VALUES: usize = 1 << 18;
@@ -18,15 +18,17 @@ const MAX_UNCHECKED_BRACKETS: usize = 255;
 /// Maximum product of opening brackets and bytes in text whose nesting depth is unknown.
 const MAX_UNCHECKED_COST: usize = 1 << 27;
 
-/// Parses a single YAML document.
+/// Parses the first YAML document of `text`.
 ///
 /// # Errors
 /// Fails on invalid YAML, excessive nesting, non-standard tags or excessive alias expansion.
 pub(super) fn read(text: &str) -> Result<Value, String> {
     check_nesting(text)?;
     let mut left = text.len() + MAX_ALIASED_VALUES;
-    let document = serde_yaml::Deserializer::from_str(text);
-    BudgetedValue(&mut left).deserialize(document).map_err(|error| error.to_string())
+    let Some(document) = serde_yaml::Deserializer::from_str(text).next() else {
+        return Ok(Value::Null);
+    };
+    BudgetedValue(&mut left, text).deserialize(document).map_err(|error| error.to_string())
 }
 
 /// Rejects deeply nested brackets. serde_yaml has a depth limit too, but applies it only after it
@@ -51,8 +53,18 @@ fn check_nesting(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Deserializes a value and deducts its size from the remaining budget.
-struct BudgetedValue<'l>(&'l mut usize);
+/// Deserializes a value and deducts its size from the remaining budget. The second field is the
+/// whole input.
+struct BudgetedValue<'l>(&'l mut usize, &'l str);
+
+/// Returns whether `scalar`, a slice of `input`, is written without quotes and without `!!str`.
+/// serde_yaml does not report the style of a scalar.
+fn is_plain_scalar(input: &str, scalar: &str) -> bool {
+    let start = scalar.as_ptr().addr().wrapping_sub(input.as_ptr().addr());
+    input.get(..start).is_some_and(|before| {
+        !before.ends_with(['"', '\'']) && !before.trim_end().ends_with("!!str")
+    })
+}
 
 fn spend<E: Error>(left: &mut usize, values: usize) -> Result<(), E> {
     let rest = left.checked_sub(values);
@@ -97,6 +109,15 @@ impl<'de> Visitor<'de> for BudgetedValue<'_> {
         Ok(text.into())
     }
 
+    /// COMPAT: consul-template reads YAML 1.1, in which `yes`, `off`, `0644` and `1_000` are not
+    /// strings. serde_yaml reads YAML 1.2.
+    fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<Value, E> {
+        match resolve_plain_scalar(text).filter(|_| is_plain_scalar(self.1, text)) {
+            Some(value) => Ok(value),
+            None => self.visit_str(text),
+        }
+    }
+
     fn visit_none<E>(self) -> Result<Value, E> {
         Ok(Value::Null)
     }
@@ -107,7 +128,7 @@ impl<'de> Visitor<'de> for BudgetedValue<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         let mut list = Vec::new();
-        while let Some(item) = items.next_element_seed(BudgetedValue(self.0))? {
+        while let Some(item) = items.next_element_seed(BudgetedValue(self.0, self.1))? {
             list.push(item);
         }
         Ok(list.into())
@@ -117,7 +138,21 @@ impl<'de> Visitor<'de> for BudgetedValue<'_> {
         let mut map = Map::new();
         while let Some(name) = members.next_key::<String>()? {
             spend::<A::Error>(self.0, name.len() / VALUE_BYTES)?;
-            map.insert(name, members.next_value_seed(BudgetedValue(self.0))?);
+            match (name == "<<", members.next_value_seed(BudgetedValue(self.0, self.1))?) {
+                (true, Value::Object(merged)) => map.extend(merged),
+                // Of several merged maps, the first has precedence.
+                (true, Value::Array(maps)) => {
+                    for merged in maps.into_iter().rev() {
+                        let Value::Object(merged) = merged else {
+                            return Err(A::Error::custom("<< needs a map or a list of maps"));
+                        };
+                        map.extend(merged);
+                    }
+                }
+                (_, value) => {
+                    map.insert(name, value);
+                }
+            }
         }
         Ok(map.into())
     }
