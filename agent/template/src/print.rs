@@ -89,7 +89,7 @@ pub(crate) fn scientific_parts(float: f64, decimals: Option<usize>) -> (String, 
 /// Returns the name of the value's Go type, for `%T`.
 ///
 /// Lists and maps do not record their Go type, so they get the types of decoded JSON.
-fn go_type(value: &Value) -> String {
+pub(crate) fn go_type(value: &Value) -> String {
     let name = match value {
         Value::Null => "<nil>",
         Value::Bool(_) => "bool",

@@ -189,7 +189,8 @@ impl<'a> Renderer<'a, '_> {
         let mut value = None;
         for command in &pipe.commands {
             self.line = pipe.line;
-            value = Some(self.command(command, value, dot)?);
+            let result = self.command(command, value, dot)?;
+            value = Some(self.scope.latest_version(result)?);
         }
         self.depth -= 1;
         Ok(value.unwrap_or_default())
@@ -280,6 +281,7 @@ impl<'a> Renderer<'a, '_> {
                 );
             }
         };
+        let value = self.scope.latest_version(value)?;
         // COMPAT: any field of nil is nil.
         if fields.is_empty() || value.is_null() && !self.strict {
             return Ok(value);

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     bytes::{bytes_to_text, text_to_bytes},
     encode::{JsonStyle, to_json, to_toml, to_yaml},
+    print::format_value,
     shared::Shared,
     value::{compare, has_integer_keys, is_true, kind},
 };
@@ -48,7 +49,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
     selector("sprig_coalesce", 0, ANY, |_, a| {
         Ok(a.iter().find(|value| is_true(value)).cloned().unwrap_or_default())
     }),
-    selector("sprig_default", 2, 2, |_, a| Ok(a[usize::from(is_true(&a[1]))].clone())),
+    selector("sprig_default", 1, ANY, |_, a| {
+        Ok(a.get(1).filter(|given| is_true(given)).unwrap_or(&a[0]).clone())
+    }),
     builder("sprig_dict", 0, ANY, dict),
     builder("sprig_empty", 1, 1, |_, a| Ok((!is_true(&a[0])).into())),
     selector("sprig_first", 1, 1, |_, a| list(a, 0).map(|_| a[0].item(0).unwrap_or_default())),
@@ -121,7 +124,7 @@ fn dict(scope: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
     let mut map = Map::new();
     for at in (0..a.len()).step_by(2) {
         let value = a.get(at + 1).map_or(Ok("".into()), |value| scope.copy(value))?;
-        map.insert(text(a, at)?.to_owned(), value);
+        map.insert(format_value(&a[at]), value);
     }
     Ok(map.into())
 }
@@ -175,7 +178,7 @@ fn json_text(a: &Arguments, is_pretty: bool, escapes_html: bool) -> Result<Value
 
 /// COMPAT: Go decodes every JSON number as a float. A million therefore prints as `1e+06`, and
 /// `divide` does not round.
-fn with_floats(value: Value) -> Value {
+pub(super) fn with_floats(value: Value) -> Value {
     match value {
         Value::Number(number) => number.as_f64().into(),
         Value::Array(items) => items.into_iter().map(with_floats).collect(),

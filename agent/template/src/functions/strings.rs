@@ -55,11 +55,11 @@ pub(super) static FUNCTIONS: &[Function] = &[
     builder("sprig_hasPrefix", 2, 2, |_, a| Ok(text(a, 1)?.starts_with(text(a, 0)?).into())),
     builder("sprig_hasSuffix", 2, 2, |_, a| Ok(text(a, 1)?.ends_with(text(a, 0)?).into())),
     builder("sprig_indent", 2, 2, |_, a| indented(a, true)),
-    builder("sprig_join", 2, 2, join),
     builder("sprig_lower", 1, 1, lower),
     builder("sprig_nindent", 2, 2, |_, a| Ok(format!("\n{}", display(&indented(a, true)?)).into())),
     builder("sprig_quote", 0, ANY, |_, a| {
-        let texts: Vec<String> = a.iter().map(|value| quoted(&display(value))).collect();
+        let values = a.iter().filter(|value| !value.is_null());
+        let texts: Vec<String> = values.map(|value| quoted(&display(value))).collect();
         Ok(texts.join(" ").into())
     }),
     builder("sprig_replace", 3, 3, replace),
@@ -136,7 +136,7 @@ fn split(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
 }
 
 /// Compiles the first argument. Templates often use the same pattern in every iteration of a loop.
-fn regex(scope: &mut Scope<'_>, a: &Arguments) -> Result<Arc<Regex>, String> {
+pub(super) fn regex(scope: &mut Scope<'_>, a: &Arguments) -> Result<Arc<Regex>, String> {
     let pattern = text(a, 0)?;
     if let Some(regex) = scope.regexes.get(pattern) {
         return Ok(Arc::clone(regex));
