@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod auto_join;
 mod bootstrap;
 mod cni;
 mod dns;
@@ -22,6 +23,7 @@ mod input;
 mod kubernetes;
 mod log;
 mod pattern;
+mod sprig;
 mod stored;
 mod template;
 mod tls_records;
@@ -51,6 +53,7 @@ targets! {
     duration: api::check_duration_round_trip, ["h", "m", "s", "ms", "us", "µs", "ns", ".", "9223372036854775807", "0", "1"];
     spiffe: api::check_spiffe_id_round_trip, ["spiffe://", "/ns/default/dc/", "/svc/", "/agent/client/dc/", "/id/", "..", "%2f"];
     upstream: api::check_upstream_list_round_trip, [":", "?", "&", "=", ",", ".svc", ".dc", "local_bind_address=", "::1", "dc="];
+    auto_join: auto_join::check_auto_join_arguments, ["provider=", " ", "=", "\"", "\\", "\\x", "\\u00e9", "\\377", " secret_access_key=", "\u{a0}"];
     ext_authz: ext_authz::check_ext_authz_arguments, ["\"URI\":", "\"Service\":", "://", "[::1]", "192.0.2.1", "[", "]", "{", "}", "null"];
     query: http::check_query_string_parser, ["%", "%2B", "+", "&", "=", "near=_agent", "token=x", "?", "%ff", "ä"];
     request_framing: http_rules::check_framing_scanner, ["\r\n", "\n", "Content-Length: ", "Transfer-Encoding: chunked\r\n", "0\r\n\r\n", "ffffffffffffffff", ";"];
@@ -62,12 +65,15 @@ targets! {
     text_file: api::check_text_file_decoding, ["\u{feff}", "\0", "a\0b\0", "\r\n", "😀"];
     rules: stored::check_acl_rule_consistency, ["{", "}", "= ", "\"", "policy", "key_prefix ", "service ", "deny", "<<-E\n", "\nE\n", "${", "#", "/*", ":", "["];
     hcl: hcl::check_hcl_syntax_tree, ["{", "}", "[", "]", "=", ",", "\"", "${", "\\303", "<<E\n", "<<-E\n", "\n E\n", "\r\n", "/*/", "#", "\u{a0}"];
+    address_template: template::check_address_template, ["{{", "}}", " | ", "GetAllInterfaces", "include `network` ", "exclude `flags` ", "sort `size,-address`", "math `network` `-1`", "math `mask` ", "offset ", "attr ", "join `hex` "];
     template: template::check_template_rendering, ["{{", "}}", "{{- ", " -}}", "{{end}}", "{{else}}", "{{if .}}", "{{with ", "{{range $i, $x := ", "service \"web\"", "$x := ", ".Port", " | ", "(", ")", "\"\\u00e9\"", "`", "/*", "printf \"%05.1f\" ", "index ", "{{break}}"];
+    sprig: sprig::check_sprig_parsers, ["\n", ".", "-", "+", "x", " || ", "%", "2006", "Z07:00", ".999", "e-9", "é"];
     filter: http::check_filter_expression, ["(", ")", " and ", " or ", "not ", "==", " in ", "`", "\"", "Service.Tags", "Node.Meta.os"];
     dns: dns::check_dns_response, ["\u{3}web\u{7}service\u{6}consul\0", "\0\u{1}\0\u{1}", "\u{3}foo\u{4}node\u{6}consul\0", "\u{7}connect", "\u{5}query", "\u{7}virtual", "\u{7}ingress", "\u{4}peer", "\u{8}0a000001\u{4}addr", "\u{7}in-addr\u{4}arpa\0", "\u{3}ip6\u{4}arpa\0", "\0\0\u{29}"];
     archive: stored::check_archive_round_trip, ["meta.json", "state.bin", "SHA256SUMS", "ustar  \0", "{\"Index\":", "\0\0\0\0"];
     entry: stored::check_log_command_round_trip, ["\u{1}", "Kv", "Set", "Lock", "Register", "Transaction", "session", "s1", "lock/1"];
     snapshot: stored::check_snapshot_round_trip, ["nodes", "services", "checks", "kv", "graveyard", "staging", "sessions"];
+    consul_state: stored::check_consul_state_conversion, ["Service", "Check", "Session", "Entry", "Sources", "Peer", "ModifyIndex", [0xc0u8], [0x91u8], [0x81u8]];
     log: log::check_log_recovery, [" append:2,90", " append:1,700", " truncate:1", " purge:2", " vote", " segment", " crash:2", " crash:0,9", " zero:1,", " flip:0,", " cut:0,", " drop:", " turn:", " swap", ","];
     frames: frames::check_message_round_trips, ["\u{8}\u{1}", "\u{10}", "\u{12}\u{0}", "\u{2a}"];
     bootstrap: bootstrap::check_bootstrap_file_round_trip, ["\"SECRET\"", "null", "[", "]", "{}", "\"pipe\":", "\"crl\":1,", "65536"];

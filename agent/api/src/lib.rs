@@ -4,6 +4,7 @@
 //! Servers also store the structs in [`types`] in their state. A field added to one of them
 //! therefore changes the stored and replicated data as well as the API.
 
+pub mod auto_join;
 #[cfg(feature = "client")]
 pub mod client;
 pub mod contract;

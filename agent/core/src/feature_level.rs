@@ -54,6 +54,8 @@ pub const IDENTITY_ONLY_PODS_LEVEL: u32 = 9;
 pub const INTENTION_JWT_LEVEL: u32 = 9;
 /// The feature level that adds `RateLimits` to `service-defaults` config entries.
 pub const RATE_LIMITS_LEVEL: u32 = 9;
+/// The feature level that adds `DestinationPeer` to the upstreams of a proxy.
+pub const UPSTREAM_PEER_LEVEL: u32 = 9;
 /// The feature level that adds `PrioritizeByLocality` to `service-resolver` and `proxy-defaults`
 /// config entries.
 pub const LOCALITY_PRIORITY_LEVEL: u32 = 9;

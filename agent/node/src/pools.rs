@@ -22,6 +22,7 @@ use lictor_api::{
 };
 use lictor_config::{RuntimeConfig, runtime::JoinPool};
 use lictor_membership::{
+    Timing,
     Keyring, KeyringError, Member, MemberStatus, Pool, PoolSettings, Profile, StartError,
     join::{self, Resolve, Target, TargetError},
 };
@@ -261,6 +262,7 @@ fn pool_settings(
         Profile::Wan => &config.gossip.allowed_wan,
     };
     Ok(PoolSettings {
+        timing: pool_timing(config, profile),
         advertise: SocketAddr::new(advertise, bind.port()),
         tags: tags(config, node_id),
         keyring: Keyring::open(keyring_file.as_deref(), encrypt.as_deref())?,
@@ -271,6 +273,24 @@ fn pool_settings(
         rejoin_after_leave: config.join.rejoin_after_leave,
         ..PoolSettings::new(&name, node_id, bind, profile)
     })
+}
+
+/// Returns a pool's default timing with the values of `gossip_lan` or `gossip_wan` applied.
+fn pool_timing(config: &RuntimeConfig, profile: Profile) -> Timing {
+    let configured = match profile {
+        Profile::Lan => config.gossip.timing_lan,
+        Profile::Wan => config.gossip.timing_wan,
+    };
+    let default = Timing::of(profile);
+    Timing {
+        probe_interval: configured.probe_interval.unwrap_or(default.probe_interval),
+        probe_timeout: configured.probe_timeout.unwrap_or(default.probe_timeout),
+        suspicion_mult: configured.suspicion_mult.unwrap_or(default.suspicion_mult),
+        gossip_interval: configured.gossip_interval.unwrap_or(default.gossip_interval),
+        gossip_nodes: configured.gossip_nodes.unwrap_or(default.gossip_nodes),
+        retransmit_mult: configured.retransmit_mult.unwrap_or(default.retransmit_mult),
+        ..default
+    }
 }
 
 /// Returns the gossip tags of this agent. COMPAT: names and values are Consul's, except for the

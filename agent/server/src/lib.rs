@@ -15,6 +15,7 @@ pub mod autopilot;
 pub mod bootstrap;
 pub mod ca;
 pub mod consistency_check;
+pub mod consul_import;
 pub mod coordinates;
 pub mod kubernetes_acl;
 pub mod leader;

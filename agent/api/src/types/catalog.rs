@@ -282,6 +282,10 @@ pub struct Upstream {
     pub destination_type: String,
     /// Name of the service or prepared query.
     pub destination_name: String,
+    /// The cluster peer of the destination. Peering is not supported, so sidecars reject the
+    /// connections of an upstream that names a peer.
+    #[serde(skip_serializing_if = "is_default")]
+    pub destination_peer: String,
     /// A named port of the destination service. Always empty, because sidecars can reach only the
     /// default port.
     #[serde(skip_serializing_if = "is_default")]

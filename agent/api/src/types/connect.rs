@@ -150,6 +150,9 @@ pub struct BuiltinCaConfig {
     /// Rate limit for signing requests, above which clients must retry later. 0 disables the limit.
     #[serde(rename = "CSRMaxPerSecond", skip_serializing_if = "is_default_csr_rate")]
     pub csr_max_per_second: u32,
+    /// Has no effect, as in Consul. Kept from a Consul snapshot so that clients read it back.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rotation_period: GoDuration,
     /// COMPAT: the Go client's tests store provider state through this key and read it back.
     #[serde(rename = "test_state", skip_serializing_if = "is_default")]
     pub test_state: BTreeMap<String, String>,
@@ -174,6 +177,7 @@ impl Default for BuiltinCaConfig {
             root_cert_ttl: GoDuration::from_secs(87600 * 3600),
             intermediate_cert_ttl: GoDuration::from_secs(8760 * 3600),
             csr_max_per_second: 50,
+            rotation_period: GoDuration::default(),
             test_state: BTreeMap::new(),
             vault: None,
         }

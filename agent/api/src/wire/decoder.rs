@@ -111,6 +111,16 @@ impl<'a> Decoder<'a> {
         self
     }
 
+    /// COMPAT: a configuration file may write a scalar as a list of one item.
+    fn unwrap_single_scalar(&mut self) {
+        if self.findings.is_file
+            && let Value::Array(items) = &mut self.value
+            && items.len() == 1
+        {
+            self.value = items.remove(0);
+        }
+    }
+
     /// Returns the members of an object. `fields` holds a struct's field names. It is `None` for a
     /// map, whose keys are kept as written.
     fn members(
@@ -183,6 +193,7 @@ fn normalize(value: Value, is_file: bool) -> Value {
 macro_rules! scalar {
     ($($method:ident => $expected:literal, $zero:ident($value:expr), $pattern:pat,)*) => {
         $(fn $method<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, DecodeError> {
+            self.unwrap_single_scalar();
             self.convert_if_weak(|value| weak::to_scalar(value, $expected));
             let result = match self.value {
                 Value::Null => visitor.$zero::<DecodeError>($value),

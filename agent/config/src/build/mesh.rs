@@ -65,6 +65,7 @@ fn ca_config(source: &CaConfigSource) -> Result<BuiltinCaConfig, ConfigError> {
             .intermediate_cert_ttl
             .unwrap_or(default.intermediate_cert_ttl),
         csr_max_per_second: source.csr_max_per_second.unwrap_or(default.csr_max_per_second),
+        rotation_period: default.rotation_period,
         test_state: source.test_state.clone(),
         vault: None,
     };

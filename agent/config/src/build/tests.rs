@@ -37,6 +37,17 @@ fn accepts_typical_tutorial_config() {
 }
 
 #[test]
+fn auto_join_entries_are_accepted_and_their_secrets_are_hidden() {
+    let json = r#"{"retry_join":["provider=aws tag_key=a access_key_id=b secret_access_key=HUSH",
+        "provider=linode api_token=HUSH","provider=azure secret_access_key=\"{{HUSH"]}"#;
+    let config = configured(json, true).unwrap();
+    let ignored: Vec<_> = config.warnings.iter().filter(|it| it.contains("retry_join e")).collect();
+    assert_eq!(ignored.len(), 2, "{ignored:?}");
+    assert!(ignored[0].contains("entry 2 is ignored: provider \"linode\" is not supported"));
+    assert!(!format!("{config:?}").contains("HUSH"));
+}
+
+#[test]
 fn parses_hcl_blocks_comments_and_heredocs() {
     let text = r#"
 # A server,
@@ -132,7 +143,7 @@ fn errors_name_the_key_and_value() {
         (r#"{"serf_lan":"here"}"#, "serf_lan \"here\""),
         (r#"{"retry_join":["a b"]}"#, "retry_join \"a b\""),
         (r#"{"retry_join":["a,b"]}"#, "retry_join \"a,b\""),
-        (r#"{"retry_join":["provider=aws tag_key=x"]}"#, "provider \"aws\""),
+        (r#"{"retry_join":["aws tag_key=x"]}"#, "entry 1 has arguments but no provider="),
         (
             r#"{"serf_lan_allowed_cidrs":["10.0.0.0/8"]}"#,
             "serf_lan_allowed_cidrs does not include this agent's own address 127.0.0.1",

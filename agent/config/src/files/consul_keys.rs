@@ -37,7 +37,7 @@ const UNSUPPORTED_KEYS: &[(&[&str], &str)] = &[
     ),
     (
         &["retry_join_azure", "retry_join_ec2", "retry_join_gce"],
-        "cloud auto-join is not supported; list addresses or DNS names in retry_join instead",
+        "use a retry_join entry such as \"provider=aws tag_key=… tag_value=…\" instead",
     ),
     (&["statsite_addr"], "statsite is not supported; use telemetry.statsd_address instead"),
     (&["advertise_addrs"], "use advertise_addr and advertise_addr_wan instead"),

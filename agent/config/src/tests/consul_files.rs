@@ -120,3 +120,17 @@ fn inline_file_is_merged_in_name_order_and_repeated_files_once() {
     assert_eq!(order(std::slice::from_ref(&first)), ["inline", "a"]);
     assert_eq!(order(&[directory, first]), ["inline", "z", "a"]);
 }
+
+#[test]
+fn scalar_may_be_a_list_of_one_item() {
+    let source = parse_hcl(r#"client_addr = ["0.0.0.0"] ports { dns = [53] }"#).unwrap();
+    assert_eq!((source.client_addr.as_deref(), source.ports.dns), (Some("0.0.0.0"), Some(53)));
+    assert!(parse_hcl("ports { dns = [53, 54] }").is_err());
+}
+
+#[test]
+fn upstream_keeps_its_peer() {
+    let source = parse_hcl(r#"service { proxy { upstreams { destination_peer = "east" } } }"#);
+    let proxy = source.unwrap().services.remove(0).proxy.unwrap();
+    assert_eq!(proxy.upstreams[0].destination_peer, "east");
+}

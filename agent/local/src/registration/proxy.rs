@@ -220,6 +220,8 @@ fn invalid_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
 fn unsupported_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
     let uses_gateway = !matches!(proxy.mesh_gateway.mode.as_str(), "" | "none");
     let named = uses_gateway.then(|| "mesh_gateway".to_owned()).into_iter();
+    let uses_peer = proxy.upstreams.iter().any(|upstream| !upstream.destination_peer.is_empty());
+    let named = named.chain(uses_peer.then(|| "upstreams.destination_peer".to_owned()));
     let is_known =
         |key: &str| SUPPORTED_PROXY_KEYS.contains(&key) || NOMAD_PROXY_KEYS.contains(&key);
     let own = proxy.config.keys().filter(|key| !is_known(key));

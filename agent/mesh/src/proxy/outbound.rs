@@ -288,6 +288,11 @@ impl<'a> DeclaredUpstream<'a> {
         let (host, port) = (&registered.local_bind_address, registered.local_bind_port.into());
         let mut upstream = Self::new_tcp(name, &registered.datacenter, host, port, own_datacenter);
         upstream.config = Some(&registered.config);
+        let peer = &registered.destination_peer;
+        if !peer.is_empty() {
+            upstream.rejection =
+                Some(format!("it is in the peer {peer:?}, and cluster peering is not supported"));
+        }
         if !path.is_empty() {
             let mode = registered.socket_mode().unwrap_or(DEFAULT_SOCKET_MODE);
             upstream.id = format!("{name}:{path}");

@@ -1,9 +1,9 @@
 //! The minimum feature levels of the fields of service instances and health checks.
 //!
-//! Servers below [`UNIX_SOCKETS_LEVEL`], [`TRANSPARENT_PROXY_LEVEL`], [`NAMED_PORTS_LEVEL`] or
-//! [`CHECK_DEFINITION_LEVEL`] drop the fields that those levels add. While the cluster has such
-//! servers, no command or snapshot restore may store those fields. Otherwise the servers' states
-//! would diverge.
+//! Servers below [`UPSTREAM_PEER_LEVEL`], [`UNIX_SOCKETS_LEVEL`], [`TRANSPARENT_PROXY_LEVEL`],
+//! [`NAMED_PORTS_LEVEL`] or [`CHECK_DEFINITION_LEVEL`] drop the fields that those levels add. While
+//! the cluster has such servers, no command or snapshot restore may store those fields. Otherwise
+//! the servers' states would diverge.
 //!
 //! When you add a field, change two places in this file: the function that computes a record's
 //! feature level, and the function that drops unsupported fields.
@@ -21,6 +21,7 @@ use lictor_api::{
 use super::Catalog;
 use crate::feature_level::{
     CHECK_DEFINITION_LEVEL, NAMED_PORTS_LEVEL, TRANSPARENT_PROXY_LEVEL, UNIX_SOCKETS_LEVEL,
+    UPSTREAM_PEER_LEVEL,
 };
 
 /// Returns a copy of a check definition without the fields that servers below
@@ -53,7 +54,9 @@ pub(crate) fn check_feature_level(check: &HealthCheck) -> u32 {
 /// Returns the lowest feature level that stores every field set in `service`.
 pub(crate) fn service_feature_level(service: &NodeService) -> u32 {
     let proxy = &service.proxy;
-    if !proxy.local_service_socket_path.is_empty()
+    if proxy.upstreams.iter().any(|upstream| !upstream.destination_peer.is_empty()) {
+        UPSTREAM_PEER_LEVEL
+    } else if !proxy.local_service_socket_path.is_empty()
         || proxy.upstreams.iter().any(|upstream| !upstream.local_bind_socket_mode.is_empty())
     {
         UNIX_SOCKETS_LEVEL
@@ -73,9 +76,9 @@ impl Catalog {
         if feature_level < CHECK_DEFINITION_LEVEL {
             self.clear_unsupported_check_fields();
         }
-        // `UNIX_SOCKETS_LEVEL` is the highest feature level that adds a field to service instances.
+        // `UPSTREAM_PEER_LEVEL` is the highest level that adds a field to service instances.
         // Update this condition when a later level adds another field.
-        if feature_level < UNIX_SOCKETS_LEVEL {
+        if feature_level < UPSTREAM_PEER_LEVEL {
             self.clear_unsupported_service_fields(feature_level);
         }
     }
@@ -95,6 +98,10 @@ impl Catalog {
     fn clear_unsupported_service_fields(&mut self, feature_level: u32) {
         let services = self.services.iter().map(|(key, service)| {
             let mut service = NodeService::clone(service);
+            if feature_level < UPSTREAM_PEER_LEVEL {
+                // Clearing only the field would send the traffic to a local service of that name.
+                service.proxy.upstreams.retain(|upstream| upstream.destination_peer.is_empty());
+            }
             if feature_level < UNIX_SOCKETS_LEVEL {
                 service.proxy.local_service_socket_path.clear();
                 for upstream in &mut service.proxy.upstreams {
