@@ -1,4 +1,4 @@
-//! The built-in certificate authority (CA), which manages the mesh's roots and signs certificates.
+//! The certificate authority (CA), which manages the mesh's roots and signs certificates.
 //!
 //! The leader creates the first root. The roots, the configuration and the signing key are
 //! replicated, so every server can sign locally.
@@ -6,8 +6,8 @@
 //! INVARIANT: no response contains the signing key. The identity in a certificate is chosen by the
 //! caller of [`MeshCa::sign`], never by the certificate request.
 //!
-//! See Consul "Connect certificate authority" and "Connect certificates". External CA providers and
-//! intermediates for other datacenters are deliberately not supported.
+//! See Consul "Connect certificate authority" and "Connect certificates". The root is either built
+//! in or held by Vault. Intermediates for other datacenters are deliberately not supported.
 
 pub mod at_rest;
 pub mod leaf;
@@ -15,14 +15,17 @@ pub mod prune;
 pub mod publish;
 mod renewal;
 pub mod roots;
+mod rotation;
 pub mod server_tls;
 pub mod sign;
+mod vault;
 
 use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
+use arc_swap::ArcSwapOption;
 use lictor_api::{
     SpiffeId,
     pod::PodId,
@@ -33,6 +36,7 @@ use lictor_core::{
     fsm::{CaCommand, Command},
     state::{CertificateAuthority, State, Topic, WatchSet},
 };
+use lictor_runtime::Backoff;
 use lictor_transport::tls::auto_encrypt::{SignRequest, SignedCertificate};
 use tokio_util::sync::CancellationToken;
 
@@ -44,8 +48,9 @@ use sign::{CertificateIdentity, CertificateRequestError, IssuedLeafCertificate};
 
 /// How long a request waits for the first leader to initialize the CA.
 const CA_INIT_TIMEOUT: Duration = Duration::from_secs(7);
-/// Delay before the leader retries a failed initialization of the CA.
-const CA_INIT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Delays before the leader retries a failed initialization of the CA.
+const MIN_CA_INIT_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_CA_INIT_RETRY_DELAY: Duration = Duration::from_secs(15);
 
 /// Fraction of the certificate signing rate limit (`CSRMaxPerSecond`) that one service or agent may
 /// use continuously.
@@ -84,6 +89,20 @@ pub enum CaError {
          PrivateKey)"
     )]
     RootExpired,
+    /// The intermediate has expired, or the state has no key for it. Retryable.
+    #[error("the servers have no valid intermediate certificate: the leader needs one from Vault")]
+    NoIntermediate,
+    #[error(transparent)]
+    Vault(#[from] lictor_vault::Error),
+    #[error("the root certificate in Vault is expiring: replace it, or set a new RootPKIPath")]
+    VaultRootExpired,
+    #[error(
+        "the Vault mount in RootPKIPath has no root certificate: restore it, or run lictor connect \
+         ca set-config to create a new root"
+    )]
+    VaultRootMissing,
+    #[error("the CA configuration changed during this operation: try again")]
+    ConcurrentRotation,
     /// The signing key is encrypted, and this server has no encryption key configured.
     #[error(
         "the certificate authority's key is encrypted: set connect.ca_encryption_key_file to the \
@@ -146,6 +165,7 @@ pub struct MeshCa {
     per_identity_signing_limits: Buckets,
     leaf_cache: LeafCache,
     encryption: Option<KeyEncryption>,
+    vault_error: ArcSwapOption<String>,
 }
 
 impl MeshCa {
@@ -157,35 +177,55 @@ impl MeshCa {
             per_identity_signing_limits: Buckets::default(),
             leaf_cache: LeafCache::default(),
             encryption: None,
+            vault_error: ArcSwapOption::empty(),
         }
     }
 
     /// Maintains the CA until `shutdown` is cancelled. While this server is the leader, the task
-    /// creates the CA if none exists. It also encrypts a plaintext signing key if encryption is
-    /// configured.
+    /// creates the CA if none exists, and renews the Vault token and intermediate. It also encrypts
+    /// a plaintext signing key if encryption is configured.
     pub async fn maintain_ca(&self, config: &BuiltinCaConfig, shutdown: CancellationToken) {
+        tokio::select! {
+            () = shutdown.cancelled() => {}
+            () = Box::pin(self.maintain_stored_key(config)) => {}
+            () = Box::pin(self.maintain_vault()) => {}
+        }
+    }
+
+    /// Creates the CA and encrypts its key whenever that is necessary. Never returns.
+    async fn maintain_stored_key(&self, config: &BuiltinCaConfig) {
         let mut leader = self.server.consensus().leader();
+        let mut backoff = Backoff::new(MIN_CA_INIT_RETRY_DELAY, MAX_CA_INIT_RETRY_DELAY);
         loop {
             let leads = leader.borrow_and_update().as_ref().is_some_and(|leader| leader.is_self);
-            let mut retry = false;
             let known = self.server.store().snapshot().ca.clone();
-            if leads && known.is_none_or(|ca| self.signing_key_needs_encryption(&ca)) {
-                match self.initialize_ca(config).await {
-                    Ok(()) => {}
-                    Err(error) => {
-                        tracing::warn!(%error, "failed to initialize the CA, retrying");
-                        retry = true;
-                    }
-                }
+            let is_builtin = known.as_ref().is_some_and(|ca| ca.config.vault.is_none());
+            if leads && is_builtin && config.vault.is_some() {
+                tracing::warn!(
+                    "connect.ca_provider applies only to a new cluster: run lictor connect ca \
+                     set-config to switch to Vault"
+                );
             }
+            let mut retry = false;
+            if leads
+                && known.is_none_or(|ca| self.signing_key_needs_encryption(&ca))
+                && let Err(error) = self.initialize_ca(config).await
+            {
+                tracing::warn!(%error, "failed to initialize the CA, retrying");
+                if config.vault.is_some() && !matches!(error, CaError::Server(_)) {
+                    self.set_vault_error(Some(&error));
+                }
+                retry = true;
+            } else {
+                backoff.reset_delay();
+            }
+            let retry_delay = if retry { backoff.next_pause() } else { Duration::ZERO };
             tokio::select! {
-                () = shutdown.cancelled() => return,
                 changed = leader.changed() => if changed.is_err() {
-                    // Raft has stopped. Another task reports that failure, so this task only waits
-                    // for shutdown.
-                    return shutdown.cancelled().await;
+                    // Raft has stopped, which another task reports.
+                    return std::future::pending().await;
                 },
-                () = tokio::time::sleep(CA_INIT_RETRY_INTERVAL), if retry => {}
+                () = tokio::time::sleep(retry_delay), if retry => {}
                 // A snapshot restore or another server may store a plaintext key, which the leader
                 // must then encrypt.
                 () = self.wait_for_unencrypted_key(), if leads && !retry => {}
@@ -207,8 +247,12 @@ impl MeshCa {
             "" => uuid::Uuid::new_v4().to_string(),
             given => given.to_ascii_lowercase(),
         };
-        let NewRoot { root, key } =
-            roots::create_root(&cluster_id, config, None, SystemTime::now())?;
+        let NewRoot { root, key } = match &config.vault {
+            Some(settings) => {
+                vault::log_in_and_request_intermediate(&cluster_id, config, settings).await?
+            }
+            None => roots::create_root(&cluster_id, config, None, SystemTime::now())?,
+        };
         let id = root.id.clone();
         let created = self
             .propose(CaCommand::Initialize {
@@ -241,7 +285,14 @@ impl MeshCa {
     /// Returns the error that prevents this server from signing with the current CA, if any.
     pub fn signing_error(&self) -> Option<CaError> {
         let ca = self.server.store().snapshot().ca.clone()?;
-        self.decrypt_signing_key(&ca).err()
+        let ca = match self.decrypt_signing_key(&ca) {
+            Ok(ca) if ca.config.vault.is_some() => ca,
+            builtin_or_failed => return builtin_or_failed.err(),
+        };
+        match roots::signing_certificate(&ca).and_then(|(pem, _)| sign::pem_expiry(pem)) {
+            Ok(end) => (end <= SystemTime::now()).then_some(CaError::NoIntermediate),
+            Err(error) => Some(error),
+        }
     }
 
     /// Returns the CA state with a decrypted signing key.
@@ -305,41 +356,6 @@ impl MeshCa {
         self.leaf_cache.get_or_wait_for_newer(self, service, index, wait).await
     }
 
-    /// Updates the CA configuration. A new private key rotates the root. The old root cross-signs
-    /// the new root unless `force` is set.
-    ///
-    /// An invalid setting fails with [`CaError::Config`] and changes nothing.
-    pub async fn update_ca_config(
-        &self,
-        config: BuiltinCaConfig,
-        key_pem: Option<&str>,
-        root_pem: Option<&str>,
-        force: bool,
-    ) -> Result<(), CaError> {
-        check_ca_config(&config)?;
-        let stored = self.current_ca().await?;
-        let old = self.decrypt_signing_key(&stored);
-        let signs = |pem: &str| old.as_ref().is_ok_and(|old| pem == old.signing_key.expose());
-        let Some(key_pem) = key_pem.filter(|pem| !signs(pem)) else {
-            self.propose(CaCommand::Configure { config }).await?;
-            return Ok(());
-        };
-        let now = SystemTime::now();
-        let mut new = match root_pem {
-            Some(root_pem) => roots::adopt_external_root(&stored.cluster_id, root_pem, key_pem)?,
-            None => roots::create_root(&stored.cluster_id, &config, Some(key_pem), now)?,
-        };
-        if !force {
-            new.root.intermediate_certs.push(roots::cross_sign(&*old?, &new, now)?);
-        }
-        let id = new.root.id.clone();
-        let (root, signing_key) = (new.root, self.encrypt_signing_key(new.key)?);
-        let now = prune::unix_seconds(now);
-        self.propose(CaCommand::Rotate { config, root, signing_key, now }).await?;
-        tracing::info!(root = %id, "root certificate rotated");
-        Ok(())
-    }
-
     /// Enforces the per-identity rate limit, then `CSRMaxPerSecond`. A value of 0 disables both.
     fn check_rate_limit(&self, ca: &CertificateAuthority, id: &SpiffeId) -> Result<(), CaError> {
         let rate = f64::from(ca.config.csr_max_per_second);
@@ -362,21 +378,6 @@ impl MeshCa {
     async fn propose(&self, command: CaCommand) -> Result<bool, ServerError> {
         self.server.propose(Command::Ca(Box::new(command))).await
     }
-}
-
-fn check_ca_config(config: &BuiltinCaConfig) -> Result<(), CaError> {
-    const HOUR: Duration = Duration::from_secs(3600);
-    let (leaf, root) = (config.leaf_cert_ttl.0, config.root_cert_ttl.0);
-    if leaf < HOUR {
-        return Err(CaError::Config("leaf cert TTL must be greater or equal than 1h0m0s".into()));
-    }
-    if leaf > HOUR * 8760 {
-        return Err(CaError::Config("leaf cert TTL must be less than 8760h0m0s".into()));
-    }
-    if root <= leaf {
-        return Err(CaError::Config("root cert TTL must be greater than the leaf cert TTL".into()));
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -6,11 +6,15 @@ use std::{
     time::Duration,
 };
 
-use lictor_api::GoDuration;
+use lictor_api::{
+    GoDuration,
+    auto_join::{AutoJoin, is_auto_join},
+};
 
 use super::{
     ConfigError, addresses,
     dns::networks,
+    gossip_timing,
     runtime::{
         Autopilot, Gossip, GossipKey, Join, JoinPool, Network, Performance, Queries, Raft,
         Snapshots,
@@ -41,25 +45,20 @@ pub(super) fn wan_port(given: Option<i32>, server: bool) -> Result<u16, ConfigEr
     Ok(if server { port } else { 0 })
 }
 
-pub(super) fn join(source: &Source) -> Result<Join, ConfigError> {
-    let pool = |suffix: &str,
-                lists: [&Vec<String>; 2],
-                interval: Option<GoDuration>,
-                max: Option<i64>|
+pub(super) fn join(source: &Source, warnings: &mut Vec<String>) -> Result<Join, ConfigError> {
+    let mut pool = |suffix: &str,
+                    lists: [&Vec<String>; 2],
+                    interval: Option<GoDuration>,
+                    max: Option<i64>|
      -> Result<JoinPool, ConfigError> {
         let targets: Vec<String> =
             lists.into_iter().flatten().map(|target| target.trim().to_owned()).collect();
-        for target in &targets {
-            check_target(&format!("retry_join{suffix}"), target)?;
+        for (position, target) in (1..).zip(&targets) {
+            warnings.extend(check_target(&format!("retry_join{suffix}"), position, target)?);
         }
         Ok(JoinPool {
             targets,
-            interval: at_least(
-                &format!("retry_interval{suffix}"),
-                interval,
-                Duration::from_secs(30),
-                SECOND,
-            )?,
+            interval: interval.map_or(30 * SECOND, |time| time.0),
             max: count(&format!("retry_max{suffix}"), max, 0)?,
         })
     };
@@ -86,23 +85,27 @@ pub(super) fn join(source: &Source) -> Result<Join, ConfigError> {
     })
 }
 
-/// Checks that a join target is a single host or uses a supported discovery provider.
-fn check_target(key: &str, target: &str) -> Result<(), ConfigError> {
-    let provider = target.split_whitespace().find_map(|word| word.strip_prefix("provider="));
-    match provider {
-        Some("k8s") => Ok(()),
-        Some(other) => Err(ConfigError::invalid(
-            key,
-            format!("has provider {other:?}; only \"k8s\" is supported"),
-        )),
-        None if target.contains(|c: char| c.is_whitespace() || c == ',') => {
-            Err(ConfigError::invalid(
-                key,
-                format!("{target:?} is neither a single address nor provider=…"),
-            ))
-        }
-        None => Ok(()),
+/// Checks that a join target is a single host or an auto-join entry, and returns its warnings.
+/// Text with arguments is identified by its position, because it may contain a secret.
+///
+/// COMPAT: Consul starts with any auto-join entry, so an unusable one is only a warning.
+fn check_target(key: &str, position: usize, target: &str) -> Result<Vec<String>, ConfigError> {
+    if is_auto_join(target) {
+        let name_entry = |warning: &String| format!("{key} entry {position}: {warning}");
+        return Ok(match AutoJoin::parse(target) {
+            Ok(entry) => entry.warnings.iter().map(name_entry).collect(),
+            Err(problem) => vec![format!("{key} entry {position} is ignored: {problem}")],
+        });
     }
+    if target.contains('=') {
+        let problem = format!("entry {position} has arguments but no provider=…");
+        return Err(ConfigError::invalid(key, problem));
+    }
+    if target.contains(|c: char| c.is_whitespace() || c == ',') {
+        let problem = format!("{target:?} is neither a single address nor provider=…");
+        return Err(ConfigError::invalid(key, problem));
+    }
+    Ok(Vec::new())
 }
 
 pub(super) fn gossip(
@@ -141,6 +144,8 @@ pub(super) fn gossip(
         disable_keyring_file: source.disable_keyring_file.unwrap_or(dev),
         reconnect_timeout: reconnect("reconnect_timeout", source.reconnect_timeout)?,
         reconnect_timeout_wan: reconnect("reconnect_timeout_wan", source.reconnect_timeout_wan)?,
+        timing_lan: gossip_timing::build("gossip_lan", &source.gossip_lan)?,
+        timing_wan: gossip_timing::build("gossip_wan", &source.gossip_wan)?,
         allowed_lan: allowed("serf_lan_allowed_cidrs", lan, Some(own.lan))?,
         // Client agents do not join the WAN pool.
         allowed_wan: allowed("serf_wan_allowed_cidrs", wan, server.then_some(own.wan))?,
@@ -191,9 +196,6 @@ pub(super) fn performance(source: &PerformanceSource) -> Result<Performance, Con
 
 pub(super) fn raft(source: &Source) -> Result<Raft, ConfigError> {
     let threshold = count("raft_snapshot_threshold", source.raft_snapshot_threshold, 8192)?;
-    if threshold == 0 {
-        return Err(ConfigError::invalid("raft_snapshot_threshold", "cannot be 0"));
-    }
     Ok(Raft {
         snapshot_threshold: threshold,
         snapshot_interval: source.raft_snapshot_interval.map_or(30 * SECOND, |time| time.0),
@@ -239,11 +241,10 @@ pub(super) fn snapshots(
     }))
 }
 
-pub(super) fn queries(source: &Source) -> Result<Queries, ConfigError> {
-    let max_wait = at_least("max_query_time", source.max_query_time, 600 * SECOND, SECOND)?;
-    let given = source.default_query_time;
-    let default_wait = at_least("default_query_time", given, 300 * SECOND, SECOND)?;
-    Ok(Queries { default_wait: default_wait.min(max_wait), max_wait })
+pub(super) fn queries(source: &Source) -> Queries {
+    let max_wait = source.max_query_time.map_or(600 * SECOND, |time| time.0);
+    let default_wait = source.default_query_time.map_or(300 * SECOND, |time| time.0);
+    Queries { default_wait: default_wait.min(max_wait), max_wait }
 }
 
 /// Returns the configured or default duration. Fails if it is shorter than `bound`.

@@ -3,7 +3,7 @@
 use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use lictor_api::types::operator::AutopilotConfiguration;
+use lictor_api::{auto_join::is_auto_join, types::operator::AutopilotConfiguration};
 
 use super::Network;
 
@@ -21,16 +21,29 @@ pub struct Join {
 }
 
 /// Join targets and retry settings for one gossip pool.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct JoinPool {
-    /// Each target is `host`, `host:port`, an IP address or
-    /// `provider=k8s label_selector=… namespace=…`. Targets are resolved again on every attempt.
+    /// Each target is `host`, `host:port`, an IP address or an auto-join entry (`provider=…`),
+    /// which may contain secrets. Targets are resolved again on every attempt.
     pub targets: Vec<String>,
     /// Maximum delay between attempts. `key: retry_interval(_wan)`
     pub interval: Duration,
     /// The agent exits if it has not joined after `max` times `interval`. With 0, it retries
     /// forever. `key: retry_max(_wan)`
     pub max: u32,
+}
+
+impl fmt::Debug for JoinPool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let targets = self.targets.iter().map(String::as_str);
+        let targets: Vec<_> =
+            targets.map(|it| if is_auto_join(it) { "<redacted>" } else { it }).collect();
+        f.debug_struct("JoinPool")
+            .field("targets", &targets)
+            .field("interval", &self.interval)
+            .field("max", &self.max)
+            .finish()
+    }
 }
 
 /// Encryption, timeouts and allowlists of the LAN and WAN gossip pools.
@@ -50,10 +63,25 @@ pub struct Gossip {
     /// How long to try reconnecting to a failed WAN member before reaping it.
     /// `key: reconnect_timeout_wan`
     pub reconnect_timeout_wan: Duration,
+    /// Timing of the LAN pool. `key: gossip_lan`
+    pub timing_lan: GossipTiming,
+    /// Timing of the WAN pool. `key: gossip_wan`
+    pub timing_wan: GossipTiming,
     /// Networks allowed in the LAN pool. Empty allows all. `key: serf_lan_allowed_cidrs`
     pub allowed_lan: Vec<Network>,
     /// Networks allowed in the WAN pool. Empty allows all. `key: serf_wan_allowed_cidrs`
     pub allowed_wan: Vec<Network>,
+}
+
+/// Failure detection and gossip timing of one pool. `None` selects the pool's default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GossipTiming {
+    pub probe_interval: Option<Duration>,
+    pub probe_timeout: Option<Duration>,
+    pub suspicion_mult: Option<usize>,
+    pub gossip_interval: Option<Duration>,
+    pub gossip_nodes: Option<usize>,
+    pub retransmit_mult: Option<usize>,
 }
 
 /// A gossip encryption key: 16, 24 or 32 bytes; prints as `<redacted>`.

@@ -35,7 +35,7 @@ pub enum EncryptionKeyError {
 
 impl KeyEncryption {
     pub fn load(path: &Path) -> Result<Self, EncryptionKeyError> {
-        let text = std::fs::read_to_string(path).map_err(EncryptionKeyError::Read)?;
+        let text = lictor_api::text_file::read(path).map_err(EncryptionKeyError::Read)?;
         let bytes = BASE64_STANDARD.decode(text.trim()).map_err(|_| EncryptionKeyError::Content)?;
         let key = RandomizedNonceKey::new(&AES_256_GCM, &bytes);
         key.map(Self).map_err(|_| EncryptionKeyError::Content)
@@ -95,7 +95,8 @@ impl MeshCa {
 
     /// Returns whether the CA's stored signing key is plaintext although encryption is configured.
     pub(super) fn signing_key_needs_encryption(&self, ca: &CertificateAuthority) -> bool {
-        self.encryption.is_some() && !is_encrypted(&ca.signing_key)
+        let key = &ca.signing_key;
+        self.encryption.is_some() && !key.expose().is_empty() && !is_encrypted(key)
     }
 
     /// Waits until [`Self::signing_key_needs_encryption`] is true. Never completes if encryption is
