@@ -105,7 +105,7 @@ impl VaultCaConfig {
                 None => settings.insert(key, value),
             };
         }
-        wire::from_value(Value::Object(own))
+        wire::from_value_weakly(Value::Object(own))
     }
 
     /// Returns the type and size of generated keys, with defaults applied.

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
-    config::TemplateConfig, file, format_error, queries::QueryCache, schema::TemplateBlock,
+    config::TemplateConfig, file, format_error, local_host::LocalHost, queries::QueryCache, schema::TemplateBlock,
 };
 use crate::output;
 
@@ -103,7 +103,7 @@ impl TemplateState {
             strict: entry.error_on_missing_key == Some(true),
             function_denylist: &entry.function_denylist.0,
             sandbox_path: entry.sandbox_path.as_deref().unwrap_or(""),
-            host: None,
+            host: Some(&LocalHost),
         };
         let rendering = template.render_with(&source, options);
         self.used = rendering.used;

@@ -96,6 +96,8 @@ pub(crate) async fn configure(cx: Context, request: Request) -> Result<Response,
             key = non_empty_string(value);
         } else if is("RootCert") {
             root = non_empty_string(value);
+        } else if is("RotationPeriod") && value == old.config.rotation_period.to_string() {
+            // A snapshot of an old Consul has this setting, and clients write it back unchanged.
         } else if let Some(fixed) = FIXED_CA_SETTINGS.iter().find(|(known, ..)| is(known)) {
             check_fixed_setting(fixed, &value)?;
         } else if is("Vault") {
