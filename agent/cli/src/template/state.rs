@@ -6,7 +6,6 @@
 use std::{
     collections::BTreeSet,
     fs,
-    io::{self, Write},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -16,7 +15,8 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
-    config::TemplateConfig, file, format_error, queries::QueryCache, schema::TemplateBlock,
+    config::TemplateConfig, file, format_error, local_host::LocalHost, queries::QueryCache,
+    schema::TemplateBlock,
 };
 use crate::output;
 
@@ -103,7 +103,7 @@ impl TemplateState {
             strict: entry.error_on_missing_key == Some(true),
             function_denylist: &entry.function_denylist.0,
             sandbox_path: entry.sandbox_path.as_deref().unwrap_or(""),
-            host: None,
+            host: Some(&LocalHost),
         };
         let rendering = template.render_with(&source, options);
         self.used = rendering.used;
@@ -185,7 +185,7 @@ impl TemplateState {
         }
     }
 
-    fn print_output(&self) -> io::Result<()> {
+    fn print_output(&self) -> anyhow::Result<()> {
         let destination = self.entry.destination.clone().unwrap_or_default();
         output::print_line(format!("> {}", destination.display()));
         let bytes = text_to_bytes(&self.text);
@@ -193,8 +193,7 @@ impl TemplateState {
             output::print_text(text);
             return Ok(());
         }
-        let mut stdout = io::stdout().lock();
-        stdout.write_all(&bytes).and_then(|()| stdout.flush())
+        output::print_bytes(&bytes)
     }
 }
 
@@ -202,8 +201,9 @@ impl TemplateState {
 /// holds a secret. Such an error has the form `function: explanation`. The Vault functions' own
 /// errors quote no arguments.
 fn hide_function_error_details(message: &mut String) {
-    let Some((function, _)) = message.split_once(": ") else { return };
-    if !matches!(function, "secret" | "secrets" | "pkiCert") {
+    let Some((function, explanation)) = message.split_once(": ") else { return };
+    let is_denied = explanation == "the function is disabled by function_denylist";
+    if !is_denied && !matches!(function, "secret" | "secrets" | "pkiCert") {
         *message = format!("{function} failed (details are hidden, as they may contain a secret)");
     }
 }
