@@ -61,7 +61,7 @@ pub(crate) fn check_template_rendering(input: &[u8]) {
 pub(crate) fn check_address_template(input: &[u8]) {
     let networks = [("127.0.0.1", 8), ("10.1.2.3", 32), ("0.0.0.0", 0), ("fd00::5", 64), ("::", 0)];
     let addresses = networks.map(|(ip, prefix)| InterfaceAddress {
-        ip: ip.parse().unwrap(),
+        ip: ip.parse().expect("a literal address"),
         prefix,
         name: format!("eth{prefix}"),
         index: prefix,

@@ -16,6 +16,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+pub use lictor_api::text_file::decode as decode_text;
 use lictor_api::wire::{self, DecodeError, Findings, UnknownKey, same_key};
 use lictor_hcl::Position;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -178,23 +179,6 @@ fn list_files(
     listed.retain(|(file, _)| seen.insert(file.clone()));
     listed.reverse();
     Ok(listed)
-}
-
-/// Decodes a file as UTF-8 and strips the byte-order mark that Windows editors add.
-///
-/// # Errors
-/// Names the first line that is not valid UTF-8.
-pub fn decode_text(bytes: Vec<u8>) -> io::Result<String> {
-    let mut text = String::from_utf8(bytes).map_err(|error| {
-        let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-        let problem = format!("line {line} is not UTF-8; save the text as UTF-8");
-        io::Error::new(io::ErrorKind::InvalidData, problem)
-    })?;
-    if text.starts_with('\u{feff}') {
-        text.remove(0);
-    }
-    Ok(text)
 }
 
 /// Merges `later` over `earlier`, with the same rules as for two files.

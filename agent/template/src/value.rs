@@ -90,18 +90,6 @@ pub(crate) fn member<'v>(value: &'v Value, name: &str, strict: bool) -> Result<&
     }
 }
 
-/// Prepares a value for serialization: removes struct type names and sorts maps by key.
-pub(crate) fn plain(value: &Value) -> Value {
-    match value {
-        Value::Array(items) => Value::Array(items.iter().map(plain).collect()),
-        Value::Object(object) => {
-            let members = members(object).into_iter();
-            Value::Object(members.map(|(name, value)| (name.clone(), plain(value))).collect())
-        }
-        other => other.clone(),
-    }
-}
-
 /// Estimates the size of a JSON value, for enforcing memory limits. The value itself and each value
 /// nested in it count as 1. Strings and object keys add 1 for every [`VALUE_BYTES`] bytes of their
 /// length.
