@@ -136,7 +136,7 @@ static FULL_PERMISSIONS: LazyLock<Arc<Permissions>> =
 /// that data to them anyway.
 static POD_RULES: LazyLock<Rules> = LazyLock::new(|| Rules {
     named: [Named::Node, Named::Service].map(read_all_rule).into(),
-    single: Vec::new(),
+    ..Rules::default()
 });
 
 /// Permissions of the Kubernetes operator. The operator may write to the catalog and to config
@@ -150,6 +150,7 @@ static OPERATOR_PERMISSIONS: LazyLock<Arc<Permissions>> = LazyLock::new(|| {
     let rules = Rules {
         named: vec![writes(Named::Node), writes(Named::Service), read_all_rule(Named::Agent)],
         single: vec![(Single::Operator, Level::Read), (Single::Mesh, Level::Write)],
+        ..Rules::default()
     };
     Arc::new(Permissions::new([&rules], DefaultPolicy::Deny).with_kubernetes_write_access())
 });
@@ -183,7 +184,7 @@ pub fn operator() -> Caller {
 fn recovery_caller(node: &str) -> Caller {
     let own = Rule { name: node.to_owned(), is_prefix: false, ..read_all_rule(Named::Agent) };
     let own = Rule { level: Level::Write, ..own };
-    let rules = Rules { named: vec![own, read_all_rule(Named::Node)], single: Vec::new() };
+    let rules = Rules { named: vec![own, read_all_rule(Named::Node)], ..Rules::default() };
     let who = Principal::Token("agent-recovery".into());
     Caller::new(who, Arc::new(Permissions::new([&rules], DefaultPolicy::Deny)))
 }

@@ -194,6 +194,7 @@ fn rules_for_all_resources(level: Level) -> Rules {
                 ..new_rule(resource, "", true, level)
             })
             .collect(),
+        ..Rules::default()
     }
 }
 

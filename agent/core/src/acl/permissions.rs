@@ -105,26 +105,19 @@ impl Permissions {
             Access::KeyTree { prefix } => {
                 self.may_write_all_under_prefix(self.merged_rules(Resource::Key), prefix)
             }
-            Access::Keyring { write } => {
-                self.level_permits(self.unnamed_resource_level(Single::Keyring), *write)
-            }
+            Access::Keyring { write } => self.allows_unnamed_resource(&[Single::Keyring], *write),
             Access::Leaf { service } => {
                 self.allows_named_resource(Resource::Service, service, true)
             }
             // Without a `mesh` rule, the `operator` rule applies.
             Access::Mesh { write } => {
-                let level = self
-                    .unnamed_resource_level(Single::Mesh)
-                    .or_else(|| self.unnamed_resource_level(Single::Operator));
-                self.level_permits(level, *write)
+                self.allows_unnamed_resource(&[Single::Mesh, Single::Operator], *write)
             }
             Access::Node { write: false, .. } if self.reads_all_nodes => true,
             Access::Node { name, write, .. } => {
                 self.allows_named_resource(Resource::Node, name, *write)
             }
-            Access::Operator { write } => {
-                self.level_permits(self.unnamed_resource_level(Single::Operator), *write)
-            }
+            Access::Operator { write } => self.allows_unnamed_resource(&[Single::Operator], *write),
             Access::Query { name, write } => {
                 self.allows_named_resource(Resource::Query, name, *write)
             }
@@ -192,7 +185,18 @@ impl Permissions {
     fn allows_secret_resource(&self, resource: Single, write: bool) -> bool {
         let level = self.unnamed_resource_level(resource);
         (level.is_some() || self.fallback == DefaultPolicy::Manage)
-            && self.level_permits(level, write)
+            && self.allows_unnamed_resource(&[resource], write)
+    }
+
+    /// Applies the rule of the first of `resources` that has one. The access must be allowed both
+    /// with and without [`Rules::capitalized`], so those rules only restrict.
+    fn allows_unnamed_resource(&self, resources: &[Single], write: bool) -> bool {
+        let level = resources.iter().find_map(|&resource| self.unnamed_resource_level(resource));
+        let with_capitalized = resources.iter().find_map(|&resource| {
+            let levels = self.tables.iter().filter_map(|table| table.capitalized_level(resource));
+            levels.chain(self.unnamed_resource_level(resource)).max()
+        });
+        self.level_permits(level, write) && self.level_permits(with_capitalized, write)
     }
 
     /// Returns whether `level` allows the read or write. `None` means that no rule matched, so the

@@ -68,6 +68,9 @@ pub struct Rule {
 pub struct Rules {
     /// Rules for resources without names, such as `operator = "read"`.
     pub single: Vec<(Single, Level)>,
+    /// Rules such as `operator = "Read"`, which restrict access but grant none. Consul ignores
+    /// them, and policies that older versions of lictor stored may rely on the restriction.
+    pub capitalized: Vec<(Single, Level)>,
     /// Rules that match resources by name, such as `service "web" { policy = "read" }`.
     pub named: Vec<Rule>,
 }
@@ -110,6 +113,9 @@ impl fmt::Display for Rules {
         let word = |value: &dyn fmt::Debug| format!("{value:?}").to_ascii_lowercase();
         for (resource, level) in &self.single {
             writeln!(f, "{} = \"{}\"", word(resource), word(level))?;
+        }
+        for (resource, level) in &self.capitalized {
+            writeln!(f, "{} = \"{level:?}\"", word(resource))?;
         }
         for Rule { resource, name, is_prefix, level, intentions } in &self.named {
             let prefix = if *is_prefix { "_prefix" } else { "" };

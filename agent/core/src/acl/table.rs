@@ -43,6 +43,7 @@ pub enum Resource {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RuleTable {
     single: BTreeMap<Single, Level>,
+    capitalized: BTreeMap<Single, Level>,
     /// The rules for each type of named resource, indexed by [`Resource`].
     named: [ResourceRules; 8],
 }
@@ -103,6 +104,10 @@ impl RuleTable {
                 let known = table.single.entry(*resource).or_insert(*level);
                 *known = (*known).max(*level);
             }
+            for (resource, level) in &rules.capitalized {
+                let known = table.capitalized.entry(*resource).or_insert(*level);
+                *known = (*known).max(*level);
+            }
             for rule in &rules.named {
                 table.add_rule(rule.resource.into(), &rule.name, rule.is_prefix, rule.level);
                 if rule.resource == Named::Service {
@@ -119,6 +124,11 @@ impl RuleTable {
     /// Returns the access level for a resource without names, such as `operator`.
     pub(super) fn unnamed_resource_level(&self, resource: Single) -> Option<Level> {
         self.single.get(&resource).copied()
+    }
+
+    /// Returns the level that [`Rules::capitalized`] sets for a resource.
+    pub(super) fn capitalized_level(&self, resource: Single) -> Option<Level> {
+        self.capitalized.get(&resource).copied()
     }
 
     fn add_rule(&mut self, resource: Resource, name: &str, is_prefix: bool, level: Level) {

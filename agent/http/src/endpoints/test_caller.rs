@@ -12,7 +12,7 @@ use lictor_core::acl::{
 pub(super) fn caller_with_access_level(level: Level) -> Caller {
     let rule =
         |resource| Rule { resource, name: String::new(), is_prefix: true, level, intentions: None };
-    let rules = Rules { named: [Named::Node, Named::Service].map(rule).into(), single: vec![] };
+    let rules = Rules { named: [Named::Node, Named::Service].map(rule).into(), ..Rules::default() };
     let permissions = Permissions::new([&rules], DefaultPolicy::Deny);
     Caller::new(Principal::Token("of-a-test".into()), Arc::new(permissions))
 }

@@ -67,7 +67,7 @@ impl DecodedRules {
             let key = decoded.normalize_key(item);
             let base = key.strip_suffix("_prefix").unwrap_or(&key);
             if let Some(resource) = parse_unnamed_resource(&key) {
-                let level = decoded.decode_single_level(item, &key)?;
+                let level = decoded.decode_single_level(item, &key, resource)?;
                 match singles.iter_mut().find(|(known, _)| *known == resource) {
                     Some((_, attribute)) => decoded.assign(attribute, item.position, &key, level),
                     None => singles.push((resource, Attribute { is_written: true, level })),
@@ -83,6 +83,8 @@ impl DecodedRules {
             .into_iter()
             .filter_map(|(resource, attribute)| Some((resource, attribute.level?)))
             .collect();
+        let Rules { single, capitalized, .. } = &mut decoded.rules;
+        capitalized.retain(|(resource, _)| single.iter().all(|(other, _)| other != resource));
         Ok(decoded)
     }
 
@@ -103,7 +105,12 @@ impl DecodedRules {
     }
 
     /// Decodes the level of a rule such as `operator = "read"`.
-    fn decode_single_level(&mut self, item: &Item, key: &str) -> Result<Option<Level>, RulesError> {
+    fn decode_single_level(
+        &mut self,
+        item: &Item,
+        key: &str,
+        resource: Single,
+    ) -> Result<Option<Level>, RulesError> {
         let at = item.position;
         let Some(text) = attribute_text(item) else {
             return Err(RulesError::Shape {
@@ -116,7 +123,8 @@ impl DecodedRules {
         // Consul validates these levels case-insensitively, but then applies only lower-case ones.
         let lower_case = text.to_ascii_lowercase();
         if lower_case != text && level != Some(Level::Deny) {
-            self.warn(at, format_args!("{key} = {text:?} has no effect: write {lower_case:?}"));
+            self.warn(at, format_args!("{key} = {text:?} grants nothing: write {lower_case:?}"));
+            self.rules.capitalized.extend(level.map(|level| (resource, level)));
             return Ok(None);
         }
         Ok(level)

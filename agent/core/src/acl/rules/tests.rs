@@ -13,7 +13,6 @@ fn lenient_forms_have_a_warning_and_the_meaning_of_consul() {
         (r#"policy = "write""#, "", "belongs inside a block"),
         (r#"operator = """#, "", "operator is empty"),
         (r#"{"acl": null}"#, "", "acl is empty"),
-        (r#"acl = "Write""#, "", "has no effect: write \"write\""),
         (r#"mesh = "read" mesh = "read""#, r#"mesh = "read""#, "1:15: mesh appears twice"),
         (r#"node "a" { policy = "read" intentions = 5 }"#, node, "1:28: \"intentions\""),
         (r#"node "a" { sentinel { code = "x" } policy = "read" }"#, node, "\"sentinel\""),
@@ -77,4 +76,28 @@ fn warning_fits_into_a_header() {
     let warning = DecodedRules::decode(&text).unwrap().warning().unwrap();
     assert!(warning.len() < 4096 && warning.ends_with("; and 12 more"), "{warning}");
     assert!(warning.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()), "{warning}");
+}
+
+#[test]
+fn level_with_capitals_restricts_but_grants_nothing() {
+    use DefaultPolicy::{Allow, Deny};
+    let operator = |write| Access::Operator { write };
+    let mesh = |write| Access::Mesh { write };
+    for (text, default, access, is_allowed) in [
+        (r#"operator = "Read""#, Allow, operator(true), false),
+        (r#"operator = "Read""#, Allow, operator(false), true),
+        (r#"operator = "Read""#, Allow, mesh(true), false),
+        (r#"operator = "Read""#, Deny, operator(false), false),
+        (r#"operator = "Read" mesh = "write""#, Deny, mesh(true), true),
+        (r#"operator = "write" mesh = "READ""#, Deny, mesh(true), false),
+        (r#"operator = "read" mesh = "Write""#, Allow, mesh(true), false),
+        (r#"keyring = "Read""#, Allow, Access::Keyring { write: true }, false),
+        (r#"acl = "Write""#, Allow, Access::Acl { write: false }, false),
+    ] {
+        let decoded = DecodedRules::decode(text).unwrap();
+        assert!(decoded.warning().unwrap().contains("grants nothing: write"), "{text}");
+        let permissions = Permissions::new([&decoded.rules], default);
+        assert_eq!(permissions.allow(&access), is_allowed, "{text}");
+        assert_eq!(Rules::parse(&decoded.rules.to_string()), Ok(decoded.rules), "{text}");
+    }
 }
