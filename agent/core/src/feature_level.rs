@@ -65,6 +65,9 @@ pub const REQUIRED_EXT_AUTHZ_LEVEL: u32 = 9;
 /// The feature level from which a new ACL policy may contain rules that have no effect. Older
 /// servers cannot parse such a policy, and deny every request of its tokens.
 pub const LENIENT_ACL_RULES_LEVEL: u32 = 9;
+/// The feature level from which the virtual IP address of a service with a router, splitter or
+/// resolver is never reused.
+pub const RESERVED_ROUTED_ADDRESS_LEVEL: u32 = 9;
 /// The feature level that adds Vault as the CA provider.
 pub const VAULT_CA_LEVEL: u32 = 9;
 /// The feature level that allows restoring a snapshot that Consul saved. Older servers would drop

@@ -7,7 +7,6 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use lictor_api::types::config_entry::{SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER};
 use serde::{Deserialize, Serialize};
 
 use super::Response;
@@ -60,14 +59,15 @@ pub(super) fn apply(
     command: VirtualAddressCommand,
 ) -> Response {
     let VirtualAddressCommand { service, manual, manual_v6 } = command;
-    let routes = [SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER];
     // Older servers assign virtual IP addresses only to services that have mesh instances. A
     // routing config entry alone is sufficient only from `ROUTED_SERVICE_ADDRESS_LEVEL`.
     let is_routed = state.cluster.feature_level >= ROUTED_SERVICE_ADDRESS_LEVEL
-        && routes.iter().any(|kind| state.config_entries.get(kind, &service).is_some());
+        && state.config_entries.has_routing_entry(&service);
     let routed_at = is_routed.then_some(change.index);
     let before = state.catalog.mesh(None);
-    let others = state.catalog.set_manual_addresses(&service, manual, manual_v6, routed_at);
+    let reserving = state.config_entries.reserving_addresses(state.cluster.feature_level);
+    let others =
+        state.catalog.set_manual_addresses(&service, manual, manual_v6, routed_at, reserving);
     let Some(others) = others else { return Response::Applied(false) };
     // Wake only the watchers of services whose addresses changed. Repeating an assignment then
     // wakes no watchers.
@@ -84,6 +84,7 @@ mod tests {
 
     use super::*;
     use crate::{
+        feature_level::RESERVED_ROUTED_ADDRESS_LEVEL,
         fsm::{self, ClusterCommand, Command, ConfigEntryCommand, RestoreCommand},
         state::{WatchSet, catalog::fold, view::View, watch::ChangedTopics},
     };
@@ -300,5 +301,24 @@ mod tests {
             assignment(1).is_already_applied(&replica.0)
                 && !assignment(2).is_already_applied(&replica.0)
         );
+    }
+
+    #[test]
+    fn routed_service_keeps_its_address_from_the_feature_level() {
+        let level = RESERVED_ROUTED_ADDRESS_LEVEL;
+        for (level, is_kept) in [(level - 1, false), (level, true)] {
+            let mut replica = TestServer::new();
+            replica.raise_feature_level(level);
+            for number in 0..258 {
+                let name = format!("s{number}");
+                let entry = ConfigEntry::read(json!({"Kind": "service-resolver", "Name": name}));
+                let entry = ConfigEntryCommand::Upsert { entry: entry.unwrap(), expected: None };
+                replica.apply(Command::ConfigEntry(Box::new(entry)));
+                replica.apply(assign_addresses_command(&name, &format!("fd00::{number}")));
+            }
+            replica.register_service("new");
+            replica.register_service("s0");
+            assert_eq!(replica.address("s0").unwrap() == "240.0.0.1", is_kept, "level {level}");
+        }
     }
 }

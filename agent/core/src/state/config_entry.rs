@@ -42,6 +42,12 @@ impl ConfigEntries {
         T::from_entry(self.get(T::KIND, name)?)
     }
 
+    /// Returns whether the service has a router, splitter or resolver.
+    pub(crate) fn has_routing_entry(&self, service: &str) -> bool {
+        let kinds = [SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER];
+        kinds.iter().any(|kind| self.get(kind, service).is_some())
+    }
+
     /// Returns all entries, sorted by kind and name.
     pub fn all(&self) -> impl Iterator<Item = &Arc<ConfigEntry>> {
         self.entries.values()

@@ -3,7 +3,7 @@
 //!
 //! INVARIANT: a service keeps its address while it has mesh endpoints. After it loses the last
 //! endpoint, its address is not reused until [`MAX_UNUSED_ADDRESSES`] more services have lost
-//! theirs.
+//! theirs. A service with a router, splitter or resolver keeps its address and is not counted.
 
 use std::{
     iter,
@@ -18,8 +18,11 @@ use serde::{Deserialize, Serialize};
 
 use super::Catalog;
 use crate::{
-    feature_level::{IDENTITY_ONLY_PODS_LEVEL, IPV6_ADDRESSES_LEVEL, VIRTUAL_ADDRESS_LEVEL},
-    state::{Folded, State, watch::Change},
+    feature_level::{
+        IDENTITY_ONLY_PODS_LEVEL, IPV6_ADDRESSES_LEVEL, RESERVED_ROUTED_ADDRESS_LEVEL,
+        VIRTUAL_ADDRESS_LEVEL,
+    },
+    state::{ConfigEntries, Folded, State, watch::Change},
 };
 
 /// Maximum number of virtual IP addresses that stay reserved for services without mesh endpoints.
@@ -100,13 +103,14 @@ impl Catalog {
         manual: Vec<Ipv4Addr>,
         manual_v6: Vec<Ipv6Addr>,
         routed_at: Option<u64>,
+        reserving: Option<&ConfigEntries>,
     ) -> Option<Vec<ServiceName>> {
         let has_endpoints = self.virtual_address(service).is_some();
         let service: Folded<ServiceName> = Folded::from_mixed_case(service);
         if !has_endpoints {
             let index = routed_at?;
             if !self.virtual_addresses.contains_key(&service) {
-                self.assign_virtual_address(service.clone());
+                self.assign_virtual_address(service.clone(), reserving);
             }
             self.set_address_unused_since(&service, index);
         }
@@ -131,35 +135,51 @@ impl Catalog {
 
     /// Adds the service's virtual IP address to the tagged addresses of a mesh endpoint. Instances
     /// that are not mesh endpoints are left unchanged.
-    fn tag_with_virtual_address(&mut self, endpoint: &mut NodeService) {
+    fn tag_with_virtual_address(
+        &mut self,
+        endpoint: &mut NodeService,
+        reserving: Option<&ConfigEntries>,
+    ) {
         let destination = endpoint.mesh_destination().unwrap_or_default();
         if destination.is_empty() {
             return;
         }
         let service: Folded<ServiceName> = Folded::from_mixed_case(destination);
         let known = self.virtual_addresses.get(&service).map(|row| row.address);
-        let address = known.unwrap_or_else(|| self.assign_virtual_address(service)).to_string();
+        let address =
+            known.unwrap_or_else(|| self.assign_virtual_address(service, reserving)).to_string();
         let tagged = ServiceAddress { address, port: endpoint.port };
         endpoint.tagged_addresses.insert(VIRTUAL_ADDRESS.to_owned(), tagged);
     }
 
     /// Stores the service's virtual IP address in the `TaggedAddresses` of every mesh endpoint.
-    fn tag_endpoints_with_virtual_addresses(&mut self, change: &mut Change<'_>) {
+    fn tag_endpoints_with_virtual_addresses(
+        &mut self,
+        change: &mut Change<'_>,
+        reserving: Option<&ConfigEntries>,
+    ) {
         for ((node, _), service) in self.services.clone() {
             if service.mesh_destination().is_some() {
                 let mut tagged = NodeService::clone(&service);
-                self.tag_with_virtual_address(&mut tagged);
+                self.tag_with_virtual_address(&mut tagged, reserving);
                 self.replace_service(change, node, tagged);
             }
         }
     }
 
     /// Allocates a virtual IP address for a service. If too many addresses are unused, reuses the
-    /// one that has been unused longest.
-    fn assign_virtual_address(&mut self, service: Folded<ServiceName>) -> Ipv4Addr {
+    /// one that has been unused longest. Services with a routing entry in `reserving` are skipped.
+    fn assign_virtual_address(
+        &mut self,
+        service: Folded<ServiceName>,
+        reserving: Option<&ConfigEntries>,
+    ) -> Ipv4Addr {
         let unused = self.virtual_addresses.iter().filter(|(_, row)| row.unused_since != 0);
-        let gone = match unused.clone().count() > MAX_UNUSED_ADDRESSES {
-            true => unused.min_by_key(|(_, row)| row.unused_since).map(|(name, _)| name.clone()),
+        let reusable = unused.filter(|(name, _)| {
+            !reserving.is_some_and(|entries| entries.has_routing_entry(name.as_str()))
+        });
+        let gone = match reusable.clone().count() > MAX_UNUSED_ADDRESSES {
+            true => reusable.min_by_key(|(_, row)| row.unused_since).map(|(name, _)| name.clone()),
             false => None,
         };
         // Continue after the highest address, because the addresses from a Consul snapshot may have
@@ -183,6 +203,13 @@ impl Catalog {
     }
 }
 
+impl ConfigEntries {
+    /// Returns these entries if routing entries reserve virtual IP addresses at `feature_level`.
+    pub(crate) fn reserving_addresses(&self, feature_level: u32) -> Option<&Self> {
+        (feature_level >= RESERVED_ROUTED_ADDRESS_LEVEL).then_some(self)
+    }
+}
+
 impl State {
     /// Inserts or updates a service instance. The instance's node must exist. A mesh endpoint gets
     /// its service's virtual IP address as a tagged address. The instance's name and tags are
@@ -201,7 +228,8 @@ impl State {
         if self.cluster.feature_level >= IDENTITY_ONLY_PODS_LEVEL {
             self.catalog.cancel_identity_only_pod_revocation(change, &service);
         }
-        self.catalog.tag_with_virtual_address(&mut service);
+        let reserving = self.config_entries.reserving_addresses(self.cluster.feature_level);
+        self.catalog.tag_with_virtual_address(&mut service, reserving);
         let id = service.id.clone();
         self.catalog.upsert_service(change, node, service);
         self.catalog.copy_service_fields_to_checks(change, node, &id);
@@ -212,7 +240,8 @@ impl State {
     /// restore.
     pub(crate) fn refresh_virtual_addresses(&mut self, change: &mut Change<'_>) {
         if self.cluster.feature_level >= VIRTUAL_ADDRESS_LEVEL {
-            self.catalog.tag_endpoints_with_virtual_addresses(change);
+            let reserving = self.config_entries.reserving_addresses(self.cluster.feature_level);
+            self.catalog.tag_endpoints_with_virtual_addresses(change, reserving);
         } else {
             self.catalog.virtual_addresses.clear();
         }
