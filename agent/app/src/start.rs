@@ -335,7 +335,8 @@ async fn start_server(
     let consensus = cluster.enter(Consensus::start(settings, store.clone())).await?;
     let hold_timeout = config.performance.rpc_hold_timeout;
     let server = Arc::new(Server::new(store.clone(), consensus, peers.clone(), hold_timeout));
-    let authority = MeshCa::new(server.clone(), config.datacenter.clone());
+    let authority = MeshCa::new(server.clone(), config.datacenter.clone())
+        .with_configured_vault(config.connect.ca.vault.clone());
     let authority = Arc::new(authority.with_key_encryption(encryption));
     let replication = Arc::new(replication::AclReplicationProgress::new(source.as_ref()));
     let (reads, writes) = Default::default();

@@ -29,7 +29,10 @@ use arc_swap::ArcSwapOption;
 use lictor_api::{
     SpiffeId,
     pod::PodId,
-    types::connect::{BuiltinCaConfig, LeafCert},
+    types::{
+        connect::{BuiltinCaConfig, LeafCert},
+        vault_ca::VaultCaConfig,
+    },
 };
 use lictor_cluster::rate::{Bucket, Buckets};
 use lictor_core::{
@@ -166,6 +169,8 @@ pub struct MeshCa {
     leaf_cache: LeafCache,
     encryption: Option<KeyEncryption>,
     vault_error: ArcSwapOption<String>,
+    /// The Vault settings in this server's configuration files.
+    configured_vault: Option<Box<VaultCaConfig>>,
 }
 
 impl MeshCa {
@@ -178,6 +183,7 @@ impl MeshCa {
             leaf_cache: LeafCache::default(),
             encryption: None,
             vault_error: ArcSwapOption::empty(),
+            configured_vault: None,
         }
     }
 

@@ -1,6 +1,10 @@
 //! Settings of the Vault CA provider (Consul "Vault as a service mesh certificate authority").
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::{Component, Path},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -17,6 +21,10 @@ pub const VAULT_CA_PROVIDER: &str = "vault";
 /// Explains why `IntermediatePKIPath` and `IntermediatePKINamespace` are unused.
 pub const UNUSED_INTERMEDIATE_MOUNT: &str = "the intermediate PKI path and namespace have no \
     effect: the servers hold the intermediate's key and sign leaf certificates themselves";
+/// Warns about a credential that is part of the settings.
+pub const UNENCRYPTED_CREDENTIALS: &str = "the Vault credentials are stored unencrypted in the \
+    Raft log and in snapshots, even with connect.ca_encryption_key_file: use an auth method that \
+    reads them from files";
 /// Replaces a credential in API responses.
 const HIDDEN: &str = "hidden";
 
@@ -38,9 +46,13 @@ const SETTING_NAMES: [&str; 16] = [
     "PrivateKeyType",
     "PrivateKeyBits",
 ];
-/// Login parameters that are not credentials.
-const PUBLIC_PARAMETERS: [&str; 7] =
-    ["role", "name", "username", "path", "token_path", "role_id_file_path", "secret_id_file_path"];
+/// Login parameters that are neither credentials nor files.
+const PUBLIC_PARAMETERS: [&str; 3] = ["role", "name", "username"];
+/// Login parameters that name a file, whose contents the servers send to Vault.
+const FILE_PARAMETERS: [&str; 4] =
+    ["path", "token_path", "role_id_file_path", "secret_id_file_path"];
+/// Directories whose files an API request may name. COMPAT: Consul allows the same directories.
+const CREDENTIAL_DIRECTORIES: [&str; 2] = ["/run/secrets", "/var/run/secrets"];
 
 /// How the servers reach Vault, and which of its PKI mounts holds the root.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,6 +161,41 @@ impl VaultCaConfig {
         Err(problem.to_owned())
     }
 
+    /// Returns whether the settings contain a credential, as opposed to the path of one.
+    pub fn contains_credentials(&self) -> bool {
+        let mut names = self.auth_method.iter().flat_map(|auth| auth.params.keys());
+        !self.token.is_empty() || names.any(|name| is_credential(name))
+    }
+
+    /// Checks the credential files of settings from an API request, which must not be able to send
+    /// arbitrary files of a server to an address of its choice.
+    ///
+    /// A file must be in a directory for secrets, in the server's `configured` settings, or in the
+    /// `stored` settings for the same address.
+    pub fn check_credential_files(
+        &self,
+        configured: Option<&Self>,
+        stored: Option<&Self>,
+    ) -> Result<(), String> {
+        let stored = stored.filter(|stored| stored.address == self.address);
+        let trusted = configured.into_iter().chain(stored).flat_map(Self::credential_files);
+        let trusted: Vec<&str> = trusted.collect();
+        let mut files = self.credential_files().into_iter();
+        match files.find(|file| !trusted.contains(file) && !is_in_credential_directory(file)) {
+            None => Ok(()),
+            Some(file) => Err(format!(
+                "the credential file {file:?} is not allowed: move it to {}, or name it in \
+                 connect.ca_config.auth_method on the servers",
+                CREDENTIAL_DIRECTORIES.join(" or ")
+            )),
+        }
+    }
+
+    fn credential_files(&self) -> Vec<&str> {
+        let Some(auth) = &self.auth_method else { return Vec::new() };
+        FILE_PARAMETERS.iter().filter_map(|name| auth.param(name)).collect()
+    }
+
     /// Returns a copy for API responses, with each credential replaced by `hidden`.
     pub fn with_hidden_credentials(&self) -> Self {
         let mut shown = self.clone();
@@ -156,7 +203,7 @@ impl VaultCaConfig {
             shown.token = HIDDEN.into();
         }
         for (name, value) in shown.auth_method.iter_mut().flat_map(|auth| &mut auth.params) {
-            if !PUBLIC_PARAMETERS.contains(&name.as_str()) {
+            if is_credential(name) {
                 *value = HIDDEN.into();
             }
         }
@@ -217,6 +264,18 @@ impl VaultAuthMethod {
         }
         Err(format!("the {kind} auth method needs {} in Params{hint}", alternatives.join(" or ")))
     }
+}
+
+fn is_credential(parameter: &str) -> bool {
+    !PUBLIC_PARAMETERS.contains(&parameter) && !FILE_PARAMETERS.contains(&parameter)
+}
+
+/// Symbolic links are not resolved, because Kubernetes mounts secrets through them and an API
+/// request cannot create one.
+fn is_in_credential_directory(file: &str) -> bool {
+    let path = Path::new(file);
+    CREDENTIAL_DIRECTORIES.iter().any(|directory| path.starts_with(directory))
+        && path.components().all(|part| part != Component::ParentDir)
 }
 
 /// COMPAT: Consul decodes these settings with weak types, and stores an HCL block as a list of one.
@@ -311,5 +370,33 @@ mod tests {
             shown.restore_hidden_credentials(Some(&stored)).unwrap();
             assert_eq!(shown, stored);
         }
+    }
+
+    #[test]
+    fn credential_files_must_be_in_a_secrets_directory_or_already_trusted() {
+        let login = |file: &str| {
+            decode(&json!({"AuthMethod": {"Type": "jwt", "Params": {"role": "r", "path": file}}}))
+        };
+        for (file, is_allowed) in [
+            ("/var/run/secrets/kubernetes.io/serviceaccount/token", true),
+            ("/run/secrets/jwt", true),
+            ("/run/secrets/../jwt", false),
+            ("/run/secrets-old/jwt", false),
+            ("run/secrets/jwt", false),
+        ] {
+            assert_eq!(
+                login(file).check_credential_files(None, None).is_ok(),
+                is_allowed,
+                "{file}"
+            );
+        }
+        let known = login("/etc/jwt");
+        let moved = VaultCaConfig { address: "https://other".to_owned(), ..known.clone() };
+        assert_eq!(known.check_credential_files(None, Some(&known)), Ok(()));
+        assert_eq!(moved.check_credential_files(Some(&known), None), Ok(()));
+        assert!(moved.check_credential_files(None, Some(&known)).is_err());
+        assert!(login("/etc/other").check_credential_files(Some(&known), Some(&known)).is_err());
+        assert!(!known.contains_credentials());
+        assert!(decode(&json!({"Token": "t"})).contains_credentials());
     }
 }

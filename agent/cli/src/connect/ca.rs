@@ -8,7 +8,7 @@ use lictor_api::{
     text_file,
     types::{
         connect::CaConfiguration,
-        vault_ca::{UNUSED_INTERMEDIATE_MOUNT, VaultCaConfig},
+        vault_ca::{UNENCRYPTED_CREDENTIALS, UNUSED_INTERMEDIATE_MOUNT, VaultCaConfig},
     },
     wire,
 };
@@ -72,7 +72,11 @@ impl Subcommand for SetConfigCommand {
             .put_json("/v1/connect/ca/configuration", &[], &config)
             .await
             .context("Error setting CA configuration")?;
-        if names_intermediate_mount(config) {
+        let vault = vault_settings(config);
+        if vault.contains_credentials() {
+            output::print_error_line(format!("Warning: {UNENCRYPTED_CREDENTIALS}"));
+        }
+        if vault.names_intermediate_mount() {
             output::print_error_line(format!("Warning: {UNUSED_INTERMEDIATE_MOUNT}"));
         }
         output::print_line("Configuration updated!");
@@ -80,11 +84,11 @@ impl Subcommand for SetConfigCommand {
     }
 }
 
-fn names_intermediate_mount(document: serde_json::Map<String, serde_json::Value>) -> bool {
+fn vault_settings(document: serde_json::Map<String, serde_json::Value>) -> VaultCaConfig {
     let vault = wire::from_value::<CaConfiguration>(document.into()).and_then(|document| {
         VaultCaConfig::take_from(&mut serde_json::Map::from_iter(document.config))
     });
-    vault.is_ok_and(|vault| vault.names_intermediate_mount())
+    vault.unwrap_or_default()
 }
 
 #[derive(Debug, clap::Args)]

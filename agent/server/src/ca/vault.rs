@@ -22,6 +22,12 @@ use super::{CaError, MeshCa, roots::NewRoot, sign};
 use session::VaultSession;
 
 impl MeshCa {
+    /// Allows API requests to name the credential files in this server's own Vault settings.
+    #[must_use]
+    pub fn with_configured_vault(self, configured_vault: Option<Box<VaultCaConfig>>) -> Self {
+        Self { configured_vault, ..self }
+    }
+
     /// Returns the error from this server's last contact with Vault, if that contact failed.
     pub fn vault_error(&self) -> Option<String> {
         self.vault_error.load().as_deref().cloned()
@@ -39,8 +45,11 @@ impl MeshCa {
         vault: &VaultCaConfig,
         force: bool,
     ) -> Result<(), CaError> {
-        let cluster_id = self.current_ca().await?.cluster_id.clone();
-        let new = log_in_and_request_intermediate(&cluster_id, config, vault).await?;
+        let old = self.current_ca().await?;
+        vault
+            .check_credential_files(self.configured_vault.as_deref(), old.config.vault.as_deref())
+            .map_err(CaError::Config)?;
+        let new = log_in_and_request_intermediate(&old.cluster_id, config, vault).await?;
         if vault.names_intermediate_mount() {
             tracing::warn!("{UNUSED_INTERMEDIATE_MOUNT}");
         }

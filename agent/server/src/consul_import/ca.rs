@@ -94,6 +94,15 @@ impl Conversion {
             roots_index: roots.iter().map(|(root, _)| root.modify_index).max().unwrap_or(0),
             ..CertificateAuthority::default()
         };
+        let (leaf_ttl, intermediate_ttl) =
+            (ca.config.leaf_cert_ttl.0, ca.config.intermediate_cert_ttl.0);
+        if let Some(vault) = &ca.config.vault
+            && let Err(problem) = vault.validate(leaf_ttl, intermediate_ttl)
+        {
+            let outcome = "restored, but signing may fail until you correct the Vault settings \
+                           with lictor connect ca set-config";
+            self.report.warn(CA_CONFIG, outcome, &problem);
+        }
         for (root, replaced) in roots {
             if let Some(replaced) = replaced.filter(|_| !root.active) {
                 let deadline = ca.root_trust_deadline(replaced);

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use lictor_api::types::vault_ca::VaultCaConfig;
+use lictor_api::types::vault_ca::{UNENCRYPTED_CREDENTIALS, VaultCaConfig};
 use lictor_core::state::{CertificateAuthority, State, Topic, WatchSet};
 use lictor_runtime::Backoff;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -65,6 +65,9 @@ impl MeshCa {
     }
 
     async fn watch_vault(&self, config: &VaultCaConfig, is_leader: bool) {
+        if self.encryption.is_some() && config.contains_credentials() {
+            tracing::warn!("{UNENCRYPTED_CREDENTIALS}");
+        }
         let earliest_renewal = SystemTime::UNIX_EPOCH;
         let mut watch = VaultWatch { config, is_leader, session: None, earliest_renewal };
         let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);

@@ -208,3 +208,20 @@ async fn leader_logs_in_again_when_the_token_cannot_be_renewed() {
     let login = fixture.vault.requests(LOGIN_REQUEST).remove(2);
     assert_eq!(login.body, json!({"role_id": "mesh", "secret_id": "the secret"}));
 }
+
+#[tokio::test]
+async fn new_settings_can_name_a_credential_file_only_if_the_server_allows_it() {
+    let mut fixture = VaultFixture::start(MockPki::default()).await;
+    fixture.authority.initialize_ca(&test_ca_config()).await.unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let login = json!({"Type": "approle", "Params": {"role_id_file_path": file.path()}});
+    let vault = fixture.config.vault.as_mut().unwrap();
+    vault.token = lictor_api::Secret::default();
+    vault.auth_method = serde_json::from_value(login).unwrap();
+    let error = fixture.switch_to(&fixture.config, false).await.unwrap_err().to_string();
+    assert!(error.contains("is not allowed"), "{error}");
+    assert!(fixture.vault.requests(LOGIN_REQUEST).is_empty());
+
+    fixture.authority = fixture.authority.with_configured_vault(fixture.config.vault.clone());
+    fixture.switch_to(&fixture.config, false).await.unwrap();
+}
