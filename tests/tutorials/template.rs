@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, fs, process::Command, time::Duration};
 
 use harness::{Agent, Process, binary::binary, eventually, tools};
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::{Web, soon, stays};
@@ -134,4 +135,29 @@ fn backend_list_is_empty_until_tag_matches() {
     });
     register_backends(&agent, &[&web], &["production"]);
     template.wait_for_backends(&[&web]);
+}
+
+#[test]
+fn template_with_syntax_error_exits_with_code_15() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("in"), "{{ key").unwrap();
+    for mode in ["-once", "-parse-only"] {
+        let mut command = Command::new(binary("lictor"));
+        command.args(["template", "-template=in:out", mode]).current_dir(dir.path()).env_clear();
+        assert_eq!(command.output().unwrap().status.code(), Some(15), "{mode}");
+    }
+}
+
+#[test]
+fn sigterm_stops_a_supervised_process_that_ignores_it() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("in"), "text").unwrap();
+    let mut command = Command::new(binary("lictor"));
+    command.args(["template", "-template=in:out", "-exec-kill-signal=SIGKILL"]);
+    command.arg("-exec=trap '' TERM; touch started; exec sleep 30").current_dir(dir.path());
+    command.env_clear().env("PATH", "/usr/bin:/bin");
+    let mut process = Process::start(&mut command, &dir.path().join("log"));
+    soon("the supervised process to start", || dir.path().join("started").exists());
+    process.signal(Signal::SIGTERM);
+    assert_eq!(process.wait(Duration::from_secs(10)).code(), Some(0));
 }

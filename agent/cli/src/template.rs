@@ -64,21 +64,25 @@ Examples:
             Ok(settings) => settings,
             Err(error) => return Ok(report_failure(&error, EXIT_INVALID_CONFIG)),
         };
-        let ended = if settings.parse_only {
-            TemplateRunner::new(settings).map(|_| 0)
-        } else {
-            match TemplateLog::start(&settings.log) {
-                Ok(log) => {
-                    let ended = Box::pin(self.serve_with_pid_file(settings, &log)).await;
-                    ended.inspect_err(|error| log.record_exit(&format_error(error)))
-                }
-                Err(error) => return Ok(report_failure(&error, EXIT_INVALID_CONFIG)),
-            }
+        if settings.parse_only {
+            return Ok(match TemplateRunner::new(settings) {
+                Ok(_) => ExitCode::SUCCESS,
+                Err(error) => report_failure(&error, EXIT_INVALID_CONFIG),
+            });
+        }
+        let log = match TemplateLog::start(&settings.log) {
+            Ok(log) => log,
+            Err(error) => return Ok(report_failure(&error, EXIT_INVALID_CONFIG)),
         };
-        Ok(match ended {
-            Ok(code) => code.into(),
-            Err(error) => report_failure(&error, EXIT_FAILED),
-        })
+        let (error, code) = match TemplateRunner::new(settings) {
+            Ok(runner) => match Box::pin(self.serve_with_pid_file(runner, &log)).await {
+                Ok(code) => return Ok(code.into()),
+                Err(error) => (error, EXIT_FAILED),
+            },
+            Err(error) => (error, EXIT_INVALID_CONFIG),
+        };
+        log.record_exit(&format_error(&error));
+        Ok(report_failure(&error, code))
     }
 }
 
@@ -95,13 +99,12 @@ impl TemplateCommand {
 
     async fn serve_with_pid_file(
         &self,
-        settings: TemplateConfig,
+        runner: TemplateRunner,
         log: &TemplateLog,
     ) -> anyhow::Result<u8> {
         // Listen first, because a script may send a signal as soon as the PID file exists.
-        let signals = SignalListeners::new(&settings)?;
-        let pid_file = settings.pid_file.clone();
-        let runner = TemplateRunner::new(settings)?;
+        let signals = SignalListeners::new(&runner.settings)?;
+        let pid_file = runner.settings.pid_file.clone();
         if let Some(path) = &pid_file {
             let written = fs::write(path, std::process::id().to_string());
             written.with_context(|| format!("writing {}", path.display()))?;
@@ -145,9 +148,10 @@ impl TemplateCommand {
                 }
             } else if Some(signal) == runner.settings.kill_signal {
                 break Ok(EXIT_INTERRUPTED);
-            } else if !runner.forward_signal(signal)
-                && matches!(signal, Signal::SIGTERM | Signal::SIGINT | Signal::SIGQUIT)
+            } else if matches!(signal, Signal::SIGTERM | Signal::SIGINT)
+                || (!runner.forward_signal(signal) && signal == Signal::SIGQUIT)
             {
+                // A service manager expects a stop even if the supervised process ignores SIGTERM.
                 break Ok(0);
             }
         };

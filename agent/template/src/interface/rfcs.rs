@@ -7,7 +7,8 @@ use ipnet::IpNet;
 use super::Address;
 
 /// Networks by RFC number, separated by spaces. COMPAT: the sets are those of go-sockaddr, which
-/// uses `2001::/16` where the RFCs have `2001::/23`.
+/// uses `2001::/16` where the RFCs have `2001::/23`. RFC 6890 keeps the narrow network, because
+/// `GetPrivateIP` must not return a public address.
 const RFC_NETWORKS: [(u32, &str); 28] = [
     (919, "255.255.255.255/32"),
     (1112, "224.0.0.0/4"),
@@ -43,8 +44,8 @@ const RFC_NETWORKS: [(u32, &str); 28] = [
         SPECIAL_PURPOSE_RFC,
         "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.0.0.0/24 \
          192.0.2.0/24 192.88.99.0/24 192.168.0.0/16 198.18.0.0/15 198.51.100.0/24 203.0.113.0/24 \
-         240.0.0.0/4 ::/128 ::1/128 ::ffff:0:0/96 64:ff9b::/96 100::/64 2001::/16 2002::/16 \
-         fc00::/7 fe80::/10",
+         240.0.0.0/4 ::/128 ::1/128 ::ffff:0:0/96 64:ff9b::/96 100::/64 2001::/23 2002::/16 \
+         2001:db8::/32 fc00::/7 fe80::/10",
     ),
     (7335, "192.0.0.0/29"),
 ];
@@ -91,6 +92,14 @@ pub(crate) fn is_forwardable(address: &Address) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn public_ipv6_networks_are_not_special_purpose() {
+        for (network, expected) in [("2001:470::1/64", false), ("2001:db8::1/64", true)] {
+            let address = Address::from_record(&serde_json::json!({ "SockAddr": network }));
+            assert_eq!(is_special_purpose(&address.unwrap()), expected, "{network}");
+        }
+    }
 
     #[test]
     fn every_builtin_network_parses() {

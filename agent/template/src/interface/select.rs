@@ -129,8 +129,17 @@ fn match_type(addresses: &[Address], wanted: &str) -> Result<Matches, String> {
 
 /// COMPAT: an address matches if its interface has all of the wanted interface flags, or if the
 /// address has one of the wanted properties. `loopback` and `multicast` are of both kinds.
+///
+/// `forwardable|up` requires both if some address has both. Otherwise this common selector would
+/// choose the loopback address, whose interface is up.
 fn match_flags(addresses: &[Address], wanted: &str) -> Result<Matches, String> {
     let wanted = wanted.to_ascii_lowercase();
+    if matches!(wanted.as_str(), "forwardable|up" | "up|forwardable") {
+        let has_both = |address: &Address| is_forwardable(address) && address.has_flag("up");
+        if addresses.iter().any(has_both) {
+            return Ok(addresses.iter().map(has_both).collect());
+        }
+    }
     let is_match = |address: &Address| {
         let (mut has_all_flags, mut has_a_property) = (None, false);
         for name in wanted.split('|') {

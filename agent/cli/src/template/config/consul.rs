@@ -47,7 +47,11 @@ pub(super) fn client_config(
     if enabled.unwrap_or(!username.is_empty() || !password.is_empty()) {
         client.basic_auth = Some(Secret::new(format!("{username}:{}", password.expose())));
     }
-    if block.ssl.enabled != Some(false) {
+    // An `https://` address uses TLS regardless of `enabled`, and must not lose its CA.
+    let is_disabled = block.ssl.enabled == Some(false) && !client.address.starts_with("https://");
+    if is_disabled {
+        client.tls = false;
+    } else {
         apply_ssl_block(&mut client, block.ssl);
     }
     Ok(client)

@@ -1,6 +1,7 @@
 //! Finds and parses the configuration sources.
 
 use std::{
+    ffi::OsStr,
     fs,
     path::{Path, PathBuf},
     slice,
@@ -17,6 +18,7 @@ use crate::template::{
 
 const INLINE_CONFIG_VARIABLE: &str = "CT_LOCAL_CONFIG";
 const MAX_DIRECTORY_DEPTH: usize = 16;
+const TEMPLATE_EXTENSIONS: [&str; 3] = ["ctmpl", "tmpl", "tpl"];
 
 /// Returns the name and the settings of each source, from lowest to highest precedence.
 pub(super) fn read_sources(
@@ -44,7 +46,12 @@ pub(super) fn read_sources(
 /// Appends `path` to `found`, or all files under it in name order if it is a directory.
 fn collect_files(path: &Path, depth: usize, found: &mut Vec<PathBuf>) -> anyhow::Result<()> {
     if !path.is_dir() {
-        found.push(path.to_owned());
+        // Users keep their templates in a subdirectory of the configuration directory.
+        let is_template =
+            TEMPLATE_EXTENSIONS.iter().any(|it| path.extension() == Some(OsStr::new(it)));
+        if depth < 2 || !is_template {
+            found.push(path.to_owned());
+        }
         return Ok(());
     }
     let failed = || format!("failed to read {}", path.display());

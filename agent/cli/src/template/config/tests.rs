@@ -68,6 +68,7 @@ fn reads_nested_directories_json_and_inline_config() {
         fs::create_dir(dir.path().join(name)).unwrap();
         let template = r#"template { source = "in" destination = "out" uid = 5 }"#;
         fs::write(dir.path().join(name).join("b.hcl"), template).unwrap();
+        fs::write(dir.path().join(name).join("in.ctmpl"), "{{ key `a` }}").unwrap();
     }
     let flag = format!("-config={}", dir.path().display());
     let variables = [("CT_LOCAL_CONFIG", "log_level = \"err\""), ("CT_LOG", "debug")];
@@ -75,6 +76,16 @@ fn reads_nested_directories_json_and_inline_config() {
     let [entry] = &settings.templates[..] else { panic!("{settings:?}") };
     assert_eq!((entry.left_delimiter.as_deref(), entry.user.as_deref()), (Some("<<"), Some("5")));
     assert_eq!((settings.consul_retry.delay(0), settings.log.level.as_str()), (None, "error"));
+}
+
+#[test]
+fn disabled_ssl_overrides_the_environment_but_not_an_https_address() {
+    let config = r#"consul { ssl { enabled = false ca_cert = "ca.pem" } }"#;
+    assert!(!load_config(config, &[], &[("CONSUL_HTTP_SSL", "true")]).unwrap().client.tls);
+    let client = load_config(config, &["-consul-addr=https://a:1"], &[]).unwrap().client;
+    assert_eq!(client.ca_file, Some(PathBuf::from("ca.pem")));
+    let warnings = load_config("vault { ssl { enabled = false } }", &[], &[]).unwrap().warnings;
+    assert!(warnings[0].contains("vault.ssl has no effect"), "{warnings:?}");
 }
 
 #[test]

@@ -29,6 +29,11 @@ pub(super) fn ineffective_settings(file: &ConfigFile) -> Vec<String> {
             "vault.enabled",
             "templates that call a Vault function always use Vault",
         ),
+        (
+            vault(|block| block.ssl.enabled == Some(false)),
+            "vault.ssl",
+            "enabled is false, so an https:// address is verified with the system's CAs",
+        ),
         (file.nomad.is_some(), "nomad", "templates cannot query Nomad"),
         (
             file.deduplicate.iter().any(enables_deduplication),
