@@ -7,7 +7,13 @@
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, env, net::Ipv4Addr, os::unix::fs::chown, path::Path};
+use std::{
+    collections::BTreeMap,
+    env,
+    net::Ipv4Addr,
+    os::unix::fs::{MetadataExt, chown},
+    path::Path,
+};
 
 use anyhow::{Context, ensure};
 use lictor_config::files::InlineFile;
@@ -218,12 +224,23 @@ impl Environment {
 /// Returns whether the image's data directory overrides the directory in the configuration files.
 ///
 /// Consul's image always overrides it, so users' files often name a directory that the container
-/// does not have. A configured directory that exists is a volume, such as the Helm chart's, and is
-/// kept unless an agent has already stored its state in the image's directory.
+/// does not have. A configured directory on a volume, such as the Helm chart's, is kept unless an
+/// agent has already stored its state in the image's directory.
 fn prefers_image_data_dir(image: &Path, configured: &Path) -> bool {
     let has_state = |dir: &Path| dir.join("node-id").exists();
     let is_part_of_image = image.starts_with(configured) || configured == Path::new("/tmp");
-    !has_state(configured) && (has_state(image) || is_part_of_image || !configured.is_dir())
+    let is_on_volume = configured.is_dir() || can_be_created_on_volume(image, configured);
+    !has_state(configured) && (has_state(image) || is_part_of_image || !is_on_volume)
+}
+
+/// Returns whether a missing directory lies on a writable volume, such as `/data/consul` on a new
+/// volume at `/data`. The root and a volume that holds the image's data directory do not count.
+fn can_be_created_on_volume(image: &Path, missing: &Path) -> bool {
+    let device = |dir: &Path| dir.metadata().ok().map(|metadata| metadata.dev());
+    let Some(existing) = missing.ancestors().find(|dir| dir.is_dir()) else { return false };
+    !missing.starts_with("/tmp")
+        && ![device(Path::new("/")), image.parent().and_then(device)].contains(&device(existing))
+        && access(existing, AccessFlags::W_OK).is_ok()
 }
 
 fn file_name(path: &str) -> &str {

@@ -83,3 +83,11 @@ fn configured_data_dir_is_kept_only_if_it_is_a_volume() {
     fs::write(path("volume/node-id"), "").unwrap();
     assert_eq!(chosen(agent, Some(volume.as_str())), volume);
 }
+
+/// `/dev/shm` stands in for a volume, because it is a separate and writable file system.
+#[test]
+fn missing_data_dir_is_kept_if_its_parent_is_a_volume() {
+    let image = Path::new("/absent/data");
+    assert!(!prefers_image_data_dir(image, Path::new("/dev/shm/absent/consul")));
+    assert!(prefers_image_data_dir(image, Path::new("/absent-too/consul")));
+}

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use lictor_api::{
-    Secret,
+    Secret, text_file,
     types::vault_ca::{VaultAuthMethod, VaultCaConfig},
 };
 use lictor_vault::{Client, Config, Error};
@@ -150,6 +150,6 @@ async fn read_credential(file: &str) -> Result<Secret, Error> {
     if !metadata.is_file() || metadata.len() > MAX_CREDENTIAL_FILE_BYTES {
         return Err(failed("expected a regular file of at most 64 KiB".to_owned()));
     }
-    let text = tokio::fs::read_to_string(file).await.map_err(|error| failed(error.to_string()))?;
-    Ok(text.trim_start_matches('\u{feff}').trim().into())
+    let text = tokio::fs::read(file).await.and_then(text_file::decode);
+    Ok(text.map_err(|error| failed(error.to_string()))?.trim().into())
 }
