@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2016,SC2028,SC2154  # run.sh sets work; the templates are literal text
 # `lictor template -once` beside consul-template 0.41.1, against the same lictor agent: 5,000 keys, and 200 services with 10
 # instances each. CONSUL_TEMPLATE=path selects the binary; by default it is built once with Go into the test cache.
 find_consul_template() {

@@ -22,8 +22,7 @@ use lictor_api::{
 };
 use lictor_config::{RuntimeConfig, runtime::JoinPool};
 use lictor_membership::{
-    Timing,
-    Keyring, KeyringError, Member, MemberStatus, Pool, PoolSettings, Profile, StartError,
+    Keyring, KeyringError, Member, MemberStatus, Pool, PoolSettings, Profile, StartError, Timing,
     join::{self, Resolve, Target, TargetError},
 };
 use lictor_runtime::{TaskFailed, Tasks};
