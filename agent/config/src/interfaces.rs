@@ -36,7 +36,8 @@ pub fn local_addresses() -> Vec<InterfaceAddress> {
             ip,
             prefix,
             name: entry.interface_name.clone(),
-            index: if_nametoindex(interface).ok()?,
+            // An address can also have a label that names no interface.
+            index: if_nametoindex(interface).unwrap_or(u32::MAX),
             flags: flags.map(|(_, name)| (*name).to_owned()).collect(),
             is_default: default.as_deref() == Some(interface),
         })

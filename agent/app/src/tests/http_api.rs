@@ -61,6 +61,9 @@ fn api(running: &Running) -> Api {
     Api { agent: running.agent().clone(), routes: ROUTES }
 }
 
+/// The tasks that always wait for the store: session expiry and the maintenance of a Vault CA.
+const BACKGROUND_WAITERS: usize = 2;
+
 /// An in-memory agent that serves HTTP on an ephemeral port.
 struct TestAgent {
     running: Running,
@@ -137,11 +140,10 @@ impl TestAgent {
         self.running.shutdown().await;
     }
 
-    /// Waits until a blocking query is waiting for a change in the store. The leader's session
-    /// expiry task is always waiting too, so this function waits for two waiters.
+    /// Waits until a blocking query is waiting for a change in the store.
     async fn wait_for_blocked_query(&self) {
         let deadline = Instant::now() + Duration::from_secs(10);
-        while self.running.agent().store.waiter_count() < 2 {
+        while self.running.agent().store.waiter_count() <= BACKGROUND_WAITERS {
             assert!(Instant::now() < deadline, "no query is blocking");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

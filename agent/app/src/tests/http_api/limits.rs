@@ -404,7 +404,9 @@ async fn enforces_http2_concurrent_stream_limit() {
     let path = format!("/v1/kv/a?index={index}&wait=10m");
     let blocked: Vec<_> = (0..MAX_STREAMS).map(|_| send(&path)).collect();
     let deadline = Instant::now() + Duration::from_secs(10);
-    while agent.running.agent().store.waiter_count() <= MAX_STREAMS as usize {
+    while agent.running.agent().store.waiter_count()
+        < MAX_STREAMS as usize + super::BACKGROUND_WAITERS
+    {
         assert!(Instant::now() < deadline, "the requests do not arrive");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
