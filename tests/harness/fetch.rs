@@ -53,6 +53,9 @@ fn read_response(mut reader: BufReader<TcpStream>) -> io::Result<Vec<u8>> {
     head.make_ascii_lowercase();
 
     let mut body = Vec::new();
+    if head.starts_with("http/1.1 204") {
+        return Ok(body);
+    }
     if !head.contains("transfer-encoding: chunked") {
         let length = head.lines().find_map(|line| line.strip_prefix("content-length:"));
         let length = length.and_then(|length| length.trim().parse().ok()).unwrap_or(u64::MAX);
