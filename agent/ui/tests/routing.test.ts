@@ -25,7 +25,6 @@ beforeAll(async () => {
   const Subsets = { v1: { Filter: 'Service.Meta.version == v1' }, v2: { Filter: 'Service.Meta.version == v2' } };
   const Destination = { Service: 'admin', RequestTimeout: '2s', NumRetries: 3, RetryOnStatusCodes: [503] };
   const Permissions = [{ Action: 'deny', HTTP: { PathPrefix: '/private' } }, { Action: 'allow', HTTP: { PathPrefix: '/' } }];
-  const keys = { keys: [{ kty: 'oct', alg: 'HS256', k: Buffer.alloc(32, 1).toString('base64url') }] };
   for (const entry of [
     { Kind: 'proxy-defaults', Name: 'global', Config: { protocol: 'http' } },
     { Kind: 'service-resolver', Name: 'api', Subsets },
@@ -33,7 +32,7 @@ beforeAll(async () => {
     { Kind: 'service-resolver', Name: 'legacy', Redirect: { Service: 'db' } },
     { Kind: 'service-splitter', Name: 'api', Splits: [{ Weight: 90, ServiceSubset: 'v1' }, { Weight: 10, ServiceSubset: 'v2' }] },
     { Kind: 'service-router', Name: 'api', Routes: [{ Match: { HTTP: { PathPrefix: '/admin' } }, Destination }] },
-    { Kind: 'jwt-provider', Name: 'login', JSONWebKeySet: { Local: { JWKS: btoa(JSON.stringify(keys)) } } },
+    { Kind: 'jwt-provider', Name: 'login', JSONWebKeySet: { Local: { Filename: '/keys.json' } } },
     { Kind: 'service-intentions', Name: 'api', Sources: [{ Name: 'web', Permissions }] },
     { Kind: 'service-intentions', Name: 'admin', JWT, Sources: [{ Name: 'web', Action: 'allow' }] },
     { Kind: 'service-intentions', Name: 'db', Sources: [{ Name: 'web', Action: 'deny' }] },
