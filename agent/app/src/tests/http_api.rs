@@ -61,8 +61,9 @@ fn api(running: &Running) -> Api {
     Api { agent: running.agent().clone(), routes: ROUTES }
 }
 
-/// The tasks that always wait for the store: session expiry and the maintenance of a Vault CA.
-const BACKGROUND_WAITERS: usize = 2;
+/// The tasks that always wait for the store: session expiry, the maintenance of a Vault CA, and the
+/// reconciliation of members after a restore.
+const BACKGROUND_WAITERS: usize = 3;
 
 /// An in-memory agent that serves HTTP on an ephemeral port.
 struct TestAgent {
