@@ -199,7 +199,9 @@ impl<'a> Stage<'a> {
         let mut account = self.traffic.account();
         let all = account.failed.len();
         if let Some(killed) = killed {
-            account.failed.retain(|call| call.ended < killed.from || call.began > killed.to);
+            account.failed.retain(|call| {
+                call.is_wrongly_admitted() || call.ended < killed.from || call.began > killed.to
+            });
         }
         let lost = all - account.failed.len();
         (account, lost)

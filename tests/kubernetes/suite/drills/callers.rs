@@ -67,6 +67,16 @@ pub(super) struct Failed {
     pub(super) reason: String,
 }
 
+/// The part of a failure's reason that marks a call which an intention should have denied.
+const WRONGLY_ADMITTED: &str = "was let in";
+
+impl Failed {
+    /// Returns whether the mesh admitted a call that it must deny. No fault excuses that.
+    pub(super) fn is_wrongly_admitted(&self) -> bool {
+        self.reason.contains(WRONGLY_ADMITTED)
+    }
+}
+
 /// The call results and pending calls, shared between the calling threads and the reporting thread.
 struct SharedCallState {
     account: CallStats,
@@ -152,7 +162,7 @@ fn call_denied_service(service: SocketAddr, record: &Mutex<SharedCallState>) {
         let began = now();
         match connect(service).and_then(|stream| send_request(&stream, false)) {
             Ok((_, body)) if body.contains("Japan") => {
-                let reason = format!("{service} was let in: {body}");
+                let reason = format!("{service} {WRONGLY_ADMITTED}: {body}");
                 lock(record).account.failed.push(Failed { began, ended: now(), reason });
             }
             Ok(_) => lock(record).account.refused += 1,
