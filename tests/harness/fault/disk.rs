@@ -2,21 +2,25 @@
 //!
 //! Unsynced writes stay in the page cache above the loop device and never reach the image file. A
 //! copy of the image therefore has the contents that would survive a power cut.
+//!
+//! INVARIANT: ext4 keeps its `reserved_clusters`, and filler files have no delayed allocations.
+//! Otherwise writeback on a full disk can retry forever, and the writers survive SIGKILL.
 
 use std::{
     fs::{self, OpenOptions},
-    io::Write,
+    io::{ErrorKind, Write},
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
 use nix::{
+    errno::Errno,
     fcntl::{FallocateFlags, fallocate},
     sys::statvfs::statvfs,
 };
 
 use super::{Proof, proof};
-use crate::{machine::Machine, tools};
+use crate::{machine::Machine, tools, wait::within};
 
 /// The disk that holds a machine's data directory. Dropping it unmounts the disk.
 #[derive(Debug)]
@@ -49,10 +53,6 @@ impl Disk {
         // The kernel defers detaching a loop device that is mounted. Detaching it now therefore
         // releases the device automatically when it is unmounted.
         tools::run("losetup", &["-d", &self.device]);
-        // Make ext4 reserve no space. Reserved space would be reported as free even though it
-        // cannot be written.
-        let device = self.device.trim_start_matches("/dev/");
-        fs::write(format!("/sys/fs/ext4/{device}/reserved_clusters"), "0").expect("it is mounted");
     }
 
     fn unmount_image(&self) {
@@ -60,18 +60,24 @@ impl Disk {
         tools::run("umount", &["-l", &self.target.display().to_string()]);
     }
 
-    /// Fills the disk completely. Fails if another block can still be written.
+    /// Fills the disk completely. Fails unless a further write gets `ENOSPC`.
     pub fn fill(&self) -> Proof {
-        // Append, because truncating an existing filler would let the server see free space.
-        let filler = OpenOptions::new().create(true).append(true).open(self.filler_path());
-        let mut filler = filler.expect("the disk is mounted");
-        for bytes in [1 << 16, 1 << 12, 1] {
-            while filler.write_all(&vec![b'x'; bytes]).is_ok() {}
+        // Root may write more than the available bytes, so only `ENOSPC` marks the end.
+        for bytes in [1 << 24, 1 << 16, 1 << 10] {
+            let error = loop {
+                if let Err(error) = self.grow_filler(bytes) {
+                    break error;
+                }
+            };
+            if error != Errno::ENOSPC {
+                return Err(format!("failed to grow the filler file: {error}"));
+            }
         }
-        filler.sync_all().ok();
+        let available = self.available_bytes();
         let error = fs::write(self.target.join("one-more"), vec![b'x'; 4096]).err();
         fs::remove_file(self.target.join("one-more")).ok();
-        proof(error.is_some(), format!("one more block: {error:?}"))
+        let is_full = error.as_ref().is_some_and(|error| error.kind() == ErrorKind::StorageFull);
+        proof(is_full, format!("{available} bytes are free; one more block: {error:?}"))
     }
 
     /// Fills the disk until at most `room` bytes are free, so that only small writes succeed.
@@ -79,23 +85,26 @@ impl Disk {
     ///
     /// Fails if more than `room` bytes are free afterwards, or none.
     pub fn fill_up_to(&self, room: u64) -> Proof {
-        let free = || {
-            let disk = statvfs(&self.target).expect("the disk is mounted");
-            disk.blocks_free() * disk.fragment_size()
-        };
+        let excess = self.available_bytes().saturating_sub(room);
+        if excess > 0 {
+            self.grow_filler(excess).map_err(|error| error.to_string())?;
+        }
+        let left = self.available_bytes();
+        proof((1..=room).contains(&left), format!("{left} bytes are free"))
+    }
+
+    /// Returns the free space as the server measures it (`f_bavail`).
+    fn available_bytes(&self) -> u64 {
+        let disk = statvfs(&self.target).expect("the disk is mounted");
+        disk.blocks_available() * disk.fragment_size()
+    }
+
+    fn grow_filler(&self, bytes: u64) -> nix::Result<()> {
+        // Append, because truncating an existing filler would let the server see free space.
         let filler = OpenOptions::new().create(true).append(true).open(self.filler_path());
         let filler = filler.expect("the disk is mounted");
         let length = filler.metadata().expect("the filler is open").len();
-        let excess = free().saturating_sub(room);
-        if excess > 0 {
-            // `fallocate` allocates exactly the requested size, so the disk is never completely
-            // full.
-            let (from, bytes) = (length.cast_signed(), excess.cast_signed());
-            fallocate(&filler, FallocateFlags::empty(), from, bytes)
-                .map_err(|error| error.to_string())?;
-        }
-        let left = free();
-        proof((1..=room).contains(&left), format!("{left} bytes are free"))
+        fallocate(&filler, FallocateFlags::empty(), length.cast_signed(), bytes.cast_signed())
     }
 
     /// Frees the disk space that `fill` or `fill_up_to` used. Also syncs the disk, so that a later
@@ -148,15 +157,13 @@ impl Disk {
         self.cuts += 1;
         let copy = self.image.with_file_name(format!("disk-{}", self.cuts));
         let (from, to) = (self.image.display().to_string(), copy.display().to_string());
-        loop {
+        within(Duration::from_secs(60), "a copy of the disk without concurrent writes", || {
             let before = self.write_counters();
             tools::must("cp", &["--sparse=always", &from, &to]);
             // If the kernel wrote to the disk image while it was being copied, the copy may be
             // inconsistent. Retry in that case.
-            if self.write_counters() == before {
-                break;
-            }
-        }
+            (self.write_counters() == before).then_some(())
+        });
         self.unmount_image();
         fs::remove_file(&self.image).ok();
         self.image = copy;
