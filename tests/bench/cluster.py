@@ -289,6 +289,8 @@ def views(server, client):
 
 
 if __name__ == "__main__":
+    if not os.environ.get("IN_NETWORK"):
+        sys.exit("cluster.py changes firewall rules; start it with tests/bench/run.sh, which creates a network namespace")
     what, *rest = sys.argv[1:]
     if what == "watchers":
         watchers(rest[0], int(rest[1]), int(rest[2]))

@@ -38,7 +38,7 @@ for bug in "${bugs[@]}"; do
   for ((try = 0; try < tries; try++)); do
     found=
     LICTOR_PLANTED=$bug LICTOR_BIN_DIR=$dir LICTOR_CLUSTER_REPORT=$report LICTOR_CLUSTER_FAULTS=${LICTOR_CLUSTER_FAULTS:-60} \
-      timeout 900 "$suite" --exact "${own[$bug]:-long_run::stays_linearizable_and_durable_under_faults}" >"$dir/$bug.log" 2>&1 || break
+      tests/sandbox timeout 900 "$suite" --exact "${own[$bug]:-long_run::stays_linearizable_and_durable_under_faults}" >"$dir/$bug.log" 2>&1 || break
     found="**not found**"
   done
   if [ -s "$report" ]; then

@@ -7,4 +7,5 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 # Each member has sockets of its own.
 ulimit -n "$(ulimit -Hn)"
+export LICTOR_TEST_MINUTES=${LICTOR_TEST_MINUTES:-120}
 exec cargo test --release -p lictor-tests --test cluster -- --ignored --nocapture --test-threads 1 scale::

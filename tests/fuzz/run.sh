@@ -10,7 +10,7 @@ cd "$(dirname "$0")/../.."
 target=${1:?usage: run.sh TARGET|all SECONDS} seconds=${2:?usage: run.sh TARGET|all SECONDS}
 targets=$target
 if [ "$target" = all ]; then targets=$(cd tests/fuzz/corpus && ls -- *.txt | sed 's/\.txt$//'); fi
-export BOLERO_RANDOM_TEST_TIME_MS=$((seconds * 1000)) BOLERO_RANDOM_MAX_LEN=512
+export BOLERO_RANDOM_TEST_TIME_MS=$((seconds * 1000)) BOLERO_RANDOM_MAX_LEN=512 LICTOR_TEST_MINUTES=$((seconds / 60 + 30))
 failed=
 for target in $targets; do
   cargo test --quiet --profile "${PROFILE:-release}" -p lictor-fuzz --test fuzz -- --exact "$target" || failed="$failed $target"

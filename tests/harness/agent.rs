@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::{
     binary::binary,
-    fetch, ports,
+    deadline, fetch, ports,
     process::Process,
     tools,
     wait::{eventually, within},
@@ -142,11 +142,9 @@ impl Agent {
 
     /// Runs a `lictor` command against this agent.
     pub fn cli(&self, arguments: &[&str]) -> Output {
-        Command::new(binary("lictor"))
-            .args(arguments)
-            .env("CONSUL_HTTP_ADDR", format!("127.0.0.1:{}", self.ports.http))
-            .output()
-            .expect("the binary under test runs")
+        let mut command = Command::new(binary("lictor"));
+        command.args(arguments).env("CONSUL_HTTP_ADDR", format!("127.0.0.1:{}", self.ports.http));
+        deadline::output(&mut command).expect("the binary under test runs")
     }
 
     /// Runs a `lictor` command and returns its stdout. Panics if the command fails.

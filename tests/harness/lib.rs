@@ -6,14 +6,15 @@
 
 pub mod agent;
 pub mod binary;
+pub mod deadline;
 pub mod fault;
 pub mod fetch;
-mod leftovers;
 pub mod local;
 pub mod machine;
 pub mod network;
 pub mod ports;
 pub mod process;
+mod sandbox;
 pub mod systemd;
 pub mod tools;
 pub mod vault;

@@ -20,6 +20,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::{
     binary::binary,
+    deadline,
     local::Local,
     network::{Namespace, Port, enter},
     process::Process,
@@ -170,7 +171,7 @@ impl Machine {
 
     /// Runs a shell command on this machine.
     pub fn sh(&self, command: &str) -> Output {
-        self.command("sh").args(["-c", command]).output().expect("sh is installed")
+        deadline::output(self.command("sh").args(["-c", command])).expect("the command ends")
     }
 
     /// Runs a shell command and returns its stdout without trailing whitespace.

@@ -1,8 +1,7 @@
 //! Virtual networks for multi-machine tests: one switch, and one network namespace per machine.
 //!
 //! The switch is a bridge in its own namespace, so a test can use any addresses without affecting
-//! the host's network. Namespace names contain the test's process ID, which lets the next test
-//! clean up after a killed one.
+//! the host's network. `tests/sandbox` removes the namespaces of a killed test.
 //!
 //! Most scenarios spend their time waiting for timers, so they run concurrently. A scenario that
 //! measures time or is sensitive to CPU load uses [`Network::alone`].
@@ -22,7 +21,7 @@ use std::{
 use nix::sched::{CloneFlags, setns};
 use tempfile::TempDir;
 
-use crate::{leftovers, machine::Machine, tools};
+use crate::{machine::Machine, sandbox, tools};
 
 /// Directory in which `ip netns` keeps its namespaces.
 const NAMESPACES_DIR: &str = "/run/netns";
@@ -145,14 +144,10 @@ impl Network {
         let number = NETWORK_COUNT.fetch_add(1, Ordering::Relaxed);
         tools::require_root();
         tools::require(&["ip", "nft", "tc", "mkfs.ext4"]);
-        leftovers::sweep();
-        let hub = Namespace::add(leftovers::name(&format!("{number}-hub")));
+        let hub = Namespace::add(sandbox::resource_name(&format!("{number}-hub")));
         hub.ip(&["link", "add", "switch", "type", "bridge"]);
         hub.ip(&["link", "set", "switch", "up"]);
-        let dir = tempfile::Builder::new()
-            .prefix(&leftovers::name(""))
-            .tempdir()
-            .expect("a temporary directory can be created");
+        let dir = tempfile::tempdir().expect("a temporary directory can be created");
         Self { hub, dir, machines: AtomicUsize::new(0), _guard: guard }
     }
 

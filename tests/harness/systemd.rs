@@ -18,6 +18,7 @@ use std::{
 use nix::sys::signal::Signal;
 
 use crate::{
+    deadline,
     machine::Machine,
     process::Process,
     tools,
@@ -105,7 +106,7 @@ impl<'a> Systemd<'a> {
 
     /// Runs a shell command on the machine.
     pub fn sh(&self, command: &str) -> Output {
-        self.command("sh").args(["-c", command]).output().expect("nsenter is installed")
+        deadline::output(self.command("sh").args(["-c", command])).expect("the command ends")
     }
 
     /// Returns a command that runs on the machine, with only `PATH` in its environment.
@@ -146,14 +147,14 @@ impl Drop for Systemd<'_> {
 }
 
 /// Returns the mount point of cgroup v2.
-pub(crate) fn groups() -> Option<PathBuf> {
+fn groups() -> Option<PathBuf> {
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     let mut mounts = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
     mounts.find(|cells| cells.get(2) == Some(&"cgroup2")).map(|cells| PathBuf::from(cells[1]))
 }
 
 /// Removes a cgroup and its children, waiting for their killed processes to exit.
-pub(crate) fn remove_group(group: &Path) {
+fn remove_group(group: &Path) {
     for _ in 0..250 {
         remove_empty_cgroups(group);
         if !group.exists() {

@@ -4,14 +4,17 @@
 //! belong to a target that `cargo test` only runs on request.
 
 use std::{
-    env, fs,
+    env, fs, io,
     path::PathBuf,
     process::{Command, Output},
 };
 
-/// Runs a program to completion. Panics if the program is not installed.
+use crate::deadline;
+
+/// Runs a program to completion. Panics if the program is not installed or times out.
 pub fn run(program: &str, arguments: &[&str]) -> Output {
-    Command::new(program).args(arguments).output().unwrap_or_else(|error| {
+    deadline::output(Command::new(program).args(arguments)).unwrap_or_else(|error| {
+        assert!(error.kind() != io::ErrorKind::TimedOut, "{error}");
         panic!("failed to run {program}: {error}; {}", install_hint(program))
     })
 }
@@ -93,8 +96,9 @@ pub fn installed(client: &str, install: &str) -> PathBuf {
     // The installation may run a compiler. Run it at low priority, so that concurrent tests do not
     // miss their deadlines.
     let mut command = Command::new("nice");
-    let output = command.args(["sh", "-c", install]).current_dir(&fresh).output();
-    let output = output.expect("nice is installed");
+    command.args(["sh", "-c", install]).current_dir(&fresh);
+    let output = deadline::output_within(&mut command, "", deadline::BUILD_TIMEOUT);
+    let output = output.expect("the installation ends");
     assert!(
         output.status.success(),
         "failed to install {client} with `{install}`: {}",

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::deadline::Watchdog;
+
 /// Like [`within`], with a limit of ten seconds.
 pub fn eventually<T>(what: &str, probe: impl FnMut() -> Option<T>) -> T {
     within(Duration::from_secs(10), what, probe)
@@ -10,6 +12,7 @@ pub fn eventually<T>(what: &str, probe: impl FnMut() -> Option<T>) -> T {
 /// Polls until `probe` returns a value. Panics after `limit`, with `what` as the description of the
 /// condition.
 pub fn within<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
+    let _watchdog = Watchdog::for_wait(limit, what);
     let deadline = Instant::now() + limit;
     loop {
         if let Some(value) = probe() {

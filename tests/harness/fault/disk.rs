@@ -9,6 +9,7 @@
 use std::{
     fs::{self, OpenOptions},
     io::{ErrorKind, Write},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -16,7 +17,10 @@ use std::{
 use nix::{
     errno::Errno,
     fcntl::{FallocateFlags, fallocate},
-    sys::statvfs::statvfs,
+    sys::{
+        stat::{major, minor},
+        statvfs::statvfs,
+    },
 };
 
 use super::{Proof, proof};
@@ -27,6 +31,7 @@ use crate::{machine::Machine, tools, wait::within};
 pub struct Disk {
     target: PathBuf,
     image: PathBuf,
+    /// The loop device as `MAJOR:MINOR`.
     device: String,
     cuts: usize,
 }
@@ -45,14 +50,13 @@ impl Disk {
     }
 
     fn mount_image(&mut self) {
-        let image = self.image.display().to_string();
-        self.device = tools::must("losetup", &["-f", "--show", &image]);
+        let (image, target) = (self.image.display().to_string(), self.target.display().to_string());
+        // The kernel releases this loop device with the mount, even if the test is killed.
+        tools::must("mount", &["-t", "ext4", "-o", "loop", &image, &target]);
+        let device = fs::metadata(&self.target).expect("the disk is mounted").dev();
+        self.device = format!("{}:{}", major(device), minor(device));
         // A killed test may have left a write rate limit on this loop device.
         self.limit_write_rate(0);
-        tools::must("mount", &[&self.device, &self.target.display().to_string()]);
-        // The kernel defers detaching a loop device that is mounted. Detaching it now therefore
-        // releases the device automatically when it is unmounted.
-        tools::run("losetup", &["-d", &self.device]);
     }
 
     fn unmount_image(&self) {
@@ -142,10 +146,15 @@ impl Disk {
 
     fn limit_write_rate(&self, per_second: u32) -> Option<()> {
         let control = Path::new("/sys/fs/cgroup/blkio/blkio.throttle.write_iops_device");
-        let name = self.device.strip_prefix("/dev/")?;
-        let number = fs::read_to_string(format!("/sys/block/{name}/dev")).ok()?;
-        let line = format!("{} {per_second}", number.trim());
-        OpenOptions::new().write(true).open(control).ok()?.write_all(line.as_bytes()).ok()
+        let mut control = OpenOptions::new().write(true).open(control).ok()?;
+        // The limit outlives the mount. The marker tells `tests/sandbox` to lift it.
+        let marker = std::env::temp_dir().join(format!("throttled-{}", self.device));
+        fs::write(&marker, "").ok()?;
+        control.write_all(format!("{} {per_second}", self.device).as_bytes()).ok()?;
+        if per_second == 0 {
+            fs::remove_file(marker).ok();
+        }
+        Some(())
     }
 
     /// Simulates a power cut: kills the agent and discards all unsynced data. Fails if an unsynced
@@ -175,8 +184,8 @@ impl Disk {
 
     /// Returns the kernel's write counters for the device.
     fn write_counters(&self) -> String {
-        let name = self.device.trim_start_matches("/dev/");
-        let stat = fs::read_to_string(format!("/sys/block/{name}/stat")).unwrap_or_default();
+        let stat = fs::read_to_string(format!("/sys/dev/block/{}/stat", self.device));
+        let stat = stat.expect("the loop device exists");
         stat.split_whitespace().skip(4).take(5).collect::<Vec<_>>().join(" ")
     }
 }
