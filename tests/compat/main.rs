@@ -13,6 +13,7 @@ mod lock;
 mod moving;
 mod prometheus;
 mod proxy;
+mod rust_client;
 mod shipped;
 
 use std::{fs, path::Path, process::Command};

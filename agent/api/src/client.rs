@@ -14,6 +14,7 @@ use std::{io, time::Duration};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited, combinators::UnsyncBoxBody};
 use hyper::body::Incoming;
@@ -254,34 +255,36 @@ impl Client {
     }
 
     /// Sends a request and returns its URL and the response, without reading the body.
-    async fn request(
-        &self,
-        method: &Method,
-        path: &str,
-        query: &[(&str, &str)],
+    fn request<'a>(
+        &'a self,
+        method: &'a Method,
+        path: &'a str,
+        query: &'a [(&'a str, &'a str)],
         body: Body,
-    ) -> Result<(String, Response<Incoming>), ClientError> {
-        let url = self.url(path, query);
-        let mut request = Request::builder().method(method.clone()).uri(&url);
-        if let Some((name, value)) = self.config.token.header()? {
-            request = request.header(name, value);
-        }
-        if let Some(user_and_password) = &self.config.basic_auth {
-            let encoded = BASE64_STANDARD.encode(user_and_password.expose());
-            request = request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
-        }
-        let request = request
-            .header(header::USER_AGENT, concat!("lictor/", env!("CARGO_PKG_VERSION")))
-            .body(body)
-            .map_err(|source| ClientError::Request { url: url.clone(), source })?;
-        let limit = self.timeout.saturating_add(max_blocking_wait(query));
-        let response = timeout(limit, self.http.request(request)).await;
-        let response = response.map_err(|_| ClientError::timed_out(method, &url, limit))?;
-        let response = response.map_err(|error| {
-            let reason = connect::reason(&error);
-            ClientError::Transport { method: method.clone(), url: url.clone(), reason }
-        })?;
-        Ok((url, response))
+    ) -> BoxFuture<'a, Result<(String, Response<Incoming>), ClientError>> {
+        Box::pin(async move {
+            let url = self.url(path, query);
+            let mut request = Request::builder().method(method.clone()).uri(&url);
+            if let Some((name, value)) = self.config.token.header()? {
+                request = request.header(name, value);
+            }
+            if let Some(user_and_password) = &self.config.basic_auth {
+                let encoded = BASE64_STANDARD.encode(user_and_password.expose());
+                request = request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
+            }
+            let request = request
+                .header(header::USER_AGENT, concat!("lictor/", env!("CARGO_PKG_VERSION")))
+                .body(body)
+                .map_err(|source| ClientError::Request { url: url.clone(), source })?;
+            let limit = self.timeout.saturating_add(max_blocking_wait(query));
+            let response = timeout(limit, self.http.request(request)).await;
+            let response = response.map_err(|_| ClientError::timed_out(method, &url, limit))?;
+            let response = response.map_err(|error| {
+                let reason = connect::reason(&error);
+                ClientError::Transport { method: method.clone(), url: url.clone(), reason }
+            })?;
+            Ok((url, response))
+        })
     }
 
     fn url(&self, path: &str, query: &[(&str, &str)]) -> String {

@@ -15,6 +15,8 @@ pub mod limits;
 pub mod mesh;
 pub mod names;
 pub mod network;
+#[deprecated = "use `collect` or `from_iter`"]
+pub mod ordered;
 #[cfg(feature = "pattern")]
 pub mod pattern;
 pub mod pod;

@@ -16,6 +16,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
+use futures_util::future::BoxFuture;
 pub use race::connect_any;
 use system::ResolverSettings;
 
@@ -36,19 +37,24 @@ pub enum LookupError {
 ///
 /// An IP address, with or without brackets, resolves to itself. `localhost` and its subdomains
 /// always resolve to the loopback addresses.
-pub async fn lookup(host: &str) -> Result<Vec<IpAddr>, LookupError> {
-    if let Some(addresses) = resolve_literal(host) {
-        return Ok(addresses);
-    }
-    let listed = search_hosts_file(&std::fs::read_to_string(HOSTS_FILE).unwrap_or_default(), host);
-    if !listed.is_empty() {
-        return Ok(listed);
-    }
-    match Box::pin(query::addresses(&ResolverSettings::read(), host)).await {
-        Ok(addresses) if addresses.is_empty() => Err(LookupError::NoSuchHost(host.to_owned())),
-        Ok(addresses) => Ok(addresses),
-        Err(error) => Err(LookupError::Failed { host: host.to_owned(), source: Box::new(error) }),
-    }
+pub fn lookup(host: &str) -> BoxFuture<'_, Result<Vec<IpAddr>, LookupError>> {
+    Box::pin(async move {
+        if let Some(addresses) = resolve_literal(host) {
+            return Ok(addresses);
+        }
+        let listed =
+            search_hosts_file(&std::fs::read_to_string(HOSTS_FILE).unwrap_or_default(), host);
+        if !listed.is_empty() {
+            return Ok(listed);
+        }
+        match query::addresses(&ResolverSettings::read(), host).await {
+            Ok(addresses) if addresses.is_empty() => Err(LookupError::NoSuchHost(host.to_owned())),
+            Ok(addresses) => Ok(addresses),
+            Err(error) => {
+                Err(LookupError::Failed { host: host.to_owned(), source: Box::new(error) })
+            }
+        }
+    })
 }
 
 /// Resolves `host` with [`lookup`] and adds `port` to each address.

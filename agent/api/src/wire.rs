@@ -67,6 +67,18 @@ pub fn from_value<T: DeserializeOwned>(value: Value) -> Result<T, DecodeError> {
     Ok(decoded)
 }
 
+/// Decodes a parsed document, and appends the path of each unknown key to `unknown`.
+#[deprecated = "use `from_document`"]
+pub fn from_value_collecting<T: DeserializeOwned>(
+    value: Value,
+    unknown: &mut Vec<String>,
+) -> Result<T, DecodeError> {
+    let mut findings = Findings::default();
+    let decoded = T::deserialize(Decoder::new(value, &mut findings));
+    unknown.extend(findings.unknown.into_iter().map(|key| key.path));
+    decoded
+}
+
 /// Decodes a free-form `Config` map. Like [`from_value`], but converts values to the types of their
 /// fields: `"a"` to `["a"]`, `"5"` to `5`, and a list of objects to one object.
 pub fn from_value_weakly<T: DeserializeOwned>(value: Value) -> Result<T, DecodeError> {

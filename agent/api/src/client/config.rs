@@ -114,6 +114,11 @@ impl Config {
         std::env::var(name).ok().filter(|value| !value.is_empty())
     }
 
+    /// Like [`Self::from_vars`], with the environment of this process.
+    pub fn from_env() -> Result<Self, ConfigError> {
+        Self::from_vars(Self::variable)
+    }
+
     /// Builds a configuration from `CONSUL_HTTP_ADDR` and related variables, looked up with `var`.
     ///
     /// COMPAT: a token file takes precedence over a token, unless the file is empty.

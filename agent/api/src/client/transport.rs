@@ -1,6 +1,7 @@
 //! Sends buffered HTTP requests to services other than an agent, such as Vault.
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper_util::{client::legacy, rt::TokioExecutor};
@@ -39,20 +40,22 @@ impl Transport {
     }
 
     /// Sends a request and reads a response body of at most `max_bytes`.
-    pub async fn send(
+    pub fn send(
         &self,
         request: Request<Bytes>,
         max_bytes: usize,
-    ) -> Result<Response<Bytes>, TransportError> {
-        let response = self.http.request(request.map(Full::new)).await;
-        let response = response.map_err(|error| TransportError::Connection(reason(&error)))?;
-        let (parts, body) = response.into_parts();
-        match Limited::new(body, max_bytes).collect().await {
-            Ok(body) => Ok(Response::from_parts(parts, body.to_bytes())),
-            Err(error) if error.is::<LengthLimitError>() => {
-                Err(TransportError::TooLarge(max_bytes))
+    ) -> BoxFuture<'_, Result<Response<Bytes>, TransportError>> {
+        Box::pin(async move {
+            let response = self.http.request(request.map(Full::new)).await;
+            let response = response.map_err(|error| TransportError::Connection(reason(&error)))?;
+            let (parts, body) = response.into_parts();
+            match Limited::new(body, max_bytes).collect().await {
+                Ok(body) => Ok(Response::from_parts(parts, body.to_bytes())),
+                Err(error) if error.is::<LengthLimitError>() => {
+                    Err(TransportError::TooLarge(max_bytes))
+                }
+                Err(error) => Err(TransportError::Connection(reason(&*error))),
             }
-            Err(error) => Err(TransportError::Connection(reason(&*error))),
-        }
+        })
     }
 }

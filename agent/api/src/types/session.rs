@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::null_if_empty;
 use crate::{CheckId, GoDuration, NodeName};
 
+/// The health check of a session that names none.
+pub const DEFAULT_CHECK: &str = crate::contract::SERF_CHECK_ID;
 /// Default time for which a lock cannot be reacquired after its session is invalidated.
 pub const DEFAULT_LOCK_DELAY: Duration = Duration::from_secs(15);
 /// Longer lock delays are clamped to this value.
