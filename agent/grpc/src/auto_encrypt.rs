@@ -38,7 +38,7 @@ use rustls::AlertDescription;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use super::{MAX_CONFIGURATION_BYTES, check_request_limits};
+use super::{MAX_CONFIGURATION_BYTES, ResponseFuture, check_request_limits};
 
 /// The only method that a client may call without a certificate.
 pub const SIGN_PATH: &str = "/lictor.server.v1.AutoEncrypt/Sign";
@@ -58,42 +58,50 @@ impl AutoEncrypt {
     pub(super) fn new(agent: Arc<Agent>) -> Self {
         Self { agent }
     }
-}
 
-#[tonic::async_trait]
-impl auto_encrypt_server::AutoEncrypt for AutoEncrypt {
-    async fn sign(
+    fn handle_sign(
         &self,
         request: Request<v1::SignRequest>,
-    ) -> Result<Response<v1::SignResponse>, Status> {
-        check_request_limits(&self.agent, false)?;
-        let config = self.agent.config.load_full();
-        let enabled = self.agent.authority().filter(|_| config.auto_encrypt.allow_tls);
-        let Some(authority) = enabled else {
-            return Err(Status::failed_precondition(
-                "this server does not issue certificates: auto_encrypt.allow_tls is off",
-            ));
-        };
-        let address = Caller::of(&request)?.address.ip();
-        let presented = request.metadata().get(ACL_TOKEN).and_then(|token| token.to_str().ok());
-        let presented = presented.map(|token| Secret::new(token.to_owned()));
-        let mut request = parse_request(request.into_inner())?;
-        authorize(&self.agent, presented.as_ref(), &request.node).await?;
-        retain_own_names(&mut request, address, &config.tls.auto_names);
-        add_loopback_names(&mut request);
-        if request.datacenter != config.datacenter {
-            return Err(Status::invalid_argument(format!(
-                "this server is in datacenter {:?}, not {:?}",
-                config.datacenter, request.datacenter
-            )));
-        }
-        let signed =
-            authority.sign_agent(&request).await.map_err(|error| ca_error_status(&error))?;
-        tracing::info!(node = request.node, "issued a certificate to a client agent");
-        Ok(Response::new(v1::SignResponse {
-            chain: signed.chain.into_iter().map(Into::into).collect(),
-            not_after: signed.not_after,
-        }))
+    ) -> ResponseFuture<'_, v1::SignResponse> {
+        Box::pin(async move {
+            check_request_limits(&self.agent, false)?;
+            let config = self.agent.config.load_full();
+            let enabled = self.agent.authority().filter(|_| config.auto_encrypt.allow_tls);
+            let Some(authority) = enabled else {
+                return Err(Status::failed_precondition(
+                    "this server does not issue certificates: auto_encrypt.allow_tls is off",
+                ));
+            };
+            let address = Caller::of(&request)?.address.ip();
+            let presented = request.metadata().get(ACL_TOKEN).and_then(|token| token.to_str().ok());
+            let presented = presented.map(|token| Secret::new(token.to_owned()));
+            let mut request = parse_request(request.into_inner())?;
+            authorize(&self.agent, presented.as_ref(), &request.node).await?;
+            retain_own_names(&mut request, address, &config.tls.auto_names);
+            add_loopback_names(&mut request);
+            if request.datacenter != config.datacenter {
+                return Err(Status::invalid_argument(format!(
+                    "this server is in datacenter {:?}, not {:?}",
+                    config.datacenter, request.datacenter
+                )));
+            }
+            let signed =
+                authority.sign_agent(&request).await.map_err(|error| ca_error_status(&error))?;
+            tracing::info!(node = request.node, "issued a certificate to a client agent");
+            Ok(Response::new(v1::SignResponse {
+                chain: signed.chain.into_iter().map(Into::into).collect(),
+                not_after: signed.not_after,
+            }))
+        })
+    }
+}
+
+impl auto_encrypt_server::AutoEncrypt for AutoEncrypt {
+    fn sign<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::SignRequest>,
+    ) -> ResponseFuture<'b, v1::SignResponse> {
+        self.handle_sign(request)
     }
 }
 

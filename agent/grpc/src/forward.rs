@@ -13,10 +13,10 @@
 //! returned only for requests that certainly had no effect. For example, a server that is leaving
 //! the cluster returns it for new requests and for reads in progress.
 
-use std::{io, pin::Pin, sync::Arc};
+use std::{io, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
-use futures_util::{Stream, stream};
+use futures_util::{StreamExt as _, stream};
 use http::{HeaderName, HeaderValue, Method, Uri};
 use lictor_api::{
     Secret,
@@ -46,7 +46,7 @@ use lictor_transport::{MAX_REQUEST_BYTES, listener::Caller, tls::Role};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::check_request_limits;
+use super::{ResponseFuture, ResponseStream, check_request_limits};
 
 /// The gRPC service that handles requests forwarded by other agents.
 pub(super) struct Forward {
@@ -57,144 +57,180 @@ impl Forward {
     pub(super) fn new(api: Api) -> Self {
         Self { api }
     }
-}
 
-#[tonic::async_trait]
-impl forward_server::Forward for Forward {
-    async fn http(
+    fn handle_http(
         &self,
         request: Request<v1::HttpRequest>,
-    ) -> Result<Response<v1::HttpResponse>, Status> {
-        metrics::RPC_REQUEST.increment();
-        let caller = Caller::of(&request)?.clone();
-        let datacenter = &self.api.agent.config.load().datacenter;
-        let request = to_request(request.into_inner(), &caller, datacenter)?;
-        let leaving = || Status::failed_precondition("this server is leaving");
-        if self.api.agent.leaving.is_cancelled() {
-            return Err(leaving());
-        }
-        if self.api.agent.server().is_some_and(|server| server.is_stalled_by_full_disk()) {
-            return Err(Status::failed_precondition("the disk of this server is full"));
-        }
-        let _in_flight = self.api.agent.calls.token();
-        let is_read = request.method() == Method::GET;
-        let response = tokio::select! {
-            biased;
-            () = self.api.agent.leaving.cancelled(), if is_read => return Err(leaving()),
-            response = Box::pin(self.api.handle(request)) => response,
-        };
-        // Add a `Date` header, so that the HTTP client that sent the request can measure clock skew
-        // against this server.
-        let date = jiff::Timestamp::now().strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
-        let response = buffer_body(response).await?.with_header("date", &date);
-        // This server knows no leader. Return a status that makes the forwarding agent retry the
-        // read on another server.
-        if is_read && response.status.is_server_error() && response.body == NO_LEADER.as_bytes() {
-            return Err(Status::failed_precondition(NO_LEADER));
-        }
-        if response.status.is_server_error() {
-            metrics::RPC_REQUEST_ERROR.increment();
-        }
-        let headers = response.headers.entries().map(|(name, value)| v1::Header {
-            name: name.to_string(),
-            value: Bytes::copy_from_slice(value.as_bytes()),
-        });
-        Ok(Response::new(v1::HttpResponse {
-            status: response.status.as_u16().into(),
-            headers: headers.collect(),
-            body: response.body,
-        }))
+    ) -> ResponseFuture<'_, v1::HttpResponse> {
+        Box::pin(async move {
+            metrics::RPC_REQUEST.increment();
+            let caller = Caller::of(&request)?.clone();
+            let datacenter = &self.api.agent.config.load().datacenter;
+            let request = to_request(request.into_inner(), &caller, datacenter)?;
+            let leaving = || Status::failed_precondition("this server is leaving");
+            if self.api.agent.leaving.is_cancelled() {
+                return Err(leaving());
+            }
+            if self.api.agent.server().is_some_and(|server| server.is_stalled_by_full_disk()) {
+                return Err(Status::failed_precondition("the disk of this server is full"));
+            }
+            let _in_flight = self.api.agent.calls.token();
+            let is_read = request.method() == Method::GET;
+            let response = tokio::select! {
+                biased;
+                () = self.api.agent.leaving.cancelled(), if is_read => return Err(leaving()),
+                response = self.api.handle(request) => response,
+            };
+            // Add a `Date` header, so that the HTTP client that sent the request can measure clock skew
+            // against this server.
+            let date = jiff::Timestamp::now().strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
+            let response = buffer_body(response).await?.with_header("date", &date);
+            // This server knows no leader. Return a status that makes the forwarding agent retry the
+            // read on another server.
+            if is_read && response.status.is_server_error() && response.body == NO_LEADER.as_bytes()
+            {
+                return Err(Status::failed_precondition(NO_LEADER));
+            }
+            if response.status.is_server_error() {
+                metrics::RPC_REQUEST_ERROR.increment();
+            }
+            let headers = response.headers.entries().map(|(name, value)| v1::Header {
+                name: name.to_string(),
+                value: Bytes::copy_from_slice(value.as_bytes()),
+            });
+            Ok(Response::new(v1::HttpResponse {
+                status: response.status.as_u16().into(),
+                headers: headers.collect(),
+                body: response.body,
+            }))
+        })
     }
 
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<v1::WatchResponse, Status>> + Send>>;
-
-    async fn watch(
+    fn handle_watch(
         &self,
         request: Request<v1::WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        use v1::watch_request::View as Requested;
-        check_request_limits(&self.api.agent, true)?;
-        let request = request.into_inner();
-        let token_hash = secret_hash(&request.secret_hash)?;
-        let view = match request.view {
-            Some(Requested::Node(node)) => View::node(&node.into()),
-            Some(Requested::Service(service)) => View::service(&service.into()),
-            Some(Requested::Connect(service)) => View::connect(&service.into()),
-            None => return Err(Status::invalid_argument("a view is required")),
-        };
-        let server = self.api.agent.server().ok_or_else(|| Status::unavailable("no server"))?;
-        let (acl, leaving) = (self.api.agent.acl.clone(), self.api.agent.leaving.clone());
-        let watch = ViewStream {
-            server: server.clone(),
-            acl,
-            leaving,
-            view,
-            token_hash,
-            follows_changes: request.follows_changes,
-            sent: None,
-            cursor: ViewCursor::default(),
-        };
-        Ok(Response::new(Box::pin(stream::unfold(Some(watch), next_view))))
+    ) -> ResponseFuture<'_, ResponseStream<v1::WatchResponse>> {
+        Box::pin(async move {
+            use v1::watch_request::View as Requested;
+            check_request_limits(&self.api.agent, true)?;
+            let request = request.into_inner();
+            let token_hash = secret_hash(&request.secret_hash)?;
+            let view = match request.view {
+                Some(Requested::Node(node)) => View::node(&node.into()),
+                Some(Requested::Service(service)) => View::service(&service.into()),
+                Some(Requested::Connect(service)) => View::connect(&service.into()),
+                None => return Err(Status::invalid_argument("a view is required")),
+            };
+            let server = self.api.agent.server().ok_or_else(|| Status::unavailable("no server"))?;
+            let (acl, leaving) = (self.api.agent.acl.clone(), self.api.agent.leaving.clone());
+            let watch = ViewStream {
+                server: server.clone(),
+                acl,
+                leaving,
+                view,
+                token_hash,
+                follows_changes: request.follows_changes,
+                sent: None,
+                cursor: ViewCursor::default(),
+            };
+            Ok(Response::new(stream::unfold(Some(watch), next_view).boxed()))
+        })
     }
 
-    async fn dns(
-        &self,
-        request: Request<v1::DnsRequest>,
-    ) -> Result<Response<v1::DnsResponse>, Status> {
-        metrics::RPC_REQUEST.increment();
-        check_request_limits(&self.api.agent, true)?;
-        let request = request.into_inner();
-        let token_hash = request.secret_hash.as_deref().map(secret_hash).transpose()?;
-        let (packet, wan) = (request.message, request.wan);
-        let origin = Origin { agent: request.node, client: request.client.parse().ok() };
-        let transport = match origin.client {
-            _ if request.tcp => Transport::Tcp,
-            // Apply the UDP response size limit for untrusted clients only if the forwarding agent
-            // sent its DNS domain. Older agents do not send the domain. If a response exceeded the
-            // limit, such an agent would drop all of its records.
-            Some(client) if !request.domain.is_empty() => Transport::datagrams(client),
-            _ => Transport::Udp,
-        };
-        let (domain, settings) = (request.domain, request.settings);
-        let token = Some(Secret::new(request.token)).filter(|token| !token.is_empty());
-        let query = lictor_dns::ForwardedQuery {
-            packet,
-            transport,
-            wan,
-            domain,
-            settings,
-            token_hash,
-            token,
-            origin,
-        };
-        let zone = self.api.agent.dns.load_full();
-        let answer =
-            Box::pin(lictor_dns::answer_forwarded(query, &zone, &self.api.agent.executor())).await;
-        let message = answer.ok_or_else(|| Status::invalid_argument("invalid DNS query"))?;
-        Ok(Response::new(v1::DnsResponse { message: message.into() }))
+    fn handle_dns(&self, request: Request<v1::DnsRequest>) -> ResponseFuture<'_, v1::DnsResponse> {
+        Box::pin(async move {
+            metrics::RPC_REQUEST.increment();
+            check_request_limits(&self.api.agent, true)?;
+            let request = request.into_inner();
+            let token_hash = request.secret_hash.as_deref().map(secret_hash).transpose()?;
+            let (packet, wan) = (request.message, request.wan);
+            let origin = Origin { agent: request.node, client: request.client.parse().ok() };
+            let transport = match origin.client {
+                _ if request.tcp => Transport::Tcp,
+                // Apply the UDP response size limit for untrusted clients only if the forwarding agent
+                // sent its DNS domain. Older agents do not send the domain. If a response exceeded the
+                // limit, such an agent would drop all of its records.
+                Some(client) if !request.domain.is_empty() => Transport::datagrams(client),
+                _ => Transport::Udp,
+            };
+            let (domain, settings) = (request.domain, request.settings);
+            let token = Some(Secret::new(request.token)).filter(|token| !token.is_empty());
+            let query = lictor_dns::ForwardedQuery {
+                packet,
+                transport,
+                wan,
+                domain,
+                settings,
+                token_hash,
+                token,
+                origin,
+            };
+            let zone = self.api.agent.dns.load_full();
+            let answer =
+                Box::pin(lictor_dns::answer_forwarded(query, &zone, &self.api.agent.executor()))
+                    .await;
+            let message = answer.ok_or_else(|| Status::invalid_argument("invalid DNS query"))?;
+            Ok(Response::new(v1::DnsResponse { message: message.into() }))
+        })
     }
 
-    async fn resolve_token(
+    fn handle_resolve_token(
         &self,
         request: Request<v1::ResolveTokenRequest>,
-    ) -> Result<Response<v1::ResolveTokenResponse>, Status> {
-        metrics::RPC_REQUEST.increment();
-        let datacenter = &self.api.agent.config.load().datacenter;
-        if matches!(&Caller::of(&request)?.role, Role::Server { datacenter: of } if of != datacenter)
-        {
-            let message = "tokens are resolved only for agents in this datacenter";
-            return Err(Status::permission_denied(message));
-        }
-        let hash = secret_hash(&request.into_inner().secret_hash)?;
-        let server = self.api.agent.server().ok_or_else(|| Status::unavailable("no server"))?;
-        // Confirm that this server's state is current. Otherwise a server that is cut off from the
-        // leader would accept a deleted token forever.
-        let fresh = server.barrier(Consistency::Default).await;
-        fresh.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        let state = server.store().snapshot();
-        let snapshot = acl::stored(&state, &hash).map(|token| state.of_token(&token).to_snapshot());
-        let snapshot = snapshot.transpose().map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(v1::ResolveTokenResponse { state: snapshot.map(Into::into) }))
+    ) -> ResponseFuture<'_, v1::ResolveTokenResponse> {
+        Box::pin(async move {
+            metrics::RPC_REQUEST.increment();
+            let datacenter = &self.api.agent.config.load().datacenter;
+            if matches!(&Caller::of(&request)?.role, Role::Server { datacenter: of } if of != datacenter)
+            {
+                let message = "tokens are resolved only for agents in this datacenter";
+                return Err(Status::permission_denied(message));
+            }
+            let hash = secret_hash(&request.into_inner().secret_hash)?;
+            let server = self.api.agent.server().ok_or_else(|| Status::unavailable("no server"))?;
+            // Confirm that this server's state is current. Otherwise a server that is cut off from the
+            // leader would accept a deleted token forever.
+            let fresh = server.barrier(Consistency::Default).await;
+            fresh.map_err(|error| Status::failed_precondition(error.to_string()))?;
+            let state = server.store().snapshot();
+            let snapshot =
+                acl::stored(&state, &hash).map(|token| state.of_token(&token).to_snapshot());
+            let snapshot =
+                snapshot.transpose().map_err(|error| Status::internal(error.to_string()))?;
+            Ok(Response::new(v1::ResolveTokenResponse { state: snapshot.map(Into::into) }))
+        })
+    }
+}
+
+impl forward_server::Forward for Forward {
+    fn http<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::HttpRequest>,
+    ) -> ResponseFuture<'b, v1::HttpResponse> {
+        self.handle_http(request)
+    }
+
+    type WatchStream = ResponseStream<v1::WatchResponse>;
+
+    fn watch<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::WatchRequest>,
+    ) -> ResponseFuture<'b, Self::WatchStream> {
+        self.handle_watch(request)
+    }
+
+    fn dns<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::DnsRequest>,
+    ) -> ResponseFuture<'b, v1::DnsResponse> {
+        self.handle_dns(request)
+    }
+
+    fn resolve_token<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::ResolveTokenRequest>,
+    ) -> ResponseFuture<'b, v1::ResolveTokenResponse> {
+        self.handle_resolve_token(request)
     }
 }
 

@@ -17,6 +17,7 @@ mod subject;
 
 use std::sync::Arc;
 
+use futures_util::{future::BoxFuture, stream::BoxStream};
 use lictor_api::{
     mesh::v1::mesh_server::MeshServer,
     server::v1::{auto_encrypt_server::AutoEncryptServer, forward_server::ForwardServer},
@@ -33,6 +34,13 @@ use tonic::{
     Code, Status,
     service::{Routes, interceptor::InterceptedService},
 };
+
+/// The result of a gRPC handler.
+///
+/// The services avoid `#[async_trait]`, and their trait methods only call ordinary functions. Under
+/// the lifetime bounds of those methods, the compiler needs seconds to prove each future `Send`.
+type ResponseFuture<'a, T> = BoxFuture<'a, Result<tonic::Response<T>, tonic::Status>>;
+type ResponseStream<T> = BoxStream<'static, Result<T, tonic::Status>>;
 
 /// Maximum size of a request to the mesh or auto-encrypt gRPC service. The limit is several times
 /// the size of a certificate signing request plus a few hundred upstreams.

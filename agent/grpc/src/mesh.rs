@@ -10,9 +10,9 @@
 //! default-consistency read. A stream ends when its caller loses permission or its server loses
 //! contact with the leader.
 
-use std::{hash::RandomState, net::Ipv4Addr, pin::Pin, sync::Arc, time::Duration};
+use std::{hash::RandomState, net::Ipv4Addr, sync::Arc, time::Duration};
 
-use futures_util::{Stream, stream};
+use futures_util::{StreamExt as _, stream};
 use lictor_api::{
     mesh::v1::{
         ReportRequest, ReportResponse, SignRequest, SignResponse, UpstreamRequest, WatchRequest,
@@ -48,7 +48,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::{
-    check_request_limits,
+    ResponseFuture, ResponseStream, check_request_limits,
     identity::{self, Requester},
     report::authorize_report,
     subject::{self, Target},
@@ -107,68 +107,95 @@ impl Mesh {
     fn server(&self) -> Result<&Arc<Server>, Status> {
         self.agent.server().ok_or_else(not_a_server)
     }
-}
 
-#[tonic::async_trait]
-impl mesh_server::Mesh for Mesh {
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
-
-    async fn sign(&self, request: Request<SignRequest>) -> Result<Response<SignResponse>, Status> {
-        check_request_limits(&self.agent, false)?;
-        let requester = self.identify(&request).await?;
-        let request = request.into_inner();
-        let service =
-            identity::authorized_service(&self.agent, &requester, &request.service).await?;
-        let authority = self.agent.authority().ok_or_else(not_a_server)?;
-        let pod = requester.pod().and_then(|pod| PodId::of_uid(&pod.uid));
-        let signed = authority.sign(&request.csr_der, &service, pod).await.map_err(status)?;
-        tracing::debug!(service, spiffe_id = %signed.spiffe_id, "certificate signed");
-        Ok(Response::new(SignResponse {
-            chain_der: signed.issued.chain.iter().map(|der| der.to_vec()).collect(),
-            service,
-            spiffe_id: signed.spiffe_id.to_string(),
-            not_before: signed.issued.not_before,
-            not_after: signed.issued.not_after,
-            roots: Some(roots(TrustBundle::new(&signed.ca, &self.agent.config.load().datacenter))),
-        }))
+    fn handle_sign(&self, request: Request<SignRequest>) -> ResponseFuture<'_, SignResponse> {
+        Box::pin(async move {
+            check_request_limits(&self.agent, false)?;
+            let requester = self.identify(&request).await?;
+            let request = request.into_inner();
+            let service =
+                identity::authorized_service(&self.agent, &requester, &request.service).await?;
+            let authority = self.agent.authority().ok_or_else(not_a_server)?;
+            let pod = requester.pod().and_then(|pod| PodId::of_uid(&pod.uid));
+            let signed = authority.sign(&request.csr_der, &service, pod).await.map_err(status)?;
+            tracing::debug!(service, spiffe_id = %signed.spiffe_id, "certificate signed");
+            Ok(Response::new(SignResponse {
+                chain_der: signed.issued.chain.iter().map(|der| der.to_vec()).collect(),
+                service,
+                spiffe_id: signed.spiffe_id.to_string(),
+                not_before: signed.issued.not_before,
+                not_after: signed.issued.not_after,
+                roots: Some(roots(TrustBundle::new(
+                    &signed.ca,
+                    &self.agent.config.load().datacenter,
+                ))),
+            }))
+        })
     }
 
-    async fn watch(
+    fn handle_watch(
         &self,
         request: Request<WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let slot = self.admit(&request)?;
-        let requester = self.identify(&request).await?;
-        let request = request.into_inner();
-        check_upstreams(&request.upstreams)?;
-        let target = subject::find(&self.agent, &requester, request.subject, &request.node).await?;
-        let watch = Watch {
-            agent: self.agent.clone(),
-            server: self.server()?.clone(),
-            requester,
-            shutdown: self.shutdown.clone(),
-            target,
-            upstreams: request.upstreams,
-            protocol_version: request.protocol_version,
-            supports_http: request.supports_http,
-            has_logged_omitted_rules: false,
-            encoder: DeltaEncoder::default(),
-            not_before: Instant::now(),
-            _slot: slot,
-        };
-        Ok(Response::new(Box::pin(stream::unfold(Some(watch), next_stream_item))))
+    ) -> ResponseFuture<'_, ResponseStream<WatchResponse>> {
+        Box::pin(async move {
+            let slot = self.admit(&request)?;
+            let requester = self.identify(&request).await?;
+            let request = request.into_inner();
+            check_upstreams(&request.upstreams)?;
+            let target =
+                subject::find(&self.agent, &requester, request.subject, &request.node).await?;
+            let watch = Watch {
+                agent: self.agent.clone(),
+                server: self.server()?.clone(),
+                requester,
+                shutdown: self.shutdown.clone(),
+                target,
+                upstreams: request.upstreams,
+                protocol_version: request.protocol_version,
+                supports_http: request.supports_http,
+                has_logged_omitted_rules: false,
+                encoder: DeltaEncoder::default(),
+                not_before: Instant::now(),
+                _slot: slot,
+            };
+            Ok(Response::new(stream::unfold(Some(watch), next_stream_item).boxed()))
+        })
     }
 
-    async fn report(
-        &self,
+    fn handle_report(&self, request: Request<ReportRequest>) -> ResponseFuture<'_, ReportResponse> {
+        Box::pin(async move {
+            // Count a report as a read, so that reports cannot use up the write limit of `Sign`.
+            check_request_limits(&self.agent, true)?;
+            let requester = self.identify(&request).await?;
+            let report = authorize_report(&self.agent, &requester, request.into_inner()).await?;
+            self.server()?.submit_sidecar_report(report).await?;
+            Ok(Response::new(ReportResponse {}))
+        })
+    }
+}
+
+impl mesh_server::Mesh for Mesh {
+    type WatchStream = ResponseStream<WatchResponse>;
+
+    fn sign<'a: 'b, 'b>(
+        &'a self,
+        request: Request<SignRequest>,
+    ) -> ResponseFuture<'b, SignResponse> {
+        self.handle_sign(request)
+    }
+
+    fn watch<'a: 'b, 'b>(
+        &'a self,
+        request: Request<WatchRequest>,
+    ) -> ResponseFuture<'b, Self::WatchStream> {
+        self.handle_watch(request)
+    }
+
+    fn report<'a: 'b, 'b>(
+        &'a self,
         request: Request<ReportRequest>,
-    ) -> Result<Response<ReportResponse>, Status> {
-        // Count a report as a read, so that reports cannot use up the write limit of `Sign`.
-        check_request_limits(&self.agent, true)?;
-        let requester = self.identify(&request).await?;
-        let report = authorize_report(&self.agent, &requester, request.into_inner()).await?;
-        self.server()?.submit_sidecar_report(report).await?;
-        Ok(Response::new(ReportResponse {}))
+    ) -> ResponseFuture<'b, ReportResponse> {
+        self.handle_report(request)
     }
 }
 

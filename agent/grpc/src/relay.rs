@@ -4,9 +4,9 @@
 //! does everything else. When the server's stream breaks, the sidecar's stream ends too. The
 //! sidecar then reconnects and may reach another server.
 
-use std::{pin::Pin, sync::Arc};
+use std::sync::Arc;
 
-use futures_util::Stream;
+use futures_util::StreamExt as _;
 use lictor_api::{
     Secret,
     mesh::{
@@ -22,7 +22,7 @@ use lictor_node::Agent;
 use lictor_transport::{MAX_REQUEST_BYTES, connections::Connection};
 use tonic::{Request, Response, Status, metadata::MetadataMap};
 
-use super::subject;
+use super::{ResponseFuture, ResponseStream, subject};
 
 /// The mesh gRPC service of a client agent, which forwards each call to a server.
 pub(super) struct Relay {
@@ -68,39 +68,62 @@ impl Relay {
         *request.metadata_mut() = credentials;
         request
     }
-}
 
-#[tonic::async_trait]
-impl mesh_server::Mesh for Relay {
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
-
-    async fn sign(&self, request: Request<SignRequest>) -> Result<Response<SignResponse>, Status> {
-        let mut client = self.client().await?;
-        client.sign(self.prepare_forwarded_request(request)).await
+    fn handle_sign(&self, request: Request<SignRequest>) -> ResponseFuture<'_, SignResponse> {
+        Box::pin(async move {
+            let mut client = self.client().await?;
+            client.sign(self.prepare_forwarded_request(request)).await
+        })
     }
 
-    async fn watch(
+    fn handle_watch(
         &self,
         request: Request<WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let mut request = request;
-        let message = request.get_mut();
-        if let Some(id) = subject::local_proxy(&self.agent, message.subject.as_ref())? {
-            message.subject = Some(Subject::ProxyId(id));
-        }
-        message.node = self.agent.config.load().node_name.clone();
-        let mut client = self.client().await?;
-        let stream = client.watch(self.prepare_forwarded_request(request)).await?.into_inner();
-        Ok(Response::new(Box::pin(stream)))
+    ) -> ResponseFuture<'_, ResponseStream<WatchResponse>> {
+        Box::pin(async move {
+            let mut request = request;
+            let message = request.get_mut();
+            if let Some(id) = subject::local_proxy(&self.agent, message.subject.as_ref())? {
+                message.subject = Some(Subject::ProxyId(id));
+            }
+            message.node = self.agent.config.load().node_name.clone();
+            let mut client = self.client().await?;
+            let stream = client.watch(self.prepare_forwarded_request(request)).await?.into_inner();
+            Ok(Response::new(stream.boxed()))
+        })
     }
 
-    async fn report(
-        &self,
+    fn handle_report(&self, request: Request<ReportRequest>) -> ResponseFuture<'_, ReportResponse> {
+        Box::pin(async move {
+            let mut request = self.prepare_forwarded_request(request);
+            request.get_mut().node = self.agent.config.load().node_name.clone();
+            let mut client = self.client().await?;
+            client.report(request).await
+        })
+    }
+}
+
+impl mesh_server::Mesh for Relay {
+    type WatchStream = ResponseStream<WatchResponse>;
+
+    fn sign<'a: 'b, 'b>(
+        &'a self,
+        request: Request<SignRequest>,
+    ) -> ResponseFuture<'b, SignResponse> {
+        self.handle_sign(request)
+    }
+
+    fn watch<'a: 'b, 'b>(
+        &'a self,
+        request: Request<WatchRequest>,
+    ) -> ResponseFuture<'b, Self::WatchStream> {
+        self.handle_watch(request)
+    }
+
+    fn report<'a: 'b, 'b>(
+        &'a self,
         request: Request<ReportRequest>,
-    ) -> Result<Response<ReportResponse>, Status> {
-        let mut request = self.prepare_forwarded_request(request);
-        request.get_mut().node = self.agent.config.load().node_name.clone();
-        let mut client = self.client().await?;
-        client.report(request).await
+    ) -> ResponseFuture<'b, ReportResponse> {
+        self.handle_report(request)
     }
 }

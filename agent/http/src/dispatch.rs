@@ -16,6 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use lictor_api::{
     NodeName, Secret,
@@ -60,9 +61,11 @@ pub struct Api {
 
 impl Api {
     /// Handles one request. Handler errors and panics are converted to error responses.
-    pub async fn handle(&self, request: Request) -> Response {
-        let found = find(&self.agent, self.routes, request.path());
-        handle_request(&self.agent, found, request).await
+    pub fn handle(&self, request: Request) -> BoxFuture<'_, Response> {
+        Box::pin(async move {
+            let found = find(&self.agent, self.routes, request.path());
+            handle_request(&self.agent, found, request).await
+        })
     }
 
     /// Sends an in-process request to this agent, as a loopback client that presents `token`.

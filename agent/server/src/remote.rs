@@ -8,6 +8,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use lictor_api::{
     query::Consistency,
     server::{
@@ -56,31 +57,33 @@ impl LeaderForwarder {
     }
 
     /// Forwards an encoded command to the leader and returns its result.
-    pub(super) async fn propose(
-        &self,
-        leader: &Leader,
+    pub(super) fn propose<'a>(
+        &'a self,
+        leader: &'a Leader,
         command: Bytes,
-    ) -> Result<Committed, ConsensusError> {
-        let mut client = self.connect_peer_client(leader.address).await?;
-        let request = v1::ProposeRequest { protocol_version: PROTOCOL_VERSION, command };
-        let response = tokio::select! {
-            result = timeout(PROPOSE_TIMEOUT, client.propose(request)) => match result {
-                Ok(Ok(response)) => response.into_inner(),
-                Ok(Err(status)) => return Err(self.to_consensus_error(leader.address, &status)),
-                Err(_) => return Err(ConsensusError::LeadershipLost),
-            },
-            // After a new leader is elected, wait briefly, because the old leader's response may
-            // still be in flight.
-            () = async { self.wait_for_newer_leader(leader).await; sleep(OLD_LEADER_RESPONSE_GRACE).await } => {
-                return Err(ConsensusError::LeadershipLost);
-            }
-        };
-        let decoded = msgpack::from_slice(&response.response);
-        let decoded = decoded.map_err(|error| {
+    ) -> BoxFuture<'a, Result<Committed, ConsensusError>> {
+        Box::pin(async move {
+            let mut client = self.connect_peer_client(leader.address).await?;
+            let request = v1::ProposeRequest { protocol_version: PROTOCOL_VERSION, command };
+            let response = tokio::select! {
+                result = timeout(PROPOSE_TIMEOUT, client.propose(request)) => match result {
+                    Ok(Ok(response)) => response.into_inner(),
+                    Ok(Err(status)) => return Err(self.to_consensus_error(leader.address, &status)),
+                    Err(_) => return Err(ConsensusError::LeadershipLost),
+                },
+                // After a new leader is elected, wait briefly, because the old leader's response may
+                // still be in flight.
+                () = async { self.wait_for_newer_leader(leader).await; sleep(OLD_LEADER_RESPONSE_GRACE).await } => {
+                    return Err(ConsensusError::LeadershipLost);
+                }
+            };
+            let decoded = msgpack::from_slice(&response.response);
+            let decoded = decoded.map_err(|error| {
             tracing::warn!(%error, "failed to decode the leader's response; the leader may run a newer version");
             ConsensusError::LeadershipLost
         })?;
-        Ok(Committed { index: response.index, response: decoded })
+            Ok(Committed { index: response.index, response: decoded })
+        })
     }
 
     /// Returns the log index that this server must apply before it serves a read. Concurrent

@@ -183,17 +183,18 @@ impl Connections {
 
     /// Opens an unpooled connection without a client certificate. On such a connection the server
     /// accepts only certificate requests (`auto_encrypt`).
-    pub async fn connect_anonymous(
-        &self,
+    pub fn connect_anonymous<'a>(
+        &'a self,
         address: SocketAddr,
-        datacenter: &str,
-    ) -> Result<Connection, ConnectError> {
-        match timeout(CONNECT_TIMEOUT, self.open_anonymous(address, datacenter)).await {
-            Ok(opened) => {
-                opened.map_err(|source| ConnectError::Refused { address, source: Arc::new(source) })
+        datacenter: &'a str,
+    ) -> BoxFuture<'a, Result<Connection, ConnectError>> {
+        Box::pin(async move {
+            match timeout(CONNECT_TIMEOUT, self.open_anonymous(address, datacenter)).await {
+                Ok(opened) => opened
+                    .map_err(|source| ConnectError::Refused { address, source: Arc::new(source) }),
+                Err(_) => Err(ConnectError::Timeout(address)),
             }
-            Err(_) => Err(ConnectError::Timeout(address)),
-        }
+        })
     }
 
     /// Removes the connections to `address`, so that the next [`Connections::connect`] reconnects.
@@ -229,39 +230,48 @@ impl Connections {
         handshake(&self.tasks, stream, authority).await
     }
 
-    async fn open(&self, address: SocketAddr, datacenter: &str) -> io::Result<Connection> {
-        if self.tls.awaits_certificate() {
-            return Err(io::Error::other("no certificate from a server yet (auto_encrypt.tls)"));
-        }
-        let authority = address.to_string().parse().map_err(io::Error::other)?;
-        match self.dialer.connect(address).await? {
-            Stream::Tcp(stream) => match self.tls.connector(datacenter) {
-                None => handshake(&self.tasks, stream, authority).await,
-                Some((config, name)) => {
-                    let mut stream = TlsConnector::from(config).connect(name, stream).await?;
-                    // With TLS 1.3, a rejected client certificate is reported only on the first
-                    // read. Wait for that only with `auto_encrypt`, where the agent can request a
-                    // new certificate.
-                    if self.tls.uses_auto_encrypt()
-                        && let Err(error) = stream.fill_buf().await
-                    {
-                        if is_alert(&error) {
-                            self.tls.notify_rejected();
+    fn open<'a>(
+        &'a self,
+        address: SocketAddr,
+        datacenter: &'a str,
+    ) -> BoxFuture<'a, io::Result<Connection>> {
+        Box::pin(async move {
+            if self.tls.awaits_certificate() {
+                return Err(io::Error::other(
+                    "no certificate from a server yet (auto_encrypt.tls)",
+                ));
+            }
+            let authority = address.to_string().parse().map_err(io::Error::other)?;
+            match self.dialer.connect(address).await? {
+                Stream::Tcp(stream) => match self.tls.connector(datacenter) {
+                    None => handshake(&self.tasks, stream, authority).await,
+                    Some((config, name)) => {
+                        let mut stream = TlsConnector::from(config).connect(name, stream).await?;
+                        // With TLS 1.3, a rejected client certificate is reported only on the first
+                        // read. Wait for that only with `auto_encrypt`, where the agent can request a
+                        // new certificate.
+                        if self.tls.uses_auto_encrypt()
+                            && let Err(error) = stream.fill_buf().await
+                        {
+                            if is_alert(&error) {
+                                self.tls.notify_rejected();
+                            }
+                            return Err(error);
                         }
-                        return Err(error);
+                        let certificates =
+                            stream.get_ref().1.peer_certificates().unwrap_or_default();
+                        if !self.tls.accepts_server(datacenter, certificates) {
+                            return Err(io::Error::new(
+                                io::ErrorKind::PermissionDenied,
+                                NOT_A_SERVER_MESSAGE,
+                            ));
+                        }
+                        handshake(&self.tasks, stream, authority).await
                     }
-                    let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-                    if !self.tls.accepts_server(datacenter, certificates) {
-                        return Err(io::Error::new(
-                            io::ErrorKind::PermissionDenied,
-                            NOT_A_SERVER_MESSAGE,
-                        ));
-                    }
-                    handshake(&self.tasks, stream, authority).await
-                }
-            },
-            Stream::Other(stream) => handshake(&self.tasks, stream, authority).await,
-        }
+                },
+                Stream::Other(stream) => handshake(&self.tasks, stream, authority).await,
+            }
+        })
     }
 }
 

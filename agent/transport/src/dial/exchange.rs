@@ -4,6 +4,7 @@
 use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{Request, response::Parts};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1;
@@ -43,39 +44,42 @@ pub async fn exchange(
 /// Sends a request and passes the response body to `on_chunk` until the body ends or `on_chunk`
 /// returns false. Then closes the connection. A truncated body is not an error. Errors use Go's
 /// wording.
-pub async fn receive(
+pub fn receive(
     mut stream: Box<dyn Io>,
     request: Request<Full<Bytes>>,
     on_chunk: OnChunk<'_>,
-) -> Result<Parts, String> {
-    let (head, is_complete) = {
-        let handshake = http1::Builder::new()
-            .allow_obsolete_multiline_headers_in_responses(true)
-            .allow_spaces_after_header_name_in_responses(true)
-            .max_headers(MAX_HEADERS)
-            .handshake(TokioIo::new(&mut stream));
-        let (mut sender, connection) = handshake.await.map_err(|error| error_message(&error))?;
-        let response = async {
-            let response =
-                sender.send_request(request).await.map_err(|error| error_message(&error))?;
-            let (head, mut body) = response.into_parts();
-            let mut wants_more = on_chunk(&head, &[]);
-            while wants_more && let Some(Ok(frame)) = body.frame().await {
-                wants_more = frame.data_ref().is_none_or(|bytes| on_chunk(&head, bytes));
+) -> BoxFuture<'_, Result<Parts, String>> {
+    Box::pin(async move {
+        let (head, is_complete) = {
+            let handshake = http1::Builder::new()
+                .allow_obsolete_multiline_headers_in_responses(true)
+                .allow_spaces_after_header_name_in_responses(true)
+                .max_headers(MAX_HEADERS)
+                .handshake(TokioIo::new(&mut stream));
+            let (mut sender, connection) =
+                handshake.await.map_err(|error| error_message(&error))?;
+            let response = async {
+                let response =
+                    sender.send_request(request).await.map_err(|error| error_message(&error))?;
+                let (head, mut body) = response.into_parts();
+                let mut wants_more = on_chunk(&head, &[]);
+                while wants_more && let Some(Ok(frame)) = body.frame().await {
+                    wants_more = frame.data_ref().is_none_or(|bytes| on_chunk(&head, bytes));
+                }
+                Ok::<_, String>((head, wants_more))
+            };
+            let (mut connection, mut response) = (pin!(connection), pin!(response));
+            tokio::select! {
+                received = &mut response => received?,
+                // Data received before the connection closed can still be read.
+                _ = &mut connection => response.await?,
             }
-            Ok::<_, String>((head, wants_more))
         };
-        let (mut connection, mut response) = (pin!(connection), pin!(response));
-        tokio::select! {
-            received = &mut response => received?,
-            // Data received before the connection closed can still be read.
-            _ = &mut connection => response.await?,
+        if is_complete {
+            close(stream).await;
         }
-    };
-    if is_complete {
-        close(stream).await;
-    }
-    Ok(head)
+        Ok(head)
+    })
 }
 
 /// Closes a connection cleanly, so that the server logs no error. TLS sends `close_notify`.
