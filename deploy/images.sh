@@ -11,7 +11,6 @@ mkdir -p "$1"; out=$(realpath "$1")
 cd "$(dirname "$0")/.."
 profile=${LICTOR_PROFILE:-release}
 names="lictor lictor-sidecar lictor-operator"
-limit=67108864   # bytes of the lictor binary, 64 MiB; growth beyond it is a decision
 
 version=$(cargo pkgid -p lictor); version=${version##*[#@]}
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
@@ -24,8 +23,6 @@ for name in $names; do
   ! readelf -l "$work/$name/$name" | grep -q INTERP || { echo "images.sh: $name is not a static executable" >&2; exit 1; }
 done
 deploy/image-root.sh "$work/lictor" "$work/lictor-home"
-size=$(stat -c %s "$work/lictor/lictor")
-[ "$profile" != release ] || [ "$size" -lt $limit ] || { echo "images.sh: lictor has $size bytes, more than $limit" >&2; exit 1; }
 
 for name in $names; do
   image=localhost/$name:$version

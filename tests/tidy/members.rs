@@ -21,8 +21,11 @@ const NONDETERMINISTIC_CRATES: [&str; 7] =
 
 /// Dependencies that are exempt from the check for unused dependencies. They only pin features or a
 /// version, or only generated code uses them.
-const INDIRECTLY_USED_CRATES: [&str; 5] =
-    ["bolero-generator-derive", "fastrand", "num-traits", "prost", "tonic-prost"];
+const INDIRECTLY_USED_CRATES: [&str; 6] =
+    ["bolero-generator-derive", "fastrand", FEATURES_CRATE, "num-traits", "prost", "tonic-prost"];
+
+/// Has no code, and depends on libraries only to unify their features.
+const FEATURES_CRATE: &str = "lictor-features";
 
 fn run_cargo(arguments: &[&str]) -> String {
     let cargo = option_env!("CARGO").unwrap_or("cargo");
@@ -35,7 +38,8 @@ fn run_cargo(arguments: &[&str]) -> String {
 fn workspace_packages() -> Vec<Value> {
     let text = run_cargo(&["metadata", "--no-deps", "--format-version=1", "--offline"]);
     let metadata: Value = serde_json::from_str(&text).unwrap();
-    metadata["packages"].as_array().unwrap().clone()
+    let packages = metadata["packages"].as_array().unwrap().iter();
+    packages.filter(|package| name(package) != FEATURES_CRATE).cloned().collect()
 }
 
 fn dependencies(package: &Value) -> impl Iterator<Item = &Value> {
@@ -51,7 +55,7 @@ fn no_binary_depends_on_the_test_fixtures() {
     for package in workspace_packages() {
         let mut normal = dependencies(&package).filter(|dependency| dependency["kind"].is_null());
         assert!(
-            normal.all(|dependency| name(dependency) != "lictor-testing"),
+            normal.all(|dependency| !matches!(name(dependency), "lictor-testing" | FEATURES_CRATE)),
             "{}",
             name(&package)
         );
@@ -121,13 +125,41 @@ fn package_directory(package: &Value) -> &Path {
     Path::new(package["manifest_path"].as_str().unwrap()).parent().unwrap()
 }
 
+/// Returns the packages that Cargo compiles for `packages`, each with its features.
+fn tree(packages: &[&str], edges: &str) -> BTreeSet<String> {
+    let fixed = ["tree", "--offline", "--prefix=none", "--format={p} {f}", "--edges", edges];
+    let text = run_cargo(&[&fixed[..], packages].concat());
+    text.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn tests_of_one_crate_use_the_workspace_features() {
+    let workspace = tree(&["--workspace"], "normal,build,dev");
+    for package in workspace_packages() {
+        let own = tree(&["--package", name(&package)], "normal,build,dev");
+        let rebuilt: Vec<_> = own.difference(&workspace).collect();
+        assert!(
+            rebuilt.is_empty(),
+            "`cargo test -p {}` compiles these again; add the dependency that enables their other \
+             features to tests/features: {rebuilt:#?}",
+            name(&package)
+        );
+    }
+}
+
+#[test]
+fn rebuild_chains_stay_short() {
+    for (package, avoided) in
+        [("lictor-config", "lictor-template"), ("lictor-operator", "lictor-core")]
+    {
+        let compiled = tree(&["--package", package], "normal,build,dev");
+        let is_avoided = |line: &String| line.split(' ').next() == Some(avoided);
+        assert!(!compiled.iter().any(is_avoided), "{package} must not depend on {avoided}");
+    }
+}
+
 #[test]
 fn cargo_run_and_cargo_test_use_the_same_features() {
-    let tree = |packages: &[&str], edges: &str| -> BTreeSet<String> {
-        let fixed = ["tree", "--offline", "--prefix=none", "--format={p} {f}", "--edges", edges];
-        let text = run_cargo(&[&fixed[..], packages].concat());
-        text.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
-    };
     let run = tree(&["--package=lictor"], "normal,build");
     let test = tree(&["--workspace"], "normal,build,dev");
     let rebuilt: Vec<_> = run.difference(&test).collect();

@@ -6,12 +6,13 @@ use super::{
 };
 
 /// The modules that must be deterministic, by crate. An empty list stands for the whole crate.
-const DETERMINISTIC_MODULES: [(&str, &[&str]); 12] = [
+const DETERMINISTIC_MODULES: [(&str, &[&str]); 13] = [
     ("agent/core/src", &[]),
     ("agent/hcl/src", &[]),
     ("agent/mesh/src", &[]),
     ("agent/rules/src", &[]),
     ("agent/template/src", &[]),
+    ("agent/validation/src", &[]),
     ("agent/cli/src", &["doctor/judge", "explain/catalog", "explain/connection", "explain/judge"]),
     ("agent/dns/src", &["name", "lookup", "answer", "truncate"]),
     ("agent/node/src", &["security_warnings"]),

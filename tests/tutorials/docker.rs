@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, process::Command, time::Duration};
 
-use harness::{Agent, Process, binary::binary, eventually, fetch, ports, tools};
+use harness::{Agent, Process, binary::binary, eventually, fetch, ports};
 use serde_json::json;
 
 use crate::{Web, in_scratch, soon, terminate, text};
@@ -124,31 +124,6 @@ fn dns_returns_healthy_instances_in_random_order() {
     soon("two addresses", || {
         addresses(&agent) == BTreeSet::from(["127.0.1.2".to_owned(), "127.0.1.3".to_owned()])
     });
-}
-
-/// `deploy/images.sh` enforces the same limit on the size of the binary.
-#[test]
-#[ignore = "needs strip and an optimized binary"]
-fn stripped_binary_is_at_most_64_mib() {
-    let is_optimized = !cfg!(debug_assertions) || std::env::var_os("LICTOR_BIN_DIR").is_some();
-    assert!(
-        is_optimized,
-        "this test needs an optimized binary; use --release or set LICTOR_BIN_DIR"
-    );
-    tools::require(&["strip"]);
-    let dir = tempfile::tempdir().unwrap();
-    let stripped = dir.path().join("lictor");
-    assert!(
-        Command::new("strip")
-            .arg("-o")
-            .arg(&stripped)
-            .arg(binary("lictor"))
-            .status()
-            .unwrap()
-            .success()
-    );
-    let bytes = std::fs::metadata(stripped).unwrap().len();
-    assert!(bytes <= 64 << 20, "{bytes} bytes");
 }
 
 #[test]

@@ -73,7 +73,7 @@ fn task_panic_was_caught(task: &str) -> bool {
 fn validate_rejects_configs_that_fail_at_startup() {
     let check_config = |document: &str| {
         let source = lictor_config::files::parse(Path::new("test.json"), document).unwrap();
-        let config = lictor_config::validate(source, Vec::new()).unwrap();
+        let config = lictor_config::validate(source, Vec::new(), |_| unreachable!()).unwrap();
         validate(&config).map_err(|error| lictor_api::error::chain(&error))
     };
     let long = format!(r#"{{"service":{{"name":"a","meta":{{"a":"{}"}}}}}}"#, "x".repeat(600));

@@ -30,6 +30,7 @@ mod hints;
 pub mod info;
 pub mod init;
 pub mod intention;
+pub mod interfaces;
 pub mod keygen;
 pub mod keyring;
 pub mod kv;

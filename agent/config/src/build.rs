@@ -27,6 +27,7 @@ use lictor_api::types::{catalog::Locality, session::MIN_TTL};
 
 pub use self::log::facility as syslog_facility;
 pub use dns::recursor_host;
+pub use template::{AddressRenderer, expand_addresses};
 
 use super::{
     keys::Kind,
@@ -89,7 +90,11 @@ impl ConfigError {
 ///
 /// COMPAT: a partial configuration is valid, so missing required keys get placeholder values. The
 /// files still decide whether the agent is validated as a server or as a client.
-pub fn validate(mut source: Source, sources: Vec<PathBuf>) -> Result<RuntimeConfig, ConfigError> {
+pub fn validate(
+    mut source: Source,
+    sources: Vec<PathBuf>,
+    render: AddressRenderer,
+) -> Result<RuntimeConfig, ConfigError> {
     source.data_dir.get_or_insert_with(|| ".".to_owned());
     if source.bind_addr.is_none() && source.advertise_addr.is_none() {
         let own = "127.0.0.1".to_owned();
@@ -101,19 +106,29 @@ pub fn validate(mut source: Source, sources: Vec<PathBuf>) -> Result<RuntimeConf
         }
         source.bind_addr = Some(own);
     }
-    build(source, false, sources)
+    build_with_templates(source, false, sources, render)
+}
+
+/// Like [`build_with_templates`], for a generated configuration. An address template is an error.
+pub fn build(
+    source: Source,
+    dev: bool,
+    sources: Vec<PathBuf>,
+) -> Result<RuntimeConfig, ConfigError> {
+    build_with_templates(source, dev, sources, |_| Err("use an address, not a template".to_owned()))
 }
 
 /// Builds the runtime configuration. With `dev`, Consul's development defaults apply.
 ///
 /// # Errors
 /// Returns the first validation error.
-pub fn build(
+pub fn build_with_templates(
     mut source: Source,
     dev: bool,
     sources: Vec<PathBuf>,
+    render: AddressRenderer,
 ) -> Result<RuntimeConfig, ConfigError> {
-    let mut warnings = normalize(&mut source)?;
+    let mut warnings = normalize(&mut source, render)?;
     let server = source.server.unwrap_or(dev);
     let bootstrap_expect = bootstrap::expect(&source, server, dev, &mut warnings)?;
     let data_dir = source.data_dir.as_deref().filter(|dir| !dir.is_empty()).map(PathBuf::from);
@@ -195,9 +210,9 @@ pub fn build(
 }
 
 /// Evaluates address templates and replaces unusable values. Returns the warnings so far.
-fn normalize(source: &mut Source) -> Result<Vec<String>, ConfigError> {
+fn normalize(source: &mut Source, render: AddressRenderer) -> Result<Vec<String>, ConfigError> {
     let mut warnings = warnings(source);
-    template::expand(source, &mut warnings)?;
+    expand_addresses(source, render, &mut warnings)?;
     fallbacks::apply(source, &mut warnings);
     Ok(warnings)
 }

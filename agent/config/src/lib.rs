@@ -11,12 +11,11 @@ pub mod keys;
 
 pub mod build;
 pub mod files;
-pub mod interfaces;
 pub mod reload;
 pub mod runtime;
 pub mod source;
 
-pub use build::{ConfigError, build, validate};
+pub use build::{AddressRenderer, ConfigError, build, build_with_templates, validate};
 pub use reload::{ReloadPlan, plan_reload};
 pub use runtime::RuntimeConfig;
 pub use source::Source;

@@ -18,14 +18,12 @@ pub use validate::{InvalidIntention, validate};
 
 use std::cmp::Reverse;
 
+pub use lictor_api::names::ANY;
 use lictor_api::{
     names::fold,
     types::intention::{Intention, ServiceIntentions, SourceIntention},
 };
 use lictor_core::state::{ConfigEntries, State};
-
-/// The wildcard that matches every service.
-pub const ANY: &str = "*";
 
 /// The authorization decision for a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,6 @@ pub mod central;
 pub mod chain;
 pub mod explain;
 pub mod gateway;
-mod inline_key_set;
 pub mod intention;
 pub mod locality;
 mod normalization;

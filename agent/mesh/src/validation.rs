@@ -8,9 +8,6 @@
 //! 3. [`check_change`] checks that sidecars can use the entry, and checks the write or delete
 //!    against the other entries. It compiles regular expressions, so it runs after authorization.
 
-mod jwt_provider;
-mod proxy_settings;
-mod request_rules;
 mod warnings;
 
 use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry, unapplied::UnappliedEntry};
@@ -18,6 +15,7 @@ use lictor_core::{
     fsm::{Command, ConfigEntryCommand, IntentionCommand},
     state::{ConfigEntries, State},
 };
+use lictor_validation::{check_sidecar_settings, check_source};
 
 pub use self::warnings::unapplied_settings;
 use crate::{chain, intention};
@@ -27,23 +25,6 @@ pub fn check_entry(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
     entry.check_required_extensions()?;
     let ConfigEntry::ServiceIntentions(entry) = entry else { return Ok(()) };
     intention::validate(entry).map_err(|error| InvalidEntry::Rule(error.to_string()))
-}
-
-/// Checks that sidecars can use every setting of an entry. Compiles the entry's regular
-/// expressions and filters, so it must not run on the async runtime.
-pub fn check_sidecar_settings(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
-    let checked = match entry {
-        ConfigEntry::JwtProvider(provider) => jwt_provider::check_provider(provider),
-        ConfigEntry::ProxyDefaults(defaults) => proxy_settings::check_proxy_config(defaults),
-        ConfigEntry::ServiceDefaults(defaults) => proxy_settings::check_header_limit(defaults)
-            .and_then(|()| request_rules::check_rate_limits(defaults)),
-        ConfigEntry::ServiceIntentions(intentions) => request_rules::check_intentions(intentions),
-        ConfigEntry::ServiceResolver(resolver) => request_rules::check_resolver(resolver),
-        ConfigEntry::ServiceRouter(router) => request_rules::check_router(router),
-        ConfigEntry::ServiceSplitter(splitter) => request_rules::check_splitter(splitter),
-        _ => Ok(()),
-    };
-    checked.map_err(InvalidEntry::Rule)
 }
 
 /// Like [`unapplied_settings`], but also reports the error that a write of `entry` would get. An
@@ -82,7 +63,7 @@ pub fn check_change(state: &State, command: &Command) -> Result<(), InvalidEntry
     if let Command::Intention(command) = command
         && let IntentionCommand::Upsert { source, .. } = &**command
     {
-        request_rules::check_source(source).map_err(InvalidEntry::Rule)?;
+        check_source(source).map_err(InvalidEntry::Rule)?;
     }
     chain::check::check_change(state, command)
 }

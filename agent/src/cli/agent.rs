@@ -12,6 +12,7 @@ use anyhow::Context;
 use lictor_api::error::chain;
 use lictor_app::{Failure, Running};
 use lictor_cli::Subcommand;
+use lictor_cli::interfaces::render_address;
 use lictor_config::{RuntimeConfig, Source, files};
 use lictor_http::endpoints::ROUTES;
 use lictor_membership::Pool;
@@ -118,8 +119,13 @@ impl AgentCommand {
         if !self.flags.dev && flags.data_dir.is_none() {
             environment.apply_default_data_dir(&mut source.data_dir, &mut warnings)?;
         }
-        let mut config = lictor_config::build(*source, self.flags.dev, paths.clone())
-            .map_err(|error| files::locate(error, paths, format, &flags))?;
+        let mut config = lictor_config::build_with_templates(
+            *source,
+            self.flags.dev,
+            paths.clone(),
+            render_address,
+        )
+        .map_err(|error| files::locate(error, paths, format, &flags))?;
         config.warnings.append(&mut warnings);
         Ok(config)
     }

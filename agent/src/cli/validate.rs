@@ -3,6 +3,7 @@
 use std::{path::PathBuf, process::ExitCode};
 
 use lictor_api::{error::chain, types::agent::ServiceDefinition};
+use lictor_cli::interfaces::render_address;
 use lictor_cli::{Subcommand, output};
 use lictor_config::{
     RuntimeConfig, Source,
@@ -32,7 +33,7 @@ impl ValidateCommand {
         if is_partial {
             add_placeholders(&mut source);
         }
-        let mut config = lictor_config::validate(source, self.paths.clone())
+        let mut config = lictor_config::validate(source, self.paths.clone(), render_address)
             .map_err(|error| files::locate(error, &self.paths, format, &Source::default()))?;
         if is_partial {
             skip_incomplete_tls_verification(&mut config);

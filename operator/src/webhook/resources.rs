@@ -9,7 +9,7 @@ use kube::{
     api::DynamicObject,
     core::admission::{AdmissionRequest, AdmissionResponse},
 };
-use lictor_mesh::validation::check_sidecar_settings;
+use lictor_validation::check_sidecar_settings;
 use serde_json::Map;
 
 use crate::{

@@ -45,7 +45,7 @@ impl Host for LocalHost {
     }
 
     fn interface_addresses(&self) -> Vec<InterfaceAddress> {
-        lictor_config::interfaces::local_addresses()
+        crate::interfaces::local_addresses()
     }
 
     fn print_debug_output(&self, bytes: &[u8]) {

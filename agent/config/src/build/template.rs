@@ -2,10 +2,11 @@
 
 use std::mem;
 
-use lictor_template::render_address_template;
-
 use super::{ConfigError, source::Source};
-use crate::interfaces::local_addresses;
+
+/// Evaluates an address template on this host. Callers pass it in, so that a change to the template
+/// engine does not recompile every crate that reads the configuration.
+pub type AddressRenderer = fn(&str) -> Result<String, String>;
 
 /// Replaces the templates in all address keys with their results on this host.
 ///
@@ -15,7 +16,11 @@ use crate::interfaces::local_addresses;
 ///
 /// # Errors
 /// Returns [`ConfigError::Invalid`] for an invalid template.
-pub(super) fn expand(source: &mut Source, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
+pub fn expand_addresses(
+    source: &mut Source,
+    render: AddressRenderer,
+    warnings: &mut Vec<String>,
+) -> Result<(), ConfigError> {
     let addresses = [
         ("bind_addr", &mut source.bind_addr),
         ("client_addr", &mut source.client_addr),
@@ -35,7 +40,7 @@ pub(super) fn expand(source: &mut Source, warnings: &mut Vec<String>) -> Result<
     ];
     for (key, address) in addresses {
         if let Some(text) = address.take_if(|text| is_template(text)) {
-            *address = find(key, &text, warnings)?;
+            *address = find(key, &text, render, warnings)?;
         }
         if let Some(text) = address.as_mut().filter(|text| !text.trim().is_empty()) {
             *text = normalize_addresses(key, text)?;
@@ -52,7 +57,7 @@ pub(super) fn expand(source: &mut Source, warnings: &mut Vec<String>) -> Result<
         for text in mem::take(list) {
             // An auto-join entry is never a template, and a template error would show its secrets.
             if is_template(&text) && !lictor_api::auto_join::is_auto_join(&text) {
-                let found = find(key, &text, warnings)?.unwrap_or_default();
+                let found = find(key, &text, render, warnings)?.unwrap_or_default();
                 list.extend(found.split_whitespace().map(str::to_owned));
             } else if !text.trim().is_empty() {
                 list.push(text);
@@ -82,9 +87,14 @@ fn is_template(text: &str) -> bool {
 }
 
 /// Evaluates the template of `key` on this host. Returns `None` if no address matches.
-fn find(key: &str, text: &str, warnings: &mut Vec<String>) -> Result<Option<String>, ConfigError> {
-    let found = render_address_template(text, &local_addresses())
-        .map_err(|error| ConfigError::invalid(key, format!("{text:?}: {}", error.message)))?;
+fn find(
+    key: &str,
+    text: &str,
+    render: AddressRenderer,
+    warnings: &mut Vec<String>,
+) -> Result<Option<String>, ConfigError> {
+    let found =
+        render(text).map_err(|error| ConfigError::invalid(key, format!("{text:?}: {error}")))?;
     // This is how an interface or an empty list of interfaces is printed.
     if found.contains('{') || found.contains("[]") {
         let problem = format!("{text:?} must end with a command such as | attr \"address\"");
@@ -100,52 +110,4 @@ fn find(key: &str, text: &str, warnings: &mut Vec<String>) -> Result<Option<Stri
     }
     warnings.push(format!("{key} {problem} and is ignored"));
     Ok(None)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn expand_bind_addr(text: &str) -> Result<Option<String>, String> {
-        let mut source = Source { bind_addr: Some(text.to_owned()), ..Source::default() };
-        expand(&mut source, &mut Vec::new()).map_err(|error| error.to_string())?;
-        Ok(source.bind_addr)
-    }
-
-    #[test]
-    fn whitespace_around_an_address_is_ignored() {
-        let one_of_two = "{{ GetAllInterfaces | include `flags` `loopback` | attr `address` }} \
-                          {{ GetInterfaceIP `no such interface` }}\n";
-        for (text, expected) in [(one_of_two, "127.0.0.1"), (" [::] ", "::")] {
-            assert_eq!(expand_bind_addr(text).unwrap().as_deref(), Some(expected), "{text}");
-        }
-    }
-
-    #[test]
-    fn errors_name_the_cause_and_the_fix() {
-        for (text, words) in [
-            ("{{ GetPrivateIP", "unclosed action"),
-            ("{{ GetAllInterfaces }}", "must end with a command such as | attr \"address\""),
-            ("{{ env `HOME` }}", "function \"env\" not defined"),
-            ("{{ `10.0.0.1` }} 10.0.0.2", "\"10.0.0.1 10.0.0.2\" has several addresses"),
-        ] {
-            let error = expand_bind_addr(text).unwrap_err();
-            assert!(error.contains(words), "{text}: {error}");
-        }
-    }
-
-    #[test]
-    fn empty_result_unsets_key_but_fails_for_bind_addr() {
-        let nothing = || Some(r#"{{ GetInterfaceIP "no such interface" }}"#.to_owned());
-        let mut source = Source { advertise_addr: nothing(), ..Source::default() };
-        source.recursors = vec!["1.1.1.1".to_owned(), r#"{{ GetInterfaceIPs "^lo$" }}"#.to_owned()];
-        let mut warnings = Vec::new();
-        expand(&mut source, &mut warnings).unwrap();
-        assert_eq!(source.advertise_addr, None);
-        assert!(warnings[0].starts_with("advertise_addr \"{{ GetInterfaceIP"), "{warnings:?}");
-        assert_eq!(source.recursors[..2], ["1.1.1.1", "127.0.0.1"]);
-        let mut source = Source { bind_addr: nothing(), ..Source::default() };
-        let error = expand(&mut source, &mut warnings).unwrap_err().to_string();
-        assert!(error.ends_with("matches no address on this machine"), "{error}");
-    }
 }

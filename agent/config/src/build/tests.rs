@@ -466,7 +466,7 @@ fn kv_value_limit_cannot_exceed_forwarding_limit() {
 #[test]
 fn validate_accepts_partial_configs_but_checks_role() {
     let validated = |json: &str| {
-        validate(files::parse(Path::new("x.json"), json).unwrap(), Vec::new())
+        validate(files::parse(Path::new("x.json"), json).unwrap(), Vec::new(), |_| unreachable!())
             .map_err(|error| error.to_string())
     };
     for json in [

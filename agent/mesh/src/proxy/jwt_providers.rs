@@ -13,8 +13,7 @@ use lictor_api::{
     },
 };
 use lictor_core::state::{ConfigEntries, Topic, WatchSet};
-
-use crate::inline_key_set::InlineKeySet;
+use lictor_validation::InlineKeySet;
 
 /// Returns the providers that `rules` name, sorted by name. Adds all of the named entries to the
 /// watch set `topics`, including those that do not exist yet.

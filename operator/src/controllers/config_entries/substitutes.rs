@@ -10,6 +10,7 @@ use std::{
     sync::Arc,
 };
 
+use lictor_api::names::ANY;
 use lictor_api::{
     names::fold,
     types::config_entry::{
@@ -17,7 +18,6 @@ use lictor_api::{
         SERVICE_INTENTIONS, ServiceIntentions,
     },
 };
-use lictor_mesh::intention::ANY;
 
 use super::{
     conflict::Conflict,

@@ -2,7 +2,7 @@
 
 use std::{fs, net::IpAddr};
 
-use lictor_template::InterfaceAddress;
+use lictor_template::{InterfaceAddress, render_address_template};
 use nix::{
     ifaddrs::getifaddrs,
     net::if_::{InterfaceFlags, if_nametoindex},
@@ -18,8 +18,13 @@ const FLAG_NAMES: [(InterfaceFlags, &str); 6] = [
     (InterfaceFlags::IFF_RUNNING, "running"),
 ];
 
+/// Evaluates an address template with the addresses of this machine.
+pub fn render_address(template: &str) -> Result<String, String> {
+    render_address_template(template, &local_addresses()).map_err(|error| error.message)
+}
+
 /// Lists all IP addresses in Go's order: by interface index, with IPv4 before IPv6.
-pub fn local_addresses() -> Vec<InterfaceAddress> {
+pub(crate) fn local_addresses() -> Vec<InterfaceAddress> {
     let default = default_interface();
     let addresses = getifaddrs().into_iter().flatten().filter_map(|entry| {
         let (address, mask) = (entry.address.as_ref()?, entry.netmask.as_ref()?);
@@ -60,4 +65,56 @@ fn default_interface() -> Option<String> {
         Some((metric.parse::<u32>().ok()?, interface))
     });
     routes.min_by_key(|(metric, _)| *metric).map(|(_, interface)| interface.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_config::{Source, build::expand_addresses};
+
+    use super::*;
+
+    fn expand_bind_addr(text: &str) -> Result<Option<String>, String> {
+        let mut source = Source { bind_addr: Some(text.to_owned()), ..Source::default() };
+        expand_addresses(&mut source, render_address, &mut Vec::new())
+            .map_err(|error| error.to_string())?;
+        Ok(source.bind_addr)
+    }
+
+    #[test]
+    fn whitespace_around_an_address_is_ignored() {
+        let one_of_two = "{{ GetAllInterfaces | include `flags` `loopback` | attr `address` }} \
+                          {{ GetInterfaceIP `no such interface` }}\n";
+        for (text, expected) in [(one_of_two, "127.0.0.1"), (" [::] ", "::")] {
+            assert_eq!(expand_bind_addr(text).unwrap().as_deref(), Some(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_cause_and_the_fix() {
+        for (text, words) in [
+            ("{{ GetPrivateIP", "unclosed action"),
+            ("{{ GetAllInterfaces }}", "must end with a command such as | attr \"address\""),
+            ("{{ env `HOME` }}", "function \"env\" not defined"),
+            ("{{ `10.0.0.1` }} 10.0.0.2", "\"10.0.0.1 10.0.0.2\" has several addresses"),
+        ] {
+            let error = expand_bind_addr(text).unwrap_err();
+            assert!(error.contains(words), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn empty_result_unsets_key_but_fails_for_bind_addr() {
+        let nothing = || Some(r#"{{ GetInterfaceIP "no such interface" }}"#.to_owned());
+        let mut source = Source { advertise_addr: nothing(), ..Source::default() };
+        source.recursors = vec!["1.1.1.1".to_owned(), r#"{{ GetInterfaceIPs "^lo$" }}"#.to_owned()];
+        let mut warnings = Vec::new();
+        expand_addresses(&mut source, render_address, &mut warnings).unwrap();
+        assert_eq!(source.advertise_addr, None);
+        assert!(warnings[0].starts_with("advertise_addr \"{{ GetInterfaceIP"), "{warnings:?}");
+        assert_eq!(source.recursors[..2], ["1.1.1.1", "127.0.0.1"]);
+        let mut source = Source { bind_addr: nothing(), ..Source::default() };
+        let error =
+            expand_addresses(&mut source, render_address, &mut warnings).unwrap_err().to_string();
+        assert!(error.ends_with("matches no address on this machine"), "{error}");
+    }
 }

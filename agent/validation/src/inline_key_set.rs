@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 const PUBLIC_KEY_TYPES: [&str; 3] = ["RSA", "EC", "OKP"];
 
 #[derive(Default, Deserialize)]
-pub(crate) struct InlineKeySet {
+pub struct InlineKeySet {
     /// Sidecars interpret the parameters of each key.
     keys: Vec<Value>,
 }
 
 impl InlineKeySet {
     /// Returns a set without keys if `json` is not a key set.
-    pub(crate) fn parse(json: &[u8]) -> Self {
+    pub fn parse(json: &[u8]) -> Self {
         let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         serde_json::from_slice(json).unwrap_or_default()
     }
@@ -30,7 +30,7 @@ impl InlineKeySet {
     }
 
     /// Encodes a key set with only the public keys.
-    pub(crate) fn to_public_json(&self) -> String {
+    pub fn to_public_json(&self) -> String {
         let keys: Vec<&Value> = self.public_keys().collect();
         json!({ "keys": keys }).to_string()
     }

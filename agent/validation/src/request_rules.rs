@@ -192,7 +192,7 @@ pub(super) fn check_intentions(entry: &ServiceIntentions) -> Result<(), String> 
 }
 
 /// Checks the permissions of an intention that is written on its own.
-pub(super) fn check_source(source: &SourceIntention) -> Result<(), String> {
+pub fn check_source(source: &SourceIntention) -> Result<(), String> {
     check_permissions(&permissions_with_paths(source, ""))
 }
 

@@ -1,0 +1,12 @@
+//! Tests of the scripts that build the project and contain its tests.
+
+#![expect(clippy::unwrap_used, reason = "tests panic on unexpected errors")]
+
+mod sandbox;
+mod workspace;
+
+use std::path::{Path, PathBuf};
+
+fn repository_file(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name)
+}
