@@ -10,4 +10,5 @@
 #        LICTOR_PREVIOUS_IMAGES=DIR                         the same for commit 20595ecb and drill previous-version
 set -euo pipefail
 export LICTOR_DRILL_ROUNDS=${1:-20} LICTOR_DRILLS="${*:2}"
+export LICTOR_PROFILE=${LICTOR_PROFILE:-release} LICTOR_TEST_MINUTES=${LICTOR_TEST_MINUTES:-$((30 + 30 * LICTOR_DRILL_ROUNDS))}
 exec "$(dirname "$0")/run.sh" --ignored --exact drills::rounds

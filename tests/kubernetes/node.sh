@@ -2,25 +2,24 @@
 # Process 1 of the namespaces that `cluster up` makes: starts the control plane and two nodes, then waits.
 # node1 shares the control plane's namespaces. node2 has its own network and mount namespaces, routed through node1.
 #
-# usage: node.sh DIR BIN ADDRESS CGROUP     (started by `cluster up` only)
+# usage: node.sh DIR BIN CGROUP     (started by `cluster up` only)
 #
 # It never ends by itself: `cluster down` ends it, and the kernel ends everything below it.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-D=$1 B=$2 IP=$3 CGROUP=$4
+D=$1 B=$2 CGROUP=$3
+source "$here/daemons.sh"
+wait_for 10 "the interface from outside" test -s "$D/address"
+IP=$(cat "$D/address")
 SERVICES=10.96.0.0/16 PODS1=10.244.0.0/17 PODS2=10.244.128.0/17
 GATEWAY2=${IP%.*}.5 IP2=${IP%.*}.6   # the two ends of the link between the nodes
 export CLUSTER_DIR=$D CLUSTER_PODS=10.244.0.0/16 CLUSTER_DNS=10.96.0.10
 export PATH=$B:$PATH KUBECONFIG=$D/admin.kubeconfig
 cd "$D"
 
-source "$here/daemons.sh"
-
 # --- a place of its own: what the daemons write outside DIR lands in memory and goes with the namespace
 hide_system_directories
-wait_for 10 "the interface from outside" ip link show "lk${CGROUP##*-}p"
 ip link set lo up
-ip link set "lk${CGROUP##*-}p" name eth0
 ip addr add "$IP/30" dev eth0
 ip link set eth0 up
 ip route add $SERVICES dev eth0   # Service addresses need a route to be rewritten; a stray packet dies here

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Registers thousands of pods that exist in the API server only: no kubelet runs them.
 #
-# usage: tests/kubernetes/scale.sh [PODS]      1000 by default; on the cluster of KUBECONFIG, with lictor installed
+# usage: tests/kubernetes/scale.sh [PODS]      1000 by default; on the cluster of LICTOR_TEST_KUBECONFIG, with lictor installed
 #                                              in namespace lictor as docs/kubernetes/install.md says
 #        tests/kubernetes/scale.sh PODS SERVICES   spreads the pods over Services and measures routes instead
 #
@@ -10,6 +10,7 @@
 # EndpointSlice, and the memory of the operator and of two sidecars. Ends within 15 minutes and removes what it has made.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
+source "$here/select-cluster.sh"
 work=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$work"' EXIT
 

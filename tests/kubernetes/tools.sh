@@ -13,24 +13,9 @@ kubernetes=$(awk '{ sub(/^require /, "") } $1 == "k8s.io/kubernetes" { print $2;
 helm=v3.19.0
 bin=${XDG_CACHE_HOME:-$HOME/.cache}/lictor/kube-${kubernetes#v}
 
-# program:package, a program standing for its package
-missing=
-for pair in containerd:containerd runc:runc /usr/lib/cni/bridge:containernetworking-plugins iptables:iptables \
+"$here/../install-packages" containerd:containerd runc:runc /usr/lib/cni/bridge:containernetworking-plugins iptables:iptables \
   conntrack:conntrack etcd:etcd-server busybox:busybox-static openssl:openssl buildah:buildah dig:dnsutils jq:jq \
-  ip:iproute2 nsenter:util-linux; do
-  command -v "${pair%:*}" >/dev/null || missing="$missing ${pair#*:}"
-done
-compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing="$missing postgresql"
-if [ -n "$missing" ]; then
-  [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null ||
-    { echo "tools.sh: these Debian packages are missing and only root can install them:$missing" >&2; exit 1; }
-  # policy-rc.d: packages must not start daemons of their own beside the cluster's
-  policy=/usr/sbin/policy-rc.d
-  [ -e $policy ] && policy= || { printf '#!/bin/sh\nexit 101\n' > $policy; chmod +x $policy; trap 'rm -f "$policy"' EXIT; }
-  apt-get update -q >&2
-  # shellcheck disable=SC2086
-  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends $missing >&2
-fi
+  ip:iproute2 nsenter:util-linux '/usr/lib/postgresql/*/bin/initdb:postgresql'
 
 fetch() { # Kubernetes and helm as conda-forge has built them
   local work=$bin/.conda programs=(kube-{apiserver,controller-manager,scheduler,proxy} kubelet kubectl helm)
@@ -57,7 +42,7 @@ compile() {
 }
 
 mkdir -p "$bin"
-exec 9> "$bin/.lock"; flock 9
+exec 9> "$bin/.lock"; flock --timeout 1800 9 || { echo "tools.sh: waited 30 minutes for $bin/.lock" >&2; exit 1; }
 if [ "$(cat "$bin/VERSION" 2>/dev/null)" != "$kubernetes $helm" ]; then
   command -v go >/dev/null || { echo "tools.sh: go (>= 1.25) is needed once, to compile CoreDNS" >&2; exit 1; }
   export CGO_ENABLED=0 GOFLAGS=-trimpath

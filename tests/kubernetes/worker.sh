@@ -12,6 +12,14 @@ name=$1 dir=$2 address=$3 subnet=$4 cgroup=$5 zone=$6 taint=${7:-}
 cd "$dir"
 echo $$ > "$CLUSTER_DIR/run/$name.pid"
 
+# Kubelet sets these parameters, which apply to the whole host. It gets ordinary files in their place.
+mkdir -p /run/sysctl/{vm,kernel/keys}
+for parameter in vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops} kernel/keys/root_max{keys,bytes}; do
+  [ -e "/proc/sys/$parameter" ] || continue
+  cat "/proc/sys/$parameter" > "/run/sysctl/$parameter"
+  mount --bind "/run/sysctl/$parameter" "/proc/sys/$parameter"
+done
+
 echo 1 > /proc/sys/net/ipv4/ip_forward
 if [ -e /proc/sys/net/bridge/bridge-nf-call-iptables ]; then echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables; fi
 find /sys/fs/cgroup -maxdepth 1 -mindepth 1 -type d -exec test -e {}/cgroup.procs \; -exec mkdir -p {}/"$cgroup" \;
@@ -60,6 +68,7 @@ tlsPrivateKeyFile: $CLUSTER_DIR/pki/$name.key
 containerRuntimeEndpoint: unix://$dir/run/containerd.sock
 evictionHard: {memory.available: 100Mi, nodefs.available: 1%, imagefs.available: 1%}
 imageGCHighThresholdPercent: 100 # A removed image cannot be pulled again.
+volumePluginDir: $dir/volume-plugins
 podLogsDir: $dir/pod-logs
 syncFrequency: 5s # The delay until a changed ConfigMap reaches pods. The default is one minute.
 YAML

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use crate::{
     chain, identity,
     kubectl::{Cluster, DEMO, RESTRICTED_LABEL, SYSTEM, eventually},
+    ownership::SUITE_LABEL,
     workloads,
 };
 
@@ -59,7 +60,7 @@ pub(crate) fn prepare_if_missing(cluster: &Cluster) {
 
 fn create_restricted_namespace(cluster: &Cluster, namespace: &str) {
     cluster.kubectl(&["create", "namespace", namespace]);
-    cluster.kubectl(&["label", "namespace", namespace, RESTRICTED_LABEL]);
+    cluster.kubectl(&["label", "namespace", namespace, RESTRICTED_LABEL, SUITE_LABEL]);
     let defaults = ["-n", namespace, "get", "serviceaccount/default", "configmap/kube-root-ca.crt"];
     eventually("the namespace has its default objects", 30, || cluster.try_kubectl(&defaults));
 }

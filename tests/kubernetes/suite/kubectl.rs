@@ -2,14 +2,16 @@
 
 use std::{
     fmt::Write as _,
-    io::Write as _,
     path::Path,
-    process::{Command, Stdio},
+    process::Command,
     sync::OnceLock,
     time::{Duration, Instant},
 };
 
+use harness::deadline;
 use serde_json::Value;
+
+use crate::ownership;
 
 /// Namespace of the release.
 pub(crate) const SYSTEM: &str = "lictor";
@@ -33,7 +35,7 @@ pub(crate) const RESTRICTED_NAMESPACE: &str = "lictor-restricted";
 pub(crate) const UPGRADE_NAMESPACE: &str = "lictor-upgrade";
 /// Transparent namespace of the canary and failover test.
 pub(crate) const ROUTING_NAMESPACE: &str = "lictor-routing";
-const ALL_NAMESPACES: [&str; 11] = [
+pub(crate) const ALL_NAMESPACES: [&str; 11] = [
     SYSTEM,
     DEMO,
     EVIL,
@@ -66,15 +68,17 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Returns the cluster that `KUBECONFIG` names.
+    /// Returns the cluster that `LICTOR_TEST_KUBECONFIG` names.
     ///
-    /// Panics unless `run.sh` has also set `LICTOR_TEST_CLUSTER`. A developer's shell often points
-    /// at a real cluster, which `cargo test` must not modify.
+    /// Panics without changing the cluster if it has objects that the suite could delete.
     pub(crate) fn from_environment() -> Self {
-        for name in ["LICTOR_TEST_CLUSTER", "KUBECONFIG"] {
-            let is_set = std::env::var_os(name).is_some_and(|value| !value.is_empty());
-            assert!(is_set, "{name} is not set; run this suite with tests/kubernetes/run.sh");
-        }
+        let selected = std::env::var_os("LICTOR_TEST_KUBECONFIG").filter(|file| !file.is_empty());
+        assert!(
+            selected.is_some() && selected == std::env::var_os("KUBECONFIG"),
+            "no test cluster is selected; run this suite with tests/kubernetes/run.sh"
+        );
+        // This check precedes the value, because dropping the value deletes objects.
+        ownership::require_unused_cluster();
         let text =
             |name: &str, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
         Self {
@@ -99,20 +103,13 @@ impl Cluster {
         arguments: &[&str],
         input: &str,
     ) -> Result<String, String> {
-        let mut child = Command::new(program)
-            .args(arguments)
-            .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map_err(|error| format!("start {program}: {error}"))?;
-        let written =
-            child.stdin.take().expect("standard input is piped").write_all(input.as_bytes());
-        let output =
-            child.wait_with_output().map_err(|error| format!("wait for {program}: {error}"))?;
+        let mut command = Command::new(program);
+        command.args(arguments);
+        command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace"));
+        let output = deadline::output_within(&mut command, input, deadline::COMMAND_TIMEOUT)
+            .map_err(|error| format!("run {program}: {error}"))?;
         let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        if output.status.success() && written.is_ok() {
+        if output.status.success() {
             Ok(text)
         } else {
             Err(format!(
@@ -304,6 +301,7 @@ pub(crate) fn eventually<T>(
     seconds: u64,
     mut attempt: impl FnMut() -> Result<T, String>,
 ) -> T {
+    let _watchdog = deadline::Watchdog::for_wait(Duration::from_secs(seconds), what);
     let deadline = Instant::now() + Duration::from_secs(seconds);
     loop {
         match attempt() {

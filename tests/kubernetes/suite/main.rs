@@ -1,12 +1,13 @@
 //! Tests the mesh on a real Kubernetes cluster, from `helm install` to complete removal.
 //!
-//! Run it with `tests/kubernetes/run.sh`, which creates a cluster or uses the one in `KUBECONFIG`.
+//! Run it with `tests/kubernetes/run.sh`, which creates a cluster.
 //! The steps share one installation. A failed step prints the cluster's pods, events and logs. The
 //! suite creates some namespaces and one release, and the last steps check that nothing else
 //! remains. Only behavior that needs a cluster is tested here.
 //!
 //! Environment variables:
 //!
+//! - `LICTOR_TEST_KUBECONFIG` selects an existing, disposable cluster.
 //! - `LICTOR_REGISTRY` is the registry of the three images. The default is `localhost`.
 //! - `LICTOR_TOOLS_IMAGE` is any image with sh, wget, nc, httpd, dig and openssl.
 //! - `LICTOR_KEEP=1` keeps a failed installation.
@@ -28,6 +29,7 @@ mod kubectl;
 mod metrics;
 mod migration;
 mod operator;
+mod ownership;
 mod programs;
 mod resources;
 mod rights;
@@ -78,6 +80,7 @@ const PHASES: &[Phase] = &[
         ],
         sequence![
             install::second_is_refused => "helm refuses a second release",
+            ownership::second_run_is_refused => "the suite leaves an existing release alone",
             servers::own_certificates => "each server has its own short-lived certificate",
             install::helm_test => "helm test resolves, reads the catalog and gets a sidecar",
         ],
