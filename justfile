@@ -10,19 +10,19 @@ demo:
 
 # Run the tests of one crate, for example `just unit dns` or `just unit dns truncation`.
 unit crate *filter:
-    cargo test -p lictor-{{ crate }} --lib {{ filter }}
+    .ci/cargo test -p lictor-{{ crate }} --lib {{ filter }}
 
 # Run all tests that need neither root nor other programs.
 test:
-    cargo test --workspace
+    .ci/cargo test --workspace
 
-# Run the tests that need root or other programs, against release binaries (as root).
+# Run the tests that need root or other programs, against optimized binaries (as root).
 clients:
     .ci/run clients
 
 # Run the multi-node and fault injection suite (as root).
 cluster:
-    .ci/run cluster
+    .ci/run cluster timing
 
 # Run the Kubernetes suite (as root).
 kubernetes:

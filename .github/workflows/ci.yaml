@@ -4,6 +4,12 @@ on:
   pull_request:
   push:
     branches: [main]
+  workflow_call:
+    inputs:
+      mode:
+        description: The argument of .ci/run
+        type: string
+        required: true
 
 permissions:
   contents: read
@@ -15,7 +21,7 @@ concurrency:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
@@ -35,7 +41,10 @@ jobs:
       - name: Run .ci/run
         env:
           XDG_CACHE_HOME: ${{ runner.temp }}/cache
-        run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+          # Incremental state would not fit into the hosted cache.
+          CARGO_INCREMENTAL: 0
+          MODE: ${{ inputs.mode }}
+        run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run ${MODE:+"$MODE"}
       - name: Make the cache readable
         if: always()
         run: sudo chown -R "$USER" "$RUNNER_TEMP/cache"

@@ -11,6 +11,11 @@ permissions:
   contents: read
 
 jobs:
+  test:
+    uses: ./.github/workflows/ci.yaml
+    with:
+      mode: full
+
   build:
     strategy:
       matrix:
@@ -43,7 +48,7 @@ jobs:
           path: dist
 
   publish:
-    needs: build
+    needs: [test, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

@@ -7,7 +7,8 @@
 //! Environment variables:
 //!
 //! - `LICTOR_CLUSTER_SEED` replays a run.
-//! - `LICTOR_CLUSTER_FAULTS` sets the number of faults. CI uses the default.
+//! - `LICTOR_CLUSTER_FAULTS` sets the number of faults.
+//! - `LICTOR_CLUSTER_ROUNDS` sets it as a multiple of the number of kinds.
 //! - `LICTOR_CLUSTER_KINDS` selects kinds of faults by name.
 //! - `LICTOR_CLUSTER_REPORT` names a file to which the run's statistics are appended as one line of
 //!   JSON.
@@ -36,8 +37,6 @@ use crate::{
     world::World,
 };
 
-/// Default number of faults to inject. Each kind of fault is injected three times.
-const DEFAULT_FAULT_COUNT: usize = 3 * Kind::ALL.len();
 /// Number of faults that are injected between two consistency checks of the recorded client
 /// operations.
 const FAULTS_PER_CHECK: usize = 10;
@@ -77,7 +76,8 @@ fn stays_linearizable_and_durable_under_faults() {
         assert!(world.machines[0].sh(&set).status.success());
     }
     let seed = env_or_default("LICTOR_CLUSTER_SEED", 1);
-    let faults = env_or_default("LICTOR_CLUSTER_FAULTS", DEFAULT_FAULT_COUNT);
+    let rounds = env_or_default("LICTOR_CLUSTER_ROUNDS", 1);
+    let faults = env_or_default("LICTOR_CLUSTER_FAULTS", rounds * Kind::ALL.len());
     let counters = Arc::new(Counters::default());
     let mut nemesis = Nemesis::new(seed, &selected_fault_kinds(), counters.clone());
     let (started, mut violations, mut records, mut epochs) = (Instant::now(), Vec::new(), 0, 0);

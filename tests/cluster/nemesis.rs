@@ -15,6 +15,8 @@ use crate::{workload::Counters, world::World};
 
 /// Time limit for writes to succeed again after a fault ends.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(45);
+/// Maximum number of consecutive attempts to make a kind of fault take effect.
+const MAX_ATTEMPTS: usize = 3;
 
 /// Kinds of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -138,14 +140,24 @@ impl Nemesis {
     }
 
     /// Injects one fault, reverts it and waits for a write to succeed. Returns an error description
-    /// if the cluster does not recover.
-    #[expect(clippy::print_stdout, reason = "progress output of a long run")]
+    /// if the cluster does not recover. Repeats a fault whose kind has not yet taken effect.
     pub(crate) fn strike(&mut self, world: &mut World) -> Option<String> {
         if self.due.is_empty() {
             self.due.clone_from(&self.kinds);
             self.due.shuffle(&mut self.rng);
         }
         let kind = self.due.pop()?;
+        for _ in 0..MAX_ATTEMPTS {
+            let violation = self.strike_once(kind, world);
+            if violation.is_some() || self.tallies[&kind].proven > 0 {
+                return violation;
+            }
+        }
+        None
+    }
+
+    #[expect(clippy::print_stdout, reason = "progress output of a long run")]
+    fn strike_once(&mut self, kind: Kind, world: &mut World) -> Option<String> {
         let started = Instant::now();
         // Restart any agent that exited as a late result of an earlier fault.
         for machine in &mut world.machines {
