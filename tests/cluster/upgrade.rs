@@ -3,7 +3,7 @@
 //!
 //! The tests are named after the old version's feature level. Level 0 (commit f4d6c53) has no
 //! cluster ID and stores its log in redb. Level 8 (commit 20595ecb) stores it in segments.
-//! `upgrade.sh` builds both versions and runs these tests.
+//! Level 9 is commit b9858f4e. `upgrade.sh` builds these versions and runs these tests.
 
 use std::{
     env, fs,
@@ -38,6 +38,7 @@ const NEWER_FORMAT_ERROR: &str = "the newest this version reads; start the versi
 /// Environment variables with the directories of the old binaries.
 const LEVEL_0_DIR_VARIABLE: &str = "LICTOR_OLD_BIN_DIR";
 const LEVEL_8_DIR_VARIABLE: &str = "LICTOR_LEVEL_8_BIN_DIR";
+const LEVEL_9_DIR_VARIABLE: &str = "LICTOR_LEVEL_9_BIN_DIR";
 
 fn old_binary(variable: &str) -> PathBuf {
     PathBuf::from(env::var_os(variable).expect("tests/cluster/upgrade.sh sets it")).join("lictor")
@@ -53,6 +54,29 @@ fn level_0_data_directory_opens() {
 #[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
 fn level_8_data_directory_opens() {
     check_directory_opens(&old_binary(LEVEL_8_DIR_VARIABLE));
+}
+
+#[test]
+#[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
+fn level_9_data_directory_opens() {
+    check_directory_opens(&old_binary(LEVEL_9_DIR_VARIABLE));
+}
+
+#[test]
+#[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
+fn level_9_servers_can_roll_back_until_last_upgrade() {
+    let (old, new) = (old_binary(LEVEL_9_DIR_VARIABLE), binary("lictor"));
+    let mut world = World::prepare(Network::alone(), 3, 0, DISK_MEGABYTES);
+    world.machines.iter().for_each(|machine| machine.install(&old));
+    world.launch();
+    let mut histories = Vec::new();
+    for (servers, version) in [(1..3, &new), (1..3, &old), (0..3, &new)] {
+        run_under_load(&mut world, &mut histories, |world| {
+            servers.for_each(|number| replace_binary(world, number, version));
+            transfer_leadership(world, 1);
+        });
+        assert_eq!(long_run::unequal_states(&world), None);
+    }
 }
 
 /// Lets an old server write a snapshot and further log entries, kills it, and reads the data with

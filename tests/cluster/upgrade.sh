@@ -2,13 +2,14 @@
 # Tests this version with the released ones: their data directories, a rolling upgrade under load (upgrade.rs), and a
 # sidecar that does not speak mesh/1 (sidecar/tests/mesh/interop.rs).
 #
-# usage: tests/cluster/upgrade.sh [COMMIT]   as root; COMMIT is f4d6c53 or 20595ecb, and the default is both
+# usage: tests/cluster/upgrade.sh [COMMIT]   as root; COMMIT is f4d6c53, 20595ecb or b9858f4e, and the default is all
 #
-# The old binaries are built and cached. To use existing ones, name their directory in LICTOR_OLD_BIN_DIR (f4d6c53) or
-# LICTOR_LEVEL_8_BIN_DIR (20595ecb).
+# The old binaries are built and cached. To use existing ones, name their directory in LICTOR_OLD_BIN_DIR (f4d6c53),
+# LICTOR_LEVEL_8_BIN_DIR (20595ecb) or LICTOR_LEVEL_9_BIN_DIR (b9858f4e).
 set -euo pipefail
 level_0=${LICTOR_OLD_BIN_DIR:+$(realpath "$LICTOR_OLD_BIN_DIR")}
 level_8=${LICTOR_LEVEL_8_BIN_DIR:+$(realpath "$LICTOR_LEVEL_8_BIN_DIR")}
+level_9=${LICTOR_LEVEL_9_BIN_DIR:+$(realpath "$LICTOR_LEVEL_9_BIN_DIR")}
 cd "$(dirname "$0")/../.."
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/lictor
 
@@ -27,7 +28,7 @@ build() (
   rm -rf "$old/target"
 )
 
-if [ $# = 0 ]; then set -- f4d6c53 20595ecb; fi
+if [ $# = 0 ]; then set -- f4d6c53 20595ecb b9858f4e; fi
 for commit in "$@"; do
   case $commit in
     f4d6c53)
@@ -41,8 +42,13 @@ for commit in "$@"; do
       export LICTOR_LEVEL_8_BIN_DIR=${level_8:-$cache/old-$commit/bin}
       cargo test --release -p lictor-tests --test cluster -- --ignored upgrade::level_8_
       ;;
+    b9858f4e)
+      if [ -z "$level_9" ]; then build "$commit"; fi
+      export LICTOR_LEVEL_9_BIN_DIR=${level_9:-$cache/old-$commit/bin}
+      cargo test --release -p lictor-tests --test cluster -- --ignored upgrade::level_9_
+      ;;
     *)
-      echo "unknown commit $commit: use f4d6c53 or 20595ecb" >&2
+      echo "unknown commit $commit: use f4d6c53, 20595ecb or b9858f4e" >&2
       exit 2
       ;;
   esac

@@ -8,6 +8,7 @@ use super::{
     golden_file_path, is_golden_file_update_enabled, read_golden_file, samples, write_golden_file,
 };
 use crate::{
+    feature_level::FEATURE_LEVEL,
     fsm,
     state::{State, snapshot, watch::ChangedTopics},
 };
@@ -63,15 +64,13 @@ fn empty_snapshot_fields(said: &Value) -> Vec<String> {
 fn golden_snapshots_load_unchanged() {
     let names = golden_file_names();
     assert!(!names.is_empty() || is_golden_file_update_enabled(), "no golden snapshot");
-    for name in names {
-        let (bytes, said) = parse_golden_snapshot(&name);
-        let state = State::from_snapshot(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
-        assert_contains_golden_fields(
-            &snapshot_as_json(&state.to_snapshot().unwrap()),
-            &said,
-            &name,
-        );
-    }
+    names.iter().for_each(|name| assert_loads_unchanged(name));
+}
+
+fn assert_loads_unchanged(name: &str) {
+    let (bytes, said) = parse_golden_snapshot(name);
+    let state = State::from_snapshot(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
+    assert_contains_golden_fields(&snapshot_as_json(&state.to_snapshot().unwrap()), &said, name);
 }
 
 #[test]
@@ -86,12 +85,30 @@ fn newest_golden_snapshot_covers_every_table() {
         is_golden_file_update_enabled(),
         "no golden has {tables:?}; UPDATE_GOLDEN=1 adds one from samples.rs"
     );
+    add_golden_snapshot(&format!("snapshot-{}.txt", golden_file_names().len() + 1));
+}
+
+/// A released feature level needs a snapshot with all of its fields, even if it adds no table.
+#[test]
+fn released_feature_level_has_a_golden_snapshot() {
+    let name = |level| format!("snapshot-level-{level}.txt");
+    if std::env::var_os("RECORD_RELEASE").is_some()
+        && !golden_file_path(&name(FEATURE_LEVEL)).exists()
+    {
+        add_golden_snapshot(&name(FEATURE_LEVEL));
+    }
+    let names: Vec<_> =
+        (0..=FEATURE_LEVEL).map(name).filter(|name| golden_file_path(name).exists()).collect();
+    assert!(names.contains(&name(9)), "{names:?}");
+    names.iter().for_each(|name| assert_loads_unchanged(name));
+}
+
+fn add_golden_snapshot(name: &str) {
     let bytes = state_with_all_samples().to_snapshot().unwrap();
     let said = snapshot_as_json(&bytes);
     assert_eq!(empty_snapshot_fields(&said), Vec::<String>::new(), "no sample writes to these");
     let said = serde_json::to_string_pretty(&said).unwrap();
-    let name = format!("snapshot-{}.txt", golden_file_names().len() + 1);
-    write_golden_file(&name, &format!("{}{said}\n", encode_hex(&bytes)));
+    write_golden_file(name, &format!("{}{said}\n", encode_hex(&bytes)));
 }
 
 #[test]
