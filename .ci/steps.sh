@@ -42,7 +42,7 @@ run_step() {
     .ci/run --step "$step" < /dev/null > "$log" 2>&1; } 2>&1) || status=$?
   if [ $status != 0 ]; then
     result=FAILED
-    [ $status != 124 ] || result="FAILED: no result after ${deadlines[$step]} minutes"
+    [ $((SECONDS - start)) -lt $((deadlines[$step] * 60)) ] || result="FAILED: no result after ${deadlines[$step]} minutes"
     touch "$logs/failed"
   fi
   {

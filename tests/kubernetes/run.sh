@@ -31,6 +31,8 @@ if [ -z "${LICTOR_TEST_KUBECONFIG:-}" ]; then
   diff <(echo "$before") <(host_parameters) || { echo "run.sh: the cluster changed the host's kernel parameters" >&2; exit 1; }
   wait $images
   "$here/cluster" load "$work"/images/*.tar
+else
+  echo "run.sh: testing the images that the cluster of LICTOR_TEST_KUBECONFIG has or pulls; none are built" >&2
 fi
 source "$here/select-cluster.sh"
 cd "$here/../.."

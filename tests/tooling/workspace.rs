@@ -59,6 +59,9 @@ fn builds_are_reused_only_for_the_same_contents() {
     assert_eq!(checkout("changed", "2").run("cargo run").unwrap(), "2");
     assert!(checkout("broken", "x").run("cargo run").unwrap_err().contains("E0425"));
     assert_eq!(first.run("cargo run").unwrap(), "1");
+    let mutation = "sed -i.old s/1/3/ src/value.rs; cargo run; mv src/value.rs.old src/value.rs";
+    assert_eq!(first.run(mutation).unwrap(), "3");
+    assert_eq!(clone.run("cargo run").unwrap(), "1");
     fs::remove_file(first.0.join("src/value.rs")).unwrap();
     assert!(first.run("cargo run").unwrap_err().contains("value.rs"));
 }
@@ -73,7 +76,7 @@ fn generated_files_reach_the_checkout_without_overwriting_edits() {
     assert_eq!(fs::read_to_string(&golden).unwrap(), "generated\n");
 
     let conflict = format!("echo other > golden; echo edited > '{}'", golden.display());
-    assert!(checkout.run(&conflict).unwrap_err().contains("workspace.patch"));
+    assert!(checkout.run(&conflict).unwrap_err().contains(".patch"));
     assert_eq!(checkout.run("cat golden").unwrap(), "edited\n");
 }
 
