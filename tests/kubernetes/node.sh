@@ -102,7 +102,8 @@ rm tools.tar programs.tar
 
 wait_for 90 kube-apiserver kubectl get --raw /readyz
 part controllers kube-controller-manager --kubeconfig=controllers.kubeconfig --leader-elect=false --use-service-account-credentials \
-  --service-account-private-key-file=pki/accounts.key --root-ca-file=pki/ca.crt --kube-api-qps=200 --kube-api-burst=300
+  --service-account-private-key-file=pki/accounts.key --root-ca-file=pki/ca.crt --kube-api-qps=200 --kube-api-burst=300 \
+  --flex-volume-plugin-dir="$D/volume-plugins"
 part scheduler kube-scheduler --kubeconfig=scheduler.kubeconfig --leader-elect=false
 touch control-plane-ready
 
