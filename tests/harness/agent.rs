@@ -58,14 +58,13 @@ impl Agent {
 
     fn start(flags: &[&str], config: Value) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory can be created");
-        let sidecars = [ports::free(), ports::free(), ports::free(), ports::free(), ports::free()];
         let ports = Ports {
             http: ports::free(),
             dns: ports::free(),
             grpc: ports::free(),
             grpc_tls: ports::free(),
             server: ports::free(),
-            sidecars: sidecars[0],
+            sidecars: ports::consecutive(5),
         };
         fs::create_dir(dir.path().join("consul.d")).expect("the test's directory is writable");
         let base = json!({

@@ -3,7 +3,7 @@
 //! Each test process reserves a block of ports by listening on the block's first port.
 
 use std::{
-    net::TcpListener,
+    net::{TcpListener, UdpSocket},
     sync::{
         OnceLock,
         atomic::{AtomicU16, Ordering},
@@ -16,6 +16,11 @@ const PORTS_PER_BLOCK: u16 = 1000;
 
 /// Returns a free loopback port that no other test will get. Panics if none is left.
 pub fn free() -> u16 {
+    consecutive(1)
+}
+
+/// Like [`free`], but reserves `count` consecutive ports and returns the first.
+pub fn consecutive(count: u16) -> u16 {
     static RESERVED_BLOCK: OnceLock<(TcpListener, u16)> = OnceLock::new();
     static NEXT_PORT_OFFSET: AtomicU16 = AtomicU16::new(1);
     let (_, base) = RESERVED_BLOCK.get_or_init(|| {
@@ -25,16 +30,18 @@ pub fn free() -> u16 {
             .expect("no block of ports is free")
     });
     loop {
-        let offset = NEXT_PORT_OFFSET.fetch_add(1, Ordering::Relaxed);
+        let offset = NEXT_PORT_OFFSET.fetch_add(count, Ordering::Relaxed);
         assert!(
-            offset < PORTS_PER_BLOCK,
+            offset + count <= PORTS_PER_BLOCK,
             "this test process has used up its {PORTS_PER_BLOCK} ports"
         );
-        let port = base + offset;
-        let tcp = TcpListener::bind(("127.0.0.1", port));
-        let udp = std::net::UdpSocket::bind(("127.0.0.1", port));
-        if tcp.is_ok() && udp.is_ok() {
-            return port;
+        let first = base + offset;
+        if (first..first + count).all(is_free) {
+            return first;
         }
     }
+}
+
+fn is_free(port: u16) -> bool {
+    TcpListener::bind(("127.0.0.1", port)).is_ok() && UdpSocket::bind(("127.0.0.1", port)).is_ok()
 }

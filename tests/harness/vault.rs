@@ -20,9 +20,8 @@ impl Vault {
     /// Starts Vault and waits until it accepts the root token.
     pub fn start() -> Self {
         let home = tempfile::tempdir().expect("the temporary directory is writable");
-        let port = ports::free();
         // Vault also listens on the next port, for cluster traffic.
-        ports::free();
+        let port = ports::consecutive(2);
         let mut command = Command::new(tools::vault());
         command.args(["server", "-dev", "-dev-no-store-token"]);
         command.arg(format!("-dev-root-token-id={}", Self::ROOT_TOKEN));

@@ -24,7 +24,8 @@ struct DevVault {
 
 impl DevVault {
     fn start(dir: &Path) -> Self {
-        let (program, listen) = (tools::vault(), format!("127.0.0.1:{}", ports::free()));
+        // Vault also listens on the next port.
+        let (program, listen) = (tools::vault(), format!("127.0.0.1:{}", ports::consecutive(2)));
         let mut server = Command::new(&program);
         server.args(["server", "-dev", "-dev-no-store-token", "-dev-root-token-id", ROOT_TOKEN]);
         server.args(["-dev-listen-address", &listen]).env("HOME", dir);
