@@ -3497,6 +3497,8 @@ rules:
   # Create the server TLS CA and gossip key if they are missing, and detect servers that run with other keys.
   - {apiGroups: [""], resources: [secrets], resourceNames: [lictor-server-keys], verbs: [get, create, patch]}
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [lictor-server], verbs: [get]}
+  # Annotate the StatefulSet, so that Kubernetes retries the creation of missing server pods.
+  - {apiGroups: [apps], resources: [statefulsets/status], resourceNames: [lictor-server], verbs: [patch]}
   # Leader election. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [lictor-operator], verbs: [get, update]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}

@@ -15,7 +15,8 @@ use crate::{
     config::Config,
     context::Context,
     controllers::{
-        catalog_sync, config_entries, coredns, ownership, pods, roots, server_keys, sidecars,
+        catalog_sync, config_entries, coredns, ownership, pods, roots, server_keys, server_pods,
+        sidecars,
     },
     election::Candidate,
     health::{Health, Readiness},
@@ -195,6 +196,7 @@ fn start_controllers(
 ) {
     let context = Arc::new(Context::new(client.clone(), Arc::clone(config), ()));
     server_keys::start(tasks, &context);
+    server_pods::start(tasks, &context);
     ownership::start(tasks, &context);
     roots::start(tasks, &context);
     coredns::start(tasks, &context);

@@ -13,6 +13,7 @@ pub mod pods;
 pub mod roots;
 pub mod routes;
 pub mod server_keys;
+pub mod server_pods;
 pub mod sidecars;
 
 #[cfg(test)]

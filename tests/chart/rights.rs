@@ -94,6 +94,7 @@ fn operator_has_exactly_required_permissions() {
             format!("secrets {fullname}-operator-webhook-ca: create get list patch update watch"),
             format!("secrets {fullname}-server-keys: create get patch"),
             format!("statefulsets {fullname}-server: get"),
+            format!("statefulsets/status {fullname}-server: patch"),
         ]);
         let injector = format!("mutatingwebhookconfigurations mesh-system-{fullname}-injector");
         lines.push(format!("{injector}: get list patch watch"));

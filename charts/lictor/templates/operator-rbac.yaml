@@ -69,6 +69,8 @@ rules:
   # Create the server TLS CA and gossip key if they are missing, and detect servers that run with other keys.
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $fullname }}-server-keys], verbs: [get, create, patch]}
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $fullname }}-server], verbs: [get]}
+  # Annotate the StatefulSet, so that Kubernetes retries the creation of missing server pods.
+  - {apiGroups: [apps], resources: [statefulsets/status], resourceNames: [{{ $fullname }}-server], verbs: [patch]}
   # Leader election. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}], verbs: [get, update]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}

@@ -1,7 +1,7 @@
 //! Installs, upgrades and uninstalls the release, and compares the cluster's objects before and
 //! after.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, thread};
 
 use crate::{
     chain, identity,
@@ -149,11 +149,55 @@ pub(crate) fn upgrade(cluster: &Cluster) {
     run_helm(cluster, &[&arguments[..], &[changes.as_str(), "--wait", "--timeout=4m"]].concat());
 }
 
-/// Reinstalls while the old operator is still cleaning up. The cleanup must not affect the new
-/// release.
+/// Reinstalls while the old operator is still cleaning up and an old server pod is still
+/// terminating. Neither may affect the new release.
 pub(crate) fn install_at_once(cluster: &Cluster, before: &Before) {
+    let old_server = HeldPod::new(cluster, "lictor-server-1");
     run_helm(cluster, &["uninstall", "lictor"]);
-    install_again(cluster, before);
+    thread::scope(|scope| {
+        scope.spawn(|| install_again(cluster, before));
+        let servers = "statefulset/lictor-server";
+        let available = ["-n", SYSTEM, "get", servers, "-o=jsonpath={.status.availableReplicas}"];
+        eventually("the new StatefulSet exists", 60, || cluster.try_kubectl(&available));
+        // Each change causes a failed pod creation, which doubles the controller's backoff.
+        for attempt in 0..20 {
+            let change = format!("suite={attempt}");
+            cluster.kubectl(&["-n", SYSTEM, "annotate", servers, "--overwrite", &change]);
+        }
+        eventually("the other two servers are available", 120, || {
+            let count = cluster.try_kubectl(&available)?;
+            if count == "2" { Ok(()) } else { Err(format!("{count} are available")) }
+        });
+        drop(old_server);
+    });
+}
+
+/// A pod with a finalizer, which delays its deletion until this value is dropped.
+struct HeldPod<'a> {
+    cluster: &'a Cluster,
+    name: &'a str,
+}
+
+impl<'a> HeldPod<'a> {
+    fn new(cluster: &'a Cluster, name: &'a str) -> Self {
+        let pod = Self { cluster, name };
+        pod.set_finalizers(&["lictor.dev/suite"]).unwrap_or_else(|error| panic!("{error}"));
+        pod
+    }
+
+    fn set_finalizers(&self, finalizers: &[&str]) -> Result<String, String> {
+        let patch = serde_json::json!({"metadata": {"finalizers": finalizers}}).to_string();
+        let arguments = ["-n", SYSTEM, "patch", "pod", self.name, "--type=merge", "-p", &patch];
+        self.cluster.try_kubectl(&arguments)
+    }
+}
+
+impl Drop for HeldPod<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = self.set_finalizers(&[]) {
+            println!("failed to remove the finalizer of {}: {error}", self.name);
+        }
+    }
 }
 
 /// Uninstalls while workloads and intentions exist. The workloads must keep working, and only the
