@@ -4,14 +4,7 @@
 //! This is the longest test. Tests start in alphabetical order, so modules that sort after this one
 //! should be able to run concurrently with it.
 //!
-//! Environment variables:
-//!
-//! - `LICTOR_CLUSTER_SEED` replays a run.
-//! - `LICTOR_CLUSTER_FAULTS` sets the number of faults.
-//! - `LICTOR_CLUSTER_ROUNDS` sets it as a multiple of the number of kinds.
-//! - `LICTOR_CLUSTER_KINDS` selects kinds of faults by name.
-//! - `LICTOR_CLUSTER_REPORT` names a file to which the run's statistics are appended as one line of
-//!   JSON.
+//! `docs/development/testing.md` lists the environment variables.
 
 use std::{
     collections::BTreeMap,
@@ -32,7 +25,8 @@ use crate::{
         self, Verdict,
         model::{KeyOperation, Lock},
     },
-    nemesis::{Kind, Nemesis},
+    nemesis::Nemesis,
+    settings,
     workload::{self, Counters, KEYS, Workload},
     world::World,
 };
@@ -51,21 +45,12 @@ const WATCH_WAKEUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for all servers to reach the same Raft index, so that their states can be compared.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Parses the environment variable `name`. Returns `default` if it is unset or invalid.
-fn env_or_default<T: std::str::FromStr>(name: &str, default: T) -> T {
-    env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}
-
-/// Returns the kinds of faults that `LICTOR_CLUSTER_KINDS` selects, or all kinds if it is unset.
-fn selected_fault_kinds() -> Vec<Kind> {
-    let Ok(names) = env::var("LICTOR_CLUSTER_KINDS") else { return Kind::ALL.to_vec() };
-    let named = |kind: &Kind| names.split(',').any(|name| name == format!("{kind:?}"));
-    Kind::ALL.into_iter().filter(named).collect()
-}
-
 #[test]
 fn stays_linearizable_and_durable_under_faults() {
-    let servers = env_or_default("LICTOR_CLUSTER_SERVERS", 3);
+    let (seed, kinds) = (settings::seed(), settings::fault_kinds());
+    let rounds = settings::count("LICTOR_CLUSTER_ROUNDS", 1);
+    let faults = settings::count("LICTOR_CLUSTER_FAULTS", rounds * kinds.len());
+    let servers = settings::count("LICTOR_CLUSTER_SERVERS", 3);
     let mut world = World::compacting(Network::new(), servers, 1, DISK_MEGABYTES, SNAPSHOT_ENTRIES);
 
     // Autopilot promotes a new server to voter only if its last contact with the leader stays below
@@ -75,11 +60,8 @@ fn stays_linearizable_and_durable_under_faults() {
             format!("consul operator autopilot set-config -last-contact-threshold={threshold}");
         assert!(world.machines[0].sh(&set).status.success());
     }
-    let seed = env_or_default("LICTOR_CLUSTER_SEED", 1);
-    let rounds = env_or_default("LICTOR_CLUSTER_ROUNDS", 1);
-    let faults = env_or_default("LICTOR_CLUSTER_FAULTS", rounds * Kind::ALL.len());
     let counters = Arc::new(Counters::default());
-    let mut nemesis = Nemesis::new(seed, &selected_fault_kinds(), counters.clone());
+    let mut nemesis = Nemesis::new(seed, &kinds, counters.clone());
     let (started, mut violations, mut records, mut epochs) = (Instant::now(), Vec::new(), 0, 0);
     for epoch in 0..faults.div_ceil(FAULTS_PER_CHECK) {
         let mut run = Workload::start(epoch as u64, seed, &world.locals(), 3, &counters);
@@ -104,6 +86,9 @@ fn stays_linearizable_and_durable_under_faults() {
         writeln!(file, "{report}").unwrap();
     }
     assert!(violations.is_empty(), "seed {seed}:\n{}", violations.join("\n"));
+    let ineffective: Vec<_> =
+        nemesis.tallies.iter().filter(|(_, tally)| tally.proven == 0).collect();
+    assert!(ineffective.is_empty(), "seed {seed}: faults without effect: {ineffective:#?}");
 }
 
 /// Ends a workload: stops the clients, reads all keys and returns the consistency violations in the

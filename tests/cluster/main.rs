@@ -25,6 +25,7 @@ mod oversized;
 mod replaced;
 mod scale;
 mod server_ca;
+mod settings;
 mod tutorials;
 mod upgrade;
 mod workload;

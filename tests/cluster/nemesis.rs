@@ -16,7 +16,7 @@ use crate::{workload::Counters, world::World};
 /// Time limit for writes to succeed again after a fault ends.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(45);
 /// Maximum number of consecutive attempts to make a kind of fault take effect.
-const MAX_ATTEMPTS: usize = 3;
+const MAX_ATTEMPTS: usize = 5;
 
 /// Kinds of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

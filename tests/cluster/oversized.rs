@@ -9,7 +9,7 @@ mod shape;
 mod walk;
 
 use std::{
-    env, fs,
+    fs,
     sync::atomic::{AtomicUsize, Ordering},
     thread,
     time::{Duration, Instant},
@@ -161,7 +161,7 @@ fn three_servers_keep_their_leader_under_oversized_requests() {
         let agree = (0..3).all(|number| world.leader_on(number) == Some(leader));
         (agree && world.peers() == 3).then_some((leader, stats["term"].as_str()?.to_owned()))
     });
-    let seconds = env::var("LICTOR_CLUSTER_WALK_SECONDS").map_or(10, |it| it.parse().unwrap());
+    let seconds = crate::settings::count("LICTOR_CLUSTER_WALK_SECONDS", 10) as u64;
     let (end, next) = (Instant::now() + Duration::from_secs(seconds), AtomicUsize::new(0));
     thread::scope(|scope| {
         // Half of the senders use the leader, and half a follower.
