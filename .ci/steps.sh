@@ -44,6 +44,8 @@ run_step() {
     result=FAILED
     [ $((SECONDS - start)) -lt $((deadlines[$step] * 60)) ] || result="FAILED: no result after ${deadlines[$step]} minutes"
     touch "$logs/failed"
+  else
+    result+=$(sed -n 's/^not checked: /; &/p' "$log")
   fi
   {
     flock 6 # keeps the logs of concurrent steps apart
