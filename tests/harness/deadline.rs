@@ -89,21 +89,18 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "child process of watchdog_names_the_blocked_test"]
-    fn on_demand_blocks() {
+    fn watchdog_names_the_blocked_test() {
+        // The watchdog ends its process, so the test runs itself as a child.
         if std::env::var_os("LICTOR_TEST_BLOCKS").is_some() {
             let _watchdog = Watchdog::start(Duration::from_millis(10), "a leader");
             thread::park_timeout(Duration::from_secs(60));
+            panic!("the watchdog did not end the process");
         }
-    }
-
-    #[test]
-    fn watchdog_names_the_blocked_test() {
         let mut test = Command::new(std::env::current_exe().unwrap());
-        test.args(["--ignored", "on_demand_blocks"]).env("LICTOR_TEST_BLOCKS", "1");
+        test.arg("watchdog_names_the_blocked_test").env("LICTOR_TEST_BLOCKS", "1");
         let output = output(&mut test).unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(error.contains("on_demand_blocks is blocked: waited 10ms for a leader"), "{error}");
+        assert!(error.contains("blocked_test is blocked: waited 10ms for a leader"), "{error}");
         assert_eq!(output.status.code(), Some(101));
     }
 }

@@ -45,3 +45,17 @@ pub fn consecutive(count: u16) -> u16 {
 fn is_free(port: u16) -> bool {
     TcpListener::bind(("127.0.0.1", port)).is_ok() && UdpSocket::bind(("127.0.0.1", port)).is_ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn range_avoids_bound_and_reserved_ports() {
+        let bound = free() + 2;
+        let _socket = UdpSocket::bind(("127.0.0.1", bound));
+        let first = consecutive(3);
+        assert!(first > bound, "{first} and the next two ports include {bound}");
+        assert!(free() >= first + 3);
+    }
+}
