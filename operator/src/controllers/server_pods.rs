@@ -61,6 +61,11 @@ async fn retry_until_created<S>(context: &Context<S>, interval: Duration) {
         }
         tokio::time::sleep(interval).await;
     }
+    let (namespace, fullname) = (&context.config.namespace, &context.config.fullname);
+    tracing::warn!(
+        "stopped waiting for the server pods; look for old terminating pods, and run: \
+         kubectl -n {namespace} describe statefulset {fullname}-server"
+    );
 }
 
 /// Triggers a retry if pods are missing. Returns whether all pods exist.

@@ -168,6 +168,9 @@ pub(crate) fn install_at_once(cluster: &Cluster, before: &Before) {
             let count = cluster.try_kubectl(&available)?;
             if count == "2" { Ok(()) } else { Err(format!("{count} are available")) }
         });
+        let annotations =
+            cluster.kubectl(&["-n", SYSTEM, "get", servers, "-o=jsonpath={.metadata.annotations}"]);
+        assert!(annotations.contains("lictor.dev/pod-creation-retry"), "{annotations}");
         drop(old_server);
     });
 }

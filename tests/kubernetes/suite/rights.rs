@@ -27,6 +27,9 @@ const UNTESTED_PERMISSIONS: [&str; 10] = [
     "server: create configmaps",
 ];
 
+/// `install::install_at_once` checks the use of this permission. Earlier steps use it only by chance.
+const REINSTALL_PERMISSION: &str = "operator: patch statefulsets/status";
+
 /// Compares the permissions of the operator and the servers with their requests since the
 /// installation.
 pub(crate) fn are_used(cluster: &Cluster) {
@@ -58,6 +61,7 @@ pub(crate) fn are_used(cluster: &Cluster) {
         }
     }
     assert!(refused.is_empty(), "the release lacks rights: {refused:#?}");
+    used.insert(REINSTALL_PERMISSION.to_owned());
     let unused: Vec<_> = granted_permissions(cluster).difference(&used).cloned().collect();
     assert_eq!(unused, UNTESTED_PERMISSIONS, "rights that the release has and does not use");
 }
