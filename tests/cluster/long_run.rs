@@ -51,6 +51,8 @@ fn stays_linearizable_and_durable_under_faults() {
     let rounds = settings::count("LICTOR_CLUSTER_ROUNDS", 1);
     let faults = settings::count("LICTOR_CLUSTER_FAULTS", rounds * kinds.len());
     let servers = settings::count("LICTOR_CLUSTER_SERVERS", 3);
+    assert!(servers >= 3, "LICTOR_CLUSTER_SERVERS is '{servers}'; use at least 3");
+    let report_file = settings::report_file();
     let mut world = World::compacting(Network::new(), servers, 1, DISK_MEGABYTES, SNAPSHOT_ENTRIES);
 
     // Autopilot promotes a new server to voter only if its last contact with the leader stays below
@@ -58,7 +60,10 @@ fn stays_linearizable_and_durable_under_faults() {
     if let Ok(threshold) = env::var("LICTOR_CLUSTER_LAST_CONTACT") {
         let set =
             format!("consul operator autopilot set-config -last-contact-threshold={threshold}");
-        assert!(world.machines[0].sh(&set).status.success());
+        assert!(
+            world.machines[0].sh(&set).status.success(),
+            "LICTOR_CLUSTER_LAST_CONTACT is '{threshold}'; use a duration such as 2s"
+        );
     }
     let counters = Arc::new(Counters::default());
     let mut nemesis = Nemesis::new(seed, &kinds, counters.clone());
@@ -81,8 +86,7 @@ fn stays_linearizable_and_durable_under_faults() {
         build_report(seed, started.elapsed(), records, &nemesis, &counters, &violations);
     report["epochs"] = json!(epochs);
     println!("{report:#}");
-    if let Some(path) = env::var_os("LICTOR_CLUSTER_REPORT") {
-        let mut file = std::fs::File::options().create(true).append(true).open(path).unwrap();
+    if let Some(mut file) = report_file {
         writeln!(file, "{report}").unwrap();
     }
     assert!(violations.is_empty(), "seed {seed}:\n{}", violations.join("\n"));

@@ -140,16 +140,17 @@ impl Nemesis {
     }
 
     /// Injects one fault, reverts it and waits for a write to succeed. Returns an error description
-    /// if the cluster does not recover. Repeats a fault whose kind has not yet taken effect.
+    /// if the cluster does not recover. Repeats a fault that had no effect.
     pub(crate) fn strike(&mut self, world: &mut World) -> Option<String> {
         if self.due.is_empty() {
             self.due.clone_from(&self.kinds);
             self.due.shuffle(&mut self.rng);
         }
         let kind = self.due.pop()?;
+        let proven = self.tallies.entry(kind).or_default().proven;
         for _ in 0..MAX_ATTEMPTS {
             let violation = self.strike_once(kind, world);
-            if violation.is_some() || self.tallies[&kind].proven > 0 {
+            if violation.is_some() || self.tallies[&kind].proven > proven {
                 return violation;
             }
         }

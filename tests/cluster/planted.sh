@@ -42,7 +42,7 @@ for bug in "${bugs[@]}"; do
     found="**not found**"
   done
   if [ -s "$report" ]; then
-    : "${found:=$(jq -r '.violations[0] // "the run ended" | split("\n")[0] | .[0:90]' "$report")}"
+    : "${found:=$(jq -r '.violations[0] // "**not found**" | split("\n")[0] | .[0:90]' "$report")}"
     echo "| $bug | $found | $(jq .operations.asked "$report") | $(jq .proven "$report") | $((SECONDS - start)) |"
   else
     : "${found:=$(grep -m1 -A1 panicked "$dir/$bug.log" | tail -1 | cut -c1-90)}"

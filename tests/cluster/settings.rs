@@ -1,6 +1,6 @@
-//! Reads the suite's `LICTOR_CLUSTER_*` environment variables. An invalid value fails the test.
+//! Parses the suite's environment variables. An invalid value fails the test.
 
-use std::{env, num::NonZeroUsize};
+use std::{env, fs::File, num::NonZeroUsize};
 
 use crate::nemesis::Kind;
 
@@ -16,6 +16,13 @@ pub(crate) fn seed() -> u64 {
 
 pub(crate) fn fault_kinds() -> Vec<Kind> {
     read("LICTOR_CLUSTER_KINDS", parse_kinds).unwrap_or_else(|| Kind::ALL.to_vec())
+}
+
+pub(crate) fn report_file() -> Option<File> {
+    read("LICTOR_CLUSTER_REPORT", |path| {
+        let file = File::options().create(true).append(true).open(path);
+        file.map_err(|error| format!("use a writable file: {error}"))
+    })
 }
 
 fn read<T>(name: &str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {

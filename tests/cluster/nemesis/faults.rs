@@ -325,6 +325,8 @@ impl Nemesis {
         let joined = world.spare.sh(&join).status.success();
         self.hold(1500, 3000);
         let seen = world.machines[0].get("/v1/kv/world/foreign");
+        let has_merged = seen.as_ref().is_ok_and(|it| it.status == StatusCode::OK);
+        assert!(!has_merged, "the cluster serves a key of the foreign server");
         let kept =
             world.peers() == peers && seen.is_ok_and(|it| it.status == StatusCode::NOT_FOUND);
         world.spare.sh("consul leave");
