@@ -45,7 +45,7 @@ run_step() {
     [ $((SECONDS - start)) -lt $((deadlines[$step] * 60)) ] || result="FAILED: no result after ${deadlines[$step]} minutes"
     touch "$logs/failed"
   else
-    result+=$(sed -n 's/^not checked: /; &/p' "$log")
+    result+=$(sed -n 's/^not checked: /; &/p' "$log" | tr -d '\n')
   fi
   {
     flock 6 # keeps the logs of concurrent steps apart

@@ -52,8 +52,13 @@ fn variables_that_narrow_the_run_are_refused() {
     for file in [".ci/run", ".ci/steps.sh"] {
         fs::copy(repository_file(file), dir.path().join(file)).unwrap();
     }
-    for name in ["LICTOR_CLUSTER_KINDS", "LICTOR_CLUSTER_FAULTS", "LICTOR_PROFILE", "UPDATE_GOLDEN"]
-    {
+    for name in [
+        "LICTOR_CLUSTER_KINDS",
+        "LICTOR_CLUSTER_FAULTS",
+        "LICTOR_CLUSTER_ROUNDS",
+        "LICTOR_PROFILE",
+        "UPDATE_GOLDEN",
+    ] {
         let mut run = Command::new("bash");
         run.args([".ci/run", "full"]).current_dir(&dir).env_clear().env(name, "1");
         let output = deadline::output(&mut run).unwrap();
