@@ -40,12 +40,13 @@ fn memory_usage_kib(program: &RunningProgram) -> u64 {
     let resident: u64 = line.trim().trim_end_matches(" kB").parse().unwrap();
     let open = fs::read_dir(format!("/proc/{id}/fd")).unwrap();
     let open = open.filter_map(|file| fs::read_link(file.unwrap().path()).ok());
-    let open: HashSet<PathBuf> = open.collect();
+    let mut uncounted: HashSet<PathBuf> = open.collect();
     let queued = |socket: &str| {
         let fields: Vec<&str> = socket.split_whitespace().collect();
         let (queues, inode) = (fields[4].split(':'), fields[9]);
         let bytes = queues.map(|bytes| u64::from_str_radix(bytes, 16).unwrap());
-        open.contains(Path::new(&format!("socket:[{inode}]"))).then(|| bytes.sum::<u64>())
+        // The kernel repeats lines if other processes open sockets while the file is read.
+        uncounted.remove(Path::new(&format!("socket:[{inode}]"))).then(|| bytes.sum::<u64>())
     };
     let sockets = fs::read_to_string("/proc/net/tcp").unwrap();
     resident + sockets.lines().skip(1).filter_map(queued).sum::<u64>() / 1024
