@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, process::Command, time::Duration};
 
-use harness::{Agent, Process, binary::binary, eventually, fetch, ports};
+use harness::{Agent, Process, binary::binary, eventually, fetch, ports, tools};
 use serde_json::json;
 
 use crate::{Web, in_scratch, soon, terminate, text};
@@ -47,6 +47,26 @@ fn runs_as_pid_1_in_empty_image() {
     terminate(&process);
     let status = process.wait(Duration::from_secs(10));
     assert!(status.code().is_some_and(|code| code != 137), "{status:?}");
+}
+
+#[test]
+#[ignore = "needs unshare and user namespaces"]
+fn pid_1_exits_on_sigterm_during_startup() {
+    for is_blocked in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let mut command = in_scratch(root.path(), &["agent", "-dev", "-node=node1"]);
+        command.args(all_port_flags(ports::free()));
+        if is_blocked {
+            // Startup waits for a writer of this pipe.
+            tools::must("mkfifo", &[root.path().join("pipe.json").to_str().unwrap()]);
+            command.arg("-config-file=/pipe.json");
+        }
+        let mut process = Process::start(&mut command, &root.path().join("log"));
+        eventually("startup to begin", || process.log().contains("==> Starting").then_some(()));
+        terminate(&process);
+        assert_eq!(process.wait(Duration::from_secs(30)).code(), Some(0), "{}", process.log());
+        assert!(!is_blocked || !process.log().contains("agent running"), "{}", process.log());
+    }
 }
 
 #[test]

@@ -4,11 +4,11 @@
 
 mod flags;
 mod recursors;
+mod signals;
 mod systemd;
 
 use std::{process::ExitCode, time::Duration};
 
-use anyhow::Context;
 use lictor_api::error::chain;
 use lictor_app::{Failure, Running};
 use lictor_cli::Subcommand;
@@ -22,13 +22,11 @@ use lictor_runtime::{
     systemd::{NotifyState, notify},
 };
 use lictor_telemetry::log;
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    sync::oneshot,
-};
+use tokio::sync::oneshot;
 
 use super::container::Environment;
 use flags::Flags;
+use signals::Signals;
 
 /// Maximum time to wait for pending log lines before printing to stdout.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,13 +51,8 @@ Examples:
       Load services and checks from HCL and JSON files; 'lictor reload' rereads them.";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
-        // Handle SIGHUP before startup, which is slow for a server with a long Raft log. A SIGHUP
-        // in that time, for example from logrotate, then causes a later reload instead of killing
-        // the process.
-        let hangup = listen(SignalKind::hangup())?;
-        // COMPAT: Consul prints its metrics on SIGUSR1. Without a handler, the signal kills the
-        // process.
-        let report = listen(SignalKind::user_defined1())?;
+        let signals = Signals::listen()?;
+        let startup = signals::abort_slow_startup_on_signal()?;
         // COMPAT: scripts wait for this line and for the last line of the banner.
         println!("==> Starting Consul agent...");
         let config = match self.load().await {
@@ -78,9 +71,7 @@ Examples:
                 return Ok(ExitCode::FAILURE);
             }
         };
-        // Install the handlers before notifying systemd, which may then stop the agent. During
-        // startup, SIGINT and SIGTERM kill the process immediately.
-        let signals = Signals::listen(hangup, report)?;
+        startup.end().await;
         log.flush(FLUSH_TIMEOUT);
         print_banner(running.agent());
         log_config_warnings(running.agent(), None);
@@ -209,24 +200,6 @@ impl AgentCommand {
         log_config_warnings(agent, Some(&before));
         Ok(restart_required)
     }
-}
-
-struct Signals {
-    hangup: Signal,
-    report: Signal,
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    fn listen(hangup: Signal, report: Signal) -> anyhow::Result<Self> {
-        let interrupt = listen(SignalKind::interrupt())?;
-        Ok(Self { hangup, report, interrupt, terminate: listen(SignalKind::terminate())? })
-    }
-}
-
-fn listen(kind: SignalKind) -> anyhow::Result<Signal> {
-    signal(kind).context("listening for signals")
 }
 
 /// How the agent shuts down.
