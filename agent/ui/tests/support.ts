@@ -3,10 +3,13 @@
 import { spawn, type ChildProcess } from 'node:child_process';
 import { mkdirSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
-import { createServer } from 'node:net';
 
 import { chromium, type Browser, type BrowserContextOptions, type Page } from 'playwright-core';
 import { expect } from 'vitest';
+
+import { free } from './ports';
+
+export { free };
 
 /** Where screenshots go. */
 const SHOTS = process.env.UI_SCREENSHOTS ?? 'build/screenshots';
@@ -24,15 +27,6 @@ export type Agent = {
   ask: (path: string, body?: unknown, token?: string) => Promise<string>;
   stop: () => Promise<void>;
 };
-
-export function free(): Promise<number> {
-  return new Promise((resolve) => {
-    const server = createServer().listen(0, '127.0.0.1', () => {
-      const { port } = server.address() as { port: number };
-      server.close(() => resolve(port));
-    });
-  });
-}
 
 /** Waits until `look` returns something. */
 export async function until<T>(what: string, look: () => Promise<T | undefined | false>, limit = 20_000): Promise<T> {
@@ -86,7 +80,9 @@ export async function start(options: { http?: number; wan?: number; hcl?: string
   const flags = Object.entries(ports).map(([name, port]) => `-${name}-port=${port}`);
   const { child, output } = run(['agent', '-dev', '-log-level=error', ...flags, ...(hcl ? ['-hcl', hcl] : [])]);
   const it = agent(`http://127.0.0.1:${http}`, child, output);
-  await until('the agent', async () => (await fetch(`${it.url}/v1/agent/ready`)).ok);
+  await until('the agent', async () => (await fetch(`${it.url}/v1/agent/ready`)).ok).catch((cause) => {
+    throw new Error(`the agent is not ready; its output:\n${output()}`, { cause });
+  });
   return it;
 }
 
