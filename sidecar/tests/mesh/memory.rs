@@ -172,11 +172,25 @@ async fn rejects_new_connections_until_stalled_ones_can_be_reset() {
     let sent = Arc::default();
     let (store, web) = start(&sent).await;
     let mut readers = Vec::new();
-    while let Ok(reader) = open_stalled_connection(&web).await {
-        readers.push(reader);
-        assert!(readers.len() < EXCESSIVE_STALLED_READER_COUNT, "no connection is refused");
+    for _ in 0..STALLED_READER_COUNT {
+        readers.push(open_stalled_connection(&web).await.expect("the connection is admitted"));
     }
-    assert!(readers.len() >= STALLED_READER_COUNT, "only {} were admitted", readers.len());
+    // The sidecar resets old stalled connections instead of refusing new ones. A burst stalls
+    // together, so its connections are recent even on a slow machine.
+    let mut burst = Vec::new();
+    let is_refused = loop {
+        let Ok(reader) = connect(&web).await else { break true };
+        burst.push(reader);
+        if burst.len() == 2 * STALLED_READER_COUNT {
+            break false;
+        }
+    };
+    if !is_refused {
+        for reader in &mut burst {
+            reader.write_u8(0).await.unwrap();
+        }
+        eventually("a connection is refused", || async { connect(&web).await.is_err() }).await;
+    }
     eventually("the refusal is logged", || async {
         [&store, &web].iter().any(|sidecar| sidecar.log().contains("result=\"memory_pressure\""))
     })
