@@ -34,7 +34,7 @@ struct ReplicaCount {
     replicas: i32,
 }
 
-/// Starts the controller, unless the servers are external. It ends when all pods exist.
+/// Starts the controller, unless the servers are external. It is idle once all pods exist.
 pub fn start<S: Send + Sync + 'static>(tasks: &Tasks, context: &Arc<Context<S>>) {
     if context.config.servers.external {
         return;
@@ -42,6 +42,8 @@ pub fn start<S: Send + Sync + 'static>(tasks: &Tasks, context: &Arc<Context<S>>)
     let context = Arc::clone(context);
     tasks.spawn_until_shutdown("controllers.server_pods", async move {
         retry_until_created(&context, RETRY_INTERVAL).await;
+        // The operator exits if a controller's task ends.
+        std::future::pending::<()>().await;
     });
 }
 
