@@ -22,6 +22,7 @@ mod nemesis;
 mod nomad;
 mod operator;
 mod oversized;
+mod partitioned_clients;
 mod replaced;
 mod scale;
 mod server_ca;
