@@ -7,7 +7,10 @@
 //! Based on the built-in provider in Consul "Connect certificate authority". Operator-supplied keys
 //! may be of any type that rcgen can sign with.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    ops::RangeInclusive,
+    time::{Duration, SystemTime},
+};
 
 use aws_lc_rs::digest;
 use lictor_api::types::connect::{BuiltinCaConfig, CaRoot};
@@ -33,6 +36,8 @@ pub(super) const MAX_BACKDATE: Duration = Duration::from_secs(24 * 3600);
 /// Lifetime of a cross-signed root certificate. All leaf certificates that the old root signed are
 /// renewed within this time.
 const CROSS_SIGNED_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The numbers that take exactly 8 bytes in DER, which drops leading zeros and has a sign bit.
+const SERIAL_NUMBERS: RangeInclusive<u64> = 1 << 55..=u64::MAX >> 1;
 
 /// A root certificate and its private key, before they are stored in the replicated state.
 pub struct NewRoot {
@@ -57,7 +62,7 @@ pub fn create_root(
         None => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
             .map_err(CaError::wrap_certificate_error("generating a root's key"))?,
     };
-    let serial = rand::random_range(1..=u64::MAX >> 1);
+    let serial = rand::random_range(SERIAL_NUMBERS);
     let params = root_certificate_params(
         &format!("{cluster_id}.consul"),
         serial,
@@ -119,7 +124,7 @@ pub fn cross_sign(
     now: SystemTime,
 ) -> Result<String, CaError> {
     let signer = active_issuer(old)?.0;
-    let serial = rand::random_range(1..=u64::MAX >> 1);
+    let serial = rand::random_range(SERIAL_NUMBERS);
     let new_der = parse_pem_certificate(&new.root.root_cert)?;
     let (_, parsed) =
         x509_parser::parse_x509_certificate(&new_der).map_err(|_| CaError::BadRoot)?;
