@@ -5,7 +5,14 @@
 //! mixing in tokens of the format. A coverage-guided engine can mutate recipes like any other
 //! input.
 
-use std::{fmt::Write, fs, panic, path::Path};
+use std::{
+    fmt::Write,
+    fs, panic,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 /// Generates the inputs of one fuzz target from its corpus and its dictionary of format tokens.
 pub(crate) struct InputGenerator {
@@ -15,6 +22,9 @@ pub(crate) struct InputGenerator {
 
 /// Maximum input size, so that no input is slow only because of its length.
 const MAX_INPUT_BYTES: usize = 64 << 10;
+pub(crate) const MAX_RECIPE_BYTES: usize = 512;
+const MAX_SEEDED_INPUTS: usize = 20_000;
+const MAX_SEEDED_TIME: Duration = Duration::from_secs(1);
 
 impl InputGenerator {
     /// Loads the corpus file of the fuzz target `name`.
@@ -45,6 +55,17 @@ impl InputGenerator {
     /// Calls the fuzz target `property` with every input of the corpus.
     pub(crate) fn run_corpus(&self, property: fn(&[u8])) {
         self.corpus.iter().for_each(|input| run_and_print_failing_input(input, property));
+    }
+
+    /// Calls the fuzz target `property` with a fixed sequence of inputs. A slow target gets only
+    /// its beginning.
+    pub(crate) fn run_seeded(&self, property: fn(&[u8])) {
+        let (mut rng, started) = (SmallRng::seed_from_u64(1), Instant::now());
+        for _ in (0..MAX_SEEDED_INPUTS).take_while(|_| started.elapsed() < MAX_SEEDED_TIME) {
+            let mut recipe = vec![0; rng.random_range(0..=MAX_RECIPE_BYTES)];
+            rng.fill(&mut recipe[..]);
+            self.run(&recipe, property);
+        }
     }
 
     /// Calls the fuzz target `property` with a corpus input, mutated according to the random bytes

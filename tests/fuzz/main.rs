@@ -2,7 +2,7 @@
 //!
 //! A target is a function that takes bytes and panics if its property does not hold. Typical
 //! properties are a round trip, agreement of two implementations, or a limit. As a test, a target
-//! runs its corpus and then one second of random inputs. `run.sh` runs it for longer. See
+//! runs its corpus and then one second of seeded inputs. `run.sh` adds random inputs. See
 //! `docs/development/testing.md`.
 //!
 //! INVARIANT: a target is a pure function of its input, so every failure is reproducible.
@@ -39,9 +39,10 @@ macro_rules! targets {
         fn $name() {
             let inputs = input::InputGenerator::load(stringify!($name), &[$($token.as_ref()),*]);
             inputs.run_corpus($property);
-            bolero::check!().with_max_len(512).for_each(|recipe: &[u8]| {
-                inputs.run(recipe, $property);
-            });
+            inputs.run_seeded($property);
+            // bolero cannot be seeded, so it runs only for `run.sh` and `cargo bolero`.
+            let fuzzer = bolero::check!().with_iterations(0).with_max_len(input::MAX_RECIPE_BYTES);
+            fuzzer.for_each(|recipe: &[u8]| inputs.run(recipe, $property));
         })*
     };
 }

@@ -11,6 +11,7 @@ target=${1:?usage: run.sh TARGET|all SECONDS} seconds=${2:?usage: run.sh TARGET|
 targets=$target
 if [ "$target" = all ]; then targets=$(cd tests/fuzz/corpus && ls -- *.txt | sed 's/\.txt$//'); fi
 export BOLERO_RANDOM_TEST_TIME_MS=$((seconds * 1000)) BOLERO_RANDOM_MAX_LEN=512 LICTOR_TEST_MINUTES=$((seconds / 60 + 30))
+export BOLERO_RANDOM_ITERATIONS=$((1 << 62)) # The time limit ends the run.
 failed=
 for target in $targets; do
   cargo test --quiet --profile "${PROFILE:-release}" -p lictor-fuzz --test fuzz -- --exact "$target" || failed="$failed $target"
