@@ -74,7 +74,8 @@ async fn invalid_archive_changes_nothing() {
     let before = agent.get("/v1/kv/a").await.index();
     let mut damaged = saved.clone();
     let middle = damaged.len() / 2;
-    damaged[middle] ^= 1;
+    // After a single flipped bit, a back-reference can still point to identical bytes.
+    damaged[middle..middle + 16].iter_mut().for_each(|byte| *byte = !*byte);
     for bytes in [Vec::new(), b"hello".to_vec(), saved[..saved.len() - 9].to_vec(), damaged] {
         let rejected = agent.send("PUT /v1/snapshot", bytes).await;
         assert_eq!(rejected.status, 500);
