@@ -106,8 +106,7 @@ fn throttled_server_keeps_serving() {
     let network = Network::new();
     let mut server = network.machine("node1", address(2));
     server.start(&SERVER_FLAGS);
-    let starved = Starved::start(&server, 2)
-        .expect("this test needs the cgroup v1 cpu controller, mounted at /sys/fs/cgroup/cpu");
+    let starved = Starved::start(&server, 2).unwrap();
     // A single write may stay within the CPU quota, so repeat the writes until the server is
     // throttled.
     within(Duration::from_secs(60), "the server to be throttled", || {
@@ -147,10 +146,7 @@ fn writes_wait_for_slow_disk() {
     server.start(&SERVER_FLAGS);
     assert_write_succeeds(&server, "1");
     let per_second = 20;
-    let slow = disk
-        .slow(per_second)
-        .expect("this test needs the cgroup v1 blkio controller, mounted at /sys/fs/cgroup/blkio");
-    slow.unwrap();
+    disk.slow(per_second).unwrap();
     let started = Instant::now();
     let values = ["2", "3", "4"];
     values.iter().for_each(|value| assert_write_succeeds(&server, value));

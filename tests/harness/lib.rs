@@ -6,6 +6,7 @@
 
 pub mod agent;
 pub mod binary;
+mod cgroup;
 pub mod deadline;
 pub mod fault;
 pub mod fetch;

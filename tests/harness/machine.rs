@@ -6,6 +6,7 @@ use std::{
     os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
+    sync::Arc,
     time::Duration,
 };
 
@@ -20,6 +21,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::{
     binary::binary,
+    cgroup::Cgroup,
     deadline,
     local::Local,
     network::{Namespace, Port, enter},
@@ -34,6 +36,9 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Machine {
     /// The running agent. A test may store another program here instead.
     pub agent: Option<Process>,
+    /// Holds the agent from its start, because the kernel charges a file's writeback to the cgroup
+    /// of its first writer. Hosts with cgroup v1 controllers have none.
+    cgroup: Option<Arc<Cgroup>>,
     name: String,
     address: Ipv4Addr,
     dir: PathBuf,
@@ -72,6 +77,7 @@ impl Machine {
         let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
         let machine = Self {
             agent: None,
+            cgroup: Cgroup::v2_with_limits(&format!("{}-agent", namespace.name())).map(Arc::new),
             name: name.to_owned(),
             address,
             dir,
@@ -99,6 +105,10 @@ impl Machine {
 
     pub fn namespace(&self) -> &Namespace {
         &self.namespace
+    }
+
+    pub(crate) fn cgroup(&self) -> Option<Arc<Cgroup>> {
+        self.cgroup.clone()
     }
 
     /// Returns the switch port that the machine is connected to.
@@ -213,7 +223,12 @@ impl Machine {
         assert!(!self.is_running(), "an agent is already running on {}", self.name);
         self.starts += 1;
         let log = self.log_path(self.starts);
-        self.agent = Some(Process::start(self.command("consul").args(&self.arguments), &log));
+        let mut command = self.command("consul");
+        command.args(&self.arguments);
+        if let Some(group) = &self.cgroup {
+            command = group.wrap(&command);
+        }
+        self.agent = Some(Process::start(&mut command, &log));
     }
 
     /// Starts the agent with the previous arguments, and waits for its HTTP API.

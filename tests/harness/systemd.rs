@@ -10,20 +10,14 @@
 use std::{
     fs,
     os::unix::process::ExitStatusExt,
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Command, Output},
     time::Duration,
 };
 
 use nix::sys::signal::Signal;
 
-use crate::{
-    deadline,
-    machine::Machine,
-    process::Process,
-    tools,
-    wait::{pause, within},
-};
+use crate::{cgroup::Cgroup, deadline, machine::Machine, process::Process, tools, wait::within};
 
 /// Time limit for a boot or a shutdown.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,7 +26,7 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Systemd<'a> {
     machine: &'a Machine,
     disk: PathBuf,
-    group: PathBuf,
+    group: Cgroup,
     boots: usize,
     /// The `unshare` process. Killing it also kills PID 1 of the namespace.
     parent: Option<Process>,
@@ -42,28 +36,24 @@ impl<'a> Systemd<'a> {
     /// Boots systemd on a machine that runs no agent. Panics if the boot fails.
     pub fn boot(machine: &'a Machine) -> Self {
         tools::require(&["systemctl", "setpriv"]);
-        let groups =
-            groups().expect("systemd needs cgroup v2; mount it with `mount -t cgroup2 none DIR`");
+        let group = Cgroup::v2(machine.namespace().name())
+            .expect("systemd needs cgroup v2; mount it with `mount -t cgroup2 none DIR`");
         let disk = machine.dir().join("disk");
         fs::create_dir(&disk).expect("the test's directory is writable");
         tools::must("mount", &["-t", "tmpfs", "tmpfs", &disk.display().to_string()]);
-        let group = groups.join(machine.namespace().name());
         let mut systemd = Self { machine, disk, group, boots: 0, parent: None };
         systemd.start();
         systemd
     }
 
     fn start(&mut self) {
-        fs::create_dir_all(&self.group).expect("root can create cgroups");
         self.boots += 1;
-        let mut command = Command::new("sh");
-        command.args(["-c", "echo $$ > \"$0/cgroup.procs\" && exec \"$@\""]).arg(&self.group);
-        command.args(["ip", "netns", "exec", self.machine.namespace().name()]);
-        command.args(["unshare", "--mount", "--uts", "--ipc", "--cgroup", "--pid", "--fork"]);
+        let mut command = self.machine.namespace().command("unshare");
+        command.args(["--mount", "--uts", "--ipc", "--cgroup", "--pid", "--fork"]);
         command.args(["--kill-child", "sh", "-c", include_str!("systemd/boot.sh"), "boot.sh"]);
         command.arg(&self.disk).arg(self.machine.name());
         let log = self.machine.dir().join(format!("boot-{}.log", self.boots));
-        self.parent = Some(Process::start(&mut command, &log));
+        self.parent = Some(Process::start(&mut self.group.wrap(&command), &log));
         let what = format!("{} to boot", self.machine.name());
         within(BOOT_TIMEOUT, &what, || self.has_booted().then_some(()));
     }
@@ -141,34 +131,6 @@ impl Drop for Systemd<'_> {
             eprintln!("{}", self.stdout("journalctl --no-pager -n 60"));
         }
         self.parent = None;
-        remove_group(&self.group);
         tools::run("umount", &["-l", &self.disk.display().to_string()]);
     }
-}
-
-/// Returns the mount point of cgroup v2.
-fn groups() -> Option<PathBuf> {
-    let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
-    let mut mounts = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-    mounts.find(|cells| cells.get(2) == Some(&"cgroup2")).map(|cells| PathBuf::from(cells[1]))
-}
-
-/// Removes a cgroup and its children, waiting for their killed processes to exit.
-fn remove_group(group: &Path) {
-    for _ in 0..250 {
-        remove_empty_cgroups(group);
-        if !group.exists() {
-            break;
-        }
-        pause(Duration::from_millis(20));
-    }
-}
-
-fn remove_empty_cgroups(group: &Path) {
-    for entry in fs::read_dir(group).into_iter().flatten().flatten() {
-        if entry.path().is_dir() {
-            remove_empty_cgroups(&entry.path());
-        }
-    }
-    fs::remove_dir(group).ok();
 }

@@ -130,8 +130,7 @@ impl Nemesis {
     fn slow_disk(&mut self, world: &mut World) -> Injection {
         let number = self.server(world);
         let disk = &world.disks[number];
-        let proof =
-            disk.slow(15).unwrap_or_else(|| Err("no cgroup v1 blkio controller".to_owned()));
+        let proof = disk.slow(15);
         self.hold(500, 2500);
         disk.fast();
         (world.machines[number].name().to_owned(), proof)
@@ -150,13 +149,10 @@ impl Nemesis {
     fn throttle_cpu(&mut self, world: &mut World) -> Injection {
         let number = self.machine(world);
         let machine = &world.machines[number];
-        let proof = match Starved::start(machine, 3) {
-            None => Err("no cgroup v1 cpu controller".to_owned()),
-            Some(starved) => {
-                self.hold(500, 2500);
-                starved.proof()
-            }
-        };
+        let proof = Starved::start(machine, 3).and_then(|starved| {
+            self.hold(500, 2500);
+            starved.proof()
+        });
         (machine.name().to_owned(), proof)
     }
 

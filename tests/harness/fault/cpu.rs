@@ -1,35 +1,40 @@
-//! Throttles an agent with the cgroup v1 `cpu` controller.
+//! Throttles an agent with the `cpu` controller of cgroup v1 or v2.
 
-use std::{fs, path::PathBuf};
+use std::{fs, sync::Arc, time::Duration};
 
 use super::{Proof, proof};
-use crate::{machine::Machine, wait::pause};
+use crate::{cgroup::Cgroup, machine::Machine, wait::pause};
 
-/// A cgroup with a small CPU quota. Dropping it lifts the limit.
+const PERIOD_MICROSECONDS: u32 = 100_000;
+
+/// A small CPU quota. Dropping it lifts the limit.
 #[derive(Debug)]
 pub struct Starved {
-    group: PathBuf,
-    pid: u32,
+    group: Arc<Cgroup>,
+    /// The process that was moved to a cgroup v1.
+    moved: Option<u32>,
+    /// A machine's cgroup v2 also counts the periods of earlier faults.
+    earlier_periods: u64,
 }
 
 impl Starved {
-    /// Limits the agent to `percent` of one CPU. Returns `None` if the kernel has no cgroup v1
-    /// `cpu` controller.
-    pub fn start(machine: &Machine, percent: u32) -> Option<Self> {
-        let root = PathBuf::from("/sys/fs/cgroup/cpu");
-        if !root.join("cgroup.procs").exists() {
-            return None;
-        }
-        let pid = machine.pid();
-        let group = root.join(machine.namespace().name());
-        fs::create_dir_all(&group).expect("root can create cgroups");
-        let write = |file: &str, value: u32| {
-            fs::write(group.join(file), value.to_string()).expect("root can configure cgroups");
+    /// Limits the agent to `percent` of one CPU. Fails if the `cpu` controller is unavailable.
+    pub fn start(machine: &Machine, percent: u32) -> Result<Self, String> {
+        let quota = PERIOD_MICROSECONDS / 100 * percent;
+        let set = |group: &Cgroup, file: &str, value: String| {
+            group.write(file, &value).expect("root can configure cgroups");
         };
-        write("cpu.cfs_period_us", 100_000);
-        write("cpu.cfs_quota_us", percent * 1000);
-        write("cgroup.procs", pid);
-        Some(Self { group, pid })
+        if let Some(group) = machine.cgroup() {
+            let earlier_periods = throttled_periods(&group);
+            set(&group, "cpu.max", format!("{quota} {PERIOD_MICROSECONDS}"));
+            return Ok(Self { group, moved: None, earlier_periods });
+        }
+        let group = Cgroup::v1("cpu", machine.namespace().name())
+            .ok_or("this fault needs the cpu controller of cgroup v1 or v2")?;
+        set(&group, "cpu.cfs_period_us", PERIOD_MICROSECONDS.to_string());
+        set(&group, "cpu.cfs_quota_us", quota.to_string());
+        set(&group, "cgroup.procs", machine.pid().to_string());
+        Ok(Self { group: Arc::new(group), moved: Some(machine.pid()), earlier_periods: 0 })
     }
 
     /// Returns how often the kernel throttled the agent. Fails if that does not happen within two
@@ -37,21 +42,27 @@ impl Starved {
     pub fn proof(&self) -> Proof {
         let mut throttled = 0;
         for _ in 0..100 {
-            let stat = fs::read_to_string(self.group.join("cpu.stat")).unwrap_or_default();
-            let line = stat.lines().find_map(|line| line.strip_prefix("nr_throttled "));
-            throttled = line.and_then(|count| count.parse().ok()).unwrap_or(0);
+            throttled = throttled_periods(&self.group) - self.earlier_periods;
             if throttled > 0 {
                 break;
             }
-            pause(std::time::Duration::from_millis(20));
+            pause(Duration::from_millis(20));
         }
         proof(throttled > 0, format!("throttled {throttled} times"))
     }
 }
 
+fn throttled_periods(group: &Cgroup) -> u64 {
+    let stat = group.read("cpu.stat");
+    let line = stat.lines().find_map(|line| line.strip_prefix("nr_throttled "));
+    line.and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
 impl Drop for Starved {
     fn drop(&mut self) {
-        fs::write("/sys/fs/cgroup/cpu/cgroup.procs", self.pid.to_string()).ok();
-        fs::remove_dir(&self.group).ok();
+        match self.moved {
+            Some(pid) => fs::write("/sys/fs/cgroup/cpu/cgroup.procs", pid.to_string()).ok(),
+            None => self.group.write("cpu.max", "max").ok(),
+        };
     }
 }

@@ -11,6 +11,8 @@ use std::{
     io::{ErrorKind, Write},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
+    process::Command,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -24,7 +26,7 @@ use nix::{
 };
 
 use super::{Proof, proof};
-use crate::{machine::Machine, tools, wait::within};
+use crate::{cgroup::Cgroup, deadline, machine::Machine, tools, wait::within};
 
 /// The disk that holds a machine's data directory. Dropping it unmounts the disk.
 #[derive(Debug)]
@@ -33,6 +35,7 @@ pub struct Disk {
     image: PathBuf,
     /// The loop device as `MAJOR:MINOR`.
     device: String,
+    cgroup: Option<Arc<Cgroup>>,
     cuts: usize,
 }
 
@@ -44,7 +47,8 @@ impl Disk {
         let path = image.display().to_string();
         tools::must("truncate", &["-s", &format!("{megabytes}M"), &path]);
         tools::must("mkfs.ext4", &["-q", &path]);
-        let mut disk = Self { target: machine.data(), image, device: String::new(), cuts: 0 };
+        let (target, cgroup) = (machine.data(), machine.cgroup());
+        let mut disk = Self { target, image, device: String::new(), cgroup, cuts: 0 };
         disk.mount_image();
         disk
     }
@@ -123,20 +127,22 @@ impl Disk {
     }
 
     /// Limits the disk to `per_second` write operations, and verifies that synced writes slow down.
-    /// Returns `None` if the kernel has no cgroup v1 `blkio` controller.
-    pub fn slow(&self, per_second: u32) -> Option<Proof> {
-        self.limit_write_rate(per_second)?;
-        let started = Instant::now();
-        let file = self.target.join("probe");
-        let writes = 3;
-        for _ in 0..writes {
-            let mut probe = OpenOptions::new().create(true).append(true).open(&file).ok()?;
-            probe.write_all(b"x").and_then(|()| probe.sync_all()).ok()?;
+    pub fn slow(&self, per_second: u32) -> Proof {
+        self.limit_write_rate(per_second)
+            .ok_or("this fault needs the io controller of cgroup v2, or blkio of v1")?;
+        let (file, writes) = (self.target.join("probe"), 3);
+        let mut probe = Command::new("dd");
+        probe.args(["if=/dev/zero", "bs=1", "oflag=sync", &format!("count={writes}")]);
+        probe.arg(format!("of={}", file.display()));
+        if let Some(group) = &self.cgroup {
+            probe = group.wrap(&probe);
         }
+        let started = Instant::now();
+        let status = deadline::output(&mut probe).map_err(|error| error.to_string())?.status;
         let took = started.elapsed();
         fs::remove_file(&file).ok();
         let least = Duration::from_secs(1) * writes / per_second;
-        Some(proof(took >= least, format!("{writes} synced writes took {took:?}")))
+        proof(status.success() && took >= least, format!("{writes} synced writes took {took:?}"))
     }
 
     /// Removes the write rate limit that [`Disk::slow`] set.
@@ -145,6 +151,15 @@ impl Disk {
     }
 
     fn limit_write_rate(&self, per_second: u32) -> Option<()> {
+        if let Some(group) = &self.cgroup {
+            // A synced write takes three operations, but a cgroup v2 is not charged for the journal's
+            // two.
+            let limit = match per_second.div_ceil(3) {
+                0 => "max".to_owned(),
+                share => share.to_string(),
+            };
+            return group.write("io.max", &format!("{} wiops={limit}", self.device)).ok();
+        }
         let control = Path::new("/sys/fs/cgroup/blkio/blkio.throttle.write_iops_device");
         let mut control = OpenOptions::new().write(true).open(control).ok()?;
         // The limit outlives the mount. The marker tells `tests/sandbox` to lift it.
