@@ -6,7 +6,7 @@ default:
 
 # Run an agent and four services with sidecars.
 demo:
-    .ci/cargo run -- demo
+    cargo run -- demo
 
 # Run the tests of one crate, for example `just unit dns` or `just unit dns truncation`.
 unit crate *filter:

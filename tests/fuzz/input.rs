@@ -57,8 +57,8 @@ impl InputGenerator {
         self.corpus.iter().for_each(|input| run_and_print_failing_input(input, property));
     }
 
-    /// Calls the fuzz target `property` with a fixed sequence of inputs. A slow target gets only
-    /// its beginning.
+    /// Calls the fuzz target `property` with a fixed sequence of inputs. The time limit can end
+    /// the sequence early.
     pub(crate) fn run_seeded(&self, property: fn(&[u8])) {
         let (mut rng, started) = (SmallRng::seed_from_u64(1), Instant::now());
         for _ in (0..MAX_SEEDED_INPUTS).take_while(|_| started.elapsed() < MAX_SEEDED_TIME) {

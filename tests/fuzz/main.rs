@@ -40,7 +40,7 @@ macro_rules! targets {
             let inputs = input::InputGenerator::load(stringify!($name), &[$($token.as_ref()),*]);
             inputs.run_corpus($property);
             inputs.run_seeded($property);
-            // bolero cannot be seeded, so it runs only for `run.sh` and `cargo bolero`.
+            // The inputs of bolero differ between runs, so only `run.sh` and `cargo bolero` enable it.
             let fuzzer = bolero::check!().with_iterations(0).with_max_len(input::MAX_RECIPE_BYTES);
             fuzzer.for_each(|recipe: &[u8]| inputs.run(recipe, $property));
         })*

@@ -36,8 +36,8 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Machine {
     /// The running agent. A test may store another program here instead.
     pub agent: Option<Process>,
-    /// Holds the agent from its start, because the kernel charges a file's writeback to the cgroup
-    /// of its first writer. Hosts with cgroup v1 controllers have none.
+    /// The agent starts in this cgroup v2, because the kernel charges a file's writeback to the
+    /// cgroup of its first writer. `None` if the host has no v2 controllers.
     cgroup: Option<Arc<Cgroup>>,
     name: String,
     address: Ipv4Addr,

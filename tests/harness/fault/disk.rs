@@ -152,8 +152,8 @@ impl Disk {
 
     fn limit_write_rate(&self, per_second: u32) -> Option<()> {
         if let Some(group) = &self.cgroup {
-            // A synced write takes three operations, but a cgroup v2 is not charged for the journal's
-            // two.
+            // A synced write causes one data write and two journal writes. Only the data write counts
+            // against `io.max`, so a third of the rate gives the same delay as with cgroup v1.
             let limit = match per_second.div_ceil(3) {
                 0 => "max".to_owned(),
                 share => share.to_string(),
