@@ -144,6 +144,8 @@ pub enum Subject {
     /// The service with this name, which need not be registered. In a Kubernetes pod the name may
     /// be empty, and the servers then determine the service.
     Service(String),
+    /// Like [`Self::Service`], for a transparent pod that may start without a service name.
+    OptionalService(String),
 }
 
 /// The source of locally configured upstreams. They are added to the upstreams in the proxy's

@@ -21,7 +21,7 @@
 //! certificate may come from a root CA that is about to be removed, and that removal would reset
 //! any stream on the old connection.
 //!
-//! The default port of an HTTP service is served request by request instead (see [`http`]).
+//! The HTTP ports of an HTTP service are served request by request instead (see [`http`]).
 
 mod application;
 mod circuit_breaker;
@@ -54,7 +54,6 @@ use crate::{
     l7::{
         authorization::{Authorizer, Caller},
         limits::RequestLimiter,
-        pool::HttpPool,
         telemetry::RouteMetrics,
     },
     net::{
@@ -110,8 +109,6 @@ pub(crate) struct Inbound {
     group: Group,
     application: Application,
     pub(crate) authorizer: Arc<Authorizer>,
-    /// The HTTP connections to the local application.
-    application_pool: Arc<HttpPool>,
     requests: Arc<RequestLimiter>,
     /// The metrics of the inbound requests, and the service name in their labels.
     request_metrics: Mutex<Option<(String, Arc<RouteMetrics>)>>,
@@ -168,7 +165,6 @@ impl Inbound {
         Self {
             application: Application::new(Arc::clone(&state), local_app),
             authorizer: Arc::new(Authorizer::new(Arc::clone(&state), drain.clone())),
-            application_pool: Arc::default(),
             requests: RequestLimiter::new(),
             request_metrics: Mutex::default(),
             open: ConnectionCounter::new(),
@@ -255,10 +251,8 @@ impl Inbound {
             if !proxy.service.is_empty() {
                 record.service.clone_from(&proxy.service);
             }
-            let is_default_port =
-                client.port.is_none_or(|port| port == self.application.default_port(&proxy));
             let negotiated_http = matches!(client.alpn, Some(Alpn::Http1 | Alpn::Http2));
-            if negotiated_http || proxy.inbound_http.is_some() && is_default_port {
+            if negotiated_http || self.application.http_protocol(&proxy, client.port).is_some() {
                 return Box::pin(self.proxy_http(client, record)).await;
             }
             let has_external_authorization = !proxy.external_authorization.is_empty();
@@ -401,7 +395,8 @@ impl Inbound {
         let Some(identity) = wait_until_set(self.state.certs.current(), limit).await else {
             return Err(Outcome::because(Class::NotReady, "no certificate yet"));
         };
-        let (is_http, mut offers_mesh) = (self.proxy_settings().inbound_http.is_some(), false);
+        let is_http = self.application.http_protocol(&self.proxy_settings(), None).is_some();
+        let mut offers_mesh = false;
         let select_protocol = |offers: &[Alpn]| {
             offers_mesh = offers.contains(&Alpn::Mesh);
             identity.server(offers.iter().copied().find(|offer| is_http || *offer == Alpn::Mesh))
@@ -422,7 +417,7 @@ impl Inbound {
         record.identity = Some(id.clone());
         let (opened, port) = match first {
             None => (None, None),
-            Some(Frame::Open(opened @ (Stream::Single | Stream::Reusable), port)) => {
+            Some(Frame::Open(opened, port)) if opened != Stream::Other => {
                 (Some(opened), port.number())
             }
             Some(_) => {

@@ -10,3 +10,4 @@ pub(crate) mod ports;
 pub(crate) mod race;
 pub mod redirect;
 pub(crate) mod unix;
+mod unverified_tls;

@@ -48,7 +48,7 @@ pub struct Settings {
     pub lifecycle: Option<Lifecycle>,
     /// Address that serves `GET /ready` to the whole cluster, without details.
     pub ready: Option<SocketAddr>,
-    /// Ports that forward kubelet's probes to an application that listens only on loopback.
+    /// Ports that relay kubelet's probes and hooks to the application.
     pub exposed: Vec<Exposed>,
 }
 

@@ -69,6 +69,9 @@ pub const META_SYNTHETIC_NODE: &str = "synthetic-node";
 pub const K8S_CHECK_NAME: &str = "Kubernetes Readiness Check";
 /// Type of the check that the operator registers for an instance. Read by other tools.
 pub const K8S_CHECK_TYPE: &str = "kubernetes-readiness";
+/// Type of the checks in which the operator lists pods that the mesh does not protect. The output
+/// names the pods, and the notes give the fix. Read by `lictor doctor`.
+pub const UNPROTECTED_PODS_CHECK_TYPE: &str = "kubernetes-unprotected-pods";
 /// Suffix appended to a service's ID and name to form those of its sidecar. Used by agents (for
 /// `sidecar_service`), the operator and `lictor demo`.
 pub const SIDECAR_PROXY_SUFFIX: &str = "-sidecar-proxy";
@@ -139,6 +142,11 @@ pub const ENV_READY: &str = "LICTOR_READY";
 /// Sidecar variable: comma-separated application probes to expose to the kubelet. Each has the form
 /// `PORT=http://127.0.0.1:PORT/PATH` or `PORT=tcp://127.0.0.1:PORT`.
 pub const ENV_EXPOSE: &str = "LICTOR_EXPOSE";
+/// Sidecar variable: the [relays](crate::pod_relay) for kubelet's probes and hooks. A relay replaces
+/// the item of [`ENV_EXPOSE`] that has the same port.
+pub const ENV_RELAYS: &str = "LICTOR_RELAYS";
+/// Sidecar variable: if `true`, a transparent pod may start before it has a service name.
+pub const ENV_OPTIONAL_IDENTITY: &str = "LICTOR_OPTIONAL_IDENTITY";
 /// Sidecar variable: number of worker threads.
 pub const ENV_THREADS: &str = "LICTOR_THREADS";
 /// Sidecar variable: if `false`, post-quantum key exchange is not offered to other sidecars.

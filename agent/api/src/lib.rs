@@ -20,6 +20,7 @@ pub mod ordered;
 #[cfg(feature = "pattern")]
 pub mod pattern;
 pub mod pod;
+pub mod pod_relay;
 pub mod pod_rules;
 pub mod proxy_config;
 pub mod query;

@@ -22,8 +22,9 @@ pub mod v1 {
 ///
 /// A version 1 sidecar requires every upstream to have a listening port or socket. Upstreams for
 /// transparent proxying have neither, so servers do not send them to such a sidecar. Version 3
-/// adds upstreams for the ports of Kubernetes Services and for pod addresses.
-pub const PROTOCOL_VERSION: u32 = 3;
+/// adds upstreams for the ports of Kubernetes Services and for pod addresses. Version 4 sends HTTP
+/// requests to an endpoint's target port, where older sidecars would use its default port.
+pub const PROTOCOL_VERSION: u32 = 4;
 
 /// The header that marks a response made by a sidecar, and names the reason for it.
 pub const REASON_HEADER: &str = "x-lictor-reason";

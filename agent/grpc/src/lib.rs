@@ -14,6 +14,7 @@ mod registration;
 mod relay;
 mod report;
 mod subject;
+mod unnamed_pod;
 
 use std::sync::Arc;
 

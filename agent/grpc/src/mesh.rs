@@ -45,13 +45,14 @@ use lictor_server::{
 use lictor_transport::listener;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::{
     ResponseFuture, ResponseStream, check_request_limits,
     identity::{self, Requester},
     report::authorize_report,
     subject::{self, Target},
+    unnamed_pod,
 };
 
 /// Maximum number of concurrent `Watch` streams that a server serves to sidecars.
@@ -142,8 +143,19 @@ impl Mesh {
             let requester = self.identify(&request).await?;
             let request = request.into_inner();
             check_upstreams(&request.upstreams)?;
-            let target =
-                subject::find(&self.agent, &requester, request.subject, &request.node).await?;
+            let found =
+                subject::find(&self.agent, &requester, request.subject, &request.node).await;
+            let (target, requester) = match (found, requester) {
+                (Ok(target), requester) => (target, requester),
+                (Err(status), Requester::Pod { identity, pod })
+                    if request.allows_no_identity && status.code() == Code::Unavailable =>
+                {
+                    let (agent, shutdown) = (self.agent.clone(), self.shutdown.clone());
+                    let stream = unnamed_pod::config_stream(agent, (identity, pod), shutdown, slot);
+                    return Ok(Response::new(stream));
+                }
+                (Err(status), _) => return Err(status),
+            };
             let watch = Watch {
                 agent: self.agent.clone(),
                 server: self.server()?.clone(),
@@ -305,6 +317,7 @@ impl Watch {
             supports_transparent: self.protocol_version >= 2,
             supports_target_ports: self.protocol_version >= 3,
             supports_http: self.supports_http,
+            supports_http_target_ports: self.protocol_version >= 4,
             node: match &self.target {
                 Target::Proxy { node, .. } | Target::Pod { node, .. } => Some(node.as_str()),
                 Target::Service(_) => None,

@@ -146,6 +146,7 @@ impl TestAgent {
             upstreams,
             node: String::new(),
             supports_http: true,
+            allows_no_identity: false,
         };
         Ok(self.client.clone().watch(request).await?.into_inner())
     }
@@ -405,6 +406,28 @@ async fn register_pod(shared: &Agent) {
         let request = wire::from_slice(json.as_bytes()).unwrap();
         shared.server().unwrap().propose(Command::Register(Box::new(request))).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn unnamed_pod_gets_an_empty_configuration_until_it_is_registered() {
+    use futures_util::{FutureExt as _, StreamExt as _};
+
+    let agent = TestAgent::start().await;
+    let shared = agent.running.agent();
+    let identity::Requester::Pod { identity, pod } = pod() else { unreachable!() };
+    let slots = lictor_runtime::accept::ConnectionLimiter::with_connection_limits(1, 0);
+    let slot = slots.try_take_connection_slot([127, 0, 0, 1].into()).unwrap();
+    let mut stream =
+        unnamed_pod::config_stream(shared.clone(), (identity, pod), <_>::default(), slot);
+    let config = stream.next().await.unwrap().unwrap();
+    assert!(config.upstreams.is_empty() && config.intentions.is_none());
+    assert!(config.proxy.is_some_and(|proxy| proxy.has_no_identity && proxy.bind_port == 0));
+    assert!(stream.next().now_or_never().is_none());
+    claim_web(shared, "shop").await;
+    register_pod(shared).await;
+    let end = stream.next().now_or_never().expect("the registration ends the stream");
+    assert_eq!(end.unwrap().unwrap_err().code(), Code::Unavailable);
+    agent.stop().await;
 }
 
 #[tokio::test]

@@ -71,6 +71,7 @@ pub fn compile(
         allows_l7: overrides.protocol.is_empty() || is_http(&overrides.protocol),
         applied_overrides: ChainOverrides::default(),
         protocol: None,
+        is_tcp_in_consul: true,
         uses_l7: false,
         bytes: 0,
         nodes: IndexMap::new(),
@@ -80,21 +81,21 @@ pub fn compile(
     compiler.finish(start_node)
 }
 
-/// Returns the protocol of a service. `proxy-defaults` applies only if the service has no
-/// `service-defaults` entry.
+/// Returns the protocol of a service: that of its `service-defaults`, or else that of
+/// `proxy-defaults`.
 pub fn protocol(entries: &ConfigEntries, service: &str) -> String {
     let own = entries.find::<ServiceDefaults>(service).map(|entry| entry.protocol.as_str());
-    match own.or_else(|| global_protocol(entries)) {
+    match own.filter(|own| !own.is_empty()).or_else(|| global_protocol(entries)) {
         None | Some("") => TCP.to_owned(),
         Some(protocol) => protocol.to_ascii_lowercase(),
     }
 }
 
-/// Returns the HTTP-based protocol of `proxy-defaults` if the service has a `service-defaults`
-/// entry without a protocol. Proxies use this protocol, although [`protocol`] returns `tcp`.
-pub(crate) fn inherited_protocol(entries: &ConfigEntries, service: &str) -> Option<String> {
-    entries.find::<ServiceDefaults>(service).filter(|entry| entry.protocol.is_empty())?;
-    Some(global_protocol(entries)?.to_ascii_lowercase()).filter(|protocol| is_http(protocol))
+/// Returns whether Consul validates a service as TCP. It ignores `proxy-defaults` for a service
+/// that has a `service-defaults` entry.
+fn is_tcp_in_consul(entries: &ConfigEntries, service: &str) -> bool {
+    entries.find::<ServiceDefaults>(service).is_some_and(|entry| entry.protocol.is_empty())
+        || protocol(entries, service) == TCP
 }
 
 fn global_protocol(entries: &ConfigEntries) -> Option<&str> {
@@ -129,6 +130,8 @@ struct ChainCompiler<'a> {
     /// The protocol of the first service in the discovery chain. All other services in the chain
     /// must use the same protocol, except that HTTP-based protocols can be mixed.
     protocol: Option<String>,
+    /// Whether the chain has only resolvers so far, and [`is_tcp_in_consul`] holds for all of them.
+    is_tcp_in_consul: bool,
     /// Whether the chain has a router or a splitter.
     uses_l7: bool,
     /// Total JSON size of the routes, splits and targets built so far, limited by [`MAX_BYTES`].
@@ -211,7 +214,9 @@ impl ChainCompiler<'_> {
     fn check_protocol(&mut self, service: &str) -> Result<(), InvalidEntry> {
         let actual = protocol(self.entries, service);
         let expected = self.protocol.get_or_insert_with(|| actual.clone());
-        if *expected == actual || is_http(expected) && is_http(&actual) {
+        // COMPAT: a resolver that is valid in Consul stays valid.
+        self.is_tcp_in_consul &= !self.uses_l7 && is_tcp_in_consul(self.entries, service);
+        if *expected == actual || is_http(expected) && is_http(&actual) || self.is_tcp_in_consul {
             return Ok(());
         }
         reject(format!(

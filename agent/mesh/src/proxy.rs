@@ -129,6 +129,8 @@ pub struct CompileOptions<'a> {
     pub supports_target_ports: bool,
     /// Whether the proxy's version can apply HTTP routes and L7 permissions.
     pub supports_http: bool,
+    /// Whether the proxy's version can send HTTP requests to a pod's other ports.
+    pub supports_http_target_ports: bool,
     /// The catalog node of a registered proxy. The node may supply the proxy's locality.
     pub node: Option<&'a str>,
     /// The caller whose ACL permissions decide which endpoints are included. `None` includes all

@@ -218,7 +218,7 @@ impl ProxyCommand {
     fn print(&self, subject: &Subject, upstreams: &[Upstream]) {
         let field = |name: &str, value: &str| output::print_line(format!("{name:>23}: {value}"));
         match subject {
-            Subject::Service(name) => {
+            Subject::Service(name) | Subject::OptionalService(name) => {
                 field("Configuration mode", "Flags");
                 field("Service", name);
             }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header, request::Parts};
 use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use lictor_runtime::accept::{Accepted, ConnectionLimiter, Connections, WhenFull};
 use tokio::{net::TcpStream, time::timeout};
 
@@ -18,6 +18,9 @@ use crate::net::ports::Port;
 
 /// Maximum size of a request head. hyper's default is 400 KiB per connection.
 const MAX_HEAD_BYTES: usize = 16 << 10;
+/// Timeout for receiving a request head, so that a silent client cannot hold a connection for as
+/// long as a slow handler may.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A future HTTP response.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Response<Full<Bytes>>> + Send>>;
@@ -52,6 +55,8 @@ async fn serve_one(accepted: Accepted<TcpStream>, limit: Duration, pages: Reques
     });
     let connection = http1::Builder::new()
         .keep_alive(false)
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(MAX_HEAD_BYTES)
         .serve_connection(TokioIo::new(stream), service);
     if let Ok(Err(error)) = timeout(limit, connection).await {

@@ -3,7 +3,7 @@
 //! The sidecar becomes ready once it has a configuration and a valid certificate, and all listeners
 //! are open. The listener for redirected connections is exempt, because only one sidecar per
 //! machine can own it. Upstream health is ignored, or services that depend on each other could
-//! never start.
+//! never start. A pod that may run without a service name needs no certificate.
 //!
 //! INVARIANT: a ready sidecar stays ready while its public listener is open. Kubernetes removes an
 //! unready pod from all its Services. That would do more harm than a server outage or one failed
@@ -56,7 +56,9 @@ impl Handle {
         if state.was_ready.load(Relaxed) {
             return Ok(());
         }
-        self.unmet_condition().map_or(Ok(()), Err)?;
+        if !(state.has_no_identity() && state.listeners.borrow().are_configured) {
+            self.unmet_condition().map_or(Ok(()), Err)?;
+        }
         state.was_ready.store(true, Relaxed);
         Ok(())
     }

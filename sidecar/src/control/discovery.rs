@@ -92,7 +92,8 @@ pub(crate) async fn run(config: &Servers, state: &State) -> Result<Infallible, e
         metrics::server_connected(false);
         if received {
             served = true;
-            outage = OutageLogger::default();
+            // The stream of a pod without an identity ends regularly, which is no outage.
+            outage = OutageLogger { is_unreachable: state.has_no_identity(), is_refused: false };
             backoff.reset_delay();
         }
         let failure = match ended {
@@ -149,7 +150,9 @@ async fn read_stream(
     received: &mut bool,
 ) -> Result<ControlFlow<()>, Error> {
     let mut upstreams = state.local_upstreams.subscribe();
-    let wanted = request(config, &upstreams.borrow_and_update());
+    let mut wanted = request(config, &upstreams.borrow_and_update());
+    // A sidecar with an identity must keep its routes, or its mesh traffic would leave unencrypted.
+    wanted.allows_no_identity &= state.certs.current().borrow().is_none();
     let mut stream = ConfigStream::open(config, wanted.clone()).await?;
     let mut snapshot = state.snapshot.borrow().as_ref().clone();
     let mut moving = pin!(sleep(jittered_delay(MAX_STREAM_AGE)));
@@ -192,6 +195,7 @@ async fn read_stream(
             let error = chain(&rejected);
             tracing::error!(%error, "ignoring invalid configuration from the server");
         }
+        wanted.allows_no_identity &= snapshot.has_no_identity();
         report_unsupported(&snapshot, state);
         state.publish(snapshot.clone());
     }
@@ -242,7 +246,7 @@ fn request(config: &Servers, upstreams: &[lictor_api::upstream::Upstream]) -> v1
     let subject = match &config.subject {
         Subject::ProxyId(id) => Wire::ProxyId(id.clone()),
         Subject::SidecarFor(id) => Wire::SidecarFor(id.clone()),
-        Subject::Service(name) => Wire::Service(name.clone()),
+        Subject::Service(name) | Subject::OptionalService(name) => Wire::Service(name.clone()),
     };
     let upstream = |upstream: &lictor_api::upstream::Upstream| v1::UpstreamRequest {
         service: upstream.service.clone(),
@@ -256,5 +260,6 @@ fn request(config: &Servers, upstreams: &[lictor_api::upstream::Upstream]) -> v1
         upstreams: upstreams.iter().map(upstream).collect(),
         node: String::new(),
         supports_http: true,
+        allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
     }
 }

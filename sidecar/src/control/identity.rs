@@ -140,7 +140,7 @@ impl OutageLogger {
 /// Returns the service name to request a certificate for. For a registered proxy, waits until the
 /// configuration stream provides it.
 async fn service_name(config: &Servers, state: &State) -> String {
-    if let Subject::Service(name) = &config.subject {
+    if let Subject::Service(name) | Subject::OptionalService(name) = &config.subject {
         return name.clone();
     }
     let mut snapshots = state.snapshot.subscribe();
@@ -184,7 +184,7 @@ fn lifetime(leaf: &LeafSummary) -> Duration {
 
 /// Returns this proxy's service name according to the servers.
 fn registered_service(snapshot: &Snapshot) -> Option<String> {
-    snapshot.proxy.as_ref().map(|proxy| proxy.service.clone())
+    snapshot.proxy.as_ref().filter(|it| !it.has_no_identity).map(|proxy| proxy.service.clone())
 }
 
 /// Waits until `leaf` is due for renewal. Returns immediately when the service name differs from

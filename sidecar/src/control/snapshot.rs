@@ -76,6 +76,11 @@ impl StaleFilter {
 }
 
 impl Snapshot {
+    /// Returns whether this is the configuration of a pod that runs without a service name.
+    pub(crate) fn has_no_identity(&self) -> bool {
+        self.proxy.as_ref().is_some_and(|proxy| proxy.has_no_identity)
+    }
+
     fn is_of_another_cluster(&self, message: &v1::WatchResponse) -> bool {
         let (Some(ours), Some(theirs)) = (&self.roots, &message.roots) else { return false };
         !ours.trust_domain().eq_ignore_ascii_case(&theirs.trust_domain)

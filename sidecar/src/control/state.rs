@@ -99,6 +99,10 @@ impl State {
         self.policy.send_if_modified(|current| mem::replace(current, policy) != *current);
     }
 
+    pub(crate) fn has_no_identity(&self) -> bool {
+        self.snapshot.borrow().has_no_identity()
+    }
+
     /// Returns the configured limit for the headers of a request, or 0 for the default.
     pub(crate) fn max_header_bytes(&self) -> u32 {
         let snapshot = self.snapshot.borrow();

@@ -6,8 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use clap::Args;
 use lictor_api::contract::{
     ENV_EXPOSE, ENV_GRACEFUL_SHUTDOWN_PATH, ENV_GRACEFUL_STARTUP_PATH,
-    ENV_IGNORE_CONSUL_ANNOTATIONS, ENV_LIFECYCLE, ENV_READY,
+    ENV_IGNORE_CONSUL_ANNOTATIONS, ENV_LIFECYCLE, ENV_READY, ENV_RELAYS,
 };
+use lictor_api::pod_relay::Relay;
 use lictor_sidecar::pod::{Exposed, Lifecycle, Settings};
 
 /// Default address in a pod of the HTTP listener through which the application waits for its
@@ -46,9 +47,19 @@ pub(super) struct PodFlags {
     /// HTTP path, PORT=tcp://ADDR:PORT for TCP and gRPC probes; repeatable
     #[arg(long, env = ENV_EXPOSE, value_name = "PORT=URL", value_delimiter = ',')]
     expose: Vec<Exposed>,
+    /// The probes and hooks to relay for kubelet, as the JSON that the injection webhook writes
+    #[arg(long, env = ENV_RELAYS, value_name = "JSON", value_parser = parse_relays, hide_env_values = true)]
+    relays: Option<Relays>,
     /// Read only lictor.dev/ annotations, for clusters that also run Consul
     #[arg(long, env = ENV_IGNORE_CONSUL_ANNOTATIONS)]
     pub(super) ignore_consul_annotations: bool,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Relays(Vec<Relay>);
+
+fn parse_relays(text: &str) -> Result<Relays, serde_json::Error> {
+    serde_json::from_str(text).map(Relays)
 }
 
 impl PodFlags {
@@ -60,7 +71,10 @@ impl PodFlags {
             shutdown_path: self.graceful_shutdown_path,
             startup_path: self.graceful_startup_path,
         });
-        Settings { lifecycle, ready: self.ready, exposed: self.expose }
+        let (Relays(relays), mut exposed) = (self.relays.unwrap_or_default(), self.expose);
+        exposed.retain(|it| relays.iter().all(|relay| relay.listen != it.port()));
+        exposed.extend(relays.into_iter().map(Exposed::from));
+        Settings { lifecycle, ready: self.ready, exposed }
     }
 }
 

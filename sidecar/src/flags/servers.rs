@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use http::{Uri, uri::Authority};
 use lictor_api::{
-    contract::{ANNOTATIONS_FILE, ENV_SERVER_NAME, ENV_SERVERS, TOKEN_FILE},
+    contract::{ANNOTATIONS_FILE, ENV_OPTIONAL_IDENTITY, ENV_SERVER_NAME, ENV_SERVERS, TOKEN_FILE},
     names::join_host_port,
 };
 use lictor_sidecar::{
@@ -59,6 +59,9 @@ pub(super) struct ControlFlags {
     /// Run as this service, which need not be registered [in a pod: derived by the servers]
     #[arg(long, env = "LICTOR_SERVICE", value_name = "NAME")]
     service: Option<String>,
+    /// Let a transparent pod start without a service name; it then reaches no mesh service
+    #[arg(long, env = ENV_OPTIONAL_IDENTITY)]
+    optional_identity: bool,
 }
 
 impl ControlFlags {
@@ -78,7 +81,10 @@ impl ControlFlags {
                 } else {
                     let named = annotations::service(&file)
                         .or_else(|| token::service_account(&pod_file(TOKEN_FILE)));
-                    Subject::Service(named.unwrap_or_default())
+                    match self.optional_identity {
+                        true => Subject::OptionalService(named.unwrap_or_default()),
+                        false => Subject::Service(named.unwrap_or_default()),
+                    }
                 }
             }
             _ => bail!(

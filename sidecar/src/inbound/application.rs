@@ -20,6 +20,7 @@ use tokio::{net::TcpStream, time::timeout};
 use super::circuit_breaker::AppCircuitBreaker;
 use crate::{
     control::state::State,
+    l7::pool::HttpPool,
     net::{
         dial::{DialError, connect_locally},
         listener::prepare,
@@ -48,6 +49,10 @@ pub(super) struct Application {
     fixed: Option<SocketAddr>,
     /// A circuit breaker for each port, so that one unresponsive port does not block the others.
     breakers: Mutex<BTreeMap<u16, AppCircuitBreaker>>,
+    /// The HTTP connections to the default port.
+    default_pool: Arc<HttpPool>,
+    /// The HTTP connections to the other HTTP ports.
+    other_pools: Mutex<BTreeMap<u16, Arc<HttpPool>>>,
 }
 
 /// The address at which to look for the application.
@@ -72,11 +77,45 @@ struct DialPlan {
 
 impl Application {
     pub(super) fn new(state: Arc<State>, fixed: Option<SocketAddr>) -> Self {
-        Self { state, fixed, breakers: Mutex::default() }
+        Self {
+            state,
+            fixed,
+            breakers: Mutex::default(),
+            default_pool: Arc::default(),
+            other_pools: Mutex::default(),
+        }
     }
 
-    pub(super) fn default_port(&self, proxy: &v1::Proxy) -> u16 {
+    fn default_port(&self, proxy: &v1::Proxy) -> u16 {
         self.fixed.map_or(u16::try_from(proxy.local_port).unwrap_or_default(), |it| it.port())
+    }
+
+    /// Returns the protocol of `port`, or of the default port. Returns `None` for TCP.
+    pub(super) fn http_protocol(
+        &self,
+        proxy: &v1::Proxy,
+        port: Option<u16>,
+    ) -> Option<v1::Protocol> {
+        let of_service = proxy.inbound_http.as_ref()?.protocol();
+        let default_port = self.default_port(proxy);
+        let port = port.unwrap_or(default_port);
+        let mut declared = proxy.pod.iter().flat_map(|pod| &pod.port_protocols);
+        match declared.find(|it| it.port == u32::from(port)) {
+            Some(declared) => Some(declared.protocol()).filter(|it| *it != v1::Protocol::Tcp),
+            None => (port == default_port).then_some(of_service),
+        }
+    }
+
+    /// Returns the pool of HTTP connections to `port`, or to the default port.
+    pub(super) fn http_pool(&self, proxy: &v1::Proxy, port: Option<u16>) -> Arc<HttpPool> {
+        let Some(port) = port.filter(|port| *port != self.default_port(proxy)) else {
+            return Arc::clone(&self.default_pool);
+        };
+        let mut pools = self.other_pools.lock().unwrap_or_else(PoisonError::into_inner);
+        if !pools.contains_key(&port) {
+            pools.retain(|known, _| self.http_protocol(proxy, Some(*known)).is_some());
+        }
+        Arc::clone(pools.entry(port).or_default())
     }
 
     /// Connects to `port`, or to the default port, for a client of the mesh.

@@ -25,7 +25,7 @@ use crate::{
     net::race::poll_when_woken,
     outcome::{Class, Outcome, Side},
     policy::{Denied, Policy},
-    protocol::frame::Answer,
+    protocol::frame::{Answer, Stream},
     tls::{Alpn, certs::Identity, peer::Peer},
 };
 
@@ -50,7 +50,8 @@ impl Inbound {
             inbound: Arc::clone(self),
             client_certificate: client_certificate::header_value(&caller, client.peer.chain()),
             caller,
-            is_lictor_peer: client.offers_mesh && client.opened.is_none(),
+            port: client.port,
+            is_lictor_peer: client.offers_mesh && client.opened.is_none_or(|it| it == Stream::Http),
             was_http2: client.alpn == Some(Alpn::Http2),
             is_over_limit: counted.is_err(),
             has_expired: AtomicBool::new(false),

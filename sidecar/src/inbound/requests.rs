@@ -42,11 +42,13 @@ const MARKER: HeaderValue = HeaderValue::from_static("1");
 pub(super) struct InboundRequests {
     pub(super) inbound: Arc<Inbound>,
     pub(super) caller: Caller,
+    /// The application port that the client asked for. `None` is the default port.
+    pub(super) port: Option<u16>,
     /// The value of `x-forwarded-client-cert`.
     pub(super) client_certificate: Option<HeaderValue>,
     /// Whether the client is a sidecar that understands the markers of the sidecar protocol.
     pub(super) is_lictor_peer: bool,
-    /// Whether the client negotiated HTTP/2. Used if the service has stopped being an HTTP service.
+    /// Whether the client negotiated HTTP/2. Used if the port has stopped being an HTTP port.
     pub(super) was_http2: bool,
     /// Whether the connection exceeds a connection or memory limit.
     pub(super) is_over_limit: bool,
@@ -88,7 +90,7 @@ impl InboundRequests {
     ) -> Response<ResponseBody> {
         let proxy = self.inbound.proxy_settings();
         exchange.record.set_route(&self.inbound.route_metrics(&proxy));
-        if proxy.inbound_http.is_none() {
+        if self.protocol(&proxy).is_none() {
             exchange.session().close();
         }
         if let Err(outcome) = self.check_connection() {
@@ -152,8 +154,8 @@ impl InboundRequests {
             Some(inbound.requests.admit_without_waiting(inbound.limits.max_connections)?);
         let settings = proxy.inbound_http.as_ref();
         // COMPAT: Consul adds no certificate header for gRPC.
-        let omits_certificate = settings
-            .is_some_and(|it| it.omit_client_certificate || it.protocol() == v1::Protocol::Grpc);
+        let omits_certificate = settings.is_some_and(|it| it.omit_client_certificate)
+            || self.protocol(proxy) == Some(v1::Protocol::Grpc);
         match self.client_certificate.as_ref().filter(|_| !omits_certificate) {
             Some(value) => drop(head.headers.insert(CLIENT_CERTIFICATE, value.clone())),
             None => drop(head.headers.remove(CLIENT_CERTIFICATE)),
@@ -178,7 +180,8 @@ impl InboundRequests {
         proxy: &Arc<v1::Proxy>,
         is_http2: bool,
     ) -> Result<Response<UpstreamBody>, Outcome> {
-        let (pool, mut reason) = (&self.inbound.application_pool, String::new());
+        let pool = self.inbound.application.http_pool(proxy, self.port);
+        let mut reason = String::new();
         for _ in 0..MAX_CONNECTIONS_PER_REQUEST {
             let lease = match pool.take(is_http2, proxy) {
                 Some(lease) => lease,
@@ -215,9 +218,10 @@ impl InboundRequests {
         proxy: &Arc<v1::Proxy>,
         is_http2: bool,
     ) -> Result<Lease, Outcome> {
-        let Inbound { application, application_pool: pool, drain, .. } = &*self.inbound;
+        let Inbound { application, drain, .. } = &*self.inbound;
+        let pool = application.http_pool(proxy, self.port);
         let dial = async {
-            let stream = application.connect(None).await.map_err(DialFailure)?;
+            let stream = application.connect(self.port).await.map_err(DialFailure)?;
             // HTTP marks the end of each message, so an abort needs no reset.
             drop(socket2::SockRef::from(&stream).set_linger(None));
             // A Unix socket has no IP address.
@@ -233,6 +237,10 @@ impl InboundRequests {
     }
 
     fn application_speaks_http2(&self, proxy: &v1::Proxy) -> bool {
-        proxy.inbound_http.as_ref().map_or(self.was_http2, |it| it.protocol() != v1::Protocol::Http)
+        self.protocol(proxy).map_or(self.was_http2, |it| it != v1::Protocol::Http)
+    }
+
+    fn protocol(&self, proxy: &v1::Proxy) -> Option<v1::Protocol> {
+        self.inbound.application.http_protocol(proxy, self.port)
     }
 }

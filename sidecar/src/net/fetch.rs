@@ -8,8 +8,13 @@ use http::{HeaderMap, Request, Response, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
 use url::{Position, Url};
+
+use super::unverified_tls;
 
 /// Maximum number of headers in a response. hyper's default of 100 rejects real applications.
 const MAX_HEADERS: usize = 2048;
@@ -28,7 +33,14 @@ pub(crate) async fn send(
     request: Request<Empty<Bytes>>,
     max_bytes: usize,
 ) -> Result<Response<Bytes>, Failure> {
-    let stream = TcpStream::connect(address).await?;
+    send_on_stream(TcpStream::connect(address).await?, request, max_bytes).await
+}
+
+async fn send_on_stream(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Empty<Bytes>>,
+    max_bytes: usize,
+) -> Result<Response<Bytes>, Failure> {
     let (mut sender, connection) = http1::Builder::new()
         // Tolerate folded headers and spaces after header names, as kubelet and Prometheus do.
         .allow_obsolete_multiline_headers_in_responses(true)
@@ -60,7 +72,8 @@ pub(crate) async fn send(
 /// redirect is returned as the response.
 ///
 /// `origin` is the server's URL as the client sees it, and redirects are compared with it. Every
-/// request goes to `address`, so a redirect cannot reach another local port.
+/// request goes to `address`, so a redirect cannot reach another local port. The certificate of an
+/// HTTPS origin is not verified.
 ///
 /// # Errors
 /// [`send`] fails, a `Location` is not a URL, or there are too many redirects.
@@ -75,7 +88,12 @@ pub(crate) async fn get(
     for _ in 0..MAX_REQUESTS_WITH_REDIRECTS {
         let mut request = Request::get(&target).body(Empty::new())?;
         request.headers_mut().clone_from(headers);
-        let response = send(address, request, max_bytes).await?;
+        let response = if origin.scheme() == "https" {
+            send_on_stream(Box::pin(unverified_tls::connect(address)).await?, request, max_bytes)
+                .await?
+        } else {
+            send(address, request, max_bytes).await?
+        };
         let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
         let location = response.headers().get(header::LOCATION);
         let Some(location) = location.filter(|location| is_redirect && !location.is_empty()) else {
@@ -86,7 +104,7 @@ pub(crate) async fn get(
         // Follow a redirect to either the port in `origin` or the port in `address`. An application
         // may build its redirect URL from the `Host` header or from the port that it listens on.
         let ports = [origin.port_or_known_default(), Some(address.port())];
-        let is_same_host = next.scheme() == "http" && next.host() == origin.host();
+        let is_same_host = next.scheme() == origin.scheme() && next.host() == origin.host();
         if !is_same_host || !ports.contains(&next.port_or_known_default()) {
             return Ok(response);
         }

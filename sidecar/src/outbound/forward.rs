@@ -219,17 +219,28 @@ impl Dialer<'_> {
         &self,
         instance: Arc<Instance>,
     ) -> Result<(Socket, SocketAddr), connection::Error> {
-        let purpose = Purpose::Http(if self.is_http2 { Alpn::Http2 } else { Alpn::Http1 });
+        let pod = instance.pod.as_ref();
+        let other_port = pod.and_then(|pod| pod.target_port.filter(|it| *it != pod.default_port));
+        let (purpose, open) = match other_port {
+            Some(port) => {
+                (Purpose::HttpInStream, Frame::Open(Stream::Http, TargetPort::Required(port)))
+            }
+            None => (
+                Purpose::Http(if self.is_http2 { Alpn::Http2 } else { Alpn::Http1 }),
+                Frame::Open(Stream::Single, TargetPort::Default),
+            ),
+        };
         let (dns, timeouts) = (&self.state.dns, self.timeouts);
         let connected =
             connection::connect(dns, &self.identity, instance, timeouts, purpose).await?;
         let Connection { mut stream, peer, address, opens, .. } = *connected;
+        if opens.is_none() && other_port.is_some() {
+            // The requests would reach the default port.
+            return Err(connection::Error::NoApplication);
+        }
         if opens.is_some() {
-            // The instance proxies this port as TCP, so the requests need a stream.
             let opening = async {
-                stream
-                    .write_all(&Frame::Open(Stream::Single, TargetPort::Default).encode())
-                    .await?;
+                stream.write_all(&open.encode()).await?;
                 stream.flush().await?;
                 FirstFrameReader::default().receive(&mut stream).await
             };

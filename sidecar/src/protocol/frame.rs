@@ -15,6 +15,8 @@ const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 4;
 /// The flag that is added to the stream kind of a request with a [`TargetPort::Required`].
 const REQUIRED_PORT_FLAG: u8 = 2;
+/// The byte after the target port of a [`Stream::Http`].
+const HTTP_MARKER: u8 = 1;
 
 /// A control message of the sidecar protocol `mesh/1`. The first byte of its body is the numeric
 /// value of the contained [`Stream`] or [`Answer`].
@@ -34,6 +36,9 @@ pub enum Stream {
     Single = 0,
     /// The connection can carry another stream once each side has sent an empty TLS record.
     Reusable = 1,
+    /// Like [`Self::Single`], for a client that sends HTTP requests and follows the retry rule for
+    /// HTTP. It needs a target port. Older servers decode it as [`Self::Single`].
+    Http = 254,
     /// An unknown stream type, sent by a newer version of the sidecar.
     Other = 255,
 }
@@ -103,6 +108,14 @@ impl Frame {
     /// Returns the wire encoding.
     pub fn encode(self) -> Vec<u8> {
         let (kind, code, port) = match self {
+            Self::Open(Stream::Http, port) => {
+                let mut bytes = Self::Open(Stream::Single, port).encode();
+                if port.number().is_some() {
+                    bytes.push(HTTP_MARKER);
+                    bytes[HEADER_BYTES - 1] += 1;
+                }
+                return bytes;
+            }
             Self::Open(stream, TargetPort::Required(port)) => {
                 (1, stream as u8 | REQUIRED_PORT_FLAG, Some(port))
             }
@@ -148,10 +161,12 @@ pub fn decode(bytes: &[u8]) -> Result<Decoded, Invalid> {
 fn decode_open(kind: u8, rest: &[u8]) -> Frame {
     let port = rest.first_chunk().map(|port| u16::from_be_bytes(*port)).filter(|port| *port > 0);
     let expected = port.map_or(TargetPort::Default, TargetPort::Expected);
+    let is_http = port.is_some() && rest.get(2) == Some(&HTTP_MARKER);
+    let single = if is_http { Stream::Http } else { Stream::Single };
     match (kind, port) {
-        (0, _) => Frame::Open(Stream::Single, expected),
+        (0, _) => Frame::Open(single, expected),
         (1, _) => Frame::Open(Stream::Reusable, expected),
-        (2, Some(port)) => Frame::Open(Stream::Single, TargetPort::Required(port)),
+        (2, Some(port)) => Frame::Open(single, TargetPort::Required(port)),
         (3, Some(port)) => Frame::Open(Stream::Reusable, TargetPort::Required(port)),
         _ => Frame::Open(Stream::Other, TargetPort::Default),
     }
@@ -160,6 +175,13 @@ fn decode_open(kind: u8, rest: &[u8]) -> Frame {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn http_stream_extends_a_single_stream() {
+        let frame = Frame::Open(Stream::Http, TargetPort::Required(80));
+        assert_eq!(frame.encode(), [1, 1, 0, 4, 2, 0, 80, 1]);
+        assert_eq!(decode(&frame.encode()), Ok(Decoded::Frame(frame)));
+    }
 
     #[test]
     fn wire_encoding_is_stable() {

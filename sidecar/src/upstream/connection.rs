@@ -59,8 +59,10 @@ impl Timeouts {
 pub(crate) enum Purpose {
     /// A TCP stream, which may reuse a pooled connection if `use_pool` is set.
     Stream { use_pool: bool },
-    /// HTTP requests in this version.
+    /// HTTP requests in this version, for the instance's default port.
     Http(Alpn),
+    /// HTTP requests for another port, which only the opening frame of a stream can name.
+    HttpInStream,
 }
 
 /// A failure to connect to one instance.
@@ -135,11 +137,12 @@ pub(crate) async fn connect(
     let _permit = permit.map_err(|_| Error::TimedOut(limit))?;
     let offers: &[Alpn] = match purpose {
         _ if instance.refuses_alpn.load(Relaxed) => &[],
-        Purpose::Stream { .. } => &[Alpn::Mesh],
+        Purpose::Stream { .. } | Purpose::HttpInStream => &[Alpn::Mesh],
         Purpose::Http(version) => &[version, Alpn::Mesh],
     };
-    let dial =
-        |expected, offers| dial_and_handshake(dns, identity, &instance, expected, timeouts, offers);
+    let dial = |expected, offers| {
+        dial_and_handshake(dns, identity, &instance, expected, timeouts, purpose, offers)
+    };
     let former_id = instance.pod.as_ref().and_then(|pod| pod.former_id.as_deref());
     let (expected, offers) = match (dial(&instance.spiffe_id, offers).await, former_id) {
         // COMPAT: other proxies may reject a handshake that offers only an unknown ALPN protocol.
@@ -172,6 +175,7 @@ async fn dial_and_handshake(
     instance: &Instance,
     expected: &SpiffeId,
     timeouts: Timeouts,
+    purpose: Purpose,
     offers: &[Alpn],
 ) -> Result<Box<Connection>, Error> {
     let Timeouts { connect, handshake, .. } = timeouts;
@@ -193,7 +197,8 @@ async fn dial_and_handshake(
     }
     let peer = Peer::new(chain, Role::Server, identity).ok_or(Error::NoCertificate)?;
     // HTTP reuses the connection within one stream.
-    let is_single = instance.refuses_reuse.load(Relaxed) || offers != [Alpn::Mesh];
+    let is_single =
+        instance.refuses_reuse.load(Relaxed) || !matches!(purpose, Purpose::Stream { .. });
     let opens = is_framed.then_some(if is_single { Stream::Single } else { Stream::Reusable });
     if opens == Some(Stream::Reusable) {
         stream.begin(false);

@@ -18,6 +18,7 @@ mod listeners;
 mod memory;
 mod metrics;
 mod pod;
+mod port_protocols;
 mod redirected;
 mod renewal;
 mod reuse;

@@ -8,21 +8,24 @@ use std::{
 
 use bytes::Bytes;
 use http::{Request, Response};
-use http_body_util::{Empty, Full};
+use http_body_util::{BodyExt as _, Empty, Full};
 use hyper::{body::Incoming, client, server, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use lictor_api::pod_relay::Relay;
 use lictor_sidecar::{
     Config,
-    pod::{Lifecycle, Listeners, Settings},
+    pod::{Exposed, Lifecycle, Listeners, Settings},
 };
+use serde_json::json;
 use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
     time::timeout,
 };
 
 use crate::support::{
-    HOUR, HttpApplication, Server, TEST_TIMEOUT, config, eventually, install_metrics, request,
-    start, unused_address, unused_port, wait_until_ready,
+    HOUR, HttpApplication, Server, TEST_TIMEOUT, config, eventually, install_metrics, listen,
+    request, start, unused_address, unused_port, wait_until_ready,
 };
 
 #[tokio::test]
@@ -78,11 +81,18 @@ async fn lifecycle_listener_requires_loopback() {
 /// Starts a sidecar that forwards kubelet probes to the URL `target`, and returns the address of
 /// its probe port. The sidecar cannot reach any server.
 fn start_probe_forwarder(target: &str) -> SocketAddr {
-    let port = unused_port();
-    let settings = Settings {
-        exposed: vec![format!("{port}={target}").parse().unwrap()],
-        ..Settings::default()
-    };
+    open_probe_port(format!("{}={target}", unused_port()).parse().unwrap())
+}
+
+/// Like [`start_probe_forwarder`], for a probe or hook as the webhook declares it.
+fn start_relay(application: SocketAddr, mut relay: serde_json::Value) -> SocketAddr {
+    (relay["listen"], relay["port"]) = (unused_port().into(), application.port().into());
+    open_probe_port(serde_json::from_value::<Relay>(relay).unwrap().into())
+}
+
+fn open_probe_port(exposed: Exposed) -> SocketAddr {
+    let port = exposed.port();
+    let settings = Settings { exposed: vec![exposed], ..Settings::default() };
     let sidecar = start(config(unused_address(), "web"));
     // The port stays open until the test's runtime shuts down.
     Listeners::open(settings, &sidecar.handle, &sidecar.stop).unwrap();
@@ -113,6 +123,82 @@ async fn probe_port_reveals_only_the_status_of_one_path() {
             .await
             .unwrap();
     assert!(response.starts_with("HTTP/1.1 502 "), "{response}");
+}
+
+#[tokio::test]
+async fn relay_sends_only_the_declared_request() {
+    let app = HttpApplication::start("HTTP/1.1 204 OK\r\n\r\n").await;
+    let declared = json!({"type": "http", "target": "/name?checks=db,cache", "headers": [["X-Mode", "quick"]]});
+    let relay = start_relay(app.address, declared);
+    for line in ["GET /name", "GET /name?checks=db,cache&delete=all", "POST /name?checks=db,cache"]
+    {
+        assert!(request(relay, line).await.unwrap().starts_with("HTTP/1.1 404 "), "{line}");
+    }
+    let line = "GET /name?checks=db%2Ccache HTTP/1.1\r\nuser-agent: kube-probe/1.34\r\n\
+                x-mode: other\r\nx-forwarded-client-cert: forged\r\nprobe:";
+    assert!(request(relay, line).await.unwrap().starts_with("HTTP/1.1 204 "));
+    let expected = format!(
+        "GET /name?checks=db,cache HTTP/1.1\r\nx-mode: quick\r\nhost: {}\r\n\
+         user-agent: kube-probe/1.34\r\naccept: */*\r\nconnection: close\r\n\r\n",
+        app.address
+    );
+    assert_eq!(app.request_heads(), [expected]);
+}
+
+#[tokio::test]
+async fn hook_needs_its_token() {
+    let app = HttpApplication::start("HTTP/1.1 204 OK\r\n\r\n").await;
+    let relay =
+        start_relay(app.address, json!({"type": "http", "target": "/stop", "hookToken": "t"}));
+    for (header, status) in
+        [("a: b", 404), ("x-lictor-hook-token: u", 404), ("x-lictor-hook-token: t", 204)]
+    {
+        let response =
+            request(relay, &format!("GET /stop HTTP/1.1\r\n{header}\r\nprobe:")).await.unwrap();
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{header}: {response}");
+    }
+    let [head] = &app.request_heads()[..] else { panic!("only one request is relayed") };
+    assert!(!head.contains("token"), "{head}");
+}
+
+#[tokio::test]
+async fn https_relay_accepts_any_certificate_and_only_a_hook_falls_back_to_http() {
+    let own = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap();
+    let key = rustls_pki_types::PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    let config = rustls::ServerConfig::builder_with_provider(provider.into())
+        .with_protocol_versions(&[&rustls::version::TLS12])
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![own.cert.der().clone()], key)
+        .unwrap();
+    let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(config));
+    let (secure, plain) = (listen(Ipv4Addr::LOCALHOST.into()), listen(Ipv4Addr::LOCALHOST.into()));
+    let (secure_address, plain_address) =
+        (secure.local_addr().unwrap(), plain.local_addr().unwrap());
+    tokio::spawn(async move {
+        let mut stream = acceptor.accept(secure.accept().await?.0).await?;
+        assert!(stream.read(&mut [0; 1024]).await? > 0);
+        stream.write_all(b"HTTP/1.1 503 Busy\r\n\r\n").await
+    });
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = plain.accept().await {
+            assert!(stream.read(&mut [0; 8192]).await.unwrap() > 0);
+            stream.write_all(b"HTTP/1.1 204 OK\r\n\r\n").await.unwrap();
+        }
+    });
+    for (application, token, status) in [
+        (secure_address, None, "503"),
+        (plain_address, None, "502"),
+        (plain_address, Some("t"), "204"),
+    ] {
+        let declared = json!({"type": "http", "target": "/", "tls": true, "hookToken": token});
+        let line = "GET / HTTP/1.1\r\nx-lictor-hook-token: t\r\nprobe:";
+        assert_eq!(
+            &request(start_relay(application, declared), line).await.unwrap()[9..12],
+            status
+        );
+    }
 }
 
 /// Probes `/a/start` as kubelet does, and returns the status code.
@@ -168,28 +254,47 @@ async fn probe_accepts_the_same_headers_as_kubelet() {
     }
 }
 
-/// Serves HTTP/2 at `address`; the response to a request is its path.
-async fn serve_http2_path_echo(address: SocketAddr) {
+/// Serves HTTP/2 at `address`; the response to a request is its body.
+async fn serve_http2_echo(address: SocketAddr) {
     let listener = TcpListener::bind(address).await.unwrap();
     while let Ok((stream, _)) = listener.accept().await {
         let service = service_fn(|request: Request<Incoming>| async move {
-            let path = Bytes::from(request.uri().path().to_owned());
-            Ok::<_, Infallible>(Response::new(Full::new(path)))
+            let body = request.into_body().collect().await.unwrap().to_bytes();
+            Ok::<_, Infallible>(Response::new(Full::new(body)))
         });
         let builder = server::conn::http2::Builder::new(TokioExecutor::new());
         tokio::spawn(builder.serve_connection(TokioIo::new(stream), service));
     }
 }
 
-/// Sends a request over HTTP/2, as a gRPC client does; returns whether there is a response.
-async fn http2_request_succeeds(to: SocketAddr, path: &str) -> bool {
-    let Ok(stream) = TcpStream::connect(to).await else { return false };
-    let connected =
-        client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
-    let (mut sender, connection) = connected.unwrap();
+/// Sends an empty request over HTTP/2, as a gRPC client does; returns the response's body.
+async fn http2_request(to: SocketAddr, path: &str) -> Option<Bytes> {
+    let stream = TokioIo::new(TcpStream::connect(to).await.ok()?);
+    let (mut sender, connection) =
+        client::conn::http2::handshake(TokioExecutor::new(), stream).await.ok()?;
     tokio::spawn(connection);
     let request = Request::post(format!("http://{to}{path}")).body(Empty::<Bytes>::new()).unwrap();
-    timeout(TEST_TIMEOUT, sender.send_request(request)).await.expect("an end in time").is_ok()
+    let response =
+        timeout(TEST_TIMEOUT, sender.send_request(request)).await.expect("an end in time");
+    Some(response.ok()?.into_body().collect().await.ok()?.to_bytes())
+}
+
+async fn http2_request_succeeds(to: SocketAddr, path: &str) -> bool {
+    http2_request(to, path).await.is_some()
+}
+
+#[tokio::test]
+async fn grpc_relay_checks_the_declared_service_and_tcp_relay_checks_none() {
+    let app = SocketAddr::from((Ipv4Addr::LOCALHOST, unused_port()));
+    tokio::spawn(serve_http2_echo(app));
+    for (declared, expected) in [
+        (json!({"type": "grpc", "service": "db"}), Some(&b"\0\0\0\0\x04\x0a\x02db"[..])),
+        (json!({"type": "tcp"}), None),
+    ] {
+        let relay = start_relay(app, declared);
+        eventually("the port is open", || async { TcpStream::connect(relay).await.is_ok() }).await;
+        assert_eq!(http2_request(relay, "/grpc.health.v1.Health/Check").await.as_deref(), expected);
+    }
 }
 
 #[tokio::test]
@@ -197,7 +302,7 @@ async fn tcp_and_grpc_probe_port_mirrors_application_port() {
     let app = unused_address();
     let probes = start_probe_forwarder(&format!("tcp://{app}"));
     assert!(TcpStream::connect(probes).await.is_err(), "the application does not listen yet");
-    let application = tokio::spawn(serve_http2_path_echo(app));
+    let application = tokio::spawn(serve_http2_echo(app));
     eventually("the port is open", || async { TcpStream::connect(probes).await.is_ok() }).await;
     assert!(http2_request_succeeds(probes, "/grpc.health.v1.Health/Check").await);
     assert!(http2_request_succeeds(app, "/shop.Orders/Delete").await);

@@ -1,7 +1,11 @@
 //! Data that the Kubernetes operator stores on the servers, so that transparent proxies can route
 //! connections as Kubernetes does. `/v1/internal/service-routes` is a lictor extension.
 
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -10,10 +14,12 @@ use super::{
     catalog::{NodeService, ServiceKind},
     is_default,
 };
-use crate::{contract::META_POD_UID, names::fold, pod::PodId};
+use crate::{contract::META_POD_UID, mesh::v1, names::fold, pod::PodId};
 
 /// The key of [`PodSettings`] in the opaque `Config` of a pod's proxy registration.
 pub const POD_SETTINGS_KEY: &str = "lictor_pod";
+/// The key of [`PortProtocols`] in the opaque `Config` of a pod's proxy registration.
+pub const PORT_PROTOCOLS_KEY: &str = "lictor_port_protocols";
 
 /// A Kubernetes Service with its EndpointSlices. Only TCP ports are included.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,6 +167,51 @@ pub struct PodSettings {
     /// not forward connections to them.
     #[serde(skip_serializing_if = "is_default")]
     pub foreign_ports: Vec<u16>,
+}
+
+/// The protocol of an application port. If Services disagree about a port, the first variant wins,
+/// so that no Service turns off the HTTP rules that another one asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PortProtocol {
+    Http,
+    Http2,
+    Grpc,
+    Tcp,
+}
+
+/// The protocols that Services declare for the ports of a pod, by port number. They apply only if
+/// the pod's service has an HTTP protocol.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PortProtocols(pub BTreeMap<u16, PortProtocol>);
+
+impl From<PortProtocol> for v1::Protocol {
+    fn from(protocol: PortProtocol) -> Self {
+        match protocol {
+            PortProtocol::Http => Self::Http,
+            PortProtocol::Http2 => Self::Http2,
+            PortProtocol::Grpc => Self::Grpc,
+            PortProtocol::Tcp => Self::Tcp,
+        }
+    }
+}
+
+impl PortProtocols {
+    /// Reads the protocols from the registration of a pod's proxy. Other proxies have none.
+    pub fn of(proxy: &NodeService) -> Self {
+        let value = proxy.proxy.config.get(PORT_PROTOCOLS_KEY);
+        let value = value.filter(|_| proxy.meta.contains_key(META_POD_UID));
+        value.and_then(|value| Self::deserialize(value).ok()).unwrap_or_default()
+    }
+
+    pub fn get(&self, port: u16) -> Option<PortProtocol> {
+        self.0.get(&port).copied()
+    }
+
+    /// Returns the value to store under [`PORT_PROTOCOLS_KEY`].
+    pub fn to_value(&self) -> Value {
+        serde_json::to_value(self).expect("the protocols serialize to JSON")
+    }
 }
 
 impl ServiceRoute {

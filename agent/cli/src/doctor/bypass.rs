@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use lictor_api::{
     client::Client,
-    contract::{META_POD_UID, POD_PROXY_PORT, SIDECAR_PROXY_SUFFIX},
+    contract::{META_POD_UID, POD_PROXY_PORT, SIDECAR_PROXY_SUFFIX, UNPROTECTED_PODS_CHECK_TYPE},
+    types::health::HealthCheck,
 };
 use serde::de::IgnoredAny;
 
@@ -23,6 +24,8 @@ pub(super) struct MeshBypassServices {
     pub(super) not_transparent: Vec<String>,
     /// Services that run in Kubernetes pods and are in permissive mTLS mode.
     pub(super) permissive: Vec<String>,
+    /// The checks in which the operators list the pods that the mesh does not protect.
+    pub(super) unprotected_pods: Vec<HealthCheck>,
 }
 
 impl MeshBypassServices {
@@ -35,17 +38,20 @@ impl MeshBypassServices {
         let direct = format!(
             "{pods} and ServicePort == {POD_PROXY_PORT} and ServiceProxy.Mode != \"transparent\""
         );
-        let (mut permissive, not_transparent, modes) = tokio::join!(
+        let checks = format!("Type == \"{UNPROTECTED_PODS_CHECK_TYPE}\"");
+        let checks = [("filter", checks.as_str()), ("stale", "")];
+        let (unprotected_pods, mut permissive, not_transparent, modes) = tokio::join!(
+            fetch(client, "/v1/health/state/any", &checks, ""),
             fetch_proxied_service_names(client, &pods),
             fetch_proxied_service_names(client, &direct),
             MtlsModeSettings::fetch(client),
         );
         permissive.retain(|service| modes.is_permissive(service));
-        Self { not_transparent, permissive }
+        Self { not_transparent, permissive, unprotected_pods: unprotected_pods.unwrap_or_default() }
     }
 
-    /// Returns up to two warnings about traffic that can bypass the mesh: one for services without
-    /// a transparent proxy, and one for services in permissive mTLS mode.
+    /// Returns warnings about traffic that can bypass the mesh: one for each list of unprotected
+    /// pods, one for services without a transparent proxy, and one for services in permissive mode.
     pub(super) fn bypass_warnings(&self) -> Vec<Finding> {
         let warning = |services: &[String], cause: &str, mend: &str| {
             let text = format!(
@@ -61,7 +67,9 @@ impl MeshBypassServices {
              the pods, unless a NetworkPolicy closes their ports",
         );
         let cause = "permissive mode accepts connections without mTLS or intentions";
-        direct.into_iter().chain(warning(&self.permissive, cause, STRICT_MTLS_ADVICE)).collect()
+        let pods = self.unprotected_pods.iter();
+        let pods = pods.map(|it| Finding::new(Verdict::Warning, "bypass", &it.output, &it.notes));
+        pods.chain(direct).chain(warning(&self.permissive, cause, STRICT_MTLS_ADVICE)).collect()
     }
 }
 

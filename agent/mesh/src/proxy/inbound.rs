@@ -7,7 +7,7 @@ use lictor_api::{
     types::{
         catalog::{ConnectProxyConfig, ExposePath, NodeService},
         config_entry::{GLOBAL, ProxyDefaults, ServiceDefaults},
-        kubernetes::PodSettings,
+        kubernetes::{PodSettings, PortProtocols},
     },
 };
 use lictor_core::state::ConfigEntries;
@@ -60,6 +60,7 @@ fn compile_pod(entries: &ConfigEntries, registered: &NodeService) -> Option<Pod>
         is_transparent: settings.transparent,
         service_ports: settings.service_ports,
         foreign_ports: settings.foreign_ports,
+        port_protocols: PortProtocols::of(registered),
         default_port_only: serves_default_port_only(registered),
         is_permissive: is_permissive(entries, &registered.proxy.destination_service_name),
     })

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use lictor_api::types::kubernetes::PortProtocols;
+
 /// The public mTLS listener, which forwards connections to the application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InboundListener {
@@ -39,6 +41,7 @@ pub struct Pod {
     pub service_ports: Vec<u16>,
     /// Ports of the pod's other services, which this proxy refuses.
     pub foreign_ports: Vec<u16>,
+    pub port_protocols: PortProtocols,
     /// Whether the proxy forwards connections only to the application's default port.
     pub default_port_only: bool,
     /// Whether the proxy's ports also accept connections without mTLS.

@@ -100,8 +100,7 @@ fn compile_inbound_http(
     v1::InboundHttp {
         protocol: protocol.into(),
         request_timeout_ms: config.number("local_request_timeout_ms").unwrap_or_default().into(),
-        // COMPAT: Consul does not set the header for gRPC services.
-        omit_client_certificate: is_sanitized || protocol == v1::Protocol::Grpc,
+        omit_client_certificate: is_sanitized,
         normalization: Some(request_normalization(entries)),
         rate_limits: compile_rate_limits(entries, service),
     }

@@ -76,6 +76,16 @@ impl<'a> PortRoute<'a> {
         self.backends.len()
     }
 
+    /// Returns the proxy and the target port of each backend with a sidecar.
+    pub(super) fn mesh_backends(&self) -> impl Iterator<Item = (&'a EndpointProxy, u16)> {
+        self.backends.iter().filter_map(|backend| Some((proxy_for_backend(backend)?, backend.1)))
+    }
+
+    /// Returns whether the caller may use a backend without a sidecar.
+    pub(super) fn has_plaintext_backend(&self) -> bool {
+        self.options.allows_plaintext && self.backends.iter().any(|it| it.0.proxies.is_empty())
+    }
+
     /// Applies the rules of kube-proxy to the pods in a subset. The subset comes first, so that
     /// topology hints cannot hide all of its pods.
     pub(super) fn select_pods(
@@ -94,7 +104,7 @@ impl<'a> PortRoute<'a> {
 
     fn select_plaintext_endpoints(&self) -> Vec<SocketAddr> {
         let is_plaintext = |backend: &Backend<'_>| backend.0.proxies.is_empty();
-        if !self.options.allows_plaintext || !self.backends.iter().any(is_plaintext) {
+        if !self.has_plaintext_backend() {
             return Vec::new();
         }
         let backends = self.backends.clone();

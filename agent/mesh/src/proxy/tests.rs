@@ -46,6 +46,7 @@ const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_transparent: true,
     supports_target_ports: true,
     supports_http: true,
+    supports_http_target_ports: true,
     node: None,
     viewer: None,
 };

@@ -69,6 +69,7 @@ pub struct TransparentListener {
     mesh: Mesh,
     supports_target_ports: bool,
     supports_http: bool,
+    supports_http_target_ports: bool,
     locality: Option<Locality>,
     /// The location of the proxy's pod. Set only if the proxy gets routes for the Kubernetes
     /// Services of its cluster.
@@ -125,6 +126,7 @@ impl TransparentListener {
             scope,
             supports_target_ports,
             supports_http: options.supports_http,
+            supports_http_target_ports: options.supports_http_target_ports,
             locality: locality.cloned(),
             location: CallerLocation::from_pod_proxy(registered).filter(|_| gets_service_routes),
             service_routes: state.service_routes.clone(),

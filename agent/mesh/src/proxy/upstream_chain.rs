@@ -65,8 +65,6 @@ impl UpstreamChain {
     /// Compiles the chain of `service`. A non-empty `protocol` overrides that of the service.
     pub(super) fn compile(context: ChainContext<'_>, service: &str, protocol: &str) -> Self {
         let ChainContext { entries, location, supports_http } = context;
-        let inherited = chain::inherited_protocol(entries, service).filter(|_| protocol.is_empty());
-        let protocol = inherited.as_deref().unwrap_or(protocol);
         if !routing::has_chain(entries, service) {
             return Self::without_entries(context, service, protocol);
         }
@@ -108,6 +106,22 @@ impl UpstreamChain {
             }
             None => UpstreamResolver::for_all_instances(service),
         })
+    }
+
+    /// Returns this HTTP chain for a port of `service` that declares its own `protocol`.
+    ///
+    /// Other services keep their protocol, unless the port needs HTTP/2. Their sidecars convert the
+    /// requests, and HTTP/1.1 between the sidecars would lose the trailers of gRPC.
+    pub(super) fn with_protocol(&self, service: &str, protocol: v1::Protocol) -> Self {
+        let mut routes = self.routes.clone();
+        for split in routes.iter_mut().flat_map(|route| &mut route.splits) {
+            let resolver = self.others.get(&split.cluster).unwrap_or(&self.own);
+            let is_own = resolver.targets.first().is_some_and(|it| it.service == service);
+            if is_own || split.protocol() == v1::Protocol::Http {
+                split.set_protocol(protocol);
+            }
+        }
+        Self { own: self.own.clone(), routes, others: self.others.clone() }
     }
 
     fn tcp(own: UpstreamResolver) -> Self {

@@ -54,7 +54,12 @@ fn listener_fields(inbound: InboundListener) -> v1::Proxy {
 }
 
 fn pod_message(pod: Pod) -> v1::Pod {
+    let protocols = pod.port_protocols.0.into_iter().map(|(port, protocol)| v1::PortProtocol {
+        port: port.into(),
+        protocol: v1::Protocol::from(protocol).into(),
+    });
     v1::Pod {
+        port_protocols: protocols.collect(),
         address: pod.address,
         transparent: pod.is_transparent,
         service_ports: pod.service_ports.into_iter().map(u32::from).collect(),

@@ -40,6 +40,33 @@ fn delete(state: &mut State, kind: &str) -> Result<(), String> {
 }
 
 #[test]
+fn validation_uses_the_protocol_that_a_service_inherits() {
+    let mut state = State::default();
+    write(&mut state, "proxy-defaults", json!({"Config": {"protocol": "http"}})).unwrap();
+    write(&mut state, "service-defaults", json!({"MaxInboundConnections": 100})).unwrap();
+    let permissions = json!([{"Action": "allow", "HTTP": {"PathPrefix": "/"}}]);
+    let sources = json!({"Sources": [{"Name": "db", "Permissions": permissions}]});
+    write(&mut state, "service-intentions", sources).unwrap();
+    let error = write(&mut state, "proxy-defaults", json!({"Config": {"protocol": "tcp"}}));
+    assert!(error.unwrap_err().contains("incompatible with L7 intentions"));
+}
+
+#[test]
+fn inheriting_service_may_fail_over_to_tcp_but_not_route_there() {
+    let mut state = State::default();
+    write(&mut state, "proxy-defaults", json!({"Config": {"protocol": "http"}})).unwrap();
+    write(&mut state, "service-defaults", json!({})).unwrap();
+    let entry =
+        ConfigEntry::read(json!({"Kind": "service-defaults", "Name": "db", "Protocol": "tcp"}));
+    let command = ConfigEntryCommand::Upsert { entry: entry.unwrap(), expected: None };
+    submit(&mut state, Command::ConfigEntry(Box::new(command))).unwrap();
+    write(&mut state, "service-resolver", json!({"Failover": {"*": {"Service": "db"}}})).unwrap();
+    let routes = json!({"Routes": [{"Destination": {"Service": "db"}}]});
+    let error = write(&mut state, "service-router", routes).unwrap_err();
+    assert!(error.contains("inconsistent protocols"), "{error}");
+}
+
+#[test]
 fn invalid_route_is_named_with_its_position_and_value() {
     let valid = json!({"Match": {"HTTP": {"PathRegex": "/a+"}}});
     let prefix = json!({"HTTP": {"PathPrefix": "/a"}});

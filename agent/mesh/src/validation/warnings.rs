@@ -17,8 +17,7 @@ pub fn unapplied_settings(entries: &ConfigEntries, entry: &ConfigEntry) -> Optio
     let unapplied = entry.unapplied();
     let ConfigEntry::ServiceResolver(resolver) = entry else { return unapplied };
     let has_hashing = resolver.load_balancer.iter().any(|it| !it.hash_policies.is_empty());
-    let is_http = chain::is_http(&chain::protocol(entries, entry.name()))
-        || chain::inherited_protocol(entries, entry.name()).is_some();
+    let is_http = chain::is_http(&chain::protocol(entries, entry.name()));
     if !has_hashing || is_http {
         return unapplied;
     }

@@ -329,6 +329,10 @@ fn warns_about_traffic_that_can_bypass_the_mesh() {
     assert_fault_is_reported(Verdict::Warning, "of db can bypass the mesh: permissive", |facts| {
         facts.mesh_bypass_services.permissive = vec!["db".to_owned()];
     });
+    assert_fault_is_reported(Verdict::Warning, "pods without a sidecar: shop/web", |facts| {
+        let check = json!({"Output": "pods without a sidecar: shop/web", "Notes": "restart them"});
+        facts.mesh_bypass_services.unprotected_pods = vec![from_json(check)];
+    });
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn registration_overrides_service_and_proxy_defaults() {
     let both = [global, service];
     assert_eq!(inbound(&[], json!({})), None);
     assert_eq!(inbound(&both[..1], json!({})), Some((v1::Protocol::Http2, 100, false)));
-    assert_eq!(inbound(&both, json!({})), Some((v1::Protocol::Grpc, 200, true)));
+    assert_eq!(inbound(&both, json!({})), Some((v1::Protocol::Grpc, 200, false)));
     let own = json!({"protocol": "http", "local_request_timeout_ms": 0});
     assert_eq!(inbound(&both, own), Some((v1::Protocol::Http, 0, false)));
     assert_eq!(inbound(&both, json!({"protocol": "tcp"})), None);

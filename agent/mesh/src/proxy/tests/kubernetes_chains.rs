@@ -1,6 +1,9 @@
 //! Tests for Kubernetes Services that follow the discovery chain of their mesh service.
 
-use lictor_api::types::kubernetes::{EndpointState, ServiceRoute, SliceEndpoint};
+use lictor_api::{
+    mesh::v1::Protocol,
+    types::kubernetes::{EndpointState, PORT_PROTOCOLS_KEY, ServiceRoute, SliceEndpoint},
+};
 
 use super::{
     kubernetes::{
@@ -9,6 +12,7 @@ use super::{
     },
     resolvers::{version_subsets, write_resolver},
     routes::{http_mesh, write_splitter},
+    transparent::compile_with_topics,
     *,
 };
 
@@ -50,7 +54,7 @@ fn routed_upstreams(response: &WatchResponse) -> Vec<&str> {
 }
 
 #[test]
-fn only_the_default_port_gets_http_routes_and_failover() {
+fn undeclared_port_gets_no_http_routes_or_failover() {
     let mut state = mesh_with_api_pods();
     let resolver = json!({"DefaultSubset": "v2", "Subsets": version_subsets(),
         "Failover": {"*": {"Service": "spare"}}});
@@ -66,6 +70,42 @@ fn only_the_default_port_gets_http_routes_and_failover() {
     assert_eq!(describe_endpoints(&response, "shop/api:90:cluster-ipv4"), "10.1.0.2:9090 | ");
     assert_eq!(describe_endpoints(&response, "api:pods"), "10.1.0.1:0 10.1.0.2:0 | ");
     assert_eq!(routed_upstreams(&response), ["api:virtual", "spare:virtual", HTTP_PORT]);
+}
+
+#[test]
+fn each_declared_port_is_routed_with_its_own_protocol() {
+    let mut state = http_mesh(&["spare"]);
+    for (service, number) in [("api", 1), ("next", 2)] {
+        let mut proxy = pod_proxy(service, &format!("10.1.0.{number}"));
+        let protocols = json!({"8080": "tcp", "9090": "grpc"});
+        proxy.proxy.config.insert(PORT_PROTOCOLS_KEY.to_owned(), protocols);
+        register(&mut state, &format!("node{number}"), proxy, CheckStatus::Passing);
+    }
+    let split = |weight: u8, service: &str| json!({"Weight": weight, "Service": service});
+    write_splitter(
+        &mut state,
+        "api",
+        json!([split(50, "api"), split(25, "next"), split(25, "spare")]),
+    );
+    let pods = vec![ready_endpoint(1, "api")];
+    let service = ServiceRoute {
+        ports: named_ports(&[("http", 80), ("rpc", 90)]),
+        slices: vec![endpoint_slice("api-1", &[("http", 8080), ("rpc", 9090)], pods)],
+        ..api_service_route(Vec::new())
+    };
+    let (response, rpc_port) = (store_and_compile(&mut state, service), "shop/api:90:cluster-ipv4");
+    assert!(!routed_upstreams(&response).contains(&HTTP_PORT));
+    let routing = response.routings.iter().find(|it| it.upstream == rpc_port).unwrap();
+    assert!(routing.routes[0].splits.iter().all(|split| split.protocol() == Protocol::Grpc));
+    let endpoints = |target: &str| describe_endpoints(&response, &format!("{rpc_port}{target}"));
+    assert_eq!(endpoints(""), "10.1.0.1:9090 | ");
+    assert_eq!(endpoints("/next.default.default.dc1"), "10.1.0.2:9090 | ");
+    assert_eq!(endpoints("/spare.default.default.dc1"), "10.0.0.1 | ");
+
+    // An older sidecar would send the requests to the default port.
+    let older = CompileOptions { supports_http_target_ports: false, ..TEST_OPTIONS };
+    let response = diff(None, &compile_with_topics(&state, &caller_proxy(), older).0, 1);
+    assert!(!routed_upstreams(&response).contains(&rpc_port));
 }
 
 #[test]

@@ -87,6 +87,7 @@ impl TransparentListener {
                 if uses_tiers
                     || configured.contains(service)
                     || has_chain(&self.entries, service.as_str())
+                    || self.uses_port_protocols(service.as_str())
                 {
                     let keys = self.service_routes.leading_to(service);
                     let keys = keys.filter(|key| key.cluster == location.cluster);
@@ -115,6 +116,7 @@ impl TransparentListener {
             && self.locality == other.locality
             && self.supports_target_ports == other.supports_target_ports
             && self.supports_http == other.supports_http
+            && self.supports_http_target_ports == other.supports_http_target_ports
     }
 }
 

@@ -9,18 +9,25 @@ use std::{
     net::IpAddr,
 };
 
-use lictor_api::{ServiceName, names, types::kubernetes::EndpointProxy};
+use lictor_api::{
+    ServiceName, names,
+    types::kubernetes::{EndpointProxy, PortProtocol, PortProtocols},
+};
 use lictor_core::state::{
     Folded, Instance,
     service_route::{RouteKey, StoredRoute},
 };
 
 use super::TransparentListener;
-use crate::proxy::{
-    config::{RouteMatch, TransparentRoute},
-    endpoints::{Candidates, TargetSelector},
-    failover::ResolvedUpstream,
-    service_route::{CallerLocation, PortRoute, RouteOptions, compile_port_routes},
+use crate::{
+    chain,
+    proxy::{
+        config::{PodEndpoint, RouteMatch, TransparentRoute},
+        endpoints::{Candidates, TargetSelector},
+        failover::ResolvedUpstream,
+        service_route::{CallerLocation, PortRoute, RouteOptions, compile_port_routes},
+    },
+    routing::service_key,
 };
 
 impl TransparentListener {
@@ -51,16 +58,23 @@ impl TransparentListener {
         let name = service.as_str();
         let allowed = BTreeSet::from([name]);
         let route = |port: PortRoute<'_>| {
-            let find_candidates = |target: &TargetSelector<'_>| {
-                if target.service == name {
-                    Ok(self.find_service_pods(&port, service, target))
-                } else {
-                    self.find_catalog_candidates(target)
-                }
+            let declared = self.find_declared_protocol(&port, service);
+            let is_default = port.leads_to_default_port;
+            let find_candidates = |target: &TargetSelector<'_>| match declared {
+                _ if target.service == name => Ok(self.find_service_pods(&port, service, target)),
+                Some((number, _)) if !is_default => self.find_candidates_at_port(target, number),
+                _ => self.find_catalog_candidates(target),
             };
-            // The protocol and the other targets of a chain describe only the default port.
-            let confined = (!port.leads_to_default_port).then(|| chain.confined_to(name));
-            let chain = confined.as_ref().unwrap_or(&chain);
+            let adapted = match declared.map(|(_, protocol)| protocol) {
+                None if is_default => None,
+                Some(protocol) if protocol != PortProtocol::Tcp && !chain.routes.is_empty() => {
+                    Some(chain.with_protocol(name, protocol.into()))
+                }
+                // The protocol and the other targets of a chain describe only the HTTP ports and
+                // the default port.
+                _ => Some(chain.confined_to(name)),
+            };
+            let chain = adapted.as_ref().unwrap_or(&chain);
             let resolved =
                 ResolvedUpstream::resolve(chain, self.locality.as_ref(), &find_candidates);
             let matches = RouteMatch::ServicePort(port.matches);
@@ -68,6 +82,58 @@ impl TransparentListener {
         };
         let options = self.route_options(location, &allowed);
         compile_port_routes(&stored.route, options).into_iter().map(route).collect()
+    }
+
+    /// Returns whether the ports of `service` may have protocols of their own for this proxy.
+    pub(super) fn uses_port_protocols(&self, service: &str) -> bool {
+        self.supports_http_target_ports && chain::is_http(&chain::protocol(&self.entries, service))
+    }
+
+    /// Returns the target port of a Service port, and the protocol that is declared for it. All
+    /// pods of a Service get the same declaration, so one pod stands for all.
+    fn find_declared_protocol(
+        &self,
+        port: &PortRoute<'_>,
+        service: &Folded<ServiceName>,
+    ) -> Option<(u16, PortProtocol)> {
+        if !self.uses_port_protocols(service.as_str()) || port.has_plaintext_backend() {
+            return None;
+        }
+        let backends: BTreeMap<(IpAddr, u16), u16> = port
+            .mesh_backends()
+            .map(|(proxy, target)| ((proxy.address, proxy.port), target))
+            .collect();
+        let (proxy, target) = self.mesh.endpoints(service).find_map(|instance| {
+            let key = (instance.address().parse().ok()?, instance.service.port);
+            Some((instance.service, *backends.get(&key)?))
+        })?;
+        Some((target, PortProtocols::of(proxy).get(target)?))
+    }
+
+    /// Returns the instances of another service for the requests to an HTTP port. An instance gets
+    /// them at the port `number` if it declares that port as HTTP, and otherwise at its default
+    /// port.
+    fn find_candidates_at_port(
+        &self,
+        target: &TargetSelector<'_>,
+        number: u16,
+    ) -> Result<Candidates, String> {
+        let mut candidates = self.find_catalog_candidates(target)?;
+        let service = service_key(target.service);
+        let registered = self.index_instances_by_address(&service);
+        for endpoint in candidates.tiers.iter_mut().flatten() {
+            let address = endpoint.address.parse().ok();
+            let instance = address.and_then(|address| registered.get(&(address, endpoint.port)));
+            let Some(proxy) = instance.map(|instance| instance.service) else { continue };
+            if PortProtocols::of(proxy).get(number).is_some_and(|it| it != PortProtocol::Tcp) {
+                endpoint.pod = Some(Box::new(PodEndpoint {
+                    target_port: Some(number),
+                    default_port: proxy.proxy.local_service_port,
+                    ..PodEndpoint::default()
+                }));
+            }
+        }
+        Ok(candidates)
     }
 
     fn build_routes_to_several_services(
