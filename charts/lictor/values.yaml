@@ -310,6 +310,9 @@ connectInject:
   # a sidecar, and Fail rejects it. A pod with the annotation is always rejected while the operator is down.
   # @schema [Ignore, Fail]
   failurePolicy: Ignore
+  # If true, the operator evicts pods that missed their sidecar while it was down, or that started before the CNI plugin.
+  # Their controllers then replace them. Pods that are older than their namespace's label are never evicted.
+  replaceUnprotectedPods: true
   # Label selector for the namespaces in which injection is allowed: {matchLabels: ..., matchExpressions: ...}.
   # @schema yaml
   namespaceSelector: null

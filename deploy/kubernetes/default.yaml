@@ -166,6 +166,21 @@ data:
       }
     }
 ---
+# Source: lictor/templates/operator.yaml
+# The operator records here when namespaces turn injection on, so that it never replaces their older pods.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: lictor-injection-history
+  namespace: lictor
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+---
 # Source: lictor/templates/roots.yaml
 # The servers write the mesh root certificates to the key roots.pem. The operator copies them to the namespaces that
 # allow injection. The chart creates this ConfigMap so that an uninstall removes it.
@@ -555,8 +570,8 @@ spec:
                   description: A standard Kubernetes status condition.
                   properties:
                     lastTransitionTime:
-                      description: Time of the last change of `status`, in RFC 3339
-                        format.
+                      description: Time of the last change of `status` or of the last
+                        sync, in RFC 3339 format.
                       maxLength: 4096
                       type: string
                     message:
@@ -783,8 +798,8 @@ spec:
                   description: A standard Kubernetes status condition.
                   properties:
                     lastTransitionTime:
-                      description: Time of the last change of `status`, in RFC 3339
-                        format.
+                      description: Time of the last change of `status` or of the last
+                        sync, in RFC 3339 format.
                       maxLength: 4096
                       type: string
                     message:
@@ -1037,8 +1052,8 @@ spec:
                   description: A standard Kubernetes status condition.
                   properties:
                     lastTransitionTime:
-                      description: Time of the last change of `status`, in RFC 3339
-                        format.
+                      description: Time of the last change of `status` or of the last
+                        sync, in RFC 3339 format.
                       maxLength: 4096
                       type: string
                     message:
@@ -1456,8 +1471,8 @@ spec:
                   description: A standard Kubernetes status condition.
                   properties:
                     lastTransitionTime:
-                      description: Time of the last change of `status`, in RFC 3339
-                        format.
+                      description: Time of the last change of `status` or of the last
+                        sync, in RFC 3339 format.
                       maxLength: 4096
                       type: string
                     message:
@@ -2005,8 +2020,8 @@ spec:
                   description: A standard Kubernetes status condition.
                   properties:
                     lastTransitionTime:
-                      description: Time of the last change of `status`, in RFC 3339
-                        format.
+                      description: Time of the last change of `status` or of the last
+                        sync, in RFC 3339 format.
                       maxLength: 4096
                       type: string
                     message:
@@ -2372,8 +2387,8 @@ spec:
                   description: A standard Kubernetes status condition.
                   properties:
                     lastTransitionTime:
-                      description: Time of the last change of `status`, in RFC 3339
-                        format.
+                      description: Time of the last change of `status` or of the last
+                        sync, in RFC 3339 format.
                       maxLength: 4096
                       type: string
                     message:
@@ -2743,8 +2758,8 @@ spec:
                   description: A standard Kubernetes status condition.
                   properties:
                     lastTransitionTime:
-                      description: Time of the last change of `status`, in RFC 3339
-                        format.
+                      description: Time of the last change of `status` or of the last
+                        sync, in RFC 3339 format.
                       maxLength: 4096
                       type: string
                     message:
@@ -3075,8 +3090,8 @@ spec:
                   description: A standard Kubernetes status condition.
                   properties:
                     lastTransitionTime:
-                      description: Time of the last change of `status`, in RFC 3339
-                        format.
+                      description: Time of the last change of `status` or of the last
+                        sync, in RFC 3339 format.
                       maxLength: 4096
                       type: string
                     message:
@@ -3270,8 +3285,8 @@ spec:
                   description: A standard Kubernetes status condition.
                   properties:
                     lastTransitionTime:
-                      description: Time of the last change of `status`, in RFC 3339
-                        format.
+                      description: Time of the last change of `status` or of the last
+                        sync, in RFC 3339 format.
                       maxLength: 4096
                       type: string
                     message:
@@ -3359,6 +3374,8 @@ rules:
   # Registration reads pods, their Services, and the region and zone of their nodes. The cluster name is derived from
   # the UID of kube-system.
   - {apiGroups: [""], resources: [pods, services, namespaces, nodes], verbs: [list, watch]}
+  # Replace pods that missed their sidecar or the CNI plugin.
+  - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   # Copy the mesh root certificates to every namespace that allows injection. resourceNames can restrict create here,
   # because a server-side apply request names its object.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [list, watch, create, patch]}
@@ -3499,6 +3516,8 @@ rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [lictor-server], verbs: [get]}
   # Annotate the StatefulSet, so that Kubernetes retries the creation of missing server pods.
   - {apiGroups: [apps], resources: [statefulsets/status], resourceNames: [lictor-server], verbs: [patch]}
+  # Record when namespaces turn injection on.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-injection-history], verbs: [get, patch]}
   # Leader election. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [lictor-operator], verbs: [get, update]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
@@ -3970,13 +3989,6 @@ webhooks:
           values:
           - aks
     matchConditions:
-      # Checks the pod's containers, so that a second call can restore a sidecar that another webhook moved or changed.
-      - name: not-injected
-        expression: >-
-          !has(object.spec.initContainers) || size(object.spec.initContainers) == 0
-          || object.spec.initContainers[0].name != 'lictor-sidecar'
-          || !has(object.spec.initContainers[0].restartPolicy)
-          || object.spec.initContainers[0].restartPolicy != 'Always'
       # Every annotation value except false goes to the webhook, which rejects invalid values.
       - name: asked
         expression: "!((!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') in ['', '0', 'f', 'F', 'FALSE', 'false', 'False'])"
@@ -4007,26 +4019,22 @@ webhooks:
           - gke-managed-cim
           - gmp-system
         - key: lictor.dev/connect-inject
-          operator: In
+          operator: Exists
+        - key: lictor.dev/connect-inject
+          operator: NotIn
           values:
-          - "1"
-          - t
-          - T
-          - "TRUE"
-          - "true"
-          - "True"
+          - "0"
+          - f
+          - F
+          - "FALSE"
+          - "false"
+          - "False"
+          - ""
         - key: kubernetes.azure.com/managedby
           operator: NotIn
           values:
           - aks
     matchConditions:
-      # Checks the pod's containers, so that a second call can restore a sidecar that another webhook moved or changed.
-      - name: not-injected
-        expression: >-
-          !has(object.spec.initContainers) || size(object.spec.initContainers) == 0
-          || object.spec.initContainers[0].name != 'lictor-sidecar'
-          || !has(object.spec.initContainers[0].restartPolicy)
-          || object.spec.initContainers[0].restartPolicy != 'Always'
       - name: not-asked
         expression: "(!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') == ''"
       - name: has-a-network
@@ -4065,26 +4073,22 @@ webhooks:
         - key: lictor.dev/connect-inject
           operator: DoesNotExist
         - key: consul.hashicorp.com/connect-inject
-          operator: In
+          operator: Exists
+        - key: consul.hashicorp.com/connect-inject
+          operator: NotIn
           values:
-          - "1"
-          - t
-          - T
-          - "TRUE"
-          - "true"
-          - "True"
+          - "0"
+          - f
+          - F
+          - "FALSE"
+          - "false"
+          - "False"
+          - ""
         - key: kubernetes.azure.com/managedby
           operator: NotIn
           values:
           - aks
     matchConditions:
-      # Checks the pod's containers, so that a second call can restore a sidecar that another webhook moved or changed.
-      - name: not-injected
-        expression: >-
-          !has(object.spec.initContainers) || size(object.spec.initContainers) == 0
-          || object.spec.initContainers[0].name != 'lictor-sidecar'
-          || !has(object.spec.initContainers[0].restartPolicy)
-          || object.spec.initContainers[0].restartPolicy != 'Always'
       - name: not-asked
         expression: "(!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') == ''"
       - name: has-a-network
@@ -4094,8 +4098,9 @@ webhooks:
           (!has(object.spec.os) || object.spec.os.name != 'windows')
           && !(has(object.spec.nodeSelector) && 'kubernetes.io/os' in object.spec.nodeSelector
           && object.spec.nodeSelector['kubernetes.io/os'] == 'windows')
-  # Warns about fields of custom resources that are not applied. It changes no object, and is listed here to share the
-  # caBundle. The object's status has the same information, so nothing waits for an operator that is down.
+  # Warns about fields of custom resources that are not applied, and about workloads whose pods will be rejected. It
+  # changes no object, and is listed here to share the caBundle. Statuses and Events have the same information, so
+  # nothing waits for an operator that is down.
   - name: resources.check.lictor.dev
     failurePolicy: Ignore
     admissionReviewVersions: [v1]
@@ -4107,6 +4112,8 @@ webhooks:
         resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters]
         operations: [CREATE, UPDATE]
         scope: "*"
+      - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
+      - {apiGroups: [batch], apiVersions: [v1], resources: [cronjobs, jobs], operations: [CREATE, UPDATE], scope: Namespaced}
     matchPolicy: Equivalent
     reinvocationPolicy: Never
     sideEffects: None

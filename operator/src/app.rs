@@ -106,20 +106,18 @@ pub async fn run(
     Ok(led?)
 }
 
-/// Waits until no other release is installed and the webhook's namespace caches have synced. The
+/// Waits until no other release is installed and the webhook's namespace cache has synced. The
 /// webhook gets no certificate before then. Returns the configuration with the cluster name set.
 async fn wait_for_startup(
     client: &Client,
     config: &Arc<Config>,
     readiness: &Readiness,
-    namespaces: &[Namespaces],
+    namespaces: &Namespaces,
 ) -> Arc<Config> {
     release::wait_until_oldest_release(client, config, readiness).await;
-    for namespaces in namespaces {
-        if namespaces.wait_until_ready().await.is_err() {
-            // The watch has stopped, so the operator is shutting down.
-            std::future::pending::<()>().await;
-        }
+    if namespaces.wait_until_ready().await.is_err() {
+        // The watch has stopped, so the operator is shutting down.
+        std::future::pending::<()>().await;
     }
     if !config.cluster.is_empty() {
         return Arc::clone(config);

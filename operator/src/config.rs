@@ -201,6 +201,9 @@ pub struct Inject {
     pub ignore_consul_annotations: bool,
     /// Whether connections that match no intention are allowed. Mirrors the servers' setting.
     pub allow_by_default: bool,
+    /// Whether pods that missed their sidecar or their redirect rules are only reported, instead of
+    /// also being replaced.
+    pub keep_unprotected_pods: bool,
 }
 
 /// Defaults for injected sidecars. Pod annotations override them.

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::{
     chains::Chains, claims::Owners, config::Config, exposure::PodExposures,
-    injection::intentions::Intentions,
+    injection::intentions::Intentions, protocols::ServiceProtocols,
 };
 
 /// The API server's limit for an Event note.
@@ -39,6 +39,8 @@ pub struct Context<S> {
     pub configured_names: watch::Sender<BTreeSet<(String, String)>>,
     /// The services that have a router, splitter or resolver.
     pub chains: watch::Sender<Chains>,
+    /// The protocol of each service. `None` until the config entries have been read.
+    pub protocols: watch::Sender<Option<ServiceProtocols>>,
     /// The services that have cluster IPs only because of their discovery chain. The servers cannot
     /// clear these addresses once the chain is deleted, so the deletion waits for them.
     pub chain_only_services: watch::Sender<BTreeSet<String>>,
@@ -62,6 +64,7 @@ impl<S> Context<S> {
             owners: watch::Sender::new(None),
             configured_names: watch::Sender::new(BTreeSet::new()),
             chains: watch::Sender::new(Chains::default()),
+            protocols: watch::Sender::new(None),
             chain_only_services: watch::Sender::new(BTreeSet::new()),
             pod_exposures: watch::Sender::new(PodExposures::default()),
             intentions: Arc::default(),

@@ -51,6 +51,8 @@ pub const INJECT_MANAGED_BY: &str = "connect-inject-managed-by";
 pub const TRANSPARENT_STATUS: &str = "transparent-proxy-status";
 /// Value of [`TRANSPARENT_STATUS`].
 pub const ENABLED: &str = "enabled";
+/// Annotation with a digest of the containers that the webhook injected.
+pub const SIDECAR_DIGEST: &str = "sidecar-digest";
 /// Pod label that records whether the webhook pointed a transparent proxy pod's `prometheus.io/`
 /// annotations at the sidecar, or why it could not.
 pub const SCRAPE_STATUS: &str = "prometheus-status";
@@ -75,6 +77,9 @@ pub fn injected_pods() -> String {
 /// Full key of an annotation on each copy of the root CA ConfigMap. Its value is the Helm release
 /// that wrote the copy.
 pub const RELEASE: &str = "lictor.dev/release";
+/// Server-side apply field manager for the webhook's `caBundle`. It differs from the operator's
+/// other field manager, so that neither removes the other's fields.
+pub const CA_BUNDLE_MANAGER: &str = "lictor-operator-webhook";
 
 // === Injected pods ===
 

@@ -10,6 +10,7 @@ pub mod coredns;
 mod exposure;
 pub mod ownership;
 pub mod pods;
+mod protection;
 pub mod roots;
 pub mod routes;
 pub mod server_keys;
@@ -21,6 +22,7 @@ pub(crate) mod api_server;
 
 use std::time::Duration;
 
+use kube::core::ObjectList;
 use lictor_api::error::chain;
 use lictor_runtime::backoff::Backoff;
 use metrics::counter;
@@ -40,6 +42,11 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Counts a failed reconciliation in the metrics. `controller` is the controller's module name.
 fn count_failure(controller: &'static str) {
     counter!(CONTROLLER_FAILURES, "controller" => controller).increment(1);
+}
+
+/// Returns the continue token of a list's next page, if any.
+fn next_page_token<T: Clone>(page: &ObjectList<T>) -> Option<String> {
+    page.metadata.continue_.clone().filter(|token| !token.is_empty())
 }
 
 /// Returns the backoff for retrying failed reconciliations.

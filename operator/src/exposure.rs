@@ -17,8 +17,11 @@ use lictor_api::{
 
 use crate::{
     annotations,
-    contract::REDIRECT,
-    injection::prometheus::{PORT_ANNOTATION, SCRAPE_ANNOTATION},
+    contract::{READY_PORT, REDIRECT},
+    injection::{
+        probes,
+        prometheus::{PORT_ANNOTATION, SCRAPE_ANNOTATION},
+    },
     pod,
 };
 
@@ -109,6 +112,24 @@ fn prometheus_scrape_ports(pod: &Pod, service: &Service) -> Vec<u16> {
         Some(port) => vec![port],
         None => pod::target_ports(pod, service).collect(),
     }
+}
+
+/// Returns the ports of a transparent pod that accept connections without mTLS, except those of its
+/// sidecar. Needs the pod's full spec.
+pub fn open_application_ports(pod: &Pod) -> BTreeSet<u16> {
+    let mut open = ports_bypassing_sidecar(pod);
+    let Some(sidecar) = pod::sidecar(pod) else { return open };
+    let relays = probes::existing_relays(|name| {
+        sidecar.env.iter().flatten().find(|variable| variable.name == name)?.value.as_deref()
+    });
+    let declared =
+        sidecar.ports.iter().flatten().filter_map(|it| it.container_port.try_into().ok());
+    let ready = sidecar.readiness_probe.as_ref().map(|_| READY_PORT);
+    let relayed = relays.iter().map(|relay| relay.listen);
+    for port in relayed.chain(declared).chain(ready).chain(pod::public_ports(pod)) {
+        open.remove(&port);
+    }
+    open
 }
 
 /// Returns all ports that bypass the sidecar, according to the pod's redirection rules.

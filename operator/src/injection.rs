@@ -6,6 +6,7 @@
 
 pub mod intentions;
 pub mod mutate;
+pub mod namespace;
 pub mod probes;
 pub mod prometheus;
 pub mod quantity;

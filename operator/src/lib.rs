@@ -37,10 +37,11 @@ pub mod registration;
 pub mod servers;
 pub mod sync;
 
-// Per-pod decisions: the service name and sidecar injection.
+// Per-pod decisions: the service name, the protocols of ports and sidecar injection.
 pub mod claims;
 pub mod exposure;
 pub mod injection;
+pub mod protocols;
 
 // Pod accessors.
 pub mod pod;

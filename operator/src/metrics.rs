@@ -5,7 +5,8 @@ use std::time::Duration;
 use metrics::{Unit, describe_counter, describe_gauge, describe_histogram, gauge};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 
-/// Pods that reached the webhook, by `result`: `injected`, `skipped`, `refused`, `malformed`.
+/// Pods that reached the webhook, by `result`: `injected`, `unchanged` (already injected),
+/// `skipped`, `refused`, `malformed`.
 pub const ADMISSIONS: &str = "lictor_operator_admissions_total";
 /// Time from receiving a complete admission review to responding.
 pub const WEBHOOK_LATENCY: &str = "lictor_operator_webhook_latency_seconds";

@@ -321,10 +321,8 @@ pub fn heartbeat_node(cluster: &str) -> NodeName {
 /// and a passing health check, whose output says that the pods of `cluster` were synced at `time`.
 /// The health check has a TTL, so it turns critical when the heartbeats stop.
 pub fn heartbeat(cluster: &str, operator: &str, time: &str) -> [TxnOp; 2] {
-    let name = heartbeat_node(cluster);
-    let node = virtual_node(name.clone(), "127.0.0.1".to_owned(), cluster);
     let check = HealthCheck {
-        node: name,
+        node: heartbeat_node(cluster),
         check_id: "kubernetes-operator".into(),
         name: "Kubernetes Operator".to_owned(),
         status: CheckStatus::Passing,
@@ -336,11 +334,14 @@ pub fn heartbeat(cluster: &str, operator: &str, time: &str) -> [TxnOp; 2] {
         },
         ..HealthCheck::default()
     };
-    let verb = || "set".to_owned();
-    [
-        TxnOp { node: Some(NodeTxnOp { verb: verb(), node }), ..TxnOp::default() },
-        TxnOp { check: Some(CheckTxnOp { verb: verb(), check }), ..TxnOp::default() },
-    ]
+    let check = CheckTxnOp { verb: "set".to_owned(), check };
+    [set_heartbeat_node(cluster), TxnOp { check: Some(check), ..TxnOp::default() }]
+}
+
+/// Returns the operation that creates the [`heartbeat_node`].
+pub fn set_heartbeat_node(cluster: &str) -> TxnOp {
+    let node = virtual_node(heartbeat_node(cluster), "127.0.0.1".to_owned(), cluster);
+    TxnOp { node: Some(NodeTxnOp { verb: "set".to_owned(), node }), ..TxnOp::default() }
 }
 
 /// Returns whether an operation is a delete. Deletes have no entry in the transaction results.

@@ -69,9 +69,13 @@ fn serving_ports(pod: &Pod) -> impl Iterator<Item = (u16, &ContainerPort)> {
     containers(pod).chain(native_sidecars).flat_map(tcp_ports)
 }
 
+pub fn sidecar(pod: &Pod) -> Option<&Container> {
+    init_containers(pod).find(|container| container.name == SIDECAR)
+}
+
 /// Returns whether the pod has a sidecar already.
 pub fn is_injected(pod: &Pod) -> bool {
-    init_containers(pod).any(|container| container.name == SIDECAR)
+    sidecar(pod).is_some()
 }
 
 /// Returns whether the pod uses the transparent proxy. This cannot change after the pod is created.
@@ -129,40 +133,39 @@ pub fn resolve_port(pod: &Pod, port: &str) -> Option<u16> {
     named.map(|(number, _)| number)
 }
 
-fn tcp_service_ports(service: &Service) -> impl Iterator<Item = &core::v1::ServicePort> {
+pub fn tcp_service_ports(service: &Service) -> impl Iterator<Item = &core::v1::ServicePort> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     ports.filter(|port| is_tcp(port.protocol.as_deref()))
 }
 
 /// Returns the pod ports that a Service targets.
 pub fn target_ports(pod: &Pod, service: &Service) -> impl Iterator<Item = u16> {
-    tcp_service_ports(service).filter_map(move |port| {
-        let number = match &port.target_port {
-            Some(IntOrString::String(name)) => return resolve_port(pod, name),
-            Some(IntOrString::Int(number)) => *number,
-            None => port.port,
-        };
-        u16::try_from(number).ok().filter(|number| *number > 0)
-    })
+    tcp_service_ports(service).filter_map(move |port| target_port(pod, port))
+}
+
+/// Returns the pod port that a Service port targets.
+pub fn target_port(pod: &Pod, port: &core::v1::ServicePort) -> Option<u16> {
+    let number = match &port.target_port {
+        Some(IntOrString::String(name)) => return resolve_port(pod, name),
+        Some(IntOrString::Int(number)) => *number,
+        None => port.port,
+    };
+    u16::try_from(number).ok().filter(|number| *number > 0)
+}
+
+pub fn first_container_port(pod: &Pod) -> Option<u16> {
+    containers(pod).flat_map(tcp_ports).next().map(|(number, _)| number)
 }
 
 /// Returns the ports to register in the catalog. Exactly one is the default, unless the list is
 /// empty.
 ///
-/// Ports in the `connect-service-port` annotation take precedence. Each is named after its
-/// container port, or after its number if it has no name. Without the annotation, the port is the
-/// target port of `service`.
-///
-/// The first container port is used only if there is no Service with a TCP port. It is not a
-/// fallback for an unresolved `targetPort`, because traffic could then bypass a proxy that the
-/// Service points to.
-pub fn service_ports(pod: &Pod, service: Option<&Service>) -> Vec<ServicePort> {
+/// These are the ports in the `connect-service-port` annotation. Each is named after its container
+/// port, or after its number if it has no name. Without the annotation, `fallback` is the only port.
+pub fn service_ports(pod: &Pod, fallback: Option<u16>) -> Vec<ServicePort> {
     let Some(annotated) = annotations::get(pod.annotations(), SERVICE_PORT) else {
-        let port = match service.filter(|service| tcp_service_ports(service).next().is_some()) {
-            Some(service) => target_ports(pod, service).next(),
-            None => containers(pod).flat_map(tcp_ports).next().map(|(number, _)| number),
-        };
-        let port = port.map(|port| ServicePort { port, default: true, ..ServicePort::default() });
+        let port =
+            fallback.map(|port| ServicePort { port, default: true, ..ServicePort::default() });
         return port.into_iter().collect();
     };
     let (mut ports, mut numbers, mut names) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
@@ -221,7 +224,7 @@ pub fn service_account(pod: &Pod) -> &str {
     spec.and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default")
 }
 
-fn controlling_owner(pod: &Pod) -> Option<&OwnerReference> {
+pub fn controlling_owner(pod: &Pod) -> Option<&OwnerReference> {
     pod.owner_references().iter().find(|owner| owner.controller == Some(true))
 }
 
@@ -255,6 +258,11 @@ pub fn workloads(pod: &Pod) -> Vec<&str> {
 /// Returns the second IP address of a dual-stack pod. The first is always `status.podIP`.
 pub fn second_address(pod: &Pod) -> Option<IpAddr> {
     pod.status.as_ref()?.pod_ips.as_ref()?.get(1)?.ip.parse().ok()
+}
+
+/// Returns whether the pod's application has not started yet.
+pub fn is_pending(pod: &Pod) -> bool {
+    pod.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Pending"))
 }
 
 /// Returns whether the pod is in a terminal phase.

@@ -26,7 +26,7 @@ use lictor_api::{
     types::{
         catalog::{ConnectProxyConfig, Locality, Node, NodeService, ServiceKind, ServicePort},
         health::CheckStatus,
-        kubernetes::{EndpointProxy, POD_SETTINGS_KEY, PodSettings},
+        kubernetes::{EndpointProxy, POD_SETTINGS_KEY, PORT_PROTOCOLS_KEY, PodSettings},
     },
 };
 
@@ -44,6 +44,7 @@ use crate::{
     injection::validate::validate,
     plan::{DesiredInstances, Instance, identity_only_check, readiness, virtual_node},
     pod,
+    protocols::{self, ServiceProtocols},
 };
 
 /// Maximum JSON size of a pod's catalog records, which is half of the servers' request size limit.
@@ -85,6 +86,8 @@ pub struct PodContext<'a> {
     /// Whether the servers support routes. Older servers issue no certificate to a proxy without an
     /// instance.
     pub supports_routes: bool,
+    /// `None` until the config entries have been read.
+    pub protocols: Option<&'a ServiceProtocols>,
 }
 
 /// The desired catalog state of a pod, and the Events to publish about it.
@@ -132,9 +135,8 @@ pub fn desired_state(
     let mut notice = |reason, note| {
         desired.notices.push(Notice { about: pod.object_ref(&()), reason, note });
     };
-    for note in annotation_edit_warnings(pod) {
-        notice("InvalidAnnotation", note);
-    }
+    annotation_edit_warnings(pod).for_each(|note| notice("InvalidAnnotation", note));
+    identity.rename_warning(owners).into_iter().for_each(|it| notice("ServiceNameChanges", it));
     let mut instances = Vec::new();
     for (at, (name, public_port)) in names.iter().zip(POD_PROXY_PORT..).enumerate() {
         if !name.ambiguous.is_empty() {
@@ -149,7 +151,7 @@ pub fn desired_state(
         };
         let has_annotated_ports =
             names.len() > 1 || annotations::get(pod.annotations(), SERVICE_PORT).is_some();
-        let (role, ports) = match ports(pod, names, at, &identity.selecting) {
+        let (role, ports) = match ports(pod, names, at, &identity.selecting, context) {
             Some(ports) if has_annotated_ports || role == Role::Instance => (role, ports),
             Some(_) => (Role::IdentityOnly, registered_default_port(context)),
             None if has_annotated_ports => {
@@ -244,13 +246,24 @@ fn ports(
     names: &[Name],
     place: usize,
     selecting: &[&Service],
+    context: PodContext<'_>,
 ) -> Option<Vec<ServicePort>> {
     if names.len() > 1 {
         return Some(vec![pod::port_at_index(pod, place)?]);
     }
     let service = names[place].kubernetes_service.as_deref();
     let service = selecting.iter().find(|known| Some(&*known.name_any()) == service).copied();
-    let ports = pod::service_ports(pod, service);
+    let main_port = |service| {
+        let protocol = context.protocols.map(|protocols| protocols.of(&names[place].service));
+        let registered = registered_default_port(context).first().map(|port| port.port);
+        protocols::main_port(pod, service, protocol, registered)
+    };
+    let ports = match service.filter(|service| pod::tcp_service_ports(service).next().is_some()) {
+        // Do not fall back to a container port for an unresolved `targetPort`. Traffic could then
+        // bypass a proxy that the Service points to.
+        Some(service) => pod::service_ports(pod, main_port(service)),
+        None => pod::service_ports(pod, pod::first_container_port(pod)),
+    };
     let spec = service.and_then(|service| service.spec.as_ref());
     let is_called = spec.is_some_and(|spec| spec.ports.iter().flatten().next().is_some())
         || annotations::get(pod.annotations(), SERVICE_PORT).is_some();
@@ -352,6 +365,11 @@ impl Placement {
             ..service.clone()
         };
         proxy.proxy.config.insert(POD_SETTINGS_KEY.to_owned(), settings.to_value());
+        let mut declared = protocols::declared_protocols(pod, context.services);
+        declared.0.retain(|port, _| settings.service_ports.binary_search(port).is_ok());
+        if !declared.0.is_empty() {
+            proxy.proxy.config.insert(PORT_PROTOCOLS_KEY.to_owned(), declared.to_value());
+        }
         let instance = |service: NodeService| {
             let pod = (namespace.as_str(), pod_name.as_str());
             let check = match role {

@@ -5,5 +5,7 @@
 
 pub mod cert_rotation;
 pub mod certs;
+mod pods;
 mod resources;
 pub mod server;
+mod workloads;

@@ -71,6 +71,7 @@ fn operator_has_exactly_required_permissions() {
         "namespaces: list watch",
         "nodes: list watch",
         "pods: list watch",
+        "pods/eviction: create",
         "services: list watch",
         "serviceintentions: patch",
     ];
@@ -90,6 +91,7 @@ fn operator_has_exactly_required_permissions() {
         lines.extend(kinds.map(|kind| format!("{kind}: list watch")));
         lines.extend(kinds.map(|kind| format!("{kind}/status: patch")));
         lines.extend([
+            format!("configmaps {fullname}-injection-history: get patch"),
             format!("leases {fullname}-operator: get update"),
             format!("secrets {fullname}-operator-webhook-ca: create get list patch update watch"),
             format!("secrets {fullname}-server-keys: create get patch"),

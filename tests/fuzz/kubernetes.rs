@@ -1,9 +1,11 @@
-//! Fuzz targets for Kubernetes input: annotations, the Corefile and application metrics.
+//! Fuzz targets for Kubernetes input: annotations, probes, the Corefile and application metrics.
 
 use lictor_operator::{
     annotations::{self, Pairs},
     corefile::{self, Forward, Texts},
+    injection::probes::{self, RelaySettings},
 };
+use serde_json::json;
 
 const ANNOTATION_NAME: &str = "connect-service";
 
@@ -71,6 +73,25 @@ fn quote_like_go(text: &str) -> String {
     }
     out.push('"');
     out
+}
+
+/// Checks that any probe path gives a valid request target, which the sidecar's variables carry
+/// unchanged. A second injection must not change the target.
+pub(crate) fn check_probe_relay(input: &[u8]) {
+    let path = String::from_utf8_lossy(&input[..input.len().min(4096)]);
+    let container = json!({"livenessProbe": {"httpGet": {"port": 80, "path": path}}});
+    let mut pod = json!({"spec": {"containers": [container]}});
+    let relays = probes::redirect(&mut pod, &RelaySettings::default());
+    let target = pod["spec"]["containers"][0]["livenessProbe"]["httpGet"]["path"].as_str().unwrap();
+    assert_eq!(target.parse::<http::uri::PathAndQuery>().unwrap(), target);
+    let variables = probes::variables(&relays);
+    let [(_, exposed), (_, json)] = &variables[..] else { panic!("{variables:?}") };
+    assert!(!exposed.contains([',', '$']) && !json.contains('$'), "{variables:?}");
+    exposed.parse::<lictor_sidecar::pod::Exposed>().unwrap();
+    let read = probes::existing_relays(|_| Some(json));
+    probes::restore(&mut pod, &read);
+    assert_eq!(probes::redirect(&mut pod, &RelaySettings::default()), relays);
+    assert!(probes::existing_relays(|_| Some(&path)).len() <= path.len());
 }
 
 /// Checks that the sidecar's conversion of application metrics produces valid Prometheus text.

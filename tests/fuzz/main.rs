@@ -81,6 +81,7 @@ targets! {
     opening: frames::check_first_frame_decoder, ["\u{1}\u{1}\0", "\u{1}\u{2}\0", "\0\u{1}", "\u{3}", "\u{1c}"];
     tls_records: tls_records::check_tls_records_against_rustls, ["\0\u{10}\0", "\u{3}\u{1}\0", "\u{5}\u{2}\0", "\u{6}\0\0", "\u{9}\u{2}\0", "\n\0\u{7}", "\r\0\0"];
     annotations: kubernetes::check_annotation_parsers, ["lictor.dev/", "consul.hashicorp.com/", "connect-service", "=", "\n", "\\", "\""];
+    probe_path: kubernetes::check_probe_relay, ["/", "//", "http://", "?", "#", "%", "%2C", ",", "$(A)", " "];
     exposition: kubernetes::check_metrics_conversion, ["# HELP a ", "# TYPE a ", "# EOF\n", "info", "{", "}", "=\"", "\"", "\\", ",", " # {", " 1.5", "\r", "\n"];
     trace_headers: trace_headers::check_trace_context_round_trip, ["\ntraceparent:", "\nb3:", "\nx-b3-sampled:", "\nx-b3-flags:1", "-", "-d", "ff", "0000000000000000"];
     cni_rules: cni::check_rules_annotation, ["\"openPorts\":", "[", "]", ",", "0", "65536", "\"::/0\"", "null"];

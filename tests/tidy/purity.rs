@@ -39,6 +39,7 @@ const DETERMINISTIC_MODULES: [(&str, &[&str]); 13] = [
             "injection",
             "plan",
             "pod",
+            "protocols",
             "registration",
             "sync",
         ],

@@ -457,7 +457,7 @@ spec:
                   description: A standard Kubernetes status condition.
                   properties:
                     lastTransitionTime:
-                      description: Time of the last change of `status`, in RFC 3339 format.
+                      description: Time of the last change of `status` or of the last sync, in RFC 3339 format.
                       maxLength: 4096
                       type: string
                     message:

@@ -72,8 +72,8 @@
       expr: sum(increase(lictor_operator_admissions_total{result="refused"}[15m])) > 0
       labels: {severity: info}
       annotations:
-        summary: The webhook rejects pods because of their annotations.
-        description: The Events of their ReplicaSet, Job or StatefulSet name the annotation.
+        summary: The webhook rejects pods that it cannot inject.
+        description: The Events of their ReplicaSet, Job or StatefulSet give the reason.
     - alert: LictorPodsWithoutSidecar
       expr: max(lictor_operator_uninjected_pods) > 0
       for: 10m

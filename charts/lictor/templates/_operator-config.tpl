@@ -69,6 +69,9 @@
     "loadBalancerEndpoints" $sync.syncLoadBalancerEndpoints
     "allowedNamespaces" (include "lictor.allowed" (list $sync.k8sAllowNamespaces true) | fromYamlArray)
     "deniedNamespaces" $sync.k8sDenyNamespaces) }}
+{{- if not (include "lictor.replacesPods" .) }}
+{{- $_ := set $config.inject "keepUnprotectedPods" true }}
+{{- end }}
 {{- if not (include "lictor.on" (list . .Values.server.enabled)) }}
 {{- $https := include "lictor.externalServers" (list . "httpsPort") | splitList "," }}
 {{- $grpc := include "lictor.externalServers" (list . "grpcPort") }}
@@ -83,6 +86,11 @@
 {{- include "lictor.withoutNulls" $config }}
 {{- $_ := set $sidecar "runAsUser" (empty $global.openshift.enabled | ternary 65532 nil) }}
 {{- toPrettyJson $config }}
+{{- end }}
+
+{{/* Not empty if the operator replaces unprotected pods. Values reused from an older release lack the setting. */}}
+{{- define "lictor.replacesPods" -}}
+{{- if ne (toString .Values.connectInject.replaceUnprotectedPods) "false" }}true{{ end }}
 {{- end }}
 
 {{/* Namespaces that are allowed, as a YAML list: (list NAMESPACES IS_ON). An empty list allows all namespaces, so

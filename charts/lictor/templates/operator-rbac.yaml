@@ -16,6 +16,10 @@ rules:
   # Registration reads pods, their Services, and the region and zone of their nodes. The cluster name is derived from
   # the UID of kube-system.
   - {apiGroups: [""], resources: [pods, services, namespaces, nodes], verbs: [list, watch]}
+  {{- if include "lictor.replacesPods" . }}
+  # Replace pods that missed their sidecar or the CNI plugin.
+  - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+  {{- end }}
   # Copy the mesh root certificates to every namespace that allows injection. resourceNames can restrict create here,
   # because a server-side apply request names its object.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [list, watch, create, patch]}
@@ -71,6 +75,8 @@ rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $fullname }}-server], verbs: [get]}
   # Annotate the StatefulSet, so that Kubernetes retries the creation of missing server pods.
   - {apiGroups: [apps], resources: [statefulsets/status], resourceNames: [{{ $fullname }}-server], verbs: [patch]}
+  # Record when namespaces turn injection on.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $fullname }}-injection-history], verbs: [get, patch]}
   # Leader election. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}], verbs: [get, update]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}

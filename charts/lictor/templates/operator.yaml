@@ -99,3 +99,11 @@ spec:
     matchLabels: {{- include "lictor.selector" (list $ "operator") | nindent 6 }}
 {{- end }}
 {{- end }}
+---
+# The operator records here when namespaces turn injection on, so that it never replaces their older pods.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "lictor.fullname" . }}-injection-history
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "lictor.labels" (list . "operator") | nindent 4 }}

@@ -24,9 +24,10 @@ metadata:
     # Stops AKS from editing the selectors, which already exclude its namespaces. Argo CD would keep reverting those
     # edits, and Helm 4 would refuse to upgrade.
     admissions.enforcer/disabled: "true"
-{{- /* Label values that Go parses as true or false. Other values count as unset. */}}
+{{- /* Label values that Go parses as true or false. The webhook rejects the pods of a namespace with another value. */}}
 {{- $yes := list "1" "t" "T" "TRUE" "true" "True" }}
 {{- $no := list "0" "f" "F" "FALSE" "false" "False" }}
+{{- $notOn := append $no "" }}
 {{- $consul := .Values.connectInject.consulAnnotations }}
 {{- /* For namespaces without a valid lictor.dev label, Consul's label decides, and then the chart's default. */}}
 {{- $others := list }}
@@ -37,7 +38,8 @@ metadata:
 {{- end }}
 {{- else if $consul }}
 {{- $others = append $others (dict "key" "lictor.dev/connect-inject" "operator" "DoesNotExist") }}
-{{- $others = append $others (dict "key" "consul.hashicorp.com/connect-inject" "operator" "In" "values" $yes) }}
+{{- $others = append $others (dict "key" "consul.hashicorp.com/connect-inject" "operator" "Exists") }}
+{{- $others = append $others (dict "key" "consul.hashicorp.com/connect-inject" "operator" "NotIn" "values" $notOn) }}
 {{- else }}
 {{- /* Selects no namespace. Removing the webhook would fail, because server-side apply keeps its caBundle. */}}
 {{- $others = append $others (dict "key" "kubernetes.io/metadata.name" "operator" "DoesNotExist") }}
@@ -51,15 +53,16 @@ webhooks:
         expression: "!({{ include "lictor.injectSays" . }} in ['', '{{ join "', '" $no }}'])"
   - name: namespaces.injector.lictor.dev
     failurePolicy: {{ .Values.connectInject.failurePolicy }}
-    {{- $labeled := list (dict "key" "lictor.dev/connect-inject" "operator" "In" "values" $yes) }}
+    {{- $labeled := list (dict "key" "lictor.dev/connect-inject" "operator" "Exists") (dict "key" "lictor.dev/connect-inject" "operator" "NotIn" "values" $notOn) }}
     {{- include "lictor.injector" (list . "/mutate/default" $labeled) | nindent 4 }}
       {{- include "lictor.injectable" . | nindent 6 }}
   - name: others.injector.lictor.dev
     failurePolicy: {{ .Values.connectInject.failurePolicy }}
     {{- include "lictor.injector" (list . "/mutate/default" $others) | nindent 4 }}
       {{- include "lictor.injectable" . | nindent 6 }}
-  # Warns about fields of custom resources that are not applied. It changes no object, and is listed here to share the
-  # caBundle. The object's status has the same information, so nothing waits for an operator that is down.
+  # Warns about fields of custom resources that are not applied, and about workloads whose pods will be rejected. It
+  # changes no object, and is listed here to share the caBundle. Statuses and Events have the same information, so
+  # nothing waits for an operator that is down.
   - name: resources.check.lictor.dev
     failurePolicy: Ignore
     admissionReviewVersions: [v1]
@@ -71,6 +74,10 @@ webhooks:
         resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters]
         operations: [CREATE, UPDATE]
         scope: "*"
+      {{- if .Values.connectInject.enabled }}
+      - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
+      - {apiGroups: [batch], apiVersions: [v1], resources: [cronjobs, jobs], operations: [CREATE, UPDATE], scope: Namespaced}
+      {{- end }}
     matchPolicy: Equivalent
     reinvocationPolicy: Never
     sideEffects: None
@@ -80,7 +87,7 @@ webhooks:
         - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, kube-node-lease]}
         - {key: kubernetes.azure.com/managedby, operator: NotIn, values: [aks]}
 
-{{- /* Fields that all webhooks share, ending with the list of match conditions: (list . "PATH" NAMESPACES). */}}
+{{- /* Fields that all webhooks share, ending with the key of the match conditions: (list . "PATH" NAMESPACES). */}}
 {{- define "lictor.injector" }}
 {{- $root := index . 0 }}
 {{- $inject := $root.Values.connectInject }}
@@ -108,13 +115,6 @@ namespaceSelector:
   {{- end }}
   matchExpressions: {{- toYaml $namespaces | nindent 4 }}
 matchConditions:
-  # Checks the pod's containers, so that a second call can restore a sidecar that another webhook moved or changed.
-  - name: not-injected
-    expression: >-
-      !has(object.spec.initContainers) || size(object.spec.initContainers) == 0
-      || object.spec.initContainers[0].name != 'lictor-sidecar'
-      || !has(object.spec.initContainers[0].restartPolicy)
-      || object.spec.initContainers[0].restartPolicy != 'Always'
 {{- end }}
 
 {{- /* CEL expression for the value of a pod annotation, or ''. The prefix lictor.dev/ takes precedence. */}}

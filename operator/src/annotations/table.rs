@@ -44,7 +44,8 @@ pub const PODS: &[Annotation] = &[
     pod_annotation("kubernetes-service", "web", "",
         "the Service that names the pod, if several select it"),
     pod_annotation("connect-service-port", "http",
-        "the Service's target port, otherwise the first container port",
+        "the target port of the Service's [main port](inject.md#port-protocols), otherwise the first \
+         container port",
         "application ports, by number or name: `http,admin`. With several services, list one port \
          per service, in the same order"),
     pod_annotation("connect-service-default-port", "admin", "the first port",
@@ -103,7 +104,8 @@ pub const PODS: &[Annotation] = &[
     pod_annotation("consul-envoy-proxy-concurrency", "4", "one per CPU, up to 2",
         "number of sidecar worker threads"),
     pod_annotation("probe-localhost", "true", "false",
-        "whether kubelet's probes go through the sidecar, for applications that listen on 127.0.0.1"),
+        "whether kubelet's probes and hooks go through the sidecar, for applications that listen \
+         on 127.0.0.1"),
     pod_annotation("transparent-proxy", "true",
         "the namespace's label, otherwise the chart's \
          `connectInject.transparentProxy.defaultEnabled`",
@@ -119,7 +121,7 @@ pub const PODS: &[Annotation] = &[
     pod_annotation("transparent-proxy-overwrite-probes", "false",
         "the chart's `connectInject.transparentProxy.defaultOverwriteProbes` if the transparent \
          proxy is enabled",
-        "like `probe-localhost`; with `false`, the probed ports stay open without mTLS"),
+        "like `probe-localhost`; with `false`, the ports of probes and hooks stay open without mTLS"),
 ];
 
 /// Annotations and labels that users set on other objects: name, object kind, description.
@@ -148,6 +150,7 @@ pub const WRITTEN: &[[&str; 2]] = &[
     ["transparent-proxy-status", "annotation of pods that have `transparent-proxy`: `enabled`"],
     ["container-ports", "numbers of the named container ports that upstreams refer to"],
     ["sidecar-services", "service names of a multi-service pod, fixed at creation"],
+    ["sidecar-digest", "digest of the injected containers"],
     ["redirect-rules", "rules that the [CNI plugin](cni.md) installs in a transparent pod"],
     ["prometheus-status",
         "label of transparent pods with `prometheus.io/scrape`: `merged`, or the reason why \
@@ -186,6 +189,13 @@ pub const WITHOUT_EFFECT: &[[&str; 3]] = &[
 /// Returns whether `name` matches the pattern `row`, which may end in `*`.
 fn matches_pattern(row: &str, name: &str) -> bool {
     row.strip_suffix('*').map_or(row == name, |stem| name.starts_with(stem))
+}
+
+/// Returns a valid example of the pod annotation `name`, as a line of YAML.
+pub fn example(name: &str) -> Option<String> {
+    let value = PODS.iter().find(|row| matches_pattern(row.name, name))?.example;
+    let quote = if value.contains('"') { '\'' } else { '"' };
+    Some(format!("{LICTOR_PREFIX}{name}: {quote}{value}{quote}"))
 }
 
 /// Returns a warning for each pod annotation that has no effect.

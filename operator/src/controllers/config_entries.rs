@@ -56,6 +56,7 @@ use crate::{
     contract::FORMER_FINALIZER,
     crds::{KINDS, schema::Condition},
     injection::intentions::IntentionTable,
+    protocols::ServiceProtocols,
     servers::{Entry, Servers, ServersError},
 };
 
@@ -244,10 +245,12 @@ impl<S: Servers> Controller<S> {
     /// Applies the removals and writes of `plan`, and tells the other controllers what the servers
     /// store afterwards. Returns the outcomes of the written objects.
     async fn apply_plan(&self, mut plan: Plan, stored: &StoredEntries) -> Vec<SyncOutcome> {
-        let mut rules = MeshSecurityRules::default();
+        let (mut rules, mut protocols) =
+            (MeshSecurityRules::default(), ServiceProtocols::default());
         for entry in stored.values().flatten() {
             if let Entry::Config(entry) = entry {
                 rules.record_mtls_mode(entry);
+                protocols.record(entry);
             }
         }
         let mut chains = ChainChanges::new(stored, &plan);
@@ -262,6 +265,7 @@ impl<S: Servers> Controller<S> {
             }
             if let (Some(_), Entry::Config(entry), Ok(())) = (&object, &entry, &result) {
                 rules.record_mtls_mode(entry);
+                protocols.record(entry);
             }
             let is_rejected = matches!(result, Err(ServersError::Refused { .. }));
             if let Err(error) = &result
@@ -291,6 +295,7 @@ impl<S: Servers> Controller<S> {
         }
         self.publish_stored_chains(chains);
         self.publish_security_rules(rules);
+        self.context.protocols.send_if_modified(|known| known.replace(protocols) != *known);
         outcomes
     }
 
@@ -334,7 +339,11 @@ impl<S: Servers> Controller<S> {
             let now = conditions(&object, outcome.err());
             let is_known = before.len() == now.len()
                 && before.iter().zip(&now).all(|(before, now)| is_same(before, now));
-            if wrote || !is_known {
+            // Earlier versions let the two times drift apart.
+            let has_stale_times =
+                !self.reported.contains_key(&object.data.uid().unwrap_or_default())
+                    && !object.has_equal_sync_times();
+            if wrote || !is_known || has_stale_times {
                 writes.push(publish_conditions(&self.context, object, before, now));
             }
         }
@@ -394,7 +403,10 @@ async fn publish_conditions<S>(
 ) -> Option<(String, Vec<Condition>)> {
     let time = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     for condition in &mut now {
-        let since = before.iter().find(|before| {
+        // COMPAT: Argo Rollouts' Consul plugin stops unless `Synced` changed within two seconds of
+        // `lastSyncedTime`.
+        let is_new_sync = condition.r#type == "Synced" && condition.status == "True";
+        let since = before.iter().filter(|_| !is_new_sync).find(|before| {
             (&before.r#type, &before.status) == (&condition.r#type, &condition.status)
         });
         let since = since.map_or(&time, |before| &before.last_transition_time);

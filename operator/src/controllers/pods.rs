@@ -37,7 +37,7 @@ use self::{
     registrar::{Claims, Registrar},
     view::View,
 };
-use super::{MAX_RETRY_INTERVAL, routes};
+use super::{MAX_RETRY_INTERVAL, protection, routes};
 use crate::{
     annotations,
     claims::Owners,
@@ -64,14 +64,15 @@ const MAX_QUEUED_EVENTS: usize = 1024;
 /// to date. Equals a third of the heartbeat check's TTL.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Starts the pod controller and the route controller. The route controller gets its Services and
-/// mesh pods from the pod controller.
+/// Starts the pod controller, and the route and protection controllers, which get their Services
+/// and pods from it.
 pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     let shared = Arc::new(SharedView::default());
     lock(&shared.view).ignores_consul = context.config.inject.ignore_consul_annotations;
     let (events, mut queue) = mpsc::channel::<Notice>(MAX_QUEUED_EVENTS);
     let routes = routes::start(tasks, context, events.clone());
-    start_watches(tasks, &context.client, &shared, Arc::clone(&routes));
+    let protection = protection::start(tasks, context);
+    start_watches(tasks, &context.client, &shared, Arc::clone(&routes), protection);
     tasks.spawn_until_shutdown(
         "controllers.pods.names",
         copy_to_view(
@@ -83,6 +84,10 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     tasks.spawn_until_shutdown(
         "controllers.pods.chains",
         copy_to_view(context.chains.subscribe(), Arc::clone(&shared), View::set_chains),
+    );
+    tasks.spawn_until_shutdown(
+        "controllers.pods.protocols",
+        copy_to_view(context.protocols.subscribe(), Arc::clone(&shared), View::set_protocols),
     );
     let (is_current, current) = watch::channel(false);
     let (addresses, wanted) = watch::channel(WantedAddresses::default());
@@ -108,16 +113,20 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
 }
 
 /// Starts the watches that keep the cached pods, Services, namespaces and nodes up to date. The
-/// route controller shares the Service watch.
+/// route controller shares the Service watch, and the protection controller the pod watch.
 fn start_watches(
     tasks: &Tasks,
     client: &Client,
     shared: &Arc<SharedView>,
     routes: Arc<routes::RouteControllerHandle>,
+    protection: Arc<protection::InjectedPods>,
 ) {
     let injected = watcher::Config::default().labels(&injected_pods()).page_size(PAGE_SIZE);
     let (pods, view) = (Api::<Pod>::all(client.clone()), Arc::clone(shared));
-    follow(tasks, pods, injected, move |event| view.update(|view| view.pod(event)));
+    follow(tasks, pods, injected, move |event| {
+        protection.apply(event.clone());
+        view.update(|view| view.pod(event));
+    });
     let all = watcher::Config::default();
     let (services, view) = (Api::<Service>::all(client.clone()), Arc::clone(shared));
     follow(tasks, services, all.clone(), move |event| {

@@ -94,7 +94,7 @@ pub struct Condition {
     pub reason: String,
     /// Human-readable explanation.
     pub message: String,
-    /// Time of the last change of `status`, in RFC 3339 format.
+    /// Time of the last change of `status` or of the last sync, in RFC 3339 format.
     pub last_transition_time: String,
     /// The `metadata.generation` that this condition describes.
     pub observed_generation: i64,

@@ -1,27 +1,32 @@
 //! Computes the patch that injects the sidecar into a pod.
 //!
 //! [`mutate`] is idempotent. The sidecar is a native sidecar and always `initContainers[0]`, so the
-//! pod's own init containers can already reach their upstreams. If another webhook moves the
-//! sidecar or removes its restart policy, a later call repairs it. In transparent proxy pods, the
+//! pod's own init containers can already reach their upstreams. In transparent proxy pods, the
 //! redirect container comes second.
+//!
+//! The API server calls the webhook again after other webhooks have changed the pod. That call
+//! restores the order of the containers and relays the probes of added containers. It keeps other
+//! changes to the sidecar, such as a rewritten image name.
 //!
 //! The pod is edited as JSON, so that fields unknown to this build are preserved.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use aws_lc_rs::digest::{SHA256, digest};
 use json_patch::{AddOperation, Patch, PatchOperation, jsonptr::PointerBuf};
 use lictor_api::{
     contract::{
-        ANNOTATION_PORTS, ANNOTATIONS_FILE, ENV_EXPOSE, LICTOR_PREFIX, OPERATOR, ROOTS_CONFIG_MAP,
-        ROOTS_KEY, TOKEN_FILE,
+        ANNOTATION_PORTS, ANNOTATIONS_FILE, ENV_EXPOSE, ENV_RELAYS, LICTOR_PREFIX, OPERATOR,
+        ROOTS_CONFIG_MAP, ROOTS_KEY, TOKEN_FILE,
     },
+    pod_relay::{Relay, RelayAction},
     pod_rules::RULES_ANNOTATION,
     upstream::Upstream,
 };
 use serde_json::{Map, Value, json};
 
 use super::{
-    probes,
+    probes::{self, RelaySettings},
     scraping::{ScrapeDecision, Status},
     sidecar::Sidecar,
     transparent::Redirect,
@@ -30,7 +35,7 @@ use crate::{
     config::Config,
     contract::{
         INJECT_MANAGED_BY, INJECT_STATUS, INJECTED, REDIRECT, SCRAPE_STATUS, SIDECAR,
-        UNPRIVILEGED_PORT_SYSCTL, VOLUME,
+        SIDECAR_DIGEST, UNPRIVILEGED_PORT_SYSCTL, VOLUME,
     },
 };
 
@@ -44,6 +49,7 @@ pub fn mutate(
     config: &Config,
 ) -> (Value, Vec<String>) {
     let mut pod = pod.clone();
+    let is_repeated = record_digest(&mut pod, &sidecar);
     // Omit Consul's prefix if Consul on Kubernetes runs in the same cluster, because Consul would
     // register every pod that has its label.
     let prefixes = config.inject.prefixes();
@@ -65,19 +71,18 @@ pub fn mutate(
         pairs.insert(format!("{LICTOR_PREFIX}{ANNOTATION_PORTS}"), names.join(",").into());
     }
 
+    let relays = update_relays(&mut pod, sidecar.relays.clone());
     let spec = object_field(&mut pod, "spec");
-    let mut container = sidecar.container;
-    // In a manifest copied from an injected pod, the probes may already point at the sidecar,
-    // regardless of the annotations.
-    let before = previous_expose_value(array_field(spec, "initContainers"));
-    if sidecar.takes_probes || !before.is_empty() {
-        let exposed = probes::redirect(array_field(spec, "containers"), &before);
-        if !exposed.is_empty() {
-            array_field(&mut container, "env").push(json!({"name": ENV_EXPOSE, "value": exposed}));
-        }
+    let container = match is_repeated {
+        true => json!({"name": SIDECAR, "restartPolicy": "Always"}),
+        false => sidecar.container,
+    };
+    let init_containers = array_field(spec, "initContainers");
+    upsert_container(init_containers, 0, container);
+    set_relay_variables(&mut init_containers[0], &relays);
+    if !is_repeated {
+        put_volume(array_field(spec, "volumes"), sidecar_volume(&config.audience));
     }
-    upsert_container(array_field(spec, "initContainers"), 0, container);
-    put_volume(array_field(spec, "volumes"), sidecar_volume(&config.audience));
     for name in &config.sidecar.image_pull_secrets {
         let secrets = array_field(spec, "imagePullSecrets");
         if secrets.iter().all(|secret| secret["name"] != name.as_str()) {
@@ -96,15 +101,73 @@ pub fn mutate(
         let sysctl = json!({"name": UNPRIVILEGED_PORT_SYSCTL, "value": port.to_string()});
         array_field(object_field(spec, "securityContext"), "sysctls").push(sysctl);
     }
+    let probed = match (&sidecar.redirect, &sidecar.relays) {
+        (Some(_), None) => probes::directly_probed_ports(&pod),
+        _ => BTreeMap::new(),
+    };
+    let open = relays.iter().map(|relay| relay.listen).chain(probed.keys().copied());
+    put_redirect(&mut pod, sidecar.redirect, open, is_repeated);
+    // A port that kubelet probes directly is open, so Prometheus also reaches it.
+    let is_open = |port: u16| probed.contains_key(&port);
+    let scrape =
+        sidecar.scrape.filter(|it| it.status == Status::Merged || !it.port.is_some_and(is_open));
     let mut warnings = sidecar.warnings;
-    warnings.extend(put_redirect(&mut pod, sidecar.redirect));
-    warnings.extend(update_scrape_status_label(&mut pod, sidecar.scrape));
+    warnings.extend(probed.into_values().chain(update_scrape_status_label(&mut pod, scrape)));
     (pod, warnings)
 }
 
-/// Inserts the redirect container after the sidecar, and sets the rules for the CNI plugin. Returns
-/// a warning for each port that must stay open without mTLS.
-fn put_redirect(pod: &mut Value, redirect: Option<Redirect>) -> Vec<String> {
+/// Stores a digest of the injected containers in the pod. Returns whether the pod already has these
+/// containers, unlike a new pod or a copy of a pod with other settings.
+fn record_digest(pod: &mut Value, sidecar: &Sidecar) -> bool {
+    let redirect = sidecar.redirect.as_ref().map(Redirect::container);
+    let hash = digest(&SHA256, json!([sidecar.container, redirect]).to_string().as_bytes());
+    let hash = hash.as_ref().first_chunk().copied().map(u64::from_be_bytes).unwrap_or_default();
+    let hash = Value::from(format!("{hash:016x}"));
+    let pairs = object_field(object_field(pod, "metadata"), "annotations");
+    let is_same =
+        pairs.insert(format!("{LICTOR_PREFIX}{SIDECAR_DIGEST}"), hash.clone()) == Some(hash);
+    let has = |list: &str, name: &str| find_named(&pod["spec"][list], name).is_some();
+    is_same
+        && has("volumes", VOLUME)
+        && has("initContainers", SIDECAR)
+        && has("initContainers", REDIRECT) == redirect.is_some()
+}
+
+fn find_named<'a>(list: &'a Value, name: &str) -> Option<&'a Value> {
+    list.as_array()?.iter().find(|item| item["name"] == name)
+}
+
+/// Points the pod's probes and hooks at the sidecar if `settings` are given, and otherwise at the
+/// application. Returns the relays.
+fn update_relays(pod: &mut Value, settings: Option<RelaySettings>) -> Vec<Relay> {
+    let sidecar = find_named(&pod["spec"]["initContainers"], SIDECAR);
+    let existing =
+        probes::existing_relays(|name| find_named(&sidecar?["env"], name)?["value"].as_str());
+    probes::restore(pod, &existing);
+    let Some(mut settings) = settings else { return Vec::new() };
+    let existing_token = existing.into_iter().find_map(|relay| match relay.action {
+        RelayAction::Http(http) => http.hook_token,
+        RelayAction::Tcp | RelayAction::Grpc { .. } => None,
+    });
+    settings.hook_token = existing_token.unwrap_or(settings.hook_token);
+    probes::redirect(pod, &settings)
+}
+
+fn set_relay_variables(sidecar: &mut Value, relays: &[Relay]) {
+    let env = array_field(sidecar, "env");
+    env.retain(|variable| variable["name"] != ENV_EXPOSE && variable["name"] != ENV_RELAYS);
+    let variables = probes::variables(relays).into_iter();
+    env.extend(variables.map(|(name, value)| json!({"name": name, "value": value})));
+}
+
+/// Inserts the redirect container after the sidecar, and sets the rules for the CNI plugin. `open`
+/// are the ports that kubelet connects to.
+fn put_redirect(
+    pod: &mut Value,
+    redirect: Option<Redirect>,
+    open: impl Iterator<Item = u16>,
+    is_repeated: bool,
+) {
     // The plugin must never install rules that came with the manifest.
     object_field(object_field(pod, "metadata"), "annotations").remove(RULES_ANNOTATION);
     let Some(redirect) = redirect else {
@@ -112,24 +175,22 @@ fn put_redirect(pod: &mut Value, redirect: Option<Redirect>) -> Vec<String> {
         // may still have.
         array_field(object_field(pod, "spec"), "initContainers")
             .retain(|other| other["name"] != REDIRECT);
-        return Vec::new();
+        return;
     };
-    let probed = probes::probed_ports(pod);
-    let (container, rules) = redirect.into_container_and_cni_rules(probed.keys().copied());
+    let (mut container, rules) = redirect.into_container_and_cni_rules(open);
     if let Some(rules) = rules {
         let pairs = object_field(object_field(pod, "metadata"), "annotations");
         pairs.insert(RULES_ANNOTATION.to_owned(), rules.to_json().into());
     }
+    if is_repeated {
+        container = json!({"name": REDIRECT, "command": container["command"]});
+    }
     upsert_container(array_field(object_field(pod, "spec"), "initContainers"), 1, container);
-    probed.into_values().flatten().collect()
 }
 
 /// Sets or removes the label [`SCRAPE_STATUS`]. Returns a warning if Prometheus cannot scrape the
 /// pod.
 fn update_scrape_status_label(pod: &mut Value, scrape: Option<ScrapeDecision>) -> Option<String> {
-    // A port that kubelet probes directly is open, so Prometheus also reaches it.
-    let is_open = |port: u16| probes::probed_ports(pod).contains_key(&port);
-    let scrape = scrape.filter(|it| it.status == Status::Merged || !it.port.is_some_and(is_open));
     let labels = object_field(object_field(pod, "metadata"), "labels");
     let key = format!("{LICTOR_PREFIX}{SCRAPE_STATUS}");
     labels.remove(&key);
@@ -158,15 +219,6 @@ pub fn patch(before: &Value, after: &Value) -> Patch {
         })
     });
     Patch(changed.collect())
-}
-
-/// Returns the value of the sidecar's `LICTOR_EXPOSE` variable from an earlier mutation.
-fn previous_expose_value(containers: &[Value]) -> String {
-    let sidecar = containers.iter().find(|container| container["name"] == SIDECAR);
-    let variables = sidecar.and_then(|sidecar| sidecar["env"].as_array());
-    let mut variables = variables.into_iter().flatten();
-    let found = variables.find(|variable| variable["name"] == ENV_EXPOSE);
-    found.and_then(|variable| variable["value"].as_str()).unwrap_or_default().to_owned()
 }
 
 fn sidecar_volume(audience: &str) -> Value {

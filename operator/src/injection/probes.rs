@@ -1,82 +1,108 @@
-//! Routes kubelet probes through the sidecar.
+//! Routes kubelet's probes and lifecycle hooks through the sidecar.
 //!
 //! This is needed when kubelet cannot reach the application, because the application listens only
-//! on 127.0.0.1 or the transparent proxy blocks outside connections. The probe is rewritten to use
-//! a sidecar port. The sidecar then checks the application's HTTP status, TCP port or gRPC health
-//! on kubelet's behalf. The port numbers match Consul on Kubernetes.
+//! on 127.0.0.1 or the transparent proxy blocks outside connections. Each probe or hook is
+//! rewritten to a port of its own, where the sidecar sends the declared request on kubelet's behalf.
 
-use std::collections::BTreeMap;
+mod target;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::Value;
+use lictor_api::{
+    contract::{ENV_EXPOSE, ENV_RELAYS},
+    pod_relay::{HOOK_TOKEN_HEADER, HttpRelay, Relay, RelayAction},
+};
+use serde_json::{Value, json};
 
-use crate::{contract::SIDECAR, pod};
+use crate::contract::{REDIRECT, SIDECAR};
 
-/// Probe fields and their base sidecar ports. The container's index is added to the base port.
-const PROBE_BASE_PORTS: [(&str, u16); 3] =
-    [("livenessProbe", 20300), ("readinessProbe", 20400), ("startupProbe", 20500)];
+/// Maximum number of relayed probes and hooks in a pod. Each opens a port in the redirect rules,
+/// whose size the CNI plugin limits.
+pub const MAX_RELAYS: usize = 150;
 
-/// Lifecycle hooks that kubelet may call over HTTP.
-const LIFECYCLE_HOOKS: [&str; 2] = ["postStart", "preStop"];
-
-/// Returns the sidecar ports reserved for the pod's probes.
-pub fn ports(pod: &Pod) -> impl Iterator<Item = u16> {
-    pod::containers(pod).zip(0..).flat_map(|(container, index)| {
-        let all = [&container.liveness_probe, &container.readiness_probe, &container.startup_probe];
-        let all = all.into_iter().zip(PROBE_BASE_PORTS).filter(|(probe, _)| {
-            // Exec probes need no port.
-            probe.as_ref().is_some_and(|probe| probe.exec.is_none())
-        });
-        all.map(move |(_, (_, first))| first + index)
-    })
+/// A field of a container that can make kubelet connect to the pod.
+#[derive(Debug, Clone, Copy)]
+struct HandlerField {
+    pointer: &'static str,
+    /// The preferred sidecar port for the first container. COMPAT: the ports of probes match Consul
+    /// on Kubernetes.
+    base_port: u16,
+    is_hook: bool,
 }
 
-/// Rewrites the probes of `containers` to sidecar ports.
-///
-/// Returns the value for `LICTOR_EXPOSE`, for example `20300=http://127.0.0.1:8080/healthz`.
-/// `before` is the value from an earlier mutation.
-pub fn redirect(containers: &mut [Value], before: &str) -> String {
-    let mut exposed = Vec::new();
-    for (container, index) in containers.iter_mut().zip(0..) {
-        let ports = container["ports"].clone();
-        for (field, first) in PROBE_BASE_PORTS {
-            if let Some(probe) = container.get_mut(field) {
-                exposed.extend(redirect_probe(probe, first + index, &ports, before));
+const HANDLER_FIELDS: [HandlerField; 5] = [
+    HandlerField { pointer: "/livenessProbe", base_port: 20300, is_hook: false },
+    HandlerField { pointer: "/readinessProbe", base_port: 20400, is_hook: false },
+    HandlerField { pointer: "/startupProbe", base_port: 20500, is_hook: false },
+    HandlerField { pointer: "/lifecycle/postStart", base_port: 20700, is_hook: true },
+    HandlerField { pointer: "/lifecycle/preStop", base_port: 20800, is_hook: true },
+];
+
+/// A probe or hook that connects to a port of the pod.
+#[derive(Debug)]
+struct Handler {
+    /// JSON pointer from the pod to the probe or hook.
+    pointer: String,
+    /// `httpGet`, `tcpSocket` or `grpc`.
+    kind: &'static str,
+    port: u16,
+    field: HandlerField,
+    container: String,
+    /// The container's position. Init containers follow the others.
+    position: u16,
+}
+
+/// The inputs for relaying a pod's probes and hooks.
+#[derive(Debug, Clone, Default)]
+pub struct RelaySettings {
+    /// Ports that the application or the sidecar uses for something else.
+    pub reserved_ports: BTreeSet<u16>,
+    pub hook_token: String,
+}
+
+/// Returns the number of the pod's probes and hooks that use the network.
+pub fn count(pod: &Pod) -> usize {
+    let Some(spec) = &pod.spec else { return 0 };
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let counts = containers.filter(|container| container.name != SIDECAR).map(|it| {
+        let probes = [&it.liveness_probe, &it.readiness_probe, &it.startup_probe];
+        let hooks = it.lifecycle.iter().flat_map(|hooks| [&hooks.post_start, &hooks.pre_stop]);
+        probes.into_iter().flatten().filter(|probe| probe.exec.is_none()).count()
+            + hooks.flatten().filter(|hook| hook.http_get.is_some()).count()
+    });
+    counts.sum()
+}
+
+/// Returns the probes and hooks that connect to the pod. Those with a `host` connect elsewhere.
+fn find_handlers(pod: &Value) -> Vec<Handler> {
+    let containers = ["containers", "initContainers"].into_iter().flat_map(|list| {
+        let containers = pod["spec"][list].as_array().into_iter().flatten().enumerate();
+        containers.map(move |(index, container)| (format!("/spec/{list}/{index}"), container))
+    });
+    let containers = containers.filter(|(_, it)| it["name"] != SIDECAR && it["name"] != REDIRECT);
+    let mut handlers = Vec::new();
+    for ((place, container), position) in containers.zip(0..) {
+        handlers.extend(HANDLER_FIELDS.into_iter().filter_map(|field| {
+            let handler = container.pointer(field.pointer)?;
+            // Kubelet does not run TCP hooks.
+            let kinds: &[&'static str] =
+                if field.is_hook { &["httpGet"] } else { &["httpGet", "tcpSocket", "grpc"] };
+            let kind = *kinds.iter().find(|kind| handler[**kind].is_object())?;
+            if handler[kind]["host"].as_str().is_some_and(|host| !host.is_empty()) {
+                return None;
             }
-        }
+            Some(Handler {
+                pointer: format!("{place}{}", field.pointer),
+                kind,
+                port: resolve_port_number(&handler[kind]["port"], &container["ports"])?,
+                field,
+                container: container["name"].as_str().unwrap_or_default().to_owned(),
+                position,
+            })
+        }));
     }
-    exposed.join(",")
-}
-
-/// Rewrites `probe` to `port` and returns its `LICTOR_EXPOSE` item.
-///
-/// Returns `None` for probes that cannot be rewritten: exec probes, probes of another host, HTTPS
-/// probes, and paths with a comma (the item separator).
-fn redirect_probe(probe: &mut Value, port: u16, ports: &Value, before: &str) -> Option<String> {
-    let kind = probe_handler_field(probe)?;
-    let probed = &mut probe[kind];
-    let has_host = probed["host"].as_str().is_some_and(|host| !host.is_empty());
-    let path = probed["path"].as_str().unwrap_or_default();
-    if has_host || probed["scheme"] == "HTTPS" || path.contains(',') {
-        return None;
-    }
-    let number = resolve_port_number(&probed["port"], ports)?;
-    if number == port {
-        let known = format!("{port}=");
-        return before.split(',').find(|one| one.starts_with(&known)).map(str::to_owned);
-    }
-    let target = if kind == "httpGet" {
-        format!("http://127.0.0.1:{number}/{}", path.trim_start_matches('/'))
-    } else {
-        format!("tcp://127.0.0.1:{number}")
-    };
-    probed["port"] = port.into();
-    Some(format!("{port}={target}"))
-}
-
-/// Returns the field name of a network probe, or `None` for an exec probe.
-fn probe_handler_field(probe: &Value) -> Option<&'static str> {
-    ["httpGet", "tcpSocket", "grpc"].into_iter().find(|kind| probe[*kind].is_object())
+    handlers
 }
 
 /// Resolves a port number, or the name of one of the container's `ports`.
@@ -90,95 +116,135 @@ fn resolve_port_number(port: &Value, ports: &Value) -> Option<u16> {
     }
 }
 
-/// Returns the ports that kubelet connects to after [`redirect`] has rewritten the probes. A port
-/// maps to a warning if kubelet reaches the application on it directly, without the sidecar.
-pub fn probed_ports(pod: &Value) -> BTreeMap<u16, Option<String>> {
-    let mut probed = BTreeMap::new();
-    for list in ["initContainers", "containers"] {
-        for (container, index) in pod["spec"][list].as_array().into_iter().flatten().zip(0..) {
-            let probes =
-                PROBE_BASE_PORTS.map(|(field, first)| (field, &container[field], first + index));
-            let hooks = LIFECYCLE_HOOKS.map(|field| (field, &container["lifecycle"][field], 0));
-            for (field, probe, sidecar_port) in probes.into_iter().chain(hooks) {
-                let port = probe_handler_field(probe).map(|kind| &probe[kind]["port"]);
-                let port = port.and_then(|port| resolve_port_number(port, &container["ports"]));
-                let Some(port) = port else { continue };
-                let is_guarded = port == sidecar_port || container["name"] == SIDECAR;
-                let warning = || {
-                    let name = &container["name"];
-                    format!(
-                        "port {port} is open without mTLS because kubelet connects to it ({name}, \
-                         {field})"
-                    )
-                };
-                probed.entry(port).or_insert_with(|| (!is_guarded).then(warning));
-            }
+/// Points the probes and hooks of an injected pod at the application again. `relays` are those of
+/// the earlier injection.
+pub fn restore(pod: &mut Value, relays: &[Relay]) {
+    for handler in find_handlers(pod) {
+        let Some(relay) = relays.iter().find(|relay| relay.listen == handler.port) else {
+            continue;
+        };
+        let Some(declared) = pod.pointer_mut(&handler.pointer) else { continue };
+        let action = &mut declared[handler.kind];
+        action["port"] = relay.port.into();
+        if matches!(&relay.action, RelayAction::Http(http) if http.tls) {
+            action["scheme"] = "HTTPS".into();
+        }
+        if let Some(headers) = action.get_mut("httpHeaders").and_then(Value::as_array_mut) {
+            headers.retain(|header| header["name"] != HOOK_TOKEN_HEADER);
         }
     }
-    probed
+}
+
+/// Rewrites the pod's probes and hooks to sidecar ports, and returns their relays.
+pub fn redirect(pod: &mut Value, settings: &RelaySettings) -> Vec<Relay> {
+    let handlers = find_handlers(pod);
+    // The redirect rules open each relay's port, so it must not be a port of the application.
+    let mut taken = settings.reserved_ports.clone();
+    taken.extend(handlers.iter().map(|handler| handler.port));
+    let mut relay = |handler: Handler| {
+        let first = handler.field.base_port.saturating_add(handler.position);
+        let listen = (first..=u16::MAX).find(|port| !taken.contains(port))?;
+        taken.insert(listen);
+        let declared = pod.pointer_mut(&handler.pointer)?;
+        let action = match handler.kind {
+            "httpGet" => {
+                let token = handler.field.is_hook.then_some(settings.hook_token.as_str());
+                RelayAction::Http(redirect_http_get(declared, token))
+            }
+            "grpc" => RelayAction::Grpc { service: text(&declared["grpc"]["service"]) },
+            _ => RelayAction::Tcp,
+        };
+        declared[handler.kind]["port"] = listen.into();
+        Some(Relay { listen, port: handler.port, action })
+    };
+    handlers.into_iter().filter_map(&mut relay).collect()
+}
+
+/// Returns the request of an HTTP probe or hook, and makes kubelet send what the relay expects.
+fn redirect_http_get(declared: &mut Value, hook_token: Option<&str>) -> HttpRelay {
+    let timeout = declared["timeoutSeconds"].as_u64().and_then(|it| it.try_into().ok());
+    let get = &mut declared["httpGet"];
+    let headers = get.get("httpHeaders").and_then(Value::as_array).cloned().unwrap_or_default();
+    let relay = HttpRelay {
+        target: target::request_target(get.get("path").and_then(Value::as_str).unwrap_or_default()),
+        tls: get.get("scheme").is_some_and(|scheme| scheme == "HTTPS"),
+        headers: headers.iter().map(|it| (text(&it["name"]), text(&it["value"]))).collect(),
+        // Kubernetes defaults the timeout to one second.
+        timeout_seconds: timeout.filter(|seconds| *seconds > 1).unwrap_or_default(),
+        hook_token: hook_token.map(str::to_owned),
+    };
+    if get.get("path").is_some() {
+        get["path"] = relay.target.as_str().into();
+    }
+    if relay.tls {
+        get["scheme"] = "HTTP".into();
+    }
+    if let Some(token) = hook_token {
+        let token = json!({"name": HOOK_TOKEN_HEADER, "value": token});
+        get["httpHeaders"] = headers.into_iter().chain([token]).collect();
+    }
+    relay
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+/// Returns the sidecar's variables for `relays`.
+pub fn variables(relays: &[Relay]) -> Vec<(&'static str, String)> {
+    if relays.is_empty() {
+        return Vec::new();
+    }
+    // Kubelet would expand `$(NAME)` and `$$` in the value of a variable.
+    let json =
+        serde_json::to_string(relays).expect("relays serialize to JSON").replace('$', "\\u0024");
+    let exposed: Vec<String> = relays.iter().filter_map(expose_item).collect();
+    let exposed = (!exposed.is_empty()).then(|| (ENV_EXPOSE, exposed.join(",")));
+    exposed.into_iter().chain([(ENV_RELAYS, json)]).collect()
+}
+
+/// Describes a probe for a sidecar image that does not read [`ENV_RELAYS`]. Such a sidecar supports
+/// neither HTTPS nor the token of a hook.
+fn expose_item(relay: &Relay) -> Option<String> {
+    let Relay { listen, port, action } = relay;
+    match action {
+        RelayAction::Http(http) if http.tls || http.hook_token.is_some() => None,
+        RelayAction::Http(http) => {
+            let path = http.target.split('?').next()?.replace(',', "%2C").replace('$', "%24");
+            Some(format!("{listen}=http://127.0.0.1:{port}{path}"))
+        }
+        RelayAction::Tcp | RelayAction::Grpc { .. } => {
+            Some(format!("{listen}=tcp://127.0.0.1:{port}"))
+        }
+    }
+}
+
+/// Reads the relays of an injected pod. `variable` returns the value of a variable of its sidecar.
+/// The relays of an older sidecar are reduced to their ports.
+pub fn existing_relays<'a>(variable: impl Fn(&str) -> Option<&'a str>) -> Vec<Relay> {
+    if let Some(relays) = variable(ENV_RELAYS).and_then(|json| serde_json::from_str(json).ok()) {
+        return relays;
+    }
+    let relay = |item: &str| {
+        let (listen, url) = item.split_once('=')?;
+        let port = url.split_once("://127.0.0.1:")?.1.split('/').next()?.parse().ok()?;
+        Some(Relay { listen: listen.parse().ok()?, port, action: RelayAction::Tcp })
+    };
+    variable(ENV_EXPOSE).unwrap_or_default().split(',').filter_map(relay).collect()
+}
+
+/// Returns the ports that kubelet connects to in a pod without relays, each with a warning.
+pub fn directly_probed_ports(pod: &Value) -> BTreeMap<u16, String> {
+    let warning = |Handler { port, container, field, .. }: Handler| {
+        let field = field.pointer.rsplit('/').next().unwrap_or_default();
+        let warning = format!(
+            "port {port} is open without mTLS because kubelet connects to it ({container:?}, \
+             {field}); set transparent-proxy-overwrite-probes to \"true\" to close it"
+        );
+        (port, warning)
+    };
+    find_handlers(pod).into_iter().map(warning).collect()
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn containers() -> Vec<Value> {
-        let containers = json!([
-            {
-                "name": "app",
-                "ports": [{"name": "http", "containerPort": 8080}],
-                "livenessProbe": {"httpGet": {"path": "/healthz", "port": "http"}},
-                "readinessProbe": {"exec": {"command": ["true"]}},
-                "startupProbe": {"httpGet": {"port": 8443, "scheme": "HTTPS"}},
-            },
-            {
-                "name": "db",
-                "livenessProbe": {"tcpSocket": {"port": 5432}},
-                "readinessProbe": {"grpc": {"port": 9000}, "periodSeconds": 3},
-            },
-        ]);
-        serde_json::from_value(containers).unwrap()
-    }
-
-    #[test]
-    fn rewrites_network_probes_to_sidecar() {
-        let mut containers = containers();
-        let exposed = redirect(&mut containers, "");
-        let expect = [
-            "20300=http://127.0.0.1:8080/healthz",
-            "20301=tcp://127.0.0.1:5432",
-            "20401=tcp://127.0.0.1:9000",
-        ];
-        assert_eq!(exposed, expect.join(","));
-        let [app, db] = &containers[..] else { panic!("two containers") };
-        assert_eq!(app["livenessProbe"], json!({"httpGet": {"path": "/healthz", "port": 20300}}));
-        assert_eq!(app["startupProbe"]["httpGet"]["port"], 8443, "HTTPS probes are not rewritten");
-        assert_eq!(db["readinessProbe"], json!({"grpc": {"port": 20401}, "periodSeconds": 3}));
-        assert_eq!(redirect(&mut containers, &exposed), exposed, "rewriting is idempotent");
-    }
-
-    #[test]
-    fn warns_about_directly_probed_ports() {
-        let mut containers = containers();
-        redirect(&mut containers, "");
-        containers[1]["lifecycle"] = json!({"preStop": {"httpGet": {"port": "9001"}}});
-        let sidecar = json!({"name": SIDECAR, "startupProbe": {"httpGet": {"port": 21000}}});
-        let spec = json!({"initContainers": [sidecar], "containers": containers});
-        let probed = probed_ports(&json!({"spec": spec}));
-        let ports: Vec<u16> = probed.keys().copied().collect();
-        assert_eq!(ports, [8443, 9001, 20300, 20301, 20401, 21000]);
-        let warnings: Vec<&String> = probed.values().flatten().collect();
-        let [tls, hook] = &warnings[..] else { panic!("{warnings:?}") };
-        assert!(tls.starts_with("port 8443 is open") && tls.ends_with("(\"app\", startupProbe)"));
-        assert!(hook.starts_with("port 9001 is open") && hook.ends_with("(\"db\", preStop)"));
-    }
-
-    #[test]
-    fn reserves_sidecar_port_per_network_probe() {
-        let pod = json!({"spec": {"containers": containers()}});
-        let pod: Pod = serde_json::from_value(pod).unwrap();
-        assert_eq!(ports(&pod).collect::<Vec<_>>(), [20300, 20500, 20301, 20401]);
-    }
-}
+mod tests;

@@ -14,15 +14,17 @@ use lictor_api::{
         ANNOTATION_SERVICE, ANNOTATION_SERVICES, ENV_DRAIN, ENV_DRAIN_LISTENERS,
         ENV_GRACEFUL_SHUTDOWN_PATH, ENV_GRACEFUL_STARTUP_PATH, ENV_IGNORE_CONSUL_ANNOTATIONS,
         ENV_LIFECYCLE, ENV_LOG_JSON, ENV_LOG_LEVEL, ENV_METRICS, ENV_METRICS_MERGE,
-        ENV_METRICS_PATH, ENV_POD_UID, ENV_POST_QUANTUM, ENV_READY, ENV_SERVER_NAME, ENV_SERVERS,
-        ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT, POD_FILES, REDIRECTED_PORT,
+        ENV_METRICS_PATH, ENV_OPTIONAL_IDENTITY, ENV_POD_UID, ENV_POST_QUANTUM, ENV_READY,
+        ENV_SERVER_NAME, ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT, POD_FILES,
+        REDIRECTED_PORT,
     },
     upstream::Upstream,
 };
 use serde_json::{Value, json};
 
 use super::{
-    probes, prometheus, resources,
+    probes::{self, MAX_RELAYS, RelaySettings},
+    prometheus, resources,
     scraping::{self, ScrapeDecision, Status},
     sysctl,
     transparent::{self, Redirect},
@@ -59,6 +61,8 @@ pub struct AdmissionContext<'a> {
     pub is_default: bool,
     /// The namespace's `transparent-proxy` label, if set.
     pub is_transparent: Option<bool>,
+    /// A random text that authorizes kubelet's calls of the pod's hooks.
+    pub hook_token: &'a str,
 }
 
 /// Everything that injection adds to a pod.
@@ -69,8 +73,8 @@ pub struct Sidecar {
     pub redirect: Option<Redirect>,
     /// Annotations to add, with full keys.
     pub annotations: Vec<(String, String)>,
-    /// Whether the application's probes go through the sidecar ([`probes`]).
-    pub takes_probes: bool,
+    /// Set if the application's probes and hooks go through the sidecar ([`probes`]).
+    pub relays: Option<RelaySettings>,
     /// The handling of the pod's `prometheus.io/` annotations. `None` unless the transparent proxy
     /// blocks the port that Prometheus scrapes.
     pub scrape: Option<ScrapeDecision>,
@@ -95,7 +99,9 @@ pub fn sidecar(
     let overwrites = boolean("transparent-proxy-overwrite-probes")?;
     let takes_probes = boolean("probe-localhost")? == Some(true)
         || overwrites.unwrap_or(transparent.enabled && transparent.overwrite_probes);
-    check_ports(pod, upstreams, &settings, takes_probes)?;
+    check_ports(pod, upstreams, &settings)?;
+    let relays =
+        takes_probes.then(|| relay_settings(pod, upstreams, &settings, context)).transpose()?;
     let has_http_probes = boolean("use-proxy-health-check")? == Some(true);
     if has_http_probes {
         check_port(pod, upstreams, READY_PORT, " for use-proxy-health-check")?;
@@ -112,6 +118,9 @@ pub fn sidecar(
     let (mut annotations, mut warnings) =
         prometheus::scrape_annotations(pod, &settings.metrics, merged.as_ref());
     annotations.extend(services_annotation(pairs));
+    let has_optional_identity =
+        transparent.enabled && has_optional_identity(pod, upstreams, context);
+    warnings.extend(missing_name_warning(pod, &settings, has_optional_identity));
     warnings.extend(setting_warnings(pod, upstreams, &settings, config));
 
     let mut env = non_default_variables(&settings);
@@ -120,6 +129,9 @@ pub fn sidecar(
     }));
     if has_http_probes {
         env.push((ENV_READY, SocketAddr::new(UNSPECIFIED_ADDRESS, READY_PORT).to_string()));
+    }
+    if has_optional_identity {
+        env.push((ENV_OPTIONAL_IDENTITY, "true".to_owned()));
     }
     if config.inject.ignore_consul_annotations {
         env.push((ENV_IGNORE_CONSUL_ANNOTATIONS, "true".to_owned()));
@@ -143,7 +155,7 @@ pub fn sidecar(
     }
     let mut redirect = None;
     if transparent.enabled {
-        let open = open_ports(pod, &settings);
+        let open = open_ports(pod, &settings).chain(has_http_probes.then_some(READY_PORT));
         redirect = Some(Redirect::new(pod, &container, open, transparent.cni)?);
         let status = |prefix: &&str| (format!("{prefix}{TRANSPARENT_STATUS}"), ENABLED.to_owned());
         annotations.extend(config.inject.prefixes().iter().map(status));
@@ -152,7 +164,7 @@ pub fn sidecar(
         container,
         redirect,
         annotations,
-        takes_probes,
+        relays,
         scrape,
         unprivileged_port_start,
         warnings,
@@ -202,24 +214,47 @@ fn effective_settings(
     let wanted = annotations::boolean(pairs, TRANSPARENT_PROXY)?;
     let is_transparent = &mut settings.transparent_proxy.enabled;
     override_setting(is_transparent, wanted.or(context.is_transparent));
-    // This pod uses the `default` ServiceAccount, so it gets a service name only if a Service
-    // selects it. Without a name, its sidecar never becomes ready. The pod did not request a
-    // sidecar and has no upstreams, so it should not wait for the sidecar.
-    if context.is_default && upstreams.is_empty() && !pod::has_own_account(pod) {
-        // Disable the transparent proxy, because a pod without a service name could reach nothing
-        // through it. Keep the transparent proxy if the pod requested it. Also keep it if the pod
-        // has ports, because a Service then probably selects the pod.
-        *is_transparent &= wanted.is_some() || pod::ports(pod).next().is_some();
-        // A pod with a transparent proxy must still wait for its sidecar, because its connections
-        // fail until the sidecar is ready.
-        if !*is_transparent {
-            settings.startup_failure_seconds = 0;
-        }
-    }
     if *is_transparent {
         settings.run_as_user = Some(REDIRECTING_USER);
+    } else if may_stay_unnamed(pod, upstreams, context) {
+        // Without a name, the sidecar never becomes ready. A transparent pod must still wait for
+        // it, because its connections fail until then.
+        settings.startup_failure_seconds = 0;
     }
     Ok(settings)
+}
+
+/// Returns whether the pod did not ask for the mesh, and gets a service name only if a Service
+/// selects it.
+fn may_stay_unnamed(pod: &Pod, upstreams: &[Upstream], context: AdmissionContext<'_>) -> bool {
+    context.is_default && upstreams.is_empty() && !pod::has_own_account(pod)
+}
+
+/// Returns whether a transparent pod may start without a service name, as a pod of `kubectl run`
+/// must. A pod with ports probably has a Service, and waits for it.
+fn has_optional_identity(pod: &Pod, upstreams: &[Upstream], context: AdmissionContext<'_>) -> bool {
+    may_stay_unnamed(pod, upstreams, context)
+        && pod::ports(pod).next().is_none()
+        && annotations::get(pod.annotations(), TRANSPARENT_PROXY).is_none()
+}
+
+fn relay_settings(
+    pod: &Pod,
+    upstreams: &[Upstream],
+    sidecar: &config::Sidecar,
+    context: AdmissionContext<'_>,
+) -> Result<RelaySettings, InjectionError> {
+    let count = probes::count(pod);
+    if count > MAX_RELAYS {
+        return Err(InjectionError::TooManyProbes(count));
+    }
+    let mut reserved_ports =
+        transparent::excluded_inbound_ports(pod.annotations()).unwrap_or_default();
+    reserved_ports.extend(pod::ports(pod).map(|(_, port)| port));
+    reserved_ports.extend(pod::service_ports(pod, None).iter().map(|port| port.port));
+    reserved_ports.extend(upstreams.iter().map(|upstream| upstream.bind_port));
+    reserved_ports.extend([READY_PORT, sidecar.metrics.port, sidecar.lifecycle.graceful_port]);
+    Ok(RelaySettings { reserved_ports, hook_token: context.hook_token.to_owned() })
 }
 
 /// Returns the chart's settings, overridden by the pod's annotations.
@@ -294,7 +329,6 @@ fn check_ports(
     pod: &Pod,
     upstreams: &[Upstream],
     sidecar: &config::Sidecar,
-    takes_probes: bool,
 ) -> Result<(), InjectionError> {
     let (metrics, lifecycle) = (sidecar.metrics.port, sidecar.lifecycle.graceful_port);
     let redirected: &[u16] =
@@ -308,11 +342,8 @@ fn check_ports(
     check_port(pod, upstreams, metrics, "; set prometheus-scrape-port to change it")?;
     let remedy = "; set sidecar-proxy-lifecycle-graceful-port to change it";
     check_port(pod, upstreams, lifecycle, remedy)?;
-    for port in redirected {
-        check_port(pod, upstreams, *port, " for redirected connections")?;
-    }
-    let mut for_probes = probes::ports(pod).filter(|_| takes_probes);
-    for_probes.try_for_each(|port| check_port(pod, upstreams, port, " for kubelet's probes"))
+    let check = |port: &u16| check_port(pod, upstreams, *port, " for redirected connections");
+    redirected.iter().try_for_each(check)
 }
 
 /// Returns the sidecar's ports that must be reachable from outside the pod.
@@ -436,6 +467,23 @@ fn security_context(user: Option<u32>, spec: Option<&PodSpec>) -> Value {
     context
 }
 
+/// Returns a warning if the pod probably gets no service name. A pod with ports is assumed to have a
+/// Service.
+fn missing_name_warning(
+    pod: &Pod,
+    sidecar: &config::Sidecar,
+    has_optional_identity: bool,
+) -> Option<String> {
+    let is_nameless = !pod::has_own_account(pod) && pod::ports(pod).next().is_none();
+    let effect = if has_optional_identity { "cannot call mesh services" } else { "will not start" };
+    (is_nameless && sidecar.startup_failure_seconds > 0).then(|| {
+        format!(
+            "the pod {effect} until it has a service name: give it a ServiceAccount of its own, or \
+             select it with a Service"
+        )
+    })
+}
+
 /// Returns warnings about settings that will not have the intended effect.
 fn setting_warnings(
     pod: &Pod,
@@ -444,16 +492,6 @@ fn setting_warnings(
     config: &Config,
 ) -> Vec<String> {
     let mut setting_warnings = Vec::new();
-    // A pod gets its service name from its ServiceAccount or a Service. Assume that a pod with
-    // ports has a Service.
-    let is_nameless = !pod::has_own_account(pod) && pod::ports(pod).next().is_none();
-    if is_nameless && sidecar.startup_failure_seconds > 0 {
-        setting_warnings.push(
-            "the pod will not start until it has a service name: give it a ServiceAccount of its \
-             own, or select it with a Service"
-                .to_owned(),
-        );
-    }
     let own = config.datacenter.as_str();
     for upstream in upstreams {
         let datacenter = upstream.datacenter.as_deref().unwrap_or(own);

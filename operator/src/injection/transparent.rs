@@ -93,6 +93,11 @@ impl Redirect {
         Ok(Self { container, rules, uses_cni })
     }
 
+    /// Returns the init container without its command.
+    pub fn container(&self) -> &Value {
+        &self.container
+    }
+
     /// Returns the spec of the redirect init container, and the redirection rules if the pod uses
     /// the CNI plugin. The ports that kubelet probes (`probed`) stay reachable without mTLS.
     pub fn into_container_and_cni_rules(

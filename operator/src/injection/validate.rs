@@ -9,10 +9,15 @@ use std::net::SocketAddr;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use lictor_api::{
     contract::{ANNOTATION_PORTS, ANNOTATION_SERVICE, ANNOTATION_UPSTREAMS, POD_ADMIN_PORT},
+    names::prefix,
+    proxy_config::check_proxy_setting,
     spiffe::is_service_name,
     upstream::{self, InvalidUpstream, Upstream},
 };
 
+use serde_json::Value;
+
+use super::probes::MAX_RELAYS;
 use crate::{
     annotations::{self, InvalidValue, Pairs},
     contract::{
@@ -33,6 +38,8 @@ const MAX_CONTAINER_UPSTREAMS: usize = 5_000;
 
 /// Maximum number of user metadata keys: Consul's limit of 64, minus the operator's own keys.
 const MAX_META: usize = 64 - RESERVED_META.len();
+/// Maximum length of a quoted value in an error message.
+const MAX_QUOTED_BYTES: usize = 100;
 /// Annotation of a mirror pod, which only represents a static pod in the API.
 const MIRROR_POD_ANNOTATION: &str = "kubernetes.io/config.mirror";
 /// Node label for the operating system.
@@ -87,13 +94,17 @@ pub enum InjectionError {
     ReservedMeta(String),
     #[error(
         "{SERVICE_META}{0}: keys must be 1 to 128 letters, digits, '-' or '_', and values at most \
-         512 bytes"
+         512 bytes; the value is {1}"
     )]
-    Meta(String),
+    Meta(String, String),
     #[error("service-meta: {0} keys exceed the limit of {MAX_META}")]
     TooMuchMeta(usize),
-    #[error("{PROXY_CONFIG}: this is not a JSON object")]
-    ProxyConfig,
+    #[error("{PROXY_CONFIG}: {0}")]
+    ProxyConfig(String),
+    #[error("{0} probes and hooks exceed the limit of {MAX_RELAYS}; use exec probes for some")]
+    TooManyProbes(usize),
+    #[error("the annotations have {0} bytes, which exceeds the limit of {MAX_ANNOTATION_BYTES}")]
+    TooLarge(usize),
     #[error("sidecar-proxy-{resource}-request: {request:?} is more than the limit, {limit:?}")]
     AboveLimit { resource: String, request: String, limit: String },
     #[error("volume {VOLUME:?} is reserved for the sidecar: choose another name")]
@@ -121,24 +132,45 @@ pub enum InjectionError {
     Windows,
 }
 
+impl InjectionError {
+    /// Returns whether the pod belongs to a kind that can never have a sidecar.
+    pub fn is_unsupported_pod(&self) -> bool {
+        matches!(self, Self::HostNetwork | Self::Windows)
+    }
+
+    /// Returns a valid example of the annotation that caused the error, if one did.
+    pub fn valid_example(&self) -> Option<String> {
+        annotations::table::example(match self {
+            Self::Value(invalid) => &invalid.annotation,
+            Self::ServiceName(_) => ANNOTATION_SERVICE,
+            Self::ServicePort(_) | Self::TooManyPorts(_) => SERVICE_PORT,
+            Self::Upstream(_) | Self::ContainerPort { .. } | Self::SidecarPort { .. } => {
+                ANNOTATION_UPSTREAMS
+            }
+            Self::Meta(..) | Self::ReservedMeta(_) => "service-meta-color",
+            Self::ProxyConfig(_) => PROXY_CONFIG,
+            _ => return None,
+        })
+    }
+}
+
 /// Decides whether and how to inject a pod. `default_inject` applies to pods without the
 /// annotation. Returns the first problem found.
 pub fn validate(pod: &Pod, default_inject: bool) -> Result<Verdict, InjectionError> {
     let none = Pairs::new();
     let pairs = pod.metadata.annotations.as_ref().unwrap_or(&none);
     let wanted = annotations::boolean(pairs, INJECT)?;
-    let bytes: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
-    let is_invalid = bytes > MAX_ANNOTATION_BYTES;
-    if !wanted.unwrap_or(default_inject) || pairs.contains_key(MIRROR_POD_ANNOTATION) || is_invalid
-    {
+    if !wanted.unwrap_or(default_inject) || pairs.contains_key(MIRROR_POD_ANNOTATION) {
         return Ok(Verdict::Skip);
     }
     check_pod_spec(pod)?;
+    let bytes: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if bytes > MAX_ANNOTATION_BYTES {
+        return Err(InjectionError::TooLarge(bytes));
+    }
     check_service(pairs, pod)?;
     check_meta(pairs)?;
-    if pod::proxy_config(pod).is_none() {
-        return Err(InjectionError::ProxyConfig);
-    }
+    check_proxy_config(pairs, pod).map_err(InjectionError::ProxyConfig)?;
     let upstreams = check_upstreams(pairs, pod)?;
     for port in pod::public_ports(pod).chain([POD_ADMIN_PORT]) {
         check_port(pod, &upstreams, port, "")?;
@@ -156,17 +188,18 @@ fn check_pod_spec(pod: &Pod) -> Result<(), InjectionError> {
     if is_for_windows(spec) {
         return Err(InjectionError::Windows);
     }
-    // The injection status label marks a pod that is already injected, or a copy of such a pod. Its
-    // init containers may use the reserved names.
+    // The injection status label or the sidecar's volume marks a pod that is already injected, or a
+    // copy of such a pod. Its init containers may use the reserved names.
+    let has_volume = spec.volumes.iter().flatten().any(|volume| volume.name == VOLUME);
     let labels = pod.metadata.labels.as_ref();
-    let is_ours = labels.is_some_and(|labels| annotations::get(labels, INJECT_STATUS).is_some());
+    let is_ours = has_volume
+        || labels.is_some_and(|labels| annotations::get(labels, INJECT_STATUS).is_some());
     let others = spec.init_containers.iter().flatten().filter(|_| !is_ours);
     let mut names = spec.containers.iter().chain(others).map(|container| &container.name);
     if let Some(name) = names.find(|name| [SIDECAR, REDIRECT].contains(&name.as_str())) {
         return Err(InjectionError::Container(name.clone()));
     }
-    let mut volumes = spec.volumes.iter().flatten();
-    if !pod::is_injected(pod) && volumes.any(|volume| volume.name == VOLUME) {
+    if has_volume && !pod::is_injected(pod) {
         return Err(InjectionError::Volume);
     }
     Ok(())
@@ -212,10 +245,36 @@ fn check_meta(pairs: &Pairs) -> Result<(), InjectionError> {
         }
         let letters = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
         if key.len() > 128 || value.len() > 512 || !key.bytes().all(letters) {
-            return Err(InjectionError::Meta(key.to_owned()));
+            return Err(InjectionError::Meta(key.to_owned(), quote_start(value)));
         }
     }
     Ok(())
+}
+
+/// Checks the supported keys of `proxy-config-map`, because sidecars ignore an invalid value.
+fn check_proxy_config(pairs: &Pairs, pod: &Pod) -> Result<(), String> {
+    if pod::proxy_config(pod).is_none() {
+        let text = annotations::get(pairs, PROXY_CONFIG).unwrap_or_default();
+        return Err(format!("{} is not a JSON object", quote_start(text)));
+    }
+    for (key, value) in pod::proxy_settings(pod) {
+        check_proxy_setting(&key, &value)
+            .map_err(|it| it.trim_start_matches("Config.").to_owned())?;
+        let is_number = match &value {
+            Value::String(text) => text.parse::<u32>().is_ok(),
+            value => value.as_f64().is_some_and(|it| (0.0..=f64::from(u32::MAX)).contains(&it)),
+        };
+        if !(key.starts_with("tracing_") || is_number || value.is_null()) {
+            return Err(format!("{key} must be a whole number, not {value}"));
+        }
+    }
+    Ok(())
+}
+
+/// Quotes the start of a value that may be too long for an error message.
+fn quote_start(value: &str) -> String {
+    let start = prefix(value, MAX_QUOTED_BYTES);
+    format!("{start:?}{}", if start.len() < value.len() { "..." } else { "" })
 }
 
 fn check_upstreams(pairs: &Pairs, pod: &Pod) -> Result<Vec<Upstream>, InjectionError> {

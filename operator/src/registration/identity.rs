@@ -1,11 +1,19 @@
 //! Decides which service names a pod has, and whether it is an instance of those services.
 //!
+//! INVARIANT: no Service and no label changes the name of a running pod. A new name could escape
+//! the intentions that deny the old one.
+//!
 //! The name is the pod's identity in certificates and intentions. Being an instance is separate:
 //! only instances appear in DNS and receive connections from explicit upstreams.
 
+use std::mem;
+
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
-use lictor_api::types::kubernetes::EndpointProxy;
+use lictor_api::{
+    contract::{ANNOTATION_SERVICE, LICTOR_PREFIX},
+    types::kubernetes::EndpointProxy,
+};
 
 use crate::{
     claims::{self, ClaimError, Name, Naming, Owners},
@@ -34,6 +42,8 @@ pub(super) struct PodIdentity<'a> {
     /// The Services that select the pod, without ignored Services.
     pub(super) selecting: Vec<&'a Service>,
     pub(super) names: Vec<Name>,
+    /// The name that a new pod would take, if it differs from the name that this pod keeps.
+    replacement_name: Option<Name>,
 }
 
 impl<'a> PodIdentity<'a> {
@@ -46,14 +56,54 @@ impl<'a> PodIdentity<'a> {
     ) -> Self {
         let selecting = claims::selecting_services(pod, services.iter().copied());
         let mut names = claims::names(pod, &selecting, naming);
-        // Intentions refer to the current name, so losing a Service must not rename the pod.
+        let mut replacement_name = None;
         if let (Some(held_name), [name]) = (held_name, &mut names[..])
-            && selecting.is_empty()
+            && name.service != held_name
             && claims::annotated_service_name(pod).is_none()
+            // The Service may be applied just after its workload.
+            && (selecting.is_empty() || !pod::is_pending(pod))
         {
-            held_name.clone_into(&mut name.service);
+            let namespace = pod.namespace().unwrap_or_default();
+            let mut candidates = selecting.iter().map(|service| service.name_any());
+            let kubernetes_service =
+                candidates.find(|it| naming.matches_catalog_name(it, &namespace, held_name));
+            let held =
+                Name { service: held_name.to_owned(), kubernetes_service, ambiguous: Vec::new() };
+            replacement_name = Some(mem::replace(name, held));
         }
-        Self { pod, services, naming, held_name, registered_proxies, selecting, names }
+        Self {
+            pod,
+            services,
+            naming,
+            held_name,
+            registered_proxies,
+            selecting,
+            names,
+            replacement_name,
+        }
+    }
+
+    /// Returns a warning if a new pod with the same spec would get another name than this pod.
+    pub(super) fn rename_warning(&self, owners: &Owners) -> Option<String> {
+        let (held, next) = (self.names.first()?, self.replacement_name.as_ref()?);
+        let qualifies =
+            |name| claims::check_claim(self.pod, name, &self.selecting, owners, self.naming);
+        if matches!(
+            qualifies(next),
+            Err(ClaimError::NotQualified { .. } | ClaimError::DefaultAccount)
+        ) {
+            return None;
+        }
+        let (name, next) = (&held.service, &next.service);
+        let account = match qualifies(held) {
+            Ok(()) => String::new(),
+            Err(_) => format!(", and use a ServiceAccount named {name:?}"),
+        };
+        Some(format!(
+            "this pod keeps the service name {name:?}, but its replacement will be named {next:?} \
+             and have that name's intentions; to keep the name, add the annotation \
+             {LICTOR_PREFIX}{ANNOTATION_SERVICE}: {name:?} to the pod template{account}"
+        ))
     }
 
     /// Returns whether the pod is an instance of the service `name` or identity-only. Fails if the
@@ -71,11 +121,12 @@ impl<'a> PodIdentity<'a> {
     }
 
     /// Returns whether a Service makes the pod an endpoint of `service`. Any Service counts for a
-    /// single-service pod. Each name of a multi-service pod has its own Service.
+    /// single-service pod, unless it would give the pod another name. Each name of a multi-service
+    /// pod has its own Service.
     fn is_endpoint_of(&self, service: &str) -> bool {
         let namespace = self.pod.namespace().unwrap_or_default();
         self.selecting.iter().any(|selecting| {
-            self.names.len() == 1
+            self.names.len() == 1 && self.replacement_name.is_none()
                 || self.naming.matches_catalog_name(&selecting.name_any(), &namespace, service)
         })
     }
@@ -119,7 +170,7 @@ impl<'a> PodIdentity<'a> {
         // Charts put the same label on an application and on its workers, which have no port.
         let is_labeled_server =
             pod.labels().get(APP_NAME_LABEL).is_some_and(|label| matches_name(label))
-                && !pod::service_ports(pod, None).is_empty();
+                && !pod::service_ports(pod, pod::first_container_port(pod)).is_empty();
         let is_named =
             is_workload || is_labeled_server || claims::annotated_service_name(pod).is_some();
         if is_named && !has_service && !pod::belongs_to_job(pod) {

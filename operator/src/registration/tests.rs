@@ -68,6 +68,7 @@ fn context<'a>(services: &'a [&Service], foreign_nodes: &'a BTreeSet<NodeName>) 
         cluster: "east",
         naming: Naming::Plain,
         supports_routes: true,
+        protocols: None,
     }
 }
 

@@ -33,6 +33,7 @@ use super::certs::{Authorities, CertsError, LEAF_TTL, ServedLeaf};
 use crate::{
     config::Config,
     context::permanent_rejection,
+    contract::CA_BUNDLE_MANAGER,
     health::Readiness,
     watch::{named, reflect},
 };
@@ -45,9 +46,6 @@ const LEAF_AGE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RESYNC_INTERVAL: Duration = Duration::from_secs(600);
 /// Delay after a failed certificate reconciliation.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Server-side apply field manager for the `caBundle`. It differs from the operator's other field
-/// manager, so that neither removes the other's fields.
-const FIELD_MANAGER: &str = "lictor-operator-webhook";
 
 /// A failure to set up the webhook's certificates.
 #[derive(Debug, thiserror::Error)]
@@ -220,7 +218,7 @@ impl CertRotator {
             "metadata": {"name": name},
             "webhooks": webhooks.collect::<Vec<_>>(),
         });
-        let parameters = PatchParams::apply(FIELD_MANAGER).force();
+        let parameters = PatchParams::apply(CA_BUNDLE_MANAGER).force();
         let patched = self.configurations.patch(name, &parameters, &Patch::Apply(apply)).await;
         patched.map_err(|source| match permanent_rejection(&source) {
             Some(_) => CertRotationError::Untrusted { name: name.clone(), source },

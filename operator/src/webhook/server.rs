@@ -3,8 +3,8 @@
 //! - `POST /mutate` handles pods that opt in by annotation. A pod that cannot be injected is
 //!   denied, with HTTP 200 and status code 400 in the body, as the admission API requires.
 //! - `POST /mutate/default` handles pods that are injected because of their namespace or the
-//!   chart's default. A pod that cannot be injected is admitted unchanged, with a warning.
-//! - `POST /check` handles custom resources ([`resources`]).
+//!   chart's default. It denies pods in the same way, except those that can never have a sidecar.
+//! - `POST /check` handles custom resources ([`resources`]) and workloads ([`workloads`]).
 //!
 //! Responses depend only on in-memory state that is loaded before the first request.
 
@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, Response, body::Incoming};
-use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
+use k8s_openapi::api::core::v1::{Namespace, Service};
 use kube::{
     Api, Client, ResourceExt as _,
     api::DynamicObject,
@@ -27,23 +27,18 @@ use kube::{
         watcher,
     },
 };
-use lictor_api::{contract::GRPC_TLS_PORT, names::join_host_port};
 use lictor_runtime::Tasks;
 use metrics::{counter, histogram};
 use serde_json::Value;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
-use super::resources;
+use super::{
+    pods::{self, Injector},
+    resources, workloads,
+};
 use crate::{
-    annotations::{self, InvalidValue},
     config::Config,
-    contract::TRANSPARENT_PROXY,
-    injection::{
-        intentions::Intentions,
-        mutate,
-        sidecar::{AdmissionContext, sidecar},
-        validate::{InjectionError, Verdict, validate},
-    },
+    injection::{intentions::Intentions, namespace::NamespaceLabels},
     metrics::{ADMISSIONS, WEBHOOK_LATENCY},
     net::{Handler, HttpResponse, text},
     watch::{named, reflect},
@@ -60,9 +55,6 @@ const MAX_LARGE_BODIES: usize = 8;
 /// Limit on the commas in a request body, which approximates the number of JSON values. This limits
 /// memory use, because a two-byte value takes about 300 bytes once parsed.
 const MAX_COMMAS: usize = 200_000;
-/// Limit on the JSON objects in a pod's `spec` and `status`. Large pods have hundreds. This limits
-/// memory use, because an empty object can take 7 KiB as a Kubernetes struct.
-const MAX_OBJECTS: usize = 5_000;
 
 /// A cache of namespace metadata.
 pub type Namespaces = Store<PartialObjectMeta<Namespace>>;
@@ -74,9 +66,8 @@ pub struct Webhook {
     pub intentions: Arc<Intentions>,
     /// The Service of the release's servers.
     servers: Option<Store<Service>>,
-    /// Namespaces that have the `transparent-proxy` label: one cache per label prefix, in order of
-    /// precedence.
-    namespaces: Vec<Namespaces>,
+    /// The namespaces that match the chart's selector.
+    namespaces: Option<Namespaces>,
     large_bodies: Semaphore,
 }
 
@@ -84,8 +75,7 @@ impl Webhook {
     /// Returns a webhook that injects sidecars with these settings.
     pub fn new(config: Arc<Config>) -> Self {
         let large_bodies = Semaphore::new(MAX_LARGE_BODIES);
-        let (intentions, namespaces) = (Arc::default(), Vec::new());
-        Self { config, intentions, servers: None, namespaces, large_bodies }
+        Self { config, intentions: Arc::default(), servers: None, namespaces: None, large_bodies }
     }
 
     /// Watches the cluster IP of the servers' Service, for pods that cannot resolve its name.
@@ -100,31 +90,29 @@ impl Webhook {
         }
     }
 
-    /// Watches the namespaces that have the `transparent-proxy` label. The caller must wait for the
-    /// returned caches to sync, or pods would be injected with the wrong mode.
-    pub fn follow_namespaces(&mut self, tasks: &Tasks, client: &Client) -> Vec<Namespaces> {
-        let follow = |prefix: &&str| {
-            let all = Api::<PartialObjectMeta<Namespace>>::all(client.clone());
-            let label = format!("{prefix}{TRANSPARENT_PROXY}");
-            let labeled = watcher::Config::default().labels(&label);
-            // The change notification is never awaited, because each admission request reads the
-            // cache.
-            reflect(tasks, all, labeled, &Arc::new(Notify::new()))
-        };
-        self.namespaces = self.config.inject.prefixes().iter().map(follow).collect();
-        self.namespaces.clone()
+    /// Watches the namespaces that allow injection. The caller must wait for the returned cache to
+    /// sync, or pods would be injected with the wrong mode.
+    pub fn follow_namespaces(&mut self, tasks: &Tasks, client: &Client) -> Namespaces {
+        let all = Api::<PartialObjectMeta<Namespace>>::all(client.clone());
+        let selected = watcher::Config::default().labels(&self.config.inject.namespace_selector);
+        // The change notification is never awaited, because each admission request reads the cache.
+        self.namespaces.insert(reflect(tasks, all, selected, &Arc::new(Notify::new()))).clone()
     }
 
-    /// Returns the server addresses for a pod's sidecar. A pod that does not use cluster DNS also
-    /// gets the Service's cluster IP.
-    fn server_addresses(&self, pod: &Pod) -> String {
-        let names = &self.config.servers.grpc;
-        let policy = pod.spec.as_ref().and_then(|spec| spec.dns_policy.as_deref());
-        let services = self.servers.as_ref().filter(|_| matches!(policy, Some("None" | "Default")));
-        match services.and_then(cluster_address) {
-            Some(address) => format!("{},{names}", join_host_port(&address, GRPC_TLS_PORT)),
-            None => names.clone(),
-        }
+    /// Returns the injector for the namespace of `request`, or `None` if that namespace is excluded.
+    fn injector<'a>(
+        &'a self,
+        request: &'a AdmissionRequest<DynamicObject>,
+    ) -> Option<Injector<'a>> {
+        let (config, namespace) = (&*self.config, request.namespace.as_deref().unwrap_or_default());
+        let cached = self.namespaces.as_ref().and_then(|all| all.get(&ObjectRef::new(namespace)));
+        (!config.excludes(namespace)).then(|| Injector {
+            config,
+            namespace,
+            labels: cached.map(|it| NamespaceLabels::new(namespace, it.labels(), config)),
+            server_ip: self.servers.as_ref().and_then(cluster_address),
+            intentions: &self.intentions,
+        })
     }
 
     /// Reads a request body. A large body first acquires a semaphore permit, which is returned with
@@ -200,95 +188,25 @@ impl Webhook {
     pub fn review(&self, body: &[u8], is_default: bool) -> AdmissionReview<DynamicObject> {
         let (response, result) = match decode_pod_request(body) {
             Err(error) => (AdmissionResponse::invalid(error), "malformed"),
-            Ok((request, pod)) => self.admit_pod(&request, &pod, is_default),
+            Ok((request, pod)) => match self.injector(&request) {
+                Some(injector) => pods::admit(&request, &pod, &injector, is_default),
+                None => (AdmissionResponse::from(&request), "skipped"),
+            },
         };
         counter!(ADMISSIONS, "result" => result).increment(1);
         response.into_review()
     }
 
-    /// Returns the response to the review of a custom resource.
+    /// Returns the response to the review of a custom resource or a workload.
     fn review_resource(&self, body: &[u8]) -> AdmissionReview<DynamicObject> {
         let response = match decode_request(body) {
             Err(error) => AdmissionResponse::invalid(error),
-            Ok(request) => resources::admit(&request, &self.config),
+            Ok(request) => match workloads::pod_template(&request).zip(self.injector(&request)) {
+                Some((template, injector)) => workloads::admit(&request, template, &injector),
+                None => resources::admit(&request, &self.config),
+            },
         };
         response.into_review()
-    }
-
-    fn admit_pod(
-        &self,
-        request: &AdmissionRequest<DynamicObject>,
-        pod: &Value,
-        is_default: bool,
-    ) -> (AdmissionResponse, &'static str) {
-        let response = AdmissionResponse::from(request);
-        let namespace = request.namespace.as_deref().unwrap_or_default();
-        if self.config.excludes(namespace) {
-            return (response, "skipped");
-        }
-        if objects(&pod["spec"]) + objects(&pod["status"]) > MAX_OBJECTS {
-            let reason = format!("the pod has more than {MAX_OBJECTS} JSON objects");
-            return deny_or_skip(response, &reason, is_default);
-        }
-        let mut typed: Pod = match serde_json::from_value(pod.clone()) {
-            Ok(typed) => typed,
-            Err(error) => return deny_or_skip(response, &format!("pod: {error}"), is_default),
-        };
-        if self.config.inject.ignore_consul_annotations {
-            typed.metadata.annotations.iter_mut().for_each(annotations::remove_consul_keys);
-        }
-        match self.inject(pod, &typed, namespace, is_default) {
-            Ok(None) => (response, "skipped"),
-            Ok(Some((patch, warnings))) => match response.with_patch(patch) {
-                Ok(mut response) => {
-                    response.warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
-                    (response, "injected")
-                }
-                Err(error) => (AdmissionResponse::invalid(error), "malformed"),
-            },
-            Err(refusal) => {
-                let metadata = &typed.metadata;
-                let name = metadata.name.as_ref().or(metadata.generate_name.as_ref());
-                let pod = name.map_or("", String::as_str);
-                tracing::info!(namespace, pod, %refusal, is_default, "pod not injected");
-                deny_or_skip(response, &refusal.to_string(), is_default)
-            }
-        }
-    }
-
-    /// Returns the injection patch and the warnings for the user, or `None` if the pod should not
-    /// be injected.
-    fn inject(
-        &self,
-        pod: &Value,
-        typed: &Pod,
-        namespace: &str,
-        is_default: bool,
-    ) -> Result<Option<(json_patch::Patch, Vec<String>)>, InjectionError> {
-        let config = &*self.config;
-        let Verdict::Inject(injection) = validate(typed, is_default)? else { return Ok(None) };
-        let (upstreams, mut warnings) = (injection.upstreams, injection.warnings);
-        let servers = self.server_addresses(typed);
-        let is_transparent = self.is_transparent(namespace)?;
-        let context = AdmissionContext { servers: &servers, is_default, is_transparent };
-        let sidecar = sidecar(typed, &upstreams, config, context)?;
-        warnings.extend(self.intentions.warnings(typed, namespace, &upstreams, &config.inject));
-        let (injected, others) = mutate::mutate(pod, &upstreams, sidecar, config);
-        warnings.extend(others);
-        Ok(Some((mutate::patch(pod, &injected), warnings)))
-    }
-
-    /// Returns the value of a namespace's `transparent-proxy` label.
-    fn is_transparent(&self, namespace: &str) -> Result<Option<bool>, InvalidValue> {
-        let name = ObjectRef::new(namespace);
-        let labeled = self.namespaces.iter().find_map(|namespaces| namespaces.get(&name));
-        let Some(labeled) = labeled else { return Ok(None) };
-        let labels = labeled.labels();
-        let value = annotations::boolean(labels, TRANSPARENT_PROXY);
-        value.map_err(|invalid| {
-            let annotation = format!("label {} of namespace {namespace}", invalid.annotation);
-            InvalidValue { annotation, ..invalid }
-        })
     }
 }
 
@@ -305,36 +223,11 @@ fn decode_pod_request(body: &[u8]) -> Result<(AdmissionRequest<DynamicObject>, V
     Ok((request, pod))
 }
 
-/// Counts the JSON objects in a value, recursively.
-fn objects(value: &Value) -> usize {
-    match value {
-        Value::Object(fields) => 1 + fields.values().map(objects).sum::<usize>(),
-        Value::Array(items) => items.iter().map(objects).sum(),
-        _ => 0,
-    }
-}
-
 /// Returns the cluster IP of the cached Service, if it has one.
 fn cluster_address(services: &Store<Service>) -> Option<String> {
     let service = services.state().into_iter().next()?;
     let address = service.spec.as_ref()?.cluster_ip.clone()?;
     (!matches!(&*address, "" | "None")).then_some(address)
-}
-
-/// Denies the pod. If the pod did not opt in, admits it unchanged with a warning instead.
-fn deny_or_skip(
-    mut response: AdmissionResponse,
-    reason: &str,
-    is_default: bool,
-) -> (AdmissionResponse, &'static str) {
-    if is_default {
-        response.warnings = Some(vec![format!("lictor: no sidecar: {reason}")]);
-        return (response, "skipped");
-    }
-    response = response.deny(format!("lictor: {reason}"));
-    response.result.code = 400;
-    "BadRequest".clone_into(&mut response.result.reason);
-    (response, "refused")
 }
 
 #[cfg(test)]

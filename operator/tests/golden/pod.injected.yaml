@@ -13,6 +13,7 @@ metadata:
     consul.hashicorp.com/service-tags: hashicorpjapanapp,kubernetes
     consul.hashicorp.com/connect-service-upstreams: corp-app:5001,hashi-app:5000
     lictor.dev/sidecar-proxy-memory-limit: 128Mi
+    lictor.dev/sidecar-digest: 57e30db9148b56b5
     lictor.dev/connect-inject-status: injected
     consul.hashicorp.com/connect-inject-status: injected
 spec:

@@ -72,6 +72,14 @@ impl Object {
         Vec::deserialize(&self.data.data["status"]["conditions"]).unwrap_or_default()
     }
 
+    /// Returns false if the object is synced, and its `lastSyncedTime` differs from the transition
+    /// time of `Synced`.
+    pub fn has_equal_sync_times(&self) -> bool {
+        let synced = self.conditions().into_iter().next().filter(|it| it.status == "True");
+        synced
+            .is_none_or(|it| self.data.data["status"]["lastSyncedTime"] == it.last_transition_time)
+    }
+
     /// Returns whether the object is being deleted.
     pub fn is_terminating(&self) -> bool {
         self.data.metadata.deletion_timestamp.is_some()

@@ -115,7 +115,7 @@ fn open_ports_message(
     } else {
         format!(
             "these ports bypass its sidecar: {}; to close them, remove them from the annotation \
-             {EXCLUDE_INBOUND_PORTS} and from probes that kubelet sends directly",
+             {EXCLUDE_INBOUND_PORTS}, let the sidecar relay the probes, and restart the pods",
             format_truncated_list(&identity.excluded_ports)
         )
     };

@@ -30,6 +30,7 @@ use crate::{
     contract::{REGION_LABEL, ZONE_LABEL},
     injection::prometheus::{PORT_ANNOTATION, SCRAPE_ANNOTATION},
     pod,
+    protocols::ServiceProtocols,
     watch::cache::{Key, ObjectCache, object_key},
 };
 
@@ -48,6 +49,7 @@ pub(super) struct View {
     /// The service names that custom resources configure, as namespace and lowercase name.
     configured_names: BTreeSet<(String, String)>,
     chains: Chains,
+    protocols: Option<ServiceProtocols>,
     /// For each namespace, whether it is terminating.
     namespaces: ObjectCache<bool>,
     /// The region and zone labels of each Kubernetes node. A missing label is an empty string.
@@ -181,6 +183,16 @@ impl View {
     pub(super) fn set_chains(&mut self, chains: Chains) {
         self.dirty.names |= chains != self.chains;
         self.chains = chains;
+    }
+
+    pub(super) fn set_protocols(&mut self, protocols: Option<ServiceProtocols>) {
+        // A service's protocol decides which port of its pods is the default.
+        self.dirty.all_pods |= protocols != self.protocols;
+        self.protocols = protocols;
+    }
+
+    pub(super) fn protocols(&self) -> Option<&ServiceProtocols> {
+        self.protocols.as_ref()
     }
 
     pub(super) fn chains(&self) -> &Chains {

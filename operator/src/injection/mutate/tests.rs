@@ -105,7 +105,7 @@ fn redirect_container_follows_sidecar_and_opens_probe_ports() {
         "--port=15001",
         "--exclude-uid=1000,5995",
         "--exclude-outbound-cidr=10.1.2.3/32,fd00::/8",
-        "--open-inbound-port=8081,8443,9090,20000,20200,20400",
+        "--open-inbound-port=8443,9090,20000,20200,20300,20400",
     ]);
     let env = json!([{"name": "LICTOR_PLAINTEXT_PORT", "value": "15006"}]);
     assert_eq!((&redirect["command"], &redirect["env"]), (&command, &env));
@@ -116,9 +116,8 @@ fn redirect_container_follows_sidecar_and_opens_probe_ports() {
     copy["metadata"]["annotations"]["lictor.dev/transparent-proxy"] = "false".into();
     let copy = inject(&copy);
     assert_eq!(containers(&copy), ["lictor-sidecar", "migrate"]);
-    let env = copy["spec"]["initContainers"][0]["env"].as_array().unwrap();
-    let exposed = json!({"name": "LICTOR_EXPOSE", "value": "20400=http://127.0.0.1:8080/"});
-    assert!(env.contains(&exposed), "the probe still uses the sidecar: {env:?}");
+    let probe = &copy["spec"]["containers"][0]["livenessProbe"]["httpGet"];
+    assert_eq!(*probe, json!({"port": 8081, "scheme": "HTTPS"}), "kubelet probes directly again");
 }
 
 /// Returns a transparent pod with additional annotations.
@@ -219,8 +218,9 @@ fn keeps_prometheus_annotations_if_metrics_merging_is_unnecessary_or_impossible(
 
 #[test]
 fn no_scrape_status_label_if_a_probe_opens_the_metrics_port() {
-    let mut pod =
-        transparent_pod(&[SCRAPE_PAIRS[0], SCRAPE_PAIRS[1], ("prometheus.io/scheme", "https")]);
+    let direct = ("lictor.dev/transparent-proxy-overwrite-probes", "false");
+    let https = ("prometheus.io/scheme", "https");
+    let mut pod = transparent_pod(&[SCRAPE_PAIRS[0], SCRAPE_PAIRS[1], https, direct]);
     let probe = json!({"httpGet": {"port": 9090, "scheme": "HTTPS"}});
     pod["spec"]["containers"][0]["livenessProbe"] = probe;
     assert_eq!(inject(&pod)["metadata"]["labels"][SCRAPE_LABEL], Value::Null);
@@ -242,7 +242,23 @@ fn fields_that_others_added_to_the_sidecar_are_kept() {
     sidecar["terminationMessagePolicy"] = "File".into();
     // Simulate a CPU limit that a LimitRange added to the sidecar.
     sidecar["resources"]["limits"]["cpu"] = "100m".into();
+    sidecar["image"] = "mirror/lictor-sidecar".into();
     assert_eq!(inject(&added), added);
+}
+
+#[test]
+fn copy_of_an_older_pod_gets_the_current_sidecar_and_rules() {
+    let mut pod = transparent_pod(&[]);
+    pod["spec"]["containers"][0]["readinessProbe"] = json!({"tcpSocket": {"port": 8080}});
+    let current = inject(&pod);
+    let mut older = current.clone();
+    older["metadata"]["annotations"].as_object_mut().unwrap().remove("lictor.dev/sidecar-digest");
+    older["metadata"]["labels"] = pod["metadata"]["labels"].clone();
+    let containers = older["spec"]["initContainers"].as_array_mut().unwrap();
+    containers.remove(1);
+    containers[0]["image"] = "older".into();
+    containers[0]["env"].as_array_mut().unwrap().retain(|it| it["name"] != ENV_RELAYS);
+    assert_eq!(inject(&older), current);
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn every_documented_container_annotation_changes_the_sidecar() {
 fn omits_variables_with_default_values() {
     let plain = inject(&[]).unwrap();
     assert_eq!(plain.container["env"].as_array().unwrap().len(), 7);
-    assert!(plain.annotations.is_empty() && plain.warnings.is_empty() && !plain.takes_probes);
+    assert!(plain.annotations.is_empty() && plain.warnings.is_empty() && plain.relays.is_none());
     let mut config = Config::for_tests();
     config.sidecar.metrics.address = "0.0.0.0".parse().unwrap();
     assert_eq!(env_value(&inject_with_config(&[], &config).unwrap(), "LICTOR_METRICS"), None);
@@ -168,6 +168,10 @@ fn pod_injected_by_default_without_name_skips_startup_probe() {
     };
     let transparent = sidecar(&pod(&[], &Value::Null), &[], &Config::for_tests(), context).unwrap();
     assert!(transparent.container["startupProbe"].is_object());
+    assert_eq!(env_value(&transparent, ENV_OPTIONAL_IDENTITY), None, "it waits for its Service");
+    let without_ports = pod(&[], &json!({"containers": [{"name": "app"}]}));
+    let unnamed = sidecar(&without_ports, &[], &Config::for_tests(), context).unwrap();
+    assert_eq!(env_value(&unnamed, ENV_OPTIONAL_IDENTITY).as_deref(), Some("true"));
 }
 
 #[test]
@@ -205,9 +209,7 @@ fn pod_overrides_namespace_and_chart_for_transparent_proxy() {
     assert!(!is_transparent(true, Some(false), "", "web"));
     assert!(is_transparent(false, Some(true), "", "web"));
     assert!(!is_transparent(true, Some(true), "false", "web"));
-    // A pod with the `default` ServiceAccount may never get a service name. With a transparent
-    // proxy, it could then reach nothing.
-    assert!(!is_transparent(true, Some(true), "", "default"));
+    assert!(is_transparent(true, Some(true), "", "default"));
     assert!(is_transparent(false, None, "true", "default"));
 }
 

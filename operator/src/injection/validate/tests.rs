@@ -195,7 +195,7 @@ fn rejects_too_many_ports_and_upstreams() {
 }
 
 #[test]
-fn leaves_oversized_annotations_to_kubernetes() {
+fn rejects_oversized_annotations() {
     let text = "x".repeat(MAX_ANNOTATION_BYTES);
-    assert_eq!(inject("service-tags", &text), Ok(Verdict::Skip));
+    assert!(matches!(inject("service-tags", &text), Err(InjectionError::TooLarge(_))));
 }

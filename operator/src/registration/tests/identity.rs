@@ -1,6 +1,9 @@
 //! Tests of identity-only pods, and of the settings that are stored with each proxy.
 
-use lictor_api::{types::kubernetes::is_identity_only, wire};
+use lictor_api::{
+    types::{config_entry::ConfigEntry, kubernetes::is_identity_only},
+    wire,
+};
 
 use super::*;
 use crate::plan::InstanceSummary;
@@ -72,11 +75,50 @@ fn deselected_pod_keeps_its_name_while_its_namespace_owns_it() {
             "metadata": {"annotations": annotations}, "spec": {"serviceAccountName": account},
         });
         let pod = unselected_pod("StatefulSet", "blue", extra);
-        let desired = desired_with_services(&pod, Some("web"), &[service("shop")]);
+        let mut desired = desired_with_services(&pod, Some("web"), &[service("shop")]);
+        let warning = desired.notices.pop().map(|notice| notice.reason);
+        assert_eq!(warning, (account == "runner").then_some("ServiceNameChanges"));
         assert_eq!(name_and_is_identity_only(desired), ("web".to_owned(), true), "{account}");
         let desired = desired_with_services(&pod, Some("web"), &[service("bank")]);
         assert!(!desired.services.contains(&"web".to_owned()), "{account}");
         assert!(!matches!(desired.wanted, DesiredInstances::Same(_)), "{account}");
+    }
+}
+
+#[test]
+fn new_service_renames_only_a_pod_that_has_not_started() {
+    let pod = |phase: &str| pod("worker-0", "shop", json!({"status": {"phase": phase}}));
+    let services = [service("shop")];
+    let with_owner = |pod: &Pod| {
+        let services: Vec<&Service> = services.iter().map(AsRef::as_ref).collect();
+        let mut owners = Owners::from([("runner".to_owned(), "shop".to_owned())]);
+        desired_state(pod, Some("runner"), context(&services, &BTreeSet::new()), &mut owners)
+    };
+    assert_eq!(name_and_is_identity_only(with_owner(&pod("Pending"))), ("web".to_owned(), false));
+    let mut desired = with_owner(&pod("Running"));
+    let note = desired.notices.pop().unwrap().note;
+    assert!(note.contains("its replacement will be named \"web\""), "{note}");
+    assert!(note.ends_with("lictor.dev/connect-service: \"runner\" to the pod template"), "{note}");
+    // The Service `web` must not make the pod an instance of `runner`.
+    assert_eq!(name_and_is_identity_only(desired), ("runner".to_owned(), true));
+}
+
+#[test]
+fn http_service_registers_its_http_port_and_the_declared_protocols() {
+    let mut web = serde_json::to_value(&*service("shop")).unwrap();
+    web["spec"]["ports"] =
+        json!([{"port": 6379}, {"port": 80, "targetPort": "http", "appProtocol": "http"}]);
+    let web: Service = serde_json::from_value(web).unwrap();
+    for (protocol, default_port) in [("http", 8080), ("tcp", 6379)] {
+        let mut protocols = ServiceProtocols::default();
+        let entry = json!({"Kind": "service-defaults", "Name": "web", "Protocol": protocol});
+        protocols.record(&ConfigEntry::read(entry).unwrap());
+        let (services, nodes) = ([&web], BTreeSet::new());
+        let context = PodContext { protocols: Some(&protocols), ..context(&services, &nodes) };
+        let pod = pod("web-0", "shop", json!({}));
+        let [_, proxy] = instances(desired_state(&pod, None, context, &mut Owners::new()));
+        assert_eq!(proxy.service.proxy.local_service_port, default_port);
+        assert_eq!(proxy.service.proxy.config[PORT_PROTOCOLS_KEY], json!({"8080": "http"}));
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests of the webhook's endpoints.
 
+mod protection;
+
 use json_patch::Patch;
 use serde_json::json;
 use tokio::{
@@ -8,7 +10,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::*;
+use super::{super::pods::MAX_OBJECTS, *};
 use crate::{metrics, net, webhook::certs};
 
 fn request(annotations: Value) -> Value {
@@ -64,7 +66,7 @@ fn an_opted_in_pod_is_patched() {
 }
 
 #[test]
-fn default_injection_never_denies_pod() {
+fn default_injection_skips_only_opted_out_and_unsupported_pods() {
     let plain = request(json!({}));
     assert!(respond_by_default(&plain).patch.is_some());
     let no = request(json!({"lictor.dev/connect-inject": "false"}));
@@ -72,18 +74,74 @@ fn default_injection_never_denies_pod() {
     assert_eq!((response.patch, response.warnings), (None, None));
     let mut on_host = plain.clone();
     on_host["request"]["object"]["spec"]["hostNetwork"] = true.into();
+    let response = respond_by_default(&on_host);
+    assert!(response.allowed && response.patch.is_none());
+    assert!(response.warnings.unwrap()[0].starts_with("lictor: no sidecar: hostNetwork"));
     let mut busy = plain;
     busy["request"]["object"]["spec"]["containers"][0]["ports"] = json!([{"containerPort": 20000}]);
-    let wrong = request(json!({"lictor.dev/connect-service-upstreams": "db"}));
-    for (request, reason) in [
-        (on_host, "hostNetwork"),
-        (busy, "container \"app\" has port 20000"),
-        (wrong, "the port is missing"),
+    let response = respond_by_default(&busy);
+    assert!(!response.allowed && response.result.message.ends_with("connect-inject: \"false\""));
+}
+
+#[test]
+fn rejection_names_the_annotation_the_value_and_an_example() {
+    for (name, value, quoted) in [
+        ("sidecar-proxy-memory-limit", "128MB", "128MB"),
+        ("connect-service-upstreams", "db", "db"),
+        ("connect-service", "a b", "a b"),
+        ("connect-service-port", "nosuch", "nosuch"),
+        ("service-meta-a.b", "blue", "blue"),
+        ("proxy-config-map", "{timeout: 1}", "{timeout: 1}"),
+        ("proxy-config-map", r#"{"max_inbound_connections": "many"}"#, "many"),
+        ("proxy-config-map", r#"{"local_idle_timeout_ms": -1}"#, "-1"),
+        ("proxy-config-map", r#"{"tracing_sample_percent": 101}"#, "101"),
     ] {
-        let response = respond_by_default(&request);
-        assert!(response.allowed && response.patch.is_none(), "{reason}");
-        let warnings = response.warnings.unwrap();
-        assert!(warnings[0].starts_with("lictor: no sidecar: ") && warnings[0].contains(reason));
+        let response = respond_by_default(&request(json!({format!("lictor.dev/{name}"): value})));
+        let message = &response.result.message;
+        let (error, example) = message.split_once("; a valid example is ").expect(message);
+        assert!(!response.allowed && error.contains(name) && error.contains(quoted), "{message}");
+        let example: Value = serde_yaml::from_str(example).unwrap();
+        let mut corrected = request(example);
+        corrected["request"]["object"]["spec"]["containers"][0]["ports"] =
+            json!([{"name": "http", "containerPort": 80}]);
+        assert!(respond_by_default(&corrected).allowed, "{message}");
+    }
+}
+
+/// Returns a webhook whose namespace `shop` has these labels.
+fn webhook_with_labels(labels: &Value) -> Webhook {
+    let namespace = json!({"metadata": {"name": "shop", "labels": labels}});
+    let (store, mut writer) = kube::runtime::reflector::store();
+    writer.apply_watcher_event(&watcher::Event::Apply(serde_json::from_value(namespace).unwrap()));
+    Webhook { namespaces: Some(store), ..webhook() }
+}
+
+#[test]
+fn invalid_injection_label_rejects_the_pods_of_its_namespace() {
+    let webhook = webhook_with_labels(&json!({"lictor.dev/connect-inject": "enabled"}));
+    let body = serde_json::to_vec(&request(json!({}))).unwrap();
+    let message = webhook.review(&body, true).response.unwrap().result.message;
+    assert!(message.contains("label connect-inject of namespace shop: \"enabled\""), "{message}");
+}
+
+#[test]
+fn warns_about_a_workload_whose_pods_will_be_rejected() {
+    let typo = json!({"lictor.dev/sidecar-proxy-memory-limit": "128MB"});
+    let mut review = request(typo);
+    let template = review["request"]["object"].take();
+    let deployment = json!({"template": template});
+    for spec in [json!({"jobTemplate": {"spec": deployment}}), deployment] {
+        review["request"]["object"] = json!({"metadata": {}, "spec": spec});
+        let warnings = |label: &str| {
+            let webhook = webhook_with_labels(&json!({"lictor.dev/connect-inject": label}));
+            let response = webhook.review_resource(review.to_string().as_bytes()).response.unwrap();
+            assert!(response.allowed && response.patch.is_none());
+            response.warnings.unwrap_or_default().concat()
+        };
+        assert!(
+            warnings("true").contains("will be rejected: sidecar-proxy-memory-limit: \"128MB\"")
+        );
+        assert_eq!(warnings("false"), "");
     }
 }
 
@@ -116,12 +174,8 @@ fn pod_without_cluster_dns_gets_server_ip() {
 #[test]
 fn the_label_of_a_namespace_makes_its_pods_transparent() {
     let labeled = |value: &str| {
-        let labels = json!({"consul.hashicorp.com/transparent-proxy": value});
-        let namespace = json!({"metadata": {"name": "shop", "labels": labels}});
-        let (store, mut writer) = kube::runtime::reflector::store();
-        let namespace: PartialObjectMeta<Namespace> = serde_json::from_value(namespace).unwrap();
-        writer.apply_watcher_event(&watcher::Event::Apply(namespace));
-        let webhook = Webhook { namespaces: vec![store], ..webhook() };
+        let webhook =
+            webhook_with_labels(&json!({"consul.hashicorp.com/transparent-proxy": value}));
         let request = request(json!({"lictor.dev/connect-inject": "true"}));
         let response = webhook.review(&serde_json::to_vec(&request).unwrap(), false);
         (request, response.response.unwrap())
@@ -131,7 +185,10 @@ fn the_label_of_a_namespace_makes_its_pods_transparent() {
     assert_eq!(pod["spec"]["initContainers"][1]["name"], "lictor-redirect");
     let (_, response) = labeled("yes");
     let label = "label transparent-proxy of namespace shop";
-    assert_eq!(response.result.message, format!("lictor: {label}: \"yes\" is not a boolean"));
+    assert_eq!(
+        response.result.message,
+        format!("lictor: {label}: \"yes\" is not \"true\" or \"false\"")
+    );
 }
 
 #[test]
@@ -139,16 +196,18 @@ fn a_bad_annotation_is_a_400_that_names_it() {
     let response = respond(&request(json!({"lictor.dev/connect-inject": "yes"})));
     assert!(!response.allowed);
     assert_eq!(response.result.code, 400);
-    assert_eq!(response.result.message, "lictor: connect-inject: \"yes\" is not a boolean");
+    let expected = "lictor: connect-inject: \"yes\" is not a boolean; a valid example is \
+                    lictor.dev/connect-inject: \"true\"";
+    assert_eq!(response.result.message, expected);
 }
 
 #[test]
-fn denies_or_skips_pod_with_too_many_objects() {
+fn denies_pod_with_too_many_objects() {
     let mut request = request(json!({"lictor.dev/connect-inject": "true"}));
     request["request"]["object"]["spec"]["volumes"] = vec![json!({}); MAX_OBJECTS].into();
     let response = respond(&request);
     assert_eq!(response.result.message, "lictor: the pod has more than 5000 JSON objects");
-    assert!(respond_by_default(&request).allowed);
+    assert!(!respond_by_default(&request).allowed);
 }
 
 #[test]

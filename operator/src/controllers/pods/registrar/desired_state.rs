@@ -165,6 +165,7 @@ impl<S: Servers> Registrar<'_, S> {
                 cluster: &self.config.cluster,
                 naming: self.naming,
                 supports_routes: self.supports_routes,
+                protocols: view.protocols(),
             };
             registration::desired_state(pod, registered, context, &mut self.owners)
         });

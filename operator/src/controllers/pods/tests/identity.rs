@@ -76,6 +76,18 @@ async fn new_leader_keeps_and_revokes_the_name_of_an_identity_only_pod() {
 }
 
 #[tokio::test]
+async fn new_leader_keeps_the_name_of_a_pod_that_another_service_selects() {
+    let servers = MemoryServers::default();
+    let pods = || vec![blue_pod(json!({}))];
+    Leader::new(&servers)
+        .reconcile(pods(), &[service("shop", "web", "blue")], all_namespaces())
+        .await;
+    let services = [service("shop", "api", "blue"), service("shop", "web", "blue")];
+    Leader::new(&servers).reconcile(pods(), &services, all_namespaces()).await;
+    assert_catalog(&servers, &[("p-web", PASSING), ("p-web-sidecar-proxy", PASSING)]);
+}
+
+#[tokio::test]
 async fn service_that_does_not_select_a_pod_removes_it_from_its_instances() {
     let servers = MemoryServers::default();
     let mut leader = Leader::new(&servers);
@@ -110,9 +122,11 @@ async fn mesh_pods_have_both_addresses_and_the_former_name() {
     let servers = MemoryServers::default();
     let mut leader = Leader::new(&servers);
     assert_eq!(leader.registrar.mesh_pods(), None);
-    let status = json!({"status": {"podIPs": [{"ip": "10.0.0.7"}, {"ip": "fd00::7"}]}});
+    let status = json!({"podIPs": [{"ip": "10.0.0.7"}, {"ip": "fd00::7"}]});
     for name in ["web", "api"] {
-        let (pods, services) = (vec![blue_pod(status.clone())], [service("shop", name, "blue")]);
+        let metadata = json!({"annotations": {"lictor.dev/connect-service": name}});
+        let pods = vec![blue_pod(json!({"metadata": metadata, "status": status}))];
+        let services = [service("shop", name, "blue")];
         leader.reconcile(pods, &services, all_namespaces()).await;
     }
     let pods = leader.registrar.mesh_pods().unwrap();

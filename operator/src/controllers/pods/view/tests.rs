@@ -78,6 +78,7 @@ fn stripped_pod_has_same_desired_state() {
     let foreign_nodes = BTreeSet::new();
     let desired_for = |pod: &Pod| {
         let context = PodContext {
+            protocols: None,
             services: &[],
             registered_proxies: &[],
             is_terminating: false,

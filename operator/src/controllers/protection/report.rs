@@ -1,0 +1,163 @@
+//! Lists the unprotected pods in the catalog, where `lictor doctor` reads them. Each kind of gap has
+//! one health check on the operator's heartbeat node.
+
+use lictor_api::{
+    contract::UNPROTECTED_PODS_CHECK_TYPE,
+    types::{
+        health::{CheckStatus, HealthCheck},
+        txn::{CheckTxnOp, TxnOp},
+    },
+};
+use tokio::time::Instant;
+
+use super::{UnprotectedPods, gap::Gap};
+use crate::{
+    context::Context,
+    controllers::RESYNC_INTERVAL,
+    plan,
+    servers::{Servers, ServersError},
+};
+
+/// Maximum length of the pod names in one check.
+const MAX_LIST_BYTES: usize = 2000;
+/// Maximum number of listed ports of one pod.
+const MAX_PORTS: usize = 10;
+
+/// The health check for one kind of gap.
+struct Section {
+    id: &'static str,
+    matches: fn(&Gap) -> bool,
+    /// A gap that the user asked for is passing, so that it triggers no alert.
+    status: CheckStatus,
+    description: &'static str,
+    fix: &'static str,
+}
+
+const SECTIONS: [Section; 7] = [
+    Section {
+        id: "no-sidecar",
+        matches: |gap| matches!(gap, Gap::NoSidecar { .. }),
+        status: CheckStatus::Warning,
+        description: "pods that should have a sidecar but have none",
+        fix: "restart their workloads with kubectl rollout restart, and recreate pods without one",
+    },
+    Section {
+        id: "no-redirect-rules",
+        matches: |gap| matches!(gap, Gap::NoRedirectRules { .. }),
+        status: CheckStatus::Warning,
+        description: "pods that cannot start, because their node lacked the CNI plugin",
+        fix: "check that the plugin's DaemonSet is ready on their nodes, then delete the pods",
+    },
+    Section {
+        id: "opted-out",
+        matches: |gap| *gap == Gap::OptedOut,
+        status: CheckStatus::Passing,
+        description: "pods without a sidecar, because their annotation connect-inject is false",
+        fix: "remove the annotation, unless the pods must run outside the mesh",
+    },
+    Section {
+        id: "unsupported",
+        matches: |gap| *gap == Gap::Unsupported,
+        status: CheckStatus::Passing,
+        description: "host network, Windows or static pods, which cannot have a sidecar",
+        fix: "protect their ports with a firewall",
+    },
+    Section {
+        id: "excluded-namespace",
+        matches: |gap| *gap == Gap::ExcludedNamespace,
+        status: CheckStatus::Passing,
+        description: "pods without a sidecar, because the chart excludes their namespace",
+        fix: "move the pods, or check the chart values k8sAllowNamespaces, k8sDenyNamespaces and \
+              namespaceSelector in connectInject",
+    },
+    Section {
+        id: "not-transparent",
+        matches: |gap| *gap == Gap::NotTransparent,
+        status: CheckStatus::Passing,
+        description: "pods of transparent namespaces whose ports are open, because they have no \
+                      transparent proxy",
+        fix: "remove the annotation transparent-proxy: \"false\", and restart the pods",
+    },
+    Section {
+        id: "open-ports",
+        matches: |gap| matches!(gap, Gap::OpenPorts(_)),
+        status: CheckStatus::Passing,
+        description: "transparent pods with ports that are open without mTLS",
+        fix: "remove the ports from transparent-proxy-exclude-inbound-ports, do not turn off \
+              transparent-proxy-overwrite-probes, and restart the pods",
+    },
+];
+
+#[derive(Debug, Default)]
+pub(super) struct Reporter {
+    /// The latest successful write, and its time.
+    written: Option<(Vec<TxnOp>, Instant)>,
+}
+
+impl Reporter {
+    /// Writes the checks if they changed. Also writes them periodically, in case the servers lost
+    /// them.
+    pub(super) async fn write<S: Servers>(
+        &mut self,
+        context: &Context<S>,
+        pods: &UnprotectedPods,
+    ) -> Result<(), ServersError> {
+        let operations = operations(&context.config.cluster, pods);
+        let is_current =
+            |(written, at): &(_, Instant)| *written == operations && at.elapsed() < RESYNC_INTERVAL;
+        if self.written.as_ref().is_some_and(is_current) {
+            return Ok(());
+        }
+        self.written = None;
+        if let Err(errors) = context.servers.transact(&operations).await? {
+            let reason = errors.into_iter().next().map(|error| error.what).unwrap_or_default();
+            return Err(ServersError::Changed(reason));
+        }
+        self.written = Some((operations, Instant::now()));
+        Ok(())
+    }
+}
+
+/// Returns the operations that write the check of each section with pods, and delete the others.
+pub(super) fn operations(cluster: &str, pods: &UnprotectedPods) -> Vec<TxnOp> {
+    let checks = SECTIONS.iter().map(|section| {
+        let matching = pods.iter().filter(|(_, pod)| (section.matches)(&pod.gap));
+        let names = matching.map(|((namespace, name), pod)| describe(namespace, name, &pod.gap));
+        let list = format_list(names);
+        let check = HealthCheck {
+            node: plan::heartbeat_node(cluster),
+            check_id: format!("kubernetes-pods-{}", section.id).into(),
+            name: "Pods outside the mesh's protection".to_owned(),
+            status: section.status,
+            output: format!("{}: {list}", section.description),
+            notes: section.fix.to_owned(),
+            check_type: UNPROTECTED_PODS_CHECK_TYPE.to_owned(),
+            ..HealthCheck::default()
+        };
+        let verb = if list.is_empty() { "delete" } else { "set" }.to_owned();
+        TxnOp { check: Some(CheckTxnOp { verb, check }), ..TxnOp::default() }
+    });
+    [plan::set_heartbeat_node(cluster)].into_iter().chain(checks).collect()
+}
+
+fn describe(namespace: &str, name: &str, gap: &Gap) -> String {
+    let Gap::OpenPorts(ports) = gap else { return format!("{namespace}/{name}") };
+    let listed: Vec<String> = ports.iter().take(MAX_PORTS).map(u16::to_string).collect();
+    let more = if ports.len() > MAX_PORTS { " ..." } else { "" };
+    format!("{namespace}/{name} ({}{more})", listed.join(" "))
+}
+
+/// Joins names with commas, and replaces those beyond [`MAX_LIST_BYTES`] with a count.
+fn format_list(mut names: impl Iterator<Item = String>) -> String {
+    let mut list = names.next().unwrap_or_default();
+    while list.len() < MAX_LIST_BYTES
+        && let Some(name) = names.next()
+    {
+        list += ", ";
+        list += &name;
+    }
+    match names.count() {
+        0 => list,
+        more => format!("{list} and {more} more"),
+    }
+}

@@ -1,0 +1,53 @@
+//! Warns the user of `kubectl apply` about a workload whose pods will be rejected. A controller
+//! creates those pods, so the user would otherwise see the error only in an Event.
+//!
+//! The workload itself is always admitted.
+
+use kube::{
+    ResourceExt as _,
+    api::DynamicObject,
+    core::admission::{AdmissionRequest, AdmissionResponse},
+};
+use serde_json::Value;
+
+use super::pods::{Injector, describe_rejection};
+use crate::{annotations, contract::INJECT};
+
+/// Returns the pod template of the reviewed object, if it is a workload.
+pub(super) fn pod_template(request: &AdmissionRequest<DynamicObject>) -> Option<&Value> {
+    let object = &request.object.as_ref()?.data;
+    object.pointer("/spec/template").or_else(|| object.pointer("/spec/jobTemplate/spec/template"))
+}
+
+pub(super) fn admit(
+    request: &AdmissionRequest<DynamicObject>,
+    template: &Value,
+    injector: &Injector<'_>,
+) -> AdmissionResponse {
+    let mut response = AdmissionResponse::from(request);
+    let (kind, name) = (&request.kind.kind, &request.name);
+    let warnings = template_warnings(template, injector);
+    let named = warnings.iter().map(|text| format!("lictor: {kind} {name}: {text}"));
+    response.warnings = (!warnings.is_empty()).then(|| named.collect());
+    response
+}
+
+fn template_warnings(template: &Value, injector: &Injector<'_>) -> Vec<String> {
+    let (Some(labels), Ok(pod)) = (&injector.labels, injector.decode(template)) else {
+        return Vec::new();
+    };
+    let is_default = annotations::get(pod.annotations(), INJECT).is_none();
+    if is_default && !labels.injects_by_default(injector.config) {
+        return Vec::new();
+    }
+    match injector.plan(&pod, is_default) {
+        Ok(None) => Vec::new(),
+        Ok(Some((injection, _))) => injection.warnings,
+        Err(error) if is_default && error.is_unsupported_pod() => {
+            vec![format!("its pods get no sidecar: {error}")]
+        }
+        Err(error) => {
+            vec![format!("its pods will be rejected: {}", describe_rejection(&error, is_default))]
+        }
+    }
+}
