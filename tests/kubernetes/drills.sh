@@ -8,6 +8,7 @@
 #        LICTOR_OLD_IMAGES=DIR                              what deploy/images.sh of commit 48c6b90 has written:
 #                                                           drill first-version upgrades from there
 #        LICTOR_PREVIOUS_IMAGES=DIR                         the same for commit 20595ecb and drill previous-version
+#        LICTOR_SINGLE_HTTP_PORT_IMAGES=DIR                 the same for commit b9858f4e and drill single-http-port
 set -euo pipefail
 export LICTOR_DRILL_ROUNDS=${1:-20} LICTOR_DRILLS="${*:2}"
 export LICTOR_PROFILE=${LICTOR_PROFILE:-release} LICTOR_TEST_MINUTES=${LICTOR_TEST_MINUTES:-$((30 + 30 * LICTOR_DRILL_ROUNDS))}

@@ -90,6 +90,11 @@ const DRILLS: [(&str, &str, Drill); 24] = [
         "upgrade from the previous version",
         versions::upgrade_from_previous_version,
     ),
+    (
+        "single-http-port",
+        "upgrade from sidecars with one HTTP port",
+        versions::upgrade_from_single_http_port,
+    ),
 ];
 
 /// Names of the fault scenarios (drills) that the main suite runs. Together they take less than

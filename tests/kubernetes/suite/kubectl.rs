@@ -35,7 +35,10 @@ pub(crate) const RESTRICTED_NAMESPACE: &str = "lictor-restricted";
 pub(crate) const UPGRADE_NAMESPACE: &str = "lictor-upgrade";
 /// Transparent namespace of the canary and failover test.
 pub(crate) const ROUTING_NAMESPACE: &str = "lictor-routing";
-pub(crate) const ALL_NAMESPACES: [&str; 11] = [
+/// Transparent namespace whose pods have probes, hooks and several ports.
+pub(crate) const PROTECTED_NAMESPACE: &str = "lictor-protected";
+pub(crate) const ALL_NAMESPACES: [&str; 12] = [
+    PROTECTED_NAMESPACE,
     SYSTEM,
     DEMO,
     EVIL,

@@ -31,6 +31,7 @@ mod migration;
 mod operator;
 mod ownership;
 mod programs;
+mod protection;
 mod resources;
 mod rights;
 mod routing;
@@ -168,17 +169,29 @@ const PHASES: &[Phase] = &[
         sequence![
             routing::canary_intention_and_failover_fail_no_request =>
                 "no request fails during a canary, an L7 intention and a failover",
+            protection::probes_and_hooks_open_no_port => "probes and hooks open no port",
+            protection::invalid_annotation_is_a_warning_on_the_deployment =>
+                "a Deployment with an invalid annotation causes a warning",
+            protection::http_rules_apply_on_each_http_port =>
+                "permissions, routes and the identity header apply on each HTTP port",
+            protection::edit_updates_both_sync_times => "statuses satisfy Argo Rollouts",
+            protection::new_service_renames_no_pod => "a new Service renames no running pod",
+            protection::unnamed_pod_is_closed_until_a_service_names_it =>
+                "a pod without a service name starts with closed ports",
+            protection::doctor_lists_open_ports => "doctor lists the pods with open ports",
         ],
     ],
     &[sequence![
         resources::follow_their_objects =>
             "custom resources of every kind are synced to the servers",
         operator::away => "without an operator pods outside of the mesh start",
+        protection::pod_misses_its_sidecar => "a preStop hook runs through the sidecar",
         operator::is_back => "a restarted operator reconciles missed changes",
         identity::is_not_stolen => "no service's identity is stolen from another namespace",
         metrics::are_shown => "every component exposes metrics",
         ui::is_served => "the web UI is served with login",
         docs::commands => "the documented commands work",
+        protection::pod_without_sidecar_is_replaced => "a pod that missed its sidecar is replaced",
         operator::killed_leader_is_followed =>
             "a killed operator leader is replaced within twenty seconds",
         identity::deleted_namespaces_own_nothing =>

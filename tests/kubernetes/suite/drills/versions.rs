@@ -43,6 +43,12 @@ const PREVIOUS_VERSION: OlderVersion = OlderVersion {
     registry_key: "global.imageRegistry",
     values: CHART_VALUES,
 };
+/// The last version whose sidecars handle HTTP only on a pod's default port.
+const SINGLE_HTTP_PORT_VERSION: OlderVersion = OlderVersion {
+    commit: "b9858f4e",
+    images_variable: "LICTOR_SINGLE_HTTP_PORT_IMAGES",
+    ..PREVIOUS_VERSION
+};
 
 /// A preStop hook that delays an application's exit by three seconds. Applications need it with the
 /// oldest supported sidecar version. That version forwards client data without checking that the
@@ -142,13 +148,25 @@ pub(super) fn upgrade_from_first_version(stage: &mut Stage<'_>) -> Option<LossWi
     None
 }
 
-/// Upgrades from the previous version. Old and new sidecars call each other in both directions,
-/// through explicit upstreams and through the transparent proxy.
 pub(super) fn upgrade_from_previous_version(stage: &mut Stage<'_>) -> Option<LossWindow> {
+    upgrade_with_mixed_sidecars(stage, &PREVIOUS_VERSION)
+}
+
+pub(super) fn upgrade_from_single_http_port(stage: &mut Stage<'_>) -> Option<LossWindow> {
+    upgrade_with_mixed_sidecars(stage, &SINGLE_HTTP_PORT_VERSION)
+}
+
+/// Upgrades from `version`. Old and new sidecars call each other in both directions, through
+/// explicit upstreams and through the transparent proxy. Their intentions name each pod's service,
+/// so a renamed pod would fail calls.
+fn upgrade_with_mixed_sidecars(
+    stage: &mut Stage<'_>,
+    version: &OlderVersion,
+) -> Option<LossWindow> {
     let cluster = stage.cluster;
-    PREVIOUS_VERSION.reinstall_release(stage, &chain::manifests(cluster))?;
+    version.reinstall_release(stage, &chain::manifests(cluster))?;
     let value = store(cluster);
-    let (old, new) = (PREVIOUS_VERSION.registry(), cluster.registry.as_str());
+    let (old, new) = (version.registry(), cluster.registry.as_str());
     let mut pair = PeerPods::deploy(cluster);
     pair.assert_sidecars_are_from([&old, &old]);
 
