@@ -80,7 +80,9 @@ pub(crate) fn labeled_namespace_injects(cluster: &Cluster) {
 
 /// Returns a pod manifest with the CPU limit that the quota requires.
 fn pod_with_cpu_limit(name: &str, pod: &str) -> String {
-    single(name, &pod.replacen("ports:", "resources: {limits: {cpu: 500m}}\n      ports:", 1))
+    // The request would default to the limit, and a few such pods would fill a small node.
+    let resources = "resources: {requests: {cpu: 10m}, limits: {cpu: 500m}}\n      ports:";
+    single(name, &pod.replacen("ports:", resources, 1))
 }
 
 /// Creates a pod in the labeled namespace. `annotations` has the format that [`pod`] takes.

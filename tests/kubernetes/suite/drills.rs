@@ -57,7 +57,7 @@ type Drill = fn(&mut Stage<'_>) -> Option<LossWindow>;
 
 /// Name, description and function of each drill. A drill injects one fault while calls run through
 /// the mesh.
-const DRILLS: [(&str, &str, Drill); 24] = [
+const DRILLS: [(&str, &str, Drill); 25] = [
     ("roots", "the mesh gets a new root, and every application is restarted", faults::roots),
     ("away", "no operator runs, and a pod is killed", faults::away),
     ("operator", "the operator that leads is killed", faults::operator),

@@ -63,9 +63,9 @@ pub(crate) fn probes_and_hooks_open_no_port(cluster: &Cluster) {
         &[&["label", "--overwrite", "namespace", NAMESPACE], &TRANSPARENT_LABELS[..]].concat(),
     );
     apply(cluster, &manifests(cluster));
-    kubectl(cluster, &["rollout", "status", "deployment/ledger", "--timeout=120s"]);
+    kubectl(cluster, &["rollout", "status", "deployment/invoices", "--timeout=120s"]);
     kubectl(cluster, &["wait", "--for=condition=Ready", "pod", "--all", "--timeout=120s"]);
-    let address = pod_field(cluster, "ledger", ".status.podIP");
+    let address = pod_field(cluster, "invoices", ".status.podIP");
     for port in [8080, 8443, 9090] {
         cluster.assert_refuses_plaintext(&format!("{address}:{port}"));
     }
@@ -80,7 +80,7 @@ pub(crate) fn invalid_annotation_is_a_warning_on_the_deployment(cluster: &Cluste
     let patch = r#"{"spec": {"template": {"metadata": {"annotations":
         {"lictor.dev/sidecar-proxy-memory-limit": "128MB"}}}}}"#;
     let dry_run = ["--dry-run=server", "--warnings-as-errors", "-p", patch];
-    let patch = [&["-n", NAMESPACE, "patch", "deployment/ledger"], &dry_run[..]].concat();
+    let patch = [&["-n", NAMESPACE, "patch", "deployment/invoices"], &dry_run[..]].concat();
     let warning = cluster.try_kubectl(&patch).expect_err("there is a warning");
     assert!(
         warning.contains("its pods will be rejected") && warning.contains("128Mi"),
@@ -89,7 +89,7 @@ pub(crate) fn invalid_annotation_is_a_warning_on_the_deployment(cluster: &Cluste
 }
 
 pub(crate) fn http_rules_apply_on_each_http_port(cluster: &Cluster) {
-    for (host, port) in [("ledger", 8080), ("ledger:9090", 9090), ("127.0.0.1:5000", 8080)] {
+    for (host, port) in [("invoices", 8080), ("invoices:9090", 9090), ("127.0.0.1:5000", 8080)] {
         wait_for_response(
             cluster,
             "auditor",
@@ -99,7 +99,7 @@ pub(crate) fn http_rules_apply_on_each_http_port(cluster: &Cluster) {
         let denied = get(cluster, "auditor", &format!("http://{host}/cgi-bin/drain"));
         assert!(denied.contains("403"), "{host}: {denied}");
     }
-    let address = pod_field(cluster, "ledger", ".status.podIP");
+    let address = pod_field(cluster, "invoices", ".status.podIP");
     wait_for_response(
         cluster,
         "auditor",
@@ -111,10 +111,10 @@ pub(crate) fn http_rules_apply_on_each_http_port(cluster: &Cluster) {
 /// Argo Rollouts' Consul plugin stops if these two times differ by more than two seconds.
 pub(crate) fn edit_updates_both_sync_times(cluster: &Cluster) {
     let path = r#"jsonpath={.status.lastSyncedTime} {.status.conditions[?(@.type=="Synced")].lastTransitionTime}"#;
-    let times = || kubectl(cluster, &["get", "servicerouter/ledger", "-o", path]);
+    let times = || kubectl(cluster, &["get", "servicerouter/invoices", "-o", path]);
     let before = times();
     let patch = r#"[{"op": "add", "path": "/spec/routes/0/destination/numRetries", "value": 1}]"#;
-    kubectl(cluster, &["patch", "servicerouter/ledger", "--type=json", "-p", patch]);
+    kubectl(cluster, &["patch", "servicerouter/invoices", "--type=json", "-p", patch]);
     let after = eventually("the edit is synced", 20, || {
         Some(times()).filter(|it| *it != before).ok_or(before.clone())
     });
@@ -125,7 +125,7 @@ pub(crate) fn new_service_renames_no_pod(cluster: &Cluster) {
     create_service(cluster, "auditor-metrics", "auditor");
     let note = cluster.event(NAMESPACE, "ServiceNameChanges", "auditor");
     assert!(note.contains("lictor.dev/connect-service: \"auditor\""), "{note}");
-    assert_eq!(get(cluster, "auditor", "http://ledger/who"), "8080 auditor");
+    assert_eq!(get(cluster, "auditor", "http://invoices/who"), "8080 auditor");
 }
 
 /// A pod without ports, account and Service is closed to others, and reaches only destinations
@@ -141,26 +141,26 @@ pub(crate) fn unnamed_pod_is_closed_until_a_service_names_it(cluster: &Cluster) 
     assert!(response.contains("BEGIN CERTIFICATE"), "{response}");
     let patch =
         r#"[{"op": "add", "path": "/spec/sources/-", "value": {"name": "*", "action": "allow"}}]"#;
-    kubectl(cluster, &["patch", "serviceintentions/ledger", "--type=json", "-p", patch]);
-    let refused = get(cluster, "unnamed", "http://ledger/cgi-bin/who");
+    kubectl(cluster, &["patch", "serviceintentions/invoices", "--type=json", "-p", patch]);
+    let refused = get(cluster, "unnamed", "http://invoices/cgi-bin/who");
     assert!(!refused.starts_with("8080"), "{refused}");
     create_service(cluster, "reporter", "unnamed");
-    wait_for_response(cluster, "unnamed", "http://ledger/who", "8080 reporter");
+    wait_for_response(cluster, "unnamed", "http://invoices/who", "8080 reporter");
 }
 
 pub(crate) fn doctor_lists_open_ports(cluster: &Cluster) {
     let doctor = ["-n", SYSTEM, "exec", "lictor-server-0", "--", "/lictor", "doctor"];
     let report = cluster.try_kubectl(&doctor).unwrap_or_else(|report| report);
     assert!(report.contains(&format!("{NAMESPACE}/auditor (7000)")), "{report}");
-    assert!(!report.contains(&format!("{NAMESPACE}/ledger")), "{report}");
+    assert!(!report.contains(&format!("{NAMESPACE}/invoices")), "{report}");
 }
 
-/// Deletes the pod of `ledger` while no operator runs. Its hook runs, and its successor has no
+/// Deletes the pod of `invoices` while no operator runs. Its hook runs, and its successor has no
 /// sidecar.
 pub(crate) fn pod_misses_its_sidecar(cluster: &Cluster) {
-    let log = Stream::kubectl(&["-n", NAMESPACE, "logs", "-f", "deployment/ledger", "-c", "app"]);
+    let log = Stream::kubectl(&["-n", NAMESPACE, "logs", "-f", "deployment/invoices", "-c", "app"]);
     log.wait_for("the log is open", 20, |line| line == "started");
-    kubectl(cluster, &["delete", "pod", "-l", "app=ledger", "--wait=false"]);
+    kubectl(cluster, &["delete", "pod", "-l", "app=invoices", "--wait=false"]);
     log.wait_for("the hook runs", 20, |line| line == "drained");
     wait_for_first_container(cluster, "tls");
 }
@@ -176,7 +176,7 @@ pub(crate) fn pod_without_sidecar_is_replaced(cluster: &Cluster) {
 
 fn wait_for_first_container(cluster: &Cluster, expected: &str) {
     eventually(expected, 60, || {
-        match pod_field(cluster, "ledger", ".spec.initContainers[0].name") {
+        match pod_field(cluster, "invoices", ".spec.initContainers[0].name") {
             name if name == expected => Ok(()),
             name => Err(name),
         }

@@ -1,6 +1,6 @@
 apiVersion: v1
 kind: ServiceAccount
-metadata: {name: ledger}
+metadata: {name: invoices}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -8,9 +8,9 @@ metadata: {name: auditor}
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: ledger}
+metadata: {name: invoices}
 spec:
-  selector: {app: ledger}
+  selector: {app: invoices}
   ports:
     - {name: tls, port: 8443}
     - {name: http-admin, port: 9090, appProtocol: http}
@@ -18,32 +18,32 @@ spec:
 ---
 apiVersion: consul.hashicorp.com/v1alpha1
 kind: ServiceDefaults
-metadata: {name: ledger}
+metadata: {name: invoices}
 spec: {protocol: http}
 ---
 apiVersion: consul.hashicorp.com/v1alpha1
 kind: ServiceIntentions
-metadata: {name: ledger}
+metadata: {name: invoices}
 spec:
-  destination: {name: ledger}
+  destination: {name: invoices}
   sources: [{name: auditor, permissions: [{action: allow, http: {pathExact: /cgi-bin/who}}]}]
 ---
 apiVersion: consul.hashicorp.com/v1alpha1
 kind: ServiceRouter
-metadata: {name: ledger}
+metadata: {name: invoices}
 spec:
   routes: [{match: {http: {pathExact: /who}}, destination: {prefixRewrite: /cgi-bin/who}}]
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: ledger}
+metadata: {name: invoices}
 spec:
-  selector: {matchLabels: {app: ledger}}
+  selector: {matchLabels: {app: invoices}}
   template:
     metadata:
-      labels: {app: ledger}
+      labels: {app: invoices}
     spec:
-      serviceAccountName: ledger
+      serviceAccountName: invoices
       terminationGracePeriodSeconds: 5
       volumes: [{name: tmp, emptyDir: {}}]
       initContainers:
@@ -87,7 +87,7 @@ items:
       name: auditor
       labels: {app: auditor}
       annotations:
-        lictor.dev/connect-service-upstreams: "ledger:5000"
+        lictor.dev/connect-service-upstreams: "invoices:5000"
         lictor.dev/transparent-proxy-exclude-inbound-ports: "7000"
     spec: &spec
       serviceAccountName: auditor
