@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     cleanup, cluster,
     config::Config,
-    context::Context,
+    context::{Clients, Context},
     controllers::{
         catalog_sync, config_entries, coredns, ownership, pods, roots, server_keys, server_pods,
         sidecars,
@@ -69,11 +69,12 @@ async fn bind_listener(address: SocketAddr, what: &'static str) -> Result<TcpLis
 /// Fails if a listener cannot be bound or a task fails. All other errors are retried. The lease is
 /// released before this function returns.
 pub async fn run(
-    client: Client,
+    clients: Clients,
     config: Arc<Config>,
     metrics: PrometheusHandle,
     stop: CancellationToken,
 ) -> Result<(), RunError> {
+    let client = clients.retrying.clone();
     let webhook = bind_listener(config.webhook.listen, "the webhook").await?;
     let health = bind_listener(config.health_listen, "probes and metrics").await?;
     let (readiness, leaf) = (Readiness::default(), Arc::new(ServedLeaf::default()));
@@ -94,7 +95,7 @@ pub async fn run(
             cert_rotation::start(&tasks, &client, &config, leaf, readiness);
             let mesh_roots = roots::watch_source(&tasks, &client, &config);
             let begin =
-                |term: &Tasks| start_controllers(term, &client, &config, &mesh_roots, &intentions);
+                |term: &Tasks| start_controllers(term, &clients, &config, &mesh_roots, &intentions);
             let last = Box::pin(cleanup::run_if_uninstalled(&client, &config, mesh_roots.clone()));
             run_election_until_failure(&client, &config, &tasks, &stop, begin, last).await
         }
@@ -187,11 +188,12 @@ async fn campaign(
 /// certificates.
 fn start_controllers(
     tasks: &Tasks,
-    client: &Client,
+    clients: &Clients,
     config: &Arc<Config>,
     mesh_roots: &watch::Receiver<Option<String>>,
     intentions: &Arc<Intentions>,
 ) {
+    let Clients { retrying: client, single_attempt } = clients.clone();
     let context = Arc::new(Context::new(client.clone(), Arc::clone(config), ()));
     server_keys::start(tasks, &context);
     server_pods::start(tasks, &context);
@@ -199,7 +201,7 @@ fn start_controllers(
     roots::start(tasks, &context);
     coredns::start(tasks, &context);
     sidecars::start(tasks, &context);
-    let (client, config, intentions) = (client.clone(), Arc::clone(config), Arc::clone(intentions));
+    let (config, intentions) = (Arc::clone(config), Arc::clone(intentions));
     let (later, mut mesh_roots) = (tasks.clone(), mesh_roots.clone());
     tasks.spawn_until_shutdown("controllers.start", async move {
         // Wait until the servers publish their root CA certificates, which are needed to verify TLS
@@ -210,6 +212,7 @@ fn start_controllers(
             let servers = HttpServers::new(Arc::clone(&config), mesh_roots);
             let mut context = Context::new(client, config, servers);
             context.intentions = intentions;
+            context.single_attempt_client = single_attempt;
             let context = Arc::new(context);
             pods::start(&later, &context);
             config_entries::start(&later, &context);

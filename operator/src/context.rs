@@ -23,10 +23,31 @@ const MAX_NOTE_BYTES: usize = 1024;
 /// The API server's limit for an Event's `reportingInstance`.
 const MAX_INSTANCE_BYTES: usize = 128;
 
+/// The clients of the Kubernetes API.
+#[derive(Clone)]
+pub struct Clients {
+    /// Retries a request for minutes while the response has the status 429, 503 or 504.
+    pub retrying: Client,
+    /// For evictions. A PodDisruptionBudget can answer 429 indefinitely.
+    pub single_attempt: Client,
+}
+
+impl Clients {
+    /// # Errors
+    /// The configuration has invalid TLS settings or credentials.
+    pub fn new(mut config: kube::Config) -> Result<Self, kube::Error> {
+        let retrying = Client::try_from(config.clone())?;
+        config.default_retry = false;
+        Ok(Self { retrying, single_attempt: Client::try_from(config)? })
+    }
+}
+
 /// The clients and settings that every controller uses.
 pub struct Context<S> {
     /// Kubernetes API client.
     pub client: Client,
+    /// See [`Clients::single_attempt`].
+    pub single_attempt_client: Client,
     pub config: Arc<Config>,
     /// Client for the lictor servers.
     pub servers: S,
@@ -58,6 +79,7 @@ impl<S> Context<S> {
     pub fn new(client: Client, config: Arc<Config>, servers: S) -> Self {
         Self {
             events: Events::new(&client, &config),
+            single_attempt_client: client.clone(),
             client,
             config,
             servers,

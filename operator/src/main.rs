@@ -9,6 +9,7 @@ use clap::Parser as _;
 use lictor_operator::{
     app, check, cleanup,
     config::{Cli, Command, Config},
+    context::Clients,
     metrics, server_ca,
 };
 use lictor_runtime::{
@@ -77,8 +78,8 @@ async fn run_command(command: Option<Command>, config: Config) -> anyhow::Result
         kube::Config::infer().await.context("failed to find the Kubernetes API server")?;
     api_server.read_timeout = Some(API_SERVER_TIMEOUT);
     api_server.reset_reader_on_write = true;
-    let client =
-        kube::Client::try_from(api_server).context("failed to create the Kubernetes client")?;
+    let clients = Clients::new(api_server).context("failed to create the Kubernetes client")?;
+    let client = clients.retrying.clone();
     let config = Arc::new(config);
     if command == Some(Command::Cleanup) {
         return Ok(cleanup::run(&client, &config).await?);
@@ -102,7 +103,7 @@ async fn run_command(command: Option<Command>, config: Config) -> anyhow::Result
         tracing::info!("shutting down");
         signaled.cancel();
     };
-    let operator = app::run(client, config, metrics, stop);
+    let operator = app::run(clients, config, metrics, stop);
     tokio::pin!(operator, signals);
     tokio::select! {
         result = operator.as_mut() => Ok(result?),

@@ -1,9 +1,10 @@
 //! The protocols of services and of their ports, and the choice of a Service's main port. Performs
 //! no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
+use kube::ResourceExt as _;
 use lictor_api::{
     names::fold,
     types::{
@@ -120,29 +121,65 @@ pub fn main_port(
     protocol: Option<PortProtocol>,
     registered: Option<u16>,
 ) -> Option<u16> {
-    let ports =
-        || pod::tcp_service_ports(service).filter_map(|it| Some((it, pod::target_port(pod, it)?)));
-    if protocol.is_none() && ports().any(|(_, number)| Some(number) == registered) {
-        return registered;
-    }
+    let candidates = main_port_candidates(pod, service, protocol);
+    let mut all = pod::tcp_service_ports(service).filter_map(|it| pod::target_port(pod, it));
+    let keeps = match protocol {
+        None => all.any(|number| Some(number) == registered),
+        Some(_) => candidates.iter().any(|(_, number)| Some(*number) == registered),
+    };
+    if keeps { registered } else { candidates.first().map(|(_, number)| *number) }
+}
+
+/// Returns a warning if the order of a Service's ports decides which of them is HTTP.
+pub fn ambiguous_port_warning(
+    pod: &Pod,
+    service: &Service,
+    protocol: PortProtocol,
+) -> Option<String> {
+    let candidates = main_port_candidates(pod, service, Some(protocol));
+    let numbers: BTreeSet<u16> = candidates.iter().map(|(_, number)| *number).collect();
+    let is_undeclared = candidates.iter().any(|(port, _)| declared_protocol(port).is_none());
+    (protocol != PortProtocol::Tcp && is_undeclared && numbers.len() > 1).then(|| {
+        let ports: Vec<String> = candidates.iter().map(|(port, _)| port.port.to_string()).collect();
+        format!(
+            "Service {} does not say which of its ports {} are HTTP, so HTTP rules may apply to the \
+             wrong port: set appProtocol on each port, for example to http or tcp",
+            service.name_any(),
+            ports.join(", "),
+        )
+    })
+}
+
+/// Returns the Service's ports that are equally suitable as the main port, each with its target.
+fn main_port_candidates<'a>(
+    pod: &Pod,
+    service: &'a Service,
+    protocol: Option<PortProtocol>,
+) -> Vec<(&'a ServicePort, u16)> {
+    let ports = pod::tcp_service_ports(service);
+    let mut ports: Vec<_> = ports.filter_map(|it| Some((it, pod::target_port(pod, it)?))).collect();
     let http = protocol.filter(|protocol| *protocol != PortProtocol::Tcp);
-    let is_declared = http.is_some() && ports().any(|(port, _)| declared_protocol(port) == http);
-    let rank = |(port, number): &(&ServicePort, u16)| {
+    let is_declared = http.is_some() && ports.iter().any(|(it, _)| declared_protocol(it) == http);
+    let rank = |(port, _): &(&ServicePort, u16)| {
         let name = port.name.as_deref().unwrap_or_default();
         let has_word = |words: &[&str]| name.split('-').any(|word| words.contains(&word));
         let declared = http.and(declared_protocol(port));
+        let presumed = declared.or_else(|| http.and(parse_protocol(name)));
         // A port named `http` must not lose its place to another port that declares HTTP.
-        let has_protocol = is_declared && declared.or_else(|| parse_protocol(name)) == http;
+        let has_protocol = is_declared && presumed == http;
         (
             declared == Some(PortProtocol::Tcp),
             has_word(&MONITORING_WORDS),
             declared.is_some() && has_word(&["admin", "management"]),
+            // The name `tcp` often refers to the transport, and says nothing about HTTP.
+            presumed == Some(PortProtocol::Tcp) && name != "tcp",
             !has_protocol,
             declared.is_some() && !has_protocol,
-            Some(*number) != registered,
         )
     };
-    ports().min_by_key(rank).map(|(_, number)| number)
+    let best = ports.iter().map(rank).min();
+    ports.retain(|port| Some(rank(port)) == best);
+    ports
 }
 
 #[cfg(test)]
@@ -174,6 +211,7 @@ mod tests {
             (Http, "http=1:http metrics=2"),
             (Http, "api=1:http redis=2"),
             (Http, "api=1 redis=2:redis"),
+            (Http, "http=1 https=2"),
             (Http, "api=1 http-metrics=2:http"),
             (Http, "api=1 admin=2:http"),
             (Http, "http=1:http http-admin=2:http"),
@@ -205,6 +243,20 @@ mod tests {
         }
         let service = service("db=1 metrics=2".split(' '));
         assert_eq!(main_port(&pod(), &service, None, Some(2)), Some(2), "the protocol is unknown");
+    }
+
+    #[test]
+    fn warns_only_if_the_order_decides_which_port_is_http() {
+        for (protocol, ports, warns) in [
+            (Http, "cache=1 http=2", true),
+            (Tcp, "cache=1 http=2", false),
+            (Http, "cache=1 http=2:http", false),
+            (Http, "a=1:http b=2:http", false),
+            (Http, "http=1 metrics=2", false),
+        ] {
+            let warning = ambiguous_port_warning(&pod(), &service(ports.split(' ')), protocol);
+            assert_eq!(warning.is_some(), warns, "{ports}");
+        }
     }
 
     #[test]

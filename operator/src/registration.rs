@@ -167,6 +167,10 @@ pub fn desired_state(
                 (Role::IdentityOnly, registered_default_port(context))
             }
         };
+        if !has_annotated_ports && role == Role::Instance {
+            let warning = ambiguous_port_warning(pod, name, &identity.selecting, context);
+            warning.into_iter().for_each(|it| notice("AmbiguousPort", it));
+        }
         owners.entry(fold(&name.service).into_owned()).or_insert_with(|| namespace.clone());
         let settings = pod_settings(pod, context.services, context.zone, at, names.len());
         let service = PodService { name, role, ports, public_port, settings };
@@ -184,10 +188,7 @@ pub fn desired_state(
             registered.and_then(|name| identity.role_in_existing_registration(name, owners))
     {
         desired.services.clear();
-        desired.wanted = DesiredInstances::Same(match role {
-            Role::Instance => place.status,
-            Role::IdentityOnly => CheckStatus::Critical,
-        });
+        desired.wanted = DesiredInstances::Same(role.check_status(place.status));
     } else if !instances.is_empty() {
         desired.wanted = DesiredInstances::Instances(instances);
         desired.node = Some(place.into_node(context.cluster));
@@ -251,8 +252,7 @@ fn ports(
     if names.len() > 1 {
         return Some(vec![pod::port_at_index(pod, place)?]);
     }
-    let service = names[place].kubernetes_service.as_deref();
-    let service = selecting.iter().find(|known| Some(&*known.name_any()) == service).copied();
+    let service = naming_service(&names[place], selecting);
     let main_port = |service| {
         let protocol = context.protocols.map(|protocols| protocols.of(&names[place].service));
         let registered = registered_default_port(context).first().map(|port| port.port);
@@ -268,6 +268,22 @@ fn ports(
     let is_called = spec.is_some_and(|spec| spec.ports.iter().flatten().next().is_some())
         || annotations::get(pod.annotations(), SERVICE_PORT).is_some();
     (!ports.is_empty() || !is_called).then_some(ports)
+}
+
+/// Returns the Service that gives a pod its name.
+fn naming_service<'a>(name: &Name, selecting: &[&'a Service]) -> Option<&'a Service> {
+    let name = name.kubernetes_service.as_ref()?;
+    selecting.iter().find(|service| service.metadata.name.as_ref() == Some(name)).copied()
+}
+
+fn ambiguous_port_warning(
+    pod: &Pod,
+    name: &Name,
+    selecting: &[&Service],
+    context: PodContext<'_>,
+) -> Option<String> {
+    let protocol = context.protocols?.of(&name.service);
+    protocols::ambiguous_port_warning(pod, naming_service(name, selecting)?, protocol)
 }
 
 /// Returns the default port to register for an identity-only pod without a port annotation: the

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use hyper::{Request, body::Incoming};
-use kube::Client;
 use lictor_runtime::Tasks;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -12,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     config::Config,
-    context::Context,
+    context::{Clients, Context},
     net::{self, Handler},
     servers::memory::MemoryServers,
 };
@@ -56,7 +55,9 @@ pub(crate) async fn context(
     let stop = CancellationToken::new();
     let handler = Arc::new(ClosureHandler(respond));
     tokio::spawn(net::serve(listener, None, handler, Tasks::until(stop.clone())));
-    let client = Client::try_from(kube::Config::new(uri)).unwrap();
-    let context = Context::new(client, Arc::new(Config::for_tests()), MemoryServers::default());
+    let Clients { retrying, single_attempt } = Clients::new(kube::Config::new(uri)).unwrap();
+    let config = Arc::new(Config::for_tests());
+    let mut context = Context::new(retrying, config, MemoryServers::default());
+    context.single_attempt_client = single_attempt;
     (Arc::new(context), stop.drop_guard())
 }

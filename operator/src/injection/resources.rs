@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 use super::{quantity, validate::InjectionError};
 use crate::annotations::{self, Pairs};
 
+/// A smaller limit is a mistake in the unit, such as `128m` or `128`. The container could not start.
+const MIN_MEMORY_LIMIT: f64 = 1024.0 * 1024.0;
+
 /// Kubernetes quantities by resource name, for example `cpu: 10m`.
 type ResourceQuantities = BTreeMap<String, Value>;
 
@@ -68,8 +71,15 @@ fn apply_annotated_quantities(
     let mut given = BTreeSet::new();
     for resource in ["cpu", "memory"] {
         let name = format!("sidecar-proxy-{resource}-{kind}");
-        let quantity = |text: &str| quantity::parse(text).map(|_| text.to_owned());
-        if let Some(text) = annotations::parse(pairs, &name, "a quantity", quantity)? {
+        let (minimum, expected) = match (resource, kind) {
+            ("memory", "limit") => (MIN_MEMORY_LIMIT, "a quantity of at least 1Mi"),
+            _ => (0.0, "a quantity"),
+        };
+        // A limit of 0 means no limit.
+        let is_usable = |value: &f64| *value >= minimum || *value <= 0.0;
+        let quantity =
+            |text: &str| quantity::parse(text).filter(is_usable).map(|_| text.to_owned());
+        if let Some(text) = annotations::parse(pairs, &name, expected, quantity)? {
             amounts.insert(resource.to_owned(), text.into());
             given.insert(resource.to_owned());
         }
@@ -121,6 +131,8 @@ mod tests {
         let refused = |annotations| resources(annotations).unwrap_err();
         let message = refused(&[("cpu-request", "10 m")]);
         assert_eq!(message, "sidecar-proxy-cpu-request: \"10 m\" is not a quantity");
+        let message = refused(&[("memory-limit", "128m")]);
+        assert!(message.ends_with("\"128m\" is not a quantity of at least 1Mi"), "{message}");
         let message = refused(&[("cpu-request", "2"), ("cpu-limit", "1500m")]);
         assert_eq!(message, "sidecar-proxy-cpu-request: \"2\" is more than the limit, \"1500m\"");
     }

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
 use lictor_api::{
     contract::{ANNOTATION_SERVICE, LICTOR_PREFIX},
-    types::kubernetes::EndpointProxy,
+    types::{health::CheckStatus, kubernetes::EndpointProxy},
 };
 
 use crate::{
@@ -28,6 +28,16 @@ pub(super) enum Role {
     /// The pod uses the service's name for outbound connections, but is not an endpoint of the
     /// service.
     IdentityOnly,
+}
+
+impl Role {
+    /// Returns the status of the catalog check for a pod whose readiness is `pod_status`.
+    pub(super) fn check_status(self, pod_status: CheckStatus) -> CheckStatus {
+        match self {
+            Self::Instance => pod_status,
+            Self::IdentityOnly => CheckStatus::Critical,
+        }
+    }
 }
 
 /// A pod's mesh service names, with the Services and catalog records that determine whether the pod

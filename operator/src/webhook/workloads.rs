@@ -1,5 +1,5 @@
-//! Warns the user of `kubectl apply` about a workload whose pods will be rejected. A controller
-//! creates those pods, so the user would otherwise see the error only in an Event.
+//! Warns the user of `kubectl apply` about the pods of a workload. A controller creates those pods,
+//! so the user would otherwise see errors only in an Event, and warnings not at all.
 //!
 //! The workload itself is always admitted.
 
@@ -8,10 +8,15 @@ use kube::{
     api::DynamicObject,
     core::admission::{AdmissionRequest, AdmissionResponse},
 };
+use lictor_api::contract::LICTOR_PREFIX;
 use serde_json::Value;
 
 use super::pods::{Injector, describe_rejection};
-use crate::{annotations, contract::INJECT};
+use crate::{
+    annotations,
+    contract::{INJECT, TRANSPARENT_PROXY},
+    injection::mutate::mutate,
+};
 
 /// Returns the pod template of the reviewed object, if it is a workload.
 pub(super) fn pod_template(request: &AdmissionRequest<DynamicObject>) -> Option<&Value> {
@@ -38,11 +43,20 @@ fn template_warnings(template: &Value, injector: &Injector<'_>) -> Vec<String> {
     };
     let is_default = annotations::get(pod.annotations(), INJECT).is_none();
     if is_default && !labels.injects_by_default(injector.config) {
-        return Vec::new();
+        let own = annotations::boolean(pod.annotations(), TRANSPARENT_PROXY).ok().flatten();
+        let is_transparent = own.or_else(|| labels.is_transparent().ok().flatten());
+        let warning = format!(
+            "its pods get no sidecar: {TRANSPARENT_PROXY} has no effect without \
+             {LICTOR_PREFIX}{INJECT} on the namespace or the pod template"
+        );
+        return (is_transparent == Some(true)).then_some(warning).into_iter().collect();
     }
     match injector.plan(&pod, is_default) {
         Ok(None) => Vec::new(),
-        Ok(Some((injection, _))) => injection.warnings,
+        Ok(Some((injection, sidecar))) => {
+            let (_, others) = mutate(template, &injection.upstreams, sidecar, injector.config);
+            [injection.warnings, others].concat()
+        }
         Err(error) if is_default && error.is_unsupported_pod() => {
             vec![format!("its pods get no sidecar: {error}")]
         }

@@ -435,8 +435,8 @@ fn operator_webhook_finding(facts: &DoctorFacts, own: &AgentSelf) -> Option<Find
         PortState::Open => return Some(Finding::ok("operator", "the webhook is reachable")),
         PortState::Closed => (
             Verdict::Broken,
-            "no operator is ready: pods that request a sidecar are rejected, and other pods are \
-             not synced to the catalog",
+            "no operator is ready: pods that request a sidecar are rejected, pods that rely on a \
+             namespace label may start without one, and the catalog is not updated",
         ),
         PortState::Unreachable => {
             (Verdict::Warning, "the operator's webhook is unreachable from the server's pod")

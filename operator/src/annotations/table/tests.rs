@@ -11,13 +11,13 @@ Write each name as `lictor.dev/NAME` or `consul.hashicorp.com/NAME`. If both are
 `lictor.dev/` takes precedence. The chart's values change the defaults for all pods. The webhook \
 rejects a pod with an invalid value and names the annotation.
 
-An annotation that has no effect causes a warning when the pod is created. Kubernetes does not show \
-warnings for the pods of a Deployment. To see them, create one such pod with `--dry-run=server`.
+An annotation that has no effect causes a warning when you apply the pod or its workload.
 
 ## On pods
 
 In a Deployment, put these annotations in `spec.template.metadata`. A change to the upstreams \
-reaches a running pod within seconds. All other changes apply only to new pods.
+reaches a running pod within seconds. Changing `connect-service` on a running pod with one \
+service renames the pod. Other settings of the sidecar apply only to new pods.
 
 | Annotation | Example | Default | Effect |
 |---|---|---|---|

@@ -1,7 +1,10 @@
 //! Evicts pods that missed their sidecar or their redirect rules, so that their controllers replace
 //! them. The Eviction API honors PodDisruptionBudgets.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use k8s_openapi::{
     api::{core::v1::Pod, policy::v1::Eviction},
@@ -11,6 +14,7 @@ use k8s_openapi::{
 use kube::{
     Api,
     api::{ListParams, ObjectMeta, PostParams},
+    core::Status,
 };
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
@@ -45,6 +49,8 @@ pub(super) struct Evictor {
     workloads: BTreeMap<String, Workload>,
     /// The time of the next attempt for each pod, by its UID. `None` if the pod is never evicted.
     postponed: BTreeMap<String, Option<Instant>>,
+    /// The UIDs of the pods that have an Event about a blocked eviction.
+    blocked: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -61,6 +67,7 @@ impl Evictor {
             not_before: now + STARTUP_DELAY,
             workloads: BTreeMap::new(),
             postponed: BTreeMap::new(),
+            blocked: BTreeSet::new(),
         }
     }
 
@@ -95,6 +102,7 @@ impl Evictor {
         self.workloads.retain(|_, workload| now < workload.last_eviction + REPEAT_EXPIRY);
         let known = pods.values().filter_map(|pod| self.postponed.remove_entry(&pod.uid));
         self.postponed = known.collect();
+        self.blocked.retain(|uid| self.postponed.contains_key(uid));
         let due = pods.iter().filter_map(|(key, pod)| Some((self.earliest_time(pod)?, key, pod)));
         let Some((_, key, pod)) = due.filter(|(at, ..)| *at <= now).min_by_key(|(at, ..)| *at)
         else {
@@ -126,20 +134,18 @@ impl Evictor {
             Ok(()) => {
                 self.record_eviction(pod, now, Timestamp::now().as_second());
                 let note = format!(
-                    "this pod was evicted so that its controller replaces it, because {cause}"
+                    "this pod was evicted, because {cause}; if no new pod appears, see the Events \
+                     of its controller"
                 );
                 context.warn(&pod.reference(key), "Replaced", "Evict", &note).await;
             }
             // The pod was deleted or replaced in the meantime.
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
             Err(kube::Error::Api(status)) if status.code == 429 => {
-                let (namespace, pod, reason) = (&key.0, &key.1, &status.message);
-                tracing::info!(
-                    namespace,
-                    pod,
-                    reason,
-                    "postponed the eviction of an unprotected pod"
-                );
+                if self.blocked.insert(pod.uid.clone()) {
+                    let note = blocked_note(&status);
+                    context.warn(&pod.reference(key), "EvictionBlocked", "Evict", &note).await;
+                }
                 return Ok(None);
             }
             Err(error) => return Err(error),
@@ -167,6 +173,16 @@ impl Evictor {
     }
 }
 
+fn blocked_note(status: &Status) -> String {
+    // The first cause names the PodDisruptionBudget.
+    let cause = status.details.as_ref().and_then(|details| details.causes.first());
+    let reason = cause.map_or(&status.message, |cause| &cause.message);
+    format!(
+        "the mesh does not protect this pod, and its eviction is blocked: {reason}; the operator \
+         keeps trying, or you can restart the workload"
+    )
+}
+
 async fn has_cni_plugin<S>(context: &Context<S>, node: &str) -> Result<bool, kube::Error> {
     let on_node =
         ListParams::default().labels(CNI_INSTALLER_LABELS).fields(&format!("spec.nodeName={node}"));
@@ -184,7 +200,7 @@ async fn evict<S>(
         metadata: ObjectMeta { name: Some(name.clone()), ..ObjectMeta::default() },
         delete_options: Some(DeleteOptions { preconditions, ..DeleteOptions::default() }),
     };
-    let pods = Api::<Pod>::namespaced(context.client.clone(), namespace);
+    let pods = Api::<Pod>::namespaced(context.single_attempt_client.clone(), namespace);
     let _: IgnoredAny =
         pods.create_subresource("eviction", name, &PostParams::default(), &eviction).await?;
     Ok(())

@@ -30,6 +30,8 @@ pub(super) enum Gap {
     /// The pod uses the host network, runs on Windows or is a static pod.
     Unsupported,
     ExcludedNamespace,
+    /// The namespace has the label `transparent-proxy`, but nothing enables injection for the pod.
+    InjectionOff,
     NotTransparent,
     OpenPorts(Vec<u16>),
 }
@@ -42,6 +44,8 @@ pub(super) struct NamespaceSettings {
     /// Whether pods without the annotation should have a sidecar.
     pub(super) injects: bool,
     pub(super) is_transparent: bool,
+    /// Whether the namespace's own label enables the transparent proxy.
+    pub(super) has_transparent_label: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,10 +83,16 @@ impl Gap {
     /// protection.
     pub(super) fn in_namespace(&self, namespace: NamespaceSettings) -> Option<Self> {
         let is_wanted = match self {
-            Self::NoSidecar { is_annotated } => *is_annotated || namespace.injects,
+            Self::NoSidecar { is_annotated: false } if !namespace.injects => {
+                return namespace.has_transparent_label.then_some(Self::InjectionOff);
+            }
             Self::OptedOut | Self::Unsupported => namespace.injects,
             Self::NotTransparent => namespace.is_transparent,
-            Self::NoRedirectRules { .. } | Self::ExcludedNamespace | Self::OpenPorts(_) => true,
+            Self::NoSidecar { .. }
+            | Self::NoRedirectRules { .. }
+            | Self::ExcludedNamespace
+            | Self::InjectionOff
+            | Self::OpenPorts(_) => true,
         };
         let is_excluded = matches!(self, Self::NoSidecar { .. }) && !namespace.is_allowed;
         is_wanted.then(|| if is_excluded { Self::ExcludedNamespace } else { self.clone() })

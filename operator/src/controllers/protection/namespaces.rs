@@ -26,7 +26,7 @@ use kube::{
     runtime::watcher,
 };
 use lictor_runtime::Tasks;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::gap::NamespaceSettings;
@@ -34,7 +34,7 @@ use crate::{
     annotations::Pairs,
     config::Config,
     context::Context,
-    contract::CA_BUNDLE_MANAGER,
+    contract::{CA_BUNDLE_MANAGER, INJECT},
     injection::namespace::NamespaceLabels,
     watch::{cache::ObjectCache, follow},
 };
@@ -130,6 +130,7 @@ impl Namespaces {
                 injects: labels.injects_by_default(config)
                     && (is_allowed || labels.injects() != Ok(None)),
                 is_transparent: is_transparent.unwrap_or(config.sidecar.transparent_proxy.enabled),
+                has_transparent_label: is_transparent == Some(true),
             };
             self.settings.insert(name.clone(), settings);
         }
@@ -155,21 +156,29 @@ impl Namespaces {
         let webhooks = webhooks.get(&config.webhook.configuration).await?;
         let times = [
             self.history.as_ref().and_then(|history| history.get(name).copied().unwrap_or(Some(0))),
-            last_write(&namespace.metadata, "/f:metadata/f:labels"),
-            last_write(&webhooks.metadata, "/f:webhooks"),
+            last_write(&namespace.metadata, |fields| has_injection_label(fields, config)),
+            last_write(&webhooks.metadata, |fields| fields.get("f:webhooks").is_some()),
         ];
         Ok(times.into_iter().try_fold(0, |latest, time| Some(time?.max(latest))))
     }
 }
 
-/// Returns the Unix time of the latest write by a manager of the field at the JSON pointer `field`.
-/// The field itself may have changed earlier.
-fn last_write(object: &ObjectMeta, field: &str) -> Option<i64> {
-    let managers = object.managed_fields.iter().flatten().filter(|entry| {
+/// Returns the Unix time of the latest write by a manager whose fields match. The fields themselves
+/// may have changed earlier. Returns `None` if the object has no record of its writes.
+fn last_write(object: &ObjectMeta, matches: impl Fn(&Value) -> bool) -> Option<i64> {
+    let managers = object.managed_fields.as_ref()?.iter().filter(|entry| {
         entry.manager.as_deref() != Some(CA_BUNDLE_MANAGER)
-            && entry.fields_v1.as_ref().is_some_and(|fields| fields.0.pointer(field).is_some())
+            && entry.fields_v1.as_ref().is_some_and(|fields| matches(&fields.0))
     });
-    managers.filter_map(|entry| Some(entry.time.as_ref()?.0.as_second())).max()
+    let mut times = managers.map(|entry| Some(entry.time.as_ref()?.0.as_second()));
+    times.try_fold(0, |latest, time| Some(time?.max(latest)))
+}
+
+/// Returns whether a manager's fields include a label that can turn injection on.
+fn has_injection_label(fields: &Value, config: &Config) -> bool {
+    let labels = fields.pointer("/f:metadata/f:labels").and_then(Value::as_object);
+    let mut keys = labels.into_iter().flatten().filter_map(|(key, _)| key.strip_prefix("f:"));
+    keys.any(|key| key.ends_with(INJECT) || config.inject.namespace_selector.contains(key))
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ struct Section {
     fix: &'static str,
 }
 
-const SECTIONS: [Section; 7] = [
+const SECTIONS: [Section; 8] = [
     Section {
         id: "no-sidecar",
         matches: |gap| matches!(gap, Gap::NoSidecar { .. }),
@@ -69,6 +69,14 @@ const SECTIONS: [Section; 7] = [
         description: "pods without a sidecar, because the chart excludes their namespace",
         fix: "move the pods, or check the chart values k8sAllowNamespaces, k8sDenyNamespaces and \
               namespaceSelector in connectInject",
+    },
+    Section {
+        id: "injection-off",
+        matches: |gap| *gap == Gap::InjectionOff,
+        status: CheckStatus::Passing,
+        description: "pods without a sidecar, because their namespace has the label \
+                      transparent-proxy but not connect-inject",
+        fix: "label the namespace with lictor.dev/connect-inject=true, and restart its workloads",
     },
     Section {
         id: "not-transparent",

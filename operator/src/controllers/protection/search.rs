@@ -1,6 +1,6 @@
 //! Searches for running pods without a sidecar, and publishes an Event for each that missed it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map::Entry};
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, ResourceExt as _, api::ListParams, core::PartialObjectMeta};
@@ -23,9 +23,6 @@ use crate::{
 const PAGE_SIZE: u32 = 500;
 /// Maximum number of pods fetched in full per search. The rest wait for the next search.
 const MAX_FETCHED_PODS: usize = 500;
-const MISSED_NOTE: &str = "this pod should have a sidecar but has none, because the lictor webhook \
-    did not respond when the pod was created, or its namespace was labeled later: unless the \
-    operator replaces it, delete it so that its controller recreates it";
 
 /// The result of the latest search.
 #[derive(Debug, Default)]
@@ -57,13 +54,16 @@ impl Search {
             .labels(&status)
             .fields("status.phase!=Succeeded,status.phase!=Failed")
             .limit(PAGE_SIZE);
-        let (mut listed, mut fetched) = (BTreeMap::new(), 0);
+        let (mut listed, mut injecting_since, mut fetched) = (BTreeMap::new(), BTreeMap::new(), 0);
         loop {
             let found = pods.list(&page).await?;
             for pod in found.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
                 let (key, uid) = (object_key(pod), pod.uid().unwrap_or_default());
                 let Some(settings) = namespaces.settings(&key.0) else { continue };
-                if !settings.injects && !asks_for_sidecar(pod, &context.config) {
+                if !settings.injects
+                    && !settings.has_transparent_label
+                    && !asks_for_sidecar(pod, &context.config)
+                {
                     continue;
                 }
                 let is_known = self.pods.get(&key).is_some_and(|(known, _)| *known == uid);
@@ -73,9 +73,14 @@ impl Search {
                     if let Some(pod) = &pod
                         && matches!(pod.gap.in_namespace(settings), Some(Gap::NoSidecar { .. }))
                     {
-                        context
-                            .warn(&pod.reference(&key), "NotInjected", "Inject", MISSED_NOTE)
-                            .await;
+                        let since = match injecting_since.entry(key.0.clone()) {
+                            Entry::Occupied(known) => *known.get(),
+                            Entry::Vacant(new) => {
+                                *new.insert(namespaces.injecting_since(context, &key.0).await?)
+                            }
+                        };
+                        let note = missed_note(pod, since, &context.config);
+                        context.warn(&pod.reference(&key), "NotInjected", "Inject", &note).await;
                     }
                     self.pods.insert(key.clone(), (uid.clone(), pod));
                 }
@@ -89,6 +94,25 @@ impl Search {
         self.pods.retain(|key, (uid, _)| listed.get(key) == Some(uid));
         Ok(())
     }
+}
+
+/// Returns the cause and the fix for a pod without a sidecar. `since` is the time since which its
+/// namespace injects.
+pub(super) fn missed_note(pod: &UnprotectedPod, since: Option<i64>, config: &Config) -> String {
+    let was_missed = pod.gap == Gap::NoSidecar { is_annotated: false }
+        && since.is_some_and(|since| pod.created > since);
+    let cause = match was_missed {
+        true => "the lictor webhook did not respond when it was created",
+        false => "it is older than the latest change to its injection settings",
+    };
+    let fix = match pod.controller {
+        None => "create it again from its manifest",
+        Some(_) if was_missed && !config.inject.keep_unprotected_pods => {
+            "the operator will evict it"
+        }
+        Some(_) => "restart its workload",
+    };
+    format!("this pod should have a sidecar but has none, because {cause}: {fix}")
 }
 
 fn asks_for_sidecar(pod: &PartialObjectMeta<Pod>, config: &Config) -> bool {

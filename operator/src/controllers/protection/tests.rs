@@ -62,8 +62,8 @@ impl Cluster {
             "namespaces" => list(vec![json!({"metadata": {
                 "name": "shop", "labels": {"lictor.dev/connect-inject": "true"},
                 "managedFields": [
-                    written_by("kubectl", LABELED_AT, json!({"f:metadata": {"f:labels": {}}})),
-                    written_by("other", AFTER, json!({"f:metadata": {"f:annotations": {}}})),
+                    written_by("kubectl", LABELED_AT, json!({"f:metadata": {"f:labels": {"f:lictor.dev/connect-inject": {}}}})),
+                    written_by("other", AFTER, json!({"f:metadata": {"f:labels": {"f:team": {}}}})),
                 ],
             }})]),
             "pods" if query.contains("cni") => {
@@ -93,13 +93,20 @@ async fn run_passes(cluster: Cluster) -> (UnprotectedPods, Vec<String>) {
     let served = Arc::clone(&cluster);
     let (context, _stop) = api_server::context(move |request| {
         let (uri, method) = (request.uri(), request.method().as_str());
-        (200, served.lock().unwrap().respond(method, uri.path(), uri.query().unwrap_or_default()))
+        let body =
+            served.lock().unwrap().respond(method, uri.path(), uri.query().unwrap_or_default());
+        match uri.path().ends_with("/budgeted/eviction") {
+            true => (429, json!({"kind": "Status", "status": "Failure", "code": 429})),
+            false => (200, body),
+        }
     })
     .await;
     let mut config = Config::for_tests();
     config.sidecar.transparent_proxy.cni = true;
     let config = Arc::new(config);
-    let context = Context::new(context.client.clone(), Arc::clone(&config), ());
+    let single_attempt = context.single_attempt_client.clone();
+    let mut context = Context::new(context.client.clone(), Arc::clone(&config), ());
+    context.single_attempt_client = single_attempt;
     let mut namespaces = Namespaces::default();
     namespaces.set_labels("shop", &[("lictor.dev/connect-inject".into(), "true".into())].into());
     namespaces.refresh(&context).await.unwrap();
@@ -139,6 +146,33 @@ async fn lists_every_gap_and_evicts_only_a_controlled_pod_that_is_newer_than_the
     let lists: Vec<String> = written.map(|it| it.split(": ").nth(1).unwrap().to_owned()).collect();
     let missed = "shop/annotated, shop/bare, shop/missed, shop/older, shop/same-second";
     assert_eq!(lists, [missed, "shop/outside", "shop/host"]);
+}
+
+#[tokio::test]
+async fn blocked_eviction_is_reported_and_delays_no_other_pod() {
+    let pods = vec![pod("budgeted", AFTER, json!({})), pod("web", AFTER, json!({}))];
+    let (_, writes) = run_passes(Cluster { pods, ..Cluster::default() }).await;
+    let expected =
+        ["shop/pods/budgeted/eviction", "shop/events", "shop/pods/web/eviction", "shop/events"];
+    assert_eq!(writes[2..], expected);
+}
+
+#[test]
+fn event_names_one_cause_and_one_fix() {
+    for (created, controller, keeps, expected) in [
+        (9, Some("web"), false, "did not respond when it was created: the operator will evict it"),
+        (9, Some("web"), true, "did not respond when it was created: restart its workload"),
+        (9, None, false, "did not respond when it was created: create it again from its manifest"),
+        (1, Some("web"), false, "its injection settings: restart its workload"),
+    ] {
+        let (gap, controller) =
+            (Gap::NoSidecar { is_annotated: false }, controller.map(str::to_owned));
+        let pod = UnprotectedPod { gap, uid: String::new(), created, controller };
+        let mut config = Config::for_tests();
+        config.inject.keep_unprotected_pods = keeps;
+        let note = search::missed_note(&pod, Some(5), &config);
+        assert!(note.ends_with(expected), "{note}");
+    }
 }
 
 #[tokio::test]
@@ -190,6 +224,9 @@ fn gap_counts_only_where_protection_is_asked_for() {
         let asking = NamespaceSettings { injects: true, is_transparent: true, ..plain };
         assert_eq!(gap.in_namespace(asking), Some(gap));
     }
+    let labeled = NamespaceSettings { has_transparent_label: true, ..plain };
+    let missing = Gap::NoSidecar { is_annotated: false };
+    assert_eq!(missing.in_namespace(labeled), Some(Gap::InjectionOff));
     let annotated = Gap::NoSidecar { is_annotated: true };
     assert_eq!(annotated.in_namespace(excluded), Some(Gap::ExcludedNamespace));
 }

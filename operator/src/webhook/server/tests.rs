@@ -146,6 +146,25 @@ fn warns_about_a_workload_whose_pods_will_be_rejected() {
 }
 
 #[test]
+fn warns_about_settings_of_a_workload_that_have_no_effect() {
+    let (injecting, transparent) = ("lictor.dev/connect-inject", "lictor.dev/transparent-proxy");
+    let unknown_key = json!({"lictor.dev/proxy-config-map": r#"{"timeout": 5}"#});
+    for (label, annotations, expected) in [
+        (injecting, unknown_key, "\"timeout\" has no effect"),
+        (transparent, json!({}), "its pods get no sidecar"),
+        ("team", json!({transparent: "true"}), "its pods get no sidecar"),
+    ] {
+        let mut review = request(annotations);
+        let template = review["request"]["object"].take();
+        review["request"]["object"] = json!({"metadata": {}, "spec": {"template": template}});
+        let webhook = webhook_with_labels(&json!({label: "true"}));
+        let response = webhook.review_resource(review.to_string().as_bytes()).response.unwrap();
+        let warnings = response.warnings.unwrap_or_default().concat();
+        assert!(warnings.contains(expected), "{label}: {warnings}");
+    }
+}
+
+#[test]
 fn pod_without_cluster_dns_gets_server_ip() {
     let service = json!({
         "metadata": {"name": "lictor-server", "namespace": "lictor"},
