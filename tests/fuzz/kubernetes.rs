@@ -82,12 +82,13 @@ pub(crate) fn check_probe_relay(input: &[u8]) {
     let container = json!({"livenessProbe": {"httpGet": {"port": 80, "path": path}}});
     let mut pod = json!({"spec": {"containers": [container]}});
     let relays = probes::redirect(&mut pod, &RelaySettings::default());
-    let target = pod["spec"]["containers"][0]["livenessProbe"]["httpGet"]["path"].as_str().unwrap();
-    assert_eq!(target.parse::<http::uri::PathAndQuery>().unwrap(), target);
+    let target = pod["spec"]["containers"][0]["livenessProbe"]["httpGet"]["path"].as_str();
+    let target = target.expect("the probe has a path");
+    assert_eq!(target.parse::<http::uri::PathAndQuery>().expect("the target is valid"), target);
     let variables = probes::variables(&relays);
     let [(_, exposed), (_, json)] = &variables[..] else { panic!("{variables:?}") };
     assert!(!exposed.contains([',', '$']) && !json.contains('$'), "{variables:?}");
-    exposed.parse::<lictor_sidecar::pod::Exposed>().unwrap();
+    exposed.parse::<lictor_sidecar::pod::Exposed>().expect("the sidecar accepts the relay");
     let read = probes::existing_relays(|_| Some(json));
     probes::restore(&mut pod, &read);
     assert_eq!(probes::redirect(&mut pod, &RelaySettings::default()), relays);
