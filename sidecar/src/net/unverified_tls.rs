@@ -29,6 +29,7 @@ pub(super) async fn connect(address: SocketAddr) -> io::Result<TlsStream<TcpStre
     TlsConnector::from(Arc::new(config)).connect(name, stream).await
 }
 
+/// Also skips the handshake signature, because kubelet accepts short RSA keys that rustls rejects.
 #[derive(Debug)]
 struct AnyCertificate(Vec<SignatureScheme>);
 
