@@ -42,7 +42,7 @@ pub(crate) fn is_back(cluster: &Cluster) {
     cluster.kubectl(&["-n", SYSTEM, "rollout", "status", OPERATOR_DEPLOYMENT, "--timeout=60s"]);
     resources::are_gone(cluster);
     let note = cluster.event(SHOP, "NotInjected", UNINJECTED_POD_NAME);
-    assert!(note.contains("delete it"), "{note}");
+    assert!(note.contains("create it again"), "{note}");
 }
 
 /// When the leading operator is killed, the other replica must take over the leader election Lease
