@@ -3377,7 +3377,7 @@ rules:
     resources: [mutatingwebhookconfigurations]
     resourceNames: [lictor-lictor-injector]
     verbs: [delete]
-  # Delete the cleanup objects. This role is removed together with its binding, which is deleted last.
+  # Delete the cleanup objects. This role is removed together with its binding.
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterrolebindings]
     resourceNames: ["lictor:lictor-cleanup"]
@@ -3386,7 +3386,7 @@ rules:
     resources: [roles, rolebindings]
     resourceNames: [lictor-cleanup, "lictor:lictor-cleanup-dns"]
     verbs: [patch, delete]
-  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [lictor-operator], verbs: [patch, delete]}
+  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [lictor-operator], verbs: [patch]}
 ---
 # Source: lictor/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -3524,6 +3524,8 @@ rules:
   # Delete the objects that the operator created: the webhook CA, the server keys and the lease.
   - {apiGroups: [""], resources: [secrets], resourceNames: [lictor-operator-webhook-ca, lictor-server-keys], verbs: [get, delete]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [lictor-operator], verbs: [delete]}
+  # Delete the operator's ServiceAccount, as the last step. This role and its binding are removed together with it.
+  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [lictor-operator], verbs: [delete]}
 ---
 # Source: lictor/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

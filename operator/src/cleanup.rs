@@ -5,9 +5,9 @@
 //! namespace is gone. `lictor-operator cleanup` runs the same steps manually.
 //!
 //! The rest of the release is already deleted at that point. A pod's token is valid only while its
-//! ServiceAccount exists (plus ten seconds of API server caching), and a permission ends as soon as
-//! its binding is deleted. The chart therefore tells Helm to keep the operator's ServiceAccount and
-//! one role, and the cleanup deletes them last. External servers must still validate the operator's
+//! ServiceAccount exists, and a permission ends as soon as its binding is deleted. The chart therefore
+//! tells Helm to keep the operator's ServiceAccount and the cleanup roles, and the cleanup deletes
+//! them last. External servers must still validate the operator's
 //! token with a TokenReview, so their ServiceAccount and role are kept too.
 //!
 //! The release can be reinstalled at any moment under the same names, and Helm then adopts the
@@ -117,7 +117,7 @@ async fn clean_up_release(
         let cleanup_rbac = release::mark_cleanup_rbac(client, config).await;
         sleep(INSTALL_TIMEOUT).await;
         check_uninstalled(client, config).await?;
-        match release::delete_cleanup_rbac(client, cleanup_rbac).await {
+        match release::delete_cleanup_rbac(client, config, cleanup_rbac).await {
             true => Ok(()),
             false => Err(CleanupError::Installed(config.release())),
         }

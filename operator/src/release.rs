@@ -62,16 +62,15 @@ impl NamedObject {
 
     /// Deletes the object. Succeeds if it does not exist.
     pub async fn delete(&self, client: &Client) -> Result<(), kube::Error> {
-        self.delete_with_preconditions(client, None).await
+        self.delete_with(client, &DeleteParams::default()).await
     }
 
-    async fn delete_with_preconditions(
+    async fn delete_with(
         &self,
         client: &Client,
-        preconditions: Option<Preconditions>,
+        parameters: &DeleteParams,
     ) -> Result<(), kube::Error> {
-        let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
-        match self.api(client).delete(&self.name, &parameters).await {
+        match self.api(client).delete(&self.name, parameters).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
             deleted => deleted.map(drop),
         }
@@ -160,30 +159,32 @@ fn dns_role(config: &Config, component: &str) -> [NamedObject; 2] {
     [binding, NamedObject::new::<Role>(Some(DNS_NAMESPACE), name)]
 }
 
-/// Returns the RBAC objects that the cleanup needs, in deletion order. The last object grants the
-/// permission to delete the others.
+/// Returns the RBAC objects that the cleanup deletes, in order.
+///
+/// Two deletions end the operator's access, so they come last. Deleting the ClusterRoleBinding
+/// leaves only the rights of [`cleanup_role`]. Deleting the operator's ServiceAccount invalidates its
+/// token. Kubernetes garbage collects the remaining roles with these two objects.
 fn cleanup_rbac(config: &Config) -> Vec<NamedObject> {
-    let (namespace, name) = (config.namespace.as_str(), config.cleanup_name());
-    let account = |name| NamedObject::new::<ServiceAccount>(Some(namespace), name);
-    let [dns_binding, dns] = dns_role(config, "cleanup");
-    // Only the binding is listed, because it owns the ClusterRoles and Kubernetes garbage collects
-    // them with it.
+    let account = |name| NamedObject::new::<ServiceAccount>(Some(&config.namespace), name);
     let [_, binding] = cluster_role(config, "cleanup");
-    let mut cleanup_rbac = vec![
-        NamedObject::new::<RoleBinding>(Some(namespace), name.clone()),
-        NamedObject::new::<Role>(Some(namespace), name),
-        dns_binding,
-        dns,
-    ];
+    let mut cleanup_rbac = Vec::from(dns_role(config, "cleanup"));
     if config.servers.external {
         // External servers use this ServiceAccount to validate the operator's token with a
         // TokenReview.
         cleanup_rbac.push(account(format!("{}-server", config.fullname)));
     }
-    // The binding can be deleted after the operator's ServiceAccount, because the API server caches
-    // the operator's token for a few seconds.
-    cleanup_rbac.extend([account(config.operator_name()), binding]);
+    cleanup_rbac.extend([binding, account(config.operator_name())]);
     cleanup_rbac
+}
+
+/// Returns the cleanup's RoleBinding and Role in the release's namespace. They allow the deletion of
+/// the operator's ServiceAccount.
+fn cleanup_role(config: &Config) -> [NamedObject; 2] {
+    let (namespace, name) = (Some(config.namespace.as_str()), config.cleanup_name());
+    [
+        NamedObject::new::<RoleBinding>(namespace, name.clone()),
+        NamedObject::new::<Role>(namespace, name),
+    ]
 }
 
 // === another release ===
@@ -307,13 +308,35 @@ pub async fn mark_cleanup_rbac(
 /// reinstall has changed any of them in the meantime.
 pub async fn delete_cleanup_rbac(
     client: &Client,
+    config: &Config,
     marked: Vec<(NamedObject, Preconditions)>,
 ) -> bool {
-    for (object, state) in marked {
-        match object.delete_with_preconditions(client, Some(state)).await {
+    let account = marked.last().filter(|(object, _)| object.name == config.operator_name());
+    if let Some((account, Preconditions { uid: Some(uid), .. })) = account {
+        let owner = OwnerReference {
+            api_version: account.kind.api_version.clone(),
+            kind: account.kind.kind.clone(),
+            name: account.name.clone(),
+            uid: uid.clone(),
+            ..OwnerReference::default()
+        };
+        for object in cleanup_role(config) {
+            match object.set_owner(client, &owner).await {
+                Err(error) if !object.is_missing(&error) => log_delete_failure(&object, &error),
+                _ => {}
+            }
+        }
+    }
+    // A reinstall changes the ServiceAccount before any role, so a dry run detects it in time.
+    let dry_run = account.map(|marked| (marked, true));
+    for ((object, state), dry_run) in dry_run.into_iter().chain(marked.iter().map(|it| (it, false)))
+    {
+        let preconditions = Some(state.clone());
+        let parameters = DeleteParams { preconditions, dry_run, ..DeleteParams::default() };
+        match object.delete_with(client, &parameters).await {
             Ok(()) => {}
             Err(kube::Error::Api(status)) if status.code == 409 => return false,
-            Err(error) => log_delete_failure(&object, &error),
+            Err(error) => log_delete_failure(object, &error),
         }
     }
     true
@@ -392,10 +415,10 @@ mod tests {
         let names = |config: &Config| -> Vec<String> {
             cleanup_rbac(config).into_iter().map(|right| right.name).collect()
         };
-        assert_eq!(names(&config)[4..], ["lictor-operator", "lictor:lictor-cleanup"]);
+        assert_eq!(names(&config)[2..], ["lictor:lictor-cleanup", "lictor-operator"]);
         config.servers.external = true;
-        let last = ["lictor-server", "lictor-operator", "lictor:lictor-cleanup"];
-        assert_eq!(names(&config)[4..], last);
+        let last = ["lictor-server", "lictor:lictor-cleanup", "lictor-operator"];
+        assert_eq!(names(&config)[2..], last);
     }
 
     /// GKE Autopilot forbids writes to `kube-system`.

@@ -154,7 +154,8 @@ fn cleanup_permissions_survive_uninstall() {
         "roles mesh-system:mesh-cleanup-dns: delete patch",
         "secrets mesh-operator-webhook-ca: delete get",
         "secrets mesh-server-keys: delete get",
-        "serviceaccounts mesh-operator: delete patch",
+        "serviceaccounts mesh-operator: delete",
+        "serviceaccounts mesh-operator: patch",
         "services mesh-webhook: get",
         "statefulsets mesh-server: get",
     ];

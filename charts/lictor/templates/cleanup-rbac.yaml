@@ -34,7 +34,7 @@ rules:
     resources: [mutatingwebhookconfigurations]
     resourceNames: [{{ .Release.Namespace }}-{{ $fullname }}-injector]
     verbs: [delete]
-  # Delete the cleanup objects. This role is removed together with its binding, which is deleted last.
+  # Delete the cleanup objects. This role is removed together with its binding.
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterrolebindings]
     resourceNames: ["{{ $cluster }}"]
@@ -43,7 +43,7 @@ rules:
     resources: [roles, rolebindings]
     resourceNames: [{{ $name }}, "{{ $cluster }}-dns"]
     verbs: [patch, delete]
-  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [{{ $operator }}], verbs: [patch, delete]}
+  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [{{ $operator }}], verbs: [patch]}
   {{- if $elsewhere }}
   # Delete the objects that let external servers review the operator's token.
   - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [{{ $fullname }}-server], verbs: [patch, delete]}
@@ -75,6 +75,8 @@ rules:
   # Delete the objects that the operator created: the webhook CA, the server keys and the lease.
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $operator }}-webhook-ca, {{ $fullname }}-server-keys], verbs: [get, delete]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $operator }}], verbs: [delete]}
+  # Delete the operator's ServiceAccount, as the last step. This role and its binding are removed together with it.
+  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [{{ $operator }}], verbs: [delete]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -78,9 +78,10 @@ async fn deletes_created_objects_before_rbac_objects() {
     assert_eq!(names[0], "lictor-lictor-injector");
     assert_eq!(names[1..5], own);
     assert_eq!(deleted[2], "/api/v1/namespaces/shop/configmaps/lictor-roots");
-    let account = "/api/v1/namespaces/lictor/serviceaccounts/lictor-operator".to_owned();
-    assert!(deleted[5..].contains(&account), "{deleted:?}");
-    assert!(deleted.last().unwrap().ends_with("clusterrolebindings/lictor:lictor-cleanup"));
+    // The API server may reject any request that follows the deletion of the account.
+    let [.., binding, account] = &deleted[..] else { panic!("{deleted:?}") };
+    assert!(binding.ends_with("clusterrolebindings/lictor:lictor-cleanup"), "{deleted:?}");
+    assert_eq!(account, "/api/v1/namespaces/lictor/serviceaccounts/lictor-operator");
 }
 
 #[tokio::test]
@@ -120,7 +121,7 @@ async fn keeps_objects_adopted_by_reinstall() {
     })
     .await;
     let cleanup_rbac = release::mark_cleanup_rbac(&context.client, &context.config).await;
-    assert!(!release::delete_cleanup_rbac(&context.client, cleanup_rbac).await);
+    assert!(!release::delete_cleanup_rbac(&context.client, &context.config, cleanup_rbac).await);
     let deleted = deleted.lock().unwrap();
     assert!(deleted.iter().all(|path| !path.contains("/clusterrolebindings/")), "{deleted:?}");
 }

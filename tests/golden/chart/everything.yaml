@@ -596,7 +596,7 @@ rules:
     resources: [mutatingwebhookconfigurations]
     resourceNames: [mesh-system-mesh-injector]
     verbs: [delete]
-  # Delete the cleanup objects. This role is removed together with its binding, which is deleted last.
+  # Delete the cleanup objects. This role is removed together with its binding.
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterrolebindings]
     resourceNames: ["mesh-system:mesh-cleanup"]
@@ -605,7 +605,7 @@ rules:
     resources: [roles, rolebindings]
     resourceNames: [mesh-cleanup, "mesh-system:mesh-cleanup-dns"]
     verbs: [patch, delete]
-  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [mesh-operator], verbs: [patch, delete]}
+  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [mesh-operator], verbs: [patch]}
 ---
 # Source: lictor/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -755,6 +755,8 @@ rules:
   # Delete the objects that the operator created: the webhook CA, the server keys and the lease.
   - {apiGroups: [""], resources: [secrets], resourceNames: [mesh-operator-webhook-ca, mesh-server-keys], verbs: [get, delete]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [mesh-operator], verbs: [delete]}
+  # Delete the operator's ServiceAccount, as the last step. This role and its binding are removed together with it.
+  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [mesh-operator], verbs: [delete]}
 ---
 # Source: lictor/templates/cleanup-rbac.yaml
 # Permissions to remove the forwarding rule from cluster DNS. Helm also keeps these objects when dns.coredns.manage is

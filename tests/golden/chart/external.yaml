@@ -251,7 +251,7 @@ rules:
     resources: [mutatingwebhookconfigurations]
     resourceNames: [mesh-system-lictor-injector]
     verbs: [delete]
-  # Delete the cleanup objects. This role is removed together with its binding, which is deleted last.
+  # Delete the cleanup objects. This role is removed together with its binding.
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterrolebindings]
     resourceNames: ["mesh-system:lictor-cleanup"]
@@ -260,7 +260,7 @@ rules:
     resources: [roles, rolebindings]
     resourceNames: [lictor-cleanup, "mesh-system:lictor-cleanup-dns"]
     verbs: [patch, delete]
-  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [lictor-operator], verbs: [patch, delete]}
+  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [lictor-operator], verbs: [patch]}
   # Delete the objects that let external servers review the operator's token.
   - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [lictor-server], verbs: [patch, delete]}
 ---
@@ -402,6 +402,8 @@ rules:
   # Delete the objects that the operator created: the webhook CA, the server keys and the lease.
   - {apiGroups: [""], resources: [secrets], resourceNames: [lictor-operator-webhook-ca, lictor-server-keys], verbs: [get, delete]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [lictor-operator], verbs: [delete]}
+  # Delete the operator's ServiceAccount, as the last step. This role and its binding are removed together with it.
+  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [lictor-operator], verbs: [delete]}
 ---
 # Source: lictor/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
