@@ -54,7 +54,7 @@ pub use admin::{probe, readiness::Handle};
 pub use app::{Running, Sidecar};
 pub use config::Config;
 pub use error::Error;
-pub use l7::telemetry::trace_context;
+pub use telemetry::trace_context;
 pub use lictor_copy::limit_memory;
 pub use net::{ports::raise_file_limit, redirect};
 pub use pod::{annotations, token};

@@ -21,7 +21,7 @@ use lictor_api::mesh::v1;
 
 use super::upstream::{InvalidConfigItem, parse_cluster, parse_target};
 use crate::{
-    l7::routes::Routes,
+    routes::Routes,
     policy::{Policy, Revocations},
     target::Target,
     tls::material::Roots,

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     access_log::failures::Failures,
     control::snapshot::Snapshot,
-    l7::telemetry::Telemetry,
+    telemetry::Telemetry,
     net::dial::DnsCache,
     policy::Policy,
     target::{Bind, UpstreamKey},

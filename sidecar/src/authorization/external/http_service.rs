@@ -17,7 +17,7 @@ use super::{
     headers::{identity_header, is_protected, parse_added_headers},
 };
 use crate::{
-    l7::authorization::{Caller, connector::Connector},
+    authorization::{Caller, connector::Connector},
     net::fetch::Failure,
 };
 

@@ -15,7 +15,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::{key_set::KeySet, token::Token, token_cache::TokenCache};
 use crate::{
-    l7::authorization::{
+    authorization::{
         Authorizer,
         testing::{
             MockServer, authorize, authorizer, configure, http_intentions, path_match, request,

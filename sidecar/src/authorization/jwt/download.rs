@@ -22,7 +22,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::either::Either;
 use url::{Position, Url};
 
-use crate::{l7::authorization::connector::Connector, net::fetch::Failure};
+use crate::{authorization::connector::Connector, net::fetch::Failure};
 
 const MAX_DOCUMENT_BYTES: usize = 1024 * 1024;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -21,7 +21,7 @@ use hyper_util::rt::TokioIo;
 use lictor_api::mesh::v1;
 use tokio::{sync::Semaphore, time::timeout};
 
-use crate::{l7::authorization::connector::Connector, net::fetch::Failure};
+use crate::{authorization::connector::Connector, net::fetch::Failure};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Further requests wait, and the wait counts toward their timeout.

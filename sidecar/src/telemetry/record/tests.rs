@@ -13,7 +13,7 @@ use tokio::{net::TcpListener, sync::mpsc, time::timeout};
 
 use super::*;
 use crate::{
-    l7::telemetry::span_export::MAX_QUEUED_SPANS, metrics::requests::append_request_metrics,
+    telemetry::span_export::MAX_QUEUED_SPANS, metrics::requests::append_request_metrics,
     net::dial::DnsCache,
 };
 

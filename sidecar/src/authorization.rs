@@ -7,6 +7,7 @@
 //! INVARIANT: every request is decided with the current configuration. Key sets, verified tokens,
 //! token buckets and connections are kept across updates that do not change their settings.
 
+pub(crate) mod client_certificate;
 mod connector;
 mod external;
 mod jwt;

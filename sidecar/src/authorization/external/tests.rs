@@ -14,7 +14,7 @@ use super::{
     },
 };
 use crate::{
-    l7::authorization::{
+    authorization::{
         Authorizer,
         testing::{
             MockServer, allow_all, authorize, authorizer, caller, prefix_match, request, response,

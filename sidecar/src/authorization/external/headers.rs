@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue};
 use lictor_api::mesh::v1;
 
-use crate::{l7::authorization::Caller, net::fetch::Failure};
+use crate::{authorization::Caller, net::fetch::Failure};
 
 const CLIENT_CERTIFICATE: &str = "x-forwarded-client-cert";
 

@@ -20,7 +20,7 @@ use super::{
     download::{download_key_set, millis_or, read_small_file},
     key_set::KeySet,
 };
-use crate::{l7::authorization::connector::Connector, net::fetch::Failure};
+use crate::{authorization::connector::Connector, net::fetch::Failure};
 
 const DEFAULT_CACHE_DURATION: Duration = Duration::from_secs(300);
 const MAX_CACHE_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -7,7 +7,7 @@ use http::HeaderValue;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use rustls_pki_types::CertificateDer;
 
-use super::authorization::Caller;
+use super::Caller;
 
 /// Number of certificate bytes in one PEM line of 64 characters.
 const BYTES_PER_PEM_LINE: usize = 48;
@@ -55,7 +55,7 @@ mod tests {
     use rustls_pki_types::pem::PemObject as _;
 
     use super::*;
-    use crate::l7::authorization::testing::caller;
+    use crate::authorization::testing::caller;
 
     fn certificate(common_name: Option<&str>) -> CertificateDer<'static> {
         let mut params = CertificateParams::default();

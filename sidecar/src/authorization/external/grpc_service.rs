@@ -27,7 +27,7 @@ use super::{
     },
 };
 use crate::{
-    l7::authorization::{Caller, connector::Connector, query::replace_query_parameter},
+    authorization::{Caller, connector::Connector, query::replace_query_parameter},
     net::fetch::Failure,
 };
 

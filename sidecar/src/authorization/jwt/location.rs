@@ -10,7 +10,7 @@ use lictor_api::mesh::v1::{self, jwt_location::Location};
 use lictor_rules::query_parameter;
 
 use super::token::TokenError;
-use crate::l7::authorization::query::replace_query_parameter;
+use crate::authorization::query::replace_query_parameter;
 
 /// Limits the number of signatures that one request can make the sidecar verify for a provider.
 const MAX_TOKENS_PER_REQUEST: usize = 4;
