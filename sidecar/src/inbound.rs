@@ -45,17 +45,15 @@ use rustls::ServerConfig;
 use rustls_pki_types::CertificateDer;
 use socket2::SockRef;
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
+use lictor_l7::limits::RequestLimiter;
 
 use self::application::Application;
 use crate::{
     access_log::Record,
     config::Limits,
     control::state::{State, wait_until_set},
-    l7::{
-        authorization::{Authorizer, Caller},
-        limits::RequestLimiter,
-        telemetry::RouteMetrics,
-    },
+    authorization::{Authorizer, Caller},
+    telemetry::RouteMetrics,
     net::{
         count::{ConnectionCounter, ConnectionGuard},
         drain::Drain,

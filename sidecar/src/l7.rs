@@ -1,22 +1,99 @@
-//! The parts of the HTTP proxy that inbound and outbound requests share.
-//!
-//! [`server`] reads the requests of a client connection, and passes each one to a handler with its
-//! [`exchange::Exchange`]. The handlers are in `crate::inbound` and `crate::outbound`. They forward
-//! the request over a connection from a [`pool`], and return the response with a streaming body.
+//! Implements the interfaces of the HTTP engine with the sidecar's logs, certificates and checks.
 
-pub(crate) mod authorization;
-pub(crate) mod client_certificate;
-mod coalesce;
-pub(crate) mod deadlines;
-mod eviction;
-pub(crate) mod exchange;
-pub(crate) mod headers;
-pub(crate) mod limits;
-pub(crate) mod pool;
-mod reply;
-pub(crate) mod request_body;
-pub(crate) mod routes;
-pub(crate) mod server;
-mod session;
-pub(crate) mod telemetry;
-pub(crate) mod transport;
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use http::{HeaderMap, StatusCode, request::Parts};
+use lictor_l7::{record, request_body::ClientBody, transport::PeerTrust};
+use tokio::sync::watch;
+
+use crate::{
+    access_log::Record,
+    authorization::BodySource,
+    net::race::BoxFuture,
+    outcome::Outcome,
+    telemetry::{RequestRecord, RequestSource},
+    tls::{certs::Identity, peer::Peer},
+    upstream::cluster::Attempt,
+};
+
+pub(crate) type Exchange = lictor_l7::exchange::Exchange<TrackedRequest>;
+pub(crate) type ResponseBody = lictor_l7::exchange::ResponseBody<TrackedRequest>;
+pub(crate) type PendingResponse = lictor_l7::server::PendingResponse<TrackedRequest>;
+
+/// What the sidecar keeps for a request until its response has ended.
+pub(crate) struct TrackedRequest {
+    pub(crate) telemetry: RequestRecord,
+    /// Counts an outbound request toward the load of its instance.
+    pub(crate) attempt: Option<Attempt>,
+}
+
+impl TrackedRequest {
+    pub(crate) fn begin(source: &Arc<RequestSource>, head: &mut Parts) -> Self {
+        Self { telemetry: RequestRecord::begin(source, head), attempt: None }
+    }
+}
+
+impl record::RequestRecord for TrackedRequest {
+    fn set_response(&mut self, status: StatusCode, headers: &HeaderMap) {
+        self.telemetry.set_response(status, headers);
+    }
+
+    fn set_trailers(&mut self, trailers: &HeaderMap) {
+        self.telemetry.set_trailers(trailers);
+    }
+
+    fn fail(&mut self, outcome: Outcome) {
+        self.telemetry.fail(outcome);
+        self.attempt = None;
+    }
+
+    fn complete(&mut self) {
+        self.telemetry.complete();
+    }
+}
+
+impl record::ConnectionRecord for Record {
+    fn bytes(&self) -> &lictor_copy::Bytes {
+        &self.bytes
+    }
+
+    fn track_until_idle(&self, limit: Duration) -> impl Future<Output = Outcome> + Send {
+        Record::track_until_idle(self, limit)
+    }
+}
+
+impl BodySource for ClientBody {
+    fn read_prefix(&self, limit: usize) -> impl Future<Output = Result<(Bytes, bool), Outcome>> + Send {
+        ClientBody::read_prefix(self, limit)
+    }
+}
+
+/// Trusts an instance until its root CA is removed.
+pub(crate) struct InstanceTrust {
+    peer: Peer,
+    /// This sidecar's certificate and roots.
+    identities: watch::Receiver<Option<Arc<Identity>>>,
+}
+
+impl InstanceTrust {
+    pub(crate) fn new(peer: Peer, mut identities: watch::Receiver<Option<Arc<Identity>>>) -> Self {
+        // The roots may have changed during the handshake.
+        identities.mark_changed();
+        Self { peer, identities }
+    }
+}
+
+impl PeerTrust for InstanceTrust {
+    fn is_trusted(&mut self) -> bool {
+        if !self.identities.has_changed().unwrap_or(false) {
+            return true;
+        }
+        let roots = self.identities.borrow_and_update().as_ref().map(|now| Arc::clone(now.roots()));
+        roots.is_none_or(|roots| self.peer.is_trusted_by(roots))
+    }
+
+    fn wait_until_distrusted(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.peer.wait_until_distrusted(self.identities.clone()))
+    }
+}

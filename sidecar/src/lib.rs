@@ -7,7 +7,7 @@
 //!
 //! The modules are listed by layer, highest first. A module imports only from lower layers. A good
 //! reading order is [`config`], `app`, `control`, `outbound`, `upstream`, `inbound`, and then
-//! [`lictor_copy`], which copies the bytes.
+//! [`lictor_copy`], which copies the bytes, and [`lictor_l7`], which forwards HTTP.
 
 #![forbid(unsafe_code)]
 
@@ -21,15 +21,21 @@ mod inbound;
 mod outbound;
 pub mod pod;
 
-// Layer: `admin` serves HTTP endpoints for operators, and `upstream` balances connections across
-// instances. `l7` has the shared parts of the HTTP proxy. Its routes, pools and telemetry are also
-// used by the layer below.
-mod admin;
+// Layer: connects the HTTP engine, `lictor_l7`, to this crate.
 mod l7;
+
+// Layer: `admin` serves HTTP endpoints for operators, `authorization` decides inbound requests, and
+// `upstream` balances connections across instances.
+mod admin;
+mod authorization;
 mod upstream;
 
 // Layer: the control plane client, the shared state, and their supporting modules.
 mod control;
+
+mod routes;
+
+mod telemetry;
 
 mod access_log;
 pub mod config;
@@ -42,7 +48,6 @@ mod net;
 
 // Lowest layer: modules that import no other module of this crate.
 pub mod bootstrap;
-mod outcome;
 mod policy;
 mod target;
 mod tls;
@@ -55,6 +60,7 @@ pub use app::{Running, Sidecar};
 pub use config::Config;
 pub use error::Error;
 pub use telemetry::trace_context;
+use lictor_sidecar_base::outcome;
 pub use lictor_copy::limit_memory;
 pub use net::{ports::raise_file_limit, redirect};
 pub use pod::{annotations, token};

@@ -1,13 +1,12 @@
 //! Socket helpers: listeners, dialing, connection limits, draining and traffic redirection.
 
-pub(crate) mod count;
 pub(crate) mod dial;
-pub(crate) mod drain;
 pub(crate) mod fetch;
 pub(crate) mod listener;
 pub(crate) mod pod_ip;
 pub(crate) mod ports;
-pub(crate) mod race;
 pub mod redirect;
 pub(crate) mod unix;
 mod unverified_tls;
+
+pub(crate) use lictor_sidecar_base::{count, drain, race};

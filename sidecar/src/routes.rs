@@ -8,8 +8,9 @@ use lictor_rules::{
     HeaderEditor, InvalidRule, MatchList, PrefixRewrite, RequestHasher, RetryConditions,
 };
 use rand::{Rng, RngExt as _};
+use lictor_l7::deadlines::RequestTimeouts;
 
-use super::{deadlines::RequestTimeouts, telemetry::RouteMetrics};
+use crate::telemetry::RouteMetrics;
 use crate::outcome::Side;
 
 #[derive(Debug)]

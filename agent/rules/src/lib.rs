@@ -15,7 +15,6 @@ mod expression;
 mod fields;
 #[cfg(test)]
 mod fixtures;
-mod framing;
 mod hashing;
 mod header_editor;
 mod header_template;
@@ -33,7 +32,6 @@ pub use self::{
     },
     error::InvalidRule,
     fields::{cookie, query_parameter},
-    framing::FramingScanner,
     hashing::{RequestHash, RequestHasher, stable_hash},
     header_editor::HeaderEditor,
     header_template::Variables,

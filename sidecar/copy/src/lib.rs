@@ -26,8 +26,8 @@ mod limit;
 mod stalls;
 mod tls;
 
-pub use limit::{limit_memory, limit_receive_buffer, memory_limit};
-pub use stalls::{CONNECTION_BYTES, Group, MemoryPressure, StalledConnectionGuard, stalled_bytes};
+pub use limit::{limit_memory, memory_limit};
+pub use stalls::{CONNECTION_BYTES, Group, MemoryPressure, OpenConnectionGuard, StalledConnectionGuard, stalled_bytes};
 pub use tls::{HEADER_BYTES, TlsStream};
 
 use std::{
@@ -40,7 +40,6 @@ use std::{
 
 use budget::MemoryBudgetShare;
 use socket2::SockRef;
-use stalls::OpenConnectionGuard;
 use tls::MAX_RECORD_BYTES;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},

@@ -93,10 +93,10 @@ fn available_bytes() -> usize {
 
 /// Counts a connection as open until dropped.
 #[derive(Debug)]
-pub(crate) struct OpenConnectionGuard(());
+pub struct OpenConnectionGuard(());
 
 impl OpenConnectionGuard {
-    pub(crate) fn count() -> Self {
+    pub fn count() -> Self {
         OPEN_CONNECTIONS.fetch_add(1, Relaxed);
         Self(())
     }
@@ -122,7 +122,7 @@ impl StalledConnectionGuard {
     }
 
     /// Fails once the connection must be reset.
-    pub(crate) fn check(&self) -> io::Result<()> {
+    pub fn check(&self) -> io::Result<()> {
         if self.0 < RESET_BELOW_STALL_ID.load(Relaxed) {
             return Err(io::Error::new(io::ErrorKind::OutOfMemory, MemoryPressure));
         }

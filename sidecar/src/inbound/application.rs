@@ -16,11 +16,11 @@ use std::{
 
 use lictor_api::{error::chain, mesh::v1};
 use tokio::{net::TcpStream, time::timeout};
+use lictor_l7::pool::HttpPool;
 
 use super::circuit_breaker::AppCircuitBreaker;
 use crate::{
     control::state::State,
-    l7::pool::HttpPool,
     net::{
         dial::{DialError, connect_locally},
         listener::prepare,

@@ -20,7 +20,8 @@ use std::{
 };
 
 use http::{Request, Response, StatusCode};
-use http_body_util::Either;
+use http_body_util::{Either, Full};
+use lictor_l7::grpc;
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{rt::TokioIo, server::conn::auto};
 use lictor_api::{error::chain, mesh::v1};
@@ -173,7 +174,7 @@ impl Exposer {
 
     async fn respond(&self, request: Request<Incoming>, port: u16, peer: IpAddr) -> Response<Body> {
         let proxy = self.state.snapshot.borrow().proxy.clone().unwrap_or_default();
-        let path = request.uri().path();
+        let (path, is_grpc) = (request.uri().path(), grpc::is_grpc(request.headers()));
         let is_metrics_port = self.metrics_address(&proxy).is_some_and(|at| at.port() == port);
         let metrics = self.metrics.as_ref().filter(|it| is_metrics_port && it.path() == path);
         let mut exposed = proxy.exposed_paths.iter();
@@ -204,7 +205,12 @@ impl Exposer {
             }
             (None, None) => admin_http::not_found(),
         };
-        page.await.map(Either::Right)
+        let (head, text) = page.await.into_parts();
+        let mut response = Response::from_parts(head, text.into_inner().unwrap_or_default());
+        if is_grpc {
+            grpc::convert_response(&mut response);
+        }
+        response.map(|text| Either::Right(Full::new(text)))
     }
 }
 

@@ -12,16 +12,13 @@ use std::{
 };
 
 use tokio::time::{sleep, timeout};
+use lictor_l7::{server::{ClientStream, Ending, HttpServer}, session::Session};
 
 use super::{AuthenticatedClient, Inbound, requests::InboundRequests, send_response_frame};
 use crate::{
     access_log::Record,
-    l7::{
-        authorization::Caller,
-        client_certificate,
-        server::{ClientStream, Ending, HttpServer, Session},
-        telemetry::RequestSource,
-    },
+    authorization::{Caller, client_certificate},
+    telemetry::RequestSource,
     net::race::poll_when_woken,
     outcome::{Class, Outcome, Side},
     policy::{Denied, Policy},
@@ -46,7 +43,16 @@ impl Inbound {
     ) -> Result<(), Outcome> {
         let caller = client.describe(record);
         let counted = self.admit_connection();
+        let source = RequestSource {
+            side: Side::Inbound,
+            service: record.service.clone(),
+            address: record.src_addr,
+            identity: Some(client.id.clone()),
+            telemetry: Arc::clone(&self.state.telemetry),
+            failures: Arc::clone(&self.state.failures),
+        };
         let requests = Arc::new(InboundRequests {
+            source: Arc::new(source),
             inbound: Arc::clone(self),
             client_certificate: client_certificate::header_value(&caller, client.peer.chain()),
             caller,
@@ -61,15 +67,7 @@ impl Inbound {
             let sent = send_response_frame(&mut client.stream, Answer::Ok).await;
             sent.map_err(|error| Outcome::because(Class::Reset, error))?;
         }
-        let source = RequestSource {
-            side: Side::Inbound,
-            service: record.service.clone(),
-            address: record.src_addr,
-            identity: Some(client.id.clone()),
-            telemetry: Arc::clone(&self.state.telemetry),
-            failures: Arc::clone(&self.state.failures),
-        };
-        let session = Session::new(source, requests.caller.local_address, self.group);
+        let session = Session::new(Side::Inbound, requests.caller.local_address, self.group);
         if requests.is_over_limit {
             session.close();
         }

@@ -15,20 +15,13 @@ use std::{
 use http::{HeaderValue, Response, request::Parts};
 use lictor_api::mesh::v1;
 use tokio::time::timeout;
+use lictor_l7::{deadlines::{Deadlines, RequestTimeouts}, headers::{CLIENT_CERTIFICATE, LICTOR_PEER, REASON, UNREACHED, build_request}, pool::{Lease, UpstreamBody}, request_body::ClientBody, server::Handler, transport::Socket};
 
 use super::Inbound;
 use crate::{
-    l7::{
-        authorization::{Caller, Refusal},
-        deadlines::{Deadlines, RequestTimeouts},
-        exchange::{Exchange, ResponseBody},
-        headers::{CLIENT_CERTIFICATE, LICTOR_PEER, REASON, UNREACHED, build_request},
-        pool::{Lease, UpstreamBody},
-        request_body::ClientBody,
-        server::{Handler, PendingResponse},
-        telemetry::RequestRecord,
-        transport::Socket,
-    },
+    authorization::{Caller, Refusal},
+    l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest},
+    telemetry::{RequestRecord, RequestSource},
     outcome::{Class, Outcome},
 };
 
@@ -41,6 +34,7 @@ const MARKER: HeaderValue = HeaderValue::from_static("1");
 /// The requests of one inbound connection.
 pub(super) struct InboundRequests {
     pub(super) inbound: Arc<Inbound>,
+    pub(super) source: Arc<RequestSource>,
     pub(super) caller: Caller,
     /// The application port that the client asked for. `None` is the default port.
     pub(super) port: Option<u16>,
@@ -65,7 +59,15 @@ impl From<io::Error> for DialFailure {
     }
 }
 
-impl Handler for InboundRequests {
+impl Handler<TrackedRequest> for InboundRequests {
+    fn default_host(&self) -> &str {
+        &self.source.service
+    }
+
+    fn begin_record(&self, head: &mut Parts) -> TrackedRequest {
+        TrackedRequest::begin(&self.source, head)
+    }
+
     fn handle(self: Arc<Self>, head: Parts, exchange: Box<Exchange>) -> PendingResponse {
         Box::pin(async move {
             let is_first = exchange.is_first_on_connection();
@@ -73,7 +75,7 @@ impl Handler for InboundRequests {
             if is_first && self.is_lictor_peer {
                 response.headers_mut().insert(LICTOR_PEER, MARKER);
             }
-            Ok(response)
+            response
         })
     }
 }
@@ -89,14 +91,15 @@ impl InboundRequests {
         mut exchange: Box<Exchange>,
     ) -> Response<ResponseBody> {
         let proxy = self.inbound.proxy_settings();
-        exchange.record.set_route(&self.inbound.route_metrics(&proxy));
+        exchange.record.telemetry.set_route(&self.inbound.route_metrics(&proxy));
         if self.protocol(&proxy).is_none() {
             exchange.session().close();
         }
         if let Err(outcome) = self.check_connection() {
             return self.reject(exchange, outcome);
         }
-        let added = match self.inbound.authorizer.authorize_request(&self.caller, &mut head).await {
+        let authorizer = &self.inbound.authorizer;
+        let added = match authorizer.authorize_request(&self.caller, &mut head, &exchange.upload).await {
             Ok(added) => added,
             Err(refusal) => {
                 let Refusal { outcome, response } = *refusal;
@@ -167,7 +170,7 @@ impl InboundRequests {
             total_setting: "LocalRequestTimeoutMs",
             ..RequestTimeouts::default()
         });
-        deadlines.limit(upload, self.send(head, upload, record, proxy, is_http2)).await
+        deadlines.limit(upload, self.send(head, upload, &mut record.telemetry, proxy, is_http2)).await
     }
 
     /// Sends a request to the application. Uses another connection if the application had closed
@@ -202,7 +205,7 @@ impl InboundRequests {
             }
             pool.drop_idle_connections();
         }
-        Err(Outcome::because(Class::DialFailed, reason))
+        Err(upload.take_failure().unwrap_or_else(|| Outcome::because(Class::DialFailed, reason)))
     }
 
     /// Makes sure that the pool has a connection to the application.

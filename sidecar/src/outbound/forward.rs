@@ -13,17 +13,13 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, request::Pa
 use lictor_rules::{RetryConditions, RetryFailure};
 use rand::RngExt as _;
 use tokio::{io::AsyncWriteExt as _, time::timeout};
+use lictor_l7::{headers::{REASON, UNREACHED, build_request}, pool::{Lease, SendError, UpstreamBody}, request_body::ClientBody, transport::{InstanceSocket, Socket}};
 
 use super::router::HttpCluster;
 use crate::{
     control::state::State,
-    l7::{
-        headers::{REASON, UNREACHED, build_request},
-        pool::{Lease, SendError, UpstreamBody},
-        request_body::ClientBody,
-        telemetry::RequestRecord,
-        transport::{InstanceSocket, Socket},
-    },
+    l7::InstanceTrust,
+    telemetry::RequestRecord,
     net::drain::Drain,
     outcome::{Class, Outcome},
     protocol::{
@@ -67,9 +63,9 @@ impl Forwarding<'_> {
         &mut self,
         conditions: Option<&RetryConditions>,
     ) -> Forwarded {
-        let mut retries = 0;
+        let (mut retries, mut failed) = (0, Vec::new());
         loop {
-            let result = self.send_until_delivered().await;
+            let result = self.send_until_delivered(&mut failed).await;
             let wants_retry = conditions
                 .is_some_and(|it| retries < it.max_retries() && is_retriable(it, &result));
             let has_budget = || self.cluster.limiter.take_retry(Instant::now());
@@ -79,7 +75,7 @@ impl Forwarding<'_> {
             if let Ok(response) = result {
                 response.into_body().discard();
             }
-            *self.attempt = None;
+            failed.extend(self.attempt.take().map(|attempt| Arc::clone(&attempt.instance)));
             self.record.count_retry();
             let longest =
                 FIRST_RETRY_PAUSE.saturating_mul(1 << retries.min(4)).min(MAX_RETRY_PAUSE);
@@ -89,14 +85,16 @@ impl Forwarding<'_> {
         }
     }
 
-    /// Tries instances until the request may have reached an application.
-    async fn send_until_delivered(&mut self) -> Forwarded {
+    /// Tries instances until the request may have reached an application. `failed` has the instances
+    /// that have failed this request, from first to last.
+    async fn send_until_delivered(&mut self, failed: &mut Vec<Arc<Instance>>) -> Forwarded {
         let handle = &*self.cluster.handle;
         let mut failover = Failover::begin(handle, self.selection).await.map_err(|outcome| {
             // The status of an unsupported request would blame the application.
             let is_unsupported = outcome.class == Class::Unsupported;
             if is_unsupported { Outcome { class: Class::NoEndpoints, ..outcome } } else { outcome }
         })?;
+        failover.avoid(failed);
         let mut stale_connections = 0;
         while let Some((lease, attempt)) = self.lease_connection(&mut failover).await {
             let Some(body) = self.upload.begin_attempt() else { break };
@@ -127,6 +125,7 @@ impl Forwarding<'_> {
                     failover.set_last_failure(&attempt.instance, Class::UpstreamReset, &reason);
                     if !is_unreached {
                         handle.record_response(&attempt, true);
+                        failed.push(Arc::clone(&attempt.instance));
                         break;
                     }
                     attempt.instance.http_pool.drop_idle_connections();
@@ -142,7 +141,7 @@ impl Forwarding<'_> {
                 break;
             }
         }
-        Err(failover.into_failure())
+        Err(self.upload.take_failure().unwrap_or_else(|| failover.into_failure()))
     }
 
     /// Picks the next instance, and returns a pooled or a new connection to it.
@@ -252,9 +251,7 @@ impl Dialer<'_> {
                 _ => return Err(connection::Error::NoApplication),
             }
         }
-        let mut identities = self.state.certs.current().subscribe();
-        // The roots may have changed during the handshake.
-        identities.mark_changed();
-        Ok((Socket::Instance(Box::new(InstanceSocket { stream, peer, identities })), address))
+        let trust = Box::new(InstanceTrust::new(peer, self.state.certs.current().subscribe()));
+        Ok((Socket::Instance(Box::new(InstanceSocket { stream, trust })), address))
     }
 }

@@ -6,10 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use http::{Response, header, request::Parts};
+use http::{HeaderName, HeaderValue, Response, header, request::Parts};
 use lictor_rules::Variables;
 use rand::RngExt as _;
 use tokio::net::TcpStream;
+use lictor_l7::{deadlines::Deadlines, limits::RequestLimits, pool::UpstreamBody, server::{ClientStream, Handler, HttpServer}, session::Session};
 
 use super::{
     Destination, Outbound,
@@ -18,15 +19,9 @@ use super::{
 };
 use crate::{
     access_log::Record,
-    l7::{
-        deadlines::Deadlines,
-        exchange::{Exchange, ResponseBody},
-        limits::RequestLimits,
-        pool::UpstreamBody,
-        routes::{Route, Split},
-        server::{ClientStream, Handler, HttpServer, PendingResponse, Session},
-        telemetry::RequestSource,
-    },
+    l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest},
+    routes::{Route, Split},
+    telemetry::RequestSource,
     net::drain::Drain,
     outcome::{Class, Outcome, Side},
     upstream::cluster::Selection,
@@ -34,6 +29,8 @@ use crate::{
 
 /// Default for the number of requests that may wait for a connection. Envoy uses the same value.
 const MAX_PENDING_REQUESTS: usize = 1024;
+/// COMPAT: Envoy sends the target of a rewritten request in this header.
+const ORIGINAL_PATH: HeaderName = HeaderName::from_static("x-envoy-original-path");
 
 /// Returns the router that applies to a connection now, or `None` if its destination is no longer
 /// an HTTP upstream.
@@ -41,6 +38,7 @@ pub(crate) type FindRouter = Box<dyn Fn() -> Option<Arc<Router>> + Send + Sync>;
 
 /// The requests of one connection of the application.
 struct OutboundRequests {
+    source: Arc<RequestSource>,
     find_router: FindRouter,
     /// The latest result of `find_router`. It serves the last request if there is no router.
     last_router: Mutex<Arc<Router>>,
@@ -68,8 +66,9 @@ impl Outbound {
         // A Unix socket has no IP address.
         let local_address = application.local_addr().unwrap_or(record.src_addr);
         let server = HttpServer {
-            session: &Session::new(source, local_address, self.group),
+            session: &Session::new(Side::Outbound, local_address, self.group),
             handler: Arc::new(OutboundRequests {
+                source: Arc::new(source),
                 find_router,
                 last_router: Mutex::new(first_router),
                 drain: self.drain.clone(),
@@ -86,19 +85,26 @@ impl Outbound {
     }
 }
 
-impl Handler for OutboundRequests {
+impl Handler<TrackedRequest> for OutboundRequests {
+    fn default_host(&self) -> &str {
+        &self.source.service
+    }
+
+    fn begin_record(&self, head: &mut Parts) -> TrackedRequest {
+        TrackedRequest::begin(&self.source, head)
+    }
+
     fn handle(self: Arc<Self>, mut head: Parts, mut exchange: Box<Exchange>) -> PendingResponse {
         Box::pin(async move {
             let router = self.current_router(exchange.session());
             let Some(route) = router.routes.find(&head) else {
                 let outcome = Outcome::because(Class::NoEndpoints, "no route matches the request");
-                return Ok(exchange.reject(outcome, None));
+                return exchange.reject(outcome, None);
             };
             let split = route.draw_split(&mut rand::rng());
-            exchange.record.set_route(&split.metrics);
+            exchange.record.telemetry.set_route(&split.metrics);
             let cluster = &router.clusters[split.cluster];
-            let session = exchange.session();
-            let (remote, local) = (session.source.address, session.local_address);
+            let (remote, local) = (self.source.address, exchange.session().local_address);
             let variables =
                 Variables { remote, local, version: head.version, request_headers: None };
             split.request_headers.apply(&mut head.headers, &variables);
@@ -116,7 +122,7 @@ impl Handler for OutboundRequests {
             for cookie in hash.set_cookies {
                 response.headers_mut().append(header::SET_COOKIE, cookie);
             }
-            Ok(response)
+            response
         })
     }
 }
@@ -142,13 +148,18 @@ impl OutboundRequests {
         hash: Option<u64>,
     ) -> Result<Response<UpstreamBody>, Outcome> {
         if let Some(rewrite) = &route.rewrite {
+            let original = head.uri.path_and_query().map(|target| target.as_str().as_bytes());
+            if let Some(Ok(original)) = original.map(HeaderValue::from_bytes) {
+                head.headers.insert(ORIGINAL_PATH, original);
+            }
             rewrite.apply(head).map_err(|error| Outcome::because(Class::BadRequest, error))?;
         }
         let group = exchange.session().group;
         group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
         let is_http2 = split.is_http2 && !exchange.is_websocket();
         let (limits, only) = cluster.admission(is_http2);
-        let Exchange { record, upload, deadlines, permit, attempt, .. } = exchange;
+        let Exchange { record, upload, deadlines, permit, .. } = exchange;
+        let TrackedRequest { telemetry: record, attempt } = record;
         *deadlines = Deadlines::start(route.timeouts);
         let selection = Selection { only, hash, is_request: true };
         let drain = &self.drain;

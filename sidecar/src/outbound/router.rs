@@ -4,10 +4,11 @@
 //! request therefore never meets a route without its cluster.
 
 use std::{collections::BTreeMap, sync::Arc};
+use lictor_l7::limits::RequestLimiter;
 
 use super::destination::EndpointChooser;
 use crate::{
-    l7::{limits::RequestLimiter, routes::Routes},
+    routes::Routes,
     target::Target,
     upstream::ClusterHandle,
 };

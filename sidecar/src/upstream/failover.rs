@@ -35,6 +35,8 @@ pub(crate) struct Failover<'a> {
     pub(super) deadline: Deadline,
     selection: Selection,
     tried: Vec<Arc<Instance>>,
+    /// Instances that are picked only if no other is ready.
+    avoided: Vec<Arc<Instance>>,
     last_failure: Option<Outcome>,
 }
 
@@ -63,13 +65,18 @@ impl<'a> Failover<'a> {
         let handshake = response.min(own.unwrap_or(Duration::MAX));
         let timeouts = Timeouts { connect: own.unwrap_or(limit), handshake, response };
         let deadline = Deadline::now() + timeouts.total();
-        let (tried, last_failure) = (Vec::new(), None);
-        Ok(Self { cluster, identity, timeouts, deadline, selection, tried, last_failure })
+        let (tried, avoided, last_failure) = (Vec::new(), Vec::new(), None);
+        Ok(Self { cluster, identity, timeouts, deadline, selection, tried, avoided, last_failure })
+    }
+
+    /// Prefers other instances to those that have already failed this request.
+    pub(crate) fn avoid(&mut self, failed: &[Arc<Instance>]) {
+        self.avoided = failed.to_vec();
     }
 
     /// Starts an attempt at the next instance. Returns `None` if none is left to try.
     pub(crate) fn pick(&mut self) -> Option<Attempt> {
-        let attempt = self.cluster.pick(&self.tried, self.selection)?;
+        let attempt = self.cluster.pick(&self.tried, &self.avoided, self.selection)?;
         self.tried.push(Arc::clone(&attempt.instance));
         Some(attempt)
     }

@@ -13,9 +13,9 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use lictor_api::mesh::v1::ExposedPath;
 use tokio::{net::TcpStream, time::timeout};
+use lictor_l7::headers::remove_hop_by_hop_headers;
 
 use crate::{
-    l7::headers::remove_hop_by_hop_headers,
     net::{dial::DnsCache, drain::ConnectionTaskExecutor, fetch::Failure, pod_ip, unix},
 };
 

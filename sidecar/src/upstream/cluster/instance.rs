@@ -11,10 +11,10 @@ use std::{
 };
 
 use lictor_api::SpiffeId;
+use lictor_l7::pool::HttpPool;
 
 use super::health::InstanceHealth;
 use crate::{
-    l7::pool::HttpPool,
     target::{Endpoint, PodEndpoint},
     upstream::{handshake_limit::HandshakeLimit, pool::Pool},
 };

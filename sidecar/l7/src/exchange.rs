@@ -1,0 +1,282 @@
+//! The state of one request, from its head to the last byte of its response.
+//!
+//! INVARIANT: a response body that breaks off ends with an error, or with a gRPC error status.
+
+use std::{
+    mem,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use h2::Reason;
+use http::{HeaderMap, Method, Response, StatusCode, Version, request::Parts};
+use hyper::body::{Body, Frame};
+use lictor_sidecar_base::outcome::{Class, Outcome};
+
+use crate::{
+    deadlines::Deadlines,
+    grpc,
+    headers::{has_other_transfer_coding, is_websocket, mark_websocket, remove_hop_by_hop_headers},
+    http2::send::StallingBody,
+    incoming::{BrokenBody, IncomingBody},
+    limits::RequestPermit,
+    pool::UpstreamBody,
+    record::RequestRecord,
+    reply,
+    request_body::ClientBody,
+    session::{RunningRequest, Session, Tunnel},
+};
+
+/// The error codes that a destination's reset keeps, because gRPC maps each to a status of its own.
+/// `NO_ERROR` and `REFUSED_STREAM` would be wrong, because the response has begun and is incomplete.
+const FORWARDED_RESETS: [Reason; 3] =
+    [Reason::CANCEL, Reason::ENHANCE_YOUR_CALM, Reason::INADEQUATE_SECURITY];
+
+/// One request and its response.
+pub struct Exchange<R> {
+    pub record: R,
+    pub upload: ClientBody,
+    pub deadlines: Deadlines,
+    /// Counts the request toward the limits of its destination.
+    pub permit: Option<RequestPermit>,
+    running: RunningRequest,
+    is_http2: bool,
+    is_grpc: bool,
+    is_head: bool,
+    is_websocket: bool,
+}
+
+/// The body of a response to the client.
+pub struct ResponseBody<R> {
+    content: Content,
+    exchange: Box<Exchange<R>>,
+}
+
+enum Content {
+    /// The unsent text of a response that this proxy has made. It is empty once any body has ended.
+    Local(Bytes),
+    Upstream(UpstreamBody),
+    /// The status that ends a broken gRPC response.
+    GrpcFailure(Box<HeaderMap>),
+    Broken(BrokenBody),
+}
+
+impl<R: RequestRecord> Exchange<R> {
+    pub(crate) fn begin(
+        running: RunningRequest,
+        record: R,
+        head: &Parts,
+        body: IncomingBody,
+    ) -> Box<Self> {
+        Box::new(Self {
+            record,
+            upload: ClientBody::new(body, || running.session.open_upload()),
+            deadlines: Deadlines::default(),
+            permit: None,
+            is_http2: head.version == Version::HTTP_2,
+            is_grpc: grpc::is_grpc(&head.headers),
+            is_head: head.method == Method::HEAD,
+            is_websocket: is_websocket(&head.headers),
+            running,
+        })
+    }
+
+    pub fn session(&self) -> &Arc<Session> {
+        &self.running.session
+    }
+
+    pub fn is_first_on_connection(&self) -> bool {
+        self.running.number == 0
+    }
+
+    /// Returns whether the request asks for a WebSocket, which always uses HTTP/1.1.
+    pub fn is_websocket(&self) -> bool {
+        self.is_websocket
+    }
+
+    /// Answers the request in this proxy, with `response` or else with the standard response.
+    pub fn reject(
+        mut self: Box<Self>,
+        outcome: Outcome,
+        response: Option<Response<Bytes>>,
+    ) -> Response<ResponseBody<R>> {
+        let side = self.session().side;
+        let mut response = response.unwrap_or_else(|| reply::standard_response(&outcome, side));
+        reply::finish_response(&mut response, outcome.class, self.is_grpc);
+        self.record.set_response(response.status(), response.headers());
+        self.fail(outcome);
+        response.map(|text| {
+            let text = if self.is_head { Bytes::new() } else { text };
+            ResponseBody { content: Content::Local(text), exchange: self }
+        })
+    }
+
+    /// Answers the request with the standard response. `status` replaces its status.
+    pub(crate) fn reject_with_status(
+        self: Box<Self>,
+        outcome: Outcome,
+        status: Option<StatusCode>,
+    ) -> Response<ResponseBody<R>> {
+        let mut response = reply::standard_response(&outcome, self.session().side);
+        *response.status_mut() = status.unwrap_or(response.status());
+        self.reject(outcome, Some(response))
+    }
+
+    /// Answers the request with the response of its destination.
+    pub fn respond(mut self: Box<Self>, response: Response<UpstreamBody>) -> Response<ResponseBody<R>> {
+        let (mut head, body) = response.into_parts();
+        if has_other_transfer_coding(&head.headers) && !body.has_ended() {
+            let reason = "the response has a Transfer-Encoding other than chunked";
+            let outcome = Outcome::because(Class::UpstreamReset, reason);
+            return self.reject_with_status(outcome, Some(StatusCode::BAD_GATEWAY));
+        }
+        let switches_to_websocket = self.is_websocket && is_websocket(&head.headers);
+        remove_hop_by_hop_headers(&mut head.headers);
+        // An HTTP/1.0 application must not downgrade the client's connection.
+        head.version = Version::HTTP_11;
+        self.is_grpc = self.is_grpc && grpc::is_grpc(&head.headers);
+        self.upload.stop_copying();
+        self.deadlines.note_response_data();
+        let content = if head.status == StatusCode::SWITCHING_PROTOCOLS {
+            let Some((socket, unread)) = body.into_upgraded().filter(|_| switches_to_websocket) else {
+                let reason = "the destination switched to a protocol that was not requested";
+                return self.reject(Outcome::because(Class::UpstreamReset, reason), None);
+            };
+            mark_websocket(&mut head.headers);
+            let idle_timeout = self.deadlines.idle_timeout();
+            self.session().replace_tunnel(Some(Box::new(Tunnel { socket, unread, idle_timeout })));
+            Content::Local(Bytes::new())
+        } else {
+            Content::Upstream(body)
+        };
+        self.record.set_response(head.status, &head.headers);
+        let has_no_body = self.is_head || is_bodiless(head.status);
+        let mut body = ResponseBody { content, exchange: self };
+        if has_no_body || body.is_end_stream() {
+            body.complete();
+        }
+        Response::from_parts(head, body)
+    }
+
+    fn fail(&mut self, outcome: Outcome) {
+        self.record.fail(outcome);
+        self.permit = None;
+        self.upload.abort();
+    }
+}
+
+fn is_bodiless(status: StatusCode) -> bool {
+    matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
+}
+
+impl<R: RequestRecord> ResponseBody<R> {
+    pub(crate) fn session(&self) -> &Session {
+        self.exchange.session()
+    }
+
+    /// Releases the connection to the destination, after the response has ended normally.
+    fn complete(&mut self) {
+        self.exchange.record.complete();
+        self.exchange.upload.detach();
+        self.content = Content::Local(Bytes::new());
+    }
+
+    /// Drops the destination's response. `reset` is set if the destination has reset its stream.
+    fn break_off(&mut self, failure: Outcome, reset: Option<Reason>) {
+        let exchange = &mut self.exchange;
+        let failure = exchange.upload.take_failure().unwrap_or(failure);
+        // A gRPC client reports a lost connection as UNAVAILABLE, but most resets as INTERNAL.
+        self.content = if exchange.is_grpc && exchange.is_http2 && reset.is_none() {
+            let message = reply::describe_failure(&failure, exchange.session().side);
+            let mut trailers = Box::default();
+            grpc::set_status(&mut trailers, grpc::Status::Unavailable, message.as_bytes());
+            exchange.record.set_trailers(&trailers);
+            Content::GrpcFailure(trailers)
+        } else {
+            let reason = reset.filter(|reason| FORWARDED_RESETS.contains(reason));
+            Content::Broken(BrokenBody { reason: reason.unwrap_or(Reason::INTERNAL_ERROR) })
+        };
+        exchange.fail(failure);
+    }
+}
+
+impl<R: RequestRecord> Body for ResponseBody<R> {
+    type Data = Bytes;
+    type Error = BrokenBody;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BrokenBody>>> {
+        let response = self.get_mut();
+        let Self { content, exchange } = response;
+        let body = match content {
+            Content::Upstream(body) => body,
+            Content::Broken(broken) => return Poll::Ready(Some(Err(*broken))),
+            Content::Local(text) if text.is_empty() => return Poll::Ready(None),
+            Content::Local(text) => return Poll::Ready(Some(Ok(Frame::data(mem::take(text))))),
+            Content::GrpcFailure(trailers) => {
+                let trailers = Frame::trailers(mem::take(&mut **trailers));
+                *content = Content::Local(Bytes::new());
+                return Poll::Ready(Some(Ok(trailers)));
+            }
+        };
+        let polled = match exchange.deadlines.poll_expired(cx, &exchange.upload) {
+            Poll::Ready(expired) => Err((expired, None)),
+            Poll::Pending => match body.poll_frame(cx).map(Option::transpose) {
+                Poll::Ready(frame) => frame.map_err(|failure| {
+                    (Outcome::because(Class::UpstreamReset, failure.text), failure.reset)
+                }),
+                Poll::Pending => match exchange.upload.handle().check_stall(cx) {
+                    Ok(()) => return Poll::Pending,
+                    Err(evicted) => Err((evicted, None)),
+                },
+            },
+        };
+        let frame = match polled {
+            Ok(frame) => frame,
+            Err((failure, reset)) => {
+                response.break_off(failure, reset);
+                // Report the error at the next poll, so that the connection first sends what it has.
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+        };
+        exchange.deadlines.note_response_data();
+        if let Some(trailers) = frame.as_ref().and_then(Frame::trailers_ref) {
+            exchange.record.set_trailers(trailers);
+        }
+        if body.has_ended() {
+            response.complete();
+        }
+        Poll::Ready(frame.map(Ok))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.content {
+            Content::Local(text) => text.is_empty(),
+            Content::Upstream(body) => body.has_ended(),
+            Content::GrpcFailure(_) | Content::Broken(_) => false,
+        }
+    }
+}
+
+impl<R: RequestRecord> StallingBody for ResponseBody<R> {
+    fn poll_stalled(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Self { content, exchange } = self;
+        let body = match content {
+            Content::Upstream(body) => body,
+            Content::Local(_) => return Poll::Pending,
+            Content::GrpcFailure(_) | Content::Broken(_) => return Poll::Ready(()),
+        };
+        let checked = body.check_stall(cx, exchange.session().group);
+        let failure = match checked.and_then(|()| exchange.upload.handle().check_stall(cx)) {
+            Ok(()) => ready!(exchange.deadlines.poll_expired(cx, &exchange.upload)),
+            Err(evicted) => evicted,
+        };
+        self.break_off(failure, None);
+        Poll::Ready(())
+    }
+}

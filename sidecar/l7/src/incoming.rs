@@ -1,0 +1,146 @@
+//! A body that arrives from a peer, and the accounting of its memory while its reader is stalled.
+//!
+//! Stalled bodies share one budget with stalled TCP connections (see
+//! [`lictor_copy::StalledConnectionGuard`]).
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Instant,
+};
+
+use bytes::Bytes;
+use h2::{Reason, RecvStream};
+use hyper::body::{Body as _, Frame, Incoming};
+use lictor_api::error::chain;
+use lictor_copy::{Group, MemoryPressure, StalledConnectionGuard};
+use lictor_sidecar_base::outcome::{Class, Outcome};
+
+use crate::{buffers::stalled_body_bytes, http2::receive::ReceivedBody};
+
+/// An HTTP/1 body with at most this many remaining bytes is not counted.
+const SMALL_BODY_BYTES: u64 = 32 << 10;
+
+/// The error of a forwarded body that did not reach its end.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[error("the body broke off")]
+pub struct BrokenBody {
+    /// The error code for the reset of an HTTP/2 stream.
+    pub(crate) reason: Reason,
+}
+
+/// The reason why a peer's body broke off.
+pub(crate) struct BodyFailure {
+    pub(crate) text: String,
+    /// The error code, if the peer has reset an HTTP/2 stream.
+    pub(crate) reset: Option<Reason>,
+}
+
+pub(crate) type NextFrame = Option<Result<Frame<Bytes>, BodyFailure>>;
+
+pub(crate) enum IncomingBody {
+    Http1(Incoming),
+    Http2(Box<ReceivedBody>),
+    /// The body is empty, or has been read to its clean end.
+    Ended,
+    Failed,
+}
+
+impl From<Incoming> for IncomingBody {
+    fn from(body: Incoming) -> Self {
+        if body.is_end_stream() { Self::Ended } else { Self::Http1(body) }
+    }
+}
+
+impl From<RecvStream> for IncomingBody {
+    fn from(stream: RecvStream) -> Self {
+        if stream.is_end_stream() { Self::Ended } else { Self::Http2(Box::new(ReceivedBody::new(stream))) }
+    }
+}
+
+impl IncomingBody {
+    pub(crate) fn has_ended(&self) -> bool {
+        matches!(self, Self::Ended)
+    }
+
+    /// Returns whether the peer has sent the whole body, which may still be unread.
+    pub(crate) fn is_received(&self) -> bool {
+        self.has_ended() || matches!(self, Self::Http2(body) if body.is_received())
+    }
+
+    pub(crate) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        let (frame, is_last) = match self {
+            Self::Ended => return Poll::Ready(None),
+            Self::Failed => {
+                let text = "the body broke off".to_owned();
+                return Poll::Ready(Some(Err(BodyFailure { text, reset: None })));
+            }
+            Self::Http1(body) => {
+                let failure = |error| BodyFailure { text: chain(&error), reset: None };
+                (ready!(Pin::new(&mut *body).poll_frame(cx).map_err(failure)), body.is_end_stream())
+            }
+            Self::Http2(body) => {
+                let failure = |error| BodyFailure { text: chain(&error), reset: peer_reset(&error) };
+                (ready!(body.poll_frame(cx).map_err(failure)), body.is_end_stream())
+            }
+        };
+        match &frame {
+            Some(Err(_)) => *self = Self::Failed,
+            Some(Ok(frame)) if frame.is_data() && !is_last => {}
+            _ => *self = Self::Ended,
+        }
+        Poll::Ready(frame)
+    }
+
+    /// Returns the estimated memory of the body while its reader is stalled.
+    fn stalled_bytes(&mut self, cx: &mut Context<'_>) -> usize {
+        match self {
+            Self::Http1(body) => {
+                let is_small = body.size_hint().upper().is_some_and(|it| it <= SMALL_BODY_BYTES);
+                if is_small { 0 } else { stalled_body_bytes() }
+            }
+            // Rounding keeps the estimate from changing with every frame.
+            Self::Http2(body) => match body.receive(cx) {
+                0 => 0,
+                buffered => 2 * buffered.next_power_of_two(),
+            },
+            Self::Ended | Self::Failed => 0,
+        }
+    }
+}
+
+/// Returns the error code if the peer has reset the stream.
+pub(crate) fn peer_reset(error: &h2::Error) -> Option<Reason> {
+    error.reason().filter(|_| error.is_reset() && error.is_remote())
+}
+
+/// Counts the memory of a body from the moment its reader stalls.
+#[derive(Default)]
+pub(crate) struct Stall(Option<(StalledConnectionGuard, usize)>);
+
+impl Stall {
+    /// Counts `body` as stalled. Drops it and fails if its memory is needed.
+    pub(crate) fn check(
+        &mut self,
+        cx: &mut Context<'_>,
+        body: &mut IncomingBody,
+        group: Group,
+    ) -> Result<(), Outcome> {
+        let bytes = body.stalled_bytes(cx);
+        let is_evicted = self.0.as_ref().is_some_and(|(guard, _)| guard.check().is_err());
+        if is_evicted {
+            (self.0, *body) = (None, IncomingBody::Failed);
+            return Err(Outcome::because(Class::Stalled, MemoryPressure));
+        }
+        if bytes > self.0.as_ref().map_or(0, |(_, counted)| *counted) {
+            self.end();
+            let guard = StalledConnectionGuard::begin(group, bytes, Instant::now(), cx.waker());
+            self.0 = Some((guard, bytes));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn end(&mut self) {
+        self.0 = None;
+    }
+}

@@ -1,0 +1,229 @@
+//! An HTTP/1.1 client connection that has no task of its own.
+//!
+//! The request that uses the connection also drives it. Only that request can then produce the
+//! response and its body, so both are polled without a waker.
+//!
+//! hyper never shrinks its buffers. An idle connection frees them by dropping its hyper state.
+
+use std::{
+    future::poll_fn,
+    mem,
+    pin::{Pin, pin},
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::{Context, Poll, Waker},
+};
+
+use bytes::Bytes;
+use http::{Request, Response};
+use hyper::{
+    body::{Body as _, Incoming},
+    client::conn::http1::{Builder, Connection, SendRequest},
+};
+use hyper_util::rt::TokioIo;
+use lictor_api::error::chain;
+use lictor_copy::memory_limit;
+use lictor_sidecar_base::count::{ConnectionCounter, ConnectionGuard};
+use tokio::{
+    io::{AsyncRead as _, ReadBuf},
+    task::coop::unconstrained,
+    time::timeout,
+};
+
+use super::{ConnectionOrigin, HttpPool, LATE_UPLOAD_TIMEOUT, MAX_RESPONSE_HEADER_BYTES, SendError};
+use crate::{
+    headers::LICTOR_PEER,
+    request_body::{RequestBody, UploadHandle},
+    target::restore_query,
+    transport::{Progress, Socket, Transport},
+};
+
+const MAX_RESPONSE_HEADERS: usize = 256;
+/// Estimated memory of hyper's buffers after a large request and response.
+const GROWN_BUFFER_BYTES: usize = 256 << 10;
+/// Maximum memory of the grown buffers of all idle connections. A thirty-second of the memory limit
+/// applies if it is less.
+const MAX_IDLE_BUFFER_BYTES: usize = 32 << 20;
+
+static IDLE_GROWN_BUFFERS: ConnectionCounter = ConnectionCounter::new();
+
+pub(super) struct Http1Connection {
+    pub(super) origin: ConnectionOrigin,
+    state: State,
+    progress: Arc<Progress>,
+    upload: UploadHandle,
+    /// Counts the grown buffers of an idle connection.
+    idle_buffers: Option<ConnectionGuard<'static>>,
+    is_lictor_peer: bool,
+    has_error_status: bool,
+}
+
+enum State {
+    /// The connection waits for a request, and has no buffers.
+    Bare(Transport),
+    Active(Box<Active>),
+    /// HTTP has ended. The bytes were read after a 101 response.
+    Ended(Transport, Bytes),
+    Lost,
+}
+
+struct Active {
+    sender: SendRequest<RequestBody>,
+    driver: Connection<TokioIo<Transport>, RequestBody>,
+}
+
+impl Http1Connection {
+    pub(super) fn new(socket: Socket, origin: ConnectionOrigin) -> Box<Self> {
+        let transport = Transport::for_http1(socket);
+        Box::new(Self {
+            origin,
+            progress: Arc::clone(&transport.progress),
+            state: State::Bare(transport),
+            upload: UploadHandle::default(),
+            idle_buffers: None,
+            is_lictor_peer: false,
+            has_error_status: false,
+        })
+    }
+
+    /// Reads and writes as much as possible without blocking.
+    pub(super) fn drive(&mut self, cx: &mut Context<'_>) {
+        // An error needs no handling here, because hyper passes it to the response or its body.
+        if let State::Active(active) = &mut self.state
+            && active.driver.poll_without_shutdown(cx).is_ready()
+            && let Some((transport, unread)) = self.take_transport()
+        {
+            self.state = State::Ended(transport, unread);
+        }
+    }
+
+    fn take_transport(&mut self) -> Option<(Transport, Bytes)> {
+        match mem::replace(&mut self.state, State::Lost) {
+            State::Bare(transport) => Some((transport, Bytes::new())),
+            State::Active(active) => {
+                let parts = active.driver.into_parts();
+                Some((parts.io.into_inner(), parts.read_buf))
+            }
+            State::Ended(transport, unread) => Some((transport, unread)),
+            State::Lost => None,
+        }
+    }
+
+    /// Returns whether the connection is open and waits for a request. This needs no system call
+    /// unless the socket has become readable.
+    pub(super) fn is_idle(&mut self) -> bool {
+        let cx = &mut Context::from_waker(Waker::noop());
+        self.drive(cx);
+        match &mut self.state {
+            State::Active(active) => active.sender.is_ready(),
+            State::Bare(transport) => {
+                Pin::new(transport).poll_read(cx, &mut ReadBuf::new(&mut [0])).is_pending()
+            }
+            State::Ended(..) | State::Lost => false,
+        }
+    }
+
+    pub(super) fn has_upload(&self) -> bool {
+        !self.upload.is_empty()
+    }
+
+    /// Frees the buffers of an idle connection if they have grown, and too many others have too.
+    pub(super) fn limit_idle_buffers(&mut self) {
+        self.upload = UploadHandle::default();
+        if self.idle_buffers.is_none() && self.progress.has_grown_buffers.load(Relaxed) {
+            let limit = MAX_IDLE_BUFFER_BYTES.min(memory_limit() / 32) / GROWN_BUFFER_BYTES;
+            self.idle_buffers = IDLE_GROWN_BUFFERS.add(limit);
+            if self.idle_buffers.is_none() {
+                self.free_buffers();
+            }
+        }
+    }
+
+    /// Frees the buffers of an idle connection.
+    pub(super) fn free_buffers(&mut self) {
+        self.idle_buffers = None;
+        self.progress.has_grown_buffers.store(false, Relaxed);
+        if matches!(self.state, State::Active(_))
+            && let Some((transport, unread)) = self.take_transport()
+            && unread.is_empty()
+        {
+            self.state = State::Bare(transport);
+        }
+    }
+
+    /// Gives a bare connection its hyper state. This does no I/O.
+    async fn activate(&mut self) {
+        let Some((transport, _)) = self.take_transport() else { return };
+        let handshake = Builder::new()
+            .max_buf_size(MAX_RESPONSE_HEADER_BYTES)
+            .max_headers(MAX_RESPONSE_HEADERS)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .allow_spaces_after_header_name_in_responses(true)
+            .handshake(TokioIo::new(transport));
+        if let Ok((sender, driver)) = handshake.await {
+            self.state = State::Active(Box::new(Active { sender, driver }));
+        }
+    }
+
+    pub(super) async fn send(
+        &mut self,
+        request: Request<RequestBody>,
+    ) -> Result<Response<Incoming>, SendError> {
+        if matches!(self.state, State::Bare(_)) {
+            Box::pin(self.activate()).await;
+        }
+        let State::Active(active) = &mut self.state else {
+            return Err(SendError { is_unreached: true, reason: "connection closed".to_owned() });
+        };
+        (self.upload, self.idle_buffers) = (request.body().handle().clone(), None);
+        self.progress.begin_request(!request.body().is_end_stream(), restore_query(&request));
+        // Exempt the response from tokio's cooperative scheduling, which needs a real waker.
+        let mut response = pin!(unconstrained(active.sender.send_request(request)));
+        let response = poll_fn(|cx| {
+            self.drive(cx);
+            response.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        });
+        match response.await {
+            Ok(mut response) => {
+                self.is_lictor_peer |= response.headers_mut().remove(LICTOR_PEER).is_some();
+                self.has_error_status = response.status().as_u16() >= 400;
+                Ok(response)
+            }
+            Err(error) => {
+                let is_unreached = self
+                    .take_transport()
+                    .is_some_and(|(transport, _)| transport.proves_unreached(self.is_lictor_peer));
+                Err(SendError { is_unreached, reason: chain(&error) })
+            }
+        }
+    }
+
+    /// Returns the socket, and the bytes that were read after a 101 response.
+    pub(super) fn into_upgraded(mut self) -> Option<(Socket, Bytes)> {
+        self.take_transport().map(|(transport, unread)| (transport.socket, unread))
+    }
+
+    /// Pools the connection after its response has ended. If the request is still being sent, a
+    /// task finishes it.
+    pub(super) fn release(mut self: Box<Self>) {
+        // hyper can need two rounds: one to finish the exchange, and one to ask for a request.
+        if self.is_idle() || self.is_idle() {
+            return HttpPool::keep(self);
+        }
+        if !matches!(self.state, State::Active(_)) || self.has_error_status {
+            return;
+        }
+        let connections = self.origin.drain.connections.clone();
+        connections.spawn(async move {
+            let finished = poll_fn(|cx| {
+                self.drive(cx);
+                match (self.upload.check_stall(cx), &mut self.state) {
+                    (Ok(()), State::Active(active)) => active.sender.poll_ready(cx).map(|it| it.is_ok()),
+                    _ => Poll::Ready(false),
+                }
+            });
+            if timeout(LATE_UPLOAD_TIMEOUT, finished).await == Ok(true) {
+                HttpPool::keep(self);
+            }
+        });
+    }
+}

@@ -1,0 +1,175 @@
+//! An HTTP/2 client connection, which concurrent requests share.
+
+use std::{
+    future::poll_fn,
+    io,
+    pin::Pin,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::{Context, Poll, Waker},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use h2::{Reason, client::SendRequest};
+use http::{Request, Response};
+use hyper::body::Body as _;
+use lictor_api::error::chain;
+use tokio::time::timeout;
+
+use super::{ConnectionOrigin, LATE_UPLOAD_TIMEOUT, MAX_RESPONSE_HEADER_BYTES, SendError};
+use crate::{
+    grpc,
+    headers::{LICTOR_PEER, remove_illegal_http2_headers},
+    http2::{MAX_STREAMS, client_builder, filter::FrameFilter, send::BodySender, wrap_socket},
+    incoming::{IncomingBody, peer_reset},
+    request_body::RequestBody,
+    transport::{Socket, Transport},
+};
+
+/// Each running request holds a reference to its connection, and so does the pool.
+pub(super) struct Http2Connection {
+    pub(super) origin: ConnectionOrigin,
+    /// Requests use clones, because a sender takes no request while its last one is queued.
+    sender: Mutex<SendRequest<Bytes>>,
+    /// Whether the peer has announced that it accepts no further streams.
+    is_going_away: AtomicBool,
+    /// Whether a request has started since the last call of [`Self::was_used`].
+    has_new_request: AtomicBool,
+}
+
+/// A request on an HTTP/2 connection.
+pub(super) struct Http2Stream {
+    connection: Arc<Http2Connection>,
+    /// The part of the request that has not been sent.
+    upload: Option<Box<(BodySender, RequestBody)>>,
+}
+
+impl Http2Connection {
+    /// Starts the connection, and waits for the peer's first frame. A peer that rejects this proxy
+    /// therefore fails here, before a request has been sent.
+    pub(super) async fn open(
+        socket: Socket,
+        origin: ConnectionOrigin,
+        greeting_timeout: Duration,
+    ) -> io::Result<Arc<Self>> {
+        let (transport, first_read) = Transport::for_http2(socket);
+        let socket = wrap_socket(transport, FrameFilter::for_server_frames());
+        let handshake = client_builder(MAX_RESPONSE_HEADER_BYTES).handshake(socket);
+        let (sender, driver) = handshake.await.map_err(io::Error::other)?;
+        // Ignore the driver's error, because the running requests fail with the same error.
+        origin.drain.connections.spawn(async { drop(driver.await) });
+        let no_greeting = |kind| io::Error::new(kind, "the peer did not respond to HTTP/2");
+        match timeout(greeting_timeout, first_read).await {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) => return Err(no_greeting(io::ErrorKind::UnexpectedEof)),
+            Err(_) => return Err(no_greeting(io::ErrorKind::TimedOut)),
+        }
+        let (is_going_away, has_new_request) = (AtomicBool::new(false), AtomicBool::new(true));
+        Ok(Arc::new(Self { origin, sender: Mutex::new(sender), is_going_away, has_new_request }))
+    }
+
+    fn sender(&self) -> MutexGuard<'_, SendRequest<Bytes>> {
+        self.sender.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        let ready = self.sender().poll_ready(&mut Context::from_waker(Waker::noop()));
+        matches!(ready, Poll::Ready(Ok(()))) && !self.is_going_away.load(Relaxed)
+    }
+
+    /// Returns whether the connection has room for another stream. The caller must hold the pool's
+    /// lock until it has cloned the reference.
+    pub(super) fn reserve_stream(connection: &Arc<Self>) -> bool {
+        let limit = connection.sender().current_max_send_streams().clamp(1, MAX_STREAMS as usize);
+        let has_room = Arc::strong_count(connection) <= limit;
+        connection.has_new_request.fetch_or(has_room, Relaxed);
+        has_room
+    }
+
+    /// Returns whether the connection has carried a request since the last call.
+    pub(super) fn was_used(connection: &Arc<Self>) -> bool {
+        connection.has_new_request.swap(false, Relaxed) || Arc::strong_count(connection) > 1
+    }
+
+    pub(super) async fn send(
+        self: Arc<Self>,
+        request: Request<RequestBody>,
+    ) -> Result<(Response<IncomingBody>, Http2Stream), SendError> {
+        let (mut head, body) = request.into_parts();
+        remove_illegal_http2_headers(&mut head.headers);
+        let is_grpc = grpc::is_grpc(&head.headers);
+        let deadline = is_grpc.then(|| Instant::now().checked_add(grpc::request_timeout(&head.headers)?));
+        let (mut sender, is_empty) = (self.sender().clone(), body.is_end_stream());
+        let sent = sender.send_request(Request::from_parts(head, ()), is_empty);
+        drop(sender);
+        let (mut response, upload) = sent.map_err(|error| self.describe_failure(&error, true))?;
+        let upload = (!is_empty).then(|| Box::new((BodySender::new(upload), body)));
+        let mut stream = Http2Stream { connection: self, upload };
+        let response = poll_fn(|cx| {
+            stream.drive_upload(cx);
+            Pin::new(&mut response).poll(cx)
+        });
+        match (response.await, deadline) {
+            (Ok(mut response), _) => {
+                response.headers_mut().remove(LICTOR_PEER);
+                Ok((response.map(IncomingBody::from), stream))
+            }
+            (Err(error), Some(deadline)) if peer_reset(&error) == Some(Reason::CANCEL) => {
+                Ok((canceled_call_response(deadline), stream))
+            }
+            (Err(error), _) => Err(stream.connection.describe_failure(&error, false)),
+        }
+    }
+
+    /// Also retires the connection, unless the failure affects only one stream.
+    fn describe_failure(&self, error: &h2::Error, is_unsent: bool) -> SendError {
+        // RFC 9113, section 8.7: the peer has not processed such a stream.
+        let is_refused = peer_reset(error) == Some(Reason::REFUSED_STREAM)
+            || error.is_remote() && error.is_go_away();
+        if is_refused || error.is_go_away() || error.is_io() {
+            self.is_going_away.store(true, Relaxed);
+        }
+        SendError { is_unreached: is_unsent || is_refused, reason: chain(error) }
+    }
+}
+
+/// Returns the status that a gRPC client derives from the server's cancellation. Servers cancel a
+/// call at its deadline.
+fn canceled_call_response(deadline: Option<Instant>) -> Response<IncomingBody> {
+    let status = match deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+        true => grpc::Status::DeadlineExceeded,
+        false => grpc::Status::Canceled,
+    };
+    let mut response = Response::new(IncomingBody::Ended);
+    grpc::set_content_type(response.headers_mut());
+    grpc::set_status(response.headers_mut(), status, b"the server canceled the call");
+    response
+}
+
+impl Http2Stream {
+    pub(super) fn drive_upload(&mut self, cx: &mut Context<'_>) {
+        self.upload.take_if(|upload| {
+            let (sender, body) = &mut **upload;
+            sender.poll_send(cx, body).is_ready()
+        });
+    }
+
+    /// Sends the rest of the request in a task, after the response has ended.
+    pub(super) fn finish_upload(mut self) {
+        self.drive_upload(&mut Context::from_waker(Waker::noop()));
+        let Some(upload) = self.upload.as_ref().map(|upload| upload.1.handle().clone()) else { return };
+        let connections = self.connection.origin.drain.connections.clone();
+        connections.spawn(async move {
+            let finished = poll_fn(|cx| {
+                self.drive_upload(cx);
+                let is_over = self.upload.is_none() || upload.check_stall(cx).is_err();
+                if is_over { Poll::Ready(()) } else { Poll::Pending }
+            });
+            // After the timeout, dropping the stream cancels it.
+            _ = timeout(LATE_UPLOAD_TIMEOUT, finished).await;
+        });
+    }
+}

@@ -1,0 +1,31 @@
+//! The engine's reports about connections and requests. The embedding proxy turns them into logs,
+//! metrics and traces.
+
+use std::time::Duration;
+
+use http::{HeaderMap, StatusCode};
+use lictor_copy::Bytes as ByteCounts;
+use lictor_sidecar_base::outcome::Outcome;
+
+/// Follows one client connection.
+pub trait ConnectionRecord: Sync {
+    fn bytes(&self) -> &ByteCounts;
+
+    /// Returns when no byte has been counted for `limit`. [`Duration::MAX`] disables the limit. The
+    /// engine polls the future in the task that counts the bytes, and after it has counted them.
+    fn track_until_idle(&self, limit: Duration) -> impl Future<Output = Outcome> + Send;
+}
+
+/// Follows one request, and is dropped when the request has ended. Without a call of
+/// [`Self::complete`] or [`Self::fail`], the client went away.
+pub trait RequestRecord: Send + Unpin + 'static {
+    fn set_response(&mut self, status: StatusCode, headers: &HeaderMap);
+
+    fn set_trailers(&mut self, trailers: &HeaderMap);
+
+    /// Records that this proxy made the response or broke it off.
+    fn fail(&mut self, outcome: Outcome);
+
+    /// Records that the response has ended normally.
+    fn complete(&mut self);
+}

@@ -1,0 +1,77 @@
+//! The responses that the sidecar makes itself. The statuses are those of Envoy.
+
+use bytes::Bytes;
+use http::{HeaderValue, Response, StatusCode, header};
+
+use crate::{grpc, headers::REASON};
+use lictor_sidecar_base::outcome::{Class, Outcome, Side};
+
+fn status_for(class: Class) -> StatusCode {
+    match class {
+        Class::BadRequest => StatusCode::BAD_REQUEST,
+        Class::Denied | Class::JwtRefused | Class::ExternalDenied | Class::Unsupported => {
+            StatusCode::FORBIDDEN
+        }
+        Class::RateLimited => StatusCode::TOO_MANY_REQUESTS,
+        Class::RequestTimeout => StatusCode::GATEWAY_TIMEOUT,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    }
+}
+
+/// Describes a failure to the client. Another service learns the details only if they are about its
+/// own request, and not about this service's rules or addresses.
+pub(crate) fn describe_failure(outcome: &Outcome, side: Side) -> String {
+    let shows_reason = side == Side::Outbound
+        || matches!(outcome.class, Class::BadRequest | Class::Unsupported | Class::RequestTimeout);
+    let reason = outcome.reason.as_deref().filter(|_| shows_reason);
+    let text = match side {
+        Side::Inbound => "the destination's sidecar",
+        Side::Outbound => "the caller's sidecar",
+    };
+    format!("lictor: {text}: {}\n", reason.unwrap_or(outcome.class.as_str()))
+}
+
+pub(crate) fn standard_response(outcome: &Outcome, side: Side) -> Response<Bytes> {
+    let mut response = Response::new(Bytes::from(describe_failure(outcome, side)));
+    *response.status_mut() = status_for(outcome.class);
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+/// Adds the reason header, and the framing or the gRPC status.
+pub(crate) fn finish_response(response: &mut Response<Bytes>, class: Class, is_grpc: bool) {
+    response.headers_mut().insert(REASON, HeaderValue::from_static(class.as_str()));
+    if is_grpc {
+        grpc::convert_response(response);
+    } else {
+        let length = response.body().len();
+        response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denied_caller_does_not_learn_the_rule() {
+        let outcome = Outcome::because(Class::Denied, "permission 2 denies it");
+        let response = standard_response(&outcome, Side::Inbound);
+        assert_eq!(response.status(), 403);
+        assert_eq!(response.body(), "lictor: the destination's sidecar: denied\n");
+    }
+
+    #[test]
+    fn grpc_errors_are_headers() {
+        let outcome = Outcome::because(Class::NoEndpoints, "100% gone");
+        let mut response = standard_response(&outcome, Side::Outbound);
+        finish_response(&mut response, outcome.class, true);
+        assert_eq!((response.status().as_u16(), response.body().len()), (200, 0));
+        let headers = response.headers();
+        assert_eq!(headers["grpc-status"], "14");
+        assert_eq!(headers["grpc-message"], "lictor: the caller's sidecar: 100%25 gone");
+        assert_eq!(headers[REASON], "no_endpoints");
+    }
+}

@@ -1,0 +1,112 @@
+//! Serves an HTTP/2 connection with h2. Each stream has a task of its own.
+
+use std::{
+    future::poll_fn,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use h2::{Reason, server::SendResponse};
+use http::{Response, StatusCode};
+use hyper::body::Body as _;
+use lictor_api::error::chain;
+use lictor_sidecar_base::outcome::{Outcome, Side};
+
+use super::{Command, HttpServer, PendingResponse, socket::ClientSocket};
+use crate::{
+    exchange::ResponseBody,
+    headers::{expects_continue, remove_hop_by_hop_headers},
+    http2::{filter::FrameFilter, send::BodySender, server_builder, wrap_socket},
+    record::{ConnectionRecord, RequestRecord},
+    request_body::{UploadHandle, UploadProgress},
+};
+
+/// h2's limit for headers is this multiple of the proxy's. h2's own rejection has no gRPC status,
+/// and far larger headers make it close the connection.
+const HEADER_LIMIT_FACTOR: usize = 2;
+
+impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
+    pub(super) async fn serve_http2(&self, socket: &mut ClientSocket<'_>) -> Result<(), Outcome> {
+        let dispatcher = self.dispatcher();
+        // A calling sidecar has already repaired its requests.
+        let filter = FrameFilter::for_client_frames(self.session.side == Side::Outbound);
+        let builder = server_builder(HEADER_LIMIT_FACTOR * dispatcher.max_header_bytes);
+        let mut handshake = builder.handshake::<_, Bytes>(wrap_socket(socket, filter));
+        let (mut connection, mut is_closing) = (None, false);
+        let ended = self.drive(|command, cx| -> Poll<Result<(), h2::Error>> {
+            is_closing |= command == Command::CloseGracefully;
+            let connection = match &mut connection {
+                Some(connection) => connection,
+                None => connection.insert(ready!(Pin::new(&mut handshake).poll(cx))?),
+            };
+            if std::mem::take(&mut is_closing) {
+                connection.graceful_shutdown();
+            }
+            while let Some((request, responder)) = ready!(connection.poll_accept(cx)?) {
+                let (head, body) = request.into_parts();
+                let expects_continue = expects_continue(&head);
+                let (response, upload) = dispatcher.dispatch(head, body.into());
+                let stream = Stream { responder, response, upload, expects_continue };
+                self.drain.connections.spawn(stream.serve());
+            }
+            Poll::Ready(Ok(()))
+        });
+        // HTTP/2 reports an error in its own frames, which a reset could destroy.
+        if let Err(error) = ended.await? {
+            tracing::debug!(error = %chain(&error), "HTTP/2 connection failed");
+        }
+        Ok(())
+    }
+}
+
+/// A request that waits for its response.
+struct Stream<R> {
+    responder: SendResponse<Bytes>,
+    response: PendingResponse<R>,
+    upload: UploadHandle,
+    expects_continue: bool,
+}
+
+impl<R: RequestRecord> Stream<R> {
+    async fn serve(mut self) {
+        let Some(response) = poll_fn(|cx| self.poll_response(cx)).await else { return };
+        let Self { mut responder, response: handler, upload, .. } = self;
+        drop((handler, upload));
+        let (mut head, mut body) = response.into_parts();
+        // A route may have added such a header, which HTTP/2 forbids.
+        remove_hop_by_hop_headers(&mut head.headers);
+        let is_empty = body.is_end_stream();
+        match responder.send_response(Response::from_parts(head, ()), is_empty) {
+            Ok(_) if is_empty => {}
+            Ok(stream) => {
+                let mut sender = BodySender::new(stream);
+                poll_fn(|cx| sender.poll_send(cx, &mut body)).await;
+            }
+            Err(_) => responder.send_reset(Reason::INTERNAL_ERROR),
+        }
+    }
+
+    /// Returns `None` if the client has canceled the request.
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Option<Response<ResponseBody<R>>>> {
+        if self.responder.poll_reset(cx).is_ready() {
+            return Poll::Ready(None);
+        }
+        if let Poll::Ready(response) = self.response.as_mut().poll(cx) {
+            return Poll::Ready(Some(response));
+        }
+        // The handler finds an eviction when it reads the upload.
+        drop(self.upload.check_stall(cx));
+        // Ask for the body only when it is needed, so that a rejected request does not send it.
+        if self.expects_continue
+            && (self.upload.is_empty() || matches!(self.upload.progress(), UploadProgress::Running))
+        {
+            self.expects_continue = false;
+            let mut interim = Response::new(());
+            *interim.status_mut() = StatusCode::CONTINUE;
+            // This fails only on a closed stream, which the next poll detects.
+            drop(self.responder.send_informational(interim));
+        }
+        Poll::Pending
+    }
+}

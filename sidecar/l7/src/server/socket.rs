@@ -1,0 +1,218 @@
+//! The socket of a client's HTTP connection.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::atomic::Ordering::Relaxed,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::{Buf as _, BytesMut};
+use http::StatusCode;
+use lictor_copy::{Bytes as ByteCounts, TlsStream};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf},
+    net::TcpStream,
+    time::timeout,
+};
+
+use crate::{buffers::{limit_receive_buffer, poll_read_below, send_buffer_bytes}, session::Session, splice::Splice};
+
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// A connection that this proxy has accepted.
+pub enum ClientStream<'a> {
+    Application(&'a mut TcpStream),
+    Mesh(&'a mut TlsStream),
+}
+
+/// A [`ClientStream`] that counts its bytes, and supplements hyper's checks of HTTP/1 requests.
+pub(super) struct ClientSocket<'a> {
+    pub(super) stream: ClientStream<'a>,
+    counts: &'a ByteCounts,
+    session: &'a Session,
+    /// The bytes that [`Self::wait_for_input`] has read.
+    first_bytes: BytesMut,
+    is_http1: bool,
+    /// The number of received bytes, until the kernel's receive buffer has been limited.
+    received_bytes: Option<usize>,
+    /// Whether the last write or flush found the socket full.
+    pub(super) is_write_blocked: bool,
+    /// The status of the response with which hyper has rejected a malformed request. That response
+    /// is held back, because it lacks the reason header.
+    pub(super) held_rejection: Option<StatusCode>,
+    has_client_ended: bool,
+}
+
+impl<'a> ClientSocket<'a> {
+    pub(super) fn new(
+        stream: ClientStream<'a>,
+        counts: &'a ByteCounts,
+        session: &'a Session,
+    ) -> Self {
+        lictor_copy::limit_receive_buffer(match &stream {
+            ClientStream::Application(tcp) => tcp,
+            ClientStream::Mesh(tls) => tls.tcp(),
+        });
+        Self {
+            stream,
+            counts,
+            session,
+            first_bytes: BytesMut::new(),
+            is_http1: false,
+            received_bytes: Some(0),
+            is_write_blocked: false,
+            held_rejection: None,
+            has_client_ended: false,
+        }
+    }
+
+    /// Waits for the client's next bytes, and returns whether they start an HTTP/2 connection.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: partial input is kept.
+    pub(super) async fn wait_for_input(&mut self) -> io::Result<bool> {
+        self.writer().flush().await?;
+        loop {
+            // Read a whole small request, so that hyper needs no further system call for it.
+            self.first_bytes.reserve(1024);
+            let read = match &mut self.stream {
+                ClientStream::Application(tcp) => tcp.read_buf(&mut self.first_bytes).await?,
+                ClientStream::Mesh(tls) => tls.read_buf(&mut self.first_bytes).await?,
+            };
+            let may_become_preface =
+                HTTP2_PREFACE.starts_with(&self.first_bytes) && self.first_bytes != HTTP2_PREFACE;
+            if read == 0 || self.is_http1 || !may_become_preface {
+                self.is_http1 = self.is_http1 || !self.first_bytes.starts_with(HTTP2_PREFACE);
+                return Ok(!self.is_http1);
+            }
+        }
+    }
+
+    /// Stops treating the bytes as HTTP/1, so that the proxy can write its own.
+    pub(super) fn leave_http1(&mut self) {
+        self.is_http1 = false;
+    }
+
+    /// Ends the connection, and discards the client's input for up to `limit`. Closing a socket
+    /// with unread input would reset it, and the client could lose the last response. Returns
+    /// whether both sides have ended cleanly.
+    pub(super) async fn close(&mut self, limit: Duration) -> bool {
+        self.leave_http1();
+        let closing = async {
+            self.writer().shutdown().await?;
+            if !self.has_client_ended {
+                tokio::io::copy(self, &mut tokio::io::sink()).await?;
+            }
+            io::Result::Ok(())
+        };
+        matches!(timeout(limit, closing).await, Ok(Ok(())))
+    }
+
+    /// Limits the kernel's receive buffer once a client sends much. Small requests need no system
+    /// call.
+    fn count_http1_input(&mut self, count: usize) {
+        let Some(received) = &mut self.received_bytes else { return };
+        *received += count;
+        if *received >= send_buffer_bytes() {
+            self.received_bytes = None;
+            limit_receive_buffer(match &self.stream {
+                ClientStream::Application(tcp) => tcp,
+                ClientStream::Mesh(tls) => tls.tcp(),
+            });
+        }
+    }
+
+    fn poll_write_stream(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = self.writer().poll_write(cx, bytes);
+        self.is_write_blocked = written.is_pending();
+        let written = ready!(written)?;
+        self.counts.received.fetch_add(written as u64, Relaxed);
+        Poll::Ready(Ok(written))
+    }
+
+    fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin + Send)> {
+        match &mut self.stream {
+            ClientStream::Application(tcp) => Pin::new(&mut **tcp),
+            ClientStream::Mesh(tls) => Pin::new(&mut **tls),
+        }
+    }
+}
+
+impl AsyncRead for ClientSocket<'_> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (socket, before) = (self.get_mut(), buffer.filled().len());
+        if socket.first_bytes.is_empty() {
+            let limit = if socket.is_http1 { send_buffer_bytes() } else { usize::MAX };
+            ready!(poll_read_below(limit, buffer, |buffer| match &mut socket.stream {
+                ClientStream::Application(tcp) => Pin::new(&mut **tcp).poll_read(cx, buffer),
+                ClientStream::Mesh(tls) => Pin::new(&mut **tls).poll_read(cx, buffer),
+            }))?;
+        } else {
+            let count = socket.first_bytes.len().min(buffer.remaining());
+            buffer.put_slice(&socket.first_bytes[..count]);
+            socket.first_bytes.advance(count);
+            if socket.first_bytes.is_empty() {
+                socket.first_bytes = BytesMut::new();
+            }
+        }
+        let read = &mut buffer.filled_mut()[before..];
+        socket.has_client_ended = read.is_empty();
+        socket.counts.sent.fetch_add(read.len() as u64, Relaxed);
+        if socket.is_http1 {
+            socket.session.http1().scanner.feed(read);
+            socket.count_http1_input(read.len());
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for ClientSocket<'_> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if !self.is_http1 {
+            return self.poll_write_stream(cx, bytes);
+        }
+        let mut state = self.session.http1();
+        if !state.is_responding {
+            let status = bytes.get(9..12).and_then(|code| StatusCode::from_bytes(code).ok());
+            self.held_rejection = Some(status.unwrap_or(StatusCode::BAD_REQUEST));
+            return Poll::Ready(Ok(bytes.len()));
+        }
+        let write = |bytes: &[u8]| self.poll_write_stream(cx, bytes);
+        let written = ready!(Splice::poll_write(&mut state.splice, bytes, write))?;
+        state.has_responded = true;
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = self.writer().poll_flush(cx);
+        self.is_write_blocked = flushed.is_pending();
+        if self.is_http1 {
+            let mut state = self.session.http1();
+            if state.has_responded && !self.session.has_running_requests() {
+                (state.is_responding, state.splice) = (false, None);
+            }
+            if flushed.is_ready() {
+                state.unflushed_bytes = 0;
+                if std::mem::take(&mut state.is_flush_awaited) {
+                    cx.waker().wake_by_ref();
+                }
+            }
+        }
+        flushed
+    }
+
+    /// Only flushes. [`ClientSocket::close`] ends the connection.
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_flush(cx)
+    }
+}

@@ -1,0 +1,73 @@
+//! Copies the bytes of a connection that has switched to WebSocket.
+
+use bytes::Bytes;
+use lictor_copy::bidirectional;
+use lictor_sidecar_base::outcome::{Class, Outcome};
+use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+
+use super::{HttpServer, socket::ClientStream};
+use crate::{
+    record::ConnectionRecord,
+    session::Tunnel,
+    transport::{InstanceSocket, Socket},
+};
+
+impl<C: ConnectionRecord, R> HttpServer<'_, C, R> {
+    /// Copies until both directions have ended. The client comes with the bytes that were already
+    /// read from it.
+    pub(super) async fn copy_websocket(
+        &self,
+        (client, from_client): (ClientStream<'_>, Bytes),
+        Tunnel { socket, unread: from_destination, idle_timeout }: Tunnel,
+    ) -> Result<(), Outcome> {
+        let (counts, group) = (self.record.bytes(), self.session.group);
+        let copying = async {
+            match (client, socket) {
+                (ClientStream::Mesh(client), Socket::Application(mut application)) => {
+                    send_early_bytes(&mut *client, &from_destination).await?;
+                    send_early_bytes(&mut application, &from_client).await?;
+                    // With zero linger, dropping the socket after an error sends a reset.
+                    drop(application.set_zero_linger());
+                    let copied = bidirectional(client, &mut application, counts, group).await;
+                    copied.map_err(Outcome::copy_failed)?;
+                    drop(socket2::SockRef::from(&application).set_linger(None));
+                    Ok(())
+                }
+                (ClientStream::Application(client), Socket::Instance(instance)) => {
+                    let InstanceSocket { mut stream, mut trust } = *instance;
+                    send_early_bytes(&mut *client, &from_destination).await?;
+                    send_early_bytes(&mut stream, &from_client).await?;
+                    tokio::select! {
+                        biased;
+                        () = trust.wait_until_distrusted() => {
+                            Err(Outcome::because(Class::Revoked, "the peer's root CA was removed"))
+                        }
+                        copied = bidirectional(client, &mut stream, counts, group) => {
+                            copied.map_err(Outcome::copy_failed)
+                        }
+                    }
+                }
+                _ => Err(Outcome::because(Class::Unsupported, "both sockets are on the same side")),
+            }
+        };
+        let of_route = idle_timeout.filter(|of_route| *of_route < self.idle_timeout);
+        tokio::select! {
+            biased;
+            copied = copying => copied,
+            idle = self.record.track_until_idle(of_route.unwrap_or(self.idle_timeout)) => {
+                Err(of_route.map_or(idle, |limit| {
+                    let reason = format_args!("the WebSocket was idle for {limit:?} (IdleTimeout)");
+                    Outcome::because(Class::IdleTimeout, reason)
+                }))
+            }
+        }
+    }
+}
+
+async fn send_early_bytes(
+    socket: &mut (dyn AsyncWrite + Unpin + Send),
+    bytes: &[u8],
+) -> Result<(), Outcome> {
+    socket.write_all(bytes).await.map_err(Outcome::copy_failed)?;
+    socket.flush().await.map_err(Outcome::copy_failed)
+}

@@ -1,0 +1,139 @@
+//! The state that a client connection shares with its requests.
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use lictor_copy::Group;
+use lictor_sidecar_base::outcome::Side;
+use tokio::sync::Notify;
+
+use crate::{framing::FramingScanner, splice::Splice, transport::Socket};
+
+/// One HTTP connection of a client.
+pub struct Session {
+    pub side: Side,
+    /// The address that the client connected to.
+    pub local_address: SocketAddr,
+    pub group: Group,
+    started_requests: AtomicU64,
+    running_requests: AtomicUsize,
+    /// An upload can outlive the response to its request.
+    open_uploads: AtomicUsize,
+    pub(crate) close_requested: Notify,
+    http1: Mutex<Http1State>,
+}
+
+/// What the socket, the requests and the responses of an HTTP/1 connection know about each other.
+/// hyper stands between them.
+#[derive(Default)]
+pub(crate) struct Http1State {
+    pub(crate) scanner: FramingScanner,
+    /// Whether a response has not been written completely.
+    pub(crate) is_responding: bool,
+    /// Whether a part of the response to the latest request has been written.
+    pub(crate) has_responded: bool,
+    pub(crate) is_http10: bool,
+    /// The bytes of the response that hyper has taken since its last complete flush.
+    pub(crate) unflushed_bytes: usize,
+    /// Whether the response waits for that flush.
+    pub(crate) is_flush_awaited: bool,
+    pub(crate) splice: Option<Splice>,
+    tunnel: Option<Box<Tunnel>>,
+}
+
+/// The destination of a connection that has switched to WebSocket.
+pub(crate) struct Tunnel {
+    pub(crate) socket: Socket,
+    /// The bytes that were already read from the socket.
+    pub(crate) unread: Bytes,
+    /// The idle timeout of the request's route.
+    pub(crate) idle_timeout: Option<Duration>,
+}
+
+/// Counts a request as running until it is dropped.
+pub(crate) struct RunningRequest {
+    pub(crate) session: Arc<Session>,
+    /// The position of the request on its connection, counted from 0.
+    pub(crate) number: u64,
+}
+
+/// Counts an upload as open until it is dropped.
+pub(crate) struct OpenUpload(Arc<Session>);
+
+impl Session {
+    pub fn new(side: Side, local_address: SocketAddr, group: Group) -> Arc<Self> {
+        Arc::new(Self {
+            side,
+            local_address,
+            group,
+            started_requests: AtomicU64::new(0),
+            running_requests: AtomicUsize::new(0),
+            open_uploads: AtomicUsize::new(0),
+            close_requested: Notify::new(),
+            http1: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn begin_request(self: &Arc<Self>) -> RunningRequest {
+        self.running_requests.fetch_add(1, SeqCst);
+        RunningRequest {
+            session: Arc::clone(self),
+            number: self.started_requests.fetch_add(1, SeqCst),
+        }
+    }
+
+    pub(crate) fn open_upload(self: &Arc<Self>) -> OpenUpload {
+        self.open_uploads.fetch_add(1, SeqCst);
+        OpenUpload(Arc::clone(self))
+    }
+
+    pub(crate) fn started_requests(&self) -> u64 {
+        self.started_requests.load(SeqCst)
+    }
+
+    pub fn has_running_requests(&self) -> bool {
+        self.running_requests.load(SeqCst) > 0
+    }
+
+    pub(crate) fn has_open_uploads(&self) -> bool {
+        self.open_uploads.load(SeqCst) > 0
+    }
+
+    /// Closes the connection gracefully, after the running requests.
+    pub fn close(&self) {
+        self.close_requested.notify_one();
+    }
+
+    pub(crate) fn http1(&self) -> MutexGuard<'_, Http1State> {
+        self.http1.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn replace_tunnel(&self, tunnel: Option<Box<Tunnel>>) -> Option<Box<Tunnel>> {
+        std::mem::replace(&mut self.http1().tunnel, tunnel)
+    }
+}
+
+impl Drop for RunningRequest {
+    fn drop(&mut self) {
+        self.session.running_requests.fetch_sub(1, SeqCst);
+    }
+}
+
+impl OpenUpload {
+    pub(crate) fn group(&self) -> Group {
+        self.0.group
+    }
+}
+
+impl Drop for OpenUpload {
+    fn drop(&mut self) {
+        self.0.open_uploads.fetch_sub(1, SeqCst);
+    }
+}

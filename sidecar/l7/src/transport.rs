@@ -1,0 +1,385 @@
+//! The socket of an HTTP connection to an instance or to the application.
+//!
+//! The socket records what has happened since the current request began. After a failure, that
+//! record can prove that no application has received the request.
+
+use std::{
+    io,
+    mem::MaybeUninit,
+    pin::Pin,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use lictor_copy::TlsStream;
+use rustls::AlertDescription;
+use socket2::SockRef;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+    sync::oneshot,
+};
+
+use lictor_sidecar_base::race::BoxFuture;
+
+use crate::{
+    buffers::{limit_receive_buffer, poll_read_below, response_read_limit},
+    splice::Splice,
+};
+
+/// A peer's receive buffer takes a request of this size even if the peer does not read. hyper's
+/// buffers keep about their initial size for smaller messages.
+const SMALL_MESSAGE_BYTES: usize = 16 << 10;
+
+/// A socket that this proxy has opened.
+pub enum Socket {
+    Application(TcpStream),
+    Instance(Box<InstanceSocket>),
+}
+
+/// An mTLS connection to an instance.
+pub struct InstanceSocket {
+    pub stream: TlsStream,
+    pub trust: Box<dyn PeerTrust>,
+}
+
+/// Tells whether the certificate of a connection's peer is still trusted.
+pub trait PeerTrust: Send + Sync {
+    /// Is called before each read.
+    fn is_trusted(&mut self) -> bool;
+
+    fn wait_until_distrusted(&mut self) -> BoxFuture<'_, ()>;
+}
+
+/// A [`Socket`] that records its [`Progress`].
+pub(crate) struct Transport {
+    pub(crate) socket: Socket,
+    pub(crate) progress: Arc<Progress>,
+    /// Signals that the peer has sent its first bytes.
+    first_read: Option<oneshot::Sender<()>>,
+    is_http1: bool,
+    /// The socket's `TCP_USER_TIMEOUT`, while it is turned off for an upload.
+    suspended_timeout: Option<Duration>,
+    /// The error that has stopped an upload. The peer may have responded before it closed.
+    upload_error: Option<io::ErrorKind>,
+}
+
+/// The events on a socket since the current request began.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    writes: AtomicU32,
+    written_bytes: AtomicUsize,
+    /// A change to the request line.
+    splice: Mutex<Option<Splice>>,
+    /// Whether a message has been large enough to grow hyper's buffers. Only a new hyper connection
+    /// resets this.
+    pub(crate) has_grown_buffers: AtomicBool,
+    has_read: AtomicBool,
+    has_body: AtomicBool,
+    /// Whether an earlier request has used the connection.
+    is_reused: AtomicBool,
+    /// Whether the peer has closed the connection cleanly.
+    has_ended: AtomicBool,
+    is_certificate_rejected: AtomicBool,
+}
+
+impl Progress {
+    pub(crate) fn begin_request(&self, has_body: bool, splice: Option<Splice>) {
+        *self.splice.lock().unwrap_or_else(PoisonError::into_inner) = splice;
+        self.writes.store(0, Relaxed);
+        self.written_bytes.store(0, Relaxed);
+        self.has_body.store(has_body, Relaxed);
+        self.is_reused.store(self.has_read.swap(false, Relaxed), Relaxed);
+    }
+}
+
+impl Socket {
+    fn tcp(&self) -> &TcpStream {
+        match self {
+            Self::Application(tcp) => tcp,
+            Self::Instance(instance) => instance.stream.tcp(),
+        }
+    }
+
+    fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
+        match self {
+            Self::Application(tcp) => Pin::new(tcp),
+            Self::Instance(instance) => Pin::new(&mut instance.stream),
+        }
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match self {
+            Self::Application(tcp) => Pin::new(tcp).poll_read(cx, buffer),
+            Self::Instance(instance) => match instance.trust.is_trusted() {
+                true => Pin::new(&mut instance.stream).poll_read(cx, buffer),
+                false => Poll::Ready(Err(io::Error::other("the peer's root CA was removed"))),
+            },
+        }
+    }
+}
+
+impl Transport {
+    pub(crate) fn for_http1(socket: Socket) -> Self {
+        limit_receive_buffer(socket.tcp());
+        Self::new(socket, true, None)
+    }
+
+    /// Also returns a signal for the peer's first bytes.
+    pub(crate) fn for_http2(socket: Socket) -> (Self, oneshot::Receiver<()>) {
+        let (signal, first_read) = oneshot::channel();
+        (Self::new(socket, false, Some(signal)), first_read)
+    }
+
+    fn new(socket: Socket, is_http1: bool, first_read: Option<oneshot::Sender<()>>) -> Self {
+        let progress = Arc::default();
+        Self { socket, progress, first_read, is_http1, suspended_timeout: None, upload_error: None }
+    }
+
+    /// After a failed request, returns whether the request provably reached no application.
+    /// `is_lictor_peer` is true if the peer is known to follow the sidecar protocol's retry rule.
+    pub(crate) fn proves_unreached(&self, is_lictor_peer: bool) -> bool {
+        let Progress { writes, has_read, has_body, is_reused, has_ended, is_certificate_rejected, .. } =
+            &*self.progress;
+        if writes.load(Relaxed) == 0 {
+            return true;
+        }
+        if has_read.load(Relaxed) {
+            return false;
+        }
+        match &self.socket {
+            Socket::Instance(_) => {
+                is_certificate_rejected.load(Relaxed) || is_lictor_peer && has_ended.load(Relaxed)
+            }
+            // The kernel reports EPIPE only if the peer's reset follows its FIN. The application
+            // has then closed the socket without reading all of the request's head.
+            Socket::Application(tcp) => {
+                let error = tcp.take_error().ok().flatten();
+                is_reused.load(Relaxed)
+                    && !has_body.load(Relaxed)
+                    && error.is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+            }
+        }
+    }
+
+    /// Fails if the application has just closed a reused connection, and a request with a body is
+    /// about to be sent. Such a request could not be retried afterwards.
+    fn check_before_write(&self) -> io::Result<()> {
+        let (Socket::Application(tcp), progress) = (&self.socket, &self.progress) else {
+            return Ok(());
+        };
+        let is_first_write = progress.writes.load(Relaxed) == 0;
+        if !(is_first_write && progress.has_body.load(Relaxed) && progress.is_reused.load(Relaxed))
+        {
+            return Ok(());
+        }
+        match SockRef::from(tcp).peek(&mut [MaybeUninit::uninit()]) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+            _ => Err(io::ErrorKind::BrokenPipe.into()),
+        }
+    }
+
+    /// Turns off `TCP_USER_TIMEOUT` for a large request, and on again for the next request. The
+    /// timeout detects a dead peer, but it would also end an upload whose reader pauses.
+    fn adjust_user_timeout(&mut self, before: usize, after: usize) {
+        let Socket::Instance(instance) = &self.socket else { return };
+        let socket = SockRef::from(instance.stream.tcp());
+        // These calls fail only on a closed socket.
+        if after > SMALL_MESSAGE_BYTES {
+            if before <= SMALL_MESSAGE_BYTES && self.suspended_timeout.is_none() {
+                self.suspended_timeout = socket.tcp_user_timeout().ok().flatten();
+                drop(socket.set_tcp_user_timeout(None));
+            }
+        } else if let Some(timeout) = self.suspended_timeout.take() {
+            drop(socket.set_tcp_user_timeout(Some(timeout)));
+        }
+    }
+
+    /// Hides an error in the middle of an HTTP/1 upload, because hyper would not read an early
+    /// response after it. The failed socket is readable, so the read side ends the request.
+    fn hide_upload_error<T>(&mut self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        let progress = &self.progress;
+        match result {
+            Poll::Ready(Err(error))
+                if progress.has_body.load(Relaxed) && progress.written_bytes.load(Relaxed) > 0 =>
+            {
+                self.upload_error = Some(error.kind());
+                Poll::Pending
+            }
+            other => other,
+        }
+    }
+}
+
+/// Returns whether the peer ended the handshake because of this sidecar's certificate. Other alerts
+/// prove nothing, because a corrupted record can cause them after the request has been delivered.
+fn is_certificate_alert(error: &io::Error) -> bool {
+    use AlertDescription as Alert;
+    matches!(
+        error.get_ref().and_then(|inner| inner.downcast_ref()),
+        Some(rustls::Error::AlertReceived(
+            Alert::BadCertificate
+                | Alert::CertificateExpired
+                | Alert::CertificateRequired
+                | Alert::CertificateUnknown
+                | Alert::UnknownCA
+                | Alert::UnsupportedCertificate
+        ))
+    )
+}
+
+impl AsyncRead for Transport {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (transport, before) = (self.get_mut(), buffer.filled().len());
+        let limit = response_read_limit().filter(|_| transport.is_http1).unwrap_or(usize::MAX);
+        let read = poll_read_below(limit, buffer, |buffer| transport.socket.poll_read(cx, buffer));
+        let (read, count) = (ready!(read), buffer.filled().len() - before);
+        // The failed write has consumed the socket's error. EPIPE follows a clean end.
+        let hidden = transport.upload_error.filter(|kind| *kind != io::ErrorKind::BrokenPipe);
+        if let (Ok(()), 0, Some(kind)) = (&read, count, hidden) {
+            return Poll::Ready(Err(kind.into()));
+        }
+        let progress = &transport.progress;
+        match &read {
+            Ok(()) if count == 0 => progress.has_ended.store(true, Relaxed),
+            Ok(()) => {
+                if count > SMALL_MESSAGE_BYTES / 2 {
+                    progress.has_grown_buffers.store(true, Relaxed);
+                }
+                progress.has_read.store(true, Relaxed);
+                if let Some(signal) = transport.first_read.take() {
+                    // The receiver is gone if it has given up on this connection.
+                    _ = signal.send(());
+                }
+            }
+            Err(error) if is_certificate_alert(error) => {
+                progress.is_certificate_rejected.store(true, Relaxed);
+            }
+            Err(_) => {}
+        }
+        Poll::Ready(read)
+    }
+}
+
+impl AsyncWrite for Transport {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if !self.is_http1 {
+            return self.socket.writer().poll_write(cx, bytes);
+        }
+        if self.upload_error.is_some() {
+            return Poll::Pending;
+        }
+        self.check_before_write()?;
+        let Self { socket, progress, .. } = &mut *self;
+        let mut splice = progress.splice.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = Splice::poll_write(&mut splice, bytes, |bytes| {
+            let written = ready!(socket.writer().poll_write(cx, bytes));
+            // A TLS write can fail after it has sent a part of the bytes.
+            if written.is_ok() || matches!(socket, Socket::Instance(_)) {
+                progress.writes.store(progress.writes.load(Relaxed).saturating_add(1), Relaxed);
+            }
+            Poll::Ready(written)
+        });
+        drop(splice);
+        let written = ready!(self.hide_upload_error(written))?;
+        let before = self.progress.written_bytes.load(Relaxed);
+        let after = before.saturating_add(written);
+        self.progress.written_bytes.store(after, Relaxed);
+        if after > SMALL_MESSAGE_BYTES {
+            self.progress.has_grown_buffers.store(true, Relaxed);
+        }
+        self.adjust_user_timeout(before, after);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.upload_error.is_some() {
+            return Poll::Pending;
+        }
+        let flushed = self.socket.writer().poll_flush(cx);
+        self.hide_upload_error(flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.socket.writer().poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    /// Returns a reused connection on which a request is about to be sent.
+    async fn application(has_body: bool) -> (Transport, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let here = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let transport = Transport::for_http1(Socket::Application(here));
+        transport.progress.has_read.store(true, Relaxed);
+        transport.progress.begin_request(has_body, None);
+        (transport, listener.accept().await.unwrap().0)
+    }
+
+    #[tokio::test]
+    async fn request_to_a_closed_connection_is_unreached() {
+        let (mut transport, there) = application(false).await;
+        drop(there);
+        assert_eq!(transport.read(&mut [0]).await.unwrap(), 0);
+        transport.write_all(b"request").await.unwrap();
+        let Socket::Application(tcp) = &transport.socket else { unreachable!() };
+        tcp.ready(tokio::io::Interest::ERROR).await.unwrap();
+        assert!(transport.proves_unreached(false));
+    }
+
+    #[tokio::test]
+    async fn body_is_not_sent_to_a_closed_connection() {
+        let (mut transport, there) = application(true).await;
+        drop(there);
+        assert_eq!(transport.read(&mut [0]).await.unwrap(), 0);
+        assert!(transport.write_all(b"request").await.is_err());
+        assert!(transport.proves_unreached(false));
+    }
+
+    #[tokio::test]
+    async fn partly_read_body_is_not_unreached() {
+        let (mut transport, mut there) = application(true).await;
+        transport.write_all(b"head, body").await.unwrap();
+        there.read_exact(&mut [0; 4]).await.unwrap();
+        there.shutdown().await.unwrap();
+        drop(there);
+        let Socket::Application(tcp) = &transport.socket else { unreachable!() };
+        tcp.ready(tokio::io::Interest::ERROR).await.unwrap();
+        assert!(!transport.proves_unreached(false));
+    }
+
+    #[tokio::test]
+    async fn request_that_was_read_is_not_unreached() {
+        for aborts in [false, true] {
+            let (mut transport, mut there) = application(false).await;
+            transport.write_all(b"request").await.unwrap();
+            there.read_exact(&mut [0; 7]).await.unwrap();
+            if aborts {
+                there.set_zero_linger().unwrap();
+            }
+            drop(there);
+            assert_eq!(transport.read(&mut [0]).await.is_err(), aborts);
+            assert!(!transport.proves_unreached(false));
+        }
+    }
+}
