@@ -38,7 +38,7 @@ use crate::{
     control::state::State,
     net::drain::Drain,
     outcome::{Class, Outcome},
-    policy::Policy,
+    policy::{Denied, Policy},
 };
 
 /// Interval at which prefetched key sets are checked for expiry.
@@ -98,13 +98,17 @@ impl Authorizer {
         let source = caller.id.service_name().unwrap_or_default();
         let verdict = checks
             .policy
-            .decide_request(source, caller.pod, request)
-            .map_err(|denied| Refusal::standard(Outcome::because(Class::Denied, denied)))?;
+            .decide_request(source, caller.pod, request, &checks.normalization)
+            .map_err(|denied| {
+                let is_ambiguous = matches!(denied, Denied::Ambiguous(_));
+                let class = if is_ambiguous { Class::BadRequest } else { Class::Denied };
+                Refusal::standard(Outcome::because(class, denied))
+            })?;
         if verdict.jwt.iter().any(Option::is_some) {
             let verification = Box::pin(checks.jwt_providers.verify_request(verdict, request));
             verification.await.map_err(Refusal::standard)?;
         }
-        checks.rate_limits.charge(request).map_err(Refusal::standard)?;
+        checks.rate_limits.charge(request, &checks.normalization).map_err(Refusal::standard)?;
         if checks.external_services.is_empty() {
             return Ok(None);
         }

@@ -15,7 +15,7 @@ use std::{
 
 use http::request::Parts;
 use lictor_api::{mesh::v1, names::fold, pod::PodId};
-use lictor_rules::{Permissions, Verdict};
+use lictor_rules::{AmbiguousRequest, Permissions, Verdict};
 
 /// The intentions that decide which client services may connect to this service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +45,8 @@ pub(crate) enum Denied {
     NoPermission,
     #[error("the intention has an invalid permission")]
     InvalidPermission,
+    #[error("{0}")]
+    Ambiguous(AmbiguousRequest),
 }
 
 struct CompiledIntentions {
@@ -93,18 +95,21 @@ impl Policy {
         }
     }
 
-    /// Decides one normalized request. The request is allowed only if it also has the JWTs that the
-    /// returned verdict requires.
+    /// Decides one request that was normalized with `settings`. The request is allowed only if it
+    /// also has the JWTs that the returned verdict requires.
     pub(crate) fn decide_request(
         &self,
         source: &str,
         pod: Option<PodId>,
         request: &Parts,
+        settings: &v1::RequestNormalization,
     ) -> Result<Verdict<'_>, Denied> {
         let verdict = match self.intentions.rule_for(source) {
             Rule::Allow => Verdict { allow: true, permission: None, jwt: [None, None] },
             Rule::Deny(reason) => return Err(*reason),
-            Rule::Http { permissions, .. } => permissions.decide(request),
+            Rule::Http { permissions, .. } => {
+                permissions.decide(request, settings).map_err(Denied::Ambiguous)?
+            }
         };
         match (verdict.allow, verdict.permission) {
             (true, _) => self.check_pod(source, pod).map(|()| verdict),
@@ -119,10 +124,10 @@ impl Policy {
         self.admit(source, None).is_ok()
     }
 
-    /// Returns whether the service `source` may send a normalized request, provided that the
-    /// request has all required JWTs.
+    /// Returns whether the service `source` may send a request that was normalized with the default
+    /// settings, provided that the request has all required JWTs.
     pub fn allows_request(&self, source: &str, request: &Parts) -> bool {
-        self.decide_request(source, None, request).is_ok()
+        self.decide_request(source, None, request, &v1::RequestNormalization::default()).is_ok()
     }
 
     pub(crate) fn jwt_providers(&self) -> &[v1::JwtProvider] {

@@ -3,8 +3,8 @@
 use http::{Request, Version, header::COOKIE, request::Parts, uri::PathAndQuery};
 use lictor_api::mesh::v1::{self, text_match::Comparison};
 use lictor_rules::{
-    FramingScanner, HeaderEditor, MatchList, NormalizationError, TextMatcher, Variables, cookie,
-    normalize_request, query_parameter,
+    FramingScanner, HeaderEditor, MatchList, NormalizationError, Permissions, TextMatcher,
+    Variables, cookie, normalize_request, query_parameter,
 };
 
 fn request_for(target: &[u8]) -> Option<Parts> {
@@ -82,7 +82,7 @@ pub(crate) fn check_header_template(input: &[u8]) {
     }
 }
 
-/// The index of a list finds a regular expression exactly if the expression matches. The input is
+/// The index of a list finds a regular expression exactly if a linear search does. The input is
 /// an expression and a path, separated by a line break.
 pub(crate) fn check_path_expression(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
@@ -100,6 +100,23 @@ pub(crate) fn check_path_expression(input: &[u8]) {
         .map(|it| v1::HttpMatch { path: Some(it), ..Default::default() })
         .collect();
     let list = MatchList::compile(rules.iter().map(Some)).expect("the expression is valid");
-    let is_match = matcher.matches(request.uri.path().as_bytes());
+    let alone = MatchList::compile([rules.last()]).expect("the expression is valid");
+    let is_match = alone.first_match(&request).is_some();
+    assert!(is_match || !matcher.matches(request.uri.path().as_bytes()));
     assert_eq!(list.first_match(&request), is_match.then_some(8));
+}
+
+/// A deny rule for a path is invalid, or it stops a request for the same path.
+pub(crate) fn check_denied_path(input: &[u8]) {
+    let Ok(path) = String::from_utf8([b"/".as_slice(), input].concat()) else { return };
+    let Some(mut request) = request_for(path.as_bytes()) else { return };
+    let path = v1::TextMatch { comparison: Some(Comparison::Exact(path)), ignore_case: false };
+    let condition = v1::HttpMatch { path: Some(path), ..Default::default() };
+    let deny = v1::Permission { allow: false, r#match: Some(condition), jwt: None };
+    let intention = v1::HttpIntention { permissions: vec![deny], otherwise_allow: true, jwt: None };
+    let Ok(permissions) = Permissions::compile(&intention) else { return };
+    let settings = v1::RequestNormalization::default();
+    if normalize_request(&mut request, &settings).is_ok() {
+        assert!(permissions.decide(&request, &settings).is_ok_and(|verdict| !verdict.allow));
+    }
 }

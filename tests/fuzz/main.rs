@@ -59,6 +59,7 @@ targets! {
     query: http::check_query_string_parser, ["%", "%2B", "+", "&", "=", "near=_agent", "token=x", "?", "%ff", "ä"];
     request_framing: http_rules::check_framing_scanner, ["\r\n", "\n", "Content-Length: ", "Transfer-Encoding: chunked\r\n", "0\r\n\r\n", "ffffffffffffffff", ";"];
     request_path: http_rules::check_path_normalization, ["/", "..", ".", "\\", "%", "%2e", "%2F", "%5c", "%25", "%32", ";", "?"];
+    denied_path: http_rules::check_denied_path, ["/", "..", ".", "\\", "%", "%2e", "%2F", "%3a", "%7E", "%32", ";", "?", "é"];
     request_fields: http_rules::check_request_fields, ["a=", "&", "; ", "\"", "ä"];
     header_template: http_rules::check_header_template, ["%", "%%", "REQ(", ")", "DOWNSTREAM_", "DIRECT_", "LOCAL_PORT", "\r\n"];
     path_expression: http_rules::check_path_expression, ["(", ")", "|", "?", "*", "{0}", "(?i)", "(?x)", "[", "]", "-", "\\w", "\\Q", "\\E", "^"];

@@ -1,14 +1,23 @@
 //! The conditions of one route, permission or rate limit.
 
-use http::{Method, request::Parts};
+use std::borrow::Cow;
+
+use http::Method;
 use lictor_api::mesh::v1;
 
-use crate::{error::InvalidRule, expression::ExpressionCompiler, fields::Field, text::TextMatcher};
+use crate::{
+    error::InvalidRule,
+    expression::ExpressionCompiler,
+    fields::Field,
+    path::{PathForm, PathMatcher},
+    reading::{Reading, Steps},
+    text::TextMatcher,
+};
 
 /// A compiled [`v1::HttpMatch`]. The default matches every request.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Condition {
-    path: Option<TextMatcher>,
+    path: Option<PathMatcher>,
     methods: Vec<Method>,
     fields: Vec<FieldCondition>,
 }
@@ -25,10 +34,11 @@ impl Condition {
         rule: &v1::HttpMatch,
         expressions: &mut ExpressionCompiler,
     ) -> Result<Self, InvalidRule> {
+        let path =
+            rule.path.as_ref().map(|it| PathMatcher::compile(it, expressions)).transpose()?;
         let mut compile_text = |text: Option<&v1::TextMatch>| {
             text.map(|text| TextMatcher::compile_with(text, expressions)).transpose()
         };
-        let path = compile_text(rule.path.as_ref())?;
         let headers = rule.headers.iter().map(|it| (Field::from_header_name(&it.name), it));
         let parameters =
             rule.query_parameters.iter().map(|it| (Ok(Field::QueryParameter(it.name.clone())), it));
@@ -38,35 +48,56 @@ impl Condition {
             fields.push(FieldCondition { field: field?, value, invert: field_match.invert });
         }
         let methods = rule.methods.iter().map(|name| {
-            Method::from_bytes(name.as_bytes()).map_err(|_| {
+            Method::from_bytes(name.to_ascii_uppercase().as_bytes()).map_err(|_| {
                 InvalidRule(format!("invalid HTTP method {name:?}: use a name such as GET"))
             })
         });
         Ok(Self { path, methods: methods.collect::<Result<_, _>>()?, fields })
     }
 
-    /// Returns whether `request` meets all conditions if its path is `path`.
-    pub(crate) fn matches(&self, request: &Parts, path: &[u8]) -> bool {
-        (self.methods.is_empty() || self.methods.contains(&request.method))
-            && self.path.as_ref().is_none_or(|matcher| matcher.matches(path))
-            && self.fields.iter().all(|field| field.matches(request))
+    pub(crate) fn matches(&self, reading: &Reading<'_>) -> bool {
+        (self.methods.is_empty() || self.methods.iter().any(|it| it.as_str() == &*reading.method))
+            && self.path.as_ref().is_none_or(|matcher| matcher.matches(reading))
+            && self.fields.iter().all(|field| field.matches(reading))
+    }
+
+    pub(crate) fn depends_on_path(&self) -> bool {
+        self.path.as_ref().is_some_and(|matcher| !matcher.matches_every_path())
+            || self.fields.iter().any(|it| it.field == Field::PathAndQuery)
+    }
+
+    pub(crate) fn check_path(&self, form: PathForm) -> Result<(), InvalidRule> {
+        self.path.as_ref().map_or(Ok(()), |matcher| matcher.check(form))
     }
 
     /// Returns a text with which every matching ASCII path starts, if case is ignored.
     pub(crate) fn path_prefix(&self) -> &[u8] {
-        self.path.as_ref().map(TextMatcher::literal_prefix).unwrap_or_default()
+        self.path.as_ref().map(PathMatcher::plain_prefix).unwrap_or_default()
     }
 
     /// Returns the fields for which only one value matches, each with that value.
     pub(crate) fn required_values(&self) -> impl Iterator<Item = (&Field, &[u8])> {
-        let required = self.fields.iter().filter(|it| !it.invert);
+        // The index cannot hold a field whose value depends on the reading.
+        let required = self
+            .fields
+            .iter()
+            .filter(|it| !it.invert && !matches!(it.field, Field::Method | Field::PathAndQuery));
         required.filter_map(|it| Some((&it.field, it.value.as_ref()?.only_value()?)))
     }
 }
 
 impl FieldCondition {
-    fn matches(&self, request: &Parts) -> bool {
-        match (self.field.read(request), &self.value) {
+    fn matches(&self, reading: &Reading<'_>) -> bool {
+        let request = reading.request;
+        let value = match self.field {
+            Field::Method => Some(Cow::Borrowed(reading.method.as_bytes())),
+            Field::PathAndQuery if reading.steps != Steps::NONE => {
+                let (separator, query) = request.uri.query().map_or(("", ""), |it| ("?", it));
+                Some(Cow::Owned([&*reading.path, separator, query].concat().into_bytes()))
+            }
+            _ => self.field.read(request),
+        };
+        match (value, &self.value) {
             (value, None) => value.is_some() != self.invert,
             (Some(value), Some(matcher)) => matcher.matches(&value) != self.invert,
             // As in Envoy, an inverted comparison does not match a missing field.

@@ -33,6 +33,11 @@ impl Expression {
     pub(crate) fn literal_prefix(&self) -> &str {
         &self.literal_prefix
     }
+
+    /// Returns whether one of `characters` is a literal outside of all choices and repetitions.
+    pub(crate) fn requires_any(&self, characters: &[char]) -> bool {
+        Parser::new().parse(self.regex.as_str()).is_ok_and(|tree| requires_any(&tree, characters))
+    }
 }
 
 /// Compiles the expressions of one list of rules, and bounds their total cost.
@@ -89,6 +94,15 @@ fn collect_literal_prefix(tree: &Ast, prefix: &mut String) -> bool {
         }
         Ast::Group(group) => collect_literal_prefix(&group.ast, prefix),
         Ast::Concat(parts) => parts.asts.iter().all(|part| collect_literal_prefix(part, prefix)),
+        _ => false,
+    }
+}
+
+fn requires_any(tree: &Ast, characters: &[char]) -> bool {
+    match tree {
+        Ast::Literal(literal) => characters.contains(&literal.c),
+        Ast::Group(group) => requires_any(&group.ast, characters),
+        Ast::Concat(parts) => parts.asts.iter().any(|part| requires_any(part, characters)),
         _ => false,
     }
 }

@@ -21,8 +21,10 @@ mod header_editor;
 mod header_template;
 mod match_list;
 mod normalization;
+mod path;
 mod permissions;
 mod prefix_index;
+mod reading;
 mod retry;
 mod rewrite;
 mod text;
@@ -39,7 +41,8 @@ pub use self::{
     header_template::Variables,
     match_list::MatchList,
     normalization::{NormalizationError, normalize_request},
-    permissions::{Permissions, Verdict},
+    path::PathForm,
+    permissions::{AmbiguousRequest, Permissions, Verdict},
     retry::{RetryConditions, RetryFailure},
     rewrite::PrefixRewrite,
     text::TextMatcher,

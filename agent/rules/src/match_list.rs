@@ -11,7 +11,7 @@ use lictor_api::mesh::v1;
 
 use crate::{
     condition::Condition, error::InvalidRule, expression::ExpressionCompiler, fields::Field,
-    prefix_index::PrefixIndex,
+    path::PathForm, prefix_index::PrefixIndex, reading::Reading,
 };
 
 /// Maximum size of a list or group that is searched without an index, because that is faster.
@@ -61,23 +61,53 @@ impl MatchList {
         Ok(Self { conditions, groups: PrefixIndex::new(groups) })
     }
 
-    /// Returns the position of the first rule that matches `request`.
-    pub fn first_match(&self, request: &Parts) -> Option<usize> {
-        self.first_match_with_path(request, request.uri.path().as_bytes())
+    /// Checks that the path of each rule can match. Only new rules must pass this check.
+    ///
+    /// # Errors
+    /// No path of this form matches one of the rules.
+    pub fn check_paths(&self, form: PathForm) -> Result<(), InvalidRule> {
+        self.conditions.iter().try_for_each(|it| it.check_path(form))
     }
 
-    /// Returns the position of the first rule that matches `request` if its path is `path`.
-    pub(crate) fn first_match_with_path(&self, request: &Parts, path: &[u8]) -> Option<usize> {
+    pub(crate) fn conditions(&self) -> &[Condition] {
+        &self.conditions
+    }
+
+    /// Returns the position of the first rule that matches `request` as the client sent it.
+    pub fn first_match(&self, request: &Parts) -> Option<usize> {
+        self.first_match_of(&Reading::literal(request))
+    }
+
+    /// Returns the first matching rule for each way in which an application can read the path.
+    /// `request` must have been normalized with `settings`. No position is repeated.
+    pub fn first_matches(
+        &self,
+        request: &Parts,
+        settings: &v1::RequestNormalization,
+    ) -> impl Iterator<Item = usize> + use<> {
+        let literal = Reading::normalized(request, settings);
+        let first = self.first_match_of(&literal);
+        let readings = literal.other_paths(settings);
+        let mut others: Vec<usize> =
+            readings.iter().filter_map(|it| self.first_match_of(it)).collect();
+        others.retain(|position| Some(*position) != first);
+        others.sort_unstable();
+        others.dedup();
+        first.into_iter().chain(others)
+    }
+
+    pub(crate) fn first_match_of(&self, reading: &Reading<'_>) -> Option<usize> {
+        let (request, path) = (reading.request, reading.path.as_bytes());
         // The index knows only ASCII case, but `(?i)k` also matches the Kelvin sign.
         if self.conditions.len() <= MAX_UNINDEXED_RULES || !path.is_ascii() {
-            return self.conditions.iter().position(|it| it.matches(request, path));
+            return self.conditions.iter().position(|it| it.matches(reading));
         }
         let mut first: Option<usize> = None;
         for group in self.groups.lookup(path) {
             for positions in group.candidates(request) {
                 let end = first.unwrap_or(usize::MAX);
                 let mut earlier = positions.iter().copied().take_while(|position| *position < end);
-                first = earlier.find(|it| self.conditions[*it].matches(request, path)).or(first);
+                first = earlier.find(|it| self.conditions[*it].matches(reading)).or(first);
             }
         }
         first

@@ -95,12 +95,12 @@ fn handle_underscore_headers(
     Ok(())
 }
 
-fn has_pair(path: &str, pair: [u8; 2]) -> bool {
+pub(crate) fn has_pair(path: &str, pair: [u8; 2]) -> bool {
     path.as_bytes().windows(2).any(|window| window == pair)
 }
 
 /// Decodes `%2F` and `%5C`. Returns `None` if the path contains neither.
-fn unescape_slashes(path: &str) -> Option<String> {
+pub(crate) fn unescape_slashes(path: &str) -> Option<String> {
     let mut output = String::new();
     let mut copied = 0;
     for (at, _) in path.match_indices('%') {
@@ -114,7 +114,7 @@ fn unescape_slashes(path: &str) -> Option<String> {
 }
 
 /// Returns the byte that the percent escape at the start of `text` stands for.
-fn decode_escape(text: &[u8]) -> Option<u8> {
+pub(crate) fn decode_escape(text: &[u8]) -> Option<u8> {
     let &[b'%', high, low, ..] = text else { return None };
     u8::try_from(char::from(high).to_digit(16)? * 16 + char::from(low).to_digit(16)?).ok()
 }
@@ -124,7 +124,7 @@ fn is_unreserved(byte: u8) -> bool {
 }
 
 /// Returns whether a URI may contain `byte` only as a percent escape.
-fn needs_escape(byte: u8) -> bool {
+pub(crate) fn needs_escape(byte: u8) -> bool {
     !byte.is_ascii_graphic()
         || matches!(byte, b'"' | b'<' | b'>' | b'^' | b'`' | b'{' | b'|' | b'}')
 }
@@ -167,7 +167,7 @@ fn skip_hex_digit(text: &[u8]) -> Option<&[u8]> {
 }
 
 /// Resolves the segments `.` and `..` in an absolute path. A `..` at the root has no effect.
-fn remove_dot_segments(path: &str) -> Result<String, NormalizationError> {
+pub(crate) fn remove_dot_segments(path: &str) -> Result<String, NormalizationError> {
     let mut output = String::with_capacity(path.len());
     let mut segments = path.split('/').skip(1).peekable();
     while let Some(segment) = segments.next() {
@@ -188,7 +188,7 @@ fn remove_dot_segments(path: &str) -> Result<String, NormalizationError> {
     Ok(output)
 }
 
-fn merge_slashes(path: &str) -> String {
+pub(crate) fn merge_slashes(path: &str) -> String {
     let mut output = String::with_capacity(path.len());
     for character in path.chars() {
         if character != '/' || !output.ends_with('/') {

@@ -3,7 +3,13 @@
 use http::request::Parts;
 use lictor_api::mesh::v1;
 
-use crate::{error::InvalidRule, match_list::MatchList};
+use crate::{
+    condition::Condition,
+    error::InvalidRule,
+    match_list::MatchList,
+    path::PathForm,
+    reading::{Reading, Steps},
+};
 
 /// A compiled [`v1::HttpIntention`].
 #[derive(Debug, Clone)]
@@ -11,6 +17,7 @@ pub struct Permissions {
     conditions: MatchList,
     /// One action for each of the `conditions`.
     actions: Vec<Action>,
+    depends_on_path: bool,
     otherwise_allow: bool,
     jwt: Option<v1::JwtRequirement>,
 }
@@ -32,113 +39,80 @@ pub struct Verdict<'a> {
     pub jwt: [Option<&'a v1::JwtRequirement>; 2],
 }
 
+/// The reason why the permissions and the application could disagree about a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct AmbiguousRequest(pub &'static str);
+
 impl Permissions {
     /// Compiles the permissions of one source.
     ///
     /// # Errors
-    /// A condition is invalid. See [`MatchList::compile`].
+    /// A condition is invalid, see [`MatchList::compile`]. Or a permission that denies or requires
+    /// a JWT can never match, so it would not restrict the requests that its author meant.
     pub fn compile(intention: &v1::HttpIntention) -> Result<Self, InvalidRule> {
         let permissions = &intention.permissions;
+        let conditions = MatchList::compile(permissions.iter().map(|it| it.r#match.as_ref()))?;
+        for (permission, condition) in permissions.iter().zip(conditions.conditions()) {
+            if !permission.allow || permission.jwt.is_some() {
+                condition.check_path(PathForm::Normalized)?;
+            }
+        }
         let actions = permissions.iter().map(|it| Action { allow: it.allow, jwt: it.jwt.clone() });
         Ok(Self {
-            conditions: MatchList::compile(permissions.iter().map(|it| it.r#match.as_ref()))?,
+            depends_on_path: conditions.conditions().iter().any(Condition::depends_on_path),
+            conditions,
             actions: actions.collect(),
             otherwise_allow: intention.otherwise_allow,
             jwt: intention.jwt.clone(),
         })
     }
 
-    /// Decides on a request that [`normalize_request`](crate::normalize_request) has accepted.
-    pub fn decide(&self, request: &Parts) -> Verdict<'_> {
-        let permission = self.first_match(request);
+    /// Decides on a request that [`normalize_request`](crate::normalize_request) has accepted with
+    /// `settings`.
+    ///
+    /// # Errors
+    /// The request is allowed as it is written, but an application could read it as a request that
+    /// is denied or that needs another JWT.
+    pub fn decide(
+        &self,
+        request: &Parts,
+        settings: &v1::RequestNormalization,
+    ) -> Result<Verdict<'_>, AmbiguousRequest> {
+        let literal = Reading::normalized(request, settings);
+        let verdict = self.decide_reading(&literal);
+        if !verdict.allow || self.actions.is_empty() {
+            return Ok(verdict);
+        }
+        let others = if self.depends_on_path { literal.other_paths(settings) } else { Vec::new() };
+        // The resolved path depends on which separators the application knows, so it is unknown.
+        if others.iter().any(|it| it.steps.contains(Steps::RESOLVE_DOTS)) {
+            return Err(AmbiguousRequest("an escape in the path hides a dot segment"));
+        }
+        let is_stricter = |reading: &Reading<'_>| {
+            let other = self.decide_reading(reading);
+            !other.allow || (other.jwt[1].is_some() && other.jwt[1] != verdict.jwt[1])
+        };
+        if others.iter().any(is_stricter) {
+            return Err(AmbiguousRequest(
+                "the application could read the path as one with stricter permissions",
+            ));
+        }
+        let readings = [&literal].into_iter().chain(&others);
+        if readings.filter_map(Reading::with_upper_case_method).any(|it| is_stricter(&it)) {
+            return Err(AmbiguousRequest("the method has stricter permissions in upper case"));
+        }
+        Ok(verdict)
+    }
+
+    fn decide_reading(&self, reading: &Reading<'_>) -> Verdict<'_> {
+        let permission = self.conditions.first_match_of(reading);
         let action = permission.map(|position| &self.actions[position]);
         let allow = action.map_or(self.otherwise_allow, |it| it.allow);
         let jwt = [self.jwt.as_ref(), action.and_then(|it| it.jwt.as_ref())];
         Verdict { allow, permission, jwt: if allow { jwt } else { [None, None] } }
     }
-
-    /// Returns the first permission that matches the path as it is, or with all percent escapes in
-    /// upper or lower case. Otherwise `/caf%c3%a9` would evade a deny rule for `/caf%C3%A9`.
-    fn first_match(&self, request: &Parts) -> Option<usize> {
-        let path = request.uri.path().as_bytes();
-        let mut first = self.conditions.first_match(request);
-        if path.contains(&b'%') && !self.actions.is_empty() {
-            let conversions: [fn(&mut [u8]); 2] =
-                [<[u8]>::make_ascii_uppercase, <[u8]>::make_ascii_lowercase];
-            for convert_case in conversions {
-                let spelling = convert_escapes(path, convert_case);
-                if spelling != path {
-                    let position = self.conditions.first_match_with_path(request, &spelling);
-                    first = first.into_iter().chain(position).min();
-                }
-            }
-        }
-        first
-    }
-}
-
-fn convert_escapes(path: &[u8], convert_case: fn(&mut [u8])) -> Vec<u8> {
-    let mut converted = path.to_vec();
-    for at in memchr::memchr_iter(b'%', path) {
-        if let Some(digits) = converted.get_mut(at + 1..at + 3)
-            && digits.iter().all(u8::is_ascii_hexdigit)
-        {
-            convert_case(digits);
-        }
-    }
-    converted
 }
 
 #[cfg(test)]
-mod tests {
-    use lictor_api::mesh::v1::text_match::Comparison::Prefix;
-
-    use super::*;
-    use crate::fixtures::{parse_request, path_match};
-
-    fn requirement(name: &str) -> v1::JwtRequirement {
-        let provider = v1::JwtProviderRequirement { name: name.to_owned(), claims: Vec::new() };
-        v1::JwtRequirement { providers: vec![provider] }
-    }
-
-    fn prefix_permission(allow: bool, prefix: &str) -> v1::Permission {
-        v1::Permission { allow, r#match: Some(path_match(Prefix, prefix)), jwt: None }
-    }
-
-    #[test]
-    fn the_first_matching_permission_decides_and_adds_its_jwt_requirement() {
-        let (entry, admin) = (requirement("entry"), requirement("admin"));
-        for otherwise_allow in [false, true] {
-            let permissions = Permissions::compile(&v1::HttpIntention {
-                permissions: vec![
-                    prefix_permission(false, "/api/secret"),
-                    v1::Permission { jwt: Some(admin.clone()), ..prefix_permission(true, "/api") },
-                ],
-                otherwise_allow,
-                jwt: Some(entry.clone()),
-            })
-            .unwrap();
-            for (request, allow, permission, jwt) in [
-                ("GET /api/secret", false, Some(0), [None, None]),
-                ("GET /api/x", true, Some(1), [Some(&entry), Some(&admin)]),
-                ("GET /", otherwise_allow, None, [otherwise_allow.then_some(&entry), None]),
-            ] {
-                let verdict = permissions.decide(&parse_request(request));
-                assert_eq!(verdict, Verdict { allow, permission, jwt }, "{request}");
-            }
-        }
-    }
-
-    #[test]
-    fn the_case_of_percent_escapes_does_not_evade_a_deny_rule() {
-        for denied in ["/caf%C3%A9", "/caf%c3%a9"] {
-            let permissions = vec![prefix_permission(false, denied), prefix_permission(true, "/")];
-            let intention = v1::HttpIntention { permissions, ..Default::default() };
-            let permissions = Permissions::compile(&intention).unwrap();
-            for request in ["GET /caf%C3%A9", "GET /caf%c3%a9", "GET /caf%c3%A9/%"] {
-                assert!(!permissions.decide(&parse_request(request)).allow, "{request}");
-            }
-            assert!(permissions.decide(&parse_request("GET /CAF%C3%A9")).allow);
-        }
-    }
-}
+mod tests;

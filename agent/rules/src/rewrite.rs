@@ -3,12 +3,12 @@
 use http::{Uri, request::Parts, uri::PathAndQuery};
 use lictor_api::mesh::v1::{self, text_match::Comparison};
 
-use crate::error::InvalidRule;
+use crate::{error::InvalidRule, path::matched_length};
 
 /// The compiled `prefix_rewrite` of a [`v1::Route`].
 #[derive(Debug, Clone)]
 pub struct PrefixRewrite {
-    matched_bytes: usize,
+    matched: String,
     replacement: String,
 }
 
@@ -37,7 +37,7 @@ impl PrefixRewrite {
                  percent-encode spaces and special characters"
             )));
         }
-        Ok(Some(Self { matched_bytes: matched.len(), replacement: replacement.clone() }))
+        Ok(Some(Self { matched: matched.clone(), replacement: replacement.clone() }))
     }
 
     /// Rewrites a request that matches the route. The rest of the path and the query are kept.
@@ -45,7 +45,10 @@ impl PrefixRewrite {
     /// # Errors
     /// The rewritten URI is too long.
     pub fn apply(&self, request: &mut Parts) -> Result<(), InvalidRule> {
-        let rest = request.uri.path().get(self.matched_bytes..).unwrap_or_default();
+        let path = request.uri.path();
+        // A prefix that ends inside an escape matches only as it is written.
+        let length = matched_length(&self.matched, path, true).unwrap_or(self.matched.len());
+        let rest = path.get(length..).unwrap_or_default();
         let (separator, query) = request.uri.query().map_or(("", ""), |query| ("?", query));
         let target = [self.replacement.as_str(), rest, separator, query].concat();
         let target = PathAndQuery::try_from(target).map_err(|error| {
@@ -74,6 +77,8 @@ mod tests {
         for (rule, replacement, target, expected) in [
             (path_match(Prefix, "/old/"), "/new/", "/old/x?q=/old/", "/new/x?q=/old/"),
             (path_match(Prefix, "/strip"), "/", "/strip/x", "//x"),
+            (path_match(Prefix, "/café/"), "/", "/caf%C3%A9/a%20b", "/a%20b"),
+            (path_match(Prefix, "/%7Ebob/"), "/", "/~bob/x", "/x"),
             (path_match(Exact, "/a"), "/b", "/a?", "/b?"),
         ] {
             let mut request = parse_request(&format!("GET {target}"));

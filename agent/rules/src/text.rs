@@ -90,6 +90,17 @@ impl TextMatcher {
         }
     }
 
+    /// Returns whether the rule spells out one of `characters` as a part of every match.
+    pub(crate) fn requires_any(&self, characters: &[char]) -> bool {
+        match &self.operation {
+            Operation::Exact(text)
+            | Operation::Prefix(text)
+            | Operation::Suffix(text)
+            | Operation::Contains(text) => String::from_utf8_lossy(text).contains(characters),
+            Operation::Regex(expression) => expression.requires_any(characters),
+        }
+    }
+
     /// Returns the matching value if there is exactly one.
     pub(crate) fn only_value(&self) -> Option<&[u8]> {
         match &self.operation {

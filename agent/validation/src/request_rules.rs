@@ -15,8 +15,8 @@ use lictor_api::{
 };
 use lictor_filter::Filter;
 use lictor_rules::{
-    HeaderEditor, InvalidRule, MatchList, Permissions, PrefixRewrite, RequestHasher,
-    RetryConditions, hash_policies, header_changes, permission, retry_policy, route_match,
+    HeaderEditor, InvalidRule, MatchList, PathForm, PrefixRewrite, RequestHasher, RetryConditions,
+    hash_policies, header_changes, permission, retry_policy, route_match,
 };
 
 /// The largest hash ring that a sidecar builds, which limits `MinimumRingSize`.
@@ -49,14 +49,14 @@ fn compile_list<T>(
     Err((valid_length, error))
 }
 
-fn compile_matches(matches: &[Option<v1::HttpMatch>]) -> Result<(), InvalidRule> {
-    MatchList::compile(matches.iter().map(Option::as_ref)).map(drop)
+fn compile_matches(matches: &[Option<v1::HttpMatch>], form: PathForm) -> Result<(), InvalidRule> {
+    MatchList::compile(matches.iter().map(Option::as_ref))?.check_paths(form)
 }
 
 pub(super) fn check_router(router: &ServiceRouter) -> Result<(), String> {
     let conditions = router.routes.iter().map(|route| route.matcher.as_ref()?.http.as_ref());
     let matches: Vec<_> = conditions.map(|http| http.map(route_match)).collect();
-    compile_list(&matches, compile_matches)
+    compile_list(&matches, |rules| compile_matches(rules, PathForm::Raw))
         .map_err(|(index, error)| format!("Routes[{index}].Match.HTTP: {error}"))?;
     for (index, (route, conditions)) in router.routes.iter().zip(matches).enumerate() {
         let Some(destination) = &route.destination else { continue };
@@ -153,7 +153,7 @@ pub(super) fn check_rate_limits(defaults: &ServiceDefaults) -> Result<(), String
             .map_err(|problem| locate(format!("Routes[{index}].{problem}")))?;
         matches.push(Some(conditions));
     }
-    compile_list(&matches, compile_matches)
+    compile_list(&matches, |rules| compile_matches(rules, PathForm::Normalized))
         .map_err(|(index, error)| locate(format!("Routes[{index}]: {error}")))
 }
 
@@ -216,13 +216,9 @@ fn check_permissions(permissions: &[(String, &Permission)]) -> Result<(), String
     for (path, rule) in permissions {
         let checked = rule.jwt.as_ref().map_or(Ok(()), check_jwt_requirement);
         checked.map_err(|problem| format!("{path}.{problem}"))?;
-        converted.push(permission(rule));
+        converted.push(permission(rule).r#match);
     }
-    let compile = |rules: &[v1::Permission]| {
-        let intention = v1::HttpIntention { permissions: rules.to_vec(), ..Default::default() };
-        Permissions::compile(&intention).map(drop)
-    };
-    compile_list(&converted, compile)
+    compile_list(&converted, |rules| compile_matches(rules, PathForm::Normalized))
         .map_err(|(index, error)| format!("{}.HTTP: {error}", permissions[index].0))
 }
 

@@ -54,12 +54,16 @@ impl RateLimits {
         Arc::new(Self { matches, buckets: limits.iter().map(bucket_for).collect() })
     }
 
-    pub(super) fn charge(&self, request: &Parts) -> Result<(), Outcome> {
-        let index = self.matches.as_ref().and_then(|matches| matches.first_match(request));
-        let Some(bucket) = index.and_then(|index| self.buckets.get(index)) else { return Ok(()) };
-        if bucket.take_token() {
-            return Ok(());
-        }
+    /// Charges one limit for each reading of the path, so that `//login` cannot evade `/login`.
+    pub(super) fn charge(
+        &self,
+        request: &Parts,
+        settings: &v1::RequestNormalization,
+    ) -> Result<(), Outcome> {
+        let Some(matches) = &self.matches else { return Ok(()) };
+        let mut buckets =
+            matches.first_matches(request, settings).filter_map(|index| self.buckets.get(index));
+        let Some(bucket) = buckets.find(|bucket| !bucket.take_token()) else { return Ok(()) };
         let (rate, burst) = (bucket.limit.requests_per_second, bucket.limit.burst);
         let reason = format!("the limit of {rate} requests per second (burst {burst}) is exceeded");
         Err(Outcome::because(Class::RateLimited, reason))

@@ -32,7 +32,7 @@ fn policy_with_permissions(patterns: &[(&str, bool)], otherwise_allow: bool) -> 
 
 fn denial(policy: &Policy, pod: Option<PodId>, path: &str) -> Option<Denied> {
     let (request, ()) = Request::get(path).body(()).unwrap().into_parts();
-    policy.decide_request("Web", pod, &request).err()
+    policy.decide_request("Web", pod, &request, &Default::default()).err()
 }
 
 #[test]

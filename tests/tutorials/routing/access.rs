@@ -25,6 +25,7 @@ fn destination_sidecar_authorizes_each_request() {
             client_certificate_header_cannot_be_forged,
             first_matching_permission_decides,
             paths_are_normalized_before_the_decision,
+            ambiguous_requests_cannot_evade_a_permission,
             intention_change_applies_to_an_open_connection,
             jwt_is_required_under_default_allow,
             external_service_authorizes_requests,
@@ -85,6 +86,34 @@ fn paths_are_normalized_before_the_decision(pair: &Pair) {
     }
     assert_eq!(pair.client.outcome("GET /secret/../%61/./b%2Fc?next=../d", &[]), "api-1");
     assert_eq!(pair.application.take_last_request().target(), "/a/b%2Fc?next=../d");
+}
+
+fn ambiguous_requests_cannot_evade_a_permission(pair: &Pair) {
+    let permissions = json!([
+        { "Action": "deny", "HTTP": { "Methods": ["DELETE"] } },
+        { "Action": "deny", "HTTP": { "PathPrefix": "/projects/café" } },
+        { "Action": "deny", "HTTP": { "PathExact": "/projects/db:drop" } },
+        { "Action": "allow", "HTTP": { "PathPrefix": "/projects/" } },
+        { "Action": "deny", "HTTP": { "PathPrefix": "/" } },
+    ]);
+    write_intention(pair, json!({ "Permissions": permissions }));
+    pair.client.wait_for_outcome("GET /", "403 denied");
+    pair.application.take_requests();
+    for (request, expected) in [
+        ("delete /projects/a", "400 bad_request"),
+        ("GET /projects/..%2fadmin", "400 bad_request"),
+        ("GET /projects//db:drop", "400 bad_request"),
+        ("GET /projects/db%3Adrop", "403 denied"),
+        ("GET /projects/caf%C3%A9", "403 denied"),
+    ] {
+        assert_eq!(pair.client.outcome(request, &[]), expected, "{request}");
+    }
+    assert!(pair.application.take_requests().is_empty());
+    assert_eq!(pair.client.outcome("GET /projects/a%2Fb", &[]), "api-1");
+    assert_eq!(pair.application.take_last_request().target(), "/projects/a%2Fb");
+
+    write_intention(pair, json!({ "Action": "allow" }));
+    pair.client.wait_for_outcome("GET /projects/..%2fadmin", "api-1");
 }
 
 fn intention_change_applies_to_an_open_connection(pair: &Pair) {

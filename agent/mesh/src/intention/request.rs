@@ -20,7 +20,7 @@ pub struct RequestDecision {
     pub permission: Option<(usize, v1::Permission)>,
     /// The JWT requirements of an allowed request.
     pub jwt: Vec<v1::JwtRequirement>,
-    /// Set if normalization rejects or redirects the request before intentions are checked.
+    /// Set if normalization rejects or redirects the request, or if the request is ambiguous.
     pub rejection: Option<NormalizationError>,
 }
 
@@ -35,7 +35,8 @@ pub fn decide_request(
     request: &mut Parts,
 ) -> RequestDecision {
     let entries = &state.config_entries;
-    if let Err(rejection) = normalize_request(request, &request_normalization(entries)) {
+    let settings = request_normalization(entries);
+    if let Err(rejection) = normalize_request(request, &settings) {
         return RequestDecision { rejection: Some(rejection), ..RequestDecision::default() };
     }
     let intention = find_deciding_intention(entries, source, destination);
@@ -44,7 +45,13 @@ pub fn decide_request(
         let allow = intention.map_or(default_allow, IntentionRef::allows);
         return RequestDecision { allow, ..RequestDecision::default() };
     };
-    let verdict = permissions.decide(request);
+    let verdict = match permissions.decide(request, &settings) {
+        Ok(verdict) => verdict,
+        Err(ambiguous) => {
+            let rejection = Some(NormalizationError::Rejected(ambiguous.0));
+            return RequestDecision { rejection, ..RequestDecision::default() };
+        }
+    };
     let permission = |index: usize| Some((index, rules.permissions.get(index)?.clone()));
     RequestDecision {
         allow: verdict.allow,

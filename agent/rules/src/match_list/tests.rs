@@ -86,8 +86,21 @@ fn a_large_list_leaves_one_candidate_per_request() {
     }
 }
 
+#[test]
+fn each_reading_of_a_path_selects_a_rule() {
+    let list = compile(&[path_match(Prefix, "/login"), path_match(Prefix, "/")]);
+    for (target, expected) in
+        [("/login", &[0][..]), ("/a%2Fb", &[1]), ("//login", &[1, 0]), ("/a/..%2Flogin", &[1, 0])]
+    {
+        let request = parse_request(&format!("GET {target}"));
+        let positions: Vec<usize> = list.first_matches(&request, &Default::default()).collect();
+        assert_eq!(positions, expected, "{target}");
+    }
+}
+
 fn any_path() -> impl Strategy<Value = String> {
-    vec(select(vec!["a", "A", "b", "/"]), 0..4).prop_map(|parts| format!("/{}", parts.concat()))
+    vec(select(vec!["a", "A", "b", "/", ":", "%3a", "%61"]), 0..4)
+        .prop_map(|parts| format!("/{}", parts.concat()))
 }
 
 fn any_rule() -> impl Strategy<Value = v1::HttpMatch> {
@@ -133,8 +146,8 @@ proptest! {
         let list = compile(&rules);
         for text in &requests {
             let request = parse_request(text);
-            let path = request.uri.path().as_bytes();
-            let expected = list.conditions.iter().position(|it| it.matches(&request, path));
+            let reading = Reading::literal(&request);
+            let expected = list.conditions.iter().position(|it| it.matches(&reading));
             prop_assert_eq!(list.first_match(&request), expected, "{}", text);
         }
     }
