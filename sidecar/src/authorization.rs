@@ -62,6 +62,21 @@ pub(crate) struct Refusal {
     pub(crate) response: Option<Response<Bytes>>,
 }
 
+/// The body of a request that is being authorized.
+pub(crate) trait BodySource: Sync {
+    /// Returns the first `limit` bytes or fewer, and whether they are the whole body. The bytes are
+    /// not consumed, so several services can read them.
+    ///
+    /// A WebSocket handshake has an empty body. The data after the upgrade is not part of it.
+    ///
+    /// # Errors
+    /// The body is broken, too slow, or does not fit into memory. The request must be denied.
+    fn read_prefix(
+        &self,
+        limit: usize,
+    ) -> impl Future<Output = Result<(Bytes, bool), Outcome>> + Send;
+}
+
 /// Authorizes the inbound requests and connections of one proxy.
 pub(crate) struct Authorizer {
     state: Arc<State>,
@@ -90,6 +105,7 @@ impl Authorizer {
         &self,
         caller: &Caller,
         request: &mut Parts,
+        body: &impl BodySource,
     ) -> Result<Option<Box<HeaderMap>>, Box<Refusal>> {
         let checks = self.current_checks().ok_or_else(|| Refusal::standard(not_ready()))?;
         normalize_request(request, &checks.normalization).map_err(normalization_refusal)?;
@@ -108,7 +124,7 @@ impl Authorizer {
         if checks.external_services.is_empty() {
             return Ok(None);
         }
-        Box::pin(checks.external_services.check_request(caller, request)).await
+        Box::pin(checks.external_services.check_request(caller, request, body)).await
     }
 
     /// Asks the external authorization services about a TCP connection that the intentions allow.

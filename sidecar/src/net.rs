@@ -4,6 +4,7 @@ pub(crate) mod count;
 pub(crate) mod dial;
 pub(crate) mod drain;
 pub(crate) mod fetch;
+pub(crate) mod http_client;
 pub(crate) mod listener;
 pub(crate) mod pod_ip;
 pub(crate) mod ports;

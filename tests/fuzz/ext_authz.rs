@@ -14,6 +14,7 @@ pub(crate) fn check_ext_authz_arguments(input: &[u8]) {
         Err(problem) => assert!(problem.starts_with("Arguments"), "{problem}"),
         Ok(ExtAuthz { target, settings }) => {
             assert!(!settings.allow_on_error);
+            assert!(settings.request_body.is_none_or(|body| body.max_bytes > 0));
             match target {
                 ExtAuthzTarget::Address(address) => assert!(address.ip().is_loopback()),
                 ExtAuthzTarget::Service(name) => assert!(!name.is_empty()),

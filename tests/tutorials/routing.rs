@@ -7,6 +7,7 @@ mod access;
 mod application;
 mod bad_input;
 mod client;
+mod external_authorization;
 mod http1;
 mod http2;
 mod limits;

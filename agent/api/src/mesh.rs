@@ -29,6 +29,9 @@ pub const PROTOCOL_VERSION: u32 = 4;
 /// The header that marks a response made by a sidecar, and names the reason for it.
 pub const REASON_HEADER: &str = "x-lictor-reason";
 
+/// Maximum number of bytes of a request's body that an external authorization service receives.
+pub const MAX_AUTHORIZATION_BODY_BYTES: u32 = 1 << 20;
+
 /// gRPC metadata key of a Kubernetes token: `authorization: Bearer <token>`.
 pub const AUTHORIZATION: &str = "authorization";
 

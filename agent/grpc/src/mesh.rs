@@ -165,6 +165,7 @@ impl Mesh {
                 upstreams: request.upstreams,
                 protocol_version: request.protocol_version,
                 supports_http: request.supports_http,
+                supports_authorization_body: request.supports_authorization_body,
                 has_logged_omitted_rules: false,
                 encoder: DeltaEncoder::default(),
                 not_before: Instant::now(),
@@ -223,6 +224,7 @@ struct Watch {
     protocol_version: u32,
     /// Whether the sidecar, and the agent that relays its stream, support HTTP.
     supports_http: bool,
+    supports_authorization_body: bool,
     has_logged_omitted_rules: bool,
     encoder: DeltaEncoder<RandomState>,
     not_before: Instant,
@@ -318,6 +320,7 @@ impl Watch {
             supports_target_ports: self.protocol_version >= 3,
             supports_http: self.supports_http,
             supports_http_target_ports: self.protocol_version >= 4,
+            supports_authorization_body: self.supports_authorization_body,
             node: match &self.target {
                 Target::Proxy { node, .. } | Target::Pod { node, .. } => Some(node.as_str()),
                 Target::Service(_) => None,
@@ -429,6 +432,7 @@ mod tests {
             upstreams: vec![db],
             protocol_version: 1,
             supports_http: false,
+            supports_authorization_body: false,
             has_logged_omitted_rules: false,
             encoder: DeltaEncoder::default(),
             not_before: Instant::now(),

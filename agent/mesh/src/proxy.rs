@@ -131,6 +131,8 @@ pub struct CompileOptions<'a> {
     pub supports_http: bool,
     /// Whether the proxy's version can send HTTP requests to a pod's other ports.
     pub supports_http_target_ports: bool,
+    /// Whether the proxy's version can send request bodies to an authorization service.
+    pub supports_authorization_body: bool,
     /// The catalog node of a registered proxy. The node may supply the proxy's locality.
     pub node: Option<&'a str>,
     /// The caller whose ACL permissions decide which endpoints are included. `None` includes all
@@ -177,6 +179,9 @@ pub fn compile(
     if !options.supports_http {
         config.omits_http_rules = has_http_rules(&state.config_entries, &config);
         config.request_handling.restrict_to_tcp(&mut config.policy);
+    } else if !options.supports_authorization_body {
+        let services = &mut config.request_handling.external_authorization;
+        external_authorization::disable_body_checks(services);
     }
     Some(config)
 }

@@ -2,8 +2,8 @@
 
 use std::{net::SocketAddr, time::Duration};
 
+use bytes::Bytes;
 use http::{Request, header};
-use http_body_util::Empty;
 
 use crate::net::fetch::{self, Failure};
 
@@ -27,7 +27,7 @@ pub async fn probe(admin: SocketAddr) -> Result<String, String> {
 /// Requests `/ready`. Returns whether the status is a success, and the body.
 async fn get_ready(admin: SocketAddr) -> Result<(bool, String), Failure> {
     let request =
-        Request::get("/ready").header(header::HOST, admin.to_string()).body(Empty::new())?;
+        Request::get("/ready").header(header::HOST, admin.to_string()).body(Bytes::new())?;
     let response = fetch::send(admin, request, MAX_RESPONSE_BYTES).await?;
     let text = String::from_utf8_lossy(response.body()).trim().to_owned();
     Ok((response.status().is_success(), text))

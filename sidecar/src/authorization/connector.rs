@@ -5,7 +5,10 @@ use std::sync::Arc;
 use hyper::rt::Executor;
 use tokio::net::TcpStream;
 
-use crate::net::{dial::DnsCache, drain::Drain, fetch::Failure};
+use crate::net::{
+    dial::{DialError, DnsCache},
+    drain::Drain,
+};
 
 #[derive(Clone)]
 pub(super) struct Connector {
@@ -19,7 +22,7 @@ impl Connector {
     }
 
     /// Connects to a host as it is written in a URL. The caller must apply a timeout.
-    pub(super) async fn connect(&self, host: &str, port: u16) -> Result<TcpStream, Failure> {
+    pub(super) async fn connect(&self, host: &str, port: u16) -> Result<TcpStream, DialError> {
         let stream = self.dns.dial(host.trim_matches(['[', ']']), port).await?;
         stream.set_nodelay(true)?;
         Ok(stream)

@@ -2,7 +2,7 @@
 //! services see the same protocols as with Envoy.
 //!
 //! INVARIANT: a service that fails or has unusable settings denies the request, unless its settings
-//! allow requests on errors.
+//! allow requests on errors. A limit of the sidecar always denies the request.
 
 mod client;
 mod grpc_service;
@@ -16,11 +16,14 @@ use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use http::{HeaderMap, Response, StatusCode, request::Parts};
-use lictor_api::{error::chain, mesh::v1};
+use lictor_api::{
+    error::chain,
+    mesh::{MAX_AUTHORIZATION_BODY_BYTES, v1},
+};
 use lictor_runtime::log_throttle::LogThrottle;
 
 use self::{grpc_service::GrpcService, http_service::HttpService};
-use super::{Caller, Refusal, connector::Connector, empty_response};
+use super::{BodySource, Caller, Refusal, connector::Connector, empty_response};
 use crate::{
     net::fetch::Failure,
     outcome::{Class, Outcome},
@@ -49,6 +52,32 @@ enum Decision {
     Deny(Response<Bytes>),
 }
 
+/// The reason why a check has no decision.
+#[derive(Debug)]
+enum CheckError {
+    /// The service is unreachable or silent, or it reports an error.
+    Service(Failure),
+    /// The sidecar reached a limit, or cannot use the response. This never allows a request,
+    /// because a client could cause it on purpose.
+    Local(Failure),
+}
+
+/// The part of a request's body that a service receives. It is never empty.
+struct BodyPrefix {
+    data: Bytes,
+    is_partial: bool,
+}
+
+impl CheckError {
+    fn service(error: impl Into<Failure>) -> Self {
+        Self::Service(error.into())
+    }
+
+    fn local(error: impl Into<Failure>) -> Self {
+        Self::Local(error.into())
+    }
+}
+
 impl ExternalServices {
     /// Takes unchanged services, with their connections, from `previous`.
     pub(super) fn new(
@@ -74,10 +103,12 @@ impl ExternalServices {
         &self,
         caller: &Caller,
         request: &mut Parts,
+        body: &impl BodySource,
     ) -> Result<Option<Box<HeaderMap>>, Box<Refusal>> {
         let mut response_headers = HeaderMap::new();
         for service in &self.0 {
-            let added = service.check(caller, Some(&mut *request)).await?;
+            let prefix = service.read_body(body).await?;
+            let added = service.check(caller, Some(&mut *request), prefix.as_ref()).await?;
             for (name, value) in &added {
                 response_headers.append(name.clone(), value.clone());
             }
@@ -87,7 +118,7 @@ impl ExternalServices {
 
     pub(super) async fn check_connection(&self, caller: &Caller) -> Result<(), Outcome> {
         for service in &self.0 {
-            service.check(caller, None).await.map_err(|refusal| refusal.outcome)?;
+            service.check(caller, None, None).await.map_err(|refusal| refusal.outcome)?;
         }
         Ok(())
     }
@@ -110,16 +141,38 @@ impl ExternalService {
         Self { settings: settings.clone(), protocol, ignored_failures: LogThrottle::default() }
     }
 
+    /// Returns `None` if the service needs no body, or the request has none.
+    async fn read_body(&self, body: &impl BodySource) -> Result<Option<BodyPrefix>, Box<Refusal>> {
+        let is_usable = !matches!(self.protocol, ServiceProtocol::Unusable(_));
+        let Some(settings) = self.settings.request_body.filter(|_| is_usable) else {
+            return Ok(None);
+        };
+        // Servers reject a higher limit, but a stored entry can have one.
+        let limit = settings.max_bytes.min(MAX_AUTHORIZATION_BODY_BYTES) as usize;
+        let (data, is_whole) = body.read_prefix(limit).await.map_err(Refusal::standard)?;
+        if !is_whole && !settings.allow_partial {
+            let reason = format!("the request body exceeds the ext-authz limit of {limit} bytes");
+            return Err(Box::new(Refusal {
+                outcome: Outcome::because(Class::BadRequest, reason),
+                response: Some(empty_response(StatusCode::PAYLOAD_TOO_LARGE)),
+            }));
+        }
+        Ok((!data.is_empty()).then_some(BodyPrefix { data, is_partial: !is_whole }))
+    }
+
     /// Checks a request, or a TCP connection if `request` is `None`. Returns the headers for the
     /// response.
     async fn check(
         &self,
         caller: &Caller,
         request: Option<&mut Parts>,
+        body: Option<&BodyPrefix>,
     ) -> Result<HeaderMap, Box<Refusal>> {
         let decision = match (&self.protocol, request) {
-            (ServiceProtocol::Grpc(service), request) => service.check(caller, request).await,
-            (ServiceProtocol::Http(service), Some(request)) => service.check(caller, request).await,
+            (ServiceProtocol::Grpc(service), request) => service.check(caller, request, body).await,
+            (ServiceProtocol::Http(service), Some(request)) => {
+                service.check(caller, request, body).await
+            }
             (ServiceProtocol::Http(_), None) => {
                 let reason = "an HTTP ext-authz service cannot authorize a TCP connection; use a \
                               GrpcService, or give this service an HTTP protocol";
@@ -139,21 +192,31 @@ impl ExternalService {
                 let reason = format!("denied by the ext-authz service at {address} with {status}");
                 Err(external_refusal(&reason, Some(response)))
             }
-            Err(error) => self.handle_failure(&chain(&*error)).map(|()| HeaderMap::new()),
+            Err(CheckError::Service(error)) => {
+                self.handle_failure(&chain(&*error)).map(|()| HeaderMap::new())
+            }
+            Err(CheckError::Local(error)) => {
+                let (address, error) = (&self.settings.address, chain(&*error));
+                let reason = format!("no usable ext-authz decision from {address}: {error}");
+                Err(self.error_refusal(&reason))
+            }
         }
     }
 
     fn handle_failure(&self, error: &str) -> Result<(), Box<Refusal>> {
         let address = &self.settings.address;
         if !self.settings.allow_on_error {
-            let response = final_status(self.settings.status_on_error).map(empty_response);
             let reason = format!("the ext-authz service at {address} failed: {error}");
-            return Err(external_refusal(&reason, response));
+            return Err(self.error_refusal(&reason));
         }
         if let Some(count) = self.ignored_failures.add("failure", Instant::now()) {
             tracing::warn!(%address, error, count, "ext-authz failed, and traffic was allowed");
         }
         Ok(())
+    }
+
+    fn error_refusal(&self, reason: &str) -> Box<Refusal> {
+        external_refusal(reason, final_status(self.settings.status_on_error).map(empty_response))
     }
 }
 

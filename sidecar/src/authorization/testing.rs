@@ -28,11 +28,24 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use super::{Authorizer, Caller, Refusal};
+use super::{Authorizer, BodySource, Caller, Refusal};
 use crate::{
     control::{snapshot::Snapshot, state::State},
     net::drain::Drain,
+    outcome::Outcome,
 };
+
+/// A request body that has arrived completely.
+pub(super) struct TestBody(pub(super) &'static [u8]);
+
+pub(super) const NO_BODY: TestBody = TestBody(b"");
+
+impl BodySource for TestBody {
+    async fn read_prefix(&self, limit: usize) -> Result<(Bytes, bool), Outcome> {
+        let length = self.0.len();
+        Ok((Bytes::from_static(self.0).slice(..limit.min(length)), length <= limit))
+    }
+}
 
 /// Returns a caller of the service `web`.
 pub(crate) fn caller() -> Caller {
@@ -104,7 +117,7 @@ pub(super) async fn authorize(
     authorizer: &Authorizer,
     mut request: Parts,
 ) -> Result<Parts, Box<Refusal>> {
-    authorizer.authorize_request(&caller(), &mut request).await?;
+    authorizer.authorize_request(&caller(), &mut request, &NO_BODY).await?;
     Ok(request)
 }
 

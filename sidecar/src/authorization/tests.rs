@@ -5,8 +5,8 @@ use lictor_api::mesh::v1;
 use super::{
     Authorizer,
     testing::{
-        allow_all, authorize, authorizer, caller, configure, http_intentions, path_match, request,
-        unconfigured_authorizer,
+        NO_BODY, allow_all, authorize, authorizer, caller, configure, http_intentions, path_match,
+        request, unconfigured_authorizer,
     },
 };
 use crate::outcome::Class;
@@ -111,6 +111,7 @@ fn request_future_is_small_and_send() {
         size_of_val(future)
     }
     let (authorizer, caller) = (unconfigured_authorizer(), caller());
-    let size = size_of_future(&authorizer.authorize_request(&caller, &mut request("/", &[])));
+    let mut request = request("/", &[]);
+    let size = size_of_future(&authorizer.authorize_request(&caller, &mut request, &NO_BODY));
     assert!(size <= 256, "{size} bytes");
 }

@@ -260,6 +260,7 @@ fn request(config: &Servers, upstreams: &[lictor_api::upstream::Upstream]) -> v1
         upstreams: upstreams.iter().map(upstream).collect(),
         node: String::new(),
         supports_http: true,
+        supports_authorization_body: true,
         allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
     }
 }

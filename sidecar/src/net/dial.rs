@@ -15,7 +15,10 @@ use std::{
 };
 
 use lictor_api::resolve::{LookupError, lookup};
-use nix::sys::socket::{setsockopt, sockopt::IpBindAddressNoPort};
+use nix::{
+    errno::Errno,
+    sys::socket::{setsockopt, sockopt::IpBindAddressNoPort},
+};
 use tokio::{
     net::{TcpSocket, TcpStream},
     time::timeout,
@@ -48,6 +51,26 @@ pub(crate) enum DialError {
     Lookup(#[from] LookupError),
     #[error(transparent)]
     Connect(#[from] io::Error),
+}
+
+impl DialError {
+    /// Returns whether this machine caused the error. For example, it may be out of file
+    /// descriptors, ports or memory, or its name servers may not respond.
+    pub(crate) fn is_local(&self) -> bool {
+        match self {
+            Self::Lookup(error) => matches!(error, LookupError::Failed { .. }),
+            Self::Connect(error) => matches!(
+                error.raw_os_error().map(Errno::from_raw),
+                Some(
+                    Errno::EMFILE
+                        | Errno::ENFILE
+                        | Errno::EADDRNOTAVAIL
+                        | Errno::ENOBUFS
+                        | Errno::ENOMEM
+                )
+            ),
+        }
+    }
 }
 
 impl DnsCache {

@@ -1,23 +1,18 @@
-//! A minimal HTTP client for local ports. The `probe` command uses it to query the sidecar, and the
-//! sidecar uses it to query the application.
+//! HTTP requests to local ports. The `probe` command queries the sidecar, and the sidecar queries
+//! the application.
 
-use std::{convert::Infallible, error::Error, net::SocketAddr};
+use std::{error::Error, net::SocketAddr};
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, header};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
 };
 use url::{Position, Url};
 
-use super::unverified_tls;
+use super::{http_client, unverified_tls};
 
-/// Maximum number of headers in a response. hyper's default of 100 rejects real applications.
-const MAX_HEADERS: usize = 2048;
 /// Maximum number of requests in a chain of redirects, as in kubelet and Prometheus.
 const MAX_REQUESTS_WITH_REDIRECTS: usize = 10;
 
@@ -30,7 +25,7 @@ pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 /// The connection fails, the response is not HTTP, or the body exceeds `max_bytes`.
 pub(crate) async fn send(
     address: SocketAddr,
-    request: Request<Empty<Bytes>>,
+    request: Request<Bytes>,
     max_bytes: usize,
 ) -> Result<Response<Bytes>, Failure> {
     send_on_stream(TcpStream::connect(address).await?, request, max_bytes).await
@@ -38,34 +33,11 @@ pub(crate) async fn send(
 
 async fn send_on_stream(
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    request: Request<Empty<Bytes>>,
+    request: Request<Bytes>,
     max_bytes: usize,
 ) -> Result<Response<Bytes>, Failure> {
-    let (mut sender, connection) = http1::Builder::new()
-        // Tolerate folded headers and spaces after header names, as kubelet and Prometheus do.
-        .allow_obsolete_multiline_headers_in_responses(true)
-        .allow_spaces_after_header_name_in_responses(true)
-        .max_headers(MAX_HEADERS)
-        .handshake(TokioIo::new(stream))
-        .await?;
-    let exchange = async {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = match max_bytes {
-            0 => Bytes::new(),
-            max => Limited::new(body, max).collect().await?.to_bytes(),
-        };
-        Ok::<_, Failure>(Response::from_parts(head, body))
-    };
-    let connection = async {
-        // Ignore the connection's error, because the pending request fails with it too.
-        drop(connection.await);
-        std::future::pending::<Infallible>().await
-    };
-    tokio::select! {
-        biased;
-        response = exchange => response,
-        never = connection => match never {},
-    }
+    let (head, body) = http_client::send_once(stream, request, max_bytes, None).await?.into_parts();
+    Ok(Response::from_parts(head, body.into_complete()?))
 }
 
 /// Sends a GET request for `target`, and follows redirects that stay on the same server. Any other
@@ -86,7 +58,7 @@ pub(crate) async fn get(
 ) -> Result<Response<Bytes>, Failure> {
     let mut target = target.to_owned();
     for _ in 0..MAX_REQUESTS_WITH_REDIRECTS {
-        let mut request = Request::get(&target).body(Empty::new())?;
+        let mut request = Request::get(&target).body(Bytes::new())?;
         request.headers_mut().clone_from(headers);
         let response = if origin.scheme() == "https" {
             send_on_stream(Box::pin(unverified_tls::connect(address)).await?, request, max_bytes)

@@ -1,10 +1,10 @@
-//! Encodes spans in the JSON form of the OpenTelemetry protocol (OTLP).
+//! Encodes spans and decodes responses in the JSON form of the OpenTelemetry protocol (OTLP).
 //!
 //! That form writes IDs as hexadecimal strings, and 64-bit integers as decimal strings.
 
 use std::time::UNIX_EPOCH;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::span::Span;
 use crate::outcome::Side;
@@ -13,6 +13,8 @@ const SPAN_KIND_SERVER: u8 = 2;
 const SPAN_KIND_CLIENT: u8 = 3;
 const STATUS_UNSET: u8 = 0;
 const STATUS_ERROR: u8 = 2;
+/// A collector's message is cut to this length, because it is logged.
+const MAX_MESSAGE_CHARS: usize = 256;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -76,6 +78,50 @@ enum AttributeValue {
     Text(String),
     #[serde(rename = "intValue")]
     Integer(String),
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ExportResponse {
+    #[serde(alias = "partial_success")]
+    partial_success: PartialSuccess,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PartialSuccess {
+    #[serde(alias = "rejected_spans")]
+    rejected_spans: Option<Count>,
+    #[serde(alias = "error_message")]
+    error_message: Option<String>,
+}
+
+/// OTLP requires decoders to accept both forms of an integer.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Count {
+    Number(usize),
+    Text(String),
+}
+
+/// A collector's report about an accepted batch. Without rejected spans, it is only a warning.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Rejection {
+    pub(super) spans: usize,
+    pub(super) message: String,
+}
+
+/// Reads the body of a successful export response. Returns `None` if it reports no problem.
+pub(super) fn decode_rejection(body: &[u8]) -> Option<Rejection> {
+    let partial = serde_json::from_slice::<ExportResponse>(body).ok()?.partial_success;
+    let spans = match partial.rejected_spans {
+        Some(Count::Number(count)) => count,
+        Some(Count::Text(count)) => count.parse().unwrap_or_default(),
+        None => 0,
+    };
+    let message = partial.error_message.unwrap_or_default();
+    let message: String = message.chars().take(MAX_MESSAGE_CHARS).collect();
+    (spans > 0 || !message.is_empty()).then_some(Rejection { spans, message })
 }
 
 /// Returns the body of an export request with the spans that the proxy of `service` has recorded.

@@ -14,7 +14,7 @@ use lictor_api::{SpiffeId, mesh::v1};
 
 use super::{
     span::{Sampler, SpanStart},
-    span_export::{Collector, SpanQueue},
+    span_export::{Collector, ExportLog, SpanQueue},
 };
 use crate::{access_log::failures::Failures, metrics, net::dial::DnsCache, outcome::Side};
 
@@ -71,9 +71,10 @@ impl Telemetry {
         *self.tracer.write().unwrap_or_else(PoisonError::into_inner) = tracer;
     }
 
-    /// Sends finished spans to the collector in batches. A batch that fails is dropped.
+    /// Sends finished spans to the collector in batches. Dropping the future abandons the current
+    /// batch, so retries never delay a shutdown.
     pub(crate) async fn export_spans(&self, dns: &DnsCache) -> Infallible {
-        let mut is_failing = false;
+        let mut log = ExportLog::default();
         loop {
             let (spans, overflow) = self.spans.next_batch().await;
             let Some(collector) = self.read_tracer(|it| Arc::clone(&it.collector)) else {
@@ -81,17 +82,7 @@ impl Telemetry {
             };
             // Boxed, so that a sidecar without tracing does not hold the memory of this future.
             let result = Box::pin(collector.export(dns, &spans)).await;
-            match &result {
-                Err(error) if !is_failing => tracing::warn!(
-                    collector = %collector.authority,
-                    error = %lictor_api::error::chain(&**error),
-                    "failed to export spans; they are dropped until the collector responds"
-                ),
-                Ok(()) if is_failing => tracing::info!("exporting spans works again"),
-                _ => {}
-            }
-            is_failing = result.is_err();
-            metrics::spans_dropped(overflow + if is_failing { spans.len() } else { 0 });
+            metrics::spans_dropped(overflow + log.record(&collector, spans.len(), result));
         }
     }
 

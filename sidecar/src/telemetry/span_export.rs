@@ -1,22 +1,32 @@
 //! Collects finished spans into batches, and sends them to a collector as OTLP over HTTP.
+//!
+//! One batch is exported at a time. New spans wait in a bounded queue while it is retried.
 
 use std::{
-    future::pending,
     mem,
     sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
-use http::{Request, StatusCode, header};
-use http_body_util::Full;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use tokio::{sync::Notify, time::timeout};
+use http::{HeaderMap, Request, Response, header};
+use lictor_api::error::chain;
+use rand::RngExt as _;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout, timeout_at},
+};
 use url::{Host, Position, Url};
 
-use super::{otlp::encode_spans, span::Span};
-use crate::net::{dial::DnsCache, fetch::Failure};
+use super::{
+    otlp::{Rejection, decode_rejection, encode_spans},
+    span::Span,
+};
+use crate::net::{
+    dial::DnsCache,
+    fetch::Failure,
+    http_client::{self, ReceivedBody},
+};
 
 /// A batch is sent as soon as it has this many spans.
 const BATCH_SIZE: usize = 256;
@@ -24,7 +34,14 @@ const BATCH_SIZE: usize = 256;
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of spans that wait for export. Further spans are dropped.
 pub(super) const MAX_QUEUED_SPANS: usize = 1024;
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_ATTEMPTS: u32 = 5;
+/// Maximum delay before the first retry. It doubles with each further retry.
+const FIRST_BACKOFF: Duration = Duration::from_secs(1);
+/// A longer `Retry-After` is shortened, so that one response cannot stop tracing for long.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The path that is used if the collector's URL has none.
 const DEFAULT_PATH: &str = "/v1/traces";
 
@@ -91,7 +108,7 @@ pub(super) struct Collector {
     host: String,
     port: u16,
     /// The value of the `Host` header.
-    pub(super) authority: String,
+    authority: String,
     path_and_query: String,
     /// The service under whose name the spans are reported.
     service: String,
@@ -120,41 +137,192 @@ impl Collector {
         })
     }
 
-    /// Sends one batch on a new connection.
-    pub(super) async fn export(&self, dns: &DnsCache, spans: &[Span]) -> Result<(), Failure> {
-        let body = Bytes::from(encode_spans(&self.service, spans)?);
-        match timeout(EXPORT_TIMEOUT, self.post(dns, body)).await {
-            Ok(Ok(status)) if status.is_success() => Ok(()),
-            Ok(Ok(status)) => Err(format!("the collector responded with {status}").into()),
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(format!("no response within {EXPORT_TIMEOUT:?}").into()),
-        }
-    }
-
-    async fn post(&self, dns: &DnsCache, body: Bytes) -> Result<StatusCode, Failure> {
+    /// Sends one batch, and retries temporary failures. Returns the collector's partial rejection,
+    /// which OTLP forbids to retry.
+    pub(super) async fn export(
+        &self,
+        dns: &DnsCache,
+        spans: &[Span],
+    ) -> Result<Option<Rejection>, Failure> {
         let request = Request::post(self.path_and_query.as_str())
             .header(header::HOST, self.authority.as_str())
             .header(header::CONTENT_TYPE, "application/json")
-            .body(Full::new(body))?;
-        let stream = dns.dial(&self.host, self.port).await?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let connection = async {
-            // Ignore the connection's error, because the pending request fails with it too.
-            drop(connection.await);
-            pending().await
+            .body(Bytes::from(encode_spans(&self.service, spans)?))?;
+        send_with_retries(|| self.post(dns, request.clone())).await
+    }
+
+    async fn post(
+        &self,
+        dns: &DnsCache,
+        request: Request<Bytes>,
+    ) -> Result<Response<ReceivedBody>, Failure> {
+        let deadline = Instant::now() + ATTEMPT_TIMEOUT;
+        let dialed = timeout_at(deadline, dns.dial(&self.host, self.port)).await;
+        let stream = dialed.map_err(|_| format!("no connection within {ATTEMPT_TIMEOUT:?}"))??;
+        Ok(http_client::send_once(stream, request, MAX_RESPONSE_BYTES, Some(deadline)).await?)
+    }
+}
+
+async fn send_with_retries<F>(mut send: impl FnMut() -> F) -> Result<Option<Rejection>, Failure>
+where
+    F: Future<Output = Result<Response<ReceivedBody>, Failure>>,
+{
+    let mut attempts = 0;
+    loop {
+        let (error, requested_delay) = match send().await {
+            Ok(response) if response.status().is_success() => {
+                return Ok(decode_rejection(&response.body().data));
+            }
+            Ok(response) => {
+                let status = response.status();
+                let error = Failure::from(format!("the collector responded with {status}"));
+                if !matches!(status.as_u16(), 429 | 502..=504) {
+                    return Err(error);
+                }
+                (error, retry_after(response.headers(), SystemTime::now()).unwrap_or_default())
+            }
+            Err(error) => (error, Duration::ZERO),
         };
-        let response = tokio::select! {
-            biased;
-            response = sender.send_request(request) => response,
-            never = connection => never,
-        };
-        Ok(response?.status())
+        attempts += 1;
+        if attempts == MAX_ATTEMPTS {
+            // The delay also applies to the next batch.
+            sleep(requested_delay).await;
+            return Err(error);
+        }
+        // The jitter keeps all sidecars from returning to a restarted collector at once.
+        let jitter: f64 = rand::rng().random_range(0.5..1.0);
+        let backoff = (FIRST_BACKOFF * 2_u32.pow(attempts - 1)).mul_f64(jitter);
+        sleep(backoff.max(requested_delay)).await;
+    }
+}
+
+/// Reads `Retry-After`, which is a number of seconds or a date.
+fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
+    let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?;
+    let delay = match text.parse::<u64>() {
+        Ok(seconds) => Duration::from_secs(seconds),
+        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(now).ok()?,
+    };
+    Some(delay.min(MAX_RETRY_AFTER))
+}
+
+/// Logs export problems without a line for every batch.
+#[derive(Debug, Default)]
+pub(super) struct ExportLog {
+    is_failing: bool,
+    last_rejection: Option<Instant>,
+}
+
+impl ExportLog {
+    /// Records the result for a batch of `spans` spans. Returns the number of lost spans.
+    pub(super) fn record(
+        &mut self,
+        collector: &Collector,
+        spans: usize,
+        result: Result<Option<Rejection>, Failure>,
+    ) -> usize {
+        let collector = &collector.authority;
+        let was_failing = mem::replace(&mut self.is_failing, result.is_err());
+        match &result {
+            Err(error) if !was_failing => tracing::warn!(
+                %collector,
+                error = %chain(&**error),
+                "failed to export spans; they are dropped until the collector responds"
+            ),
+            Ok(_) if was_failing => tracing::info!("exporting spans works again"),
+            _ => {}
+        }
+        let Ok(rejection) = result else { return spans };
+        let Some(rejection) = rejection else { return 0 };
+        if self.last_rejection.is_none_or(|at| at.elapsed() >= REJECTION_LOG_INTERVAL) {
+            self.last_rejection = Some(Instant::now());
+            tracing::warn!(
+                %collector,
+                rejected = rejection.spans,
+                reason = ?rejection.message,
+                "the collector reported a problem with exported spans"
+            );
+        }
+        rejection.spans.min(spans)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::{future::ready, time::UNIX_EPOCH};
+
     use super::*;
+
+    /// Exports to a collector that responds with `statuses` in turn. Status 0 is a connection
+    /// error. Returns whether the export succeeded, and the time of each attempt.
+    async fn export_with(statuses: &[u16], retry_after: &str) -> (bool, Vec<Duration>) {
+        let (start, mut attempts) = (Instant::now(), Vec::new());
+        let result = send_with_retries(|| {
+            let status = statuses[attempts.len()];
+            attempts.push(start.elapsed());
+            let response = Response::builder().status(status).header("retry-after", retry_after);
+            ready(response.body(ReceivedBody::default()).map_err(Failure::from))
+        })
+        .await;
+        (result.is_ok(), attempts)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_temporary_failures_are_retried() {
+        for (status, expected) in
+            [(0, 2), (429, 2), (502, 2), (503, 2), (504, 2), (400, 1), (500, 1)]
+        {
+            let (is_ok, attempts) = export_with(&[status, 200], "").await;
+            assert_eq!((is_ok, attempts.len()), (expected == 2, expected), "{status}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn backoff_doubles_and_attempts_are_limited() {
+        let (is_ok, attempts) = export_with(&[503; 6], "0").await;
+        assert_eq!((is_ok, attempts.len()), (false, 5));
+        for (pair, max_millis) in attempts.windows(2).zip([1000, 2000, 4000, 8000]) {
+            let delay = (pair[1] - pair[0]).as_millis();
+            // The timer rounds up to a millisecond.
+            assert!((max_millis / 2..=max_millis + 1).contains(&delay), "{attempts:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retry_after_is_honored_up_to_a_limit() {
+        for (retry_after, seconds) in [("7", 7), ("86400", 60)] {
+            let (_, attempts) = export_with(&[429, 200], retry_after).await;
+            assert_eq!(attempts[1].as_secs(), seconds);
+        }
+    }
+
+    #[test]
+    fn retry_after_can_be_a_date() {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::RETRY_AFTER, "Thu, 01 Jan 1970 00:00:30 GMT".parse().unwrap());
+        let at = |seconds| retry_after(&headers, UNIX_EPOCH + Duration::from_secs(seconds));
+        assert_eq!((at(10), at(31)), (Some(Duration::from_secs(20)), None));
+    }
+
+    #[test]
+    fn rejected_spans_count_as_lost() {
+        let (collector, mut log) =
+            (Collector::parse("http://a", "web").unwrap(), ExportLog::default());
+        for (body, lost) in [
+            ("", 0),
+            (r#"{"partialSuccess":{}}"#, 0),
+            (r#"{"partialSuccess":{"errorMessage":"deprecated"}}"#, 0),
+            (r#"{"partialSuccess":{"rejectedSpans":"2","errorMessage":"too old"}}"#, 2),
+            (r#"{"partialSuccess":{"rejectedSpans":99}}"#, 5),
+        ] {
+            assert_eq!(
+                log.record(&collector, 5, Ok(decode_rejection(body.as_bytes()))),
+                lost,
+                "{body}"
+            );
+        }
+        assert_eq!(log.record(&collector, 5, Err("refused".into())), 5);
+    }
 
     #[test]
     fn collector_url_has_a_default_port_and_path() {

@@ -8,8 +8,7 @@ use std::{
     time::Duration,
 };
 
-use lictor_api::{SpiffeId, resolve::LookupError};
-use nix::errno::Errno;
+use lictor_api::SpiffeId;
 use rustls::AlertDescription;
 use rustls_pki_types::ServerName;
 use socket2::SockRef;
@@ -97,24 +96,9 @@ impl Error {
         }
     }
 
-    /// Returns whether the error was caused by this machine and not by the instance. For example,
-    /// this machine may be out of file descriptors, ports or memory, or its name servers may not
-    /// respond.
+    /// Returns whether the error was caused by this machine and not by the instance.
     pub(crate) fn is_local(&self) -> bool {
-        match self {
-            Self::Dial(DialError::Lookup(LookupError::Failed { .. })) => true,
-            Self::Dial(DialError::Connect(error)) => matches!(
-                error.raw_os_error().map(Errno::from_raw),
-                Some(
-                    Errno::EMFILE
-                        | Errno::ENFILE
-                        | Errno::EADDRNOTAVAIL
-                        | Errno::ENOBUFS
-                        | Errno::ENOMEM
-                )
-            ),
-            _ => false,
-        }
+        matches!(self, Self::Dial(error) if error.is_local())
     }
 }
 
@@ -222,6 +206,8 @@ fn is_alpn_rejection(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use lictor_api::resolve::LookupError;
+    use nix::errno::Errno;
     use tokio::net::TcpListener;
 
     use super::*;

@@ -42,15 +42,27 @@ pub(super) fn compile(
     upstreams: DeclaredUpstreams<'_>,
 ) -> Vec<v1::ExternalAuthorization> {
     let compiled = ext_authz_extensions(entries, service).map(|extension| {
-        compile_extension(extension, is_http, upstreams).unwrap_or_else(|reason| {
-            v1::ExternalAuthorization {
-                unavailable: format!("the extension {EXT_AUTHZ} cannot be used: {reason}"),
-                allow_on_error: !extension.required,
-                ..v1::ExternalAuthorization::default()
-            }
-        })
+        compile_extension(extension, is_http, upstreams)
+            .unwrap_or_else(|reason| unavailable(&reason, !extension.required))
     });
     compiled.collect()
+}
+
+/// Adapts the services to a proxy that cannot send request bodies. It would otherwise ask without
+/// the body, and the service could allow a request that it must deny.
+pub(super) fn disable_body_checks(services: &mut [v1::ExternalAuthorization]) {
+    for service in services.iter_mut().filter(|service| service.request_body.is_some()) {
+        let reason = "the sidecar or its agent does not support WithRequestBody; upgrade both";
+        *service = unavailable(reason, service.allow_on_error);
+    }
+}
+
+fn unavailable(reason: &str, allow_on_error: bool) -> v1::ExternalAuthorization {
+    v1::ExternalAuthorization {
+        unavailable: format!("the extension {EXT_AUTHZ} cannot be used: {reason}"),
+        allow_on_error,
+        ..v1::ExternalAuthorization::default()
+    }
 }
 
 fn compile_extension(
@@ -70,7 +82,8 @@ fn compile_extension(
             format!("the proxy has no upstream for {name:?}; add one with a port of its own")
         })?,
     };
-    Ok(v1::ExternalAuthorization { address: address.to_string(), ..settings })
+    let request_body = settings.request_body.filter(|_| is_http);
+    Ok(v1::ExternalAuthorization { address: address.to_string(), request_body, ..settings })
 }
 
 impl DeclaredUpstreams<'_> {

@@ -47,6 +47,7 @@ const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_target_ports: true,
     supports_http: true,
     supports_http_target_ports: true,
+    supports_authorization_body: true,
     node: None,
     viewer: None,
 };

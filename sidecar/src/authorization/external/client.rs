@@ -4,30 +4,54 @@
 //! and an idle connection to it would then delay the shutdown.
 
 use std::{
-    pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    error::Error as _,
+    future::poll_fn,
+    io::{self, ErrorKind},
+    pin::{Pin, pin},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, Response, response::Parts, uri::Authority};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::{
-    body::Incoming,
-    client::conn::{http1, http2},
-    rt::Executor as _,
+use http::{Request, Response, uri::Authority};
+use hyper::rt::Executor as _;
+use lictor_api::mesh::{REASON_HEADER, v1};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout, timeout_at},
 };
-use hyper_util::rt::TokioIo;
-use lictor_api::mesh::v1;
-use tokio::{sync::Semaphore, time::timeout};
 
-use crate::{authorization::connector::Connector, net::fetch::Failure};
+use super::CheckError;
+use crate::{
+    authorization::connector::Connector,
+    net::{
+        fetch::Failure,
+        http_client::{ClientError, HeaderLimits, ReceivedBody, Sender},
+    },
+    outcome::Class,
+};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Further requests wait, and the wait counts toward their timeout.
 const MAX_CONCURRENT_REQUESTS: usize = 256;
-const MAX_IDLE_CONNECTIONS: usize = 32;
+const MAX_QUEUED_REQUESTS: usize = 1024;
+/// Maximum wait for a slot, unless the service's timeout is longer.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_POOLED_CONNECTIONS: usize = 32;
 const MAX_BODY_BYTES: usize = 64 * 1024;
+const HEADER_LIMITS: HeaderLimits = HeaderLimits { bytes: 96 * 1024, count: 256 };
+/// The reasons with which a sidecar on the way to a mesh service reports one of its limits.
+const LIMIT_REASONS: [Class; 7] = [
+    Class::BadRequest,
+    Class::MemoryPressure,
+    Class::RateLimited,
+    Class::Stalled,
+    Class::TooMany,
+    Class::TooManyHandshakes,
+    Class::TooManyRequests,
+];
 
 pub(super) struct ServiceClient {
     host: String,
@@ -35,21 +59,20 @@ pub(super) struct ServiceClient {
     is_http2: bool,
     timeout: Duration,
     connector: Connector,
-    permits: Semaphore,
-    /// The idle HTTP/1.1 connections, or the one shared HTTP/2 connection.
-    pool: Arc<Mutex<Vec<RequestSender>>>,
+    /// One permit for each request that is queued or in progress.
+    admissions: Semaphore,
+    /// One permit for each request in progress.
+    slots: Semaphore,
+    /// The idle HTTP/1.1 connections, or the shared HTTP/2 connections.
+    pool: Arc<Mutex<Vec<Connection>>>,
 }
 
-pub(super) struct ServiceResponse {
-    pub(super) head: Parts,
-    /// `None` if the body is too large or incomplete. A denial must stay a denial in that case.
-    pub(super) body: Option<Bytes>,
-    pub(super) trailers: Option<HeaderMap>,
-}
-
-enum RequestSender {
-    Http1(http1::SendRequest<Full<Bytes>>),
-    Http2(http2::SendRequest<Full<Bytes>>),
+struct Connection {
+    sender: Sender,
+    /// Counts the handles of an HTTP/2 connection: one in the pool, and one for each request.
+    handles: Arc<()>,
+    /// The service's limit on concurrent requests. It is 1 until a higher limit is known.
+    max_requests: Arc<AtomicUsize>,
 }
 
 impl ServiceClient {
@@ -68,57 +91,107 @@ impl ServiceClient {
                 millis => Duration::from_millis(millis.into()),
             },
             connector: connector.clone(),
-            permits: Semaphore::new(MAX_CONCURRENT_REQUESTS),
+            admissions: Semaphore::new(MAX_CONCURRENT_REQUESTS + MAX_QUEUED_REQUESTS),
+            slots: Semaphore::new(MAX_CONCURRENT_REQUESTS),
             pool: Arc::default(),
         })
     }
 
+    /// Waits for a slot, and then starts the service's timeout. The request is built after the
+    /// wait, so that queued requests hold no copy of their bodies.
     pub(super) async fn send(
         &self,
-        request: Request<Full<Bytes>>,
-    ) -> Result<ServiceResponse, Failure> {
-        let exchange = timeout(self.timeout, Box::pin(self.exchange(request))).await;
-        exchange.map_err(|_| format!("no response within {:?}", self.timeout))?
-    }
-
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<ServiceResponse, Failure> {
-        let _permit = self.permits.acquire().await?;
-        // The service may have just closed a pooled connection. A check is safe to repeat.
-        if let Some(mut sender) = self.take_pooled()
-            && let Ok(response) = sender.send(request.clone()).await
-        {
-            return Ok(self.read_response(response, sender).await);
-        }
-        let mut sender = Box::pin(self.connect()).await?;
-        let response = sender.send(request).await?;
-        Ok(self.read_response(response, sender).await)
-    }
-
-    async fn read_response(
-        &self,
-        response: Response<Incoming>,
-        sender: RequestSender,
-    ) -> ServiceResponse {
-        let (head, body) = response.into_parts();
-        let Ok(collected) = Limited::new(body, MAX_BODY_BYTES).collect().await else {
-            return ServiceResponse { head, body: None, trailers: None };
+        build_request: impl FnOnce() -> Result<Request<Bytes>, Failure>,
+    ) -> Result<Response<ReceivedBody>, CheckError> {
+        let _admission = self.admissions.try_acquire().map_err(|_| {
+            CheckError::local(format!("the queue of {MAX_QUEUED_REQUESTS} checks is full"))
+        })?;
+        let max_wait = self.timeout.max(QUEUE_TIMEOUT);
+        let Ok(Ok(_slot)) = timeout(max_wait, self.slots.acquire()).await else {
+            return Err(CheckError::local(format!("the check was queued for {max_wait:?}")));
         };
-        self.return_to_pool(sender);
-        let trailers = collected.trailers().cloned();
-        ServiceResponse { head, body: Some(collected.to_bytes()), trailers }
+        let request = build_request().map_err(CheckError::Local)?;
+        match Box::pin(self.exchange(request)).await {
+            Ok(response) => check_limit_reason(&response).map(|()| response),
+            // The sidecar closes its own connections and upstream listeners at this point.
+            Err(_) if self.connector.drain.tasks.shutdown().is_cancelled() => {
+                Err(CheckError::local("the sidecar is shutting down"))
+            }
+            Err(error) => Err(error),
+        }
     }
 
-    async fn connect(&self) -> Result<RequestSender, Failure> {
-        let stream = TokioIo::new(self.connector.connect(&self.host, self.port).await?);
-        if self.is_http2 {
-            let (sender, connection) = http2::handshake(self.connector.clone(), stream).await?;
-            self.spawn_connection(connection);
-            Ok(RequestSender::Http2(sender))
-        } else {
-            let (sender, connection) = http1::handshake(stream).await?;
-            self.spawn_connection(connection);
-            Ok(RequestSender::Http1(sender))
+    /// Decides whether the service or the sidecar caused an error. A response that the sidecar
+    /// cannot read may be a denial, so it never counts as a failure of the service.
+    pub(super) fn classify(&self, error: ClientError) -> CheckError {
+        match error {
+            ClientError::TimedOut => {
+                CheckError::service(format!("no response within {:?}", self.timeout))
+            }
+            ClientError::Http(error) if is_broken_connection(&error) => CheckError::service(error),
+            error => CheckError::local(error),
         }
+    }
+
+    async fn exchange(
+        &self,
+        request: Request<Bytes>,
+    ) -> Result<Response<ReceivedBody>, CheckError> {
+        let deadline = Instant::now() + self.timeout;
+        if let Some(connection) = self.take_pooled() {
+            match self.send_on(connection, request.clone(), deadline).await {
+                // The service may have just closed the connection. A check is safe to repeat.
+                Err(ClientError::Http(error)) if is_broken_connection(&error) => {}
+                result => return result.map_err(|error| self.classify(error)),
+            }
+        }
+        let connecting = timeout_at(deadline, Box::pin(self.connect())).await;
+        let connection = connecting.map_err(|_| self.classify(ClientError::TimedOut))??;
+        let is_upload = !self.is_http2 && !request.body().is_empty();
+        self.send_on(connection, request, deadline).await.map_err(|error| match error {
+            // A service that denies without reading the body resets the connection. The reset can
+            // discard the denial.
+            ClientError::Http(error) if is_upload => CheckError::local(error),
+            error => self.classify(error),
+        })
+    }
+
+    async fn send_on(
+        &self,
+        mut connection: Connection,
+        request: Request<Bytes>,
+        deadline: Instant,
+    ) -> Result<Response<ReceivedBody>, ClientError> {
+        let response = connection.sender.send(request, MAX_BODY_BYTES, Some(deadline)).await?;
+        if response.body().error.is_none() {
+            self.return_to_pool(connection);
+        }
+        Ok(response)
+    }
+
+    async fn connect(&self) -> Result<Connection, CheckError> {
+        let stream = self.connector.connect(&self.host, self.port).await.map_err(|error| {
+            if error.is_local() { CheckError::local(error) } else { CheckError::service(error) }
+        })?;
+        let classify = |error: hyper::Error| self.classify(error.into());
+        let max_requests = Arc::new(AtomicUsize::new(1));
+        let sender = if self.is_http2 {
+            let handshake = Sender::http2(stream, HEADER_LIMITS, self.connector.clone());
+            let (sender, mut connection) = handshake.await.map_err(classify)?;
+            let max_requests = Arc::clone(&max_requests);
+            // Only the connection knows the limit. It is polled for every request.
+            self.spawn_connection(poll_fn(move |context| {
+                max_requests.store(connection.current_max_send_streams(), Relaxed);
+                Pin::new(&mut connection).poll(context)
+            }));
+            sender
+        } else {
+            let (sender, connection) =
+                Sender::http1(stream, HEADER_LIMITS).await.map_err(classify)?;
+            self.spawn_connection(connection);
+            sender
+        };
+        Ok(Connection { sender, handles: Arc::default(), max_requests })
     }
 
     /// Drives a connection, which closes once all of its senders are dropped. Its errors are
@@ -140,45 +213,124 @@ impl ServiceClient {
         });
     }
 
-    fn take_pooled(&self) -> Option<RequestSender> {
+    fn take_pooled(&self) -> Option<Connection> {
         let mut pool = lock_pool(&self.pool);
-        pool.retain(|sender| !sender.is_closed());
-        if let Some(RequestSender::Http2(shared)) = pool.last() {
-            return Some(RequestSender::Http2(shared.clone()));
-        }
-        pool.pop()
+        pool.retain(|connection| !connection.sender.is_closed());
+        if self.is_http2 { pool.iter().find_map(Connection::share) } else { pool.pop() }
     }
 
-    fn return_to_pool(&self, sender: RequestSender) {
+    fn return_to_pool(&self, connection: Connection) {
         let mut pool = lock_pool(&self.pool);
-        if self.is_http2 {
-            pool.clear();
-        }
-        if pool.len() < MAX_IDLE_CONNECTIONS && !self.connector.drain.begun.is_cancelled() {
-            pool.push(sender);
+        let capacity = pool.iter().map(|pooled| pooled.max_requests.load(Relaxed));
+        let is_needed = pool.len() < MAX_POOLED_CONNECTIONS
+            && capacity.fold(0, usize::saturating_add) < MAX_CONCURRENT_REQUESTS;
+        let is_shared = Arc::strong_count(&connection.handles) > 1;
+        if is_needed && !is_shared && !self.connector.drain.begun.is_cancelled() {
+            pool.push(connection);
         }
     }
 }
 
-impl RequestSender {
-    fn is_closed(&self) -> bool {
-        match self {
-            Self::Http1(sender) => sender.is_closed(),
-            Self::Http2(sender) => sender.is_closed(),
-        }
-    }
-
-    async fn send(&mut self, request: Request<Full<Bytes>>) -> hyper::Result<Response<Incoming>> {
-        match self {
-            Self::Http1(sender) => {
-                sender.ready().await?;
-                sender.send_request(request).await
-            }
-            Self::Http2(sender) => sender.send_request(request).await,
-        }
+impl Connection {
+    /// Returns another handle if the connection has a free stream. A request must not wait for a
+    /// stream, because that wait would count toward the service's timeout.
+    fn share(&self) -> Option<Self> {
+        let Sender::Http2(sender) = &self.sender else { return None };
+        let requests = Arc::strong_count(&self.handles) - 1;
+        (requests < self.max_requests.load(Relaxed)).then(|| Self {
+            sender: Sender::Http2(sender.clone()),
+            handles: Arc::clone(&self.handles),
+            max_requests: Arc::clone(&self.max_requests),
+        })
     }
 }
 
-fn lock_pool(pool: &Mutex<Vec<RequestSender>>) -> MutexGuard<'_, Vec<RequestSender>> {
+/// Returns whether the service closed or reset the connection or the stream.
+fn is_broken_connection(error: &hyper::Error) -> bool {
+    let cause = error.source();
+    if let Some(cause) = cause.and_then(|cause| cause.downcast_ref::<h2::Error>()) {
+        return cause.is_remote() || cause.is_io();
+    }
+    if let Some(cause) = cause.and_then(|cause| cause.downcast_ref::<io::Error>()) {
+        return matches!(
+            cause.kind(),
+            ErrorKind::BrokenPipe
+                | ErrorKind::ConnectionAborted
+                | ErrorKind::ConnectionReset
+                | ErrorKind::NotConnected
+                | ErrorKind::UnexpectedEof
+        );
+    }
+    error.is_canceled() || error.is_closed() || error.is_incomplete_message()
+}
+
+fn check_limit_reason(response: &Response<ReceivedBody>) -> Result<(), CheckError> {
+    let Some(reason) = response.headers().get(REASON_HEADER) else { return Ok(()) };
+    // A 4xx response is a denial already, and the client should see its status.
+    let is_denial = response.status().is_client_error();
+    match LIMIT_REASONS.into_iter().map(Class::as_str).find(|limit| *reason == **limit) {
+        Some(limit) if !is_denial => {
+            Err(CheckError::local(format!("a sidecar rejected the check with {limit}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn lock_pool(pool: &Mutex<Vec<Connection>>) -> MutexGuard<'_, Vec<Connection>> {
     pool.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{net::TcpListener, time::sleep};
+
+    use super::*;
+    use crate::net::drain::Drain;
+
+    /// Returns a client with the default timeout, and its service, which never responds.
+    async fn silent_service() -> (ServiceClient, TcpListener) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let settings = v1::ExternalAuthorization { address, ..<_>::default() };
+        (ServiceClient::new(&settings, &Connector::new(Drain::default())).unwrap(), listener)
+    }
+
+    /// Returns the error of a check, and the seconds until it occurred.
+    async fn failed_check(client: &ServiceClient) -> (CheckError, u64) {
+        let start = Instant::now();
+        let error = client.send(|| Ok(Request::default())).await.unwrap_err();
+        (error, start.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn timeout_starts_after_the_wait_for_a_slot() {
+        let (client, _listener) = silent_service().await;
+        let slots = client.slots.try_acquire_many(256).unwrap();
+        let release = async move {
+            sleep(Duration::from_secs(3)).await;
+            drop(slots);
+        };
+        let (result, ()) = tokio::join!(failed_check(&client), release);
+        assert!(matches!(result, (CheckError::Service(_), 4)), "{result:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_wait_and_full_queue_are_local_errors() {
+        let (client, _listener) = silent_service().await;
+        let _slots = client.slots.try_acquire_many(256).unwrap();
+        assert!(matches!(failed_check(&client).await, (CheckError::Local(_), 5)));
+        let _admissions = client.admissions.try_acquire_many(256 + 1024).unwrap();
+        assert!(matches!(failed_check(&client).await, (CheckError::Local(_), 0)));
+    }
+
+    #[tokio::test]
+    async fn http2_connection_is_shared_only_while_it_has_a_free_stream() {
+        let (client, _listener) = silent_service().await;
+        let client = ServiceClient { is_http2: true, ..client };
+        let connection = client.connect().await.unwrap();
+        let first = connection.share().unwrap();
+        assert!(connection.share().is_none());
+        drop(first);
+        assert!(connection.share().is_some());
+    }
 }

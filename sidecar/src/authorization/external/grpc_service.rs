@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    iter,
     net::SocketAddr,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -11,15 +12,14 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
     header, request::Parts,
 };
-use http_body_util::Full;
 use lictor_api::{SpiffeId, mesh::v1};
 use prost::Message;
 
 use super::{
-    Decision,
-    client::{ServiceClient, ServiceResponse},
+    BodyPrefix, CheckError, Decision,
+    client::ServiceClient,
     final_status,
-    headers::{identity_header, is_protected, parse_added_headers},
+    headers::{PARTIAL_BODY, identity_header, is_protected, parse_added_headers},
     messages::{
         ADD_IF_ABSENT, Address, AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse,
         HeaderValueOption, HttpRequest, OVERWRITE_IF_EXISTS, OkHttpResponse, Peer,
@@ -28,15 +28,18 @@ use super::{
 };
 use crate::{
     authorization::{Caller, connector::Connector, query::replace_query_parameter},
-    net::fetch::Failure,
+    net::{fetch::Failure, http_client::ReceivedBody},
 };
 
 const CHECK_PATH: &str = "/envoy.service.auth.v3.Authorization/Check";
+/// The compression flag and the length that precede a gRPC message.
+const FRAME_HEADER_BYTES: usize = 5;
 
 pub(super) struct GrpcService {
     client: ServiceClient,
     uri: Uri,
     metadata: HeaderMap,
+    sends_raw_body: bool,
 }
 
 impl GrpcService {
@@ -54,7 +57,8 @@ impl GrpcService {
         let mut metadata = parse_added_headers(&settings.added_headers)?;
         metadata.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         metadata.insert(header::TE, HeaderValue::from_static("trailers"));
-        Ok(Self { client, uri, metadata })
+        let sends_raw_body = settings.request_body.is_some_and(|body| body.pack_as_bytes);
+        Ok(Self { client, uri, metadata, sends_raw_body })
     }
 
     /// Checks a request, or a TCP connection if `request` is `None`.
@@ -62,13 +66,11 @@ impl GrpcService {
         &self,
         caller: &Caller,
         request: Option<&mut Parts>,
-    ) -> Result<Decision, Failure> {
-        let message = encode_frame(&check_request(caller, request.as_deref())?)?;
-        let mut call = Request::new(Full::new(message));
-        *call.method_mut() = Method::POST;
-        *call.uri_mut() = self.uri.clone();
-        *call.headers_mut() = self.metadata.clone();
-        let answer = decode_response(self.client.send(call).await?)?;
+        body: Option<&BodyPrefix>,
+    ) -> Result<Decision, CheckError> {
+        let head = request.as_deref();
+        let response = self.client.send(|| self.build_call(caller, head, body)).await?;
+        let answer = self.decode_response(response)?;
         let is_allowed = match answer.status {
             Some(status) => status.code == 0,
             None => answer.denied_response.is_none(),
@@ -78,33 +80,83 @@ impl GrpcService {
         }
         let changes = answer.ok_response.unwrap_or_default();
         if let Some(request) = request {
-            change_request(&changes, request)?;
+            change_request(&changes, request).map_err(CheckError::Local)?;
         }
         Ok(Decision::Allow(response_headers(&changes.response_headers_to_add)))
+    }
+
+    fn build_call(
+        &self,
+        caller: &Caller,
+        request: Option<&Parts>,
+        body: Option<&BodyPrefix>,
+    ) -> Result<Request<Bytes>, Failure> {
+        let mut http = request.map(|request| http_attributes(caller, request)).transpose()?;
+        if let (Some(http), Some(body)) = (&mut http, body) {
+            http.headers.insert(PARTIAL_BODY.to_owned(), body.is_partial.to_string());
+            if self.sends_raw_body {
+                http.raw_body = body.data.clone();
+            } else {
+                http.body = sanitize_utf8(&body.data);
+            }
+        }
+        let mut call = Request::new(encode_frame(&check_request(caller, http))?);
+        *call.method_mut() = Method::POST;
+        *call.uri_mut() = self.uri.clone();
+        *call.headers_mut() = self.metadata.clone();
+        Ok(call)
+    }
+
+    /// A call counts as a failure of the service only if it has no message. Any part of a message
+    /// could belong to a denial.
+    fn decode_response(
+        &self,
+        response: Response<ReceivedBody>,
+    ) -> Result<CheckResponse, CheckError> {
+        let (head, ReceivedBody { data, trailers, error }) = response.into_parts();
+        if head.status != StatusCode::OK {
+            let problem = format!("the response has HTTP status {}", head.status);
+            // A client controls the size of the call, so it must not gain from exceeding a limit.
+            let is_too_large = matches!(head.status.as_u16(), 413 | 431);
+            let classify = if is_too_large { CheckError::Local } else { CheckError::Service };
+            return Err(classify(problem.into()));
+        }
+        // A response without a message has its status in the headers.
+        let trailers = trailers.as_ref().unwrap_or(&head.headers);
+        let status = check_call_status(trailers);
+        if data.is_empty() {
+            // `RESOURCE_EXHAUSTED` is how gRPC libraries reject an oversized message.
+            let is_exhausted = trailers.get("grpc-status").is_some_and(|status| status == "8");
+            return Err(match (error, status) {
+                (Some(error), _) => self.client.classify(error),
+                (None, Err(error)) if is_exhausted => CheckError::Local(error),
+                (None, Err(error)) => CheckError::Service(error),
+                (None, Ok(())) => CheckError::service("the response has no message"),
+            });
+        }
+        let answer = match error {
+            Some(error) => Err(Failure::from(error)),
+            None => status.and_then(|()| decode_frame(&data)),
+        };
+        answer.or_else(|error| {
+            let denied_response = Some(recover_denial(&data).ok_or(CheckError::Local(error))?);
+            Ok(CheckResponse { denied_response, ..CheckResponse::default() })
+        })
     }
 }
 
 /// Encodes an uncompressed gRPC message.
 pub(super) fn encode_frame(message: &impl Message) -> Result<Bytes, Failure> {
-    let mut frame = vec![0_u8];
-    frame.put_u32(u32::try_from(message.encoded_len())?);
+    let length = message.encoded_len();
+    let mut frame = Vec::<u8>::with_capacity(FRAME_HEADER_BYTES + length);
+    frame.put_u8(0);
+    frame.put_u32(u32::try_from(length)?);
     message.encode(&mut frame)?;
     Ok(frame.into())
 }
 
-fn decode_response(response: ServiceResponse) -> Result<CheckResponse, Failure> {
-    if response.head.status != StatusCode::OK {
-        return Err(format!("the response has HTTP status {}", response.head.status).into());
-    }
-    let body = response.body.ok_or("the response is incomplete or too large")?;
-    // A response without a message has its status in the headers.
-    let trailers = response.trailers.as_ref().unwrap_or(&response.head.headers);
-    match trailers.get("grpc-status") {
-        Some(status) if status == "0" => {}
-        Some(status) => return Err(format!("the call ended with gRPC status {status:?}").into()),
-        None => return Err("the response has no gRPC status".into()),
-    }
-    match body.split_first_chunk::<5>() {
+fn decode_frame(frame: &[u8]) -> Result<CheckResponse, Failure> {
+    match frame.split_first_chunk::<FRAME_HEADER_BYTES>() {
         Some((&[0, length @ ..], message))
             if u32::from_be_bytes(length) as usize == message.len() =>
         {
@@ -114,8 +166,46 @@ fn decode_response(response: ServiceResponse) -> Result<CheckResponse, Failure> 
     }
 }
 
-fn check_request(caller: &Caller, request: Option<&Parts>) -> Result<CheckRequest, Failure> {
-    let http = request.map(|request| http_attributes(caller, request)).transpose()?;
+fn check_call_status(trailers: &HeaderMap) -> Result<(), Failure> {
+    match trailers.get("grpc-status") {
+        Some(status) if status == "0" => Ok(()),
+        Some(status) => Err(format!("the call ended with gRPC status {status:?}").into()),
+        None => Err("the response has no gRPC status".into()),
+    }
+}
+
+/// Returns the readable fields of the denial in a truncated or invalid frame. The status and the
+/// headers precede the body, so a redirect still works if its page is too long.
+fn recover_denial(frame: &[u8]) -> Option<DeniedHttpResponse> {
+    /// Field 2 of `CheckResponse`, with the wire type for length-delimited values.
+    const DENIED_RESPONSE_KEY: usize = (2 << 3) | 2;
+    let mut rest = frame.strip_prefix(&[0])?.get(FRAME_HEADER_BYTES - 1..)?;
+    // Every field of `CheckResponse` is a key, a length and a value. Keys and lengths are varints.
+    loop {
+        let key = prost::decode_length_delimiter(&mut rest).ok()?;
+        let length = prost::decode_length_delimiter(&mut rest).ok()?;
+        let (value, following) = rest.split_at(length.min(rest.len()));
+        if key == DENIED_RESPONSE_KEY {
+            let mut denied = DeniedHttpResponse::default();
+            // The fields before an error stay merged.
+            drop(denied.merge(value));
+            return Some(denied);
+        }
+        rest = following;
+    }
+}
+
+/// A protobuf string must be UTF-8. COMPAT: Envoy replaces each invalid byte with `!`.
+fn sanitize_utf8(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(iter::repeat_n('!', chunk.invalid().len()));
+    }
+    text
+}
+
+fn check_request(caller: &Caller, http: Option<HttpRequest>) -> CheckRequest {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let time = Some(Timestamp { seconds: now.as_secs(), nanos: now.subsec_nanos() });
     let attributes = AttributeContext {
@@ -123,7 +213,7 @@ fn check_request(caller: &Caller, request: Option<&Parts>) -> Result<CheckReques
         destination: Some(peer_attributes(&caller.local_id, caller.local_address)),
         request: http.map(|http| RequestAttributes { time, http: Some(http) }),
     };
-    Ok(CheckRequest { attributes: Some(attributes) })
+    CheckRequest { attributes: Some(attributes) }
 }
 
 fn peer_attributes(id: &SpiffeId, address: SocketAddr) -> Peer {
@@ -144,6 +234,7 @@ fn http_attributes(caller: &Caller, request: &Parts) -> Result<HttpRequest, Fail
     }
     let (name, identity) = identity_header(caller)?;
     headers.insert(name.to_string(), text(&identity));
+    headers.remove(PARTIAL_BODY);
     let host = headers.remove("host").unwrap_or_default();
     let method = request.method.to_string();
     let path = request.uri.path_and_query().map_or("/", |target| target.as_str()).to_owned();
@@ -167,6 +258,7 @@ fn http_attributes(caller: &Caller, request: &Parts) -> Result<HttpRequest, Fail
         path,
         host,
         scheme,
+        ..HttpRequest::default()
     })
 }
 

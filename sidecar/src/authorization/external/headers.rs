@@ -6,6 +6,8 @@ use lictor_api::mesh::v1;
 use crate::{authorization::Caller, net::fetch::Failure};
 
 const CLIENT_CERTIFICATE: &str = "x-forwarded-client-cert";
+/// Tells a service whether it received only a part of the body. A client's value is removed.
+pub(super) const PARTIAL_BODY: &str = "x-envoy-auth-partial-body";
 
 /// Returns whether a header is neither copied nor changed on behalf of a service. These headers
 /// control the framing or the connection, or belong to the sidecar.

@@ -1,24 +1,27 @@
 //! Asks an HTTP authorization service.
 //!
-//! The service receives the request's method, path and selected headers, without the body. Status
-//! 200 allows the request, and a 5xx status is a failure. Any other response goes to the client.
+//! The service receives the request's method, path and selected headers, and optionally its body.
+//! Status 200 allows the request, and a 5xx status is a failure. Any other response goes to the
+//! client.
 
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header, request::Parts,
 };
-use http_body_util::Full;
 use lictor_api::mesh::v1;
 use lictor_rules::TextMatcher;
 
 use super::{
-    Decision,
-    client::{ServiceClient, ServiceResponse},
-    headers::{identity_header, is_protected, parse_added_headers},
+    BodyPrefix, CheckError, Decision,
+    client::ServiceClient,
+    headers::{PARTIAL_BODY, identity_header, is_protected, parse_added_headers},
 };
 use crate::{
     authorization::{Caller, connector::Connector},
-    net::fetch::Failure,
+    net::{
+        fetch::Failure,
+        http_client::{ClientError, ReceivedBody},
+    },
 };
 
 /// The response header in which a service lists request headers to remove, separated by commas.
@@ -64,26 +67,31 @@ impl HttpService {
         &self,
         caller: &Caller,
         request: &mut Parts,
-    ) -> Result<Decision, Failure> {
-        let check = self.check_request(caller, request)?;
-        let response = self.client.send(check).await?;
-        let (status, headers) = (response.head.status, &response.head.headers);
-        if status == StatusCode::OK {
-            self.change_request_headers(headers, &mut request.headers);
-            let is_added = |name: &HeaderName| self.client_headers_on_success.contains(name);
-            Ok(Decision::Allow(select_headers(headers, is_added)))
-        } else if (200..500).contains(&status.as_u16()) {
-            Ok(Decision::Deny(self.denial(response)))
-        } else {
-            Err(format!("the response has status {status}").into())
+        body: Option<&BodyPrefix>,
+    ) -> Result<Decision, CheckError> {
+        let response = self.client.send(|| self.check_request(caller, request, body)).await?;
+        let status = response.status();
+        if status != StatusCode::OK && (200..500).contains(&status.as_u16()) {
+            return Ok(Decision::Deny(self.denial(response)));
         }
+        let (head, received) = response.into_parts();
+        if let Some(error @ ClientError::TooLarge(_)) = received.error {
+            return Err(CheckError::local(error));
+        }
+        if status != StatusCode::OK {
+            return Err(CheckError::service(format!("the response has status {status}")));
+        }
+        self.change_request_headers(&head.headers, &mut request.headers);
+        let is_added = |name: &HeaderName| self.client_headers_on_success.contains(name);
+        Ok(Decision::Allow(select_headers(&head.headers, is_added)))
     }
 
     fn check_request(
         &self,
         caller: &Caller,
         request: &Parts,
-    ) -> Result<Request<Full<Bytes>>, Failure> {
+        body: Option<&BodyPrefix>,
+    ) -> Result<Request<Bytes>, Failure> {
         let mut headers = select_headers(&request.headers, |name| {
             name == header::AUTHORIZATION || self.allowed_headers.contains(name)
         });
@@ -94,13 +102,19 @@ impl HttpService {
         if self.allowed_headers.contains(&name) {
             headers.insert(name, identity);
         }
-        headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
+        headers.remove(PARTIAL_BODY);
+        if let Some(body) = body {
+            let is_partial = if body.is_partial { "true" } else { "false" };
+            headers.insert(PARTIAL_BODY, HeaderValue::from_static(is_partial));
+        }
+        let data = body.map(|body| body.data.clone()).unwrap_or_default();
+        headers.insert(header::CONTENT_LENGTH, data.len().into());
         headers.extend(self.added_headers.clone());
         let target = request.uri.path_and_query().map_or("/", |target| target.as_str());
         let mut check = Request::builder()
             .method(request.method.clone())
             .uri(format!("{}{target}", self.path_prefix))
-            .body(Full::default())?;
+            .body(data)?;
         *check.headers_mut() = headers;
         Ok(check)
     }
@@ -124,10 +138,12 @@ impl HttpService {
         }
     }
 
-    fn denial(&self, response: ServiceResponse) -> Response<Bytes> {
-        let mut denial = Response::new(response.body.unwrap_or_default());
-        *denial.status_mut() = response.head.status;
-        *denial.headers_mut() = select_headers(&response.head.headers, |name| {
+    /// An incomplete or oversized body is left out, and the status and the headers are kept.
+    fn denial(&self, response: Response<ReceivedBody>) -> Response<Bytes> {
+        let (head, body) = response.into_parts();
+        let mut denial = Response::new(body.into_complete().unwrap_or_default());
+        *denial.status_mut() = head.status;
+        *denial.headers_mut() = select_headers(&head.headers, |name| {
             self.client_headers.0.is_empty()
                 || self.client_headers.contains(name)
                 || name == header::WWW_AUTHENTICATE

@@ -4,10 +4,14 @@ use bytes::Bytes;
 use http::{Method, Response};
 use lictor_api::mesh::v1;
 use prost::Message as _;
-use tokio::{net::TcpListener, time::timeout};
+use tokio::{
+    net::{TcpListener, TcpSocket},
+    time::timeout,
+};
 
 use super::{
     grpc_service::encode_frame,
+    headers::PARTIAL_BODY,
     messages::{
         AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse, HeaderField,
         HeaderValueOption, OkHttpResponse, QueryParameter, Status,
@@ -15,12 +19,13 @@ use super::{
 };
 use crate::{
     authorization::{
-        Authorizer,
+        Authorizer, BodySource, Refusal,
         testing::{
-            MockServer, allow_all, authorize, authorizer, caller, prefix_match, request, response,
+            MockServer, NO_BODY, TestBody, allow_all, authorize, authorizer, caller, prefix_match,
+            request, response,
         },
     },
-    outcome::Class,
+    outcome::{Class, Outcome},
 };
 
 fn http_service(address: SocketAddr) -> v1::ExternalAuthorization {
@@ -76,7 +81,8 @@ async fn http_service_receives_selected_headers_and_changes_the_request() {
     ];
     let mut request = request("/a?b=c", &headers);
     request.method = Method::POST;
-    let added = authorizer.authorize_request(&caller(), &mut request).await.unwrap().unwrap();
+    let added =
+        authorizer.authorize_request(&caller(), &mut request, &NO_BODY).await.unwrap().unwrap();
 
     let check = server.requests().remove(0);
     assert_eq!(check.method(), Method::POST);
@@ -183,7 +189,8 @@ async fn grpc_service_receives_attributes_and_changes_the_request() {
     let headers =
         [("x-user", "forged"), ("x-role", "forged"), ("x-list", "1"), ("authorization", "secret")];
     let mut request = request("/p?a=1&b=2", &headers);
-    let added = authorizer.authorize_request(&caller(), &mut request).await.unwrap().unwrap();
+    let added =
+        authorizer.authorize_request(&caller(), &mut request, &NO_BODY).await.unwrap().unwrap();
 
     let attributes = first_attributes(&server);
     assert_eq!(attributes.source.unwrap().principal, caller().id.to_string());
@@ -240,4 +247,141 @@ async fn connection_is_reused_and_closed_when_shutdown_begins() {
         authorize(&authorizer, request("/", &[])).await.unwrap();
         timeout(Duration::from_secs(10), drain.close()).await.expect("no task remains");
     }
+}
+
+fn optional_service(address: SocketAddr, grpc: bool) -> v1::ExternalAuthorization {
+    v1::ExternalAuthorization { grpc, allow_on_error: true, ..http_service(address) }
+}
+
+#[tokio::test]
+async fn optional_service_allows_requests_while_it_is_down() {
+    // The socket reserves the port, and refuses connections because it does not listen.
+    let closed = TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let server = MockServer::start(None).await;
+    server.respond_with(response(200, &[("grpc-status", "14")], ""));
+    let refusing = closed.local_addr().unwrap();
+    for (address, grpc) in [(refusing, false), (refusing, true), (server.address, true)] {
+        let authorizer = authorizer_for(optional_service(address, grpc));
+        authorize(&authorizer, request("/", &[])).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn limits_and_unusable_responses_deny_even_if_errors_are_allowed() {
+    let long = "a".repeat(100_000);
+    let grpc_type = [("content-type", "application/grpc")];
+    let allow_with = |ok_response| {
+        let (status, ok_response) = (Some(Status { code: 0 }), Some(ok_response));
+        grpc_response(&CheckResponse { status, ok_response, denied_response: None })
+    };
+    let headers = vec![header_option("x-long", &long, None)];
+    // The value fits into the response, but not into a URI once it is escaped.
+    let query_parameters_to_set =
+        vec![QueryParameter { key: "a".into(), value: "&".repeat(30_000) }];
+    let cases = [
+        (false, response(200, &[], long.clone())),
+        (false, response(403, &[("x-long", long.as_str())], "")),
+        (false, response(403, &[("x-many", "1"); 257], "")),
+        (false, response(503, &[("x-lictor-reason", "too_many_requests")], "")),
+        (true, allow_with(OkHttpResponse { headers, ..<_>::default() })),
+        (true, allow_with(OkHttpResponse { query_parameters_to_set, ..<_>::default() })),
+        (true, response(200, &[("x-long", long.as_str())], "")),
+        (true, response(200, &grpc_type, &b"\x01\0\0\0\x02zz"[..])),
+        (true, response(200, &[("grpc-status", "8")], "")),
+        (true, response(200, &[("grpc-status", "14"), ("x-lictor-reason", "rate_limited")], "")),
+        (true, response(431, &[], "")),
+    ];
+    for (index, (grpc, response)) in cases.into_iter().enumerate() {
+        let server = MockServer::start(None).await;
+        server.respond_with(response);
+        let authorizer = authorizer_for(optional_service(server.address, grpc));
+        let result = authorize(&authorizer, request("/", &[])).await;
+        let class = result.err().map(|refusal| refusal.outcome.class);
+        assert_eq!(class, Some(Class::ExternalDenied), "case {index}");
+    }
+}
+
+#[tokio::test]
+async fn grpc_denial_with_a_long_page_keeps_its_status_and_headers() {
+    let server = MockServer::start(None).await;
+    server.respond_with(grpc_response(&CheckResponse {
+        status: Some(Status { code: 7 }),
+        denied_response: Some(DeniedHttpResponse {
+            status: Some(Status { code: 302 }),
+            headers: vec![header_option("location", "/login", None)],
+            body: vec![b'x'; 80_000],
+        }),
+        ok_response: None,
+    }));
+    let authorizer = authorizer_for(optional_service(server.address, true));
+    let denial = authorize(&authorizer, request("/", &[])).await.unwrap_err().response.unwrap();
+    assert_eq!((denial.status().as_u16(), denial.body().len()), (302, 0));
+    assert_eq!(denial.headers()["location"], "/login");
+}
+
+/// Authorizes a request with a forged partial body header. The service gets up to four bytes.
+async fn authorize_body(
+    service: v1::ExternalAuthorization,
+    settings: v1::AuthorizationBody,
+    body: &impl BodySource,
+) -> Result<(), Box<Refusal>> {
+    let request_body = Some(v1::AuthorizationBody { max_bytes: 4, ..settings });
+    let allowed_headers = vec![prefix_match("x-")];
+    let authorizer =
+        authorizer_for(v1::ExternalAuthorization { request_body, allowed_headers, ..service });
+    let mut request = request("/", &[(PARTIAL_BODY, "forged")]);
+    request.method = Method::POST;
+    authorizer.authorize_request(&caller(), &mut request, body).await.map(drop)
+}
+
+#[tokio::test]
+async fn http_service_receives_the_body_or_its_beginning() {
+    let settings = v1::AuthorizationBody { allow_partial: true, ..<_>::default() };
+    for (body, expected, is_partial) in
+        [("", "", None), ("abcd", "abcd", Some("false")), ("abcde", "abcd", Some("true"))]
+    {
+        let server = MockServer::start(None).await;
+        server.respond_with(response(200, &[], ""));
+        let body = TestBody(body.as_bytes());
+        authorize_body(http_service(server.address), settings, &body).await.unwrap();
+        let check = server.requests().remove(0);
+        assert_eq!(check.body(), expected);
+        assert_eq!(check.headers().get(PARTIAL_BODY).map(|it| it.to_str().unwrap()), is_partial);
+    }
+}
+
+#[tokio::test]
+async fn grpc_service_receives_the_body_as_text_or_bytes() {
+    for (pack_as_bytes, text, bytes) in
+        [(false, "aä!", &b""[..]), (true, "", &b"a\xc3\xa4\xc3"[..])]
+    {
+        let server = MockServer::start(None).await;
+        server.respond_with(grpc_response(&CheckResponse::default()));
+        let settings = v1::AuthorizationBody { allow_partial: true, pack_as_bytes, max_bytes: 0 };
+        let body = TestBody("aää".as_bytes());
+        authorize_body(grpc_service(server.address), settings, &body).await.unwrap();
+        let http = first_attributes(&server).request.unwrap().http.unwrap();
+        assert_eq!((http.body.as_str(), &http.raw_body[..]), (text, bytes));
+        assert_eq!(http.headers[PARTIAL_BODY], "true");
+    }
+}
+
+#[tokio::test]
+async fn long_or_unreadable_body_denies_even_if_errors_are_allowed() {
+    struct UnreadableBody;
+    impl BodySource for UnreadableBody {
+        async fn read_prefix(&self, _limit: usize) -> Result<(Bytes, bool), Outcome> {
+            Err(Outcome::new(Class::MemoryPressure))
+        }
+    }
+    let server = MockServer::start(None).await;
+    server.respond_with(response(200, &[], ""));
+    let service = optional_service(server.address, false);
+    let settings = v1::AuthorizationBody::default();
+    let refusal = authorize_body(service.clone(), settings, &TestBody(b"abcde")).await.unwrap_err();
+    assert_eq!(refusal.response.unwrap().status(), 413);
+    let refusal = authorize_body(service, settings, &UnreadableBody).await.unwrap_err();
+    assert_eq!(refusal.outcome.class, Class::MemoryPressure);
+    assert!(server.requests().is_empty());
 }

@@ -2,13 +2,10 @@
 //!
 //! Errors name only the host of a URL, because the rest of the URL can contain a secret.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use lictor_api::{
     error::chain,
     mesh::v1::{self, remote_key_set::TrustedCa},
@@ -22,7 +19,10 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::either::Either;
 use url::{Position, Url};
 
-use crate::{authorization::connector::Connector, net::fetch::Failure};
+use crate::{
+    authorization::connector::Connector,
+    net::{fetch::Failure, http_client},
+};
 
 const MAX_DOCUMENT_BYTES: usize = 1024 * 1024;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -131,23 +131,10 @@ async fn request_document(url: &Url, stream: KeyServerStream) -> Result<Vec<u8>,
     let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
         .header(header::HOST, &url[Position::BeforeHost..Position::AfterPort])
         .header(header::USER_AGENT, "lictor-sidecar")
-        .body(Empty::<Bytes>::new())?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let exchange = async {
-        let response = sender.send_request(request).await?;
-        if response.status() != StatusCode::OK {
-            return Err(Failure::from(format!("the response has status {}", response.status())));
-        }
-        let body = Limited::new(response.into_body(), MAX_DOCUMENT_BYTES).collect().await?;
-        Ok(body.to_bytes().to_vec())
-    };
-    let connection = async {
-        // Ignore the connection's error, because the pending request fails with it too.
-        drop(connection.await);
-        std::future::pending::<Infallible>().await
-    };
-    tokio::select! {
-        document = exchange => document,
-        never = connection => match never {},
+        .body(Bytes::new())?;
+    let response = http_client::send_once(stream, request, MAX_DOCUMENT_BYTES, None).await?;
+    if response.status() != StatusCode::OK {
+        return Err(format!("the response has status {}", response.status()).into());
     }
+    Ok(response.into_body().into_complete()?.into())
 }

@@ -11,7 +11,10 @@ use serde_json::{Map, Value};
 use super::defaults::EnvoyExtension;
 use crate::{
     GoDuration,
-    mesh::v1::{self, text_match::Comparison},
+    mesh::{
+        MAX_AUTHORIZATION_BODY_BYTES,
+        v1::{self, text_match::Comparison},
+    },
     wire::{self, Findings},
 };
 
@@ -65,13 +68,21 @@ struct FilterConfig {
     bootstrap_metadata_labels_key: String,
     include_peer_certificate: bool,
     metadata_context_namespaces: Vec<String>,
-    with_request_body: Map<String, Value>,
+    with_request_body: Option<BodySettings>,
     /// Harmless, because it only names Envoy's metrics.
     #[serde(rename = "StatPrefix")]
     _stat_prefix: String,
     /// Harmless, because an inbound request has only one route.
     #[serde(rename = "ClearRouteCache")]
     _clear_route_cache: bool,
+}
+
+#[derive(Default, PartialEq, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct BodySettings {
+    max_request_bytes: Option<u64>,
+    allow_partial_message: bool,
+    pack_as_bytes: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -178,7 +189,39 @@ impl ExtAuthz {
         // COMPAT: `Required` also decides whether traffic passes while the service fails.
         parsed.settings.allow_on_error = !extension.required;
         parsed.settings.status_on_error = config.status_on_error;
+        parsed.settings.request_body = config.with_request_body.unwrap_or_default().convert()?;
         Ok(parsed)
+    }
+
+    /// Rejects a body limit above the maximum. This is not part of [`Self::parse`], because
+    /// sidecars would skip a stored optional extension that fails there. They lower its limit.
+    pub(super) fn check_body_limit(&self) -> Result<(), String> {
+        match self.settings.request_body {
+            Some(body) if body.max_bytes > MAX_AUTHORIZATION_BODY_BYTES => Err(format!(
+                "Arguments.Config.WithRequestBody.MaxRequestBytes must be at most \
+                 {MAX_AUTHORIZATION_BODY_BYTES} (1 MiB); lower it, and set AllowPartialMessage to \
+                 accept longer bodies"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl BodySettings {
+    /// Returns `None` for an empty block.
+    fn convert(self) -> Result<Option<v1::AuthorizationBody>, String> {
+        if self == Self::default() {
+            return Ok(None);
+        }
+        let max_bytes = self
+            .max_request_bytes
+            .filter(|bytes| *bytes > 0)
+            .ok_or("Arguments.Config.WithRequestBody.MaxRequestBytes must be at least 1")?;
+        Ok(Some(v1::AuthorizationBody {
+            max_bytes: u32::try_from(max_bytes).unwrap_or(u32::MAX),
+            allow_partial: self.allow_partial_message,
+            pack_as_bytes: self.pack_as_bytes,
+        }))
     }
 }
 
@@ -233,7 +276,6 @@ impl FilterConfig {
                 self.include_peer_certificate,
                 "sidecars send the caller's SPIFFE ID but not its certificate",
             ),
-            ("WithRequestBody", !self.with_request_body.is_empty(), "sidecars send no bodies"),
             (
                 "TransportApiVersion",
                 !matches!(version.as_str(), "" | "auto" | "v3"),

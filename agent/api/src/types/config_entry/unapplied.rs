@@ -102,7 +102,8 @@ impl ConfigEntry {
     }
 
     /// Rejects an Envoy extension that is marked `Required` and that sidecars cannot run. Such
-    /// extensions often authorize requests, so a warning would not be enough.
+    /// extensions often authorize requests, so a warning would not be enough. Also rejects an
+    /// optional `ext-authz` extension whose body limit is too high.
     ///
     /// This is not part of [`Self::read`], because entries that are already stored must still be
     /// read and deleted.
@@ -111,6 +112,11 @@ impl ConfigEntry {
     /// [`InvalidEntry::Rule`] names the extension.
     pub fn check_required_extensions(&self) -> Result<(), InvalidEntry> {
         let numbered = extensions(self).iter().enumerate();
+        for (position, extension) in numbered.clone() {
+            if let Ok(Err(error)) = ExtAuthz::parse(extension).map(|it| it.check_body_limit()) {
+                return Err(InvalidEntry::Rule(format!("EnvoyExtensions[{position}].{error}")));
+            }
+        }
         for (position, extension) in numbered.filter(|(_, extension)| extension.required) {
             let problem = if extension.name == EXT_AUTHZ {
                 let Err(error) = ExtAuthz::parse(extension) else { continue };

@@ -236,6 +236,28 @@ fn sidecar_without_http_support_denies_what_it_cannot_enforce() {
 }
 
 #[test]
+fn body_check_is_unavailable_to_a_sidecar_that_cannot_send_bodies() {
+    let compile_service = |protocol: &str, required: bool, supports_authorization_body: bool| {
+        let mut extension = ext_authz("GrpcService", &json!({"URI": "localhost:9191"}), required);
+        extension["Arguments"]["Config"]["WithRequestBody"] = json!({"MaxRequestBytes": 8});
+        let state = state_with_entries(&[json!({"Kind": "service-defaults", "Name": "web",
+            "Protocol": protocol, "EnvoyExtensions": [extension]})]);
+        let options = CompileOptions { supports_authorization_body, ..TEST_OPTIONS };
+        let compiled =
+            compile_messages(&state, &mut WatchSet::default(), Subject::Service("web"), options);
+        compiled.unwrap().proxy.external_authorization.remove(0)
+    };
+    assert_eq!(compile_service("http", true, true).request_body.unwrap().max_bytes, 8);
+    for required in [false, true] {
+        let old = compile_service("http", required, false);
+        assert!(old.unavailable.contains("does not support WithRequestBody"), "{old:?}");
+        assert_eq!(old.allow_on_error, !required);
+    }
+    let tcp = compile_service("tcp", true, false);
+    assert_eq!((tcp.address.as_str(), tcp.request_body), ("127.0.0.1:9191", None));
+}
+
+#[test]
 fn stored_symmetric_keys_are_not_sent_to_sidecars() {
     let keys = BASE64_STANDARD.encode(r#"{"keys": [{"kty": "oct", "k": "AA"}, {"kty": "EC"}]}"#);
     let sources = json!([{"Name": "a", "Action": "allow"}]);

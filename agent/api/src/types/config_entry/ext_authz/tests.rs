@@ -50,6 +50,25 @@ fn reads_http_service_with_header_lists() {
 }
 
 #[test]
+fn reads_body_settings_and_limits_their_size() {
+    let parse = |body: Value| {
+        let service = json!({"Target": {"URI": "localhost:9191"}});
+        let arguments = json!({"Config": {"GrpcService": service, "WithRequestBody": body}});
+        parse_arguments(&arguments, false).unwrap()
+    };
+    assert_eq!(parse(json!({})).settings.request_body, None);
+    let largest = parse(json!([{"max_request_bytes": 1_048_576, "AllowPartialMessage": true}]));
+    let expected =
+        v1::AuthorizationBody { max_bytes: 1 << 20, allow_partial: true, pack_as_bytes: false };
+    assert_eq!(largest.settings.request_body, Some(expected));
+    assert_eq!(largest.check_body_limit(), Ok(()));
+    for bytes in [1_048_577_u64, 1 << 32] {
+        let problem = parse(json!({"MaxRequestBytes": bytes})).check_body_limit().unwrap_err();
+        assert!(problem.contains("MaxRequestBytes must be at most 1048576"), "{problem}");
+    }
+}
+
+#[test]
 fn rejects_invalid_and_unsupported_arguments_by_name() {
     for (parent, key, value, expected) in [
         ("", "ListenerType", json!("outbound"), "ListenerType \"outbound\" is not supported"),
@@ -58,7 +77,9 @@ fn rejects_invalid_and_unsupported_arguments_by_name() {
         ("", "Config", json!({}), "exactly one of GrpcService or HttpService"),
         ("/Config", "GrpcService", json!({}), "exactly one of GrpcService or HttpService"),
         ("/Config", "FailOpen", json!(true), "Arguments.Config.FailOpen is unknown"),
-        ("/Config", "WithRequestBody", json!({"MaxRequestBytes": 1}), "WithRequestBody is not"),
+        ("/Config", "WithRequestBody", json!({"MaxRequestBytes": 0}), "must be at least 1"),
+        ("/Config", "WithRequestBody", json!({"PackAsBytes": true}), "must be at least 1"),
+        ("/Config", "WithRequestBody", json!({"Max": 1}), "WithRequestBody.Max is unknown"),
         ("/Config", "IncludePeerCertificate", json!(true), "IncludePeerCertificate is not"),
         ("/Config", "StatusOnError", json!(42), "from 200 to 599, not 42"),
         ("/Config/HttpService", "PathPrefix", json!("check"), "starts with '/'"),
