@@ -103,6 +103,26 @@ impl Cluster {
         Some(Attempt::begin(instance, now))
     }
 
+    /// Starts an attempt at a ready instance that is neither in `tried` nor in `failed`. A failed
+    /// request is no reason to leave the primary group, or the instance that affinity requires.
+    pub(crate) fn pick_other(
+        &self,
+        tried: &[Arc<Instance>],
+        failed: &[Arc<Instance>],
+        selection: Selection,
+        now: Instant,
+        rng: &mut impl Rng,
+    ) -> Option<Attempt> {
+        let is_backup_used = self.primary.is_vacant() || self.primary.is_ejected_for_server_errors(now);
+        let group = if is_backup_used { &self.backup } else { &self.primary };
+        let (excluded, attempts) = ([tried, failed].concat(), tried.len().max(1));
+        let context = PickContext { target: &self.target, selection, tried: &excluded, attempts, now };
+        if selection.only.is_some() || !group.has_available_instance(&context) {
+            return None;
+        }
+        Some(Attempt::begin(group.pick(&context, rng)?, now))
+    }
+
     /// Starts an attempt at an untried instance at `address`, regardless of its health.
     fn pick_by_address(
         &self,

@@ -76,7 +76,8 @@ impl<'a> Failover<'a> {
 
     /// Starts an attempt at the next instance. Returns `None` if none is left to try.
     pub(crate) fn pick(&mut self) -> Option<Attempt> {
-        let attempt = self.cluster.pick(&self.tried, &self.avoided, self.selection)?;
+        let other = self.cluster.pick_other(&self.tried, &self.avoided, self.selection);
+        let attempt = other.or_else(|| self.cluster.pick(&self.tried, self.selection))?;
         self.tried.push(Arc::clone(&attempt.instance));
         Some(attempt)
     }

@@ -92,6 +92,19 @@ impl ClusterHandle {
         self.current()?.pick(tried, selection, Instant::now(), &mut rand::rng())
     }
 
+    /// Starts an attempt at a ready instance that has not `failed` the request. If all have, avoids
+    /// only the last one.
+    pub(crate) fn pick_other(
+        &self,
+        tried: &[Arc<Instance>],
+        failed: &[Arc<Instance>],
+        selection: Selection,
+    ) -> Option<Attempt> {
+        let last = &failed[failed.len().checked_sub(1)?..];
+        let (cluster, now, rng) = (self.current()?, Instant::now(), &mut rand::rng());
+        [failed, last].into_iter().find_map(|failed| cluster.pick_other(tried, failed, selection, now, rng))
+    }
+
     /// Records an HTTP response for the passive health check, which may eject the instance.
     pub(crate) fn record_response(&self, attempt: &Attempt, is_server_error: bool) {
         let pause = self.current.borrow().as_ref().and_then(|cluster| {
