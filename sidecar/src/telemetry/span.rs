@@ -70,7 +70,9 @@ impl Sampler {
         let ids = SpanIds { trace_id, span_id: rng.random::<u64>().max(1) };
         let parent_id = parent.map(|ids| ids.span_id);
         let format = incoming.map_or(self.new_trace_format, |context| context.format);
-        TraceContext { format, ids: Some(ids), sampling }.write(parent_id, headers);
+        // New traces do not get the random flag, because some tracers reject flags they do not know.
+        let trace_id_kind = incoming.map(|context| context.trace_id_kind).unwrap_or_default();
+        TraceContext { format, ids: Some(ids), trace_id_kind, sampling }.write(parent_id, headers);
         (sampling != Sampling::Denied).then(|| SpanStart {
             ids,
             parent_id,
@@ -104,6 +106,19 @@ mod tests {
         assert_eq!((span.ids.trace_id, span.parent_id, headers.len()), (0xaa, Some(0xbb), 1));
         let expected = format!("00000000000000aa-{:016x}-1-00000000000000bb", span.ids.span_id);
         assert_eq!(headers["b3"], expected);
+    }
+
+    #[test]
+    fn continued_trace_keeps_the_random_flag_and_clears_unknown_flags() {
+        for (traceparent, flags) in [
+            ("00-000000000000000000000000000000aa-00000000000000bb-01", "-01"),
+            ("00-000000000000000000000000000000aa-00000000000000bb-02", "-02"),
+            ("00-000000000000000000000000000000aa-00000000000000bb-03", "-03"),
+            ("00-000000000000000000000000000000aa-00000000000000bb-ff", "-03"),
+        ] {
+            let (_, headers) = start_with_header(0, "traceparent", traceparent);
+            assert!(headers["traceparent"].to_str().unwrap().ends_with(flags), "{headers:?}");
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Reads and writes trace headers in the formats [W3C Trace Context] and [B3].
 //!
-//! [W3C Trace Context]: https://www.w3.org/TR/trace-context/
+//! [W3C Trace Context]: https://www.w3.org/TR/trace-context-2/
 //! [B3]: https://github.com/openzipkin/b3-propagation
 
 use http::{HeaderMap, HeaderValue};
@@ -13,12 +13,16 @@ const B3_PARENT_ID: &str = "x-b3-parentspanid";
 const B3_SAMPLED: &str = "x-b3-sampled";
 const B3_FLAGS: &str = "x-b3-flags";
 
+const W3C_SAMPLED_FLAG: u128 = 0x01;
+const W3C_RANDOM_FLAG: u128 = 0x02;
+
 /// The trace information in the headers of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceContext {
     pub format: Format,
     /// `None` if B3 headers carry only a sampling decision.
     pub ids: Option<SpanIds>,
+    pub trace_id_kind: TraceIdKind,
     pub sampling: Sampling,
 }
 
@@ -37,6 +41,18 @@ pub enum Format {
 pub struct SpanIds {
     pub trace_id: u128,
     pub span_id: u64,
+}
+
+/// Properties of a trace ID that every hop must keep.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TraceIdKind {
+    /// 32 digits.
+    #[default]
+    Plain,
+    /// 32 digits, with the W3C flag `random-trace-id`. Samplers rely on this flag.
+    Random,
+    /// 16 digits. Only B3 allows this, and some tracers accept no other length.
+    Short,
 }
 
 /// The sender's decision whether the trace is recorded.
@@ -63,11 +79,13 @@ impl TraceContext {
     pub fn write(self, parent_id: Option<u64>, headers: &mut HeaderMap) {
         let Some(SpanIds { trace_id, span_id }) = self.ids else { return };
         let is_sampled = u8::from(matches!(self.sampling, Sampling::Accepted | Sampling::Debug));
-        // B3 allows trace IDs of 64 bits, and some tracers accept no others.
-        let width = if trace_id > u128::from(u64::MAX) { 32 } else { 16 };
+        let width = if self.trace_id_kind == TraceIdKind::Short { 16 } else { 32 };
         match self.format {
             Format::W3c => {
-                let value = format!("00-{trace_id:032x}-{span_id:016x}-{is_sampled:02x}");
+                // The specification requires that unknown flags are cleared.
+                let is_random = self.trace_id_kind == TraceIdKind::Random;
+                let flags = u128::from(is_sampled) | if is_random { W3C_RANDOM_FLAG } else { 0 };
+                let value = format!("00-{trace_id:032x}-{span_id:016x}-{flags:02x}");
                 replace_header(headers, TRACEPARENT, Some(value));
             }
             Format::B3Single => {
@@ -103,8 +121,11 @@ fn parse_traceparent(text: &str) -> Option<TraceContext> {
     if version == 0xff || (version == 0 && fields.next().is_some()) {
         return None;
     }
-    let sampling = if flags & 1 == 1 { Sampling::Accepted } else { Sampling::Denied };
-    Some(TraceContext { format: Format::W3c, ids: Some(ids), sampling })
+    let sampling =
+        if flags & W3C_SAMPLED_FLAG == 0 { Sampling::Denied } else { Sampling::Accepted };
+    let trace_id_kind =
+        if flags & W3C_RANDOM_FLAG == 0 { TraceIdKind::Plain } else { TraceIdKind::Random };
+    Some(TraceContext { format: Format::W3c, ids: Some(ids), trace_id_kind, sampling })
 }
 
 /// Parses `TRACE_ID-SPAN_ID[-DECISION][-PARENT_ID]`, or a decision alone.
@@ -125,12 +146,13 @@ fn parse_b3_single(text: &str) -> Option<TraceContext> {
         }
         Some(_) => return None,
     };
-    Some(TraceContext { format: Format::B3Single, ids, sampling })
+    let trace_id_kind = b3_trace_id_kind(ids.and(Some(first)));
+    Some(TraceContext { format: Format::B3Single, ids, trace_id_kind, sampling })
 }
 
 fn read_b3_multi(headers: &HeaderMap) -> Option<TraceContext> {
-    let ids = header_text(headers, B3_TRACE_ID)
-        .and_then(|trace_id| parse_ids(trace_id, header_text(headers, B3_SPAN_ID)?));
+    let trace_id = header_text(headers, B3_TRACE_ID);
+    let ids = trace_id.and_then(|trace_id| parse_ids(trace_id, header_text(headers, B3_SPAN_ID)?));
     let sampling = match (header_text(headers, B3_FLAGS), header_text(headers, B3_SAMPLED)) {
         (Some("1"), _) => Sampling::Debug,
         (_, Some("1" | "true")) => Sampling::Accepted,
@@ -138,7 +160,12 @@ fn read_b3_multi(headers: &HeaderMap) -> Option<TraceContext> {
         _ => Sampling::Deferred,
     };
     let is_present = ids.is_some() || sampling != Sampling::Deferred;
-    is_present.then_some(TraceContext { format: Format::B3Multi, ids, sampling })
+    let trace_id_kind = b3_trace_id_kind(ids.and(trace_id));
+    is_present.then_some(TraceContext { format: Format::B3Multi, ids, trace_id_kind, sampling })
+}
+
+fn b3_trace_id_kind(trace_id: Option<&str>) -> TraceIdKind {
+    if trace_id.is_some_and(|id| id.len() == 16) { TraceIdKind::Short } else { TraceIdKind::Plain }
 }
 
 fn parse_ids(trace_id: &str, span_id: &str) -> Option<SpanIds> {
@@ -190,6 +217,9 @@ mod tests {
         let cases = [
             (vec![(TRACEPARENT, "00-T-S-01")], Sampling::Accepted),
             (vec![(TRACEPARENT, "00-T-S-00")], Sampling::Denied),
+            (vec![(TRACEPARENT, "00-T-S-03")], Sampling::Accepted),
+            (vec![(TRACEPARENT, "00-T-S-02")], Sampling::Denied),
+            (vec![(B3_SINGLE, "0000000000000000S-S-1")], Sampling::Accepted),
             (vec![(B3_SINGLE, "T-S")], Sampling::Deferred),
             (vec![(B3_SINGLE, "S-S-d")], Sampling::Debug),
             (vec![(B3_TRACE_ID, "T"), (B3_SPAN_ID, "S"), (B3_SAMPLED, "0")], Sampling::Denied),
