@@ -20,6 +20,7 @@ mod hcl;
 mod http;
 mod http_rules;
 mod input;
+mod key_set;
 mod kubernetes;
 mod log;
 mod pattern;
@@ -56,6 +57,7 @@ targets! {
     upstream: api::check_upstream_list_round_trip, [":", "?", "&", "=", ",", ".svc", ".dc", "local_bind_address=", "::1", "dc="];
     auto_join: auto_join::check_auto_join_arguments, ["provider=", " ", "=", "\"", "\\", "\\x", "\\u00e9", "\\377", " secret_access_key=", "\u{a0}"];
     ext_authz: ext_authz::check_ext_authz_arguments, ["\"URI\":", "\"Service\":", "://", "[::1]", "192.0.2.1", "[", "]", "{", "}", "null"];
+    key_set: key_set::check_key_set_parser, ["\"kty\":\"oct\",", "\"alg\":\"HS256\",", "\"use\":\"enc\",", "\"crv\":\"P-521\",", "\"kid\":7,", "AAAA", "=", "+", "null", "{},"];
     query: http::check_query_string_parser, ["%", "%2B", "+", "&", "=", "near=_agent", "token=x", "?", "%ff", "ä"];
     request_framing: http_rules::check_framing_scanner, ["\r\n", "\n", "Content-Length: ", "Transfer-Encoding: chunked\r\n", "0\r\n\r\n", "ffffffffffffffff", ";"];
     request_path: http_rules::check_path_normalization, ["/", "..", ".", "\\", "%", "%2e", "%2F", "%5c", "%25", "%32", ";", "?"];

@@ -6,9 +6,10 @@ use super::{
 };
 
 /// The modules that must be deterministic, by crate. An empty list stands for the whole crate.
-const DETERMINISTIC_MODULES: [(&str, &[&str]); 13] = [
+const DETERMINISTIC_MODULES: [(&str, &[&str]); 14] = [
     ("agent/core/src", &[]),
     ("agent/hcl/src", &[]),
+    ("agent/jwt/src", &[]),
     ("agent/mesh/src", &[]),
     ("agent/rules/src", &[]),
     ("agent/template/src", &[]),

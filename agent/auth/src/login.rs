@@ -8,7 +8,6 @@
 //! INVARIANT: credentials never appear in logs or errors.
 
 mod jwt;
-mod key_set;
 mod keys;
 mod kubernetes;
 mod peer;

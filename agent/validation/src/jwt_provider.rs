@@ -3,8 +3,7 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use http::{HeaderName, Uri};
 use lictor_api::types::config_entry::{JwtProvider, RemoteJwks, TrustedCa};
-
-use crate::inline_key_set::InlineKeySet;
+use lictor_jwt::KeySetDocument;
 
 pub(super) fn check_provider(provider: &JwtProvider) -> Result<(), String> {
     if let Some(keys) = &provider.key_set {
@@ -35,11 +34,11 @@ pub(super) fn check_provider(provider: &JwtProvider) -> Result<(), String> {
 fn check_inline_keys(encoded: &str) -> Result<(), String> {
     let json = decode_base64(encoded)
         .ok_or("JSONWebKeySet.Local.JWKS must be a valid base64 encoded string")?;
-    let keys = InlineKeySet::parse(&json);
+    let keys = KeySetDocument::parse(&json).unwrap_or_default();
     let problem = if keys.has_symmetric_key() {
         "must not contain a symmetric key (\"kty\": \"oct\"), because the owner of any service \
          could read it; put the key set in a file and set JSONWebKeySet.Local.Filename"
-    } else if keys.public_keys().next().is_none() {
+    } else if !keys.has_public_key() {
         "must encode a JSON object whose \"keys\" list has a key with the \"kty\" RSA, EC or OKP"
     } else {
         return Ok(());

@@ -5,14 +5,13 @@
 
 #![forbid(unsafe_code)]
 
-mod inline_key_set;
 mod jwt_provider;
 mod proxy_settings;
 mod request_rules;
 
 use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry};
 
-pub use self::{inline_key_set::InlineKeySet, request_rules::check_source};
+pub use self::request_rules::check_source;
 
 /// Checks that sidecars can use every setting of an entry. Compiles the entry's regular
 /// expressions and filters, so it must not run on the async runtime.

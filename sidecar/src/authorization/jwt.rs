@@ -6,7 +6,6 @@
 //! from a client.
 
 mod download;
-mod key_set;
 mod key_source;
 mod location;
 #[cfg(test)]
@@ -189,7 +188,7 @@ impl Provider {
         token.check_registered_claims(&self.settings, now)?;
         let keys = self.keys.keys_for(token.key_id()).await.map_err(TokenError::NoKeySet)?;
         if !cached.is_some_and(|cached| cached.was_verified_with(&keys)) {
-            keys.verify_signature(&token)?;
+            token.verify_signature(&keys)?;
             self.verified.insert(text, &token, &keys);
         }
         Ok(token)

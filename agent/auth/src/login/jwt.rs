@@ -1,16 +1,15 @@
 //! The `jwt` auth method: validates tokens and maps their claims (RFC 7519, Consul "JWT auth
 //! method").
 //!
-//! jsonwebtoken checks the signature, `aud` and `iss`. This module checks the time claims, because
-//! Consul has three separate leeways. HMAC is never accepted.
+//! [`lictor_jwt`] checks the signature, and this module checks the claims. HMAC is never accepted.
 //!
 //! COMPAT: a token with an audience is rejected if the auth method lists no audiences. Consul
 //! accepts such a token when the keys come from OIDC discovery.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation, errors::ErrorKind};
 use lictor_api::GoDuration;
+use lictor_jwt::{Algorithm, Key, KeySet, SignedToken};
 use rustls::ClientConfig;
 use rustls_pki_types::{CertificateDer, SubjectPublicKeyInfoDer, pem::PemObject as _};
 use serde::{Deserialize, Serialize};
@@ -22,7 +21,7 @@ use x509_parser::{
     x509::SubjectPublicKeyInfo,
 };
 
-use super::{LoginError, Verified, key_set::Key, peer};
+use super::{LoginError, Verified, peer};
 
 /// Default leeway in seconds for a token without `exp` or `nbf`.
 const DEFAULT_LEEWAY: i64 = 150;
@@ -57,7 +56,7 @@ pub(super) struct Config {
 /// The source of the signing keys.
 pub(super) enum Source {
     /// Keys listed in the auth method.
-    Fixed(Arc<Vec<Key>>),
+    Fixed(Arc<KeySet>),
     /// The URL of a JSON Web Key Set.
     Keys { url: Url, tls: Option<Arc<ClientConfig>> },
     /// An OIDC discovery document that points to the key set.
@@ -121,49 +120,37 @@ impl Settings {
     pub(super) fn verify(
         &self,
         token: &str,
-        keys: &[Key],
+        keys: &KeySet,
         now: i64,
     ) -> Result<Option<Verified>, LoginError> {
+        let token = parse_token(token)?;
+        if !self.algorithms.contains(&token.algorithm()) {
+            let text = "the token's algorithm is not among JWTSupportedAlgs";
+            return Err(LoginError::Refused(text.to_owned()));
+        }
+        // Keys in PEM have no ID, so a token can match all of them.
+        if keys.verify_signature(&token, usize::MAX).is_err() {
+            return Ok(None);
+        }
+        self.check_issuer_and_audience(token.claims())?;
+        self.check_times(token.claims(), now)?;
+        self.verified(token.claims()).map(Some)
+    }
+
+    /// Compares `iss` and `aud` exactly, as Consul does.
+    fn check_issuer_and_audience(&self, claims: &Map<String, Value>) -> Result<(), LoginError> {
         let refuse = |text: &str| Err(LoginError::Refused(text.to_owned()));
-        let header = jsonwebtoken::decode_header(token).map_err(|_| malformed_token())?;
-        if !self.algorithms.contains(&header.alg) {
-            return refuse("the token's algorithm is not among JWTSupportedAlgs");
+        if !self.issuer.is_empty() && !required_strings(claims, "iss")?.contains(&&*self.issuer) {
+            return refuse("the token's issuer is not the auth method's");
         }
-        let mut validation = Validation::new(header.alg);
-        validation.validate_exp = false;
-        validation.required_spec_claims.clear();
-        if !self.audiences.is_empty() {
-            validation.set_audience(&self.audiences);
-            validation.required_spec_claims.insert("aud".to_owned());
+        if self.audiences.is_empty() && find_claim(claims, "aud").is_none() {
+            return Ok(());
         }
-        if !self.issuer.is_empty() {
-            validation.set_issuer(&[&self.issuer]);
-            validation.required_spec_claims.insert("iss".to_owned());
+        let audiences = required_strings(claims, "aud")?;
+        if !self.audiences.iter().any(|bound| audiences.contains(&bound.as_str())) {
+            return refuse("the token's audience is not among BoundAudiences");
         }
-        let may_verify =
-            |key: &&Key| header.kid.is_none() || key.id.is_none() || key.id == header.kid;
-        for key in keys.iter().filter(may_verify) {
-            match jsonwebtoken::decode::<Map<String, Value>>(token, &key.key, &validation) {
-                Ok(token) => {
-                    self.check_times(&token.claims, now)?;
-                    return self.verified(&token.claims).map(Some);
-                }
-                Err(error) => match error.kind() {
-                    ErrorKind::InvalidAudience => {
-                        return refuse("the token's audience is not among BoundAudiences");
-                    }
-                    ErrorKind::InvalidIssuer => {
-                        return refuse("the token's issuer is not the auth method's");
-                    }
-                    ErrorKind::MissingRequiredClaim(claim) => {
-                        return refuse(&format!("the token has no claim {claim:?}"));
-                    }
-                    // Try the next key.
-                    _ => {}
-                },
-            }
-        }
-        Ok(None)
+        Ok(())
     }
 
     /// Checks `exp`, `nbf` and `iat`. At least one of them must be present.
@@ -231,9 +218,9 @@ impl Settings {
     }
 }
 
-/// Checks that a credential starts with a valid JWT header.
-pub(super) fn check_form(token: &str) -> Result<(), LoginError> {
-    jsonwebtoken::decode_header(token).map(drop).map_err(|_| malformed_token())
+pub(super) fn parse_token(token: &str) -> Result<SignedToken, LoginError> {
+    SignedToken::parse(token)
+        .map_err(|_| LoginError::Refused("BearerToken is not a JSON Web Token".to_owned()))
 }
 
 /// Returns the error for a token that was not signed by any known key.
@@ -241,8 +228,21 @@ pub(super) fn unknown_signer() -> LoginError {
     LoginError::Refused("no key of the auth method has signed the token".to_owned())
 }
 
-fn malformed_token() -> LoginError {
-    LoginError::Refused("BearerToken is not a JSON Web Token".to_owned())
+/// Returns the values of a claim that must be a string or a list of strings.
+fn required_strings<'a>(
+    claims: &'a Map<String, Value>,
+    name: &str,
+) -> Result<Vec<&'a str>, LoginError> {
+    let strings: Option<Vec<&str>> = match find_claim(claims, name) {
+        None => return Err(LoginError::Refused(format!("the token has no claim {name:?}"))),
+        Some(Value::Array(items)) => items.iter().map(Value::as_str).collect(),
+        Some(single) => single.as_str().map(|text| vec![text]),
+    };
+    strings.ok_or_else(|| {
+        LoginError::Refused(format!(
+            "the token's claim {name:?} is not a string or a list of strings"
+        ))
+    })
 }
 
 /// Finds a claim by name, or by JSON pointer (RFC 6901) if the name starts with a slash.
@@ -295,9 +295,9 @@ fn parse_algorithms(names: &[String]) -> Result<Vec<Algorithm>, String> {
         return Ok(vec![Algorithm::RS256]);
     }
     let read = |name: &String| {
-        let known = name.parse::<Algorithm>().ok();
-        known.filter(|algorithm| algorithm.family() != AlgorithmFamily::Hmac).ok_or_else(|| {
-            format!("JWTSupportedAlgs has {name:?}, expected RS256 to RS512, PS256 to PS512, ES256, ES384 or EdDSA")
+        let known = Algorithm::from_name(name);
+        known.filter(|algorithm| !algorithm.is_symmetric()).ok_or_else(|| {
+            format!("JWTSupportedAlgs has {name:?}, expected RS256 to RS512, PS256 to PS512, ES256 to ES512 or EdDSA")
         })
     };
     names.iter().map(read).collect()
@@ -317,12 +317,10 @@ fn parse_key_source(config: &Config) -> Result<Source, String> {
             Ok(Source::Discovery { issuer: issuer.to_owned(), url, tls })
         }
         (pems, "", "") if !pems.is_empty() => {
-            let keys = pems.iter().map(|pem| {
-                let key = public_key(pem)
-                    .ok_or("JWTValidationPubKeys has an entry that is not a PEM public key")?;
-                Ok::<_, String>(Key { id: None, key })
-            });
-            Ok(Source::Fixed(Arc::new(keys.collect::<Result<_, _>>()?)))
+            let keys: Option<Vec<Key>> = pems.iter().map(|pem| public_key(pem)).collect();
+            let keys =
+                keys.ok_or("JWTValidationPubKeys has an entry that is not a PEM public key")?;
+            Ok(Source::Fixed(Arc::new(KeySet::from(keys))))
         }
         _ => Err("exactly one of JWTValidationPubKeys, JWKSURL and OIDCDiscoveryURL must be set"
             .to_owned()),
@@ -330,15 +328,15 @@ fn parse_key_source(config: &Config) -> Result<Source, String> {
 }
 
 /// Parses a public key or a certificate in PEM format.
-fn public_key(pem: &str) -> Option<DecodingKey> {
+fn public_key(pem: &str) -> Option<Key> {
     let read = |info: &SubjectPublicKeyInfo<'_>| {
         let bytes = &*info.subject_public_key.data;
         match info.parsed() {
-            Ok(PublicKey::RSA(_)) => Some(DecodingKey::from_rsa_der(bytes)),
-            Ok(PublicKey::EC(_)) => Some(DecodingKey::from_ec_der(bytes)),
+            Ok(PublicKey::RSA(_)) => Some(Key::from_rsa_der(bytes)),
+            Ok(PublicKey::EC(_)) => Some(Key::from_ec_point(bytes)),
             // Ed25519 (RFC 8410), which x509-parser does not recognize.
             _ if info.algorithm.algorithm.to_id_string() == "1.3.101.112" => {
-                Some(DecodingKey::from_ed_der(bytes))
+                Some(Key::from_ed25519(bytes))
             }
             _ => None,
         }

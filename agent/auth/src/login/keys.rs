@@ -9,13 +9,13 @@ use std::{
     time::Duration,
 };
 
+use lictor_jwt::{KeySet, Profile};
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::{
     LoginError, Verified,
     jwt::{self, Settings, Source},
-    key_set::{self, Key},
     peer::{self, PeerClient},
 };
 
@@ -36,7 +36,7 @@ pub(super) struct Keys {
 
 #[derive(Clone, Default)]
 struct CachedKeys {
-    keys: Arc<Vec<Key>>,
+    keys: Arc<KeySet>,
     /// Time of the last successful fetch.
     fetched: Option<Instant>,
     /// Time of the last fetch attempt.
@@ -48,7 +48,7 @@ struct CachedKeys {
 impl CachedKeys {
     /// Returns the cached keys. Returns `None` if they have expired, or if they are the keys in
     /// `tried`, which already failed to verify the token.
-    fn untried_keys(&self, tried: Option<&Arc<Vec<Key>>>) -> Option<Arc<Vec<Key>>> {
+    fn untried_keys(&self, tried: Option<&Arc<KeySet>>) -> Option<Arc<KeySet>> {
         let is_fresh = self.fetched.is_some_and(|at| at.elapsed() < KEYS_TTL);
         let is_tried = tried.is_some_and(|tried| Arc::ptr_eq(tried, &self.keys));
         (is_fresh && !is_tried).then(|| self.keys.clone())
@@ -64,9 +64,10 @@ impl Keys {
         token: &str,
         peers: PeerClient<'_>,
     ) -> Result<Verified, LoginError> {
-        jwt::check_form(token)?;
+        // A malformed token must not cause a fetch.
+        jwt::parse_token(token)?;
         let verify =
-            |keys: &[Key]| settings.verify(token, keys, jiff::Timestamp::now().as_second());
+            |keys: &KeySet| settings.verify(token, keys, jiff::Timestamp::now().as_second());
         let cached = self.find(settings, None, peers).await?;
         if let Some(verified) = verify(&cached)? {
             return Ok(verified);
@@ -85,9 +86,9 @@ impl Keys {
     async fn find(
         &self,
         settings: &Settings,
-        tried: Option<&Arc<Vec<Key>>>,
+        tried: Option<&Arc<KeySet>>,
         peers: PeerClient<'_>,
-    ) -> Result<Arc<Vec<Key>>, LoginError> {
+    ) -> Result<Arc<KeySet>, LoginError> {
         if let Source::Fixed(keys) = &settings.source {
             return Ok(keys.clone());
         }
@@ -109,7 +110,10 @@ impl Keys {
                     (known.keys, known.fetched) = (Arc::new(keys), Some(Instant::now()));
                     known.error = None;
                 }
-                Err(error) => known.error = Some(error),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot load the keys of an identity provider");
+                    known.error = Some(error);
+                }
             }
             self.store(known.clone());
         }
@@ -131,7 +135,7 @@ impl Keys {
     }
 }
 
-async fn fetch(source: &Source, peers: PeerClient<'_>) -> Result<Vec<Key>, String> {
+async fn fetch(source: &Source, peers: PeerClient<'_>) -> Result<KeySet, String> {
     /// The OIDC discovery document.
     #[derive(Deserialize)]
     struct Discovery {
@@ -139,7 +143,7 @@ async fn fetch(source: &Source, peers: PeerClient<'_>) -> Result<Vec<Key>, Strin
         jwks_uri: String,
     }
     let (url, tls) = match source {
-        Source::Fixed(_) => return Ok(Vec::new()),
+        Source::Fixed(_) => return Ok(KeySet::default()),
         Source::Keys { url, tls } => (url.clone(), tls.as_ref()),
         Source::Discovery { issuer, url, tls } => {
             let found = peers.get(url, tls.as_ref()).await?;
@@ -155,5 +159,17 @@ async fn fetch(source: &Source, peers: PeerClient<'_>) -> Result<Vec<Key>, Strin
     let set = peers.get(&url, tls).await?;
     // The provider can point to any URL, and unauthenticated clients see this error. The error must
     // therefore not include any part of the response.
-    key_set::parse(&url, &set).ok_or_else(|| format!("{url} did not return a key set"))
+    let keys = KeySet::parse(&set, Profile::AuthMethod)
+        .map_err(|error| format!("{url} did not return a key set that can be used: {error}"))?;
+    if keys.skipped_keys() > 0 {
+        tracing::warn!(
+            host = url.host_str(),
+            path = url.path(),
+            skipped = keys.skipped_keys(),
+            usable = keys.usable_keys(),
+            "skipped malformed or unsupported keys of an identity provider; supported are {}",
+            KeySet::SUPPORTED_PUBLIC_KEYS
+        );
+    }
+    Ok(keys)
 }

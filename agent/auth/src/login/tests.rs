@@ -77,6 +77,8 @@ fn validates_issuer_audience_and_time_claims() {
         (json!({}), "ok"),
         (json!({"aud": ["x", "others"]}), "ok"),
         (json!({"aud": "them"}), "audience is not among BoundAudiences"),
+        (json!({"aud": "https://us/"}), "audience is not among BoundAudiences"),
+        (json!({"aud": ["us", 1]}), "claim \"aud\" is not a string or a list"),
         (json!({"aud": null}), "has no claim \"aud\""),
         (json!({"iss": "another"}), "issuer is not the auth method's"),
         (json!({"iss": null}), "has no claim \"iss\""),
@@ -98,6 +100,34 @@ fn validates_issuer_audience_and_time_claims() {
             Err(error) => assert!(error.contains(expected), "{changes}: {error}"),
         }
     }
+}
+
+#[test]
+fn token_with_an_audience_needs_bound_audiences() {
+    let key = new_key();
+    let mut config = config_for_key(&key);
+    config["BoundAudiences"] = json!([]);
+    let method = method("jwt", config);
+    for (audience, is_accepted) in [(Value::Null, true), (json!("us"), false)] {
+        let token = sign_token(&key, None, &claims(&json!({"aud": audience})));
+        assert_eq!(verify(&method, &token).is_ok(), is_accepted, "{audience}");
+    }
+}
+
+#[test]
+fn verifies_es512_with_a_pem_key() {
+    use aws_lc_rs::{rand::SystemRandom, signature};
+
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap();
+    let mut config = config_for_key(&key);
+    config["JWTSupportedAlgs"] = json!(["ES512"]);
+    let part = |value: &Value| BASE64_URL_SAFE_NO_PAD.encode(value.to_string());
+    let text = format!("{}.{}", part(&json!({"alg": "ES512"})), part(&claims(&json!({}))));
+    let algorithm = &signature::ECDSA_P521_SHA512_FIXED_SIGNING;
+    let signer = signature::EcdsaKeyPair::from_pkcs8(algorithm, &key.serialize_der()).unwrap();
+    let signed = signer.sign(&SystemRandom::new(), text.as_bytes()).unwrap();
+    let token = format!("{text}.{}", BASE64_URL_SAFE_NO_PAD.encode(signed));
+    verify(&method("jwt", config), &token).unwrap();
 }
 
 #[test]

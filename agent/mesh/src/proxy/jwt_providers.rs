@@ -13,7 +13,7 @@ use lictor_api::{
     },
 };
 use lictor_core::state::{ConfigEntries, Topic, WatchSet};
-use lictor_validation::InlineKeySet;
+use lictor_jwt::KeySetDocument;
 
 /// Returns the providers that `rules` name, sorted by name. Adds all of the named entries to the
 /// watch set `topics`, including those that do not exist yet.
@@ -56,8 +56,10 @@ fn compile_keys(keys: &JsonWebKeySet) -> Option<Keys> {
             Some(Keys::KeySetFile(local.filename.clone()))
         }
         (Some(local), None) => {
-            let keys = InlineKeySet::parse(decode_base64(&local.jwks)?.as_bytes());
-            Some(Keys::KeySet(keys.to_public_json()))
+            // INVARIANT: sidecars never receive a symmetric key. The owner of any service can name
+            // this provider in an intention, read the sidecar's configuration and forge tokens.
+            let keys = KeySetDocument::parse(decode_base64(&local.jwks)?.as_bytes());
+            Some(Keys::KeySet(keys.unwrap_or_default().to_public_json()))
         }
         (None, Some(remote)) => compile_remote_keys(remote).map(Keys::RemoteKeySet),
         _ => None,

@@ -2,7 +2,8 @@
 //!
 //! A key set from a file or URL is loaded again when it has expired, or when a token names an
 //! unknown key. At most one load runs at a time. It has a task of its own, so that a client that
-//! disconnects does not cancel it. After a failure, the last good key set stays in use.
+//! disconnects does not cancel it. After a failure, the last good key set stays in use. A key set
+//! without a usable key counts as a failure.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,16 +11,14 @@ use lictor_api::{
     error::chain,
     mesh::v1::{self, jwt_provider::Keys},
 };
+use lictor_jwt::{KeySet, KeySetError, Profile};
 use lictor_runtime::Backoff;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
 
-use super::{
-    download::{download_key_set, millis_or, read_small_file},
-    key_set::KeySet,
-};
+use super::download::{download_key_set, millis_or, read_small_file};
 use crate::{authorization::connector::Connector, net::fetch::Failure};
 
 const DEFAULT_CACHE_DURATION: Duration = Duration::from_secs(300);
@@ -157,10 +156,24 @@ impl KeySource {
         }
     }
 
+    fn parse_keys(&self, document: &[u8]) -> Result<KeySet, KeySetError> {
+        let keys = KeySet::parse(document, Profile::Sidecar)?;
+        if keys.skipped_keys() > 0 {
+            tracing::warn!(
+                provider = %self.provider,
+                skipped = keys.skipped_keys(),
+                usable = keys.usable_keys(),
+                "skipped malformed or unsupported JWT keys; supported are HMAC, {}",
+                KeySet::SUPPORTED_PUBLIC_KEYS
+            );
+        }
+        Ok(keys)
+    }
+
     /// Stores the key set in `document`, or the error. Returns whether the key set is valid.
     fn record_attempt(&self, document: Result<Vec<u8>, Failure>, lifetime: Duration) -> bool {
         let keys = match document {
-            Ok(document) => KeySet::parse(&self.provider, &document).map_err(str::to_owned),
+            Ok(document) => self.parse_keys(&document).map_err(|error| error.to_string()),
             Err(error) => Err(chain(&*error)),
         };
         if let Err(error) = &keys {

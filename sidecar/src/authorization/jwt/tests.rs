@@ -9,11 +9,12 @@ use jsonwebtoken::{Algorithm, EncodingKey, get_current_timestamp};
 use lictor_api::mesh::v1::{
     self, jwt_location::Location, jwt_provider::Keys, remote_key_set::TrustedCa,
 };
+use lictor_jwt::{KeySet, Profile};
 use rustls_pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
 use tokio_rustls::TlsAcceptor;
 
-use super::{key_set::KeySet, token::Token, token_cache::TokenCache};
+use super::{token::Token, token_cache::TokenCache};
 use crate::{
     authorization::{
         Authorizer,
@@ -286,6 +287,20 @@ async fn failed_download_is_retried_and_keeps_the_last_good_keys() {
 }
 
 #[tokio::test]
+async fn download_without_a_usable_key_keeps_the_last_good_keys() {
+    for document in [r#"{"keys": []}"#, r#"{"keys": [{"kty": "EC", "x": "", "y": ""}]}"#] {
+        let (issuer, server) = (TestIssuer::new("1"), MockServer::start(None).await);
+        server.respond_with(response(200, &[], issuer.key_set()));
+        let authorizer = authorizer_for(provider(Keys::RemoteKeySet(remote_key_set(&server))));
+        assert_verdict(&authorizer, &issuer.token(), "allowed").await;
+        server.respond_with(response(200, &[], document));
+        skip_time(Duration::from_secs(301)).await;
+        assert_verdict(&authorizer, &issuer.token(), "allowed").await;
+        assert_eq!(server.requests().len(), 2);
+    }
+}
+
+#[tokio::test]
 async fn keys_are_prefetched_before_any_request() {
     let server = MockServer::start(None).await;
     let remote = v1::RemoteKeySet { prefetch: true, ..remote_key_set(&server) };
@@ -328,7 +343,7 @@ async fn https_key_server_must_have_a_trusted_certificate() {
 #[test]
 fn full_token_cache_evicts_its_oldest_token() {
     let issuer = TestIssuer::new("1");
-    let keys = Arc::new(KeySet::parse("idp", issuer.key_set().as_bytes()).unwrap());
+    let keys = Arc::new(KeySet::parse(issuer.key_set().as_bytes(), Profile::Sidecar).unwrap());
     let token = Arc::new(Token::parse(&issuer.token()).unwrap());
     let cache = TokenCache::new(2);
     for text in ["a", "b", "b", "c"] {

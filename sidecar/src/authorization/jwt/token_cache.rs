@@ -9,7 +9,9 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
-use super::{key_set::KeySet, token::Token};
+use lictor_jwt::KeySet;
+
+use super::token::Token;
 
 const DEFAULT_CAPACITY: usize = 100;
 /// Maximum total length of the cached tokens. A parsed token needs several times its length.

@@ -72,6 +72,24 @@ async fn refetches_rotated_key_with_same_or_missing_id() {
 }
 
 #[tokio::test]
+async fn download_without_a_usable_key_keeps_the_cached_keys() {
+    let key = new_key();
+    let sets = [vec![public_jwk(&key, "k")], Vec::new(), vec![json!({"kty": "oct", "k": "AQ"})]];
+    let responses = sets.map(|keys| key_set_response(&keys));
+    let (address, requests) = serve_responses(responses.into()).await;
+    let (method, logins) =
+        (jwks_auth_method(&format!("http://{address}/")), Logins::new(Own::default()));
+    let token = sign_token(&key, None, &long_lived_claims());
+    for downloads in 1..=3 {
+        logins.verify(&method, &token, &[]).await.unwrap();
+        assert_eq!(requests.len(), downloads);
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(601)).await;
+        tokio::time::resume();
+    }
+}
+
+#[tokio::test]
 async fn tolerates_padding_leading_zeros_and_unknown_keys() {
     let (rsa, ec) = (KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap(), new_key());
     let public = rcgen::PublicKeyData::subject_public_key_info(&rsa);
