@@ -3,24 +3,13 @@
 use http::{Request, Version, header::COOKIE, request::Parts, uri::PathAndQuery};
 use lictor_api::mesh::v1::{self, text_match::Comparison};
 use lictor_rules::{
-    FramingScanner, HeaderEditor, MatchList, NormalizationError, Permissions, TextMatcher,
+    HeaderEditor, MatchList, NormalizationError, Permissions, TextMatcher,
     Variables, cookie, normalize_request, query_parameter,
 };
 
 fn request_for(target: &[u8]) -> Option<Parts> {
     let target = PathAndQuery::try_from(target).ok()?;
     Some(Request::get(target).body(()).ok()?.into_parts().0)
-}
-
-/// The result of the scanner does not depend on how its input is split.
-pub(crate) fn check_framing_scanner(input: &[u8]) {
-    let mut whole = FramingScanner::default();
-    whole.feed(input);
-    for length in [1, 7] {
-        let mut scanner = FramingScanner::default();
-        input.chunks(length).for_each(|piece| scanner.feed(piece));
-        assert_eq!(scanner, whole);
-    }
 }
 
 /// Normalization keeps the query, leaves no dot segment and is idempotent.

@@ -43,7 +43,8 @@ const MAX_POOLED_CONNECTIONS: usize = 32;
 const MAX_BODY_BYTES: usize = 64 * 1024;
 const HEADER_LIMITS: HeaderLimits = HeaderLimits { bytes: 96 * 1024, count: 256 };
 /// The reasons with which a sidecar on the way to a mesh service reports one of its limits.
-const LIMIT_REASONS: [Class; 7] = [
+/// Oversized response headers are an `upstream_reset`.
+const LIMIT_REASONS: [Class; 8] = [
     Class::BadRequest,
     Class::MemoryPressure,
     Class::RateLimited,
@@ -51,6 +52,7 @@ const LIMIT_REASONS: [Class; 7] = [
     Class::TooMany,
     Class::TooManyHandshakes,
     Class::TooManyRequests,
+    Class::UpstreamReset,
 ];
 
 pub(super) struct ServiceClient {
