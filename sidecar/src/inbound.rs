@@ -40,20 +40,19 @@ use std::{
 
 use lictor_api::{SpiffeId, mesh::v1, pod::PodId};
 use lictor_copy::{Group, TlsStream, bidirectional};
+use lictor_l7::limits::RequestLimiter;
 use lictor_runtime::accept::{ConnectionLimiter, Slot, WhenFull};
 use rustls::ServerConfig;
 use rustls_pki_types::CertificateDer;
 use socket2::SockRef;
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
-use lictor_l7::limits::RequestLimiter;
 
 use self::application::Application;
 use crate::{
     access_log::Record,
+    authorization::{Authorizer, Caller},
     config::Limits,
     control::state::{State, wait_until_set},
-    authorization::{Authorizer, Caller},
-    telemetry::RouteMetrics,
     net::{
         count::{ConnectionCounter, ConnectionGuard},
         drain::Drain,
@@ -65,6 +64,7 @@ use crate::{
         frame::{Answer, Frame, Stream},
         handshake::{self, FirstFrameReader},
     },
+    telemetry::RouteMetrics,
     tls::{
         Alpn,
         certs::Identity,

@@ -64,7 +64,10 @@ impl record::ConnectionRecord for Record {
 }
 
 impl BodySource for ClientBody {
-    fn read_prefix(&self, limit: usize) -> impl Future<Output = Result<(Bytes, bool), Outcome>> + Send {
+    fn read_prefix(
+        &self,
+        limit: usize,
+    ) -> impl Future<Output = Result<(Bytes, bool), Outcome>> + Send {
         ClientBody::read_prefix(self, limit)
     }
 }

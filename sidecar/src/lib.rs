@@ -59,9 +59,8 @@ pub use admin::{probe, readiness::Handle};
 pub use app::{Running, Sidecar};
 pub use config::Config;
 pub use error::Error;
-pub use telemetry::trace_context;
-use lictor_sidecar_base::outcome;
 pub use lictor_copy::limit_memory;
+use lictor_sidecar_base::outcome;
 pub use net::{ports::raise_file_limit, redirect};
 pub use pod::{annotations, token};
 pub use policy::Policy;
@@ -69,4 +68,5 @@ pub use protocol::frame;
 pub use target::{
     Balancing, Bind, Ejection, Endpoint, PodEndpoint, ServerErrorEjection, ServicePort, Target,
 };
+pub use telemetry::trace_context;
 pub use tls::material::{CertificateError, Leaf, LeafSummary, Roots};

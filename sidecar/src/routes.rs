@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use http::request::Parts;
 use lictor_api::mesh::v1;
+use lictor_l7::deadlines::RequestTimeouts;
 use lictor_rules::{
     HeaderEditor, InvalidRule, MatchList, PrefixRewrite, RequestHasher, RetryConditions,
 };
 use rand::{Rng, RngExt as _};
-use lictor_l7::deadlines::RequestTimeouts;
 
-use crate::telemetry::RouteMetrics;
 use crate::outcome::Side;
+use crate::telemetry::RouteMetrics;
 
 #[derive(Debug)]
 pub(crate) struct Routes {

@@ -20,7 +20,9 @@ pub(crate) fn check_target_masking(target: &[u8]) {
     let (mut scanner, mut line) = (FramingScanner::default(), [b"GET ", target].concat());
     scanner.feed(&mut line);
     let is_one_word = !target.iter().any(u8::is_ascii_whitespace);
-    let Some(masked) = PathAndQuery::try_from(&line[4..]).ok().filter(|_| is_one_word) else { return };
+    let Some(masked) = PathAndQuery::try_from(&line[4..]).ok().filter(|_| is_one_word) else {
+        return;
+    };
     let Ok(request) = Request::get(masked).body(()) else { return };
     let mut head = request.into_parts().0;
     assert_eq!(unmask_target(&mut head, &scanner.take_masked_bytes(0)), Some(()));

@@ -3,8 +3,8 @@
 use http::{Request, Version, header::COOKIE, request::Parts, uri::PathAndQuery};
 use lictor_api::mesh::v1::{self, text_match::Comparison};
 use lictor_rules::{
-    HeaderEditor, MatchList, NormalizationError, Permissions, TextMatcher,
-    Variables, cookie, normalize_request, query_parameter,
+    HeaderEditor, MatchList, NormalizationError, Permissions, TextMatcher, Variables, cookie,
+    normalize_request, query_parameter,
 };
 
 fn request_for(target: &[u8]) -> Option<Parts> {

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// The number of open connections.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ConnectionCounter(AtomicUsize);
 
 /// Counts one open connection, and decrements the counter on drop.

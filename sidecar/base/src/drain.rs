@@ -80,7 +80,7 @@ impl Drain {
 /// An executor for hyper's background tasks. It tracks them with the sidecar's connections, so that
 /// shutdown waits for them.
 #[derive(Debug, Clone)]
-pub struct ConnectionTaskExecutor(pub(crate) Connections);
+pub struct ConnectionTaskExecutor(pub Connections);
 
 impl<F> Executor<F> for ConnectionTaskExecutor
 where

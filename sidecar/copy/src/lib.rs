@@ -27,7 +27,10 @@ mod stalls;
 mod tls;
 
 pub use limit::{limit_memory, memory_limit};
-pub use stalls::{CONNECTION_BYTES, Group, MemoryPressure, OpenConnectionGuard, StalledConnectionGuard, stalled_bytes};
+pub use stalls::{
+    CONNECTION_BYTES, Group, MemoryPressure, OpenConnectionGuard, StalledConnectionGuard,
+    stalled_bytes,
+};
 pub use tls::{HEADER_BYTES, TlsStream};
 
 use std::{

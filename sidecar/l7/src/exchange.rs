@@ -125,7 +125,10 @@ impl<R: RequestRecord> Exchange<R> {
     }
 
     /// Answers the request with the response of its destination.
-    pub fn respond(mut self: Box<Self>, response: Response<UpstreamBody>) -> Response<ResponseBody<R>> {
+    pub fn respond(
+        mut self: Box<Self>,
+        response: Response<UpstreamBody>,
+    ) -> Response<ResponseBody<R>> {
         let (mut head, body) = response.into_parts();
         if has_other_transfer_coding(&head.headers) && !body.has_ended() {
             let reason = "the response has a Transfer-Encoding other than chunked";
@@ -140,7 +143,8 @@ impl<R: RequestRecord> Exchange<R> {
         self.upload.stop_copying();
         self.deadlines.note_response_data();
         let content = if head.status == StatusCode::SWITCHING_PROTOCOLS {
-            let Some((socket, unread)) = body.into_upgraded().filter(|_| switches_to_websocket) else {
+            let Some((socket, unread)) = body.into_upgraded().filter(|_| switches_to_websocket)
+            else {
                 let reason = "the destination switched to a protocol that was not requested";
                 return self.reject(Outcome::because(Class::UpstreamReset, reason), None);
             };

@@ -88,7 +88,9 @@ impl FramingScanner {
             if matches!(*byte, b'"' | b'<' | b'>' | b'`' | MASK | 0x80..) {
                 let original = std::mem::replace(byte, MASK);
                 match self.masked.back_mut() {
-                    Some((request, originals)) if *request == self.requests => originals.push(original),
+                    Some((request, originals)) if *request == self.requests => {
+                        originals.push(original)
+                    }
                     _ => self.masked.push_back((self.requests, vec![original])),
                 }
             }

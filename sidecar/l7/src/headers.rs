@@ -15,8 +15,7 @@ use lictor_sidecar_base::outcome::{Class, Outcome};
 
 use crate::target::repair_authority;
 
-pub const CLIENT_CERTIFICATE: HeaderName =
-    HeaderName::from_static("x-forwarded-client-cert");
+pub const CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("x-forwarded-client-cert");
 /// Marks a response of the destination's sidecar to a request that its application did not receive.
 pub const UNREACHED: HeaderName = HeaderName::from_static("x-lictor-unreached");
 /// Marks the first response on a connection between two lictor sidecars.
@@ -114,7 +113,9 @@ fn remove_client_headers(headers: &mut HeaderMap, version: Version) -> Result<()
 /// Returns whether a body has a transfer coding that this proxy cannot remove.
 pub(crate) fn has_other_transfer_coding(headers: &HeaderMap) -> bool {
     let mut codings = list_items(headers, &header::TRANSFER_ENCODING);
-    codings.next().is_some_and(|it| !it.eq_ignore_ascii_case(b"chunked") || codings.next().is_some())
+    codings
+        .next()
+        .is_some_and(|it| !it.eq_ignore_ascii_case(b"chunked") || codings.next().is_some())
 }
 
 /// Returns whether a client waits for status 100 before it sends its body.

@@ -54,7 +54,11 @@ impl From<Incoming> for IncomingBody {
 
 impl From<RecvStream> for IncomingBody {
     fn from(stream: RecvStream) -> Self {
-        if stream.is_end_stream() { Self::Ended } else { Self::Http2(Box::new(ReceivedBody::new(stream))) }
+        if stream.is_end_stream() {
+            Self::Ended
+        } else {
+            Self::Http2(Box::new(ReceivedBody::new(stream)))
+        }
     }
 }
 
@@ -80,7 +84,8 @@ impl IncomingBody {
                 (ready!(Pin::new(&mut *body).poll_frame(cx).map_err(failure)), body.is_end_stream())
             }
             Self::Http2(body) => {
-                let failure = |error| BodyFailure { text: chain(&error), reset: peer_reset(&error) };
+                let failure =
+                    |error| BodyFailure { text: chain(&error), reset: peer_reset(&error) };
                 (ready!(body.poll_frame(cx).map_err(failure)), body.is_end_stream())
             }
         };

@@ -60,10 +60,7 @@ impl RequestLimiter {
     }
 
     /// Admits a request, and waits if all connections are in use.
-    pub async fn admit(
-        self: &Arc<Self>,
-        limits: RequestLimits,
-    ) -> Result<RequestPermit, Outcome> {
+    pub async fn admit(self: &Arc<Self>, limits: RequestLimits) -> Result<RequestPermit, Outcome> {
         {
             let mut counts = self.lock();
             if counts.running >= limits.requests {
@@ -83,10 +80,7 @@ impl RequestLimiter {
     }
 
     /// Admits a request unless `limit` requests are running.
-    pub fn admit_without_waiting(
-        self: &Arc<Self>,
-        limit: usize,
-    ) -> Result<RequestPermit, Outcome> {
+    pub fn admit_without_waiting(self: &Arc<Self>, limit: usize) -> Result<RequestPermit, Outcome> {
         let mut counts = self.lock();
         if counts.running >= limit {
             return Err(limit_reached(limit, "concurrent requests"));

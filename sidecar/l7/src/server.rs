@@ -89,7 +89,9 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
             // The copy counts the connection itself.
             drop(open);
             let (client, _running) = ((socket.stream, unread), self.session.begin_request());
-            return Box::pin(self.copy_websocket(client, *destination)).await.map(|()| Ending::Complete);
+            return Box::pin(self.copy_websocket(client, *destination))
+                .await
+                .map(|()| Ending::Complete);
         }
         let linger = if self.drain.begun.is_cancelled() { SHUTDOWN_LINGER } else { LINGER };
         let is_complete = Box::pin(socket.close(linger)).await;

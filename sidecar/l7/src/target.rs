@@ -56,7 +56,8 @@ pub(crate) fn repair_authority(authority: &[u8]) -> Option<Vec<u8>> {
 pub fn unmask_target(head: &mut Parts, masked: &[u8]) -> Option<()> {
     let mut masked = masked.iter().copied();
     let restore = |byte| if byte == MASK { masked.next() } else { Some(byte) };
-    let original: Vec<u8> = head.uri.path_and_query()?.as_str().bytes().map(restore).collect::<Option<_>>()?;
+    let original: Vec<u8> =
+        head.uri.path_and_query()?.as_str().bytes().map(restore).collect::<Option<_>>()?;
     let escaped = escape_target(&original);
     head.uri = PathAndQuery::try_from(escaped.as_deref().unwrap_or(&original)).ok()?.into();
     let query = original.splitn(2, |byte| *byte == b'?').nth(1);

@@ -112,7 +112,11 @@ impl Socket {
         }
     }
 
-    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         match self {
             Self::Application(tcp) => Pin::new(tcp).poll_read(cx, buffer),
             Self::Instance(instance) => match instance.trust.is_trusted() {
@@ -143,8 +147,15 @@ impl Transport {
     /// After a failed request, returns whether the request provably reached no application.
     /// `is_lictor_peer` is true if the peer is known to follow the sidecar protocol's retry rule.
     pub(crate) fn proves_unreached(&self, is_lictor_peer: bool) -> bool {
-        let Progress { writes, has_read, has_body, is_reused, has_ended, is_certificate_rejected, .. } =
-            &*self.progress;
+        let Progress {
+            writes,
+            has_read,
+            has_body,
+            is_reused,
+            has_ended,
+            is_certificate_rejected,
+            ..
+        } = &*self.progress;
         if writes.load(Relaxed) == 0 {
             return true;
         }
@@ -186,8 +197,7 @@ impl Transport {
     /// Turns off `TCP_USER_TIMEOUT` for a large request, and on again for the next request. The
     /// timeout detects a dead peer, but it would also end an upload whose reader pauses.
     fn adjust_user_timeout(&mut self, before: usize, after: usize) {
-        let Socket::Instance(instance) = &self.socket else { return };
-        let socket = SockRef::from(instance.stream.tcp());
+        let socket = SockRef::from(self.socket.tcp());
         // These calls fail only on a closed socket.
         if after > SMALL_MESSAGE_BYTES {
             if before <= SMALL_MESSAGE_BYTES && self.suspended_timeout.is_none() {
@@ -334,6 +344,37 @@ mod tests {
         transport.progress.has_read.store(true, Relaxed);
         transport.progress.begin_request(has_body, None);
         (transport, listener.accept().await.unwrap().0)
+    }
+
+    #[tokio::test]
+    async fn large_upload_suspends_the_user_timeout() {
+        let (mut transport, _there) = application(true).await;
+        let limit = Some(Duration::from_secs(30));
+        SockRef::from(transport.socket.tcp()).set_tcp_user_timeout(limit).unwrap();
+        for (bytes, expected) in [(100, limit), (20_000, None), (20_000, None), (100, limit)] {
+            transport.progress.begin_request(true, None);
+            transport.write_all(&vec![0; bytes]).await.unwrap();
+            let timeout = SockRef::from(transport.socket.tcp()).tcp_user_timeout();
+            assert_eq!(timeout.unwrap(), expected, "{bytes} bytes");
+        }
+    }
+
+    #[tokio::test]
+    async fn failed_upload_leaves_the_response_readable() {
+        let (mut transport, mut there) = application(true).await;
+        transport.write_all(b"head").await.unwrap();
+        there.write_all(b"413").await.unwrap();
+        there.set_zero_linger().unwrap();
+        drop(there);
+        transport.socket.tcp().ready(tokio::io::Interest::ERROR).await.unwrap();
+        let cx = &mut Context::from_waker(std::task::Waker::noop());
+        assert!(Pin::new(&mut transport).poll_write(cx, b"body").is_pending());
+        let mut response = Vec::new();
+        assert!(
+            transport.read_to_end(&mut response).await.is_err(),
+            "the reset is not a clean end"
+        );
+        assert_eq!(response, b"413");
     }
 
     #[tokio::test]

@@ -21,8 +21,8 @@ use lictor_api::mesh::v1;
 
 use super::upstream::{InvalidConfigItem, parse_cluster, parse_target};
 use crate::{
-    routes::Routes,
     policy::{Policy, Revocations},
+    routes::Routes,
     target::Target,
     tls::material::Roots,
 };

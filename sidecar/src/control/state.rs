@@ -19,10 +19,10 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     access_log::failures::Failures,
     control::snapshot::Snapshot,
-    telemetry::Telemetry,
     net::dial::DnsCache,
     policy::Policy,
     target::{Bind, UpstreamKey},
+    telemetry::Telemetry,
     tls::certs::Certs,
 };
 

@@ -15,8 +15,8 @@ use std::{
 };
 
 use lictor_api::{error::chain, mesh::v1};
-use tokio::{net::TcpStream, time::timeout};
 use lictor_l7::pool::HttpPool;
+use tokio::{net::TcpStream, time::timeout};
 
 use super::circuit_breaker::AppCircuitBreaker;
 use crate::{

@@ -21,10 +21,10 @@ use std::{
 
 use http::{Request, Response, StatusCode};
 use http_body_util::{Either, Full};
-use lictor_l7::grpc;
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{rt::TokioIo, server::conn::auto};
 use lictor_api::{error::chain, mesh::v1};
+use lictor_l7::grpc;
 use lictor_runtime::accept::{ConnectionLimiter, WhenFull};
 use tokio::time::{sleep, timeout};
 

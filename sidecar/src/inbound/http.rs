@@ -11,18 +11,21 @@ use std::{
     time::Duration,
 };
 
+use lictor_l7::{
+    server::{ClientStream, Ending, HttpServer},
+    session::Session,
+};
 use tokio::time::{sleep, timeout};
-use lictor_l7::{server::{ClientStream, Ending, HttpServer}, session::Session};
 
 use super::{AuthenticatedClient, Inbound, requests::InboundRequests, send_response_frame};
 use crate::{
     access_log::Record,
     authorization::{Caller, client_certificate},
-    telemetry::RequestSource,
     net::race::poll_when_woken,
     outcome::{Class, Outcome, Side},
     policy::{Denied, Policy},
     protocol::frame::{Answer, Stream},
+    telemetry::RequestSource,
     tls::{Alpn, certs::Identity, peer::Peer},
 };
 

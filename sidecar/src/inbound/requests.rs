@@ -14,15 +14,22 @@ use std::{
 
 use http::{HeaderValue, Response, request::Parts};
 use lictor_api::mesh::v1;
+use lictor_l7::{
+    deadlines::{Deadlines, RequestTimeouts},
+    headers::{CLIENT_CERTIFICATE, LICTOR_PEER, REASON, UNREACHED, build_request},
+    pool::{Lease, UpstreamBody},
+    request_body::ClientBody,
+    server::Handler,
+    transport::Socket,
+};
 use tokio::time::timeout;
-use lictor_l7::{deadlines::{Deadlines, RequestTimeouts}, headers::{CLIENT_CERTIFICATE, LICTOR_PEER, REASON, UNREACHED, build_request}, pool::{Lease, UpstreamBody}, request_body::ClientBody, server::Handler, transport::Socket};
 
 use super::Inbound;
 use crate::{
     authorization::{Caller, Refusal},
     l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest},
-    telemetry::{RequestRecord, RequestSource},
     outcome::{Class, Outcome},
+    telemetry::{RequestRecord, RequestSource},
 };
 
 /// Timeout for getting an HTTP/2 connection to the application, including its first frame.
@@ -99,13 +106,14 @@ impl InboundRequests {
             return self.reject(exchange, outcome);
         }
         let authorizer = &self.inbound.authorizer;
-        let added = match authorizer.authorize_request(&self.caller, &mut head, &exchange.upload).await {
-            Ok(added) => added,
-            Err(refusal) => {
-                let Refusal { outcome, response } = *refusal;
-                return exchange.reject(outcome, response);
-            }
-        };
+        let added =
+            match authorizer.authorize_request(&self.caller, &mut head, &exchange.upload).await {
+                Ok(added) => added,
+                Err(refusal) => {
+                    let Refusal { outcome, response } = *refusal;
+                    return exchange.reject(outcome, response);
+                }
+            };
         let mut response = match self.forward(&mut head, &mut exchange, &proxy).await {
             Ok(response) => response,
             Err(outcome) => return self.reject(exchange, outcome),
@@ -170,7 +178,9 @@ impl InboundRequests {
             total_setting: "LocalRequestTimeoutMs",
             ..RequestTimeouts::default()
         });
-        deadlines.limit(upload, self.send(head, upload, &mut record.telemetry, proxy, is_http2)).await
+        deadlines
+            .limit(upload, self.send(head, upload, &mut record.telemetry, proxy, is_http2))
+            .await
     }
 
     /// Sends a request to the application. Uses another connection if the application had closed

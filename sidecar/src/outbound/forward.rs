@@ -10,22 +10,27 @@ use std::{
 };
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, request::Parts};
+use lictor_l7::{
+    headers::{REASON, UNREACHED, build_request},
+    pool::{Lease, SendError, UpstreamBody},
+    request_body::ClientBody,
+    transport::{InstanceSocket, Socket},
+};
 use lictor_rules::{RetryConditions, RetryFailure};
 use rand::RngExt as _;
 use tokio::{io::AsyncWriteExt as _, time::timeout};
-use lictor_l7::{headers::{REASON, UNREACHED, build_request}, pool::{Lease, SendError, UpstreamBody}, request_body::ClientBody, transport::{InstanceSocket, Socket}};
 
 use super::router::HttpCluster;
 use crate::{
     control::state::State,
     l7::InstanceTrust,
-    telemetry::RequestRecord,
     net::drain::Drain,
     outcome::{Class, Outcome},
     protocol::{
         frame::{Answer, Frame, Stream, TargetPort},
         handshake::FirstFrameReader,
     },
+    telemetry::RequestRecord,
     tls::{Alpn, certs::Identity},
     upstream::{
         Failover,

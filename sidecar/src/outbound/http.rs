@@ -7,10 +7,16 @@ use std::{
 };
 
 use http::{HeaderName, HeaderValue, Response, header, request::Parts};
+use lictor_l7::{
+    deadlines::Deadlines,
+    limits::RequestLimits,
+    pool::UpstreamBody,
+    server::{ClientStream, Handler, HttpServer},
+    session::Session,
+};
 use lictor_rules::Variables;
 use rand::RngExt as _;
 use tokio::net::TcpStream;
-use lictor_l7::{deadlines::Deadlines, limits::RequestLimits, pool::UpstreamBody, server::{ClientStream, Handler, HttpServer}, session::Session};
 
 use super::{
     Destination, Outbound,
@@ -20,10 +26,10 @@ use super::{
 use crate::{
     access_log::Record,
     l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest},
-    routes::{Route, Split},
-    telemetry::RequestSource,
     net::drain::Drain,
     outcome::{Class, Outcome, Side},
+    routes::{Route, Split},
+    telemetry::RequestSource,
     upstream::cluster::Selection,
 };
 

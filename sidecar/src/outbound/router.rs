@@ -3,15 +3,11 @@
 //! INVARIANT: a router is replaced as a whole, and its clusters have their endpoints before that. A
 //! request therefore never meets a route without its cluster.
 
-use std::{collections::BTreeMap, sync::Arc};
 use lictor_l7::limits::RequestLimiter;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::destination::EndpointChooser;
-use crate::{
-    routes::Routes,
-    target::Target,
-    upstream::ClusterHandle,
-};
+use crate::{routes::Routes, target::Target, upstream::ClusterHandle};
 
 #[derive(Debug)]
 pub(crate) struct Router {

@@ -113,10 +113,12 @@ impl Cluster {
         now: Instant,
         rng: &mut impl Rng,
     ) -> Option<Attempt> {
-        let is_backup_used = self.primary.is_vacant() || self.primary.is_ejected_for_server_errors(now);
+        let is_backup_used =
+            self.primary.is_vacant() || self.primary.is_ejected_for_server_errors(now);
         let group = if is_backup_used { &self.backup } else { &self.primary };
         let (excluded, attempts) = ([tried, failed].concat(), tried.len().max(1));
-        let context = PickContext { target: &self.target, selection, tried: &excluded, attempts, now };
+        let context =
+            PickContext { target: &self.target, selection, tried: &excluded, attempts, now };
         if selection.only.is_some() || !group.has_available_instance(&context) {
             return None;
         }

@@ -102,7 +102,9 @@ impl ClusterHandle {
     ) -> Option<Attempt> {
         let last = &failed[failed.len().checked_sub(1)?..];
         let (cluster, now, rng) = (self.current()?, Instant::now(), &mut rand::rng());
-        [failed, last].into_iter().find_map(|failed| cluster.pick_other(tried, failed, selection, now, rng))
+        [failed, last]
+            .into_iter()
+            .find_map(|failed| cluster.pick_other(tried, failed, selection, now, rng))
     }
 
     /// Records an HTTP response for the passive health check, which may eject the instance.

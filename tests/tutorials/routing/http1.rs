@@ -166,6 +166,16 @@ impl Connection {
         Ok(message)
     }
 
+    /// Discards the bytes that have arrived, and asserts that more follow.
+    #[track_caller]
+    pub(super) fn assert_keeps_receiving(&mut self) {
+        self.0.get_ref().set_nonblocking(true).unwrap();
+        let stopped = io::copy(&mut self.0, &mut io::sink()).map_err(|error| error.kind());
+        assert_eq!(stopped, Err(ErrorKind::WouldBlock));
+        self.0.get_ref().set_nonblocking(false).unwrap();
+        self.0.read_exact(&mut [0]).unwrap();
+    }
+
     /// Asserts that the peer closes or resets the connection before the body of `message` ends.
     #[track_caller]
     pub(super) fn assert_body_is_truncated(&mut self, message: &mut Message) {

@@ -97,7 +97,8 @@ impl Mesh {
         let admin = Client { port: ports::free() };
         let mut command = Command::new(binary("lictor-sidecar"));
         command.args(["--server", &self.agent.url(""), "--sidecar-for", id]).args(flags);
-        command.arg(format!("--admin=127.0.0.1:{}", admin.port));
+        // This is the default limit of a sidecar in a pod.
+        command.arg("--memory-mib=64").arg(format!("--admin=127.0.0.1:{}", admin.port));
         let process = Process::start(&mut command, &self.agent.dir().join(format!("{id}.log")));
         within(Duration::from_secs(30), &format!("the sidecar of {id} to be ready"), || {
             let response = admin.try_connect().ok()?.exchange("GET /ready", &[], b"").ok()?;
@@ -109,6 +110,10 @@ impl Mesh {
     /// Sets the health of an instance. `verb` is `pass`, `warn` or `fail`.
     pub(super) fn set_health(&self, id: &str, verb: &str) {
         assert_eq!(self.agent.put(&format!("/v1/agent/check/{verb}/{id}"), ""), "");
+    }
+
+    pub(super) fn sidecars(&self) -> impl Iterator<Item = &Process> {
+        self.sidecars.iter().map(|(_, process)| process)
     }
 
     pub(super) fn sidecar_process(&mut self, id: &str) -> &mut Process {

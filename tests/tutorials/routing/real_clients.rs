@@ -53,7 +53,7 @@ fn curl_and_nghttp2_reach_an_http1_application() {
 }
 
 /// Starts etcd as a gRPC server, and returns its process and client port.
-fn start_etcd(dir: &Path) -> (Process, u16) {
+pub(super) fn start_etcd(dir: &Path) -> (Process, u16) {
     let port = ports::free();
     let [clients, peers] = [port, ports::free()].map(|port| format!("http://127.0.0.1:{port}"));
     let mut command = Command::new("etcd");
@@ -68,11 +68,19 @@ fn start_etcd(dir: &Path) -> (Process, u16) {
     (process, port)
 }
 
+/// Returns the command that calls a method of etcd at `port`.
+pub(super) fn grpcurl(port: u16, method: &str, request: &str) -> Command {
+    let mut command = Command::new(tools::from_conda("grpcurl", "1.9.3"));
+    command.args(["-plaintext", "-max-time", "60", "-d", request]);
+    command.args(["-import-path", FIXTURES, "-proto", "etcd.proto"]);
+    command.args([format!("127.0.0.1:{port}"), format!("etcdserverpb.{method}")]);
+    command
+}
+
 #[test]
 #[ignore = "needs etcd, micromamba and a download of grpcurl"]
 fn grpcurl_calls_and_streams_until_an_intention_denies() {
     tools::require(&["etcd"]);
-    let program = tools::from_conda("grpcurl", "1.9.3");
     let mut mesh = Mesh::start("grpc");
     let deny = json!({ "Action": "deny", "HTTP": { "PathExact": "/etcdserverpb.KV/DeleteRange" } });
     let sources = json!([{ "Name": CALLER, "Permissions": [deny] }]);
@@ -80,13 +88,7 @@ fn grpcurl_calls_and_streams_until_an_intention_denies() {
     let (_etcd, port) = start_etcd(mesh.agent.dir());
     mesh.start_sidecar("etcd", "etcd-1", port, 1);
     let [client] = mesh.start_caller(["etcd"]);
-    let grpcurl = |method: &str, request: &str| {
-        let mut command = Command::new(&program);
-        command.args(["-plaintext", "-max-time", "30", "-d", request]);
-        command.args(["-import-path", FIXTURES, "-proto", "etcd.proto"]);
-        command.args([format!("127.0.0.1:{}", client.port), format!("etcdserverpb.{method}")]);
-        command
-    };
+    let grpcurl = |method: &str, request: &str| grpcurl(client.port, method, request);
     let call = |method: &str, request: &str| text(&grpcurl(method, request).output().unwrap());
 
     eventually("a unary call to succeed", || {

@@ -144,3 +144,25 @@ fn unreached_requests_go_to_another_instance() {
     let mut posts = requests.iter().filter(|request| request.start_line.starts_with("POST "));
     assert!(posts.all(|request| request.body == b"order"), "a retried request lost its body");
 }
+
+#[test]
+fn retry_avoids_the_instance_that_failed() {
+    let mut mesh = Mesh::start("http");
+    // Status 409 ejects no instance.
+    let route = json!({ "Destination": { "NumRetries": 1, "RetryOnStatusCodes": [409] } });
+    mesh.write_entry("service-router", "api", json!({ "Routes": [route] }));
+    let failing = mesh.start_instance("api", "api-2");
+    let pair = Pair::start_in(mesh);
+    pair.client.wait_for_applications(&["api-1", "api-2"]);
+    failing.fail_next_requests(1000, 409);
+    let client = pair.client;
+    // Concurrent requests take turns between an attempt and its retry.
+    thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                assert_eq!(client.count_outcomes(8, "GET /"), [("api-1".into(), 8)].into())
+            });
+        }
+    });
+    assert!(!failing.take_requests().is_empty());
+}

@@ -1,6 +1,9 @@
 //! Request and idle timeouts.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::ErrorKind,
+    time::{Duration, Instant},
+};
 
 use harness::wait::pause;
 use serde_json::json;
@@ -28,7 +31,16 @@ fn configured_timeouts_end_requests() {
     let _slow = mesh.start_instance("slow", "slow");
     let pair = Pair::start_in(mesh);
     pair.client.wait_for_outcome("GET /inbound", "slow");
-    run_checks!(&pair, [silent_application_gets_504, only_the_idle_timeout_spares_active_streams]);
+    run_checks!(
+        &pair,
+        [
+            silent_application_gets_504,
+            only_the_idle_timeout_spares_active_streams,
+            request_timeout_starts_after_the_upload,
+            request_timeout_fires_while_the_client_does_not_read,
+            idle_timeout_ends_a_silent_websocket,
+        ]
+    );
 }
 
 fn silent_application_gets_504(pair: &Pair) {
@@ -68,4 +80,34 @@ fn only_the_idle_timeout_spares_active_streams(pair: &Pair) {
     limited_server.try_send("0\r\n\r\n").ok();
     limited_client.assert_body_is_truncated(&mut limited_response);
     idle_client.assert_body_is_truncated(&mut idle_response);
+}
+
+fn request_timeout_starts_after_the_upload(pair: &Pair) {
+    let mut client = pair.client.start_request("PUT /request", &[INTERCEPT, "content-length: 2"]);
+    client.send("a");
+    let (mut request, mut server) = pair.application.intercepted_request();
+    pause(LIMIT * 3 / 2);
+    let ended = Instant::now();
+    client.send("b");
+    server.read_body(&mut request).unwrap();
+    assert_eq!(client.read_message().unwrap().outcome(), "504 request_timeout");
+    assert!(ended.elapsed() >= LIMIT, "the request ended after {:?}", ended.elapsed());
+}
+
+fn request_timeout_fires_while_the_client_does_not_read(pair: &Pair) {
+    let _client = pair.client.start_request("GET /request", &[INTERCEPT]);
+    let (_, mut server) = pair.application.intercepted_request();
+    server.send_response_head(200, &["content-length: 9000000000"]);
+    let error = std::iter::repeat_with(|| server.try_send([0; 16 << 10])).find_map(Result::err);
+    let kind = error.map(|error| error.kind());
+    assert!(matches!(kind, Some(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)), "{kind:?}");
+}
+
+fn idle_timeout_ends_a_silent_websocket(pair: &Pair) {
+    let headers = [INTERCEPT, "connection: upgrade", "upgrade: websocket"];
+    let mut client = pair.client.start_request("GET /idle", &headers);
+    let (_, mut server) = pair.application.intercepted_request();
+    server.send("HTTP/1.1 101 Switching\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n");
+    assert_eq!(client.read_head().unwrap().status(), 101);
+    assert_eq!(client.read_line().unwrap_err().kind(), ErrorKind::ConnectionReset);
 }

@@ -1,7 +1,6 @@
-use proptest::{collection::vec, prelude::*, sample::select};
+use proptest::{collection::vec, prelude::*, sample::select, test_runner::RngSeed};
 
 use super::*;
-use crate::fixtures::seeded_config;
 
 const AMBIGUOUS: [&str; 3] = [
     "POST / HTTP/1.1\r\nContent-Length: 0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
@@ -50,7 +49,11 @@ fn stops_for_good_at_input_that_is_not_http() {
 }
 
 proptest! {
-    #![proptest_config(seeded_config(256))]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn finds_the_first_ambiguous_request_of_a_connection(
@@ -60,7 +63,7 @@ proptest! {
     ) {
         let mut scanner = scan(requests.concat().as_bytes(), piece_length);
         prop_assert_eq!(scanner.first_ambiguous_request(), None);
-        scanner.feed(ambiguous.repeat(2).as_bytes());
+        scanner.feed(&mut ambiguous.repeat(2).into_bytes());
         prop_assert_eq!(scanner.first_ambiguous_request(), Some(requests.len() as u64));
     }
 

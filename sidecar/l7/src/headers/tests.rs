@@ -94,7 +94,8 @@ fn builds_requests_for_both_versions() {
 #[test]
 fn empty_post_gets_a_length() {
     let length = |line| {
-        let request = build_request(&head(Version::HTTP_2, line, &[]), false, Full::<Bytes>::default());
+        let request =
+            build_request(&head(Version::HTTP_2, line, &[]), false, Full::<Bytes>::default());
         request.unwrap().headers().get(header::CONTENT_LENGTH).cloned()
     };
     assert_eq!((length("POST /"), length("GET /")), (Some(0.into()), None));

@@ -81,7 +81,8 @@ impl FrameFilter {
         loop {
             let passed = self.passing.min(input.len() - at);
             (self.passing, at) = (self.passing - passed, at + passed);
-            let Some(&[high, middle, low, kind, flags, .., _]) = input.get(at..at + FRAME_HEADER_BYTES)
+            let Some(&[high, middle, low, kind, flags, .., _]) =
+                input.get(at..at + FRAME_HEADER_BYTES)
             else {
                 break;
             };
@@ -159,13 +160,16 @@ impl<'a> HeaderBlock<'a> {
             0x20.. => return self.read_integer(5).map(|_| None),
             _ => (false, self.read_integer(4)?),
         };
-        let literal_name = if index == 0 { decode_string(self.read_string()?)? } else { Vec::new() };
+        let literal_name =
+            if index == 0 { decode_string(self.read_string()?)? } else { Vec::new() };
         let start = self.at;
         let value = self.read_string()?;
         let repaired = match (index, literal_name.as_slice()) {
             (1, _) | (_, b":authority") => repair_authority(&decode_string(value)?),
             // Escaping makes the path longer, which would change the peer's table.
-            (4 | 5, _) | (_, b":path") if !is_added_to_table => escape_target(&decode_string(value)?),
+            (4 | 5, _) | (_, b":path") if !is_added_to_table => {
+                escape_target(&decode_string(value)?)
+            }
             _ => None,
         };
         Some(repaired.map(|value| (start..self.at, value)))

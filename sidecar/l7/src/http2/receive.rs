@@ -37,7 +37,13 @@ enum Ending {
 
 impl ReceivedBody {
     pub(crate) fn new(stream: RecvStream) -> Self {
-        Self { stream, chunks: VecDeque::new(), joined: Vec::new(), buffered_bytes: 0, ending: None }
+        Self {
+            stream,
+            chunks: VecDeque::new(),
+            joined: Vec::new(),
+            buffered_bytes: 0,
+            ending: None,
+        }
     }
 
     /// Takes the frames that have arrived, and returns the number of buffered bytes.
@@ -68,7 +74,9 @@ impl ReceivedBody {
         }
         let is_joined = self.buffered_bytes > 0 && data.len() < MIN_SHARED_FRAME_BYTES;
         self.buffered_bytes += data.len();
-        if !self.joined.is_empty() && (!is_joined || self.joined.len() + data.len() > MAX_JOINED_BYTES) {
+        if !self.joined.is_empty()
+            && (!is_joined || self.joined.len() + data.len() > MAX_JOINED_BYTES)
+        {
             self.joined.shrink_to_fit();
             self.chunks.push_back(mem::take(&mut self.joined).into());
         }
@@ -84,7 +92,8 @@ impl ReceivedBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         if self.receive(cx) > 0 {
-            let data = self.chunks.pop_front().unwrap_or_else(|| mem::take(&mut self.joined).into());
+            let data =
+                self.chunks.pop_front().unwrap_or_else(|| mem::take(&mut self.joined).into());
             self.buffered_bytes -= data.len();
             // This fails only for more bytes than were received.
             drop(self.stream.flow_control().release_capacity(data.len()));

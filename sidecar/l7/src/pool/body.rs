@@ -29,7 +29,11 @@ enum Carrier {
 
 impl UpstreamBody {
     pub(super) fn from_http1(body: Incoming, connection: Box<Http1Connection>) -> Self {
-        Self { body: body.into(), stall: Stall::default(), carrier: Some(Carrier::Http1(connection)) }
+        Self {
+            body: body.into(),
+            stall: Stall::default(),
+            carrier: Some(Carrier::Http1(connection)),
+        }
     }
 
     pub(super) fn from_http2(body: IncomingBody, stream: Http2Stream) -> Self {
@@ -81,7 +85,11 @@ impl UpstreamBody {
 
     /// Continues the upload while the response's reader is stalled. Fails if the response has been
     /// evicted to free memory.
-    pub(crate) fn check_stall(&mut self, cx: &mut Context<'_>, group: Group) -> Result<(), Outcome> {
+    pub(crate) fn check_stall(
+        &mut self,
+        cx: &mut Context<'_>,
+        group: Group,
+    ) -> Result<(), Outcome> {
         match &mut self.carrier {
             Some(Carrier::Http1(connection)) if connection.has_upload() => connection.drive(cx),
             Some(Carrier::Http2(stream)) => stream.drive_upload(cx),

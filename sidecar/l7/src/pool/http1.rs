@@ -29,7 +29,9 @@ use tokio::{
     time::timeout,
 };
 
-use super::{ConnectionOrigin, HttpPool, LATE_UPLOAD_TIMEOUT, MAX_RESPONSE_HEADER_BYTES, SendError};
+use super::{
+    ConnectionOrigin, HttpPool, LATE_UPLOAD_TIMEOUT, MAX_RESPONSE_HEADER_BYTES, SendError,
+};
 use crate::{
     headers::LICTOR_PEER,
     request_body::{RequestBody, UploadHandle},
@@ -217,7 +219,9 @@ impl Http1Connection {
             let finished = poll_fn(|cx| {
                 self.drive(cx);
                 match (self.upload.check_stall(cx), &mut self.state) {
-                    (Ok(()), State::Active(active)) => active.sender.poll_ready(cx).map(|it| it.is_ok()),
+                    (Ok(()), State::Active(active)) => {
+                        active.sender.poll_ready(cx).map(|it| it.is_ok())
+                    }
                     _ => Poll::Ready(false),
                 }
             });

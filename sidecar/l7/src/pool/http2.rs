@@ -101,7 +101,8 @@ impl Http2Connection {
         let (mut head, body) = request.into_parts();
         remove_illegal_http2_headers(&mut head.headers);
         let is_grpc = grpc::is_grpc(&head.headers);
-        let deadline = is_grpc.then(|| Instant::now().checked_add(grpc::request_timeout(&head.headers)?));
+        let deadline =
+            is_grpc.then(|| Instant::now().checked_add(grpc::request_timeout(&head.headers)?));
         let (mut sender, is_empty) = (self.sender().clone(), body.is_end_stream());
         let sent = sender.send_request(Request::from_parts(head, ()), is_empty);
         drop(sender);
@@ -160,7 +161,9 @@ impl Http2Stream {
     /// Sends the rest of the request in a task, after the response has ended.
     pub(super) fn finish_upload(mut self) {
         self.drive_upload(&mut Context::from_waker(Waker::noop()));
-        let Some(upload) = self.upload.as_ref().map(|upload| upload.1.handle().clone()) else { return };
+        let Some(upload) = self.upload.as_ref().map(|upload| upload.1.handle().clone()) else {
+            return;
+        };
         let connections = self.connection.origin.drain.connections.clone();
         connections.spawn(async move {
             let finished = poll_fn(|cx| {

@@ -53,7 +53,10 @@ pub(super) enum Http1Ending {
 }
 
 impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
-    pub(super) async fn serve_http1(&self, socket: &mut ClientSocket<'_>) -> Result<Http1Ending, Outcome> {
+    pub(super) async fn serve_http1(
+        &self,
+        socket: &mut ClientSocket<'_>,
+    ) -> Result<Http1Ending, Outcome> {
         let dispatcher = self.dispatcher();
         let mut builder = Builder::new();
         builder
@@ -93,7 +96,11 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
     }
 
     /// Fails if the connection must be reset after `error`.
-    async fn handle_error(&self, socket: &mut ClientSocket<'_>, error: &hyper::Error) -> Result<(), Outcome> {
+    async fn handle_error(
+        &self,
+        socket: &mut ClientSocket<'_>,
+        error: &hyper::Error,
+    ) -> Result<(), Outcome> {
         self.session.replace_tunnel(None);
         if let Some(status) = socket.held_rejection {
             return self.reject_malformed_request(socket, status, error).await;

@@ -51,7 +51,11 @@ pub(super) struct Dispatcher<R> {
 type Rejection = (Outcome, Option<StatusCode>);
 
 impl<R: RequestRecord> Dispatcher<R> {
-    pub(super) fn new(session: Arc<Session>, handler: Arc<dyn Handler<R>>, configured_bytes: u32) -> Self {
+    pub(super) fn new(
+        session: Arc<Session>,
+        handler: Arc<dyn Handler<R>>,
+        configured_bytes: u32,
+    ) -> Self {
         let (mut max_headers, mut max_header_bytes) = match configured_bytes {
             0 => (MAX_HEADERS, DEFAULT_MAX_HEADER_BYTES),
             bytes => (MAX_HEADERS, bytes as usize),
@@ -64,11 +68,18 @@ impl<R: RequestRecord> Dispatcher<R> {
     }
 
     /// Starts a request. Returns its response, and a handle to its upload.
-    pub(super) fn dispatch(&self, mut head: Parts, body: IncomingBody) -> (PendingResponse<R>, UploadHandle) {
+    pub(super) fn dispatch(
+        &self,
+        mut head: Parts,
+        body: IncomingBody,
+    ) -> (PendingResponse<R>, UploadHandle) {
         let running = self.session.begin_request();
         let is_http2 = head.version == Version::HTTP_2;
-        let checked =
-            if is_http2 { self.check_http2(&mut head) } else { self.check_http1(&mut head, running.number) };
+        let checked = if is_http2 {
+            self.check_http2(&mut head)
+        } else {
+            self.check_http1(&mut head, running.number)
+        };
         let record = self.handler.begin_record(&mut head);
         let exchange = Exchange::begin(running, record, &head, body);
         let Err((outcome, status)) = checked else {
@@ -87,7 +98,9 @@ impl<R: RequestRecord> Dispatcher<R> {
         let masked = {
             let scanner = &mut self.session.http1().scanner;
             if scanner.first_ambiguous_request().is_some_and(|first| number >= first) {
-                return Err(bad_request("the request has both Content-Length and Transfer-Encoding"));
+                return Err(bad_request(
+                    "the request has both Content-Length and Transfer-Encoding",
+                ));
             }
             scanner.take_masked_bytes(number)
         };
@@ -112,7 +125,10 @@ impl<R: RequestRecord> Dispatcher<R> {
         let target_bytes = head.uri.path_and_query().map_or(0, |target| target.as_str().len());
         let sizes = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
         if target_bytes + sizes.sum::<usize>() > self.max_header_bytes {
-            return too_large(format!("the request's headers exceed {} bytes", self.max_header_bytes));
+            return too_large(format!(
+                "the request's headers exceed {} bytes",
+                self.max_header_bytes
+            ));
         }
         self.prepare(head)
     }

@@ -17,7 +17,11 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{buffers::{limit_receive_buffer, poll_read_below, send_buffer_bytes}, session::Session, splice::Splice};
+use crate::{
+    buffers::{limit_receive_buffer, poll_read_below, send_buffer_bytes},
+    session::Session,
+    splice::Splice,
+};
 
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -35,8 +39,6 @@ pub(super) struct ClientSocket<'a> {
     /// The bytes that [`Self::wait_for_input`] has read.
     first_bytes: BytesMut,
     is_http1: bool,
-    /// The number of received bytes, until the kernel's receive buffer has been limited.
-    received_bytes: Option<usize>,
     /// Whether the last write or flush found the socket full.
     pub(super) is_write_blocked: bool,
     /// The status of the response with which hyper has rejected a malformed request. That response
@@ -51,17 +53,12 @@ impl<'a> ClientSocket<'a> {
         counts: &'a ByteCounts,
         session: &'a Session,
     ) -> Self {
-        lictor_copy::limit_receive_buffer(match &stream {
-            ClientStream::Application(tcp) => tcp,
-            ClientStream::Mesh(tls) => tls.tcp(),
-        });
         Self {
             stream,
             counts,
             session,
             first_bytes: BytesMut::new(),
             is_http1: false,
-            received_bytes: Some(0),
             is_write_blocked: false,
             held_rejection: None,
             has_client_ended: false,
@@ -84,10 +81,17 @@ impl<'a> ClientSocket<'a> {
             let may_become_preface =
                 HTTP2_PREFACE.starts_with(&self.first_bytes) && self.first_bytes != HTTP2_PREFACE;
             if read == 0 || self.is_http1 || !may_become_preface {
-                self.is_http1 = self.is_http1 || !self.first_bytes.starts_with(HTTP2_PREFACE);
-                return Ok(!self.is_http1);
+                break;
             }
         }
+        if !self.is_http1 && !self.first_bytes.starts_with(HTTP2_PREFACE) {
+            self.is_http1 = true;
+            limit_receive_buffer(match &self.stream {
+                ClientStream::Application(tcp) => tcp,
+                ClientStream::Mesh(tls) => tls.tcp(),
+            });
+        }
+        Ok(!self.is_http1)
     }
 
     /// Stops treating the bytes as HTTP/1, so that the proxy can write its own.
@@ -108,20 +112,6 @@ impl<'a> ClientSocket<'a> {
             io::Result::Ok(())
         };
         matches!(timeout(limit, closing).await, Ok(Ok(())))
-    }
-
-    /// Limits the kernel's receive buffer once a client sends much. Small requests need no system
-    /// call.
-    fn count_http1_input(&mut self, count: usize) {
-        let Some(received) = &mut self.received_bytes else { return };
-        *received += count;
-        if *received >= send_buffer_bytes() {
-            self.received_bytes = None;
-            limit_receive_buffer(match &self.stream {
-                ClientStream::Application(tcp) => tcp,
-                ClientStream::Mesh(tls) => tls.tcp(),
-            });
-        }
     }
 
     fn poll_write_stream(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
@@ -166,7 +156,6 @@ impl AsyncRead for ClientSocket<'_> {
         socket.counts.sent.fetch_add(read.len() as u64, Relaxed);
         if socket.is_http1 {
             socket.session.http1().scanner.feed(read);
-            socket.count_http1_input(read.len());
         }
         Poll::Ready(Ok(()))
     }

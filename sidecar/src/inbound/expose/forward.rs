@@ -12,12 +12,10 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use lictor_api::mesh::v1::ExposedPath;
-use tokio::{net::TcpStream, time::timeout};
 use lictor_l7::headers::remove_hop_by_hop_headers;
+use tokio::{net::TcpStream, time::timeout};
 
-use crate::{
-    net::{dial::DnsCache, drain::ConnectionTaskExecutor, fetch::Failure, pod_ip, unix},
-};
+use crate::net::{dial::DnsCache, drain::ConnectionTaskExecutor, fetch::Failure, pod_ip, unix};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of response bytes buffered for a client that reads slowly.

@@ -13,8 +13,8 @@ use tokio::{net::TcpListener, sync::mpsc, time::timeout};
 
 use super::*;
 use crate::{
-    telemetry::span_export::MAX_QUEUED_SPANS, metrics::requests::append_request_metrics,
-    net::dial::DnsCache,
+    metrics::requests::append_request_metrics, net::dial::DnsCache,
+    telemetry::span_export::MAX_QUEUED_SPANS,
 };
 
 fn request_source(side: Side, service: &str) -> Arc<RequestSource> {

@@ -61,7 +61,9 @@ fn repairs_a_field_with_a_literal_name() {
 
 #[test]
 fn keeps_valid_requests_and_paths_in_the_table() {
-    for block in [coded_field(0x41, "[fe80::1%25a]:80"), coded_field(4, "/?a=%22"), field(0x44, "/?\"")] {
+    for block in
+        [coded_field(0x41, "[fe80::1%25a]:80"), coded_field(4, "/?a=%22"), field(0x44, "/?\"")]
+    {
         let request = frame(HEADERS, 0, &block);
         assert_filtered(&request, &request);
     }
