@@ -13,6 +13,7 @@
 #   latency   HTTP/1.1 latency over a direct connection, at half of Envoy's top rate
 #   routes    like http1, with 10 and with 1,000 routes; the request matches the last route
 #   memory    one idle proxy with ten HTTP upstreams; no other process shares its executable
+#   idle      memory of 500 idle HTTP/1.1 connections, each after a response of 300 kB
 # One round of a row takes about twice SECONDS_EACH.
 #
 # PAIRS=lictor runs without Envoy. PROFILE_DIR=/absolute/path records the proxies with perf, and
@@ -39,7 +40,7 @@ http_start_nginx() {
 daemon off;
 master_process off;
 pid nginx.pid;
-events {}
+events { worker_connections 2000; }
 http {
   access_log off;
   keepalive_requests 2000000000;
@@ -47,6 +48,7 @@ http {
   server {
     listen 127.0.0.1:$HTTP_APP_PORT;
     location / { return 200 $(printf "%0${HTTP_BODY_BYTES}d" 0); }
+    location = /large { root $work; }
     location = /headers { return 200 "\$http_x_request_id \$http_x_forwarded_client_cert"; }
   }
 }
@@ -267,11 +269,26 @@ http_mode_memory() {
   http_add_row "Idle proxy with ten HTTP upstreams, anonymous memory, MiB" memory Anonymous 1
 }
 
+http_mode_idle() {
+  local pair
+  truncate -s 300000 "$work/large"
+  for _ in $(seq "$ROUNDS"); do
+    http_start_nginx
+    http_start_pairs --protocol http
+    for pair in "${pairs[@]}"; do
+      python3 "$here/http_idle.py" --port "$(http_upstream_port "$pair")" --process "${pids[$pair]#* }" \
+        >> "idle-$pair.kib" || http_fail "Requests through $pair failed."
+    done
+    stop_all
+  done
+  http_add_row "Idle HTTP/1.1 connection in the caller's proxy, KiB" idle kib 1
+}
+
 http_check_settings() { # MODE...
   local name
   for name in "$@"; do
     declare -F "http_mode_$name" > /dev/null ||
-      { echo "Unknown mode '$name'. Use http1, http2, grpc, latency, routes or memory." >&2; exit 2; }
+      { echo "Unknown mode '$name'. Use http1, http2, grpc, latency, routes, memory or idle." >&2; exit 2; }
   done
   [[ ${pairs[*]} =~ ^(lictor|Envoy|lictor Envoy)$ ]] ||
     { echo "Invalid PAIRS '${pairs[*]}'. Use 'lictor', 'Envoy' or 'lictor Envoy'." >&2; exit 2; }
@@ -285,7 +302,7 @@ bench_http() {
   local pairs modes mode
   local -A pids=() last_rate=()
   read -ra pairs <<< "${PAIRS:-lictor Envoy}"
-  read -ra modes <<< "${MODES:-http1 http2 grpc latency routes memory}"
+  read -ra modes <<< "${MODES:-http1 http2 grpc latency routes memory idle}"
   http_check_settings "${modes[@]}"
   [ -z "${PROFILE_DIR:-}" ] || mkdir -p "$PROFILE_DIR"
   touch notes

@@ -37,7 +37,7 @@ pub fn convert_response(response: &mut Response<Bytes>) {
         401 => Status::Unauthenticated,
         403 => Status::PermissionDenied,
         404 => Status::Unimplemented,
-        413 | 431 => Status::ResourceExhausted,
+        413 | 414 | 431 => Status::ResourceExhausted,
         429 | 502..=504 => Status::Unavailable,
         _ => Status::Unknown,
     };
