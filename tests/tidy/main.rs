@@ -18,7 +18,9 @@ fn root() -> &'static Path {
 
 /// Returns the `src` directory of each crate that is part of a binary, relative to the workspace.
 fn product_crates() -> Vec<String> {
-    let mut crates = ["agent", "operator", "sidecar", "sidecar/base", "sidecar/copy", "sidecar/l7"].map(str::to_owned).to_vec();
+    let mut crates = ["agent", "operator", "sidecar", "sidecar/base", "sidecar/copy", "sidecar/l7"]
+        .map(str::to_owned)
+        .to_vec();
     for entry in fs::read_dir(root().join("agent")).unwrap().map(Result::unwrap) {
         if entry.path().join("Cargo.toml").exists() && entry.file_name() != "testing" {
             crates.push(format!("agent/{}", entry.file_name().display()));

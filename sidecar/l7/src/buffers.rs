@@ -1,15 +1,15 @@
-//! The buffer sizes of HTTP connections and streams. They are halved if memory is scarce.
+//! The buffer sizes of HTTP connections and streams. They are smaller if memory is scarce.
 
 use std::{
-    io,
-    task::{Poll, ready},
+    io, mem,
+    task::{Context, Poll, ready},
 };
 
 use lictor_copy::memory_limit;
 use socket2::SockRef;
 use tokio::{io::ReadBuf, net::TcpStream};
 
-/// Below this memory limit, all buffers have half their usual size.
+/// Below this memory limit, buffers have half their usual size.
 const SCARCE_MEMORY_BYTES: usize = 256 << 20;
 /// Below this memory limit, the kernel may not grow the receive buffers of HTTP/1 connections.
 const AUTOTUNING_MEMORY_BYTES: usize = 1 << 30;
@@ -18,9 +18,15 @@ fn scaled(bytes: usize) -> usize {
     if memory_limit() < SCARCE_MEMORY_BYTES { bytes / 2 } else { bytes }
 }
 
-/// Returns the bytes that a peer may send on a stream or an HTTP/1 connection ahead of its reader.
-pub(crate) fn window_bytes() -> usize {
+/// Returns the bytes that a peer may send on an HTTP/1 connection ahead of its reader.
+fn window_bytes() -> usize {
     scaled(256 << 10)
+}
+
+/// Returns the same for an HTTP/2 stream. These bytes wait in h2's read buffers, which take a third
+/// more memory than their data. That matters only if memory is scarce.
+pub(crate) fn stream_window_bytes() -> usize {
+    if memory_limit() < SCARCE_MEMORY_BYTES { window_bytes() / 4 * 3 } else { window_bytes() }
 }
 
 /// Returns the bytes that wait for a slow reader before their source is paused.
@@ -63,4 +69,42 @@ pub(crate) fn poll_read_below(
 /// Returns the limit for reads of responses, or `None` if memory allows hyper's own limit.
 pub(crate) fn response_read_limit() -> Option<usize> {
     (memory_limit() < SCARCE_MEMORY_BYTES).then(send_buffer_bytes)
+}
+
+/// Limits the part of a body that hyper holds for an HTTP/1 socket. hyper's own limit is far higher,
+/// because it must leave room for the largest headers.
+#[derive(Debug, Default)]
+pub(crate) struct WriteBacklog {
+    /// The bytes that hyper has taken since its last complete flush.
+    bytes: usize,
+    is_flush_awaited: bool,
+}
+
+impl WriteBacklog {
+    pub(crate) fn add(&mut self, bytes: usize) {
+        self.bytes += bytes;
+    }
+
+    /// Returns whether the body must pause. If so, the next flush wakes the task.
+    pub(crate) fn is_full(&mut self) -> bool {
+        // A single read of a bulk transfer reaches this limit, even if it ends within a TLS record.
+        self.must_wait(send_buffer_bytes() / 2)
+    }
+
+    /// Returns whether hyper holds any bytes. If so, the next flush wakes the task.
+    pub(crate) fn is_unflushed(&mut self) -> bool {
+        self.must_wait(1)
+    }
+
+    fn must_wait(&mut self, limit: usize) -> bool {
+        self.is_flush_awaited = self.bytes >= limit;
+        self.is_flush_awaited
+    }
+
+    /// Records a complete flush. The body and the socket are polled by the same task.
+    pub(crate) fn clear(&mut self, cx: &Context<'_>) {
+        if mem::take(self).is_flush_awaited {
+            cx.waker().wake_by_ref();
+        }
+    }
 }

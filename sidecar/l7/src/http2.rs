@@ -14,7 +14,7 @@ use self::{
     coalesce::Coalescing,
     filter::{FilteredSocket, FrameFilter},
 };
-use crate::buffers::{send_buffer_bytes, window_bytes};
+use crate::buffers::{send_buffer_bytes, stream_window_bytes};
 
 /// Maximum number of concurrent streams on a connection.
 pub(crate) const MAX_STREAMS: u32 = 1024;
@@ -45,7 +45,7 @@ pub(crate) fn server_builder(max_header_bytes: usize) -> h2::server::Builder {
     let mut builder = h2::server::Builder::new();
     builder
         .max_concurrent_streams(MAX_STREAMS)
-        .initial_window_size(saturate(window_bytes()))
+        .initial_window_size(saturate(stream_window_bytes()))
         .initial_connection_window_size(connection_window_bytes())
         .max_send_buffer_size(send_buffer_bytes())
         .max_header_list_size(saturate(max_header_bytes))
@@ -61,7 +61,7 @@ pub(crate) fn client_builder(max_header_bytes: usize) -> h2::client::Builder {
     builder
         .enable_push(false)
         .initial_max_send_streams(INITIAL_SERVER_STREAMS)
-        .initial_window_size(saturate(window_bytes()))
+        .initial_window_size(saturate(stream_window_bytes()))
         .initial_connection_window_size(connection_window_bytes())
         .max_send_buffer_size(send_buffer_bytes())
         .max_header_list_size(saturate(max_header_bytes))
@@ -76,7 +76,7 @@ pub(crate) fn client_builder(max_header_bytes: usize) -> h2::client::Builder {
 /// before they can fill the window.
 fn connection_window_bytes() -> u32 {
     let share = lictor_copy::memory_limit() / 2;
-    saturate(share.clamp(window_bytes(), MAX_STREAMS as usize * window_bytes()))
+    saturate(share.clamp(stream_window_bytes(), MAX_STREAMS as usize * stream_window_bytes()))
 }
 
 fn saturate(bytes: usize) -> u32 {

@@ -104,10 +104,11 @@ impl IncomingBody {
                 let is_small = body.size_hint().upper().is_some_and(|it| it <= SMALL_BODY_BYTES);
                 if is_small { 0 } else { stalled_body_bytes() }
             }
-            // Rounding keeps the estimate from changing with every frame.
+            // A few frames can keep much larger buffers alive. Rounding keeps the estimate from
+            // changing with every frame.
             Self::Http2(body) => match body.receive(cx) {
                 0 => 0,
-                buffered => 2 * buffered.next_power_of_two(),
+                buffered => stalled_body_bytes().min(4 * buffered.next_power_of_two()),
             },
             Self::Ended | Self::Failed => 0,
         }

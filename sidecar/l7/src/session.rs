@@ -14,7 +14,7 @@ use lictor_copy::Group;
 use lictor_sidecar_base::outcome::Side;
 use tokio::sync::Notify;
 
-use crate::{framing::FramingScanner, splice::Splice, transport::Socket};
+use crate::{buffers::WriteBacklog, framing::FramingScanner, splice::Splice, transport::Socket};
 
 /// One HTTP connection of a client.
 pub struct Session {
@@ -40,10 +40,7 @@ pub(crate) struct Http1State {
     /// Whether a part of the response to the latest request has been written.
     pub(crate) has_responded: bool,
     pub(crate) is_http10: bool,
-    /// The bytes of the response that hyper has taken since its last complete flush.
-    pub(crate) unflushed_bytes: usize,
-    /// Whether the response waits for that flush.
-    pub(crate) is_flush_awaited: bool,
+    pub(crate) backlog: WriteBacklog,
     pub(crate) splice: Option<Splice>,
     tunnel: Option<Box<Tunnel>>,
 }

@@ -8,7 +8,7 @@ use std::{
     mem::MaybeUninit,
     pin::Pin,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
@@ -27,7 +27,7 @@ use tokio::{
 use lictor_sidecar_base::race::BoxFuture;
 
 use crate::{
-    buffers::{limit_receive_buffer, poll_read_below, response_read_limit},
+    buffers::{WriteBacklog, limit_receive_buffer, poll_read_below, response_read_limit},
     splice::Splice,
 };
 
@@ -73,6 +73,7 @@ pub(crate) struct Transport {
 pub(crate) struct Progress {
     writes: AtomicU32,
     written_bytes: AtomicUsize,
+    backlog: Mutex<WriteBacklog>,
     /// A change to the request line.
     splice: Mutex<Option<Splice>>,
     /// Whether a message has been large enough to grow hyper's buffers. Only a new hyper connection
@@ -88,6 +89,10 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
+    pub(crate) fn backlog(&self) -> MutexGuard<'_, WriteBacklog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn begin_request(&self, has_body: bool, splice: Option<Splice>) {
         *self.splice.lock().unwrap_or_else(PoisonError::into_inner) = splice;
         self.writes.store(0, Relaxed);
@@ -319,6 +324,9 @@ impl AsyncWrite for Transport {
             return Poll::Pending;
         }
         let flushed = self.socket.writer().poll_flush(cx);
+        if self.progress.has_body.load(Relaxed) && matches!(flushed, Poll::Ready(Ok(()))) {
+            self.progress.backlog().clear(cx);
+        }
         self.hide_upload_error(flushed)
     }
 

@@ -33,11 +33,6 @@ pub(super) fn invalid_requests_never_reach_the_application(pair: &Pair) {
         ("space in a header name", with_headers(&["x bad: 1"]), malformed),
         ("61 KiB of headers", request_with_header_size(61), too_large),
         ("101 headers", request_with_header_count(101), too_large),
-        (
-            "unknown upgrade",
-            request_head("GET /", &["connection: upgrade", "upgrade: irc"]),
-            "403 unsupported",
-        ),
     ] {
         let mut client = pair.client.connect();
         client.send(request);

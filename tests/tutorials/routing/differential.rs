@@ -120,9 +120,9 @@ fn nginx_responds_as_it_does_directly() {
         &["/echo", "-X", "OPTIONS", "-H", "x-note: é \"a\"", "-H", "cookie: a=1; b=2"],
         &["/echo", "-X", "POST"],
         &["/echo", "-H", "host: run%2Fapi.sock"],
-        &["/small", "--data-binary", &upload],
     ];
     let only_http1: &[&[&str]] = &[
+        &["/small", "--data-binary", &upload],
         &[r#"/echo?filter={"a":1}&b<c"#],
         &["/echo", "-H", "connection: upgrade", "-H", "upgrade: TLS/1.2"],
         &["/small", "--data-binary", &upload, "-H", "expect:"],

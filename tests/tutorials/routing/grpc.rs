@@ -120,6 +120,7 @@ fn one_call_never_harms_another() {
         canceled_calls_leave_messages_in_flight(calls).await;
         empty_frames_are_tolerated(calls).await;
         cancellation_passes_a_blocked_upload(calls).await;
+        early_response_ends_a_running_upload(calls).await;
         server_cancellation_keeps_its_meaning(calls).await;
         oversized_headers_get_a_status(calls).await;
         expectation_gets_status_100(calls).await;
@@ -183,6 +184,17 @@ async fn cancellation_passes_a_blocked_upload(calls: &mut Calls) {
     }
     client.sender.send_reset(Reason::CANCEL);
     assert_eq!(poll_fn(|cx| server.sender.poll_reset(cx)).await.unwrap(), Reason::CANCEL);
+}
+
+async fn early_response_ends_a_running_upload(calls: &mut Calls) {
+    let (response, mut sender) = calls.start_request(&[]);
+    sender.send_data(vec![0; 4 << 20].into(), false).unwrap();
+    let (request, mut responder) = calls.accepted.recv().await.unwrap();
+    let head = Response::builder().header("grpc-status", 8).body(()).unwrap();
+    responder.send_response(head, true).unwrap();
+    drop((request, responder));
+    assert_eq!(status(response.await.unwrap().headers()), "8");
+    assert_eq!(poll_fn(|cx| sender.poll_reset(cx)).await.unwrap(), Reason::NO_ERROR);
 }
 
 async fn server_cancellation_keeps_its_meaning(calls: &mut Calls) {

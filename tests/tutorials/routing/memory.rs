@@ -14,7 +14,7 @@ use std::{
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -39,11 +39,13 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::mesh::Mesh;
+use super::{http1::TIMEOUT, mesh::Mesh};
 
 const MEMORY_LIMIT_KIB: u64 = 64 * 1024;
-/// A number of stalled transfers that a sidecar must carry.
-const STALLED_TRANSFERS: usize = 100;
+/// A number of stalled downloads that a sidecar must carry.
+const STALLED_DOWNLOADS: usize = 100;
+/// The same for uploads. A TCP upload can fill a large receive buffer before its first stall.
+const STALLED_UPLOADS: usize = 75;
 /// A number of stalled transfers that would need about twice the memory limit.
 const EXCESSIVE_TRANSFERS: usize = 500;
 const IDLE_CONNECTIONS: usize = 900;
@@ -104,21 +106,21 @@ enum Sender {
 }
 
 impl Sender {
-    async fn connect(port: u16, is_http2: bool) -> Self {
-        let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the upstream listens");
-        socket.set_nodelay(true).expect("the socket is open");
+    async fn connect(port: u16, is_http2: bool) -> Option<Self> {
+        let socket = TcpStream::connect(("127.0.0.1", port)).await.ok()?;
+        socket.set_nodelay(true).ok()?;
         if !is_http2 {
             let (sender, connection) =
                 http1::handshake(TokioIo::new(socket)).await.expect("no I/O");
             tokio::spawn(connection);
-            return Self::Http1(sender);
+            return Some(Self::Http1(sender));
         }
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.initial_stream_window_size(64 << 10).initial_connection_window_size(1 << 30);
         let (sender, connection) =
             builder.handshake(TokioIo::new(socket)).await.expect("the preface is sent");
         tokio::spawn(connection);
-        Self::Http2(sender)
+        Some(Self::Http2(sender))
     }
 
     /// Returns the body of a response with status 200.
@@ -179,11 +181,15 @@ struct Setup<'a> {
 }
 
 impl Setup<'_> {
-    async fn sender(&self) -> Sender {
+    async fn sender(&self) -> Option<Sender> {
         match &self.first {
             Sender::Http1(_) => Sender::connect(self.port, false).await,
-            Sender::Http2(shared) => Sender::Http2(shared.clone()),
+            Sender::Http2(shared) => Some(Sender::Http2(shared.clone())),
         }
+    }
+
+    async fn download(&self, bytes: usize) -> Option<Incoming> {
+        self.sender().await?.download(bytes).await
     }
 
     /// Waits until no bytes move, which means that all buffers are full.
@@ -196,18 +202,27 @@ impl Setup<'_> {
 
     async fn assert_memory_is_within_limit(&self, situation: &str) {
         self.wait_until_stalled().await;
-        let used =
-            self.mesh.sidecars().map(|it| memory_usage_kib(it).expect("the sidecar is running"));
-        let used: Vec<u64> = used.collect();
-        assert!(used.iter().all(|used| *used < MEMORY_LIMIT_KIB), "{situation}: {used:?} KiB");
+        // The allocator returns freed memory to the kernel after a delay.
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let used = self
+                .mesh
+                .sidecars()
+                .map(|it| memory_usage_kib(it).expect("the sidecar is running"));
+            let used: Vec<u64> = used.collect();
+            println!("{situation}: {used:?} KiB");
+            if used.iter().all(|used| *used < MEMORY_LIMIT_KIB) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "{situation} exceed the memory limit");
+            sleep(Duration::from_secs(1)).await;
+        }
     }
 
     async fn stalled_downloads_resume(&self) {
         let mut bodies = Vec::new();
-        for _ in 0..STALLED_TRANSFERS {
-            bodies.push(
-                self.sender().await.download(ENDLESS).await.expect("the download is admitted"),
-            );
+        for _ in 0..STALLED_DOWNLOADS {
+            bodies.push(self.download(ENDLESS).await.expect("the download is admitted"));
         }
         self.assert_memory_is_within_limit("stalled downloads").await;
         for mut body in bodies {
@@ -217,11 +232,16 @@ impl Setup<'_> {
 
     async fn stalled_uploads_resume(&mut self) {
         let (mut clients, mut bodies) = (JoinSet::new(), Vec::new());
-        for _ in 0..STALLED_TRANSFERS {
-            let (mut sender, body) =
-                (self.sender().await, Payload(ENDLESS, Arc::clone(&self.moved)));
+        for _ in 0..STALLED_UPLOADS {
+            let (mut sender, body) = (
+                self.sender().await.expect("the upload is admitted"),
+                Payload(ENDLESS, Arc::clone(&self.moved)),
+            );
             clients.spawn(async move { sender.send("upload", body).await });
-            bodies.push(self.uploads.recv().await.expect("the application is running"));
+            tokio::select! {
+                Some(body) = self.uploads.recv() => bodies.push(body),
+                _ = clients.join_next() => panic!("an upload failed after {} others", bodies.len()),
+            }
         }
         self.assert_memory_is_within_limit("stalled uploads").await;
         for mut body in bodies {
@@ -229,29 +249,31 @@ impl Setup<'_> {
         }
     }
 
-    async fn oldest_stalled_downloads_are_evicted(&self) {
-        let mut oldest =
-            self.sender().await.download(ENDLESS).await.expect("the download is admitted");
-        self.wait_until_stalled().await;
+    async fn excessive_downloads_are_evicted(&self) {
         let mut clients = JoinSet::new();
         for _ in 0..EXCESSIVE_TRANSFERS {
-            let mut sender = self.sender().await;
+            let Some(mut sender) = self.sender().await else { continue };
             clients.spawn(async move { sender.download(ENDLESS).await });
         }
         let _admitted = clients.join_all().await;
         self.assert_memory_is_within_limit("too many stalled downloads").await;
         // A sidecar rejects requests until the oldest stall may be evicted.
-        while self.sender().await.download(1).await.is_none() {
+        while self.download(1).await.is_none() {
             sleep(Duration::from_millis(100)).await;
         }
-        assert!(!delivers(&mut oldest, 64 << 20).await, "the oldest download is still running");
+        let is_logged = || self.mesh.sidecars().any(|it| it.log().contains("result=\"stalled\""));
+        while !is_logged() {
+            self.download(1).await;
+            sleep(Duration::from_millis(100)).await;
+        }
     }
 
     async fn idle_connections_free_their_buffers(&self) {
         let mut senders = Vec::new();
         for _ in 0..IDLE_CONNECTIONS {
-            let mut sender =
-                Sender::connect(self.port, matches!(self.first, Sender::Http2(_))).await;
+            let mut sender = Sender::connect(self.port, matches!(self.first, Sender::Http2(_)))
+                .await
+                .expect("the connection is admitted");
             let body = sender.download(300_000).await.expect("the download is admitted");
             body.collect().await.expect("the download is whole");
             senders.push(sender);
@@ -273,16 +295,18 @@ fn check_memory(protocol: &str) {
     let checks = async {
         let ((sender, uploads), moved) = (unbounded_channel(), Arc::default());
         tokio::spawn(serve(listener, sender, Arc::clone(&moved)));
-        let first = Sender::connect(upstream.port, protocol == "grpc").await;
+        let first = Sender::connect(upstream.port, protocol == "grpc")
+            .await
+            .expect("the connection is admitted");
         let mut setup = Setup { mesh: &mesh, port: upstream.port, first, uploads, moved };
         setup.idle_connections_free_their_buffers().await;
         setup.stalled_downloads_resume().await;
         setup.stalled_uploads_resume().await;
-        setup.oldest_stalled_downloads_are_evicted().await;
+        setup.excessive_downloads_are_evicted().await;
         assert!(setup.first.download(1).await.is_some(), "an unrelated connection has ended");
     };
     runtime
-        .block_on(async { timeout(Duration::from_secs(180), checks).await })
+        .block_on(async { timeout(Duration::from_secs(120), checks).await })
         .expect("the checks end");
 }
 

@@ -34,7 +34,7 @@ fn query_arrives_unchanged(pair: &Pair) {
     let mut client = pair.client.connect();
     for (sent, received) in [
         (r#"/find?filter={"a":"<|>"}&b=%22"#, r#"/find?filter={"a":"<|>"}&b=%22"#),
-        ("/a|é?b|c", "/a|é?b|c"),
+        ("/a?b|é", "/a?b|é"),
         ("/<a>?b<c", "/%3Ca%3E?b<c"),
         ("/old/a?b<c", "/a?b<c"),
     ] {

@@ -10,13 +10,13 @@ use std::{
     mem,
     pin::{Pin, pin},
     sync::{Arc, atomic::Ordering::Relaxed},
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Waker, ready},
 };
 
 use bytes::Bytes;
 use http::{Request, Response};
 use hyper::{
-    body::{Body as _, Incoming},
+    body::{Body, Frame, Incoming},
     client::conn::http1::{Builder, Connection, SendRequest},
 };
 use hyper_util::rt::TokioIo;
@@ -34,6 +34,8 @@ use super::{
 };
 use crate::{
     headers::LICTOR_PEER,
+    http2::send::StallingBody as _,
+    incoming::BrokenBody,
     request_body::{RequestBody, UploadHandle},
     target::restore_query,
     transport::{Progress, Socket, Transport},
@@ -69,8 +71,35 @@ enum State {
 }
 
 struct Active {
-    sender: SendRequest<RequestBody>,
-    driver: Connection<TokioIo<Transport>, RequestBody>,
+    sender: SendRequest<PacedBody>,
+    driver: Connection<TokioIo<Transport>, PacedBody>,
+}
+
+/// A request body that pauses until the socket has taken its earlier data.
+struct PacedBody {
+    body: RequestBody,
+    progress: Arc<Progress>,
+}
+
+impl Body for PacedBody {
+    type Data = Bytes;
+    type Error = BrokenBody;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BrokenBody>>> {
+        if self.progress.backlog().is_full() {
+            ready!(self.body.poll_stalled(cx));
+        }
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx)?);
+        self.progress.backlog().add(frame.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len));
+        Poll::Ready(frame.map(Ok))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
 }
 
 impl Http1Connection {
@@ -178,6 +207,7 @@ impl Http1Connection {
         };
         (self.upload, self.idle_buffers) = (request.body().handle().clone(), None);
         self.progress.begin_request(!request.body().is_end_stream(), restore_query(&request));
+        let request = request.map(|body| PacedBody { body, progress: Arc::clone(&self.progress) });
         // Exempt the response from tokio's cooperative scheduling, which needs a real waker.
         let mut response = pin!(unconstrained(active.sender.send_request(request)));
         let response = poll_fn(|cx| {

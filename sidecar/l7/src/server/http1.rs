@@ -27,7 +27,6 @@ use tokio::{
 
 use super::{Command, HttpServer, LINGER, requests::Dispatcher, socket::ClientSocket};
 use crate::{
-    buffers::send_buffer_bytes,
     exchange::ResponseBody,
     headers::{encode_last_chunk, expects_continue},
     http2::send::StallingBody as _,
@@ -195,15 +194,6 @@ struct Http1Body<R> {
     last_chunk: Option<Bytes>,
 }
 
-impl<R: RequestRecord> Http1Body<R> {
-    /// Returns whether hyper holds at least `limit` bytes. If so, its next flush wakes the task.
-    fn must_wait_for_flush(&self, limit: usize) -> bool {
-        let mut state = self.body.session().http1();
-        state.is_flush_awaited = state.unflushed_bytes >= limit;
-        state.is_flush_awaited
-    }
-}
-
 impl<R: RequestRecord> Body for Http1Body<R> {
     type Data = Bytes;
     type Error = BrokenBody;
@@ -213,18 +203,18 @@ impl<R: RequestRecord> Body for Http1Body<R> {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BrokenBody>>> {
         if self.last_chunk.is_none() {
-            if self.must_wait_for_flush(send_buffer_bytes()) {
+            if self.body.session().http1().backlog.is_full() {
                 ready!(self.body.poll_stalled(cx));
             }
             let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)?) else {
                 return Poll::Ready(None);
             };
             // Trailers count as one byte, because the head may still be in hyper's buffer.
-            self.body.session().http1().unflushed_bytes += frame.data_ref().map_or(1, Bytes::len);
+            self.body.session().http1().backlog.add(frame.data_ref().map_or(1, Bytes::len));
             let Some(trailers) = frame.trailers_ref() else { return Poll::Ready(Some(Ok(frame))) };
             self.last_chunk = Some(encode_last_chunk(trailers).into());
         }
-        if self.must_wait_for_flush(1) {
+        if self.body.session().http1().backlog.is_unflushed() {
             return Poll::Pending;
         }
         let splice = self.last_chunk.take().map(|text| Splice::new(LAST_CHUNK, text));

@@ -11,6 +11,7 @@ use h2::{Reason, server::SendResponse};
 use http::{Response, StatusCode};
 use hyper::body::Body as _;
 use lictor_api::error::chain;
+use lictor_copy::OpenConnectionGuard;
 use lictor_sidecar_base::outcome::{Outcome, Side};
 
 use super::{Command, HttpServer, PendingResponse, socket::ClientSocket};
@@ -28,6 +29,8 @@ const HEADER_LIMIT_FACTOR: usize = 2;
 
 impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
     pub(super) async fn serve_http2(&self, socket: &mut ClientSocket<'_>) -> Result<(), Outcome> {
+        // h2 keeps its buffers, so the connection takes the memory of two others.
+        let _buffers = OpenConnectionGuard::count();
         let dispatcher = self.dispatcher();
         // A calling sidecar has already repaired its requests.
         let filter = FrameFilter::for_client_frames(self.session.side == Side::Outbound);

@@ -191,10 +191,7 @@ impl AsyncWrite for ClientSocket<'_> {
                 (state.is_responding, state.splice) = (false, None);
             }
             if flushed.is_ready() {
-                state.unflushed_bytes = 0;
-                if std::mem::take(&mut state.is_flush_awaited) {
-                    cx.waker().wake_by_ref();
-                }
+                state.backlog.clear(cx);
             }
         }
         flushed
