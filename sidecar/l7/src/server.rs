@@ -69,6 +69,8 @@ pub enum Ending {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Command {
     Poll,
+    /// Polls a connection whose close is due or has begun.
+    PollWhileClosing,
     CloseGracefully,
 }
 
@@ -124,7 +126,8 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
         let mut last_request_wait = None;
         let mut has_closed = false;
         poll_fn(|cx| {
-            if let Poll::Ready(ended) = step(Command::Poll, cx) {
+            let command = if is_closing { Command::PollWhileClosing } else { Command::Poll };
+            if let Poll::Ready(ended) = step(command, cx) {
                 return Poll::Ready(Ok(ended));
             }
             if let Poll::Ready(outcome) = idle.as_mut().poll(cx) {

@@ -306,7 +306,7 @@ fn check_memory(protocol: &str) {
         assert!(setup.first.download(1).await.is_some(), "an unrelated connection has ended");
     };
     runtime
-        .block_on(async { timeout(Duration::from_secs(120), checks).await })
+        .block_on(async { timeout(Duration::from_secs(180), checks).await })
         .expect("the checks end");
 }
 

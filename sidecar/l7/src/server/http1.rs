@@ -68,14 +68,16 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
         let service = service_fn(move |request| respond(&dispatcher, request));
         let mut connection = builder.serve_connection(TokioIo::new(&mut *socket), service);
         let timer = pin!(sleep(IDLE_PERIOD));
-        let (mut idle, mut is_closing) = (IdleTimer { timer, requests: None }, false);
+        let mut idle = IdleTimer { timer, requests: None };
         let ended = self.drive(|command, cx| {
             if command == Command::CloseGracefully {
-                is_closing = true;
                 Pin::new(&mut connection).graceful_shutdown();
             }
             match Pin::new(&mut connection).poll(cx) {
-                Poll::Pending if !is_closing => idle.poll_idle(cx, self.session).map(|()| None),
+                // A new hyper connection would start the wait for the last request again.
+                Poll::Pending if command == Command::Poll => {
+                    idle.poll_idle(cx, self.session).map(|()| None)
+                }
                 ended => ended.map(Some),
             }
         });
