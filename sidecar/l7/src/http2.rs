@@ -14,7 +14,7 @@ use self::{
     coalesce::Coalescing,
     filter::{FilteredSocket, FrameFilter},
 };
-use crate::buffers::{send_buffer_bytes, stream_window_bytes};
+use crate::buffers::{send_buffer_bytes, stalled_body_bytes, stream_window_bytes};
 
 /// Maximum number of concurrent streams on a connection.
 pub(crate) const MAX_STREAMS: u32 = 1024;
@@ -75,8 +75,9 @@ pub(crate) fn client_builder(max_header_bytes: usize) -> h2::client::Builder {
 /// This is enough for every stream, unless memory is so scarce that stalled streams are evicted
 /// before they can fill the window.
 fn connection_window_bytes() -> u32 {
-    let share = lictor_copy::memory_limit() / 2;
-    saturate(share.clamp(stream_window_bytes(), MAX_STREAMS as usize * stream_window_bytes()))
+    // Stalled bodies may use three quarters of the memory, so this is more streams than can stall.
+    let streams = lictor_copy::memory_limit() / stalled_body_bytes() / 8 * 7;
+    saturate(streams.clamp(1, MAX_STREAMS as usize) * stream_window_bytes())
 }
 
 fn saturate(bytes: usize) -> u32 {

@@ -284,6 +284,16 @@ impl Setup<'_> {
 }
 
 fn check_memory(protocol: &str) {
+    // Each part has its own sidecars, because an allocator keeps some of the memory of its peak.
+    with_sidecars(protocol, async |setup| setup.idle_connections_free_their_buffers().await);
+    with_sidecars(protocol, async |setup| {
+        setup.stalled_downloads_resume().await;
+        setup.stalled_uploads_resume().await;
+        setup.excessive_downloads_are_evicted().await;
+    });
+}
+
+fn with_sidecars(protocol: &str, check: impl AsyncFnOnce(&mut Setup<'_>)) {
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE).expect("the limit is readable");
     setrlimit(Resource::RLIMIT_NOFILE, files, files).expect("the soft limit can be raised");
     let runtime = Builder::new_current_thread().enable_all().build().expect("the runtime starts");
@@ -299,10 +309,7 @@ fn check_memory(protocol: &str) {
             .await
             .expect("the connection is admitted");
         let mut setup = Setup { mesh: &mesh, port: upstream.port, first, uploads, moved };
-        setup.idle_connections_free_their_buffers().await;
-        setup.stalled_downloads_resume().await;
-        setup.stalled_uploads_resume().await;
-        setup.excessive_downloads_are_evicted().await;
+        check(&mut setup).await;
         assert!(setup.first.download(1).await.is_some(), "an unrelated connection has ended");
     };
     runtime
