@@ -13,6 +13,8 @@ use tokio::{io::ReadBuf, net::TcpStream};
 const SCARCE_MEMORY_BYTES: usize = 256 << 20;
 /// Below this memory limit, the kernel may not grow the receive buffers of HTTP/1 connections.
 const AUTOTUNING_MEMORY_BYTES: usize = 1 << 30;
+/// `TCP_NOTSENT_LOWAT` of HTTP/1 connections if memory is scarce.
+const SCARCE_UNSENT_BYTES: u32 = 16 << 10;
 
 fn scaled(bytes: usize) -> usize {
     if memory_limit() < SCARCE_MEMORY_BYTES { bytes / 2 } else { bytes }
@@ -40,12 +42,17 @@ pub(crate) fn stalled_body_bytes() -> usize {
     2 * window_bytes()
 }
 
-/// Keeps the kernel from growing the receive buffer of an HTTP/1 connection to megabytes. HTTP/2
-/// connections need no such limit, because they are always read.
-pub(crate) fn limit_receive_buffer(socket: &TcpStream) {
+/// Keeps the kernel from growing the buffers of an HTTP/1 connection to megabytes. An HTTP/2
+/// connection needs no such limit, because it is always read and its streams share its buffers.
+pub(crate) fn limit_socket_buffers(socket: &TcpStream) {
+    // These calls fail only on a closed socket, or on one that lacks the option.
+    let socket = SockRef::from(socket);
     if memory_limit() < AUTOTUNING_MEMORY_BYTES {
-        // The kernel doubles the size. The call fails only on a closed socket.
-        drop(SockRef::from(socket).set_recv_buffer_size(window_bytes() / 2));
+        // The kernel doubles the size.
+        drop(socket.set_recv_buffer_size(window_bytes() / 2));
+    }
+    if memory_limit() < SCARCE_MEMORY_BYTES {
+        drop(socket.set_tcp_notsent_lowat(SCARCE_UNSENT_BYTES));
     }
 }
 

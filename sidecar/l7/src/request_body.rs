@@ -276,6 +276,15 @@ impl Upload {
     }
 }
 
+impl Drop for Upload {
+    fn drop(&mut self) {
+        if let IncomingBody::Http1(body) = std::mem::replace(&mut self.source, IncomingBody::Failed)
+        {
+            self.open.abandon(body);
+        }
+    }
+}
+
 impl RequestBody {
     pub(crate) fn handle(&self) -> &UploadHandle {
         &self.upload

@@ -6,10 +6,12 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
+    task::Waker,
     time::Duration,
 };
 
 use bytes::Bytes;
+use hyper::body::Incoming;
 use lictor_copy::Group;
 use lictor_sidecar_base::outcome::Side;
 use tokio::sync::Notify;
@@ -42,6 +44,12 @@ pub(crate) struct Http1State {
     pub(crate) is_http10: bool,
     pub(crate) backlog: WriteBacklog,
     pub(crate) splice: Option<Splice>,
+    /// Whether the body of the latest request may be discarded to keep the connection.
+    pub(crate) is_body_discardable: bool,
+    /// The rest of such a body, after its destination has stopped reading it.
+    pub(crate) abandoned_body: Option<Incoming>,
+    /// Wakes the connection's task while an upload is open.
+    pub(crate) waker: Option<Waker>,
     tunnel: Option<Box<Tunnel>>,
 }
 
@@ -126,6 +134,15 @@ impl Drop for RunningRequest {
 impl OpenUpload {
     pub(crate) fn group(&self) -> Group {
         self.0.group
+    }
+
+    /// Hands the unread rest of an HTTP/1 body to its connection.
+    pub(crate) fn abandon(&self, body: Incoming) {
+        let mut state = self.0.http1();
+        state.abandoned_body = Some(body).filter(|_| state.is_body_discardable);
+        if let Some(waker) = state.waker.take() {
+            waker.wake();
+        }
     }
 }
 

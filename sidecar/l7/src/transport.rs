@@ -27,7 +27,7 @@ use tokio::{
 use lictor_sidecar_base::race::BoxFuture;
 
 use crate::{
-    buffers::{WriteBacklog, limit_receive_buffer, poll_read_below, response_read_limit},
+    buffers::{WriteBacklog, limit_socket_buffers, poll_read_below, response_read_limit},
     splice::Splice,
 };
 
@@ -134,7 +134,7 @@ impl Socket {
 
 impl Transport {
     pub(crate) fn for_http1(socket: Socket) -> Self {
-        limit_receive_buffer(socket.tcp());
+        limit_socket_buffers(socket.tcp());
         Self::new(socket, true, None)
     }
 

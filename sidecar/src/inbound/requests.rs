@@ -35,7 +35,9 @@ use crate::{
 /// Timeout for getting an HTTP/2 connection to the application, including its first frame.
 const HTTP2_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of connections to the application that one request tries.
-const MAX_CONNECTIONS_PER_REQUEST: u32 = 3;
+const MAX_HTTP1_CONNECTIONS: u32 = 3;
+/// The same for HTTP/2. A server that limits the requests per connection refuses many at once.
+const MAX_HTTP2_CONNECTIONS: u32 = 32;
 const MARKER: HeaderValue = HeaderValue::from_static("1");
 
 /// The requests of one inbound connection.
@@ -195,7 +197,7 @@ impl InboundRequests {
     ) -> Result<Response<UpstreamBody>, Outcome> {
         let pool = self.inbound.application.http_pool(proxy, self.port);
         let mut reason = String::new();
-        for _ in 0..MAX_CONNECTIONS_PER_REQUEST {
+        for _ in 0..if is_http2 { MAX_HTTP2_CONNECTIONS } else { MAX_HTTP1_CONNECTIONS } {
             let lease = match pool.take(is_http2, proxy) {
                 Some(lease) => lease,
                 None => Box::pin(self.open_connection(proxy, is_http2)).await?,

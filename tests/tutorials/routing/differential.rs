@@ -185,6 +185,8 @@ fn etcd_responds_as_it_does_directly() {
     ] {
         for port in ports {
             let output = call(port, flags, method, request);
+            // At a deadline, etcd's own error can arrive before the client's.
+            let output = output.replace("context deadline exceeded", "DeadlineExceeded");
             assert!(output.contains(expected), "{method} {flags:?} at {port}: {output}");
         }
     }

@@ -22,6 +22,7 @@ fn unusual_http1_messages_pass() {
             query_arrives_unchanged,
             rewritten_request_names_its_original_target,
             early_response_survives_a_failed_upload,
+            early_response_keeps_the_connection_or_announces_its_end,
             empty_body_gets_status_100,
             unannounced_trailers_arrive,
             unknown_transfer_coding_gets_502,
@@ -61,6 +62,22 @@ fn early_response_survives_a_failed_upload(pair: &Pair) {
             server.send_response_head(413, &["content-length: 0"]);
         });
         assert_eq!(client.read_head().unwrap().outcome(), "413");
+    }
+}
+
+fn early_response_keeps_the_connection_or_announces_its_end(pair: &Pair) {
+    let mut client = pair.client.connect();
+    for (framing, announced) in
+        [("content-length: 100000", &[][..]), ("transfer-encoding: chunked", &["close"])]
+    {
+        client.send_request_head("PUT /", &[INTERCEPT, framing]);
+        let (_, mut server) = pair.application.intercepted_request();
+        server.send_response_head(413, &["content-length: 0"]);
+        assert_eq!(client.read_head().unwrap().header_values("connection"), announced, "{framing}");
+        if announced.is_empty() {
+            client.send([b'x'; 100_000]);
+            assert_eq!(client.exchange("GET /", &[], b"").unwrap().outcome(), "api-1");
+        }
     }
 }
 

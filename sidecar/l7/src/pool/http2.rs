@@ -133,7 +133,13 @@ impl Http2Connection {
         if is_refused || error.is_go_away() || error.is_io() {
             self.is_going_away.store(true, Relaxed);
         }
-        SendError { is_unreached: is_unsent || is_refused, reason: chain(error) }
+        let reason = match error.is_go_away() && error.is_remote() {
+            true => {
+                format!("the peer sent GOAWAY ({:?})", error.reason().unwrap_or(Reason::NO_ERROR))
+            }
+            false => chain(error),
+        };
+        SendError { is_unreached: is_unsent || is_refused, reason }
     }
 }
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{Request, Response, StatusCode, Version};
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::{
     body::{Body, Frame, Incoming},
     server::conn::http1::Builder,
@@ -32,6 +32,8 @@ use crate::{
     http2::send::StallingBody as _,
     incoming::BrokenBody,
     record::{ConnectionRecord, RequestRecord},
+    reply::describe_failure,
+    request_body::UploadProgress,
     session::Session,
     splice::Splice,
 };
@@ -41,6 +43,8 @@ const IDLE_PERIOD: Duration = Duration::from_millis(100);
 /// hyper stops polling a response once it has buffered this much. [`Http1Body`] stops far earlier,
 /// so that it is still polled while the client does not read.
 const MAX_HYPER_BUFFER_BYTES: usize = 512 << 10;
+/// After an early response, a request body of up to this size is discarded to keep the connection.
+const MAX_DISCARDED_BYTES: u64 = 1 << 20;
 const CONTINUE: Bytes = Bytes::from_static(b"HTTP/1.1 100 Continue\r\n\r\n");
 const LAST_CHUNK: Bytes = Bytes::from_static(b"0\r\n\r\n");
 
@@ -73,13 +77,15 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
             if command == Command::CloseGracefully {
                 Pin::new(&mut connection).graceful_shutdown();
             }
-            match Pin::new(&mut connection).poll(cx) {
-                // A new hyper connection would start the wait for the last request again.
-                Poll::Pending if command == Command::Poll => {
-                    idle.poll_idle(cx, self.session).map(|()| None)
-                }
-                ended => ended.map(Some),
+            if let Poll::Ready(ended) = Pin::new(&mut connection).poll(cx) {
+                return Poll::Ready(Some(ended));
             }
+            discard_abandoned_body(cx, self.session, command == Command::CloseGracefully);
+            // A new hyper connection would start the wait for the last request again.
+            if command != Command::Poll {
+                return Poll::Pending;
+            }
+            idle.poll_idle(cx, self.session).map(|()| None)
         });
         let ended = ended.await?;
         let unread = connection.into_parts().read_buf;
@@ -122,8 +128,16 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
         status: StatusCode,
         error: &hyper::Error,
     ) -> Result<(), Outcome> {
-        let outcome = Outcome::because(Class::BadRequest, error);
-        let (class, text) = (outcome.class.as_str(), format!("lictor: {error}\n"));
+        let Dispatcher { max_headers, max_header_bytes, .. } = self.dispatcher();
+        let reason = match status {
+            StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => format!(
+                "the request has more than {max_headers} headers, or its target and headers exceed \
+                 {max_header_bytes} bytes"
+            ),
+            _ => error.to_string(),
+        };
+        let outcome = Outcome::because(Class::BadRequest, reason);
+        let (class, text) = (outcome.class.as_str(), describe_failure(&outcome, self.session.side));
         let response = format!(
             "HTTP/1.1 {status}\r\n{REASON_HEADER}: {class}\r\ncontent-type: text/plain\r\n\
              content-length: {}\r\nconnection: close\r\n\r\n{text}",
@@ -145,17 +159,50 @@ fn respond<R: RequestRecord>(
     request: Request<Incoming>,
 ) -> impl Future<Output = Result<Response<Http1Body<R>>, Infallible>> + use<R> {
     let (head, body) = request.into_parts();
+    let expects_continue = expects_continue(&head);
+    // A client that expects status 100 may never send its body.
+    let is_discardable = !expects_continue
+        && body.size_hint().upper().is_some_and(|bytes| bytes <= MAX_DISCARDED_BYTES);
     {
         let mut state = dispatcher.session.http1();
         // hyper sends status 100 only for a request with a body, but some clients always wait.
-        if !state.is_responding && body.is_end_stream() && expects_continue(&head) {
+        if expects_continue && !state.is_responding && body.is_end_stream() {
             state.splice = Some(Splice::new(Bytes::new(), CONTINUE));
         }
         (state.is_responding, state.has_responded) = (true, false);
-        state.is_http10 = head.version == Version::HTTP_10;
+        (state.is_http10, state.is_body_discardable) =
+            (head.version == Version::HTTP_10, is_discardable);
     }
-    let (response, _) = dispatcher.dispatch(head, body.into());
-    async { Ok(response.await.map(|body| Http1Body { body, last_chunk: None })) }
+    let (response, upload) = dispatcher.dispatch(head, body.into());
+    async move {
+        let mut response = response.await;
+        // An error ends the upload, and hyper then closes the connection without notice.
+        let is_unread =
+            || !upload.is_empty() && !matches!(upload.progress(), UploadProgress::Ended(_));
+        if !is_discardable && response.status().as_u16() >= 400 && is_unread() {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(response.map(|body| Http1Body { body, last_chunk: None }))
+    }
+}
+
+/// Reads the rest of a body that its destination did not want. A connection that `is_closing` drops
+/// the body instead.
+fn discard_abandoned_body(cx: &mut Context<'_>, session: &Session, is_closing: bool) {
+    let mut state = session.http1();
+    if session.has_open_uploads() {
+        state.waker = Some(cx.waker().clone());
+    }
+    state.is_body_discardable &= !is_closing;
+    state.abandoned_body.take_if(|body| {
+        loop {
+            match Pin::new(&mut *body).poll_frame(cx) {
+                Poll::Ready(Some(Ok(_))) => {}
+                Poll::Ready(_) => break true,
+                Poll::Pending => break is_closing,
+            }
+        }
+    });
 }
 
 /// Detects a connection without requests. A busy connection sets the timer once per period.
@@ -176,7 +223,8 @@ impl IdleTimer<'_> {
         if state.is_responding || !state.scanner.has_received_exactly(requests) {
             return Poll::Pending;
         }
-        if before == Some(requests) && !session.has_open_uploads() {
+        if before == Some(requests) && !session.has_open_uploads() && state.abandoned_body.is_none()
+        {
             return Poll::Ready(());
         }
         self.requests = Some(requests);

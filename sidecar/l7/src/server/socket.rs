@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use crate::{
-    buffers::{limit_receive_buffer, poll_read_below, send_buffer_bytes},
+    buffers::{limit_socket_buffers, poll_read_below, send_buffer_bytes},
     session::Session,
     splice::Splice,
 };
@@ -86,7 +86,7 @@ impl<'a> ClientSocket<'a> {
         }
         if !self.is_http1 && !self.first_bytes.starts_with(HTTP2_PREFACE) {
             self.is_http1 = true;
-            limit_receive_buffer(match &self.stream {
+            limit_socket_buffers(match &self.stream {
                 ClientStream::Application(tcp) => tcp,
                 ClientStream::Mesh(tls) => tls.tcp(),
             });
