@@ -6,6 +6,7 @@ use std::{
 };
 
 use lictor_copy::memory_limit;
+use lictor_sidecar_base::count::{ConnectionCounter, ConnectionGuard};
 use socket2::SockRef;
 use tokio::{io::ReadBuf, net::TcpStream};
 
@@ -15,9 +16,19 @@ const SCARCE_MEMORY_BYTES: usize = 256 << 20;
 const AUTOTUNING_MEMORY_BYTES: usize = 1 << 30;
 /// `TCP_NOTSENT_LOWAT` of HTTP/1 connections if memory is scarce.
 const SCARCE_UNSENT_BYTES: u32 = 16 << 10;
+/// The initial size of hyper's read buffer.
+const SMALL_READ_BYTES: usize = 8 << 10;
+/// One connection gets large reads for each such part of scarce memory.
+const MEMORY_PER_LARGE_READER: usize = 2 << 20;
+
+static LARGE_READERS: ConnectionCounter = ConnectionCounter::new();
+
+fn is_memory_scarce() -> bool {
+    memory_limit() < SCARCE_MEMORY_BYTES
+}
 
 fn scaled(bytes: usize) -> usize {
-    if memory_limit() < SCARCE_MEMORY_BYTES { bytes / 2 } else { bytes }
+    if is_memory_scarce() { bytes / 2 } else { bytes }
 }
 
 /// Returns the bytes that a peer may send on an HTTP/1 connection ahead of its reader.
@@ -28,7 +39,7 @@ fn window_bytes() -> usize {
 /// Returns the same for an HTTP/2 stream. These bytes wait in h2's read buffers, which take a third
 /// more memory than their data. That matters only if memory is scarce.
 pub(crate) fn stream_window_bytes() -> usize {
-    if memory_limit() < SCARCE_MEMORY_BYTES { window_bytes() / 4 * 3 } else { window_bytes() }
+    if is_memory_scarce() { window_bytes() / 4 * 3 } else { window_bytes() }
 }
 
 /// Returns the bytes that wait for a slow reader before their source is paused.
@@ -51,31 +62,45 @@ pub(crate) fn limit_socket_buffers(socket: &TcpStream) {
         // The kernel doubles the size.
         drop(socket.set_recv_buffer_size(window_bytes() / 2));
     }
-    if memory_limit() < SCARCE_MEMORY_BYTES {
+    if is_memory_scarce() {
         drop(socket.set_tcp_notsent_lowat(SCARCE_UNSENT_BYTES));
     }
 }
 
-/// Reads fewer than `limit` bytes with `read`. hyper doubles its read buffer whenever a read fills
-/// it, and its own limit for that buffer must leave room for the largest headers.
-pub(crate) fn poll_read_below(
-    limit: usize,
-    buffer: &mut ReadBuf<'_>,
-    read: impl FnOnce(&mut ReadBuf<'_>) -> Poll<io::Result<()>>,
-) -> Poll<io::Result<()>> {
-    if buffer.remaining() < limit {
-        return read(buffer);
-    }
-    let mut part = ReadBuf::new(buffer.initialize_unfilled_to(limit - 1));
-    ready!(read(&mut part))?;
-    let count = part.filled().len();
-    buffer.advance(count);
-    Poll::Ready(Ok(()))
+/// Limits the reads of an HTTP/1 connection. hyper doubles its read buffer whenever a read fills it,
+/// and its own limit for that buffer must leave room for the largest headers.
+///
+/// If memory is scarce, only some connections get large reads, and the others keep small buffers.
+#[derive(Debug, Default)]
+pub(crate) struct ReadLimit {
+    large_reads: Option<ConnectionGuard<'static>>,
 }
 
-/// Returns the limit for reads of responses, or `None` if memory allows hyper's own limit.
-pub(crate) fn response_read_limit() -> Option<usize> {
-    (memory_limit() < SCARCE_MEMORY_BYTES).then(send_buffer_bytes)
+impl ReadLimit {
+    /// Reads with `read`. `usual_limit` applies unless memory is scarce.
+    pub(crate) fn poll_read(
+        &mut self,
+        usual_limit: usize,
+        buffer: &mut ReadBuf<'_>,
+        read: impl FnOnce(&mut ReadBuf<'_>) -> Poll<io::Result<()>>,
+    ) -> Poll<io::Result<()>> {
+        let limit = match (is_memory_scarce(), &self.large_reads) {
+            (false, _) => usual_limit,
+            (true, Some(_)) => send_buffer_bytes(),
+            (true, None) => SMALL_READ_BYTES,
+        };
+        if buffer.remaining() < limit {
+            return read(buffer);
+        }
+        let mut part = ReadBuf::new(buffer.initialize_unfilled_to(limit - 1));
+        ready!(read(&mut part))?;
+        let (count, is_full) = (part.filled().len(), part.remaining() == 0);
+        buffer.advance(count);
+        if is_full && limit == SMALL_READ_BYTES {
+            self.large_reads = LARGE_READERS.add(memory_limit() / MEMORY_PER_LARGE_READER);
+        }
+        Poll::Ready(Ok(()))
+    }
 }
 
 /// Limits the part of a body that hyper holds for an HTTP/1 socket. hyper's own limit is far higher,
@@ -94,8 +119,8 @@ impl WriteBacklog {
 
     /// Returns whether the body must pause. If so, the next flush wakes the task.
     pub(crate) fn is_full(&mut self) -> bool {
-        // A single read of a bulk transfer reaches this limit, even if it ends within a TLS record.
-        self.must_wait(send_buffer_bytes() / 2)
+        // A single read of a bulk transfer reaches the limit, even if it ends within a TLS record.
+        self.must_wait(if is_memory_scarce() { SMALL_READ_BYTES } else { send_buffer_bytes() } / 2)
     }
 
     /// Returns whether hyper holds any bytes. If so, the next flush wakes the task.

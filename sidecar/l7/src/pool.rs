@@ -15,7 +15,7 @@ use std::{
 };
 
 use http::{Request, Response};
-use tokio::time::sleep;
+use tokio::{task::coop::unconstrained, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use self::body::UpstreamBody;
@@ -160,7 +160,8 @@ impl HttpPool {
         let mut pooled = self.lock();
         if !mem::replace(&mut pooled.is_swept, true) {
             let sweep = sweep_pool(Arc::downgrade(self), drain.begun.clone());
-            drain.tasks.spawn_transient("idle HTTP connections", sweep);
+            // With tokio's cooperative budget used up, a closed connection would look idle.
+            drain.tasks.spawn_transient("idle HTTP connections", unconstrained(sweep));
         }
         pooled
     }

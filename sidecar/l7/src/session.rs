@@ -4,7 +4,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
     task::Waker,
     time::Duration,
@@ -28,6 +28,7 @@ pub struct Session {
     running_requests: AtomicUsize,
     /// An upload can outlive the response to its request.
     open_uploads: AtomicUsize,
+    is_closing: AtomicBool,
     pub(crate) close_requested: Notify,
     http1: Mutex<Http1State>,
 }
@@ -81,6 +82,7 @@ impl Session {
             started_requests: AtomicU64::new(0),
             running_requests: AtomicUsize::new(0),
             open_uploads: AtomicUsize::new(0),
+            is_closing: AtomicBool::new(false),
             close_requested: Notify::new(),
             http1: Mutex::default(),
         })
@@ -113,7 +115,12 @@ impl Session {
 
     /// Closes the connection gracefully, after the running requests.
     pub fn close(&self) {
+        self.is_closing.store(true, SeqCst);
         self.close_requested.notify_one();
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.is_closing.load(SeqCst)
     }
 
     pub(crate) fn http1(&self) -> MutexGuard<'_, Http1State> {

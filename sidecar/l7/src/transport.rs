@@ -27,7 +27,7 @@ use tokio::{
 use lictor_sidecar_base::race::BoxFuture;
 
 use crate::{
-    buffers::{WriteBacklog, limit_socket_buffers, poll_read_below, response_read_limit},
+    buffers::{ReadLimit, WriteBacklog, limit_socket_buffers},
     splice::Splice,
 };
 
@@ -62,6 +62,7 @@ pub(crate) struct Transport {
     /// Signals that the peer has sent its first bytes.
     first_read: Option<oneshot::Sender<()>>,
     is_http1: bool,
+    pub(crate) read_limit: ReadLimit,
     /// The socket's `TCP_USER_TIMEOUT`, while it is turned off for an upload.
     suspended_timeout: Option<Duration>,
     /// The error that has stopped an upload. The peer may have responded before it closed.
@@ -145,8 +146,16 @@ impl Transport {
     }
 
     fn new(socket: Socket, is_http1: bool, first_read: Option<oneshot::Sender<()>>) -> Self {
-        let progress = Arc::default();
-        Self { socket, progress, first_read, is_http1, suspended_timeout: None, upload_error: None }
+        let (progress, read_limit) = (Arc::default(), ReadLimit::default());
+        Self {
+            socket,
+            progress,
+            first_read,
+            is_http1,
+            read_limit,
+            suspended_timeout: None,
+            upload_error: None,
+        }
     }
 
     /// After a failed request, returns whether the request provably reached no application.
@@ -254,8 +263,11 @@ impl AsyncRead for Transport {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let (transport, before) = (self.get_mut(), buffer.filled().len());
-        let limit = response_read_limit().filter(|_| transport.is_http1).unwrap_or(usize::MAX);
-        let read = poll_read_below(limit, buffer, |buffer| transport.socket.poll_read(cx, buffer));
+        let mut read = |buffer: &mut ReadBuf<'_>| transport.socket.poll_read(cx, buffer);
+        let read = match transport.is_http1 {
+            true => transport.read_limit.poll_read(usize::MAX, buffer, read),
+            false => read(buffer),
+        };
         let (read, count) = (ready!(read), buffer.filled().len() - before);
         // The failed write has consumed the socket's error. EPIPE follows a clean end.
         let hidden = transport.upload_error.filter(|kind| *kind != io::ErrorKind::BrokenPipe);

@@ -6,7 +6,8 @@
 use std::{
     collections::HashSet,
     convert::Infallible,
-    fs,
+    fs, io,
+    net::Ipv4Addr,
     path::{Path, PathBuf},
     pin::Pin,
     sync::{
@@ -32,7 +33,7 @@ use hyper_util::{
 };
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
     runtime::Builder,
     sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
     task::JoinSet,
@@ -74,6 +75,14 @@ impl Body for Payload {
     fn is_end_stream(&self) -> bool {
         self.0 == 0
     }
+}
+
+/// Small send buffers keep hundreds of stalled responses from using up the host's TCP memory.
+fn listen() -> io::Result<TcpListener> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_send_buffer_size(128 << 10)?;
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
+    socket.listen(1024)
 }
 
 /// Responds to `GET /N` with N bytes. Hands each upload to the test, and does not respond to it.
@@ -286,9 +295,9 @@ impl Setup<'_> {
 fn check_memory(protocol: &str) {
     // Each part has its own sidecars, because an allocator keeps some of the memory of its peak.
     with_sidecars(protocol, async |setup| setup.idle_connections_free_their_buffers().await);
+    with_sidecars(protocol, async |setup| setup.stalled_uploads_resume().await);
     with_sidecars(protocol, async |setup| {
         setup.stalled_downloads_resume().await;
-        setup.stalled_uploads_resume().await;
         setup.excessive_downloads_are_evicted().await;
     });
 }
@@ -297,7 +306,7 @@ fn with_sidecars(protocol: &str, check: impl AsyncFnOnce(&mut Setup<'_>)) {
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE).expect("the limit is readable");
     setrlimit(Resource::RLIMIT_NOFILE, files, files).expect("the soft limit can be raised");
     let runtime = Builder::new_current_thread().enable_all().build().expect("the runtime starts");
-    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port is free");
+    let listener = runtime.block_on(async { listen() }).expect("a port is free");
     let mut mesh = Mesh::start(protocol);
     mesh.start_sidecar("store", "store", listener.local_addr().expect("it is bound").port(), 1);
     let [upstream] = mesh.start_caller(["store"]);

@@ -33,6 +33,7 @@ use super::{
     ConnectionOrigin, HttpPool, LATE_UPLOAD_TIMEOUT, MAX_RESPONSE_HEADER_BYTES, SendError,
 };
 use crate::{
+    buffers::ReadLimit,
     headers::LICTOR_PEER,
     http2::send::StallingBody as _,
     incoming::BrokenBody,
@@ -174,9 +175,10 @@ impl Http1Connection {
         self.idle_buffers = None;
         self.progress.has_grown_buffers.store(false, Relaxed);
         if matches!(self.state, State::Active(_))
-            && let Some((transport, unread)) = self.take_transport()
+            && let Some((mut transport, unread)) = self.take_transport()
             && unread.is_empty()
         {
+            transport.read_limit = ReadLimit::default();
             self.state = State::Bare(transport);
         }
     }

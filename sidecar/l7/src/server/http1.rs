@@ -179,7 +179,9 @@ fn respond<R: RequestRecord>(
         // An error ends the upload, and hyper then closes the connection without notice.
         let is_unread =
             || !upload.is_empty() && !matches!(upload.progress(), UploadProgress::Ended(_));
-        if !is_discardable && response.status().as_u16() >= 400 && is_unread() {
+        let is_error = response.status().as_u16() >= 400;
+        // A rejection can be complete before a graceful close begins.
+        if is_error && (response.body().session().is_closing() || !is_discardable && is_unread()) {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response.map(|body| Http1Body { body, last_chunk: None }))

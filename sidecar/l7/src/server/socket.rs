@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use crate::{
-    buffers::{limit_socket_buffers, poll_read_below, send_buffer_bytes},
+    buffers::{ReadLimit, limit_socket_buffers, send_buffer_bytes},
     session::Session,
     splice::Splice,
 };
@@ -39,6 +39,7 @@ pub(super) struct ClientSocket<'a> {
     /// The bytes that [`Self::wait_for_input`] has read.
     first_bytes: BytesMut,
     is_http1: bool,
+    read_limit: ReadLimit,
     /// Whether the last write or flush found the socket full.
     pub(super) is_write_blocked: bool,
     /// The status of the response with which hyper has rejected a malformed request. That response
@@ -59,6 +60,7 @@ impl<'a> ClientSocket<'a> {
             session,
             first_bytes: BytesMut::new(),
             is_http1: false,
+            read_limit: ReadLimit::default(),
             is_write_blocked: false,
             held_rejection: None,
             has_client_ended: false,
@@ -70,6 +72,7 @@ impl<'a> ClientSocket<'a> {
     /// # Cancel safety
     /// Cancel safe: partial input is kept.
     pub(super) async fn wait_for_input(&mut self) -> io::Result<bool> {
+        self.read_limit = ReadLimit::default();
         self.writer().flush().await?;
         loop {
             // Read a whole small request, so that hyper needs no further system call for it.
@@ -138,11 +141,14 @@ impl AsyncRead for ClientSocket<'_> {
     ) -> Poll<io::Result<()>> {
         let (socket, before) = (self.get_mut(), buffer.filled().len());
         if socket.first_bytes.is_empty() {
-            let limit = if socket.is_http1 { send_buffer_bytes() } else { usize::MAX };
-            ready!(poll_read_below(limit, buffer, |buffer| match &mut socket.stream {
+            let mut read = |buffer: &mut ReadBuf<'_>| match &mut socket.stream {
                 ClientStream::Application(tcp) => Pin::new(&mut **tcp).poll_read(cx, buffer),
                 ClientStream::Mesh(tls) => Pin::new(&mut **tls).poll_read(cx, buffer),
-            }))?;
+            };
+            ready!(match socket.is_http1 {
+                true => socket.read_limit.poll_read(send_buffer_bytes(), buffer, read),
+                false => read(buffer),
+            })?;
         } else {
             let count = socket.first_bytes.len().min(buffer.remaining());
             buffer.put_slice(&socket.first_bytes[..count]);
