@@ -4,7 +4,7 @@
 //! side. Even with the smallest buffers, each stalled direction holds about 0.2 MiB, mostly in the
 //! kernel.
 //!
-//! INVARIANT: stalled connections hold at most three quarters of the available memory. Above that,
+//! INVARIANT: stalled connections hold at most five eighths of the available memory. Above that,
 //! the connections that have been stalled longest are reset. Above half, new connections are
 //! refused, but only in the [`Group`]s that hold much of that memory.
 
@@ -186,7 +186,7 @@ impl StalledConnections {
         self.next_id += 1;
         self.bytes += entry.bytes;
         self.entries.insert(id, entry);
-        self.evict_oldest_until_within(available / 4 * 3, |_| true);
+        self.evict_oldest_until_within(available / 8 * 5, |_| true);
         id
     }
 
@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn resets_oldest_stalled_connections_when_memory_is_low() {
         let (mut stalls, group, now) = (StalledConnections::new(), Group::unique(), Instant::now());
-        let ids = [(); 7].map(|()| add_stalled_connection(&mut stalls, group, now));
+        let ids = [(); 6].map(|()| add_stalled_connection(&mut stalls, group, now));
         // The oldest connection makes progress and stalls again, which makes it the newest stalled
         // connection.
         stalls.remove(ids[0]);
@@ -275,7 +275,7 @@ mod tests {
         add_stalled_connection(&mut stalls, group, now);
         assert_eq!(evicted_ids(&stalls), [ids[1], ids[2]]);
         stalls.remove(ids[1]);
-        assert_eq!(stalls.bytes, 70, "an evicted entry is subtracted once");
+        assert_eq!(stalls.bytes, 60, "an evicted entry is subtracted once");
     }
 
     #[test]

@@ -75,8 +75,8 @@ pub(crate) fn client_builder(max_header_bytes: usize) -> h2::client::Builder {
 /// This is enough for every stream, unless memory is so scarce that stalled streams are evicted
 /// before they can fill the window.
 fn connection_window_bytes() -> u32 {
-    // Stalled bodies may use three quarters of the memory, so this is more streams than can stall.
-    let streams = lictor_copy::memory_limit() / stalled_body_bytes() / 8 * 7;
+    // Stalled bodies may use five eighths of the memory, so this is more streams than can stall.
+    let streams = lictor_copy::memory_limit() / stalled_body_bytes() / 4 * 3;
     saturate(streams.clamp(1, MAX_STREAMS as usize) * stream_window_bytes())
 }
 
