@@ -16,10 +16,12 @@ const SCARCE_MEMORY_BYTES: usize = 256 << 20;
 const AUTOTUNING_MEMORY_BYTES: usize = 1 << 30;
 /// `TCP_NOTSENT_LOWAT` of HTTP/1 connections if memory is scarce.
 const SCARCE_UNSENT_BYTES: u32 = 16 << 10;
+/// The limit for large reads of requests.
+pub(crate) const REQUEST_READ_BYTES: usize = 64 << 10;
 /// The initial size of hyper's read buffer.
 const SMALL_READ_BYTES: usize = 8 << 10;
 /// One connection gets large reads for each such part of scarce memory.
-const MEMORY_PER_LARGE_READER: usize = 2 << 20;
+const MEMORY_PER_LARGE_READER: usize = 8 << 20;
 
 static LARGE_READERS: ConnectionCounter = ConnectionCounter::new();
 
@@ -77,7 +79,7 @@ pub(crate) struct ReadLimit {
 }
 
 impl ReadLimit {
-    /// Reads with `read`. `usual_limit` applies unless memory is scarce.
+    /// Reads with `read`. `usual_limit` applies if the connection gets large reads.
     pub(crate) fn poll_read(
         &mut self,
         usual_limit: usize,
@@ -85,9 +87,8 @@ impl ReadLimit {
         read: impl FnOnce(&mut ReadBuf<'_>) -> Poll<io::Result<()>>,
     ) -> Poll<io::Result<()>> {
         let limit = match (is_memory_scarce(), &self.large_reads) {
-            (false, _) => usual_limit,
-            (true, Some(_)) => send_buffer_bytes(),
             (true, None) => SMALL_READ_BYTES,
+            _ => usual_limit,
         };
         if buffer.remaining() < limit {
             return read(buffer);

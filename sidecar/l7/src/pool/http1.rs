@@ -45,7 +45,7 @@ use crate::{
 const MAX_RESPONSE_HEADERS: usize = 256;
 /// Estimated memory of hyper's buffers after a large request and response.
 const GROWN_BUFFER_BYTES: usize = 256 << 10;
-/// Maximum memory of the grown buffers of all idle connections. A thirty-second of the memory limit
+/// Maximum memory of the grown buffers of all idle connections. A sixty-fourth of the memory limit
 /// applies if it is less.
 const MAX_IDLE_BUFFER_BYTES: usize = 32 << 20;
 
@@ -162,7 +162,7 @@ impl Http1Connection {
     pub(super) fn limit_idle_buffers(&mut self) {
         self.upload = UploadHandle::default();
         if self.idle_buffers.is_none() && self.progress.has_grown_buffers.load(Relaxed) {
-            let limit = MAX_IDLE_BUFFER_BYTES.min(memory_limit() / 32) / GROWN_BUFFER_BYTES;
+            let limit = MAX_IDLE_BUFFER_BYTES.min(memory_limit() / 64) / GROWN_BUFFER_BYTES;
             self.idle_buffers = IDLE_GROWN_BUFFERS.add(limit);
             if self.idle_buffers.is_none() {
                 self.free_buffers();

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use crate::{
-    buffers::{ReadLimit, limit_socket_buffers, send_buffer_bytes},
+    buffers::{REQUEST_READ_BYTES, ReadLimit, limit_socket_buffers},
     session::Session,
     splice::Splice,
 };
@@ -146,7 +146,7 @@ impl AsyncRead for ClientSocket<'_> {
                 ClientStream::Mesh(tls) => Pin::new(&mut **tls).poll_read(cx, buffer),
             };
             ready!(match socket.is_http1 {
-                true => socket.read_limit.poll_read(send_buffer_bytes(), buffer, read),
+                true => socket.read_limit.poll_read(REQUEST_READ_BYTES, buffer, read),
                 false => read(buffer),
             })?;
         } else {
