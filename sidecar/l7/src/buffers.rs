@@ -16,6 +16,9 @@ const SCARCE_MEMORY_BYTES: usize = 256 << 20;
 const AUTOTUNING_MEMORY_BYTES: usize = 1 << 30;
 /// `TCP_NOTSENT_LOWAT` of HTTP/1 connections if memory is scarce.
 const SCARCE_UNSENT_BYTES: u32 = 16 << 10;
+/// hyper's buffers keep about their initial size for messages up to this size. A peer's receive
+/// buffer also takes such a message while the peer does not read.
+pub(crate) const SMALL_MESSAGE_BYTES: usize = 16 << 10;
 /// The limit for large reads of requests.
 pub(crate) const REQUEST_READ_BYTES: usize = 64 << 10;
 /// The initial size of hyper's read buffer.

@@ -43,6 +43,8 @@ pub(crate) struct Http1State {
     /// Whether a part of the response to the latest request has been written.
     pub(crate) has_responded: bool,
     pub(crate) is_http10: bool,
+    /// Whether a large read or write has grown hyper's buffers.
+    pub(crate) has_grown_buffers: bool,
     pub(crate) backlog: WriteBacklog,
     pub(crate) splice: Option<Splice>,
     /// Whether the body of the latest request may be discarded to keep the connection.

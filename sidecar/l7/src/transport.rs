@@ -27,13 +27,9 @@ use tokio::{
 use lictor_sidecar_base::race::BoxFuture;
 
 use crate::{
-    buffers::{ReadLimit, WriteBacklog, limit_socket_buffers},
+    buffers::{ReadLimit, SMALL_MESSAGE_BYTES, WriteBacklog, limit_socket_buffers},
     splice::Splice,
 };
-
-/// A peer's receive buffer takes a request of this size even if the peer does not read. hyper's
-/// buffers keep about their initial size for smaller messages.
-const SMALL_MESSAGE_BYTES: usize = 16 << 10;
 
 /// A socket that this proxy has opened.
 pub enum Socket {

@@ -38,7 +38,8 @@ use crate::{
     splice::Splice,
 };
 
-/// A connection frees its buffers after one or two such periods without a request.
+/// A connection frees its buffers after one or two such periods without a request. It frees large
+/// buffers at once.
 const IDLE_PERIOD: Duration = Duration::from_millis(100);
 /// hyper stops polling a response once it has buffered this much. [`Http1Body`] stops far earlier,
 /// so that it is still polled while the client does not read.
@@ -82,7 +83,7 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
             }
             discard_abandoned_body(cx, self.session, command == Command::CloseGracefully);
             // A new hyper connection would start the wait for the last request again.
-            if command != Command::Poll {
+            if command != Command::Poll || self.session.is_closing() {
                 return Poll::Pending;
             }
             idle.poll_idle(cx, self.session).map(|()| None)
@@ -216,17 +217,18 @@ struct IdleTimer<'a> {
 
 impl IdleTimer<'_> {
     fn poll_idle(&mut self, cx: &mut Context<'_>, session: &Session) -> Poll<()> {
-        let mut before = None;
-        if self.requests.is_some() {
-            ready!(self.timer.as_mut().poll(cx));
-            before = self.requests.take();
-        }
-        let (requests, state) = (session.started_requests(), session.http1());
+        let (requests, mut state) = (session.started_requests(), session.http1());
         if state.is_responding || !state.scanner.has_received_exactly(requests) {
             return Poll::Pending;
         }
-        if before == Some(requests) && !session.has_open_uploads() && state.abandoned_body.is_none()
-        {
+        let is_reading = session.has_open_uploads() || state.abandoned_body.is_some();
+        if !is_reading && std::mem::take(&mut state.has_grown_buffers) {
+            return Poll::Ready(());
+        }
+        if self.requests.is_some() {
+            ready!(self.timer.as_mut().poll(cx));
+        }
+        if self.requests == Some(requests) && !is_reading {
             return Poll::Ready(());
         }
         self.requests = Some(requests);

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use crate::{
-    buffers::{REQUEST_READ_BYTES, ReadLimit, limit_socket_buffers},
+    buffers::{REQUEST_READ_BYTES, ReadLimit, SMALL_MESSAGE_BYTES, limit_socket_buffers},
     session::Session,
     splice::Splice,
 };
@@ -161,7 +161,9 @@ impl AsyncRead for ClientSocket<'_> {
         socket.has_client_ended = read.is_empty();
         socket.counts.sent.fetch_add(read.len() as u64, Relaxed);
         if socket.is_http1 {
-            socket.session.http1().scanner.feed(read);
+            let mut state = socket.session.http1();
+            state.scanner.feed(read);
+            state.has_grown_buffers |= read.len() > SMALL_MESSAGE_BYTES;
         }
         Poll::Ready(Ok(()))
     }
@@ -185,6 +187,7 @@ impl AsyncWrite for ClientSocket<'_> {
         let write = |bytes: &[u8]| self.poll_write_stream(cx, bytes);
         let written = ready!(Splice::poll_write(&mut state.splice, bytes, write))?;
         state.has_responded = true;
+        state.has_grown_buffers |= bytes.len() > 2 * SMALL_MESSAGE_BYTES;
         Poll::Ready(Ok(written))
     }
 
