@@ -43,6 +43,8 @@ pub(crate) struct Http1State {
     /// Whether a part of the response to the latest request has been written.
     pub(crate) has_responded: bool,
     pub(crate) is_http10: bool,
+    /// Whether the socket still holds written bytes, which hyper waits for.
+    pub(crate) is_flushing: bool,
     /// Whether a large read or write has grown hyper's buffers.
     pub(crate) has_grown_buffers: bool,
     pub(crate) backlog: WriteBacklog,

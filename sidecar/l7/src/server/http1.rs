@@ -218,7 +218,8 @@ struct IdleTimer<'a> {
 impl IdleTimer<'_> {
     fn poll_idle(&mut self, cx: &mut Context<'_>, session: &Session) -> Poll<()> {
         let (requests, mut state) = (session.started_requests(), session.http1());
-        if state.is_responding || !state.scanner.has_received_exactly(requests) {
+        if state.is_responding || state.is_flushing || !state.scanner.has_received_exactly(requests)
+        {
             return Poll::Pending;
         }
         let is_reading = session.has_open_uploads() || state.abandoned_body.is_some();

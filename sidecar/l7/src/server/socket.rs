@@ -73,7 +73,6 @@ impl<'a> ClientSocket<'a> {
     /// Cancel safe: partial input is kept.
     pub(super) async fn wait_for_input(&mut self) -> io::Result<bool> {
         self.read_limit = ReadLimit::default();
-        self.writer().flush().await?;
         loop {
             // Read a whole small request, so that hyper needs no further system call for it.
             self.first_bytes.reserve(1024);
@@ -199,6 +198,7 @@ impl AsyncWrite for ClientSocket<'_> {
             if state.has_responded && !self.session.has_running_requests() {
                 (state.is_responding, state.splice) = (false, None);
             }
+            state.is_flushing = flushed.is_pending();
             if flushed.is_ready() {
                 state.backlog.clear(cx);
             }
