@@ -160,6 +160,11 @@ async fn http2_path_carries_bodies_and_trailers() {
     assert_eq!(body.to_bytes(), message);
     let other = Request::post("http://web/shop.Orders/List").body(Full::default()).unwrap();
     assert_eq!(sender.send_request(other).await.unwrap().status(), 404);
+    let call =
+        Request::post("http://web/shop.Orders/List").header("content-type", "application/grpc");
+    let rejected = sender.send_request(call.body(Full::default()).unwrap()).await.unwrap();
+    assert_eq!(rejected.status(), 200);
+    assert_eq!(rejected.headers()["grpc-status"], "12");
 }
 
 #[tokio::test]

@@ -209,6 +209,7 @@ impl Setup<'_> {
         }
     }
 
+    #[expect(clippy::print_stdout, reason = "the manual quotes these figures")]
     async fn assert_memory_is_within_limit(&self, situation: &str) {
         self.wait_until_stalled().await;
         // The allocator returns freed memory to the kernel after a delay.
