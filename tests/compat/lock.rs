@@ -191,15 +191,17 @@ fn sighup_releases_lock_unless_ignored() {
     // The test runner may ignore SIGHUP, and children inherit that, so set the disposition
     // explicitly.
     let holder = |signals: &str| {
+        let started = agent.dir().join(signals);
         let held = Command::new("env")
             .arg(signals)
             .arg(binary("lictor"))
-            .args(["lock", "m", "exec sleep 60"])
+            .args(["lock", "m", &format!("touch '{}'; exec sleep 60", started.display())])
             .env("CONSUL_HTTP_ADDR", format!("127.0.0.1:{}", agent.ports.http))
             .stdin(Stdio::null())
             .spawn()
             .unwrap();
-        eventually("the lock", || agent.get("/v1/kv/m/.lock").contains("Session").then_some(()));
+        // The server has the lock before the holder knows it, and a signal in between is an error.
+        eventually("the command to start", || started.exists().then_some(()));
         let pid = nix::unistd::Pid::from_raw(i32::try_from(held.id()).unwrap());
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGHUP).unwrap();
         (held, pid)
