@@ -58,8 +58,10 @@ fn observe(dir: &Path, port: u16, version: &str, request: &[&str]) -> (Vec<Strin
     let output = command.args([version, &url]).args(&request[1..]).output().expect("curl runs");
     let head = String::from_utf8_lossy(&output.stdout).to_lowercase();
     // The sidecar sends status 100 before the application can reject an upload.
-    let is_compared =
-        |line: &&str| !line.contains(" 100") && !PER_HOP.iter().any(|it| line.starts_with(it));
+    let is_compared = |line: &&str| {
+        let is_interim = line.starts_with("http/") && line.contains(" 100");
+        !is_interim && !PER_HOP.iter().any(|it| line.starts_with(it))
+    };
     let mut lines: Vec<_> = head
         .lines()
         .map(str::trim)
