@@ -14,6 +14,7 @@ pub mod go;
 pub mod limits;
 pub mod mesh;
 pub mod names;
+pub mod namespace;
 pub mod network;
 #[deprecated = "use `collect` or `from_iter`"]
 pub mod ordered;

@@ -3,7 +3,7 @@
 //! ```text
 //! list      : items separated by commas, spaces or newlines
 //! unlabeled : SERVICE:PORT[:DC | :OPTIONS | :DC?OPTIONS]
-//! labeled   : SERVICE.svc[.DC.dc]:PORT[:DESTPORT | :OPTIONS]
+//! labeled   : SERVICE.svc[.NAMESPACE.ns][.DC.dc]:PORT[:DESTPORT | :OPTIONS]
 //! query     : prepared_query:NAME:PORT[:local_bind_address=ADDRESS]
 //! PORT      : a number; in a pod's annotation also the name of a container port
 //! OPTIONS   : key=value joined by & or ;  destination_port (port), local_bind_address,
@@ -17,7 +17,7 @@
 //!
 //! - `destination_port` has no effect. Connections go to the service's default port.
 //! - Connections to other datacenters are closed immediately ([`unsupported_datacenter`]).
-//! - Peers, admin partitions and Enterprise namespaces are rejected, each with a specific error.
+//! - Peers and admin partitions are rejected, each with a specific error.
 //! - A prepared query selects matching instances in the local datacenter. Its failover and its
 //!   sorting by distance are ignored.
 
@@ -27,7 +27,7 @@ use std::{
     str::FromStr,
 };
 
-use crate::spiffe::is_service_name;
+use crate::{namespace::is_namespace_name, spiffe::is_service_name};
 
 /// Prefix that marks an upstream's destination as a prepared query.
 pub const PREPARED_QUERY: &str = "prepared_query:";
@@ -40,7 +40,8 @@ pub const MAX_QUERIES: usize = 32;
 /// A local port that forwards to a mesh service.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Upstream {
-    /// The destination service, or [`PREPARED_QUERY`] followed by a query name.
+    /// The destination service, or [`PREPARED_QUERY`] followed by a query name. A service in a
+    /// given namespace has the form `SERVICE.svc.NAMESPACE.ns`, which the servers resolve.
     pub service: String,
     /// The destination's datacenter. `None` means the local datacenter.
     pub datacenter: Option<String>,
@@ -107,7 +108,7 @@ pub enum Reason {
     BindAddress(String),
     #[error("mesh_gateway_mode {0:?} is not none, local or remote")]
     MeshGatewayMode(String),
-    #[error("label {0:?} is not known, expected SERVICE.svc or SERVICE.svc.DC.dc")]
+    #[error("label {0:?} is not known, expected SERVICE.svc[.NAMESPACE.ns][.DC.dc]")]
     Label(String),
     #[error("prepared query name {0:?} must be 1 to 128 letters, digits, '-', '_' or '.'")]
     Query(String),
@@ -121,7 +122,7 @@ pub enum Reason {
     Peer,
     #[error("admin partitions are a Consul Enterprise feature and not supported")]
     Partition,
-    #[error("namespaces are a Consul Enterprise feature and not supported")]
+    #[error("the namespace must be 1 to 63 letters, digits or '-'")]
     Namespace,
     #[error("{0} is already taken by upstream {1:?}")]
     Duplicate(SocketAddr, String),
@@ -138,6 +139,12 @@ pub fn unsupported_datacenter(datacenter: &str, own: &str) -> Option<String> {
     })
 }
 
+/// Splits `SERVICE.svc.NAMESPACE.ns` into the service and the namespace.
+pub fn split_namespace_label(destination: &str) -> Option<(&str, &str)> {
+    let (service, namespace) = destination.strip_suffix(".ns")?.split_once(".svc.")?;
+    (!service.contains('.') && is_namespace_name(namespace)).then_some((service, namespace))
+}
+
 impl Upstream {
     /// Returns the address to listen on.
     pub fn bind(&self) -> SocketAddr {
@@ -152,10 +159,13 @@ impl Upstream {
     /// Returns `NAME` for the variables `NAME_CONNECT_SERVICE_HOST` and
     /// `NAME_CONNECT_SERVICE_PORT`.
     ///
-    /// This is the service or query name in uppercase. Invalid characters become `_`, and a leading
-    /// digit is prefixed with `_`.
+    /// This is the service or query name in uppercase, followed by a labeled namespace. Invalid
+    /// characters become `_`, and a leading digit is prefixed with `_`.
     pub fn env_name(&self) -> String {
-        let name = self.query().unwrap_or(&self.service);
+        let name = match (self.query(), split_namespace_label(&self.service)) {
+            (None, Some((service, namespace))) => &format!("{service}_{namespace}"),
+            (query, _) => query.unwrap_or(&self.service),
+        };
         let part = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
         let first = name.starts_with(|c: char| c.is_ascii_digit()).then_some('_');
         first.into_iter().chain(name.chars().map(part)).collect()
@@ -278,7 +288,7 @@ fn parse_item(item: &str, ports: &str) -> Result<Upstream, Reason> {
         Some(_) => return Err(Reason::Query(name.to_owned())),
         None => parse_name(name)?,
     };
-    let is_labeled = service != name;
+    let is_labeled = service != name || split_namespace_label(name).is_some();
     let named = ports.split(',').find_map(|known| known.strip_prefix(port)?.strip_prefix('='));
     let bind_port = port_number(named.unwrap_or(port));
     let mut upstream = Upstream {
@@ -316,15 +326,22 @@ fn port_number(text: &str) -> Option<u16> {
 }
 
 /// Parses the destination part of an upstream. Returns the service name, and the datacenter if the
-/// destination has the form `SERVICE.svc.DC.dc`.
+/// destination ends in `.DC.dc`.
 fn parse_name(name: &str) -> Result<(String, Option<String>), Reason> {
     let labels: Vec<&str> = name.split('.').collect();
     let (service, datacenter) = match labels[..] {
         [service, "svc"] => (service, None),
         [service, "svc", datacenter, "dc"] => (service, Some(datacenter.to_owned())),
+        [_, "svc", namespace, "ns", ..] if !is_namespace_name(namespace) => {
+            return Err(Reason::Namespace);
+        }
+        [service, "svc", _, "ns", ..] if !is_service_name(service) => (service, None),
+        [_, "svc", _, "ns"] => (name, None),
+        [_, "svc", _, "ns", datacenter, "dc"] => {
+            (&name[..name.len() - datacenter.len() - "..dc".len()], Some(datacenter.to_owned()))
+        }
         [_, "svc", .., "peer"] => return Err(Reason::Peer),
         [_, "svc", .., "ap"] => return Err(Reason::Partition),
-        [_, "svc", _, "ns", ..] => return Err(Reason::Namespace),
         [_, "svc", ..] => return Err(Reason::Label(name.to_owned())),
         _ => (name, None),
     };

@@ -131,8 +131,8 @@ fn errors_name_item_and_reason() {
             r#"upstream "web.svc.one.ap:1": admin partitions are a Consul Enterprise feature and not supported"#,
         ),
         (
-            "web.svc.a.ns:1",
-            r#"upstream "web.svc.a.ns:1": namespaces are a Consul Enterprise feature and not supported"#,
+            "web.svc.a_b.ns:1",
+            r#"upstream "web.svc.a_b.ns:1": the namespace must be 1 to 63 letters, digits or '-'"#,
         ),
     ] {
         assert_eq!(parse_error(text), message);
@@ -203,5 +203,17 @@ proptest! {
             ..upstream(&service, bind_port)
         };
         prop_assert_eq!(upstream.to_string().parse::<Upstream>().unwrap(), upstream);
+    }
+}
+
+#[test]
+fn labeled_namespace_is_kept_for_the_servers() {
+    for (item, datacenter) in [("db.svc.prod.ns:1", None), ("db.svc.prod.ns.dc2.dc:1", Some("dc2"))]
+    {
+        let upstream: Upstream = item.parse().unwrap();
+        assert_eq!(split_namespace_label(&upstream.service), Some(("db", "prod")));
+        assert_eq!(upstream.datacenter.as_deref(), datacenter);
+        assert_eq!(upstream.env_name(), "DB_PROD");
+        assert_eq!(upstream.to_string().parse(), Ok(upstream));
     }
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use lictor_api::{
     ServiceName,
-    types::claim::{Claim, ClaimError, check_owner},
+    names::fold,
+    namespace,
+    types::claim::{Claim, ClaimError, MACHINES, check_owner},
 };
 
 use super::{Folded, Topic, folded::FoldedStr, watch::Change};
@@ -32,7 +34,33 @@ impl Claims {
 
     /// Checks that `namespace` owns the service name.
     pub fn check(&self, service: &str, namespace: &str) -> Result<(), ClaimError> {
-        check_owner(service, namespace, self.get(service).map(|claim| claim.namespace.as_str()))
+        check_owner(service, namespace, self.owner(service))
+    }
+
+    /// Returns whether `namespace` has qualified names.
+    pub fn is_qualified(&self, namespace: &str) -> bool {
+        self.owner(&namespace::wildcard(namespace)).is_some_and(|owner| owner == fold(namespace))
+    }
+
+    /// Returns the namespace with qualified names that `service` belongs to, if there is one.
+    pub fn qualified_namespace_of<'a>(&self, service: &'a str) -> Option<&'a str> {
+        namespace::split(service).map(|(_, namespace)| namespace).filter(|it| self.is_qualified(it))
+    }
+
+    /// Returns the lowercase catalog name of the service `name` in `namespace`, for a lookup.
+    ///
+    /// An unclaimed `NAME.NAMESPACE` also counts, because it can be a service outside Kubernetes.
+    /// Returns `None` if another namespace has claimed that name.
+    pub fn resolve(&self, name: &str, namespace: &str) -> Option<String> {
+        namespace::resolve(name, namespace, |name| self.owner(name)).or_else(|| {
+            let name = namespace::qualify(name, namespace).to_ascii_lowercase();
+            self.owner(&name).is_none_or(|owner| owner == MACHINES).then_some(name)
+        })
+    }
+
+    /// Returns the namespace that has claimed `service`.
+    pub fn owner(&self, service: &str) -> Option<&str> {
+        self.get(service).map(|claim| claim.namespace.as_str())
     }
 
     pub(crate) fn set(&mut self, change: &mut Change<'_>, claim: Claim) {
