@@ -3,10 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use crate::claims::Naming;
+
 /// The requested and the stored discovery chains. All service names are lowercase.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Chains {
-    /// The namespace and service name of each ServiceRouter, ServiceSplitter and ServiceResolver.
+    /// The namespace and name of each ServiceRouter, ServiceSplitter and ServiceResolver.
     /// Includes resources that are not synced.
     pub requested: BTreeSet<(String, String)>,
     /// `None` until the config entries have been read from the servers.
@@ -25,6 +27,8 @@ pub struct StoredChains {
 impl Chains {
     /// Returns whether a custom resource in `namespace` defines a chain entry for `service`.
     pub fn is_requested(&self, namespace: &str, service: &str) -> bool {
-        self.requested.contains(&(namespace.to_owned(), service.to_owned()))
+        let short = Naming::Qualified.without_suffix(service, namespace);
+        let mut names = [service].into_iter().chain(short);
+        names.any(|name| self.requested.contains(&(namespace.to_owned(), name.to_owned())))
     }
 }

@@ -10,9 +10,10 @@
 //!
 //! 1. The `connect-service` annotation.
 //! 2. The `kubernetes-service` annotation.
-//! 3. The Service that selects the pod.
-//! 4. The ServiceAccount, unless it is `default`.
-//! 5. The `app.kubernetes.io/name` label, the controlling workload or the pod name. The pod does
+//! 3. With qualified names, the ServiceAccount, if a Service or the pod's workload has its name.
+//! 4. The Service that selects the pod.
+//! 5. The ServiceAccount, unless it is `default`.
+//! 6. The `app.kubernetes.io/name` label, the controlling workload or the pod name. The pod does
 //!    not qualify for such a name. The name only tells the user which Service or account to create.
 //!
 //! # Ownership
@@ -21,7 +22,8 @@
 //! reassigns the name. An unowned name goes to the namespace with the oldest Service of that name
 //! that is part of the mesh. Without such a Service, the name goes to the namespace of the first
 //! pod that qualifies. If hosts outside Kubernetes already use a name, the servers record those
-//! hosts as its owner instead of the namespace.
+//! hosts as its owner instead of the namespace. A namespace with qualified names owns every name
+//! with its suffix.
 //!
 //! A pod in the owning namespace qualifies if its ServiceAccount has the name, or if a Service with
 //! the name selects it. Other pods are not registered, so they get no certificate and no DNS
@@ -29,6 +31,8 @@
 //!
 //! INVARIANT: creating a Service, a ServiceAccount or a pod never takes a name from the namespace
 //! that owns it.
+
+mod naming;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,13 +45,16 @@ use kube::ResourceExt as _;
 use lictor_api::{
     contract::{ANNOTATION_SERVICE, ANNOTATION_SERVICES},
     names::fold,
+    namespace::{self, Pattern, wildcard},
     types::claim::{self, Claim, ClaimedBy, check_owner},
 };
 
+pub use self::naming::{Naming, is_qualified};
 use crate::{
     annotations,
     contract::{APP_NAME_LABEL, KUBERNETES_SERVICE, SERVICE_IGNORE, SERVICE_PORT},
     pod::{self, resolve_port, target_ports},
+    protocols,
 };
 
 /// The service name of a pod.
@@ -55,7 +62,7 @@ use crate::{
 pub struct Name {
     /// Service name in the catalog.
     pub service: String,
-    /// The Kubernetes Service that selects the pod and matches the pod's service name, if any.
+    /// The Kubernetes Service that selects the pod and provides its default port, if any.
     pub kubernetes_service: Option<String>,
     /// Equally ranked Services that select the pod, the chosen Service first. Empty if the choice
     /// was unambiguous.
@@ -85,6 +92,12 @@ pub enum ClaimError {
          release unused names: lictor claims release NAME"
     )]
     TooMany(String),
+    /// The name has the suffix of another namespace that has qualified names.
+    #[error(
+        "service name {service:?} is reserved for namespace {owner:?}: give this workload a name \
+         that does not end in \".{owner}\""
+    )]
+    ForeignSuffix { service: String, owner: String },
     /// Another namespace, or a host outside Kubernetes, owns the service name.
     #[error(transparent)]
     NotOwned(#[from] claim::ClaimError),
@@ -105,67 +118,20 @@ const HEADLESS_CLUSTER_IP: &str = "None";
 /// deleted, so the names would otherwise accumulate without limit.
 const MAX_NAMES: usize = 5_000;
 
-/// Maps Kubernetes names to catalog service names.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Naming {
-    /// The service name is the Kubernetes name, for example `web`.
-    #[default]
-    Plain,
-    /// The service name has the namespace as a suffix, for example `web-staging`. Intended for
-    /// clusters that use the same Service name in several namespaces.
-    WithNamespace,
-}
-
-impl Naming {
-    /// Returns the catalog name for `name` in `namespace`.
-    fn service(self, name: &str, namespace: &str) -> String {
-        match self {
-            Self::Plain => name.to_owned(),
-            Self::WithNamespace => format!("{name}-{namespace}"),
-        }
-    }
-
-    /// Returns whether the Kubernetes object name `name` in `namespace` corresponds to the catalog
-    /// name `service`. Equal names always match, because a service name from an annotation has no
-    /// namespace suffix.
-    pub fn matches_catalog_name(self, name: &str, namespace: &str, service: &str) -> bool {
-        name == service || self.without_suffix(service, namespace) == Some(name)
-    }
-
-    /// Returns the catalog name `service` without its `-<namespace>` suffix. Returns `None` if
-    /// namespace suffixes are disabled or `service` does not end in that suffix.
-    pub fn without_suffix<'a>(self, service: &'a str, namespace: &str) -> Option<&'a str> {
-        match self {
-            Self::Plain => None,
-            Self::WithNamespace => service.strip_suffix(namespace)?.strip_suffix('-'),
-        }
-    }
-
-    /// Returns the catalog service name that a Kubernetes Service gives its pods, and the Service's
-    /// namespace.
-    ///
-    /// Returns `None` if the Service is ignored or has no selector, such as an `ExternalName`
-    /// alias.
-    pub fn name_and_namespace(self, service: &Service) -> Option<(String, String)> {
-        service_selector(service)?;
-        self.addressed_name_and_namespace(service)
-    }
-
-    /// Like [`Self::name_and_namespace`], but also accepts a Service without a selector if it has a
-    /// cluster IP. Such a Service can be the address of a router, splitter or resolver.
-    pub fn addressed_name_and_namespace(self, service: &Service) -> Option<(String, String)> {
-        let is_addressed = !is_ignored(service) && cluster_ips(service).next().is_some();
-        if !is_addressed && service_selector(service).is_none() {
-            return None;
-        }
-        let namespace = service.namespace().unwrap_or_default();
-        Some((self.service(&service.name_any(), &namespace), namespace))
-    }
-}
-
 /// Looks up the owner of a service name, ignoring case.
 pub fn owner<'a>(owners: &'a Owners, service: &str) -> Option<&'a str> {
-    owners.get(&*fold(service)).map(String::as_str)
+    let service = fold(service);
+    owners.get(&*service).map(String::as_str).or_else(|| suffix_owner(owners, &service))
+}
+
+/// Returns the qualified namespace whose suffix the lowercase name `service` has.
+fn suffix_owner<'a>(owners: &'a Owners, service: &str) -> Option<&'a str> {
+    owners.get(&wildcard(namespace::split(service)?.1)).map(String::as_str)
+}
+
+/// Returns whether `name` is `*.NAMESPACE`, which records that the namespace is qualified.
+pub fn is_namespace_record(name: &str) -> bool {
+    Pattern::parse(name).is_wildcard()
 }
 
 /// Computes the namespace that owns each service name.
@@ -173,21 +139,30 @@ pub fn owner<'a>(owners: &'a Owners, service: &str) -> Option<&'a str> {
 /// The ownership records in `claims` take precedence. A name without a record goes to the namespace
 /// whose pods are already registered under it. Otherwise it goes to the namespace with the oldest
 /// Service (by creation time, then UID). `registered` yields the service and namespace of each pod
-/// in the catalog. `services` are the Services that are part of the mesh.
+/// in the catalog. `services` are the Services that are part of the mesh. The namespaces in
+/// `waiting` count as qualified already, so that no other namespace takes their names meanwhile.
 pub fn compute_owners<'a>(
     claims: &[Claim],
+    waiting: &BTreeSet<String>,
     registered: impl IntoIterator<Item = (&'a str, &'a str)>,
     services: &[Arc<Service>],
     naming: Naming,
 ) -> Owners {
     let claimed = claims.iter().map(|claim| (claim.service.clone(), claim.namespace.clone()));
     let mut owners: Owners = claimed.collect();
+    owners.extend(waiting.iter().map(|namespace| (wildcard(namespace), namespace.clone())));
     for (service, namespace) in sole_namespaces_by_name(registered) {
-        owners.entry(fold(service).into_owned()).or_insert_with(|| namespace.to_owned());
+        let service = fold(service);
+        // After a conversion, pods are still registered under their former names.
+        let expected = is_qualified(&owners, namespace).then_some(namespace);
+        if suffix_owner(&owners, &service) == expected && !waiting.contains(namespace) {
+            owners.entry(service.into_owned()).or_insert_with(|| namespace.to_owned());
+        }
     }
-    let given = services
-        .iter()
-        .filter_map(|service| Some((naming.addressed_name_and_namespace(service)?, service)));
+    let given = services.iter().filter_map(|service| {
+        let given = naming.of_service(&owners, service).addressed_name_and_namespace(service)?;
+        (!waiting.contains(&given.1)).then_some((given, service))
+    });
     let mut given: Vec<_> = given.filter(|((name, _), _)| !owners.contains_key(name)).collect();
     given.sort_by_key(|(_, service)| {
         (service.creation_timestamp().map(|time| time.0), service.uid().unwrap_or_default())
@@ -230,9 +205,10 @@ pub fn new_claims(
     let known: BTreeSet<&str> = claims.iter().map(|claim| claim.service.as_str()).collect();
     let named: BTreeSet<_> = services
         .iter()
-        .filter_map(|service| naming.addressed_name_and_namespace(service))
+        .filter_map(|it| naming.of_service(owners, it).addressed_name_and_namespace(it))
         .collect();
     let new = owners.iter().filter(|(service, _)| !known.contains(service.as_str()));
+    let new = new.filter(|(service, _)| !is_namespace_record(service));
     new.map(|(service, namespace)| {
         let (service, namespace) = (service.clone(), namespace.clone());
         let by_service = named.contains(&(service.clone(), namespace.clone()));
@@ -305,19 +281,45 @@ pub fn related_service_names<'a>(
 
 /// Returns the pod's service names: one, unless the pod was created with several. The list is
 /// validated again, because users can edit the annotation after admission.
-pub fn names(pod: &Pod, selecting: &[&Service], naming: Naming) -> Vec<Name> {
+///
+/// `services` includes the Service that is named after the pod's ServiceAccount, if there is one.
+pub fn names(pod: &Pod, selecting: &[&Service], services: &[&Service], naming: Naming) -> Vec<Name> {
     let several = annotations::list(pod.annotations(), ANNOTATION_SERVICES);
-    if !pod::is_valid_service_list(&several) {
-        return vec![name(pod, selecting, naming)];
+    if pod::is_valid_service_list(&several) {
+        return several.iter().map(|it| name_from_annotation(pod, it, selecting, naming)).collect();
     }
-    several.into_iter().map(|service| name_from_annotation(service, selecting)).collect()
+    let is_by_account = naming == Naming::Qualified && annotated_service_name(pod).is_none();
+    let by_account = is_by_account.then(|| name_from_account(pod, selecting, services));
+    vec![by_account.flatten().unwrap_or_else(|| name(pod, selecting, naming))]
 }
 
-/// Builds a pod's service name from an annotation value. Such a name never gets a namespace suffix.
-fn name_from_annotation(service: &str, selecting: &[&Service]) -> Name {
-    let (service, kubernetes_service) =
-        (service.to_owned(), matching_service_name(service, selecting));
+fn name_from_annotation(pod: &Pod, value: &str, selecting: &[&Service], naming: Naming) -> Name {
+    let namespace = pod.namespace().unwrap_or_default();
+    let service = naming.annotated_service(value, &namespace);
+    let short = naming.without_suffix(&service, &namespace).filter(|_| naming == Naming::Qualified);
+    let kubernetes_service = matching_service_name(short.unwrap_or(value), selecting);
     Name { service, kubernetes_service, ambiguous: Vec::new() }
+}
+
+/// Returns the qualified name of the pod's ServiceAccount, if a Service or the pod's workload has
+/// that name. The pods of one application then share an identity, whichever Services select them.
+fn name_from_account(pod: &Pod, selecting: &[&Service], services: &[&Service]) -> Option<Name> {
+    let account = pod::service_account(pod);
+    let has_name = |it: &&Service| it.metadata.name.as_deref() == Some(account) && !is_ignored(it);
+    let workloads = pod::workloads(pod);
+    let is_workload = workloads.contains(&account) || workloads.is_empty() && pod.name_any() == account;
+    if !pod::has_own_account(pod) || !(is_workload || services.iter().any(has_name)) {
+        return None;
+    }
+    // A Service for metrics must not move the default port away from the application.
+    let serving = selecting.iter().filter(|it| has_name(it) || !protocols::is_for_monitoring(it));
+    let serving: Vec<&Service> = serving.copied().collect();
+    let kubernetes_service = best_ranked_services(pod, &serving, &workloads).first().copied();
+    Some(Name {
+        service: Naming::Qualified.service(account, &pod.namespace().unwrap_or_default()),
+        kubernetes_service: kubernetes_service.map(Service::name_any),
+        ambiguous: Vec::new(),
+    })
 }
 
 /// Returns `name` if one of the Services has that name.
@@ -329,7 +331,7 @@ fn matching_service_name(name: &str, selecting: &[&Service]) -> Option<String> {
 fn name(pod: &Pod, selecting: &[&Service], naming: Naming) -> Name {
     let namespace = pod.namespace().unwrap_or_default();
     if let Some(service) = annotations::get(pod.annotations(), ANNOTATION_SERVICE) {
-        return name_from_annotation(service.trim(), selecting);
+        return name_from_annotation(pod, service.trim(), selecting, naming);
     }
     let named = |name: &str, ambiguous| Name {
         service: naming.service(name, &namespace),
@@ -342,7 +344,11 @@ fn name(pod: &Pod, selecting: &[&Service], naming: Naming) -> Name {
     let labeled = pod.labels().get(APP_NAME_LABEL).map(String::as_str);
     let names = labeled.into_iter().chain(pod::workloads(pod));
     let names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
-    let mut chosen = best_ranked_services(pod, selecting, &names);
+    let mut best = best_ranked_services(pod, selecting, &names);
+    if naming != Naming::Qualified {
+        move_late_services_to_end(&mut best);
+    }
+    let mut chosen: Vec<String> = best.into_iter().map(Service::name_any).collect();
     if !chosen.is_empty() {
         let service = chosen[0].clone();
         if chosen.len() == 1 {
@@ -363,9 +369,7 @@ fn name(pod: &Pod, selecting: &[&Service], naming: Naming) -> Name {
 ///
 /// The criteria are, in order: the Service targets the annotated port, is named after the
 /// ServiceAccount, is named after the workload, and is not headless. Ties are sorted by name.
-/// Services created long after the oldest tied Service sort last, so that adding a Service does not
-/// rename the pods.
-fn best_ranked_services(pod: &Pod, selecting: &[&Service], workload: &[&str]) -> Vec<String> {
+fn best_ranked_services<'a>(pod: &Pod, selecting: &[&'a Service], workload: &[&str]) -> Vec<&'a Service> {
     let annotated = annotations::get(pod.annotations(), SERVICE_PORT);
     let first = annotated.and_then(|ports| resolve_port(pod, ports.split(',').next()?.trim()));
     let rank = |service: &Service| {
@@ -376,13 +380,16 @@ fn best_ranked_services(pod: &Pod, selecting: &[&Service], workload: &[&str]) ->
         (!is_target, !is_account, !workload.contains(&&*name), address == Some(HEADLESS_CLUSTER_IP))
     };
     let best = selecting.iter().map(|service| rank(service)).min();
-    let best = selecting.iter().filter(|service| Some(rank(service)) == best);
-    let mut best: Vec<_> = best.collect();
+    selecting.iter().copied().filter(|service| Some(rank(service)) == best).collect()
+}
+
+/// Sorts Services last if they were created long after the oldest one, so that adding a Service does
+/// not rename the pods.
+fn move_late_services_to_end(best: &mut [&Service]) {
     let created =
         |service: &Service| service.creation_timestamp().map_or(0, |time| time.0.as_second());
     let first = best.iter().map(|service| created(service)).min().unwrap_or_default();
     best.sort_by_key(|service| created(service) > first + INSTALL_WINDOW_SECONDS);
-    best.into_iter().map(|service| service.name_any()).collect()
 }
 
 /// Checks that the pod may use the service name: no other namespace owns the name, and the pod's
@@ -396,7 +403,15 @@ pub fn check_claim(
 ) -> Result<(), ClaimError> {
     let service = name.service.clone();
     let namespace = pod.namespace().unwrap_or_default();
-    match check_owner(&service, &namespace, owner(owners, &service)) {
+    let folded = fold(&name.service);
+    let claimed = owners.get(&*folded).map(String::as_str);
+    if let Some(owner) = suffix_owner(owners, &folded)
+        && owner != namespace
+        && claimed != Some(&namespace)
+    {
+        return Err(ClaimError::ForeignSuffix { service, owner: owner.to_owned() });
+    }
+    match check_owner(&service, &namespace, claimed) {
         // The namespace would become the owner of this unowned service name, so it must be below
         // its limit of owned names.
         Err(claim::ClaimError::Unclaimed(_)) if !is_below_name_limit(owners, &namespace) => {

@@ -196,6 +196,8 @@ pub struct Inject {
     pub admin_namespaces: Vec<String>,
     /// Whether services are named `NAME-NAMESPACE`. Names from pod annotations get no suffix.
     pub namespace_suffix: bool,
+    /// Whether a namespace that owns no name gets qualified names unless its label says otherwise.
+    pub qualified_names: bool,
     /// Whether to ignore `consul.hashicorp.com/` annotations, so that Consul on Kubernetes can run
     /// in the same cluster.
     pub ignore_consul_annotations: bool,

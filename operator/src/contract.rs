@@ -141,8 +141,6 @@ pub const MIGRATE_ENTRY: &str = "migrate-entry";
 pub const META_EXTERNAL_SOURCE: &str = "external-source";
 /// Value of [`META_EXTERNAL_SOURCE`].
 pub const KUBERNETES: &str = "kubernetes";
-/// Config entry metadata key that identifies the source custom resource, as `namespace/name`.
-pub const META_RESOURCE: &str = "k8s-resource";
 /// Metadata key on a service instance created from a Registration resource. The value is the
 /// resource's `UID/GENERATION`, followed by `/CHECK_ID` if the resource defines a check.
 pub const META_REVISION: &str = "k8s-revision";

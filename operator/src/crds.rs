@@ -12,6 +12,7 @@ mod convert;
 pub mod jwt_provider;
 pub mod mesh;
 pub mod proxy_defaults;
+pub mod references;
 pub mod registration;
 pub mod schema;
 pub mod service_defaults;
@@ -21,10 +22,10 @@ pub mod service_router;
 pub mod service_splitter;
 
 use kube::api::ApiResource;
-use lictor_api::types::config_entry::{
+use lictor_api::{namespace::{DEFAULT, Pattern}, types::config_entry::{
     GLOBAL, JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
     SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
-};
+}};
 use serde_json::{Value, json};
 
 use crate::config::Config;
@@ -36,8 +37,6 @@ const VERSION: &str = "v1alpha1";
 /// Placeholder config entry kind for the Registration resource. A Registration creates a catalog
 /// service instance instead of a config entry.
 pub const REGISTRATION: &str = "registration";
-/// The destination name of intentions that apply to all services.
-const WILDCARD_DESTINATION: &str = "*";
 /// First line of the files in the chart.
 const GENERATED_FILE_HEADER: &str = "# Generated: cargo run -p lictor-operator --bin crdgen\n";
 
@@ -82,7 +81,7 @@ impl Kind {
     /// Returns whether the config entry with this name applies to all services. A JWT provider
     /// does, because the intentions of any service can trust it.
     pub fn is_mesh_wide(&self, entry_name: &str) -> bool {
-        self.only_name.is_some() || self.entry == JWT_PROVIDER || entry_name == WILDCARD_DESTINATION
+        self.only_name.is_some() || self.entry == JWT_PROVIDER || matches!(Pattern::parse(entry_name), Pattern::Any | Pattern::Namespace(DEFAULT))
     }
 
     /// Returns whether the kind's entries are part of a discovery chain, and can therefore send a

@@ -150,6 +150,16 @@ pub fn ambiguous_port_warning(
     })
 }
 
+fn has_word(port: &ServicePort, words: &[&str]) -> bool {
+    port.name.as_deref().unwrap_or_default().split('-').any(|word| words.contains(&word))
+}
+
+/// Returns whether a Service has ports, and all of them serve monitoring.
+pub fn is_for_monitoring(service: &Service) -> bool {
+    let mut ports = pod::tcp_service_ports(service).peekable();
+    ports.peek().is_some() && ports.all(|port| has_word(port, &MONITORING_WORDS))
+}
+
 /// Returns the Service's ports that are equally suitable as the main port, each with its target.
 fn main_port_candidates<'a>(
     pod: &Pod,
@@ -162,15 +172,14 @@ fn main_port_candidates<'a>(
     let is_declared = http.is_some() && ports.iter().any(|(it, _)| declared_protocol(it) == http);
     let rank = |(port, _): &(&ServicePort, u16)| {
         let name = port.name.as_deref().unwrap_or_default();
-        let has_word = |words: &[&str]| name.split('-').any(|word| words.contains(&word));
         let declared = http.and(declared_protocol(port));
         let presumed = declared.or_else(|| http.and(parse_protocol(name)));
         // A port named `http` must not lose its place to another port that declares HTTP.
         let has_protocol = is_declared && presumed == http;
         (
             declared == Some(PortProtocol::Tcp),
-            has_word(&MONITORING_WORDS),
-            declared.is_some() && has_word(&["admin", "management"]),
+            has_word(port, &MONITORING_WORDS),
+            declared.is_some() && has_word(port, &["admin", "management"]),
             // The name `tcp` often refers to the transport, and says nothing about HTTP.
             presumed == Some(PortProtocol::Tcp) && name != "tcp",
             !has_protocol,

@@ -82,6 +82,7 @@ pub struct PodContext<'a> {
     pub has_id_conflict: bool,
     /// This cluster's name.
     pub cluster: &'a str,
+    /// The naming of the pod's namespace.
     pub naming: Naming,
     /// Whether the servers support routes. Older servers issue no certificate to a proxy without an
     /// instance.
@@ -151,8 +152,11 @@ pub fn desired_state(
         };
         let has_annotated_ports =
             names.len() > 1 || annotations::get(pod.annotations(), SERVICE_PORT).is_some();
+        // A canary is no instance, but needs a default port for the HTTP rules of its service.
+        let is_called = role == Role::Instance
+            || context.naming == Naming::Qualified && name.kubernetes_service.is_some();
         let (role, ports) = match ports(pod, names, at, &identity.selecting, context) {
-            Some(ports) if has_annotated_ports || role == Role::Instance => (role, ports),
+            Some(ports) if has_annotated_ports || is_called => (role, ports),
             Some(_) => (Role::IdentityOnly, registered_default_port(context)),
             None if has_annotated_ports => {
                 notice("NoPort", missing_port_message(name));
@@ -443,12 +447,14 @@ fn instance_meta(
     });
     let named = ports.iter().filter(|_| ports.len() > 1);
     let named = named.map(|port| (format!("port-{}", port.name), port.port.to_string()));
-    let kubernetes_service = name.kubernetes_service.as_ref().unwrap_or(&name.service);
+    let namespace = pod.namespace().unwrap_or_default();
+    let short = Naming::Qualified.without_suffix(&name.service, &namespace);
+    let kubernetes_service = name.kubernetes_service.as_deref().or(short).unwrap_or(&name.service);
     let own = [
         (META_POD_NAME, pod_name.clone()),
         (META_POD_UID, pod.uid().unwrap_or_default()),
-        (META_K8S_NAMESPACE, pod.namespace().unwrap_or_default()),
-        (META_K8S_SERVICE_NAME, kubernetes_service.clone()),
+        (META_K8S_NAMESPACE, namespace.clone()),
+        (META_K8S_SERVICE_NAME, kubernetes_service.to_owned()),
         (META_MANAGED_BY, OPERATOR.to_owned()),
         (META_K8S_CLUSTER, cluster.to_owned()),
     ];

@@ -96,6 +96,14 @@ pub trait Servers: Send + Sync + 'static {
         changes: &ClaimChanges,
     ) -> impl Future<Output = Result<(), ServersError>> + Send;
 
+    /// Turns qualified names on or off for a namespace that owns no name. The status 409 means that
+    /// the servers have found an obstacle, which their message describes.
+    fn set_qualified(
+        &self,
+        namespace: &str,
+        is_qualified: bool,
+    ) -> impl Future<Output = Result<(), ServersError>> + Send;
+
     /// Replaces the addresses that transparent proxies map to a service.
     ///
     /// Returns [`ServersError::Changed`] if the mesh has no such service.

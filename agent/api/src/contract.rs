@@ -56,6 +56,8 @@ pub const META_K8S_SERVICE_NAME: &str = "k8s-service-name";
 /// Meta key for the name of the Kubernetes cluster that owns a service instance, an agentless node
 /// or a config entry. An operator does not modify entries of other clusters.
 pub const META_K8S_CLUSTER: &str = "k8s-cluster";
+/// Config entry meta key for the custom resource that defines the entry, as `namespace/name`.
+pub const META_K8S_RESOURCE: &str = "k8s-resource";
 /// Service meta key for the program that registered the instance. Servers treat an instance as a
 /// pod only if the operator registered it.
 pub const META_MANAGED_BY: &str = "managed-by";

@@ -14,7 +14,7 @@
 //! [`Command::feature_level`]: crate::fsm::Command::feature_level
 
 /// The highest feature level that this version of lictor supports.
-pub const FEATURE_LEVEL: u32 = SERVICE_ROUTES_LEVEL;
+pub const FEATURE_LEVEL: u32 = QUALIFIED_NAMES_LEVEL;
 
 /// Feature level 1, which adds:
 ///
@@ -73,6 +73,9 @@ pub const VAULT_CA_LEVEL: u32 = 9;
 /// The feature level that allows restoring a snapshot that Consul saved. Older servers would drop
 /// some of its fields, and could assign one of its virtual IP addresses a second time.
 pub const CONSUL_IMPORT_LEVEL: u32 = 9;
+/// The feature level that adds namespaces with qualified names, and intentions such as `*.prod`.
+/// Older servers would ignore these intentions, and send a short upstream name to another namespace.
+pub const QUALIFIED_NAMES_LEVEL: u32 = 10;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

@@ -223,7 +223,8 @@ impl Command {
     /// Returns the feature level that every server must have before this command is proposed.
     pub fn feature_level(&self) -> u32 {
         match self {
-            Self::Acl(_) | Self::Claim(_) => ACL_AND_CLUSTER_ID_LEVEL,
+            Self::Acl(_) => ACL_AND_CLUSTER_ID_LEVEL,
+            Self::Claim(command) => command.feature_level(),
             Self::PreparedQuery(_) => PREPARED_QUERY_LEVEL,
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
             Self::ConfigEntry(command) => command.feature_level(),

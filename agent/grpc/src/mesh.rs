@@ -166,6 +166,7 @@ impl Mesh {
                 protocol_version: request.protocol_version,
                 supports_http: request.supports_http,
                 supports_authorization_body: request.supports_authorization_body,
+                supports_namespace_wildcards: request.supports_namespace_wildcards,
                 has_logged_omitted_rules: false,
                 encoder: DeltaEncoder::default(),
                 not_before: Instant::now(),
@@ -225,6 +226,7 @@ struct Watch {
     /// Whether the sidecar, and the agent that relays its stream, support HTTP.
     supports_http: bool,
     supports_authorization_body: bool,
+    supports_namespace_wildcards: bool,
     has_logged_omitted_rules: bool,
     encoder: DeltaEncoder<RandomState>,
     not_before: Instant,
@@ -321,6 +323,7 @@ impl Watch {
             supports_http: self.supports_http,
             supports_http_target_ports: self.protocol_version >= 4,
             supports_authorization_body: self.supports_authorization_body,
+            supports_namespace_wildcards: self.supports_namespace_wildcards,
             node: match &self.target {
                 Target::Proxy { node, .. } | Target::Pod { node, .. } => Some(node.as_str()),
                 Target::Service(_) => None,
@@ -433,6 +436,7 @@ mod tests {
             protocol_version: 1,
             supports_http: false,
             supports_authorization_body: false,
+            supports_namespace_wildcards: false,
             has_logged_omitted_rules: false,
             encoder: DeltaEncoder::default(),
             not_before: Instant::now(),

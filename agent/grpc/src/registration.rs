@@ -16,6 +16,7 @@ use lictor_api::{
         META_K8S_NAMESPACE, META_MANAGED_BY, META_POD_NAME, META_POD_UID, META_SYNTHETIC_NODE,
         OPERATOR,
     },
+    namespace::qualify,
     types::{
         catalog::{Node, NodeService, ServiceKind},
         kubernetes::is_identity_only,
@@ -52,7 +53,7 @@ impl<'a> PodRegistrations<'a> {
     pub(super) fn service_name(self, state: &State, requested: &str) -> Option<String> {
         self.owned_entries(state)
             .filter_map(|entry| Some((identity_granted_by_entry(entry.service)?, entry.service)))
-            .max_by_key(|&(name, entry)| (name == requested, entry.create_index, entry.id.as_str()))
+            .max_by_key(|&(name, entry)| (self.is_name(name, requested), entry.create_index, entry.id.as_str()))
             .map(|(name, _)| name.to_owned())
     }
 
@@ -64,9 +65,14 @@ impl<'a> PodRegistrations<'a> {
         service: Option<&str>,
     ) -> Option<(NodeName, Arc<NodeService>)> {
         let has_destination = |proxy: &NodeService| {
-            service.is_none_or(|service| proxy.proxy.destination_service_name == service)
+            service.is_none_or(|it| self.is_name(&proxy.proxy.destination_service_name, it))
         };
         self.newest_proxy(state, has_destination)
+    }
+
+    /// A sidecar takes `requested` from its pod's annotation, which has no namespace suffix.
+    fn is_name(self, registered: &str, requested: &str) -> bool {
+        registered == requested || registered == qualify(requested, self.namespace)
     }
 
     fn newest_proxy(

@@ -44,7 +44,7 @@ use lictor_core::{
 use lictor_filter::FilterError;
 use lictor_local::RegistrationError;
 use lictor_membership::{KeyringError, SendError};
-use lictor_mesh::intention::InvalidIntention;
+use lictor_mesh::{intention::InvalidIntention, qualification::QualificationError};
 use lictor_node::events::FireError;
 use lictor_server::{ServerError, archive::ArchiveError, ca::CaError};
 use lictor_telemetry::log::FollowError;
@@ -331,6 +331,12 @@ errors! {
     InvalidIpAddress(String) = INTERNAL_SERVER_ERROR("{0:?} is not a valid IP address");
     /// A claim has no namespace.
     MissingNamespace = BAD_REQUEST("Must provide the namespace that will own the service name");
+    /// A change would break the rules for qualified names.
+    Qualification(#[from] QualificationError) = CONFLICT("{0}");
+    /// At least one server is too old for qualified names.
+    QualifiedNamesUnsupported { wanted: u32, level: u32 } = NOT_IMPLEMENTED(
+        "qualified names need feature level {wanted} and the cluster has {level}: run the newest version on every server"
+    );
     /// A request to list Service routes has no `?cluster=`.
     MissingCluster = BAD_REQUEST("Missing cluster name: add ?cluster=NAME");
     /// A change to Service routes is invalid.
@@ -460,7 +466,7 @@ errors! {
     TooManyNames(usize) = BAD_REQUEST("Refusing to match more than {0} names at once");
     /// A name is in a namespace or partition that does not exist.
     IntentionName { parameter: &'static str, value: String } = BAD_REQUEST(
-        "error parsing {parameter} {value:?}: only the default namespace and partition exist"
+        "error parsing {parameter} {value:?}: the mesh has no such namespace or partition, or the namespace has no such service; see lictor claims"
     );
 }
 

@@ -373,7 +373,8 @@ fn warn_of_names_without_dns(definition: &ServiceDefinition) {
         text.len() <= 63 && text.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'-')
     };
     let name = &definition.name;
-    if !label(name) {
+    // A qualified name is found as `NAME.service.NAMESPACE.ns`.
+    if !label(lictor_api::namespace::split(name).map_or(name, |(short, _)| short)) {
         tracing::warn!(target: "agent", service = %name, "Service name will not be discoverable via DNS due to invalid characters or length. Valid characters include all alpha-numerics and dashes.");
     }
     for tag in definition.tags.iter().filter(|tag| !label(tag)) {

@@ -1,8 +1,8 @@
 //! Evaluates intentions for connections and requests, and lists them as pairs of services.
 //!
-//! INVARIANT: the matching intention with the highest precedence decides: 9 for exact source and
-//! destination, 8 for any source, 6 for any destination, 5 for both wildcards. At equal precedence
-//! a deny wins. A source with L7 permissions or a JWT requirement is denied at L4. Stored and
+//! INVARIANT: of the matching intentions, the one with the narrowest destination decides, and then
+//! the one with the narrowest source. A service is narrower than its namespace, which is narrower
+//! than `*`. A source with L7 permissions or a JWT requirement is denied at L4. Stored and
 //! queried names are both converted to lower case, so that no spelling bypasses a deny.
 //!
 //! See Consul's "Service intentions", section "Precedence and match order".
@@ -21,6 +21,7 @@ use std::cmp::Reverse;
 pub use lictor_api::names::ANY;
 use lictor_api::{
     names::fold,
+    namespace::{Pattern, patterns_matching},
     types::intention::{Intention, ServiceIntentions, SourceIntention},
 };
 use lictor_core::state::{ConfigEntries, State};
@@ -64,7 +65,7 @@ pub fn permits(
 }
 
 /// Returns the destination services that have an intention allowing `source`. The result can
-/// include the wildcard [`ANY`]. It can also include destinations for which a deny intention has
+/// include wildcards. It can also include destinations for which a deny intention has
 /// higher precedence.
 pub fn reachable<'a>(entries: &'a ConfigEntries, source: &'a str) -> impl Iterator<Item = &'a str> {
     intentions_matching_source(entries, source)
@@ -101,7 +102,7 @@ pub fn list<'a>(entries: impl IntoIterator<Item = &'a ServiceIntentions>) -> Vec
 /// Returns the intentions that can match connections to `destination`, highest precedence
 /// first.
 pub fn for_destination<'a>(entries: &'a ConfigEntries, destination: &str) -> Vec<IntentionRef<'a>> {
-    list(name_and_wildcard(destination).filter_map(|name| entries.intentions_for(name)))
+    list(patterns_matching(destination).filter_map(|name| entries.intentions_for(&name)))
 }
 
 /// Returns the intentions that can match connections from `source`, highest precedence
@@ -164,19 +165,13 @@ pub fn describe(intention: &Intention) -> String {
     )
 }
 
-/// Returns the two names under which an intention can match a service: the service's own name and
-/// the wildcard [`ANY`].
-fn name_and_wildcard(name: &str) -> impl Iterator<Item = &str> {
-    (name != ANY).then_some(name).into_iter().chain([ANY])
-}
-
 /// Returns the intentions that can match connections from a source, ignoring case.
 fn intentions_matching_source<'a: 'b, 'b>(
     entries: &'a ConfigEntries,
     source: &'b str,
 ) -> impl Iterator<Item = IntentionRef<'a>> + use<'a, 'b> {
-    name_and_wildcard(source).flat_map(move |name| {
-        entries.intentions_from(name).filter_map(move |entry| IntentionRef::find(entry, name))
+    patterns_matching(source).flat_map(move |name| {
+        entries.intentions_from(&name).filter_map(move |entry| IntentionRef::find(entry, &name))
     })
 }
 
@@ -186,19 +181,15 @@ pub(crate) fn find_deciding_intention<'a>(
     source: &str,
     destination: &str,
 ) -> Option<IntentionRef<'a>> {
-    name_and_wildcard(destination)
-        .filter_map(|name| entries.intentions_for(name))
-        .flat_map(|entry| {
-            name_and_wildcard(source).filter_map(move |name| IntentionRef::find(entry, name))
-        })
-        .min_by_key(|row| (Reverse(row.source.precedence), row.allows()))
+    let mut stored = patterns_matching(destination).filter_map(|it| entries.intentions_for(&it));
+    stored.find_map(|entry| patterns_matching(source).find_map(|it| IntentionRef::find(entry, &it)))
 }
 
 fn sort_by_precedence<'a>(
     rows: &mut dyn Iterator<Item = IntentionRef<'a>>,
 ) -> Vec<IntentionRef<'a>> {
     let mut rows: Vec<_> = rows.collect();
-    rows.sort_by_key(|row| (Reverse(row.source.precedence), &row.source.name, &row.entry.name));
+    rows.sort_by_key(|row| (Reverse(row.source.precedence), Pattern::parse(&row.source.name), &row.entry.name));
     rows
 }
 

@@ -15,6 +15,7 @@ pub mod locality;
 mod normalization;
 mod permissive;
 pub mod proxy;
+pub mod qualification;
 pub mod routing;
 pub mod stream;
 pub mod validation;

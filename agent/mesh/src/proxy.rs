@@ -22,9 +22,10 @@ mod service_route;
 mod settings;
 mod transparent;
 mod upstream_chain;
+mod upstream_name;
 mod upstream_settings;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use lictor_api::{
     mesh::v1::UpstreamRequest,
@@ -133,6 +134,8 @@ pub struct CompileOptions<'a> {
     pub supports_http_target_ports: bool,
     /// Whether the proxy's version can send request bodies to an authorization service.
     pub supports_authorization_body: bool,
+    /// Whether the proxy's version can match the source `*.NAMESPACE`.
+    pub supports_namespace_wildcards: bool,
     /// The catalog node of a registered proxy. The node may supply the proxy's locality.
     pub node: Option<&'a str>,
     /// The caller whose ACL permissions decide which endpoints are included. `None` includes all
@@ -211,13 +214,27 @@ fn compile_inbound_rules(
     options: CompileOptions<'_>,
 ) -> (Policy, RequestHandling) {
     let (entries, service) = (&state.config_entries, subject.service());
-    let registration = match subject {
-        Subject::Proxy(registered) => Some(&registered.proxy),
+    let mut policy = Policy::compile(state, topics, service, options.default_allow);
+    if !options.supports_namespace_wildcards {
+        policy.expand_namespace_wildcards(state, topics);
+    }
+    // An authorization service is found by its catalog name. Otherwise a namespace could replace
+    // the mesh-wide `authz` with its own.
+    let mut resolve = |name: &mut String| {
+        *name = upstream_name::resolve(state, topics, service, name).unwrap_or_default().into();
+    };
+    let mut registration = match subject {
+        Subject::Proxy(registered) => Some(Cow::Borrowed(&registered.proxy)),
         Subject::Service(_) => None,
     };
-    let policy = Policy::compile(state, topics, service, options.default_allow);
+    let mut upstreams = Cow::Borrowed(options.upstreams);
+    if ext_authz_extensions(entries, service).next().is_some() {
+        let registered = registration.iter_mut().flat_map(|it| &mut it.to_mut().upstreams);
+        registered.for_each(|upstream| resolve(&mut upstream.destination_name));
+        upstreams.to_mut().iter_mut().for_each(|upstream| resolve(&mut upstream.service));
+    }
     let handling =
-        RequestHandling::compile(entries, topics, service, registration, options.upstreams);
+        RequestHandling::compile(entries, topics, service, registration.as_deref(), &upstreams);
     (policy, handling)
 }
 

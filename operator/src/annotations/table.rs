@@ -129,6 +129,8 @@ pub const PODS: &[Annotation] = &[
 pub const OTHERS: &[[&str; 3]] = &[
     ["connect-inject", "Namespace, label",
         "default for pods in the namespace that lack the annotation"],
+    ["qualified-names", "Namespace, label",
+        "whether the namespace's services are named [`NAME.NAMESPACE`](namespaces.md)"],
     ["transparent-proxy", "Namespace, label",
         "default for pods in the namespace that lack the annotation"],
     ["service-ignore", "Service, label",
@@ -180,7 +182,7 @@ pub const WITHOUT_EFFECT: &[[&str; 3]] = &[
     ["envoy-extra-args", "", "the sidecar is not Envoy"],
     ["gateway-*", "", "gateways are not supported"],
     ["mesh-gateway-container-port", "", "gateways are not supported"],
-    ["consul-namespace", "", "Consul namespaces are not supported"],
+    ["consul-namespace", "", "a pod's [namespace](namespaces.md) in the mesh follows from its Kubernetes namespace"],
     ["dual-stack", "", "the sidecar listens on IPv4 and IPv6"],
     ["mesh-inject", "", "use connect-inject instead"],
     ["telemetry-collector*", "", "there is no telemetry collector"],

@@ -232,7 +232,7 @@ fn created(namespace: &str, day: u8, uid: &str) -> Arc<Service> {
 /// Computes the namespace that owns each service name from the Services alone, without stored
 /// ownership records.
 fn owners_without_claims(services: &[Arc<Service>]) -> Owners {
-    compute_owners(&[], [], services, Naming::Plain)
+    compute_owners(&[], &BTreeSet::new(), [], services, Naming::Plain)
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn recorded_name_owner_overrides_service_in_other_namespace() {
     let (foreign, naming) = ([created("bank", 1, "a")], Naming::Plain);
     let (service, namespace) = ("web".to_owned(), "shop".to_owned());
     let claims = [Claim { service, namespace, ..Claim::default() }];
-    let owners = compute_owners(&claims, [], &foreign, naming);
+    let owners = compute_owners(&claims, &BTreeSet::new(), [], &foreign, naming);
     assert_eq!(owners, owners_with_web_owner("shop"));
     assert_eq!(new_claims(&claims, &owners, &foreign, naming), []);
     let [made] = &new_claims(&[], &owners_with_web_owner("bank"), &foreign, naming)[..] else {
@@ -299,7 +299,7 @@ fn ownership_is_case_insensitive() {
 fn supports_namespace_suffix() {
     let naming = Naming::WithNamespace;
     let services = [created("bank", 1, "a"), created("shop", 2, "b")];
-    let owners = compute_owners(&[], [], &services, naming);
+    let owners = compute_owners(&[], &BTreeSet::new(), [], &services, naming);
     let expected = [("web-bank", "bank"), ("web-shop", "shop")];
     assert_eq!(owners, expected.map(|(name, owner)| (name.to_owned(), owner.to_owned())).into());
     let check = |pod: &Pod, expect: &str| {

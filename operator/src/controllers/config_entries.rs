@@ -184,10 +184,11 @@ impl<S: Servers> Controller<S> {
     }
 
     /// Adds the ServiceIntentions objects to `rules`, and passes them to the exposure controller.
-    fn publish_security_rules(&self, mut rules: MeshSecurityRules) {
+    fn publish_security_rules(&self, mut rules: MeshSecurityRules, owners: &Owners) {
         let objects = self.listed_objects().filter(|object| !object.is_terminating());
         let intentions = objects.filter(|object| object.kind.entry == SERVICE_INTENTIONS);
         rules.intentions = intentions
+            .map(|object| object.resolve(owners))
             .filter_map(|object| Some((object.reference(), object.configured_service_name()?)))
             .collect();
         self.rules.send_replace(Some(rules));
@@ -204,7 +205,7 @@ impl<S: Servers> Controller<S> {
             Err(error) => return self.report_unreachable(&error).await,
         };
         let intentions = stored.values().flatten().filter_map(Entry::intentions);
-        self.allowed = Arc::new(IntentionTable::new(intentions));
+        self.allowed = Arc::new(IntentionTable::new(intentions, owners.clone()));
         self.context.intentions.share(&self.allowed);
 
         let mut plan = self.plan_listed_kinds(&stored, &owners);
@@ -218,13 +219,13 @@ impl<S: Servers> Controller<S> {
         let mut outcomes: Vec<SyncOutcome> =
             plan.synced.drain(..).map(|object| (object, Ok(false))).collect();
         for (object, why) in plan.refused.drain(..) {
-            if matches!(why, Conflict::NoOwner { .. }) && is_in_owner_grace_period(&object) {
+            if matches!(why, Conflict::NoOwner { .. } | Conflict::UnknownNamespace(_)) && is_in_owner_grace_period(&object) {
                 is_in_sync = false;
             } else {
                 outcomes.push((object, Err((&why).into())));
             }
         }
-        outcomes.extend(self.apply_plan(plan, &stored).await);
+        outcomes.extend(self.apply_plan(plan, &stored, &owners).await);
         is_in_sync &= outcomes.iter().all(|(_, outcome)| outcome.is_ok());
         is_in_sync &= self.update_statuses(outcomes).await;
         self.remove_legacy_finalizers().await && is_in_sync
@@ -244,7 +245,7 @@ impl<S: Servers> Controller<S> {
 
     /// Applies the removals and writes of `plan`, and tells the other controllers what the servers
     /// store afterwards. Returns the outcomes of the written objects.
-    async fn apply_plan(&self, mut plan: Plan, stored: &StoredEntries) -> Vec<SyncOutcome> {
+    async fn apply_plan(&self, mut plan: Plan, stored: &StoredEntries, owners: &Owners) -> Vec<SyncOutcome> {
         let (mut rules, mut protocols) =
             (MeshSecurityRules::default(), ServiceProtocols::default());
         for entry in stored.values().flatten() {
@@ -294,7 +295,7 @@ impl<S: Servers> Controller<S> {
             }
         }
         self.publish_stored_chains(chains);
-        self.publish_security_rules(rules);
+        self.publish_security_rules(rules, owners);
         self.context.protocols.send_if_modified(|known| known.replace(protocols) != *known);
         outcomes
     }

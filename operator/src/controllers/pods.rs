@@ -18,7 +18,7 @@ use std::{
 };
 
 use k8s_openapi::{
-    api::core::v1::{Namespace, Node, Pod, Service},
+    api::{core::v1::{Namespace, Node, Pod, Service}, discovery::v1::EndpointSlice},
     jiff::Timestamp,
 };
 use kube::{
@@ -35,7 +35,7 @@ pub use self::registrar::{clear, clear_node, reasons};
 use self::{
     addresses::WantedAddresses,
     registrar::{Claims, Registrar},
-    view::View,
+    view::{MANUAL_SLICES_SELECTOR, View},
 };
 use super::{MAX_RETRY_INTERVAL, protection, routes};
 use crate::{
@@ -112,7 +112,7 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     });
 }
 
-/// Starts the watches that keep the cached pods, Services, namespaces and nodes up to date. The
+/// Starts the watches that keep the cached Kubernetes objects up to date. The
 /// route controller shares the Service watch, and the protection controller the pod watch.
 fn start_watches(
     tasks: &Tasks,
@@ -136,6 +136,9 @@ fn start_watches(
     let namespaces = Api::<PartialObjectMeta<Namespace>>::all(client.clone());
     let view = Arc::clone(shared);
     follow(tasks, namespaces, all.clone(), move |event| view.update(|view| view.namespace(event)));
+    let (slices, view) = (Api::<EndpointSlice>::all(client.clone()), Arc::clone(shared));
+    let manual = all.clone().labels(MANUAL_SLICES_SELECTOR);
+    follow(tasks, slices, manual, move |event| view.update(|view| view.manual_slice(event)));
     let nodes = Api::<PartialObjectMeta<Node>>::all(client.clone());
     let view = Arc::clone(shared);
     follow(tasks, nodes, all, move |event| view.update(|view| view.node(event)));
@@ -202,8 +205,9 @@ async fn run<S: Servers>(
         shared.changed.notified().await;
     }
     let mut registrar = Registrar::new(&context.servers, &context.config);
-    let mut of_pods = NoticePublisher { events: events.clone(), published: BTreeMap::new() };
-    let mut of_services = NoticePublisher { events, published: BTreeMap::new() };
+    let [mut of_pods, mut of_services, mut of_namespaces] = std::array::from_fn(|_| {
+        NoticePublisher { events: events.clone(), published: BTreeMap::new() }
+    });
     // The blocking query for claims outlives a reconciliation, because cancelling it closes its
     // connection. The next write would then need a new connection, which Kubernetes refuses while
     // it reports every server as unready, as after a kubelet restart.
@@ -215,6 +219,10 @@ async fn run<S: Servers>(
         let notices = registrar.reconcile_dirty_pods(&shared.view).await;
         registrar.publish_exposure(&lock(&shared.view), notices.keys(), &context.pod_exposures);
         of_pods.announce(notices);
+        if let Some(notices) = registrar.take_namespace_notices() {
+            of_namespaces.published.retain(|key, _| notices.contains_key(key));
+            of_namespaces.announce(notices);
+        }
         histogram!(RECONCILE_DURATION).record(started.elapsed());
         if let Some(pods) = registrar.mesh_pods() {
             routes.set_mesh_pods(pods);
@@ -312,11 +320,11 @@ fn publish_owners<S: Servers>(
     registrar: &Registrar<'_, S>,
     shared: &watch::Sender<Option<Owners>>,
 ) {
-    let Some(owners) = registrar.known_owners() else { return };
+    let Some(owners) = registrar.stored_owners() else { return };
     shared.send_if_modified(|shared| {
-        let differs = shared.as_ref() != Some(owners);
+        let differs = shared.as_ref() != Some(&*owners);
         if differs {
-            *shared = Some(owners.clone());
+            *shared = Some(owners.into_owned());
         }
         differs
     });

@@ -116,6 +116,19 @@ impl JsonSchema for Peer {
     }
 }
 
+/// The name of a Kubernetes namespace, or an empty string.
+pub struct Namespace;
+
+impl JsonSchema for Namespace {
+    fn schema_name() -> Cow<'static, str> {
+        "Namespace".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({"type": "string", "maxLength": 63, "pattern": "^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$"})
+    }
+}
+
 /// A Consul Enterprise namespace or partition name. The schema rejects values other than `default`,
 /// because ignoring them would make the reference match a different service.
 pub struct Tenancy;
@@ -136,8 +149,8 @@ fn string_schema_with_rule(rule: &str) -> Schema {
         "maxLength": 253,
         "x-kubernetes-validations": [{
             "rule": rule,
-            "message": "is not supported: a service has one name in the mesh, without peers, \
-                        sameness groups, namespaces and partitions",
+            "message": "is not supported: the mesh has no peers, sameness groups or partitions, and \
+                        a Registration has no namespace",
         }],
     })
 }

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 
-use super::schema::{
+use super::schema::{Namespace, 
     Duration, EnvoyExtension, Expose, MeshGateway, Peer, Tenancy, TransparentProxy,
 };
 
@@ -113,8 +113,9 @@ pub struct Upstream {
     pub name: Option<String>,
     /// Cluster peer. Not supported: must be empty.
     pub peer: Option<Peer>,
-    /// Consul namespace. Only `default` is supported.
-    pub namespace: Option<Tenancy>,
+    /// Kubernetes namespace of the service, or `default` for an unqualified name. With qualified
+    /// names, it defaults to the namespace of this object.
+    pub namespace: Option<Namespace>,
     /// Consul admin partition. Only `default` is supported.
     pub partition: Option<Tenancy>,
     /// Complete Envoy listener configuration, as JSON.

@@ -14,7 +14,7 @@ pub struct ServiceIntentions {
     pub destination: Destination,
     /// Source services to allow or deny.
     #[schemars(length(min = 1, max = 512))]
-    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub sources: Vec<Source>,
     /// JWT that every allowed request from these sources must carry. The destination's protocol
     /// must be `http`, `http2` or `grpc`.
@@ -24,11 +24,13 @@ pub struct ServiceIntentions {
 /// The protected service.
 #[derive(JsonSchema)]
 pub struct Destination {
-    /// Lowercase service name, or `*` for all services.
+    /// Lowercase service name, or `*` for all services of the namespace.
     #[schemars(length(min = 1, max = 128), regex(pattern = r"^(\*|[a-z0-9._-]+)$"))]
     pub name: String,
-    /// Consul namespace. Only `default` is supported.
-    pub namespace: Option<Tenancy>,
+    /// Kubernetes namespace of the service, `default` for an unqualified name, or `*` for all
+    /// namespaces. With qualified names, it defaults to the namespace of this object.
+    #[schemars(length(max = 63), regex(pattern = r"^(\*|[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$"))]
+    pub namespace: Option<String>,
     /// Consul admin partition. Only `default` is supported.
     pub partition: Option<Tenancy>,
 }
@@ -39,9 +41,12 @@ pub struct Destination {
 #[schemars(extend("x-kubernetes-validations" = [{
     "rule": "has(self.action) != (has(self.permissions) && size(self.permissions) > 0)",
     "message": "exactly one of action and permissions must be set",
+}, {
+    "rule": "!has(self.__namespace__) || self.__namespace__ != '*' || self.name == '*'",
+    "message": "the namespace * needs the name *",
 }]))]
 pub struct Source {
-    /// Lowercase name of the source service, or `*` for all services.
+    /// Lowercase name of the source service, or `*` for all services of the namespace.
     #[schemars(length(min = 1, max = 128), regex(pattern = r"^(\*|[a-z0-9._-]+)$"))]
     pub name: String,
     /// Whether to `allow` or `deny` connections from this source.
@@ -57,8 +62,10 @@ pub struct Source {
     pub peer: Option<Peer>,
     /// Sameness group. Not supported: must be empty.
     pub sameness_group: Option<Peer>,
-    /// Consul namespace. Only `default` is supported.
-    pub namespace: Option<Tenancy>,
+    /// Kubernetes namespace of the service, `default` for an unqualified name, or `*` for all
+    /// namespaces. With qualified names, it defaults to the namespace of this object.
+    #[schemars(length(max = 63), regex(pattern = r"^(\*|[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$"))]
+    pub namespace: Option<String>,
     /// Consul admin partition. Only `default` is supported.
     pub partition: Option<Tenancy>,
 }

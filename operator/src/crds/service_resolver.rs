@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 
-use super::schema::{Duration, Json, LocalityPriority, Peer, Tenancy, Timeout};
+use super::schema::{Namespace, Duration, Json, LocalityPriority, Peer, Tenancy, Timeout};
 
 /// Defines which instances receive the traffic for the service that has this object's name.
 #[derive(JsonSchema)]
@@ -57,8 +57,9 @@ pub struct Redirect {
     pub peer: Option<Peer>,
     /// Sameness group. Not supported: must be empty.
     pub sameness_group: Option<Peer>,
-    /// Consul namespace. Only `default` is supported.
-    pub namespace: Option<Tenancy>,
+    /// Kubernetes namespace of the service, or `default` for an unqualified name. With qualified
+    /// names, it defaults to the namespace of this object.
+    pub namespace: Option<Namespace>,
     /// Consul admin partition. Only `default` is supported.
     pub partition: Option<Tenancy>,
 }
@@ -79,8 +80,9 @@ pub struct Failover {
     pub policy: Option<Json>,
     /// Sameness group. Not supported: must be empty.
     pub sameness_group: Option<Peer>,
-    /// Consul namespace. Only `default` is supported.
-    pub namespace: Option<Tenancy>,
+    /// Kubernetes namespace of the service, or `default` for an unqualified name. With qualified
+    /// names, it defaults to the namespace of this object.
+    pub namespace: Option<Namespace>,
 }
 
 /// A failover target.
@@ -95,8 +97,9 @@ pub struct Target {
     pub datacenter: Option<String>,
     /// Cluster peer. Not supported: must be empty.
     pub peer: Option<Peer>,
-    /// Consul namespace. Only `default` is supported.
-    pub namespace: Option<Tenancy>,
+    /// Kubernetes namespace of the service, or `default` for an unqualified name. With qualified
+    /// names, it defaults to the namespace of this object.
+    pub namespace: Option<Namespace>,
     /// Consul admin partition. Only `default` is supported.
     pub partition: Option<Tenancy>,
 }

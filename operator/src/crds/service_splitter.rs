@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 
-use super::schema::{HeaderModifiers, Tenancy};
+use super::schema::{Namespace, HeaderModifiers, Tenancy};
 
 /// Splits the requests for the service that has this object's name across services or subsets.
 #[derive(JsonSchema)]
@@ -32,8 +32,9 @@ pub struct Split {
     pub request_headers: Option<HeaderModifiers>,
     /// Changes to the headers of responses.
     pub response_headers: Option<HeaderModifiers>,
-    /// Consul namespace. Only `default` is supported.
-    pub namespace: Option<Tenancy>,
+    /// Kubernetes namespace of the service, or `default` for an unqualified name. With qualified
+    /// names, it defaults to the namespace of this object.
+    pub namespace: Option<Namespace>,
     /// Consul admin partition. Only `default` is supported.
     pub partition: Option<Tenancy>,
 }

@@ -4,7 +4,6 @@
 //! Other replicas do not warn.
 
 use std::{
-    borrow::Cow,
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError, Weak},
 };
@@ -14,23 +13,25 @@ use kube::ResourceExt as _;
 use lictor_api::{
     contract::ANNOTATION_SERVICE,
     names::fold,
+    namespace::{self, patterns_matching, qualify_reference},
     types::intention::{IntentionAction, ServiceIntentions},
-    upstream::Upstream,
+    upstream::{Upstream, split_namespace_label},
 };
 
-use crate::{annotations, config::Inject, contract::KUBERNETES_SERVICE, pod};
+use crate::{annotations, claims::{Naming, Owners, is_qualified}, config::Inject, contract::KUBERNETES_SERVICE, pod};
 
-/// The wildcard source or destination.
-const WILDCARD_SERVICE: &str = "*";
-
-/// Intentions by destination and source. The value is whether the connection is allowed.
+/// The stored intentions, and the owners that their names depend on.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct IntentionTable(BTreeMap<String, BTreeMap<String, bool>>);
+pub struct IntentionTable {
+    /// Whether the connection is allowed, by destination and source.
+    rules: BTreeMap<String, BTreeMap<String, bool>>,
+    owners: Owners,
+}
 
 impl IntentionTable {
     /// Builds the table from `service-intentions` entries. Pass all of the servers' entries,
     /// because entries created outside this cluster also allow connections.
-    pub fn new<'a>(entries: impl IntoIterator<Item = &'a ServiceIntentions>) -> Self {
+    pub fn new<'a>(entries: impl IntoIterator<Item = &'a ServiceIntentions>, owners: Owners) -> Self {
         let rules = entries.into_iter().map(|entry| {
             // A source with L7 permissions was configured on purpose and needs no warning.
             let sources = entry.sources.iter().map(|source| {
@@ -38,33 +39,53 @@ impl IntentionTable {
             });
             (fold(&entry.name).into_owned(), sources.collect())
         });
-        Self(rules.collect())
+        Self { rules: rules.collect(), owners }
     }
 
-    /// Returns whether `source` may connect to `destination`. Both names must be lowercase. An
-    /// exact destination takes precedence over a wildcard, then an exact source.
+    /// Returns whether `source` may connect to `destination`. Both names must be lowercase. The
+    /// narrowest destination decides, and then the narrowest source.
     fn allows(&self, source: &str, destination: &str) -> bool {
-        let rule = |destination: &str, source: &str| self.0.get(destination)?.get(source).copied();
-        let decides = [
-            (destination, source),
-            (destination, WILDCARD_SERVICE),
-            (WILDCARD_SERVICE, source),
-            (WILDCARD_SERVICE, WILDCARD_SERVICE),
-        ];
-        decides.into_iter().find_map(|(to, from)| rule(to, from)).unwrap_or(false)
+        let mut entries = patterns_matching(destination).filter_map(|it| self.rules.get(&*it));
+        let rule = entries.find_map(|sources| patterns_matching(source).find_map(|it| sources.get(&*it)));
+        rule.is_some_and(|allows| *allows)
+    }
+
+    /// Returns the catalog name of an upstream of a pod in `namespace`, in lowercase.
+    fn resolve(&self, upstream: &str, namespace: &str) -> Option<String> {
+        let upstream = fold(upstream);
+        match split_namespace_label(&upstream) {
+            Some((service, namespace)) => {
+                namespace::resolve(service, namespace, |it| self.owners.get(it).map(String::as_str))
+            }
+            None if is_qualified(&self.owners, namespace) => {
+                Some(qualify_reference(&upstream, namespace).into_owned())
+            }
+            None => Some(upstream.into_owned()),
+        }
+    }
+
+    /// Returns the short name of a service, and its namespace if that has qualified names.
+    fn split<'a>(&self, service: &'a str) -> (&'a str, &'a str) {
+        let qualified = namespace::split(service).filter(|it| is_qualified(&self.owners, it.1));
+        qualified.unwrap_or((service, namespace::DEFAULT))
     }
 
     /// Returns advice for the user on how to change the intentions so that `source` may connect to
     /// `destination`.
     fn suggest_fix(&self, source: &str, destination: &str) -> String {
-        if self.0.contains_key(destination) {
+        let (short, destination_namespace) = self.split(destination);
+        let source = match self.split(source) {
+            (name, namespace) if namespace == destination_namespace => name.to_owned(),
+            (name, namespace) => format!("{name}, namespace: {namespace}"),
+        };
+        if self.rules.contains_key(destination) {
             return format!("add {{name: {source}, action: allow}} to its intentions' sources");
         }
-        let object = destination.replace('_', "-");
+        let object = short.replace('_', "-");
         format!(
             "apply in its namespace {{apiVersion: consul.hashicorp.com/v1alpha1, kind: \
              ServiceIntentions, metadata: {{name: {object}}}, spec: {{destination: {{name: \
-             {destination}}}, sources: [{{name: {source}, action: allow}}]}}}}"
+             {short}}}, sources: [{{name: {source}, action: allow}}]}}}}"
         )
     }
 }
@@ -90,15 +111,14 @@ impl Intentions {
         inject: &Inject,
     ) -> Vec<String> {
         let shared = self.0.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
-        let known = shared
-            .zip(predict_service_name(pod, namespace, inject))
-            .filter(|_| !inject.allow_by_default);
-        let Some((allowed, source)) = known else { return Vec::new() };
+        let Some(allowed) = shared.filter(|_| !inject.allow_by_default) else { return Vec::new() };
+        let naming = Naming::configured(inject).in_namespace(&allowed.owners, namespace);
+        let Some(source) = predict_service_name(pod, namespace, naming) else { return Vec::new() };
         // Only the servers know which service a prepared query resolves to.
         let services = upstreams.iter().filter(|upstream| upstream.query().is_none());
-        let names = services.map(|upstream| fold(&upstream.service));
+        let names = services.filter_map(|upstream| allowed.resolve(&upstream.service, namespace));
         let refused = names.filter(|destination| !allowed.allows(&source, destination));
-        let warning = |destination: Cow<'_, str>| {
+        let warning = |destination: String| {
             let remedy = allowed.suggest_fix(&source, &destination);
             format!("no intention lets {source} connect to {destination}: {remedy}")
         };
@@ -107,15 +127,13 @@ impl Intentions {
 }
 
 /// Predicts the pod's service name, in lowercase.
-fn predict_service_name(pod: &Pod, namespace: &str, inject: &Inject) -> Option<String> {
+fn predict_service_name(pod: &Pod, namespace: &str, naming: Naming) -> Option<String> {
     // In a multi-service pod, the upstreams belong to the first service.
     let annotation = |name| annotations::list(pod.annotations(), name).first().copied();
     if let Some(name) = annotation(ANNOTATION_SERVICE).or_else(|| annotation(KUBERNETES_SERVICE)) {
-        return Some(fold(name).into_owned());
+        return Some(naming.annotated_service(&fold(name), namespace));
     }
-    let suffix = if inject.namespace_suffix { format!("-{namespace}") } else { String::new() };
-    let named = pod::has_own_account(pod);
-    named.then(|| format!("{}{suffix}", fold(pod::service_account(pod))))
+    pod::has_own_account(pod).then(|| naming.service(pod::service_account(pod), namespace))
 }
 
 #[cfg(test)]
@@ -143,7 +161,7 @@ mod tests {
 
     #[test]
     fn most_specific_intention_applies() {
-        let allowed = IntentionTable::new(&entries());
+        let allowed = IntentionTable::new(&entries(), Owners::new());
         for (source, destination, expect) in [
             ("web", "db", true),
             ("api", "db", false),
@@ -157,13 +175,27 @@ mod tests {
     }
 
     #[test]
+    fn resolves_upstreams_in_the_namespace_of_a_qualified_pod() {
+        let team = json!({"Name": "*.shop", "Sources": [{"Name": "*.shop", "Action": "allow"}]});
+        let entries = [serde_json::from_value(team).unwrap()];
+        let owners = [("*.shop".to_owned(), "shop".to_owned())].into();
+        let (shared, allowed) = (Intentions::default(), IntentionTable::new(&entries, owners).into());
+        shared.share(&allowed);
+        let upstreams = upstream::parse("db:1,db.svc.default.ns:2").unwrap();
+        let warnings = shared.warnings(&pod("web"), "shop", &upstreams, &Inject::default());
+        let [warning] = &warnings[..] else { panic!("{warnings:?}") };
+        assert!(warning.starts_with("no intention lets web.shop connect to db: "), "{warning}");
+        assert!(warning.contains("{name: web, namespace: shop, action: allow}"), "{warning}");
+    }
+
+    #[test]
     fn warns_about_denied_upstream_with_fix() {
         let (shared, mut inject) = (Intentions::default(), Inject::default());
         let upstreams = upstream::parse("db:1,cache:2,new_one:3,prepared_query:any:4").unwrap();
         let warnings =
             |account, inject: &Inject| shared.warnings(&pod(account), "shop", &upstreams, inject);
         assert!(warnings("web", &inject).is_empty(), "a follower does not warn");
-        let allowed = Arc::new(IntentionTable::new(&entries()));
+        let allowed = Arc::new(IntentionTable::new(&entries(), Owners::new()));
         shared.share(&allowed);
         let [cache, new] = &warnings("web", &inject)[..] else { panic!("two are refused") };
         let remedy = "add {name: web, action: allow} to its intentions' sources";

@@ -1,10 +1,19 @@
 //! Reads the injection settings from a namespace's labels.
 
+use lictor_api::namespace::{DEFAULT, QUALIFIED_NAMES_LABEL};
+
 use crate::{
     annotations::{self, InvalidValue, Pairs},
     config::Config,
     contract::{INJECT, TRANSPARENT_PROXY},
+    crds::is_admin_namespace,
 };
+
+/// Returns whether a namespace may have qualified names. In an administrators' namespace, the
+/// destination `*` must keep meaning the whole mesh.
+pub fn can_be_qualified(name: &str, config: &Config) -> bool {
+    !(name == DEFAULT || config.excludes(name) || is_admin_namespace(name, config))
+}
 
 /// A namespace's labels. Each accessor returns `None` if its label is not set.
 #[derive(Debug, Clone, Default)]
@@ -28,6 +37,13 @@ impl NamespaceLabels {
 
     pub fn is_transparent(&self) -> Result<Option<bool>, InvalidValue> {
         self.boolean(TRANSPARENT_PROXY)
+    }
+
+    /// Returns whether the label or the chart requests qualified names. The namespace may still
+    /// have other names, which only the leader knows.
+    pub fn requests_qualified_names(&self, config: &Config) -> bool {
+        let label = self.boolean(QUALIFIED_NAMES_LABEL).ok().flatten();
+        label.unwrap_or(config.inject.qualified_names) && can_be_qualified(&self.name, config)
     }
 
     /// Returns whether the API server sends pods without the annotation to the webhook. It also

@@ -65,13 +65,13 @@ impl<'a> PodIdentity<'a> {
         naming: Naming,
     ) -> Self {
         let selecting = claims::selecting_services(pod, services.iter().copied());
-        let mut names = claims::names(pod, &selecting, naming);
+        let mut names = claims::names(pod, &selecting, services, naming);
         let mut replacement_name = None;
         if let (Some(held_name), [name]) = (held_name, &mut names[..])
             && name.service != held_name
             && claims::annotated_service_name(pod).is_none()
             // The Service may be applied just after its workload.
-            && (selecting.is_empty() || !pod::is_pending(pod))
+            && (!pod::is_pending(pod) || selecting.is_empty() && naming != Naming::Qualified)
         {
             let namespace = pod.namespace().unwrap_or_default();
             let mut candidates = selecting.iter().map(|service| service.name_any());
@@ -104,15 +104,18 @@ impl<'a> PodIdentity<'a> {
         ) {
             return None;
         }
+        let namespace = self.pod.namespace().unwrap_or_default();
+        let short = self.naming.without_suffix(&held.service, &namespace);
+        let short = short.filter(|_| self.naming == Naming::Qualified).unwrap_or(&held.service);
         let (name, next) = (&held.service, &next.service);
         let account = match qualifies(held) {
             Ok(()) => String::new(),
-            Err(_) => format!(", and use a ServiceAccount named {name:?}"),
+            Err(_) => format!(", and use a ServiceAccount named {short:?}"),
         };
         Some(format!(
             "this pod keeps the service name {name:?}, but its replacement will be named {next:?} \
              and have that name's intentions; to keep the name, add the annotation \
-             {LICTOR_PREFIX}{ANNOTATION_SERVICE}: {name:?} to the pod template{account}"
+             {LICTOR_PREFIX}{ANNOTATION_SERVICE}: {short:?} to the pod template{account}"
         ))
     }
 
@@ -132,12 +135,26 @@ impl<'a> PodIdentity<'a> {
 
     /// Returns whether a Service makes the pod an endpoint of `service`. Any Service counts for a
     /// single-service pod, unless it would give the pod another name. Each name of a multi-service
-    /// pod has its own Service.
+    /// pod has its own Service. So has a qualified name, because a canary or a database replica
+    /// shares the name but must not receive its traffic.
     fn is_endpoint_of(&self, service: &str) -> bool {
         let namespace = self.pod.namespace().unwrap_or_default();
+        let accepts_any_service = self.names.len() == 1
+            && self.replacement_name.is_none()
+            && !(self.naming == Naming::Qualified && self.has_own_service(service));
         self.selecting.iter().any(|selecting| {
-            self.names.len() == 1 && self.replacement_name.is_none()
+            accepts_any_service
                 || self.naming.matches_catalog_name(&selecting.name_any(), &namespace, service)
+        })
+    }
+
+    /// Returns whether a Service with a selector has the name `service`. That selector decides which
+    /// pods are instances.
+    fn has_own_service(&self, service: &str) -> bool {
+        let namespace = self.pod.namespace().unwrap_or_default();
+        self.services.iter().any(|other| {
+            self.naming.matches_catalog_name(&other.name_any(), &namespace, service)
+                && self.naming.name_and_namespace(other).is_some_and(|(_, of)| of == namespace)
         })
     }
 
@@ -170,11 +187,6 @@ impl<'a> PodIdentity<'a> {
     fn role_when_unselected(&self, service: &str) -> Role {
         let (pod, namespace) = (self.pod, self.pod.namespace().unwrap_or_default());
         let matches_name = |name: &str| self.naming.matches_catalog_name(name, &namespace, service);
-        // If a Service has the name, its selector alone decides which pods are instances.
-        let has_service = self.services.iter().any(|other| {
-            matches_name(&other.name_any())
-                && self.naming.name_and_namespace(other).is_some_and(|(_, of)| of == namespace)
-        });
         let is_workload =
             pod::workloads(pod).into_iter().any(matches_name) || matches_name(&pod.name_any());
         // Charts put the same label on an application and on its workers, which have no port.
@@ -183,7 +195,7 @@ impl<'a> PodIdentity<'a> {
                 && !pod::service_ports(pod, pod::first_container_port(pod)).is_empty();
         let is_named =
             is_workload || is_labeled_server || claims::annotated_service_name(pod).is_some();
-        if is_named && !has_service && !pod::belongs_to_job(pod) {
+        if is_named && !self.has_own_service(service) && !pod::belongs_to_job(pod) {
             Role::Instance
         } else {
             Role::IdentityOnly

@@ -51,7 +51,7 @@ fn desired_with_services(
     registered: Option<&str>,
     services: &[Arc<Service>],
 ) -> DesiredState {
-    let mut owners = claims::compute_owners(&[], [], services, Naming::Plain);
+    let mut owners = claims::compute_owners(&[], &BTreeSet::new(), [], services, Naming::Plain);
     let services: Vec<&Service> = services.iter().map(AsRef::as_ref).collect();
     desired_state(pod, registered, context(&services, &BTreeSet::new()), &mut owners)
 }

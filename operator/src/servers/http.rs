@@ -22,6 +22,7 @@ use lictor_api::{
     client::{Answer, Client, ClientError, Config as ClientConfig, ConfigError, Token, escape},
     contract::META_SYNTHETIC_NODE,
     names::fold,
+    namespace::QUALIFIED_NAMESPACES_PATH,
     types::{
         catalog::{Node, NodeServiceList},
         claim::{Claim, ClaimChanges},
@@ -261,6 +262,13 @@ impl Servers for HttpServers {
 
     async fn claim(&self, changes: &ClaimChanges) -> Result<(), ServersError> {
         self.put(CLAIMS_PATH, changes).await
+    }
+
+    async fn set_qualified(&self, namespace: &str, is_qualified: bool) -> Result<(), ServersError> {
+        let method = if is_qualified { Method::PUT } else { Method::DELETE };
+        let path = format!("{QUALIFIED_NAMESPACES_PATH}{}", escape(namespace));
+        let what = format!("{method} {path}");
+        require_success(self.send(method, &path, &[], Bytes::new()).await?, what).map(drop)
     }
 
     async fn assign_addresses(

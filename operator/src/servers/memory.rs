@@ -254,6 +254,22 @@ impl Servers for MemoryServers {
         Ok(())
     }
 
+    async fn set_qualified(&self, namespace: &str, is_qualified: bool) -> Result<(), ServersError> {
+        let (mut state, record) = (self.state(), lictor_api::namespace::wildcard(namespace));
+        let refused = |status, body| Err(ServersError::Refused { what: record.clone(), status, body });
+        let foreign = state.claims.keys().find(|name| name.ends_with(&record[1..]));
+        match foreign {
+            _ if state.lacks_routes => return refused(404, String::new()),
+            _ if !is_qualified => drop(state.claims.remove(&record)),
+            Some(name) => return refused(409, format!("{name} is in use")),
+            None => {
+                let (service, namespace) = (record.clone(), namespace.to_owned());
+                state.claims.insert(record, Claim { service, namespace, ..Claim::default() });
+            }
+        }
+        Ok(())
+    }
+
     async fn assign_addresses(
         &self,
         service: &str,

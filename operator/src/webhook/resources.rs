@@ -4,17 +4,20 @@
 //! The webhook is advisory, and the API server skips it while no operator responds. The controller
 //! and the servers make the same checks, and the object's status reports the result.
 
+use std::collections::BTreeSet;
+
 use kube::{
     ResourceExt as _,
     api::DynamicObject,
     core::admission::{AdmissionRequest, AdmissionResponse},
 };
+use lictor_api::{namespace::wildcard, types::config_entry::{InvalidEntry, list, text}};
 use lictor_validation::check_sidecar_settings;
-use serde_json::Map;
+use serde_json::{Map, Value};
 
 use crate::{
     config::Config,
-    crds::{KINDS, REGISTRATION, is_admin_namespace},
+    crds::{KINDS, REGISTRATION, is_admin_namespace, references::resolve},
 };
 
 /// Admits a custom resource, with warnings if it or some of its fields will have no effect. Rejects
@@ -22,11 +25,16 @@ use crate::{
 pub(super) fn admit(
     request: &AdmissionRequest<DynamicObject>,
     config: &Config,
+    is_qualified: bool,
 ) -> AdmissionResponse {
     let mut response = AdmissionResponse::from(request);
     let kind = KINDS.iter().find(|kind| kind.name == request.kind.kind);
     let (Some(kind), Some(object)) = (kind, &request.object) else { return response };
-    let (name, spec) = (object.name_any(), &object.data["spec"]);
+    let (name, written) = (object.name_any(), &object.data["spec"]);
+    // Other namespaces are unknown here, so only the object's status can report them.
+    let namespace = request.namespace.as_deref().unwrap_or_default();
+    let owners = is_qualified.then(|| (wildcard(namespace), namespace.to_owned()));
+    let spec = &resolve(kind, namespace, &name, written, &owners.into_iter().collect()).spec;
     let mut warnings = Vec::new();
     if let Some(namespace) = request.namespace.as_deref()
         && kind.is_mesh_wide(&kind.entry_name(&name, spec))
@@ -41,7 +49,7 @@ pub(super) fn admit(
     let entry = kind.config_entry(&name, spec, Map::new());
     // The CRD's schema checks the rest, and its messages use the resource's field names.
     let checked = entry.map(|entry| {
-        entry.check_required_extensions().and_then(|()| check_sidecar_settings(&entry))
+        entry.check_required_extensions().and_then(|()| check_sidecar_settings(&entry)).and_then(|()| check_unique_sources(written))
     });
     match checked {
         Err(error) if kind.entry != REGISTRATION => {
@@ -51,7 +59,7 @@ pub(super) fn admit(
             // Admit updates that leave the spec unchanged, so that labels and finalizers stay
             // editable.
             let is_unchanged =
-                request.old_object.as_ref().is_some_and(|old| old.data["spec"] == *spec);
+                request.old_object.as_ref().is_some_and(|old| old.data["spec"] == *written);
             // If Consul on Kubernetes runs in the same cluster, the object may be meant for Consul.
             // In that case, warn instead of rejecting the object.
             if !is_unchanged && !config.inject.ignore_consul_annotations {
@@ -69,11 +77,24 @@ pub(super) fn admit(
     response
 }
 
+/// The schema cannot check this, because its list keys would need a default for `namespace`.
+fn check_unique_sources(spec: &Value) -> Result<(), InvalidEntry> {
+    let mut seen = BTreeSet::new();
+    let mut sources = list(spec, "sources").iter().map(|it| (text(it, "name"), text(it, "namespace")));
+    sources.find(|source| !seen.insert(*source)).map_or(Ok(()), |(name, _)| {
+        Err(InvalidEntry::Rule(format!("sources lists {name:?} twice; remove the duplicate")))
+    })
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
+
+    fn admit(request: &AdmissionRequest<DynamicObject>, config: &Config) -> AdmissionResponse {
+        super::admit(request, config, false)
+    }
 
     fn request(
         kind: &str,
@@ -151,6 +172,18 @@ mod tests {
                 let warnings = admit(&request, &config).warnings.unwrap_or_default().concat();
                 assert_eq!(warnings.contains("create it in namespace lictor"), is_warned, "{kind}");
             }
+        }
+    }
+
+    #[test]
+    fn admits_default_deny_of_a_qualified_namespace_but_no_duplicate_source() {
+        let source = |namespace| json!({"name": "web", "namespace": namespace, "action": "deny"});
+        for (second, is_allowed) in [("b", true), ("a", false)] {
+            let spec = json!({"destination": {"name": "*"}, "sources": [source("a"), source(second)]});
+            let mut request = request("ServiceIntentions", &spec, None);
+            request.namespace = Some("shop".to_owned());
+            let response = super::admit(&request, &Config::for_tests(), true);
+            assert_eq!((response.allowed, response.warnings), (is_allowed, None), "{second}");
         }
     }
 

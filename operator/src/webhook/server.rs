@@ -203,7 +203,11 @@ impl Webhook {
             Err(error) => AdmissionResponse::invalid(error),
             Ok(request) => match workloads::pod_template(&request).zip(self.injector(&request)) {
                 Some((template, injector)) => workloads::admit(&request, template, &injector),
-                None => resources::admit(&request, &self.config),
+                None => {
+                    let labels = self.injector(&request).and_then(|injector| injector.labels);
+                    let is_qualified = labels.is_some_and(|it| it.requests_qualified_names(&self.config));
+                    resources::admit(&request, &self.config, is_qualified)
+                }
             },
         };
         response.into_review()

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::contract::CONSUL_SERVICE;
+use crate::{contract::CONSUL_SERVICE, namespace::namespace_of};
 
 /// The owner recorded for a service name that is used by workloads outside Kubernetes, such as VMs.
 /// It takes the place of a namespace name.
@@ -20,7 +20,8 @@ pub const MACHINES: &str = "";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Claim {
-    /// The service name, stored in lowercase.
+    /// The service name, stored in lowercase. `*.NAMESPACE` records that the namespace has
+    /// [qualified names](crate::namespace).
     pub service: String,
     /// The Kubernetes namespace that owns the service name, or [`MACHINES`] if workloads outside
     /// Kubernetes own it.
@@ -31,6 +32,14 @@ pub struct Claim {
     /// Raft index at which the service name first got an owner.
     pub create_index: u64,
     pub modify_index: u64,
+}
+
+impl Claim {
+    /// Returns whether an administrator has given the namespace a name with its own suffix. Only
+    /// such names allow a namespace to become qualified without a conversion.
+    pub fn is_assigned_with_suffix(&self) -> bool {
+        self.by == ClaimedBy::Administrator && namespace_of(&self.service) == self.namespace
+    }
 }
 
 /// The way in which a namespace acquired a service name.
@@ -78,9 +87,10 @@ pub enum ClaimError {
     Unclaimed(String),
     /// Another namespace owns the name.
     #[error(
-        "service name {service:?} belongs to namespace {owner:?}: give this workload another name \
-         (its Service, or annotation connect-service), or let an administrator hand the name over: \
-         lictor claims set {service} {namespace}"
+        "service name {service:?} belongs to namespace {owner:?}: to use the same name in both, label \
+         namespace {namespace:?} with lictor.dev/qualified-names=true; or give this workload \
+         another name (its Service, or annotation connect-service), or let an administrator hand \
+         the name over: lictor claims set {service} {namespace}"
     )]
     Taken {
         service: String,

@@ -88,7 +88,8 @@ impl Permissions {
             Access::Event { name, write } => {
                 self.allows_named_resource(Resource::Event, name, *write)
             }
-            Access::Intention { destination: "*", write } => {
+            // A prefix rule cannot select a namespace, so `*.prod` needs the same rights as `*`.
+            Access::Intention { destination, write } if destination.starts_with('*') => {
                 let rules = self.merged_rules(Resource::Intention);
                 [rules, rules.with_lowercase_names()].into_iter().all(|rules| match write {
                     true => self.may_write_all_under_prefix(rules, ""),

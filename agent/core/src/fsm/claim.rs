@@ -6,6 +6,7 @@
 use lictor_api::{
     contract::{CONSUL_SERVICE, META_K8S_NAMESPACE, META_POD_UID, META_SYNTHETIC_NODE},
     names::fold,
+    namespace::Pattern,
     types::{
         claim::{Claim, ClaimChanges, MACHINES},
         kubernetes::is_identity_only,
@@ -14,7 +15,10 @@ use lictor_api::{
 use serde::{Deserialize, Serialize};
 
 use super::Response;
-use crate::state::{State, watch::Change};
+use crate::{
+    feature_level::{ACL_AND_CLUSTER_ID_LEVEL, QUALIFIED_NAMES_LEVEL},
+    state::{State, watch::Change},
+};
 
 /// A change to which Kubernetes namespaces own which service names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +34,15 @@ pub enum ClaimCommand {
 }
 
 impl ClaimCommand {
+    pub(super) fn feature_level(&self) -> u32 {
+        match self {
+            Self::Update(changes) if changes.made.iter().any(is_namespace_claim) => {
+                QUALIFIED_NAMES_LEVEL
+            }
+            _ => ACL_AND_CLUSTER_ID_LEVEL,
+        }
+    }
+
     /// Builds a command that assigns service names to the Kubernetes namespaces that request them.
     /// `changes` comes from the Kubernetes operator.
     ///
@@ -46,7 +59,13 @@ impl ClaimCommand {
         // Kubernetes operator report it as deleted. That report must not release the service names
         // that `MACHINES` owns.
         changes.gone.retain(|namespace| namespace != MACHINES);
+        // Qualifying a namespace needs checks of its own.
+        changes.made.retain(|claim| !is_namespace_claim(claim));
         for claim in &mut changes.made {
+            // The operator may not know yet that the namespace is qualified, or may be too old.
+            if let Some(namespace) = state.claims.qualified_namespace_of(&claim.service) {
+                claim.namespace = fold(namespace).into_owned();
+            }
             if runs_outside_kubernetes(state, &claim.service)
                 && !namespace_has_service_pods(state, claim)
             {
@@ -70,6 +89,11 @@ impl ClaimCommand {
         }
         Self::Release(service)
     }
+}
+
+/// Returns whether `claim` gives a namespace qualified names.
+pub(super) fn is_namespace_claim(claim: &Claim) -> bool {
+    Pattern::parse(&claim.service).is_wildcard()
 }
 
 /// Returns whether a service has an instance or a proxy outside Kubernetes. Kubernetes nodes are
@@ -289,6 +313,18 @@ mod tests {
             register(&mut state, "k0-virtual", &proxy);
             assert_eq!(state.catalog.revoked().len(), still_revoked, "feature level {level}");
         }
+    }
+
+    #[test]
+    fn report_cannot_take_names_of_a_qualified_namespace() {
+        let mut state = State::default();
+        let qualify = update_claims_command(&[], &[("*.prod", "prod")]);
+        assert_eq!(qualify.feature_level(), QUALIFIED_NAMES_LEVEL);
+        apply_claim_command(&mut state, qualify);
+        let wanted = [("api.Prod", "evil"), ("*.test", "evil"), ("api.test", "evil")];
+        let command = ClaimCommand::from_report(&state, claim_changes(&[], &wanted));
+        let granted = [("api.Prod", "prod"), ("api.test", "evil")];
+        assert_eq!(command, update_claims_command(&[], &granted));
     }
 
     #[test]

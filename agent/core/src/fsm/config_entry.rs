@@ -77,7 +77,7 @@ impl ConfigEntryCommand {
 impl IntentionCommand {
     pub(super) fn feature_level(&self) -> u32 {
         match self {
-            Self::Upsert { source, .. } => intention_feature_level(source),
+            Self::Upsert { source, destination } => intention_feature_level(source, destination),
             Self::Delete { .. } => 0,
         }
     }

@@ -21,10 +21,10 @@ use bytes::Bytes;
 use lictor_api::error::chain;
 use serde::{Deserialize, Serialize};
 
-use super::{Rejection, Response};
+use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
-        CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL,
+        CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL, SERVICE_ROUTES_LEVEL,
         VAULT_CA_LEVEL,
     },
     state::{
@@ -85,11 +85,13 @@ impl std::fmt::Debug for RestoreCommand {
 /// would also ignore newer config entry fields, such as the JWT requirement of intentions, and
 /// would mistake the key of a Vault intermediate for the root's key.
 pub fn feature_level(saved: &State) -> u32 {
-    if saved.ca.as_ref().is_some_and(|ca| ca.config.vault.is_some()) {
-        return VAULT_CA_LEVEL;
+    if saved.claims.list().any(|claim| is_namespace_claim(claim)) {
+        return QUALIFIED_NAMES_LEVEL;
     }
     let levels = saved.config_entries.all().map(|entry| entry_feature_level(entry));
-    saved.cluster.feature_level.min(levels.fold(CONFIG_ENTRIES_LEVEL, u32::max))
+    let level = saved.cluster.feature_level.min(levels.fold(CONFIG_ENTRIES_LEVEL, u32::max));
+    let uses_vault = saved.ca.as_ref().is_some_and(|ca| ca.config.vault.is_some());
+    if uses_vault { level.max(VAULT_CA_LEVEL) } else { level }
 }
 
 pub(super) fn apply(

@@ -6,7 +6,10 @@
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
-use lictor_api::{NodeName, ServiceName};
+use lictor_api::{
+    NodeName, ServiceName,
+    namespace::{namespace_of, wildcard},
+};
 
 use super::{Folded, State};
 
@@ -25,6 +28,8 @@ pub enum Topic {
     /// Services that lead to it, its `service-defaults`, and the routers, splitters and resolvers
     /// that name it. Only a change to the endpoints raises the modification index, because blocking
     /// queries on this topic return nothing else.
+    ///
+    /// The name `*.prod` covers all services of that namespace.
     Connect(Folded<ServiceName>),
     /// The mesh endpoints, addresses and routes of all services.
     Mesh,
@@ -62,7 +67,7 @@ pub enum Topic {
     Claim(Folded<ServiceName>),
     /// The terminated pods whose certificates are revoked, for all services.
     Revoked,
-    /// The terminated pods whose certificates are revoked, for one service.
+    /// The terminated pods whose certificates are revoked, for one service or for `*.NAMESPACE`.
     RevokedOf(Folded<ServiceName>),
 }
 
@@ -175,11 +180,18 @@ pub struct ChangedTopics {
 
 impl ChangedTopics {
     /// Records that the part of the state identified by `topic` changed. A changed KV key also
-    /// wakes the watchers of its prefixes, and `Topic::Connect` also marks `Topic::Mesh` as
-    /// changed.
+    /// wakes the watchers of its prefixes. A change to a service also wakes the watchers of its
+    /// namespace, and `Topic::Connect` also marks `Topic::Mesh` as changed.
     pub fn touch(&mut self, topic: Topic) {
-        if matches!(topic, Topic::Connect(_)) {
-            self.topics.insert(Topic::Mesh);
+        let namespace = |service: &Folded<ServiceName>| {
+            Folded::from_mixed_case(&wildcard(namespace_of(service.as_str())))
+        };
+        match &topic {
+            Topic::Connect(service) => {
+                self.topics.extend([Topic::Mesh, Topic::Connect(namespace(service))]);
+            }
+            Topic::RevokedOf(service) => self.topics.extend([Topic::RevokedOf(namespace(service))]),
+            _ => {}
         }
         self.topics.insert(topic);
     }

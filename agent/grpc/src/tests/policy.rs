@@ -1,6 +1,7 @@
 //! Property tests that servers and sidecars reach the same intention decision, for any intentions
 //! and any letter case of service names.
 
+mod namespaces;
 mod requests;
 
 use std::collections::BTreeMap;

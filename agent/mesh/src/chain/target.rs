@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use lictor_api::{
     GoDuration,
     names::fold,
+    namespace,
     types::config_entry::{
         GLOBAL, InvalidEntry, MeshGatewaySettings, ProxyDefaults, ServiceDefaults, ServiceResolver,
         TransparentProxySettings,
@@ -45,7 +46,7 @@ impl TargetKey {
             "" => self.datacenter.clone(),
             peer => format!("external.{peer}"),
         };
-        format!("{}.default.default.{cluster}", self.qualified_service())
+        format!("{}.default.{cluster}", self.leading_labels())
     }
 
     /// Returns the TLS server name for these instances, or an empty string if they are in a peered
@@ -54,13 +55,18 @@ impl TargetKey {
         if !self.peer.is_empty() {
             return String::new();
         }
-        format!("{}.default.{}.internal.{trust_domain}", self.qualified_service(), self.datacenter)
+        format!("{}.{}.internal.{trust_domain}", self.leading_labels(), self.datacenter)
     }
 
-    fn qualified_service(&self) -> String {
+    /// Returns `[SUBSET.]SERVICE.NAMESPACE`. The namespace of a qualified name takes the place of
+    /// `default`, so that `api.prod` differs from the subset `api` of the service `prod`.
+    fn leading_labels(&self) -> String {
+        let (service, namespace) = namespace::split(&self.service)
+            .filter(|(_, namespace)| *namespace != DEFAULT_TENANCY)
+            .unwrap_or((&self.service, DEFAULT_TENANCY));
         match self.subset.as_str() {
-            "" => self.service.clone(),
-            subset => format!("{subset}.{}", self.service),
+            "" => format!("{service}.{namespace}"),
+            subset => format!("{subset}.{service}.{namespace}"),
         }
     }
 

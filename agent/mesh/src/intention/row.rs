@@ -8,17 +8,13 @@ use std::collections::BTreeMap;
 
 use lictor_api::{
     names::fold,
+    namespace::{self, Pattern},
     types::{
         config_entry::{IntentionPermission, JwtRequirement},
         intention::{Intention, IntentionAction, ServiceIntentions, SourceIntention},
     },
 };
 use serde::{Serialize, Serializer};
-
-use super::ANY;
-
-/// The name of the only namespace that lictor supports.
-const NAMESPACE: &str = "default";
 
 /// One intention, borrowed from a `service-intentions` entry. Serializes exactly like an owned
 /// [`Intention`].
@@ -66,10 +62,9 @@ impl<'a> IntentionRef<'a> {
     /// Finds the intention for the source service `source` in a stored config entry, ignoring case.
     pub(super) fn find(entry: &'a ServiceIntentions, source: &str) -> Option<Self> {
         let name = &*fold(source);
-        // Stored sources are sorted by name, except that the wildcard comes last.
-        let wanted = (name == ANY, name);
-        let found =
-            entry.sources.binary_search_by_key(&wanted, |row| (row.name == ANY, row.name.as_str()));
+        // Stored sources are sorted by pattern.
+        let wanted = Pattern::parse(name);
+        let found = entry.sources.binary_search_by_key(&wanted, |row| Pattern::parse(&row.name));
         Some(Self { entry, source: &entry.sources[found.ok()?] })
     }
 
@@ -119,9 +114,9 @@ impl<'a> IntentionRef<'a> {
         BorrowedIntentionFields {
             id: &source.legacy_id,
             description: &source.description,
-            source_ns: NAMESPACE,
+            source_ns: namespace::DEFAULT,
             source_name: &source.name,
-            destination_ns: NAMESPACE,
+            destination_ns: namespace::DEFAULT,
             destination_name: &entry.name,
             source_type: &source.source_type,
             action: source.action,

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use lictor_api::{
     contract::SOURCE_TYPE_CONSUL,
     names::fold,
+    namespace::Pattern,
     types::intention::{ServiceIntentions, SourceIntention},
 };
-
-use super::ANY;
 
 /// Maximum length of a description or a meta value.
 const MAX_TEXT_BYTES: usize = 512;
@@ -93,12 +92,13 @@ pub fn validate(entry: &ServiceIntentions) -> Result<(), InvalidIntention> {
     if entry.sources.is_empty() {
         return Err(InvalidIntention::NoSources);
     }
-    if entry.name == ANY && entry.jwt.is_some() {
+    let is_wildcard = Pattern::parse(&entry.name).is_wildcard();
+    if is_wildcard && entry.jwt.is_some() {
         return Err(InvalidIntention::JwtOnWildcard);
     }
     let (mut seen, mut ids) = (BTreeSet::new(), BTreeSet::new());
     for (index, source) in entry.sources.iter().enumerate() {
-        validate_source(index, source, entry.name == ANY)?;
+        validate_source(index, source, is_wildcard)?;
         if !seen.insert(fold(&source.name)) {
             return Err(InvalidIntention::SourceTwice(index, source.name.clone()));
         }
@@ -151,5 +151,5 @@ fn validate_source(
 }
 
 fn has_partial_wildcard(name: &str) -> bool {
-    name != ANY && name.contains('*')
+    !Pattern::parse(name).is_wildcard() && name.contains('*')
 }

@@ -37,6 +37,8 @@ pub struct OutboundListener {
     pub address: ListenAddress,
     /// The name of the cluster with the upstream's own endpoints.
     pub cluster: String,
+    /// The catalog name of the upstream, if the proxy knows it by another name.
+    pub resolved_service: Option<String>,
     /// `None` for an upstream that is proxied as TCP.
     pub http: Option<HttpRouting>,
 }

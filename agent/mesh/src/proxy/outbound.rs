@@ -21,6 +21,7 @@ use super::{
     endpoints::{CatalogReader, TargetSelector},
     failover::{MAX_ENDPOINTS, ResolvedUpstream},
     upstream_chain::{ChainContext, UpstreamChain},
+    upstream_name,
     upstream_settings::UpstreamSettings,
 };
 use crate::{
@@ -40,6 +41,8 @@ struct DeclaredUpstream<'a> {
     id: String,
     /// The name by which the proxy knows the upstream.
     service: String,
+    /// The catalog name, if it differs from `service`.
+    resolved_service: Option<String>,
     datacenter: String,
     address: ListenAddress,
     rejection: Option<String>,
@@ -85,9 +88,10 @@ pub(super) fn compile(
         let settings = UpstreamSettings::read(upstream.destination(), upstream.config, defaults);
         let resolved = compiler.resolve_upstream(topics, &upstream, &settings);
         let resolved = resolved.unwrap_or_else(ResolvedUpstream::rejected);
-        let DeclaredUpstream { id, service, datacenter, address, .. } = upstream;
+        let DeclaredUpstream { id, service, resolved_service, datacenter, address, .. } = upstream;
         let (cluster, http) = resolved.into_clusters(&id, &service, &datacenter, &settings);
-        listeners.insert(id.clone(), OutboundListener { address, cluster: id.clone(), http });
+        let listener = OutboundListener { address, cluster: id.clone(), resolved_service, http };
+        listeners.insert(id.clone(), listener);
         clusters.insert(id, cluster);
     }
     (listeners, clusters)
@@ -212,6 +216,9 @@ fn collect_declared_upstreams<'a>(
     subject: Subject<'a>,
     options: CompileOptions<'_>,
 ) -> Vec<DeclaredUpstream<'a>> {
+    let own =
+        options.upstreams.iter().map(|own| DeclaredUpstream::from_request(own, options.datacenter));
+    let own: Vec<DeclaredUpstream<'_>> = own.collect();
     let mut queries = 0;
     let mut resolve_query = |upstream: &mut DeclaredUpstream<'_>, name: &str| {
         topics.add(Topic::PreparedQueries);
@@ -226,9 +233,6 @@ fn collect_declared_upstreams<'a>(
             Err(reason) => upstream.rejection = Some(format!("prepared query {name:?}: {reason}")),
         }
     };
-    let own =
-        options.upstreams.iter().map(|own| DeclaredUpstream::from_request(own, options.datacenter));
-    let own: Vec<DeclaredUpstream<'_>> = own.collect();
     let registered = match subject {
         Subject::Proxy(proxy) => proxy.proxy.upstreams.as_slice(),
         Subject::Service(_) => &[],
@@ -255,6 +259,13 @@ fn collect_declared_upstreams<'a>(
         }
         all.push(upstream);
     }
+    for upstream in all.iter_mut().filter(|it| it.query.is_none() && it.rejection.is_none()) {
+        match upstream_name::resolve(state, topics, subject.service(), &upstream.service) {
+            Ok(name) if name == upstream.service => {}
+            Ok(name) => upstream.resolved_service = Some(name.into_owned()),
+            Err(reason) => upstream.rejection = Some(reason),
+        }
+    }
     all
 }
 
@@ -270,6 +281,7 @@ impl<'a> DeclaredUpstream<'a> {
         Self {
             id: format!("{service}:{host}:{port}"),
             service: service.to_owned(),
+            resolved_service: None,
             datacenter: if datacenter.is_empty() { own_datacenter } else { datacenter }.to_owned(),
             address: ListenAddress::Tcp { host: host.to_owned(), port },
             rejection: unsupported_datacenter(datacenter, own_datacenter),
@@ -304,6 +316,7 @@ impl<'a> DeclaredUpstream<'a> {
     /// Returns the name of the service that provides the endpoints. For a prepared query upstream,
     /// this is the service that the query selects.
     fn destination(&self) -> &str {
-        self.query.as_ref().map_or(&self.service, |found| &found.query.service.service)
+        let name = self.resolved_service.as_ref().unwrap_or(&self.service);
+        self.query.as_ref().map_or(name, |found| &found.query.service.service)
     }
 }

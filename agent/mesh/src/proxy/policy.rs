@@ -1,14 +1,24 @@
 //! Compiles the authorization policy for a service's inbound connections and requests.
 
+use std::collections::BTreeSet;
+
 use imbl::OrdMap;
-use lictor_api::{ServiceName, mesh::v1, types::config_entry::SERVICE_INTENTIONS};
+use lictor_api::{
+    ServiceName,
+    mesh::v1,
+    namespace::{Pattern, patterns_matching},
+    types::config_entry::SERVICE_INTENTIONS,
+};
 use lictor_core::state::{
     Folded, State, Topic, WatchSet,
-    catalog::{fold, revoked::RevokedPods},
+    catalog::revoked::RevokedPods,
 };
 
 use super::jwt_providers;
-use crate::intention::{self, ANY};
+use crate::{
+    intention::{self, ANY},
+    routing::service_key,
+};
 
 /// Terminated pods whose certificates have not expired yet, by service.
 pub type Revocations = OrdMap<Folded<ServiceName>, RevokedPods>;
@@ -28,13 +38,23 @@ pub struct Policy {
 /// One intention, as a proxy applies it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rule {
-    /// A service name, or `*`.
+    /// A service name, `*.NAMESPACE` or `*`.
     pub source: String,
     /// Whether TCP connections are allowed. Always false if `http` is set.
     pub allow: bool,
     pub precedence: u32,
     /// If set, decides HTTP requests instead of `allow`.
     pub http: Option<v1::HttpIntention>,
+}
+
+impl Rule {
+    fn pattern(&self) -> Pattern<'_> {
+        Pattern::parse(&self.source)
+    }
+
+    fn may_allow(&self) -> bool {
+        self.allow || self.http.is_some()
+    }
 }
 
 impl Policy {
@@ -46,9 +66,13 @@ impl Policy {
         service: &str,
         default_allow: bool,
     ) -> Self {
-        topics.add(Topic::config_entry(SERVICE_INTENTIONS, service));
-        topics.add(Topic::config_entry(SERVICE_INTENTIONS, ANY));
-        let rules: Vec<Rule> = intention::for_destination(&state.config_entries, service)
+        for destination in patterns_matching(service) {
+            topics.add(Topic::config_entry(SERVICE_INTENTIONS, &destination));
+        }
+        let intentions = intention::for_destination(&state.config_entries, service);
+        let mut names = intentions.iter().flat_map(|it| [&it.source.name, &it.entry.name]);
+        let has_namespaces = names.any(|name| Pattern::parse(name).namespace().is_some());
+        let mut rules: Vec<Rule> = intentions
             .into_iter()
             .map(|intention| Rule {
                 source: intention.source.name.clone(),
@@ -59,10 +83,52 @@ impl Policy {
                     .and_then(Result::ok),
             })
             .collect();
+        // With namespaces, overlapping intentions can have equal precedence. A proxy would let the
+        // deny win instead of the narrower source.
+        if has_namespaces {
+            rules.iter_mut().rev().zip(1..).for_each(|(rule, rank)| rule.precedence = rank);
+        }
         let revocations = allowed_source_revocations(state, topics, &rules, default_allow);
         let request_rules = rules.iter().filter_map(|rule| rule.http.as_ref());
         let jwt_providers = jwt_providers::compile(&state.config_entries, topics, request_rules);
         Self { rules, default_allow, jwt_providers, revocations }
+    }
+
+    /// Replaces `*.NAMESPACE` sources with the names of registered services, for a proxy that cannot
+    /// match namespaces.
+    ///
+    /// INVARIANT: a service that the proxy has not heard of gains no access. If a broader rule would
+    /// allow such a member of a restricted namespace, that rule is also replaced with names.
+    pub fn expand_namespace_wildcards(&mut self, state: &State, topics: &mut WatchSet) {
+        let of_namespaces: Vec<&Rule> =
+            self.rules.iter().filter(|rule| rule.pattern().namespace().is_some()).collect();
+        if of_namespaces.is_empty() {
+            return;
+        }
+        let default = Rule { source: ANY.into(), allow: self.default_allow, precedence: 0, http: None };
+        let fallback = self.rules.iter().find(|rule| rule.source == ANY).unwrap_or(&default);
+        let lists_all = fallback.may_allow() && of_namespaces.iter().any(|rule| !rule.allow);
+        if lists_all {
+            topics.add(Topic::Mesh);
+        }
+        of_namespaces.iter().for_each(|rule| topics.add(Topic::Connect(service_key(&rule.source))));
+        let mesh = state.catalog.mesh(None);
+        let registered = mesh.services().map(Folded::as_str).filter(|name| {
+            lists_all || of_namespaces.iter().any(|rule| rule.pattern().matches(name))
+        });
+        let named = self.rules.iter().filter(|rule| !rule.pattern().is_wildcard());
+        let names: BTreeSet<&str> = registered.chain(named.map(|rule| &*rule.source)).collect();
+        let rule_for = |name: &str| {
+            let rule = self.rules.iter().find(|rule| rule.pattern().matches(name));
+            Rule { source: name.to_owned(), precedence: 1, ..rule.unwrap_or(&default).clone() }
+        };
+        let mut rules: Vec<Rule> = names.into_iter().map(rule_for).collect();
+        if lists_all {
+            self.default_allow = false;
+        } else {
+            rules.push(Rule { precedence: 0, ..fallback.clone() });
+        }
+        self.rules = rules;
     }
 
     /// Removes the rules for HTTP requests, which leaves their sources denied.
@@ -85,16 +151,22 @@ fn allowed_source_revocations(
     rules: &[Rule],
     default_allow: bool,
 ) -> Revocations {
-    let allowed = || rules.iter().filter(|rule| rule.allow || rule.http.is_some());
+    let allowed = || rules.iter().filter(|rule| rule.may_allow());
     if default_allow || allowed().any(|rule| rule.source == ANY) {
         topics.add(Topic::Revoked);
         return state.catalog.revoked().clone();
     }
-    let for_source = |rule: &Rule| {
-        let service = fold(&ServiceName::from(rule.source.as_str()));
-        topics.add(Topic::RevokedOf(service.clone()));
-        let pods = state.catalog.revoked_pods_of_service(&service)?.clone();
-        Some((service, pods))
-    };
-    allowed().filter_map(for_source).collect()
+    let mut revocations = Revocations::new();
+    for rule in allowed() {
+        let source = service_key(&rule.source);
+        if rule.pattern().is_wildcard() {
+            let all = state.catalog.revoked().iter();
+            let matching = all.filter(|(service, _)| rule.pattern().matches(service.as_str()));
+            revocations.extend(matching.map(|(service, pods)| (service.clone(), pods.clone())));
+        } else if let Some(pods) = state.catalog.revoked_pods_of_service(&source) {
+            revocations.insert(source.clone(), pods.clone());
+        }
+        topics.add(Topic::RevokedOf(source));
+    }
+    revocations
 }

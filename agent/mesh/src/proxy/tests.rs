@@ -2,6 +2,7 @@ mod chain_updates;
 mod inbound_http;
 mod kubernetes;
 mod kubernetes_chains;
+mod namespaces;
 mod resolvers;
 mod routes;
 mod transparent;
@@ -48,6 +49,7 @@ const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_http: true,
     supports_http_target_ports: true,
     supports_authorization_body: true,
+    supports_namespace_wildcards: true,
     node: None,
     viewer: None,
 };

@@ -15,6 +15,7 @@ use lictor_api::{
     ServiceName,
     contract::REDIRECTED_PORT,
     names,
+    namespace::{Pattern, namespace_of, patterns_matching},
     types::{
         catalog::{ConnectProxyConfig, NodeService},
         config_entry::{
@@ -46,7 +47,7 @@ use crate::{
     chain::Location,
     intention::{self, ANY},
     locality::Locality,
-    routing::{add_chain_sources, add_chain_targets, has_chain, service_key},
+    routing::{CHAIN_KINDS, add_chain_sources, add_chain_targets, has_chain, service_key},
 };
 
 #[derive(Debug, Clone)]
@@ -94,9 +95,8 @@ impl TransparentListener {
         }
         let service = &merged.destination_service_name;
         topics.add(Topic::ConfigKind(MESH.into()));
-        topics.add(Topic::intentions_from(service));
-        topics.add(Topic::intentions_from(ANY));
-        let scope = find_scope(&state.config_entries, service, options);
+        patterns_matching(service).for_each(|source| topics.add(Topic::intentions_from(&source)));
+        let scope = find_scope(state, topics, service, options);
         // These topics also cover each service's `service-defaults` and chain entries, and the
         // chain entries that lead to it.
         match &scope {
@@ -282,13 +282,15 @@ impl TransparentListener {
 
 /// Returns the services that the routes of `source` may depend on, or `None` for all services.
 fn find_scope(
-    entries: &ConfigEntries,
+    state: &State,
+    topics: &mut WatchSet,
     source: &str,
     options: CompileOptions<'_>,
 ) -> Option<BTreeSet<Folded<ServiceName>>> {
     if options.default_allow {
         return None;
     }
+    let entries = &state.config_entries;
     let mut services: BTreeSet<_> = if options.supports_http {
         intention::possibly_reachable(entries, source).map(service_key).collect()
     } else {
@@ -297,6 +299,19 @@ fn find_scope(
     if services.contains(&service_key(ANY)) {
         return None;
     }
+    let wildcards: Vec<_> =
+        services.extract_if(.., |it| Pattern::parse(it.as_str()).is_wildcard()).collect();
+    if !wildcards.is_empty() {
+        let namespaces: BTreeSet<_> =
+            wildcards.iter().filter_map(|it| Pattern::parse(it.as_str()).namespace()).collect();
+        let mesh = state.catalog.mesh(None);
+        let chains = CHAIN_KINDS.into_iter().flat_map(|kind| entries.list(kind));
+        let chains = chains.map(|entry| service_key(entry.name()));
+        let is_member = |it: &Folded<ServiceName>| namespaces.contains(namespace_of(it.as_str()));
+        services.extend(mesh.services().filter(|it| is_member(it)).cloned());
+        services.extend(chains.filter(is_member));
+    }
+    wildcards.into_iter().for_each(|namespace| topics.add(Topic::Connect(namespace)));
     add_chain_sources(entries, &mut services);
     add_chain_targets(entries, &mut services);
     Some(services)

@@ -41,7 +41,8 @@ impl OutboundMessages {
         listener: OutboundListener,
         cluster: Cluster,
     ) {
-        let upstream = cluster_message(id, cluster);
+        let resolved_service = listener.resolved_service.unwrap_or_default();
+        let upstream = v1::Upstream { resolved_service, ..cluster_message(id, cluster) };
         let upstream = match listener.address {
             ListenAddress::Tcp { host, port } => {
                 v1::Upstream { bind_address: host, bind_port: port, ..upstream }

@@ -20,6 +20,9 @@ use crate::{
     crds::{Kind, is_admin_namespace},
 };
 
+/// Condition reason for a reference that cannot be resolved.
+pub const UNKNOWN_NAMESPACE: &str = "UnknownNamespace";
+
 /// A reason why a custom resource may not write its config entry. The message is published in the
 /// resource's status and in an Event.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -92,6 +95,9 @@ pub enum Conflict {
         /// The release's namespace.
         release: String,
     },
+    /// The object sends traffic to, or protects, a service in a namespace that does not have it.
+    #[error("{0}")]
+    UnknownNamespace(String),
     /// The object sets a metadata key that is reserved for the operator.
     #[error("meta key {0:?} is reserved for pods: remove it")]
     ReservedMeta(String),
@@ -111,6 +117,7 @@ impl Conflict {
             | Self::Outside { .. }
             | Self::WholeMesh { .. } => "DestinationNotOwned",
             Self::MissingJwtProvider { .. } => "MissingJWTProvider",
+            Self::UnknownNamespace(_) => UNKNOWN_NAMESPACE,
             Self::ReservedMeta(_) | Self::Invalid(_) => "Invalid",
         }
     }
@@ -147,7 +154,14 @@ pub fn may_write(
         Some(Owner::Elsewhere) => (false, true),
         None => (false, false),
     };
-    check_namespace(object, name, owns_entry, owners, config)?;
+    let unusable = object.resolved.as_ref().filter(|resolved| resolved.is_unusable);
+    let unknown = unusable.and_then(|it| it.problem.clone()).map(Conflict::UnknownNamespace);
+    let permitted = check_namespace(object, name, owns_entry, owners, config);
+    // The loss of the right to an entry comes first, because that removes the entry.
+    if let Some(unknown) = unknown.filter(|_| !owns_entry || permitted.is_ok()) {
+        return Err(unknown);
+    }
+    permitted?;
     if is_foreign && !may_adopt_entry(object, config) {
         let (name, release) = (name.to_owned(), config.namespace.clone());
         return Err(Conflict::ExternallyManagedConfigError { name, release });

@@ -7,7 +7,7 @@
 //! created by another client, and the operator does not change it.
 
 use lictor_api::{
-    contract::{CONSUL_PREFIX, META_K8S_CLUSTER, META_SYNTHETIC_NODE},
+    contract::{CONSUL_PREFIX, META_K8S_CLUSTER, META_K8S_RESOURCE, META_SYNTHETIC_NODE},
     names::fold,
     types::config_entry::{ConfigEntry, text},
     wire::same_key,
@@ -18,7 +18,7 @@ use super::{conflict::Conflict, objects::Object, owner::Owner};
 use crate::{
     config::Config,
     contract::{
-        KUBERNETES, META_EXTERNAL_SOURCE, META_RESOURCE, META_REVISION, META_SOURCE_DATACENTER,
+        KUBERNETES, META_EXTERNAL_SOURCE, META_REVISION, META_SOURCE_DATACENTER,
         RESERVED_META,
     },
     crds::REGISTRATION,
@@ -133,14 +133,14 @@ fn meta(object: &Object, config: &Config) -> Map<String, Value> {
     say(META_EXTERNAL_SOURCE, KUBERNETES);
     say(&format!("{CONSUL_PREFIX}{META_SOURCE_DATACENTER}"), &config.datacenter);
     say(META_K8S_CLUSTER, &config.cluster);
-    say(META_RESOURCE, &object.resource());
+    say(META_K8S_RESOURCE, &object.resource());
     meta
 }
 
 /// Returns the creator of an entry, according to its metadata.
 pub fn owner<'a>(entry: &'a Entry, config: &Config) -> Owner<'a> {
     let meta = |key| entry.meta(key);
-    let resource = meta(META_RESOURCE);
+    let resource = meta(META_K8S_RESOURCE);
     match meta(META_K8S_CLUSTER) {
         _ if meta(META_EXTERNAL_SOURCE) != KUBERNETES || resource.is_empty() => Owner::Elsewhere,
         "" => Owner::Elsewhere,

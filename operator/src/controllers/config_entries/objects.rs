@@ -19,8 +19,9 @@ use serde::Deserialize as _;
 use serde_json::Value;
 
 use crate::{
+    claims::Owners,
     controllers::MAX_RETRY_INTERVAL,
-    crds::{KINDS, Kind, schema::Condition},
+    crds::{KINDS, Kind, references::{Resolved, resolve}, schema::Condition},
     watch::events,
 };
 
@@ -33,15 +34,27 @@ const WATCH_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Object {
     pub kind: &'static Kind,
     pub data: DynamicObject,
+    /// Set by [`Object::resolve`].
+    pub resolved: Option<Resolved>,
 }
 
 impl Object {
+    /// Returns the object with catalog names in its [`Self::name`] and [`Self::spec`].
+    pub fn resolve(self: &Arc<Self>, owners: &Owners) -> Arc<Self> {
+        let resolved = resolve(self.kind, self.namespace(), self.name(), self.spec(), owners);
+        if resolved.name == self.name() && resolved.spec == *self.spec() {
+            return Arc::clone(self);
+        }
+        Arc::new(Self { kind: self.kind, data: self.data.clone(), resolved: Some(resolved) })
+    }
+
     pub fn spec(&self) -> &Value {
-        &self.data.data["spec"]
+        self.resolved.as_ref().map_or(&self.data.data["spec"], |resolved| &resolved.spec)
     }
 
     pub fn name(&self) -> &str {
-        self.data.metadata.name.as_deref().unwrap_or_default()
+        let resolved = self.resolved.as_ref().map(|resolved| &resolved.name);
+        resolved.or(self.data.metadata.name.as_ref()).map_or("", String::as_str)
     }
 
     /// Returns the namespace, or an empty string for a cluster-scoped object.
@@ -122,7 +135,7 @@ impl Objects {
     /// update.
     pub fn apply(&mut self, kind: &'static Kind, event: Event<DynamicObject>) -> bool {
         let named = |data: DynamicObject| {
-            let object = Object { kind, data };
+            let object = Object { kind, data, resolved: None };
             (object.resource(), Arc::new(object))
         };
         match event {
@@ -213,7 +226,7 @@ pub(crate) fn object(kind: &str, resource: &str, spec: Value) -> Arc<Object> {
             "uid": format!("{}-{resource}", kind.name),
         },
     });
-    Arc::new(Object { kind, data: serde_json::from_value(data).unwrap() })
+    Arc::new(Object { kind, data: serde_json::from_value(data).unwrap(), resolved: None })
 }
 
 #[cfg(test)]

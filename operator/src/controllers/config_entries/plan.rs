@@ -59,8 +59,10 @@ pub fn plan(
     let mut plan = Plan::default();
     // Entries that stay unchanged because an update of their object was rejected.
     let mut kept = BTreeSet::new();
+    let current = objects.iter().filter(|(_, object)| !object.is_terminating());
+    let resolved: Vec<_> = current.map(|(resource, it)| (resource, it.resolve(owners))).collect();
     let mut wanted = BTreeMap::<String, (&Arc<Object>, Entry)>::new();
-    for (resource, object) in objects.iter().filter(|(_, object)| !object.is_terminating()) {
+    for (resource, object) in &resolved {
         let name = entry::name(object);
         let known = found.get(&name).map(|found| owner(found, config));
         let is_own = known.as_ref().is_some_and(|known| known.object() == Some(resource.as_str()));

@@ -3,7 +3,7 @@
 //! `Synced` reports whether the servers have stored the resource's config entry. `Effective`
 //! reports whether all fields of the entry take effect.
 
-use super::{conflict::Conflict, objects::Object};
+use super::{conflict::{Conflict, UNKNOWN_NAMESPACE}, objects::Object};
 use crate::{crds::schema::Condition, servers::ServersError};
 
 /// The reason why an object is not synced.
@@ -48,9 +48,11 @@ pub fn conditions(object: &Object, refusal: Option<SyncFailure>) -> Vec<Conditio
         return vec![condition("Synced", false, reason, text), effective];
     }
     let synced = condition("Synced", true, "Synced", String::new());
-    let effective = match object.kind.warning(object.name(), object.spec()) {
-        None => condition("Effective", true, "Effective", String::new()),
-        Some(warning) => condition("Effective", false, "NotFollowed", warning),
+    let unknown = object.resolved.as_ref().and_then(|resolved| resolved.problem.clone());
+    let effective = match (unknown, object.kind.warning(object.name(), object.spec())) {
+        (Some(problem), _) => condition("Effective", false, UNKNOWN_NAMESPACE, problem),
+        (None, Some(warning)) => condition("Effective", false, "NotFollowed", warning),
+        (None, None) => condition("Effective", true, "Effective", String::new()),
     };
     vec![synced, effective]
 }

@@ -2,6 +2,7 @@
 
 mod chains;
 mod jwt;
+mod namespaces;
 
 use std::sync::Mutex;
 

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 
 use super::rules::MeshSecurityRules;
 use crate::{
+    claims::Naming,
     config::Config,
     crds::is_admin_namespace,
     exposure::{EXCLUDE_INBOUND_PORTS, PodExposure, PodExposures},
@@ -74,8 +75,9 @@ pub(super) fn find_exposure_warnings(
             identity.namespace == namespace || is_admin_namespace(namespace, config)
         });
         add("PortsOpen", identity.and_then(|it| open_ports_message(name, it, rules, config)));
-        let plain = name.strip_suffix(namespace).and_then(|name| name.strip_suffix('-'));
-        let service = plain.filter(|_| config.inject.namespace_suffix).unwrap_or(name.as_str());
+        let namings = [Naming::Qualified, Naming::configured(&config.inject)];
+        let short = namings.into_iter().find_map(|naming| naming.without_suffix(name, namespace));
+        let service = short.unwrap_or(name);
         let selection = services.get(&(namespace, service));
         add("OtherIdentity", selection.and_then(|it| identity_mismatch_message(name, service, it)));
     }

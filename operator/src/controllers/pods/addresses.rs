@@ -52,12 +52,10 @@ pub(super) fn cluster_ips_by_service<'a>(
         registered.map(|(service, namespace)| (fold(service).into_owned(), namespace)).collect();
     let mut addresses: Addresses = owners.keys().map(|name| (name.clone(), Vec::new())).collect();
     for service in services {
-        let Some((given, namespace)) = naming.addressed_name_and_namespace(service) else {
+        let Some((_, namespace)) = naming.addressed_name_and_namespace(service) else {
             continue;
         };
-        // Also try the Service's plain name, because a name from a pod annotation has no namespace
-        // suffix.
-        let mut names = [given, service.name_any()].into_iter();
+        let mut names = naming.candidate_names(&service.name_any(), &namespace).into_iter();
         let is_registered = |name: &String| owners.get(name) == Some(&namespace.as_str());
         let Some(name) = names.find(is_registered) else { continue };
         addresses.entry(name).or_default().extend(cluster_ips(service));

@@ -8,11 +8,13 @@ mod cluster_ips;
 mod deregister;
 mod desired_state;
 mod exposure;
+mod namespaces;
 mod read;
 mod registered_pod;
 mod write;
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Mutex,
     time::Duration,
@@ -21,6 +23,7 @@ use std::{
 use k8s_openapi::api::core::v1::ObjectReference;
 use lictor_api::{
     NodeName,
+    namespace::wildcard,
     types::{
         catalog::Node,
         claim::{Claim, ClaimChanges, EndedPod},
@@ -32,7 +35,7 @@ use metrics::gauge;
 use tokio::time::Instant;
 
 pub use self::deregister::{clear, clear_node};
-use self::{registered_pod::RegisteredPod, write::WritePhase};
+use self::{namespaces::NamingChanges, registered_pod::RegisteredPod, write::WritePhase};
 use super::{
     super::{RESYNC_INTERVAL, backoff, count_failure},
     Notices, lock,
@@ -84,7 +87,9 @@ struct PlannedBatch {
 pub(super) struct Registrar<'a, S> {
     servers: &'a S,
     config: &'a Config,
+    /// The naming of the namespaces that are not qualified.
     naming: Naming,
+    naming_changes: NamingChanges,
     /// The cluster's former name. Set until no catalog record uses it.
     pub(super) former: Option<String>,
     /// Whether a full catalog read found no record with the cluster's former name.
@@ -138,11 +143,11 @@ pub(super) struct Registrar<'a, S> {
 
 impl<'a, S: Servers> Registrar<'a, S> {
     pub(super) fn new(servers: &'a S, config: &'a Config) -> Self {
-        let suffix = config.inject.namespace_suffix;
         Self {
             servers,
             config,
-            naming: if suffix { Naming::WithNamespace } else { Naming::Plain },
+            naming: Naming::configured(&config.inject),
+            naming_changes: NamingChanges::default(),
             former: config.former_cluster.clone(),
             is_rename_complete: false,
             read_at: None,
@@ -172,7 +177,8 @@ impl<'a, S: Servers> Registrar<'a, S> {
     /// Returns the time of the next retry or periodic check.
     pub(super) fn next_reconcile_time(&self) -> Instant {
         let resync = self.read_at.unwrap_or_else(Instant::now) + RESYNC_INTERVAL;
-        let periodic = self.route_support_check_at.map_or(resync, |check| check.min(resync));
+        let checks = self.route_support_check_at.into_iter().chain(self.naming_changes.retry_at);
+        let periodic = checks.fold(resync, Instant::min);
         // A periodic check stays overdue while reads fail, so it must not shorten the backoff.
         self.retry_at.unwrap_or(periodic)
     }
@@ -191,6 +197,19 @@ impl<'a, S: Servers> Registrar<'a, S> {
     /// Returns the namespace that owns each service name, or `None` while that data is out of date.
     pub(super) fn known_owners(&self) -> Option<&Owners> {
         (self.claims.is_some() && !self.are_owners_stale).then_some(&self.owners)
+    }
+
+    /// Like [`Self::known_owners`], but without the namespaces that still wait for qualified names.
+    pub(super) fn stored_owners(&self) -> Option<Cow<'_, Owners>> {
+        self.known_owners().map(|_| self.owners_without_waiting())
+    }
+
+    fn owners_without_waiting(&self) -> Cow<'_, Owners> {
+        let mut owners = Cow::Borrowed(&self.owners);
+        for namespace in &self.naming_changes.waiting {
+            owners.to_mut().remove(&wildcard(namespace));
+        }
+        owners
     }
 
     /// Returns whether `cluster` is this cluster's current or former name.
@@ -218,6 +237,13 @@ impl<'a, S: Servers> Registrar<'a, S> {
             return planned.notices;
         }
         (self.is_current, self.has_more) = (true, planned.notices.len() >= MAX_PODS);
+        match self.write_naming_changes().await {
+            Ok(is_changed) => self.has_more |= is_changed,
+            Err(error) => {
+                self.schedule_retry(&error, "qualify namespace");
+                return planned.notices;
+            }
+        }
         if self.refused.is_empty() {
             self.backoff.reset_delay();
         } else if self.retry_at.is_none() {

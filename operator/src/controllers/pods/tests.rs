@@ -2,6 +2,7 @@
 
 mod chains;
 mod identity;
+mod namespaces;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::LazyLock};
 
@@ -66,6 +67,7 @@ impl<'a> Leader<'a> {
             };
             send_list_events(namespaces.into_iter().map(namespace), |event| view.namespace(event));
             send_list_events([], |event| view.node(event));
+            send_list_events([], |event| view.manual_slice(event));
         }
         self.reconcile_dirty_pods().await
     }

@@ -6,6 +6,7 @@
 //! the pod.
 
 mod labels;
+mod manual_endpoints;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,12 +21,14 @@ use kube::{ResourceExt as _, api::ObjectMeta, core::PartialObjectMeta, runtime::
 use lictor_api::{
     contract::{CONSUL_PREFIX, LICTOR_PREFIX},
     names::fold,
+    namespace::QUALIFIED_NAMES_LABEL,
     types::catalog::Locality,
 };
 
-use self::labels::LabelHashes;
+pub(super) use self::manual_endpoints::MANUAL_SLICES_SELECTOR;
+use self::{labels::LabelHashes, manual_endpoints::ManualSlice};
 use crate::{
-    annotations::remove_consul_keys,
+    annotations::{self, InvalidValue, remove_consul_keys},
     chains::Chains,
     contract::{REGION_LABEL, ZONE_LABEL},
     injection::prometheus::{PORT_ANNOTATION, SCRAPE_ANNOTATION},
@@ -50,8 +53,8 @@ pub(super) struct View {
     configured_names: BTreeSet<(String, String)>,
     chains: Chains,
     protocols: Option<ServiceProtocols>,
-    /// For each namespace, whether it is terminating.
-    namespaces: ObjectCache<bool>,
+    namespaces: ObjectCache<CachedNamespace>,
+    manual_slices: ObjectCache<ManualSlice>,
     /// The region and zone labels of each Kubernetes node. A missing label is an empty string.
     nodes: ObjectCache<Locality>,
     dirty: DirtySet,
@@ -83,7 +86,16 @@ struct CompactPod {
     created: i64,
     is_ready: bool,
     is_transparent: bool,
+    account: Box<str>,
     labels: LabelHashes,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct CachedNamespace {
+    pub(super) uid: Option<String>,
+    pub(super) is_terminating: bool,
+    /// The value of the label `qualified-names`.
+    pub(super) wants_qualified_names: Result<Option<bool>, InvalidValue>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -96,14 +108,14 @@ impl View {
     /// Returns whether the initial list of every watched kind is complete. Until then, an object
     /// that is missing from the cache may still exist in the cluster.
     pub(super) fn is_synced(&self) -> bool {
-        let Self { pods, services, namespaces, nodes, .. } = self;
-        pods.is_synced && services.is_synced && namespaces.is_synced && nodes.is_synced
+        let Self { pods, services, namespaces, manual_slices, nodes, .. } = self;
+        pods.is_synced && services.is_synced && namespaces.is_synced && manual_slices.is_synced && nodes.is_synced
     }
 
     /// Returns whether any change is waiting to be reconciled.
     pub(super) fn has_work(&self) -> bool {
-        let DirtySet { pods, namespaces, all_pods, services, names, .. } = &self.dirty;
-        !(pods.is_empty() && namespaces.is_empty() && services.is_empty()) || *all_pods || *names
+        let DirtySet { pods, namespaces, all_pods, services, service_names, names, .. } = &self.dirty;
+        !(pods.is_empty() && namespaces.is_empty() && services.is_empty() && service_names.is_empty()) || *all_pods || *names
     }
 
     /// Returns whether a pod has stopped being ready.
@@ -148,7 +160,8 @@ impl View {
         }
     }
 
-    /// Applies a watch event for Services. Queues the pods that the old or new selector matches.
+    /// Applies a watch event for Services. Queues the pods that the old or new selector matches,
+    /// and those whose ServiceAccount has the Service's name.
     pub(super) fn service(&mut self, event: Event<Service>) {
         let ignores_consul = self.ignores_consul;
         let strip = |service| CachedService::from_service(service, ignores_consul);
@@ -158,7 +171,7 @@ impl View {
                 let selects = |service: &CachedService| service.selector.selects(&pod.labels);
                 let is_selected = now.is_some_and(selects);
                 count += usize::from(is_selected);
-                if is_selected || before.as_ref().is_some_and(selects) {
+                if is_selected || before.as_ref().is_some_and(selects) || *pod.account == key.1 {
                     self.dirty.pods.insert((pod.created, pod_key.clone()));
                 }
             }
@@ -201,9 +214,19 @@ impl View {
 
     /// Applies a watch event for namespaces.
     pub(super) fn namespace(&mut self, event: Event<PartialObjectMeta<Namespace>>) {
-        let is_terminating =
-            |object: PartialObjectMeta<Namespace>| object.metadata.deletion_timestamp.is_some();
-        for (key, _) in self.namespaces.apply(event, is_terminating) {
+        let ignores_consul = self.ignores_consul;
+        let compact = |object: PartialObjectMeta<Namespace>| {
+            let mut labels = object.metadata.labels.unwrap_or_default();
+            if ignores_consul {
+                remove_consul_keys(&mut labels);
+            }
+            CachedNamespace {
+                uid: object.metadata.uid,
+                is_terminating: object.metadata.deletion_timestamp.is_some(),
+                wants_qualified_names: annotations::boolean(&labels, QUALIFIED_NAMES_LABEL),
+            }
+        };
+        for (key, _) in self.namespaces.apply(event, compact) {
             self.dirty.names = true;
             if !self.namespaces.known.contains_key(&key) {
                 self.dirty.deleted_namespaces.insert(key.1.clone());
@@ -228,6 +251,11 @@ impl View {
             let created = self.pods.known.get(&key).map_or(0, |pod| pod.created);
             self.dirty.pods.insert((created, key));
         }
+    }
+
+    /// Queues the pods of one namespace for reconciliation.
+    pub(super) fn mark_namespace_dirty(&mut self, namespace: &str) {
+        self.dirty.namespaces.insert(namespace.to_owned());
     }
 
     /// Queues every pod for reconciliation.
@@ -283,6 +311,10 @@ impl View {
         Some(serde_json::from_slice(text).expect("the JSON was serialized from a pod"))
     }
 
+    pub(super) fn has_pod(&self, key: &Key) -> bool {
+        self.pods.known.contains_key(key)
+    }
+
     /// Returns whether any pod uses the transparent proxy.
     pub(super) fn has_transparent_pods(&self) -> bool {
         self.pods.known.values().any(|pod| pod.is_transparent)
@@ -315,15 +347,22 @@ impl View {
     /// Returns whether a namespace exists. A cached pod or Service in the namespace also counts as
     /// proof, because their watches may be ahead of the namespace watch.
     pub(super) fn has_namespace(&self, name: &str) -> bool {
-        self.namespaces.known.contains_key(&(String::new(), name.to_owned()))
+        self.find_namespace(name).is_some()
             || self.services.objects_in_namespace(name).next().is_some()
             || self.pods.objects_in_namespace(name).next().is_some()
     }
 
     /// Returns whether a namespace is terminating.
     pub(super) fn is_terminating(&self, namespace: &str) -> bool {
-        let key = (String::new(), namespace.to_owned());
-        self.namespaces.known.get(&key).is_some_and(|is_terminating| *is_terminating)
+        self.find_namespace(namespace).is_some_and(|namespace| namespace.is_terminating)
+    }
+
+    pub(super) fn find_namespace(&self, name: &str) -> Option<&CachedNamespace> {
+        self.namespaces.known.get(&(String::new(), name.to_owned()))
+    }
+
+    pub(super) fn namespaces(&self) -> impl Iterator<Item = (&str, &CachedNamespace)> {
+        self.namespaces.known.iter().map(|((_, name), namespace)| (name.as_str(), namespace))
     }
 
     /// Returns the region and zone of a node. In Consul, a locality requires a region.
@@ -347,9 +386,10 @@ impl CompactPod {
         let created = pod.creation_timestamp().map_or(0, |time| time.0.as_second());
         let (is_ready, is_transparent) = (pod::is_ready(&pod), pod::is_transparent(&pod));
         let labels = LabelHashes::from_labels(pod.labels());
+        let account = pod::service_account(&pod).into();
         let pod = strip_pod(pod, ignores_consul);
         let json = serde_json::to_vec(&pod).expect("a pod serializes to JSON");
-        Self { json: json.into(), created, is_ready, is_transparent, labels }
+        Self { json: json.into(), created, is_ready, is_transparent, account, labels }
     }
 }
 

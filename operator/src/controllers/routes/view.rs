@@ -59,9 +59,8 @@ pub(super) struct DesiredRoute {
 
 impl RouteInputs {
     pub(super) fn new(config: &Config) -> Self {
-        let suffix = config.inject.namespace_suffix;
         Self {
-            naming: if suffix { Naming::WithNamespace } else { Naming::Plain },
+            naming: Naming::configured(&config.inject),
             ignores_consul: config.inject.ignore_consul_annotations,
             services: ObjectCache::default(),
             slices: ObjectCache::default(),

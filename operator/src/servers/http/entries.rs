@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use lictor_api::{
+    contract::META_K8S_RESOURCE,
     client::escape,
     contract::META_K8S_CLUSTER,
     types::{
@@ -20,7 +21,7 @@ use serde_json::Value;
 
 use super::{HttpServers, require_success};
 use crate::{
-    contract::{META_RESOURCE, META_REVISION},
+    contract::META_REVISION,
     crds::REGISTRATION,
     servers::{Entry, RegisteredInstance, ServersError},
 };
@@ -95,7 +96,7 @@ async fn send_check_and_set(
 
 /// Returns whether this cluster's Registration objects created the node.
 fn is_registration_node(servers: &HttpServers, node: &Node) -> bool {
-    servers.config.owns(&node.meta) && node.meta.contains_key(META_RESOURCE)
+    servers.config.owns(&node.meta) && node.meta.contains_key(META_K8S_RESOURCE)
 }
 
 async fn read_node_services(

@@ -32,7 +32,7 @@ impl IntentionAction {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SourceIntention {
-    /// Service name or `*`, in lower case once it is stored.
+    /// Service name, `*.NAMESPACE` or `*`, in lower case once it is stored.
     pub name: String,
     /// Whether to allow or deny connections. `None` if the source has L7 `permissions` instead.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,9 +40,10 @@ pub struct SourceIntention {
     /// L7 permissions. A source that has any is denied if the destination's protocol is TCP.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub permissions: Vec<IntentionPermission>,
-    /// Priority among matching intentions, set by the server. The highest value wins. It is 9
-    /// without wildcards, 8 if the source is `*`, 6 if the destination is `*`, and 5 if both are
-    /// `*`.
+    /// Priority among matching intentions, set by the server. The highest value wins, and then the
+    /// narrowest source. It is 9 without wildcards, and 8 if only the source is a wildcard. It is 7
+    /// if the destination is a namespace. For the destination `*`, it is 6, or 5 with a wildcard
+    /// source.
     pub precedence: u32,
     /// Always `consul`.
     #[serde(rename = "Type")]
@@ -62,7 +63,7 @@ pub struct SourceIntention {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceIntentions {
-    /// The destination: a service name or `*`, in lower case once it is stored.
+    /// The destination: a service name, `*.NAMESPACE` or `*`, in lower case once it is stored.
     pub name: String,
     /// Sources, highest precedence first.
     pub sources: Vec<SourceIntention>,

@@ -19,3 +19,58 @@ async fn only_administrator_assigns_vm_service_name_to_namespace() {
     }
     agent.stop().await;
 }
+
+const QUALIFY_SHOP: &str = "PUT /v1/internal/qualified-namespaces/shop";
+
+async fn assert_conflict(agent: &TestAgent, request: &str, body: &str, expected: &str) {
+    let response = agent.send(request, body).await;
+    assert_eq!(response.status, 409, "{request}: {}", response.text());
+    assert!(response.text().contains(expected), "{request}: {}", response.text());
+}
+
+#[tokio::test]
+async fn qualified_names_belong_to_their_namespace_alone() {
+    let agent = TestAgent::start().await;
+    let machine = r#"{"Node":"vm","Address":"10.0.0.2","Service":{"Service":"pay.shop"}}"#;
+    agent.check("PUT /v1/catalog/register", machine, 200, &[], "true").await;
+    assert_conflict(&agent, QUALIFY_SHOP, "", "lictor claims set pay.shop shop").await;
+    let [shop, evil] = [r#"{"Namespace":"shop"}"#, r#"{"Namespace":"evil"}"#];
+    agent.check("PUT /v1/internal/claims/pay.shop", shop, 200, &[], "true").await;
+    agent.check(QUALIFY_SHOP, "", 200, &[], "true").await;
+    for (request, body, expected) in [
+        ("PUT /v1/internal/claims/db.shop", evil, "only to the qualified namespace"),
+        ("PUT /v1/internal/claims/db", shop, "assign db.shop instead"),
+        ("DELETE /v1/internal/claims/*.shop", "", "while it owns"),
+        ("DELETE /v1/internal/qualified-namespaces/shop", "", "while it owns"),
+        ("PUT /v1/internal/qualified-namespaces/default", "", "cannot be qualified"),
+        ("PUT /v1/internal/qualified-namespaces/a.b", "", "is not a namespace"),
+    ] {
+        assert_conflict(&agent, request, body, expected).await;
+    }
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn conversion_waits_until_deny_intentions_cover_the_new_names() {
+    let agent = TestAgent::start().await;
+    let made = r#"{"Made":[{"Service":"web","Namespace":"shop"}]}"#;
+    agent.check("PUT /v1/internal/claims", made, 200, &[], "true").await;
+    assert_conflict(&agent, QUALIFY_SHOP, "", "lictor claims qualify shop").await;
+    let deny = async |source: &str, destination: &str| {
+        let request = format!("PUT /v1/connect/intentions/exact?source={source}&destination={destination}");
+        agent.check(&request, r#"{"Action":"deny"}"#, 200, &[], "true").await;
+    };
+    let convert = format!("{QUALIFY_SHOP}?convert");
+    deny("shop/web", "vault").await;
+    deny("crawler", "web").await;
+    assert_conflict(&agent, &convert, "", "web => vault").await;
+    deny("*.shop", "vault").await;
+    assert_conflict(&agent, &convert, "", "crawler => web").await;
+    deny("crawler", "web.shop").await;
+    agent.check(&convert, "", 200, &[], "true").await;
+    let claims = agent.get("/v1/internal/claims").await.json();
+    assert_eq!((&claims[0]["Service"], claims[1].is_null()), (&json!("*.shop"), true));
+    let check = "GET /v1/connect/intentions/check?source=shop/web&destination=vault";
+    agent.check(check, "", 200, &[], r#"{"Allowed":false}"#).await;
+    agent.stop().await;
+}

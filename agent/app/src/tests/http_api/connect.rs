@@ -293,7 +293,7 @@ async fn rejects_invalid_intentions() {
             "PUT ?source=team/web&destination=db",
             r#"{"Action":"deny"}"#,
             400,
-            "error parsing source \"team/web\": only the default namespace and partition exist",
+            "error parsing source \"team/web\": the mesh has no such namespace or partition, or the namespace has no such service; see lictor claims",
         ),
     ] {
         let (method, query) = request.split_once(' ').unwrap_or((request, ""));

@@ -8,6 +8,7 @@
 
 use lictor_api::{
     contract::SOURCE_TYPE_CONSUL,
+    namespace::Pattern,
     types::intention::{IntentionAction, ServiceIntentions, SourceIntention},
 };
 
@@ -15,21 +16,23 @@ use lictor_api::{
 /// of each source, sorts the sources and removes duplicates (Consul "Precedence and match order").
 pub(crate) fn canonicalize(entry: &mut ServiceIntentions) {
     entry.fold_names();
-    let any_destination = entry.name == "*";
+    let destination = Pattern::parse(&entry.name);
     for source in &mut entry.sources {
-        source.precedence = match (any_destination, source.name == "*") {
-            (false, false) => 9,
-            (false, true) => 8,
-            (true, false) => 6,
-            (true, true) => 5,
+        source.precedence = match (destination, Pattern::parse(&source.name).is_wildcard()) {
+            (Pattern::Service(_), false) => 9,
+            (Pattern::Service(_), true) => 8,
+            // COMPAT: Consul's values leave only one number for namespaces.
+            (Pattern::Namespace(_), _) => 7,
+            (Pattern::Any, false) => 6,
+            (Pattern::Any, true) => 5,
         };
         if source.source_type.is_empty() {
             source.source_type = SOURCE_TYPE_CONSUL.to_owned();
         }
     }
     entry.sources.sort_by(|a, b| {
-        let by_precedence = b.precedence.cmp(&a.precedence).then_with(|| a.name.cmp(&b.name));
-        by_precedence.then_with(|| permissiveness_rank(a).cmp(&permissiveness_rank(b)))
+        let narrowest_first = Pattern::parse(&a.name).cmp(&Pattern::parse(&b.name));
+        narrowest_first.then_with(|| permissiveness_rank(a).cmp(&permissiveness_rank(b)))
     });
     entry.sources.dedup_by(|later, first| later.name == first.name);
 }

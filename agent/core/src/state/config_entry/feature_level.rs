@@ -2,23 +2,26 @@
 
 use std::sync::Arc;
 
-use lictor_api::types::{
-    config_entry::{ConfigEntry, EnvoyExtension, ext_authz::EXT_AUTHZ},
-    intention::SourceIntention,
+use lictor_api::{
+    namespace::Pattern,
+    types::{
+        config_entry::{ConfigEntry, EnvoyExtension, ext_authz::EXT_AUTHZ},
+        intention::SourceIntention,
+    },
 };
 
 use super::{ConfigEntries, config_entry_key};
 use crate::feature_level::{
     ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL,
-    RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL,
+    QUALIFIED_NAMES_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL,
 };
 
 /// Returns the lowest feature level at which servers store and apply every field of the entry.
 pub(crate) fn entry_feature_level(entry: &ConfigEntry) -> u32 {
     match entry {
-        ConfigEntry::ServiceIntentions(entry) if entry.jwt.is_some() => INTENTION_JWT_LEVEL,
         ConfigEntry::ServiceIntentions(entry) => {
-            entry.sources.iter().map(intention_feature_level).max().unwrap_or(0)
+            let levels = entry.sources.iter().map(|it| intention_feature_level(it, &entry.name));
+            levels.fold(if entry.jwt.is_some() { INTENTION_JWT_LEVEL } else { 0 }, u32::max)
         }
         ConfigEntry::ServiceDefaults(entry) if entry.rate_limits.is_some() => RATE_LIMITS_LEVEL,
         ConfigEntry::ServiceResolver(entry) if entry.prioritize_by_locality.is_some() => {
@@ -42,7 +45,10 @@ fn requires_ext_authz(extensions: &[EnvoyExtension]) -> bool {
 }
 
 /// Returns the lowest feature level at which servers store every field of the intention.
-pub(crate) fn intention_feature_level(source: &SourceIntention) -> u32 {
+pub(crate) fn intention_feature_level(source: &SourceIntention, destination: &str) -> u32 {
+    if [&source.name, destination].iter().any(|name| Pattern::parse(name).namespace().is_some()) {
+        return QUALIFIED_NAMES_LEVEL;
+    }
     if source.legacy_meta.is_empty() { 0 } else { ACL_AND_CLUSTER_ID_LEVEL }
 }
 

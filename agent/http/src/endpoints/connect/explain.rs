@@ -36,7 +36,7 @@ const ENTRY_KINDS: [&str; 8] = [
 /// Read access to the destination reveals its discovery chain, as in `/v1/discovery-chain`. The
 /// health and the intentions of each target need their own permissions.
 pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Response, HttpError> {
-    let (source, destination) = source_and_destination(&request)?;
+    let (source, destination) = source_and_destination(&cx, &request)?;
     let service = ServiceName::from(destination.as_str());
     cx.authorize(&Access::read_service(&service))?;
     let sample = sample_request(&request, &destination)?.map(Box::new);

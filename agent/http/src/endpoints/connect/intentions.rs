@@ -13,7 +13,8 @@ use std::{collections::BTreeMap, slice};
 use http::request::Parts;
 use lictor_api::{
     ServiceName,
-    names::fold,
+    names::{ANY, fold},
+    namespace,
     query::QueryMeta,
     types::{
         config_entry::{
@@ -66,7 +67,7 @@ pub(crate) async fn list(cx: Context, request: Request) -> Result<Response, Http
 
 /// `POST /v1/connect/intentions`: creates an intention with a new ID. Fails if it already exists.
 pub(crate) async fn create(cx: Context, request: Request) -> Result<Response, HttpError> {
-    let wanted = decode(&request)?;
+    let wanted = decode(&cx, &request)?;
     if !wanted.id.is_empty() {
         return Err(HttpError::IntentionIdGiven);
     }
@@ -83,7 +84,7 @@ pub(crate) async fn create(cx: Context, request: Request) -> Result<Response, Ht
 
 /// `GET /v1/connect/intentions/exact?source=&destination=`.
 pub(crate) async fn get_exact(cx: Context, request: Request) -> Result<Response, HttpError> {
-    let (source, destination) = source_and_destination(&request)?;
+    let (source, destination) = source_and_destination(&cx, &request)?;
     let access = Access::Intention { destination: &destination, write: false };
     cx.authorize(&access)?;
     let found = read(&cx, &request, |state| intention::exact(state, &source, &destination)).await?;
@@ -93,8 +94,8 @@ pub(crate) async fn get_exact(cx: Context, request: Request) -> Result<Response,
 
 /// `PUT /v1/connect/intentions/exact?source=&destination=`: insert or replace.
 pub(crate) async fn put_exact(cx: Context, request: Request) -> Result<Response, HttpError> {
-    let (source, destination) = source_and_destination(&request)?;
-    let wanted = decode(&request)?;
+    let (source, destination) = source_and_destination(&cx, &request)?;
+    let wanted = decode(&cx, &request)?;
     if !wanted.meta.is_empty() {
         return Err(HttpError::IntentionMeta);
     }
@@ -105,7 +106,7 @@ pub(crate) async fn put_exact(cx: Context, request: Request) -> Result<Response,
 
 /// `DELETE /v1/connect/intentions/exact?source=&destination=`.
 pub(crate) async fn delete_exact(cx: Context, request: Request) -> Result<Response, HttpError> {
-    let (source, destination) = source_and_destination(&request)?;
+    let (source, destination) = source_and_destination(&cx, &request)?;
     delete(&cx, &source, &destination).await?;
     Response::json(&true)
 }
@@ -123,7 +124,7 @@ pub(crate) async fn list_matching_intentions(
     required_parameter(&request, "name")?;
     let mut names = BTreeMap::new();
     for name in request.params("name") {
-        names.insert(name, service_name("name", name)?);
+        names.insert(name, service_name(&cx, "name", name)?);
         if names.len() > MAX_NAMES {
             return Err(HttpError::TooManyNames(MAX_NAMES));
         }
@@ -148,7 +149,7 @@ pub(crate) async fn check_connection_allowed(
     cx: Context,
     request: Request,
 ) -> Result<Response, HttpError> {
-    let (source, destination) = source_and_destination(&request)?;
+    let (source, destination) = source_and_destination(&cx, &request)?;
     // COMPAT: read access to the destination service is sufficient.
     let service = ServiceName::from(destination.as_str());
     cx.authorize(&Access::read_service(&service))?;
@@ -201,7 +202,7 @@ pub(crate) async fn get_by_id(cx: Context, request: Request) -> Result<Response,
 /// `PUT /v1/connect/intentions/:id`: updates an intention. The source may change.
 pub(crate) async fn put_by_id(cx: Context, request: Request) -> Result<Response, HttpError> {
     let id = intention_id_in_path(&request)?;
-    let wanted = decode(&request)?;
+    let wanted = decode(&cx, &request)?;
     let old = require_intention(&cx, id).await?;
     if old.destination_name != fold(&wanted.destination_name) {
         return Err(HttpError::IntentionDestination);
@@ -239,11 +240,11 @@ fn respond_with_intention(
     Ok(response.with_meta(&meta))
 }
 
-/// Decodes an intention and strips the default partition and namespace from its names.
+/// Decodes an intention and converts its names to catalog names.
 ///
 /// COMPAT: the ignored fields are read-only fields that the Go client echoes back, and two fields
 /// from before Consul 1.9 that never had an effect.
-fn decode(request: &Request) -> Result<Intention, HttpError> {
+fn decode(cx: &Context, request: &Request) -> Result<Intention, HttpError> {
     const IGNORED_FIELDS: [&str; 5] =
         ["CreatedAt", "DefaultAddr", "DefaultPort", "Hash", "UpdatedAt"];
     let mut body: serde_json::Value = serde_json::from_slice(&request.body)
@@ -252,9 +253,15 @@ fn decode(request: &Request) -> Result<Intention, HttpError> {
         members.retain(|key, _| !IGNORED_FIELDS.iter().any(|ignored| wire::same_key(key, ignored)));
     }
     let given: Intention = wire::from_value(body).map_err(HttpError::Decode)?;
+    let name = |parameter, namespace: &str, name: &str| match namespace {
+        // The endpoint for exact names takes them from the query instead.
+        _ if name.is_empty() => Ok(String::new()),
+        "" | namespace::DEFAULT => service_name(cx, parameter, name),
+        _ => service_name(cx, parameter, &format!("{namespace}/{name}")),
+    };
     Ok(Intention {
-        source_name: service_name("source", &given.source_name)?,
-        destination_name: service_name("destination", &given.destination_name)?,
+        source_name: name("source", &given.source_ns, &given.source_name)?,
+        destination_name: name("destination", &given.destination_ns, &given.destination_name)?,
         ..given
     })
 }
@@ -335,8 +342,8 @@ fn intention_id_in_path(request: &Request) -> Result<&str, HttpError> {
     Ok(id)
 }
 
-pub(super) fn source_and_destination(request: &Request) -> Result<(String, String), HttpError> {
-    let name = |parameter| service_name(parameter, required_parameter(request, parameter)?);
+pub(super) fn source_and_destination(cx: &Context, request: &Request) -> Result<(String, String), HttpError> {
+    let name = |parameter| service_name(cx, parameter, required_parameter(request, parameter)?);
     Ok((name("source")?, name("destination")?))
 }
 
@@ -350,11 +357,18 @@ fn required_parameter<'a>(
         .ok_or(HttpError::MissingParameter(parameter))
 }
 
-/// Extracts the name from `name`, `namespace/name` or `partition/namespace/name`. The namespace and
-/// partition must be `default`.
-fn service_name(parameter: &'static str, text: &str) -> Result<String, HttpError> {
-    match text.split('/').collect::<Vec<_>>()[..] {
-        [name] | ["default", name] | ["default", "default", name] => Ok(name.to_owned()),
-        _ => Err(HttpError::IntentionName { parameter, value: text.to_owned() }),
-    }
+/// Returns the catalog name for `name`, `namespace/name` or `default/namespace/name`.
+fn service_name(cx: &Context, parameter: &'static str, text: &str) -> Result<String, HttpError> {
+    let found = match text.split('/').collect::<Vec<_>>()[..] {
+        [name] => Some(name.to_owned()),
+        [namespace, name] | ["default", namespace, name] => match (namespace, name) {
+            (namespace::DEFAULT, _) | (ANY, ANY) => Some(name.to_owned()),
+            _ => {
+                let claims = &cx.agent.store.snapshot().claims;
+                namespace::resolve(name, namespace, |name| claims.owner(name))
+            }
+        },
+        _ => None,
+    };
+    found.ok_or_else(|| HttpError::IntentionName { parameter, value: text.to_owned() })
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_api::{
     ServiceName,
+    namespace::Pattern,
     types::config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS},
 };
 use lictor_core::state::{Folded, service_route::RouteKey};
@@ -68,8 +69,11 @@ impl TransparentListener {
             if affects_all {
                 return ServicesToCompare::from_listeners([before, self]);
             }
-            let kind: &str = &kind;
-            if matches!(kind, SERVICE_DEFAULTS | SERVICE_INTENTIONS) || CHAIN_KINDS.contains(&kind)
+            let (kind, pattern): (&str, _) = (&kind, Pattern::parse(name.as_str()));
+            if kind == SERVICE_INTENTIONS && pattern.is_wildcard() {
+                let known = before.known_services().chain(self.known_services());
+                configured.extend(known.filter(|service| pattern.matches(service.as_str())));
+            } else if matches!(kind, SERVICE_DEFAULTS | SERVICE_INTENTIONS) || CHAIN_KINDS.contains(&kind)
             {
                 configured.insert(service_key(name.as_str()));
             }
@@ -96,6 +100,15 @@ impl TransparentListener {
             }
         }
         ServicesToCompare { services, kubernetes_services }
+    }
+
+    /// Returns all mesh services that the listener may have a route for.
+    fn known_services(&self) -> impl Iterator<Item = Folded<ServiceName>> {
+        let unscoped = self.scope.is_none().then(|| {
+            let chains = CHAIN_KINDS.into_iter().flat_map(|kind| self.entries.list(kind));
+            self.mesh.services().cloned().chain(chains.map(|entry| service_key(entry.name())))
+        });
+        self.scope.iter().flatten().cloned().chain(unscoped.into_iter().flatten())
     }
 
     /// Returns whether two versions of this listener agree on the settings that all upstreams
@@ -126,13 +139,7 @@ impl ServicesToCompare {
     fn from_listeners<'a>(listeners: impl IntoIterator<Item = &'a TransparentListener>) -> Self {
         let mut all = Self::default();
         for listener in listeners {
-            if let Some(scope) = &listener.scope {
-                all.services.extend(scope.iter().cloned());
-            } else {
-                all.services.extend(listener.mesh.services().cloned());
-                let chains = CHAIN_KINDS.into_iter().flat_map(|kind| listener.entries.list(kind));
-                all.services.extend(chains.map(|entry| service_key(entry.name())));
-            }
+            all.services.extend(listener.known_services());
             if let Some(location) = &listener.location {
                 let routes = listener.service_routes.of_cluster(&location.cluster);
                 all.kubernetes_services.extend(routes.map(|(key, _)| key.clone()));

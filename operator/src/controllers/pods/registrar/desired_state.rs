@@ -2,22 +2,22 @@
 //!
 //! Works only on cached state and sends no requests.
 
-use std::{collections::BTreeSet, mem, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, mem, sync::Arc};
 
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::{Resource as _, ResourceExt as _};
 use lictor_api::{
     contract::SIDECAR_PROXY_SUFFIX,
     types::claim::{EndedPod, MACHINES},
 };
 
-use super::{MAX_PODS, PlannedBatch, PodChange, RegisteredPod, Registrar};
+use super::{MAX_PODS, PlannedBatch, PodChange, RegisteredPod, Registrar, namespaces::NOT_QUALIFIED};
 use crate::{
-    claims,
+    claims::{self, Naming, Owners},
     controllers::pods::view::View,
     plan::{self, InstanceSummary},
     pod,
-    registration::{self, PodContext},
+    registration::{self, DesiredState, Notice, PodContext},
     servers::Servers,
     sync,
     watch::cache::Key,
@@ -28,11 +28,16 @@ impl<S: Servers> Registrar<'_, S> {
     pub(super) fn plan_batch(&mut self, view: &mut View) -> PlannedBatch {
         let mut planned = PlannedBatch::default();
         if view.take_owners_changed() | mem::take(&mut self.are_owners_stale) {
-            let before = mem::take(&mut self.owners);
             self.deleted_namespaces.append(&mut view.take_deleted_namespaces());
-            planned.claims.gone = self.find_owners(view);
+            planned.claims.gone = self.release_deleted_namespaces(view);
+            self.plan_naming_changes(view);
+            let before = self.find_owners(view);
             if before.iter().any(|(name, owner)| self.owners.get(name) != Some(owner)) {
                 view.mark_all_dirty();
+            }
+            let added = self.owners.iter().filter(|(name, _)| !before.contains_key(*name));
+            for (_, namespace) in added.filter(|(name, _)| claims::is_namespace_record(name)) {
+                view.mark_namespace_dirty(namespace);
             }
         }
         self.requeue_pods_by_service_name(view);
@@ -40,7 +45,7 @@ impl<S: Servers> Registrar<'_, S> {
             self.plan_pod(view, key, &mut planned);
         }
         let claims = self.claims.as_ref().map_or(&[][..], |(_, claims)| claims.as_slice());
-        if self.owners.len() > claims.len() {
+        if self.owners.len() > claims.len() + self.naming_changes.waiting.len() {
             let services = self.naming_services(view);
             planned.claims.made = claims::new_claims(claims, &self.owners, &services, self.naming);
         }
@@ -59,9 +64,8 @@ impl<S: Servers> Registrar<'_, S> {
             changed.iter().map(|(namespace, name)| (namespace.as_str(), name.as_str())).collect();
         let affected = self.pods.iter().filter(|((namespace, _), known)| {
             known.names().iter().any(|EndedPod { service, .. }| {
-                let names =
-                    [Some(service.as_str()), self.naming.without_suffix(service, namespace)];
-                names
+                let short = |naming: Naming| naming.without_suffix(service, namespace);
+                [Some(service.as_str()), short(self.naming), short(Naming::Qualified)]
                     .into_iter()
                     .flatten()
                     .any(|name| changed.contains(&(namespace.as_str(), name)))
@@ -78,7 +82,8 @@ impl<S: Servers> Registrar<'_, S> {
             let Some((name, namespace)) = self.naming.addressed_name_and_namespace(service) else {
                 return false;
             };
-            if self.config.excludes(&namespace) {
+            // The labels of a namespace decide its naming, and its watch may be behind.
+            if self.config.excludes(&namespace) || view.find_namespace(&namespace).is_none() {
                 return false;
             }
             if claims::service_selector(service).is_none() {
@@ -96,10 +101,8 @@ impl<S: Servers> Registrar<'_, S> {
         view.services().filter(|service| is_in_mesh(service)).cloned().collect()
     }
 
-    /// Recomputes which namespace owns each service name. Returns the deleted namespaces that the
-    /// servers still record as owners.
-    fn find_owners(&mut self, view: &View) -> Vec<String> {
-        let services = self.naming_services(view);
+    /// Forgets the claims of deleted namespaces, and returns these namespaces.
+    fn release_deleted_namespaces(&mut self, view: &View) -> Vec<String> {
         let Some((_, claims)) = &mut self.claims else { return Vec::new() };
         let namespaces = claims.iter().map(|claim| &claim.namespace);
         let namespaces: BTreeSet<&String> = namespaces.filter(|name| *name != MACHINES).collect();
@@ -115,12 +118,19 @@ impl<S: Servers> Registrar<'_, S> {
         };
         let gone: Vec<String> = namespaces.into_iter().filter(is_gone).cloned().collect();
         claims.retain(|claim| !gone.contains(&claim.namespace));
+        gone
+    }
+
+    /// Recomputes which namespace owns each service name. Returns the previous owners.
+    fn find_owners(&mut self, view: &View) -> Owners {
+        let claims = self.claims.as_ref().map_or(&[][..], |(_, claims)| claims.as_slice());
+        let (waiting, services) = (&self.naming_changes.waiting, self.naming_services(view));
         let pods = self.pods.iter().filter(|(key, _)| view.has_namespace(&key.0));
         let registered = pods.flat_map(|(key, known)| {
             known.names().iter().map(|pod| (pod.service.as_str(), key.0.as_str()))
         });
-        self.owners = claims::compute_owners(claims, registered, &services, self.naming);
-        gone
+        let owners = claims::compute_owners(claims, waiting, registered, &services, self.naming);
+        mem::replace(&mut self.owners, owners)
     }
 
     /// Returns whether a pod's instance ID has or needs a UID suffix to be unique. Comparing IDs
@@ -138,6 +148,17 @@ impl<S: Servers> Registrar<'_, S> {
             || (self.refused.contains_key(key) && others.any(|row| row.id.starts_with(&prefix)))
     }
 
+    /// Returns the state of a pod whose namespace has no naming yet.
+    fn state_of_waiting_pod(&self, pod: &Pod) -> DesiredState {
+        let obstacle = self.naming_changes.obstacles.get(&pod.namespace().unwrap_or_default());
+        let notice = |note: &String| Notice {
+            about: pod.object_ref(&()),
+            reason: NOT_QUALIFIED,
+            note: note.clone(),
+        };
+        DesiredState { notices: obstacle.map(notice).into_iter().collect(), ..DesiredState::default() }
+    }
+
     fn plan_pod(&mut self, view: &View, key: Key, planned: &mut PlannedBatch) {
         let pod = view.get(&key);
         let uid = pod.as_ref().and_then(|pod| pod.uid()).unwrap_or_default();
@@ -151,9 +172,21 @@ impl<S: Servers> Registrar<'_, S> {
             proxies.filter(|proxy| proxy.uid == uid).map(|proxy| &proxy.endpoint).collect();
         let has_id_conflict = self.has_id_conflict(&key, &uid);
         let desired = pod.as_ref().map(|pod| {
+            if self.naming_changes.waiting.contains(&key.0)
+                || view.find_namespace(&key.0).is_none() && registered.is_none()
+            {
+                return self.state_of_waiting_pod(pod);
+            }
             let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
-            let related = claims::related_service_names(pod, registered, self.naming);
-            let services = view.services_for_pod(&key, &related);
+            let naming = self.naming.in_namespace(&self.owners, &key.0);
+            let related = claims::related_service_names(pod, registered, naming);
+            let found = view.services_for_pod(&key, &related).into_iter().map(|service| {
+                let manual = || view.with_equivalent_selector(service, pod);
+                let manual = (naming == Naming::Qualified).then(manual).flatten();
+                manual.map_or(Cow::Borrowed(service), Cow::Owned)
+            });
+            let found: Vec<Cow<'_, Service>> = found.collect();
+            let services: Vec<&Service> = found.iter().map(AsRef::as_ref).collect();
             let context = PodContext {
                 services: &services,
                 registered_proxies: &proxies,
@@ -163,7 +196,7 @@ impl<S: Servers> Registrar<'_, S> {
                 foreign_nodes: &self.foreign_nodes,
                 has_id_conflict,
                 cluster: &self.config.cluster,
-                naming: self.naming,
+                naming,
                 supports_routes: self.supports_routes,
                 protocols: view.protocols(),
             };

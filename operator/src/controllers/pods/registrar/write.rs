@@ -97,7 +97,7 @@ impl<S: Servers> Registrar<'_, S> {
         }
         let stored = self.servers.claims(0).await?;
         let pairs = stored.1.iter().map(|claim| (claim.service.clone(), claim.namespace.clone()));
-        if pairs.collect::<Owners>() != self.owners {
+        if pairs.collect::<Owners>() != *self.owners_without_waiting() {
             return Err(ServersError::Changed("the owner of a name".to_owned()));
         }
         self.claims = Some(stored);
