@@ -4,9 +4,10 @@
 use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
 
 use hickory_proto::{op::Message, rr::Name};
+use lictor_api::types::claim::Claim;
 use lictor_config::runtime::{Dns, Network, Soa};
 use lictor_core::{
-    fsm::{self, Command},
+    fsm::{self, ClaimCommand, Command},
     state::{State, watch::ChangedTopics},
 };
 use lictor_dns::{
@@ -34,10 +35,18 @@ static CATALOG_STATE: LazyLock<State> = LazyLock::new(|| {
         instance(4, "fd00::4"),
         instance(5, "db.example.com"),
         json!({"Node": "long", "Address": "fd00::9", "NodeMeta": {"text": "x".repeat(300)}}),
+        json!({"Node": "pod", "Address": "10.2.0.1", "Service": {"ID": "web.prod",
+            "Service": "web.prod", "Address": "10.2.0.2", "Port": 80}}),
         json!({"Node": "inside", "Address": "web.service.consul"}),
     ];
     for row in rows {
         register_in_catalog(&mut state, row);
+    }
+    for (service, namespace) in [("*.prod", "prod"), ("web", "shop")] {
+        let (service, namespace) = (service.to_owned(), namespace.to_owned());
+        let claim = ClaimCommand::Set(Claim { service, namespace, ..Claim::default() });
+        let index = state.index + 1;
+        fsm::apply(&mut state, index, Command::Claim(claim), &mut ChangedTopics::default());
     }
     state
 });

@@ -76,7 +76,7 @@ targets! {
     template: template::check_template_rendering, ["{{", "}}", "{{- ", " -}}", "{{end}}", "{{else}}", "{{if .}}", "{{with ", "{{range $i, $x := ", "service \"web\"", "$x := ", ".Port", " | ", "(", ")", "\"\\u00e9\"", "`", "/*", "printf \"%05.1f\" ", "index ", "{{break}}"];
     sprig: sprig::check_sprig_parsers, ["\n", ".", "-", "+", "x", " || ", "%", "2006", "Z07:00", ".999", "e-9", "é"];
     filter: http::check_filter_expression, ["(", ")", " and ", " or ", "not ", "==", " in ", "`", "\"", "Service.Tags", "Node.Meta.os"];
-    dns: dns::check_dns_response, ["\u{3}web\u{7}service\u{6}consul\0", "\0\u{1}\0\u{1}", "\u{3}foo\u{4}node\u{6}consul\0", "\u{7}connect", "\u{5}query", "\u{7}virtual", "\u{7}ingress", "\u{4}peer", "\u{8}0a000001\u{4}addr", "\u{7}in-addr\u{4}arpa\0", "\u{3}ip6\u{4}arpa\0", "\0\0\u{29}"];
+    dns: dns::check_dns_response, ["\u{3}web\u{7}service\u{6}consul\0", "\0\u{1}\0\u{1}", "\u{3}foo\u{4}node\u{6}consul\0", "\u{7}connect", "\u{5}query", "\u{7}virtual", "\u{7}ingress", "\u{4}peer", "\u{4}prod\u{2}ns", "\u{2}ns", "\u{3}dc1\u{2}dc", "\u{8}0a000001\u{4}addr", "\u{7}in-addr\u{4}arpa\0", "\u{3}ip6\u{4}arpa\0", "\0\0\u{29}"];
     archive: stored::check_archive_round_trip, ["meta.json", "state.bin", "SHA256SUMS", "ustar  \0", "{\"Index\":", "\0\0\0\0"];
     entry: stored::check_log_command_round_trip, ["\u{1}", "Kv", "Set", "Lock", "Register", "Transaction", "session", "s1", "lock/1"];
     snapshot: stored::check_snapshot_round_trip, ["nodes", "services", "checks", "kv", "graveyard", "staging", "sessions"];

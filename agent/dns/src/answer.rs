@@ -34,7 +34,8 @@ pub struct AnswerContext<'q> {
     /// The served domain, such as `consul.`, that contains the queried name.
     pub domain: &'q Name,
     pub qtype: RecordType,
-    /// The queried service, which determines the TTL. Empty if the query is not for a service.
+    /// The catalog name of the queried service, which determines the TTL of its instances. Empty if
+    /// the query is not for a service. COMPAT: a service's virtual IP uses the node TTL.
     pub service: &'q str,
     /// The port name in a `<port>.port.<service>.service` query, or `None` for other queries.
     pub port: Option<&'q str>,
@@ -131,10 +132,15 @@ impl ResponseSections {
             AddressOwner::Node(node) => {
                 Some((record::node_name(zone, domain, &node.name)?, zone.node_ttl()))
             }
-            AddressOwner::Service(service) => Some((
-                record::service_name(zone, domain, &service.service)?,
-                zone.service_ttl(&service.service),
-            )),
+            AddressOwner::Service { name, qualified } => {
+                let target = match qualified {
+                    Some((short, namespace)) => {
+                        record::namespaced_service_name(zone, domain, short, namespace)
+                    }
+                    None => record::service_name(zone, domain, name),
+                };
+                Some((target?, zone.service_ttl(name)))
+            }
         });
         let answers = names.map(|(name, ttl)| record::ptr_record(owner, ttl, name)).collect();
         Self { answers, ..Self::default() }

@@ -74,7 +74,7 @@ pub(super) fn answer_addresses(
     let (answers, additional) = match lookup::lookup(state, zone, viewer, question, rng) {
         LookupResult::Node(node) => push_node_records(node, query.qtype(), zone, out)?,
         LookupResult::Instances(instances) => {
-            let ttl = zone.service_ttl(question.service());
+            let ttl = zone.service_ttl(&question.catalog_name(&state.claims)?);
             (push_instance_addresses(&instances, query.qtype(), ttl, limits.answers, zone, out)?, 0)
         }
         _ => return None,

@@ -21,7 +21,7 @@ use super::{
     Zone,
     answer::{AnswerContext, ResponseSections},
     lookup::{self, LookupResult},
-    name::{self, Scope, Subject},
+    name::{self, Question, Scope, Subject},
     truncate::{self, Limits, Transport},
 };
 
@@ -239,8 +239,8 @@ fn resolve_locally(
         Scope::Inside(question) => question,
     };
     let port = if let Subject::Port { port, .. } = question.subject { Some(port) } else { None };
-    let context =
-        AnswerContext { domain: question.domain, service: question.service(), port, ..context };
+    let service = question.catalog_name(&state.claims).unwrap_or_default();
+    let context = AnswerContext { domain: question.domain, service: &service, port, ..context };
     match qtype {
         RecordType::AXFR | RecordType::IXFR => LocalResolution::Refuse(ResponseCode::NotImp),
         RecordType::SOA | RecordType::NS if question.subject == Subject::Domain => {
@@ -249,7 +249,7 @@ fn resolve_locally(
         _ => match question.other_datacenter(zone) {
             Some(datacenter) => LocalResolution::OtherDatacenter(
                 datacenter.to_ascii_lowercase(),
-                ResponseSections::no_such_name(&context),
+                unknown_datacenter_answer(question, &context),
             ),
             // A server that has not joined a cluster has no catalog. SERVFAIL makes resolvers try
             // the next server, whereas NXDOMAIN would be final.
@@ -278,6 +278,17 @@ fn resolve_locally(
     }
 }
 
+fn unknown_datacenter_answer(
+    question: &Question<'_>,
+    context: &AnswerContext<'_>,
+) -> ResponseSections {
+    if question.is_namespace_suffix {
+        ResponseSections::no_data(context)
+    } else {
+        ResponseSections::no_such_name(context)
+    }
+}
+
 /// Resolves the CNAME and SRV targets that are within the served domain, and adds their records to
 /// `answer`. Each target is resolved at most once, so that no record is duplicated (RFC 2181
 /// section 5).
@@ -300,7 +311,8 @@ fn resolve_local_aliases(
         let qtype = if service { RecordType::A } else { context.qtype };
         let Scope::Inside(question) = name::parse(context.zone, &alias) else { return };
         let found = lookup::lookup(state, context.zone, viewer, &question, rng);
-        let (domain, queried) = (question.domain, question.service());
+        let (domain, queried) = (question.domain, question.catalog_name(&state.claims));
+        let queried = queried.as_deref().unwrap_or_default();
         let context = AnswerContext { owner: &alias, domain, qtype, service: queried, ..*context };
         let next = ResponseSections::new(&found, &context);
         if service {

@@ -10,6 +10,7 @@ use lictor_api::{
     ServiceName,
     contract::CONSUL_SERVICE,
     names::fold,
+    namespace,
     types::{
         catalog::{Node, NodeService},
         health::CheckStatus,
@@ -17,7 +18,7 @@ use lictor_api::{
 };
 use lictor_core::{
     acl::{Access, Caller, ListedAs},
-    state::{Instance, State},
+    state::{Claims, Instance, State},
 };
 use lictor_mesh::gateway;
 use rand::{Rng, seq::SliceRandom};
@@ -57,24 +58,15 @@ pub fn lookup<'s>(
     if question.other_datacenter(zone).is_some() {
         return LookupResult::Nothing;
     }
-    let only_passing = zone.settings.only_passing;
+    let Some(service) = question.catalog_name(&state.claims) else {
+        // Answer as for an unknown service, so that the response does not reveal the claim.
+        let is_virtual = matches!(question.subject, Subject::Virtual(_));
+        return if is_virtual { LookupResult::Empty } else { LookupResult::Nothing };
+    };
+    let (name, only_passing) = (&*service, zone.settings.only_passing);
     match &question.subject {
-        Subject::Node(name) => {
-            if let Some(node) = state.catalog.node(name).filter(|node| may_read_node(viewer, node))
-            {
-                return LookupResult::Node(node);
-            }
-            // No node has this name. The name still exists in DNS if it is a suffix of a node's
-            // name. For example, `example.node.consul` exists if there is a node
-            // `front.workshop.example`.
-            let mut below = state.catalog.nodes_with_name_suffix(name);
-            if below.any(|node| may_read_node(viewer, node)) {
-                LookupResult::Branch
-            } else {
-                LookupResult::Nothing
-            }
-        }
-        Subject::Service { name, tag: None } => {
+        Subject::Node(node) => lookup_node(state, viewer, node),
+        Subject::Service { tag: None, .. } => {
             match healthy_instances(
                 state.catalog.service_instances(name),
                 viewer,
@@ -87,7 +79,7 @@ pub fn lookup<'s>(
                 found => found,
             }
         }
-        Subject::Service { name, tag: Some(tag) } => {
+        Subject::Service { tag: Some(tag), .. } => {
             let tagged = state.catalog.service_instances(name).filter(|instance| {
                 instance.service.tags.iter().any(|own| own.eq_ignore_ascii_case(tag))
             });
@@ -107,24 +99,24 @@ pub fn lookup<'s>(
                 found => found,
             }
         }
-        Subject::Port { service, port } => {
-            let instances = state.catalog.service_instances(service);
+        Subject::Port { port, .. } => {
+            let instances = state.catalog.service_instances(name);
             let with_port = instances.filter(|found| found.service.port_called(port).is_some());
             healthy_instances(with_port, viewer, only_passing, rng)
         }
-        Subject::Connect(name) => {
+        Subject::Connect(_) => {
             let endpoints = state.catalog.connect_instances(name);
             let visible =
                 endpoints.filter(|found| may_read_instance(viewer, found, ListedAs::MeshEndpoint));
             healthy_instances(visible, None, only_passing, rng)
         }
         // Hide the gateways of a service that the caller cannot read.
-        Subject::Ingress(name) if !may_read_service(viewer, name) => LookupResult::Nothing,
-        Subject::Ingress(name) => {
+        Subject::Ingress(_) if !may_read_service(viewer, name) => LookupResult::Nothing,
+        Subject::Ingress(_) => {
             healthy_instances(gateway::ingress(state, name), viewer, only_passing, rng)
         }
         Subject::Address(ip) => LookupResult::Address(*ip),
-        Subject::Virtual(name) => {
+        Subject::Virtual(_) => {
             let is_seen = may_read_service(viewer, name);
             let address = state.catalog.virtual_address(name).filter(|_| is_seen);
             address.map_or(LookupResult::Empty, |ip| LookupResult::Address(ip.into()))
@@ -142,6 +134,20 @@ pub fn lookup<'s>(
     }
 }
 
+fn lookup_node<'s>(state: &'s State, viewer: Option<&Caller>, name: &str) -> LookupResult<'s> {
+    if let Some(node) = state.catalog.node(name).filter(|node| may_read_node(viewer, node)) {
+        return LookupResult::Node(node);
+    }
+    // No node has this name. The name still exists in DNS if it is a suffix of a node's name. For
+    // example, `example.node.consul` exists if there is a node `front.workshop.example`.
+    let mut below = state.catalog.nodes_with_name_suffix(name);
+    if below.any(|node| may_read_node(viewer, node)) {
+        LookupResult::Branch
+    } else {
+        LookupResult::Nothing
+    }
+}
+
 /// Returns whether `text` is a subdomain of `name`. For example, `v1.2` is a subdomain of `2`.
 fn is_subdomain(text: &str, name: &str) -> bool {
     let parts = text.len().checked_sub(name.len()).and_then(|at| text.split_at_checked(at));
@@ -153,7 +159,12 @@ fn is_subdomain(text: &str, name: &str) -> bool {
 pub enum AddressOwner<'s> {
     Node(&'s Node),
     /// A service instance that is registered with its own address instead of its node's address.
-    Service(&'s NodeService),
+    Service {
+        /// The catalog name.
+        name: &'s str,
+        /// The short name and the namespace, if a lookup of them leads to this service.
+        qualified: Option<(&'s str, &'s str)>,
+    },
 }
 
 /// Returns the node with this address or, if there is none, the services with this address.
@@ -175,7 +186,16 @@ pub fn find_address_owners<'s>(
         .collect();
     services.sort_unstable_by_key(|service| &service.service);
     services.dedup_by_key(|service| &service.service);
-    services.into_iter().map(AddressOwner::Service).collect()
+    services.into_iter().map(|service| service_owner(&state.claims, &service.service)).collect()
+}
+
+fn service_owner<'s>(claims: &Claims, name: &'s str) -> AddressOwner<'s> {
+    let qualified = namespace::split(name).filter(|(short, namespace)| {
+        // A dot in the short name would start a tag.
+        !short.contains('.')
+            && claims.resolve(short, namespace).is_some_and(|it| it.eq_ignore_ascii_case(name))
+    });
+    AddressOwner::Service { name, qualified }
 }
 
 /// Returns up to `MAX_NAME_SERVERS` randomly chosen server nodes as the domain's name servers.

@@ -4,6 +4,10 @@
 //! lookup. The object to look up (`web`) is to the left of the keyword, and an optional datacenter
 //! (`dc1`) is to its right. If a name has several keywords, the rightmost one counts. Comparisons
 //! ignore case, but the original case is kept because the response echoes it.
+//!
+//! A service lookup may also have a namespace, as in `web.service.prod.ns.consul`. Its datacenter
+//! is then written `dc1.dc`, before or after the namespace. A namespace may be named like a
+//! keyword, and a datacenter may be named `ns`. [`choose_reading`] decides between the two.
 
 use std::{
     borrow::Cow,
@@ -11,8 +15,15 @@ use std::{
 };
 
 use hickory_proto::rr::Name;
+use lictor_api::namespace::is_namespace_name;
+use lictor_core::state::Claims;
 
 use super::Zone;
+
+/// The label that follows a namespace, as in `prod.ns`.
+pub(super) const NAMESPACE_LABEL: &str = "ns";
+/// The label that follows a datacenter, as in `dc1.dc`.
+pub(super) const DATACENTER_LABEL: &str = "dc";
 
 /// The part of the DNS namespace that contains a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,23 +46,52 @@ pub struct Question<'q> {
     pub domain: &'q Name,
     /// The datacenter, if the name has one.
     pub datacenter: Option<&'q str>,
+    pub namespace: Option<&'q str>,
     pub subject: Subject<'q>,
+    /// Whether the name is an empty non-terminal if its datacenter is unknown. For example,
+    /// `service.ingress.ns.consul` is also a suffix of the names in the namespace `ingress`.
+    pub is_namespace_suffix: bool,
 }
 
 impl<'q> Question<'q> {
+    fn new(domain: &'q Name, datacenter: Option<&'q str>, subject: Subject<'q>) -> Self {
+        Self { domain, datacenter, namespace: None, subject, is_namespace_suffix: false }
+    }
+
     /// Returns the queried datacenter if it differs from the agent's datacenter.
     pub fn other_datacenter(&self, zone: &Zone) -> Option<&'q str> {
         self.datacenter.filter(|datacenter| !datacenter.eq_ignore_ascii_case(&zone.datacenter))
     }
 
-    /// Returns the name of the service whose TTL setting applies to the response, or an empty
-    /// string if no service's TTL applies. COMPAT: a service's virtual IP uses the node TTL.
+    /// Returns the service as written in the name, or an empty string for other lookups.
     pub fn service(&self) -> &'q str {
         match self.subject {
-            Subject::Service { name, .. } | Subject::Connect(name) | Subject::Ingress(name) => name,
-            Subject::Port { service, .. } => service,
+            Subject::Service { name, .. }
+            | Subject::Port { service: name, .. }
+            | Subject::Connect(name)
+            | Subject::Ingress(name)
+            | Subject::Virtual(name) => name,
             _ => "",
         }
+    }
+
+    /// Returns the catalog name of [`Self::service`], which ACLs and `service_ttl` use. Returns
+    /// `None` if the service belongs to another namespace.
+    pub fn catalog_name(&self, claims: &Claims) -> Option<Cow<'q, str>> {
+        let service = self.service();
+        match self.namespace {
+            Some(namespace) if !service.is_empty() => {
+                claims.resolve(service, namespace).map(Cow::Owned)
+            }
+            _ => Some(Cow::Borrowed(service)),
+        }
+    }
+
+    /// COMPAT: in `<service>.virtual.<label>.consul`, a label other than the local datacenter names
+    /// a cluster peer. Cluster peering is not supported, and virtual IPs are local to one
+    /// datacenter.
+    fn names_peer(&self, zone: &Zone) -> bool {
+        matches!(self.subject, Subject::Virtual(_)) && self.other_datacenter(zone).is_some()
     }
 }
 
@@ -118,30 +158,104 @@ fn parse_question<'q>(
     labels: usize,
 ) -> Question<'q> {
     let text: Result<Vec<&str>, _> = name.iter().take(labels).map(str::from_utf8).collect();
-    let malformed = Question { domain, datacenter: None, subject: Subject::Malformed };
+    let malformed = Question::new(domain, None, Subject::Malformed);
     let Ok(labels) = text else { return malformed };
-    let (subject, suffix) = match split_at_lookup_keyword(&labels) {
+    let is_supported = |question: &Question<'_>| !question.names_peer(zone);
+    let plain = parse_without_namespace(domain, &labels).filter(is_supported);
+    let namespaced = parse_with_namespace(domain, &labels).filter(is_supported);
+    match (plain, namespaced) {
+        (Some(plain), Some(namespaced)) => choose_reading(zone, plain, namespaced),
+        (plain, namespaced) => plain.or(namespaced).unwrap_or(malformed),
+    }
+}
+
+/// Chooses the meaning of a name that is valid with and without a namespace. For example,
+/// `api.service.node.ns` is the service `api` in the namespace `node`, or the node `api.service` in
+/// the datacenter `ns`.
+///
+/// The namespace wins only for a complete service lookup outside the datacenter `ns`. The other
+/// meaning is then available as `api.service.node.ns.dc`.
+fn choose_reading<'q>(zone: &Zone, plain: Question<'q>, namespaced: Question<'q>) -> Question<'q> {
+    let is_remote_ns = plain.other_datacenter(zone).is_some_and(is_namespace_label);
+    if plain.subject == Subject::Malformed {
+        namespaced
+    } else if !is_remote_ns {
+        plain
+    } else if namespaced.subject == Subject::Branch && plain.subject != Subject::Branch {
+        Question { is_namespace_suffix: true, ..plain }
+    } else {
+        namespaced
+    }
+}
+
+fn is_namespace_label(label: &str) -> bool {
+    label.eq_ignore_ascii_case(NAMESPACE_LABEL)
+}
+
+fn is_datacenter_label(label: &str) -> bool {
+    label.eq_ignore_ascii_case(DATACENTER_LABEL)
+}
+
+fn parse_without_namespace<'q>(domain: &'q Name, labels: &[&'q str]) -> Option<Question<'q>> {
+    let (subject, suffix) = match split_at_lookup_keyword(labels) {
         Some((kind, parts, suffix)) => (parse_subject(kind, parts), suffix),
-        None if labels.is_empty() => (Subject::Domain, &labels[..]),
+        None if labels.is_empty() => (Subject::Domain, labels),
         // `dc.consul` exists without records, because it is a suffix of names such as
         // `dc1.dc.consul`.
-        None if matches!(labels[..], [word] if word.eq_ignore_ascii_case("dc")) => {
+        None if matches!(labels, [word] if is_datacenter_label(word)) => {
             (Subject::Branch, &labels[1..])
         }
-        None => (Subject::Branch, &labels[..]),
+        None => (Subject::Branch, labels),
     };
     let datacenter = match suffix {
         [] => None,
         [datacenter] => Some(*datacenter),
-        [datacenter, explicit] if explicit.eq_ignore_ascii_case("dc") => Some(*datacenter),
-        _ => return malformed,
+        [datacenter, dc] if is_datacenter_label(dc) => Some(*datacenter),
+        _ => return None,
     };
-    let question = Question { domain, datacenter, subject };
-    // In `<service>.virtual.<label>.consul`, a label other than the local datacenter names a
-    // cluster peer. Cluster peering is not supported, and virtual IPs are local to one datacenter.
-    let names_peer = matches!(question.subject, Subject::Virtual(_))
-        && question.other_datacenter(zone).is_some();
-    if names_peer { malformed } else { question }
+    Some(Question::new(domain, datacenter, subject))
+}
+
+/// Parses a service lookup with a namespace, or a suffix of one, such as `prod.ns`.
+fn parse_with_namespace<'q>(domain: &'q Name, labels: &[&'q str]) -> Option<Question<'q>> {
+    let (rest, outer_datacenter) = strip_datacenter(labels);
+    let (_, rest) = rest.split_last().filter(|(label, _)| is_namespace_label(label))?;
+    let Some((&namespace, rest)) = rest.split_last() else {
+        return Some(Question::new(domain, outer_datacenter, Subject::Branch));
+    };
+    if !is_namespace_name(namespace) {
+        return None;
+    }
+    let (rest, datacenter) = match rest {
+        _ if outer_datacenter.is_some() => (rest, outer_datacenter),
+        [dc] if is_datacenter_label(dc) => (&rest[1..], None),
+        _ => strip_datacenter(rest),
+    };
+    let subject = match rest.split_last() {
+        None => Subject::Branch,
+        Some((last, _)) if last.starts_with('_') => {
+            // `_web._tcp.service.ns` and `_web._tcp.query.ns` are the usual RFC 2782 names in the
+            // datacenter `ns`.
+            let kind = lookup_kind(namespace).filter(|_| datacenter.is_none());
+            if matches!(kind, Some(LookupKind::Service | LookupKind::Query)) {
+                return None;
+            }
+            parse_subject(LookupKind::Service, rest)
+        }
+        Some((last, parts)) => match lookup_kind(last)? {
+            LookupKind::Node | LookupKind::Query | LookupKind::Address => return None,
+            kind => parse_subject(kind, parts),
+        },
+    };
+    Some(Question { namespace: Some(namespace), ..Question::new(domain, datacenter, subject) })
+}
+
+/// Removes a trailing `<datacenter>.dc`. Returns the remaining labels and the datacenter.
+fn strip_datacenter<'a, 'q>(labels: &'a [&'q str]) -> (&'a [&'q str], Option<&'q str>) {
+    match labels {
+        [rest @ .., datacenter, dc] if is_datacenter_label(dc) => (rest, Some(*datacenter)),
+        _ => (labels, None),
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,17 +281,21 @@ pub(super) const LOOKUP_KEYWORDS: [(&str, LookupKind); 7] = [
     ("addr", LookupKind::Address),
 ];
 
+fn lookup_kind(label: &str) -> Option<LookupKind> {
+    LOOKUP_KEYWORDS.iter().find(|(word, _)| label.eq_ignore_ascii_case(word)).map(|(_, kind)| *kind)
+}
+
 type SplitLabels<'a, 'q> = (LookupKind, &'a [&'q str], &'a [&'q str]);
 
 /// Splits a name at the keyword that selects the kind of lookup, such as `service` or `node`.
 /// Returns the kind, the labels before the keyword, and the labels after it. RFC 2782 names such as
 /// `_web._tcp` may omit the keyword `service`.
 fn split_at_lookup_keyword<'a, 'q>(labels: &'a [&'q str]) -> Option<SplitLabels<'a, 'q>> {
-    let named = labels.iter().enumerate().rev().find_map(|(at, label)| {
-        let (_, kind) =
-            LOOKUP_KEYWORDS.iter().find(|(word, _)| label.eq_ignore_ascii_case(word))?;
-        Some((*kind, &labels[..at], &labels[at + 1..]))
-    });
+    let named = labels
+        .iter()
+        .enumerate()
+        .rev()
+        .find_map(|(at, label)| Some((lookup_kind(label)?, &labels[..at], &labels[at + 1..])));
     named.or_else(|| {
         let at = labels.iter().rposition(|label| label.starts_with('_'))?;
         Some((LookupKind::Service, &labels[..=at], &labels[at + 1..]))

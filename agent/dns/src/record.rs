@@ -12,7 +12,10 @@ use hickory_proto::rr::{
 };
 use lictor_api::types::catalog::Node;
 
-use super::Zone;
+use super::{
+    Zone,
+    name::{DATACENTER_LABEL, NAMESPACE_LABEL},
+};
 
 /// Maximum length of one character string in a TXT record (RFC 1035 section 3.3).
 pub const MAX_TXT_STRING_BYTES: usize = 255;
@@ -110,12 +113,29 @@ pub fn split_txt_strings(text: &str) -> impl Iterator<Item = &[u8]> {
 
 /// Returns the DNS name of a node: `<node>.node.<dc>.<domain>.`
 pub fn node_name(zone: &Zone, domain: &Name, node: &str) -> Option<Name> {
-    qualified_name(zone, domain, node, "node")
+    name_in_domain(domain, node.split('.').chain(["node", zone.datacenter.as_str()]))
 }
 
 /// Returns the DNS name of a service: `<service>.service.<dc>.<domain>.`
+///
+/// A service with dots stays one label, because a lookup reads further labels as a tag.
 pub fn service_name(zone: &Zone, domain: &Name, service: &str) -> Option<Name> {
-    qualified_name(zone, domain, service, "service")
+    name_in_domain(domain, [service, "service", zone.datacenter.as_str()])
+}
+
+/// Returns the DNS name of a service in a namespace:
+/// `<service>.service.<namespace>.ns.<dc>.dc.<domain>.`
+pub fn namespaced_service_name(
+    zone: &Zone,
+    domain: &Name,
+    service: &str,
+    namespace: &str,
+) -> Option<Name> {
+    let datacenter = zone.datacenter.as_str();
+    name_in_domain(
+        domain,
+        [service, "service", namespace, NAMESPACE_LABEL, datacenter, DATACENTER_LABEL],
+    )
 }
 
 /// Returns the DNS name that encodes an IP address in hexadecimal: `<hex>.addr.<dc>.<domain>.`
@@ -124,10 +144,9 @@ pub fn address_name(zone: &Zone, domain: &Name, ip: IpAddr) -> Option<Name> {
         IpAddr::V4(ip) => format!("{:08x}", ip.to_bits()),
         IpAddr::V6(ip) => format!("{:032x}", ip.to_bits()),
     };
-    qualified_name(zone, domain, &hex, "addr")
+    name_in_domain(domain, [hex.as_str(), "addr", zone.datacenter.as_str()])
 }
 
-fn qualified_name(zone: &Zone, domain: &Name, subject: &str, kind: &str) -> Option<Name> {
-    let labels = subject.split('.').chain([kind]).chain(zone.datacenter.split('.'));
-    Name::from_labels(labels.map(str::as_bytes).chain(domain.iter())).ok()
+fn name_in_domain<'a>(domain: &'a Name, labels: impl IntoIterator<Item = &'a str>) -> Option<Name> {
+    Name::from_labels(labels.into_iter().map(str::as_bytes).chain(domain.iter())).ok()
 }

@@ -5,6 +5,9 @@
 //! catalog data for one node or service, which the servers keep up to date. The first query for a
 //! name subscribes to its view. Rare queries are forwarded to a server unchanged: SOA, NS, PTR,
 //! ingress gateways, prepared queries, unknown nodes, and CNAMEs that point into the served domain.
+//!
+//! The view of a service in a qualified namespace includes that namespace's claim. A query for any
+//! other namespace except `default` is forwarded too, because it depends on other claims.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -13,7 +16,7 @@ use hickory_proto::{
     op::Message,
     rr::{DNSClass, RecordType},
 };
-use lictor_api::{Secret, server::v1};
+use lictor_api::{Secret, namespace, server::v1};
 use lictor_cluster::{
     forward::{ForwardError, Forwarder},
     message::Origin,
@@ -112,6 +115,9 @@ impl DeferredQuery {
 /// or from a server.
 pub(super) enum AnswerSource {
     View(View),
+    /// The view of `<service>.<namespace>`, if that namespace is qualified. Otherwise a server
+    /// answers the query.
+    QualifiedView(View),
     /// The query does not need the catalog.
     Nothing,
     /// A server answers the query.
@@ -144,20 +150,14 @@ impl AnswerSource {
         if question.other_datacenter(zone).is_some() {
             return Self::OtherDatacenter;
         }
-        match &question.subject {
-            Subject::Node(name) => Self::View(View::node(&name.as_ref().into())),
-            Subject::Service { name, .. } | Subject::Port { service: name, .. } => {
-                Self::View(View::service(&(*name).into()))
-            }
-            Subject::Connect(name) | Subject::Virtual(name) => {
-                Self::View(View::connect(&(*name).into()))
-            }
-            Subject::PreparedQuery(_) => Self::PreparedQuery,
-            Subject::Ingress(_) => Self::Server,
-            // These responses need no catalog data, because they depend only on the queried name.
-            Subject::Address(_) | Subject::Domain | Subject::Branch | Subject::Malformed => {
-                Self::Nothing
-            }
+        let namespace = question.namespace.unwrap_or(namespace::DEFAULT);
+        let service = namespace::qualify(question.service(), namespace);
+        match view_for(&question.subject, &service) {
+            Some(view) if namespace.eq_ignore_ascii_case(namespace::DEFAULT) => Self::View(view),
+            Some(view) => Self::QualifiedView(view),
+            None if question.subject.is_independent_of_catalog() => Self::Nothing,
+            None if matches!(question.subject, Subject::PreparedQuery(_)) => Self::PreparedQuery,
+            None => Self::Server,
         }
     }
 
@@ -169,9 +169,11 @@ impl AnswerSource {
             // Most reverse lookups end up at the recursors, because their addresses are not in the
             // catalog.
             Self::Reverse => UpstreamKind::Recursors,
-            Self::View(_) | Self::Nothing | Self::Server | Self::PreparedQuery => {
-                UpstreamKind::Server
-            }
+            Self::View(_)
+            | Self::QualifiedView(_)
+            | Self::Nothing
+            | Self::Server
+            | Self::PreparedQuery => UpstreamKind::Server,
         }
     }
 
@@ -179,9 +181,9 @@ impl AnswerSource {
     /// must answer.
     pub(super) fn catalog_data(&self, views: &Views) -> Option<Arc<State>> {
         match self {
-            Self::View(view) => {
+            Self::View(view) | Self::QualifiedView(view) => {
                 let state = views.get(&(view.clone(), views.dns_token_hash()));
-                state.filter(|state| is_cached_data_sufficient(view, state))
+                state.filter(|state| self.can_answer_from(view, state))
             }
             Self::Nothing => Some(Arc::default()),
             Self::Server | Self::PreparedQuery | Self::OtherDatacenter | Self::Reverse => None,
@@ -192,13 +194,52 @@ impl AnswerSource {
     /// yet. Returns `None` if a server must answer.
     async fn wait_for_catalog_data(&self, views: &Arc<Views>) -> Option<Arc<State>> {
         match self {
-            Self::View(view) => {
+            Self::View(view) | Self::QualifiedView(view) => {
                 let state = views.wait(&(view.clone(), views.dns_token_hash())).await;
-                state.filter(|state| is_cached_data_sufficient(view, state))
+                state.filter(|state| self.can_answer_from(view, state))
             }
             other => other.catalog_data(views),
         }
     }
+
+    fn can_answer_from(&self, view: &View, state: &State) -> bool {
+        match self {
+            Self::QualifiedView(_) => {
+                view.namespace().is_some_and(|namespace| state.claims.is_qualified(namespace))
+            }
+            _ => is_cached_data_sufficient(view, state),
+        }
+    }
+}
+
+/// Returns the view that holds the records of `subject`, if there is one. `service` is the catalog
+/// name of the subject's service.
+fn view_for(subject: &Subject<'_>, service: &str) -> Option<View> {
+    match subject {
+        Subject::Node(name) => Some(View::node(&name.as_ref().into())),
+        Subject::Service { .. } | Subject::Port { .. } => Some(View::service(&service.into())),
+        Subject::Connect(_) | Subject::Virtual(_) => Some(View::connect(&service.into())),
+        Subject::Ingress(_)
+        | Subject::PreparedQuery(_)
+        | Subject::Address(_)
+        | Subject::Domain
+        | Subject::Branch
+        | Subject::Malformed => None,
+    }
+}
+
+/// Returns the queried part of the catalog with WAN addresses, or `None` if no view can answer the
+/// query.
+fn wan_view(state: &State, scope: &Scope<'_>, zone: &Zone) -> Option<State> {
+    let Scope::Inside(question) = scope else { return None };
+    if question.other_datacenter(zone).is_some() {
+        return None;
+    }
+    let view = view_for(&question.subject, &question.catalog_name(&state.claims)?)?;
+    let mut seen = state.view(&view, &mut WatchSet::default());
+    // The lookup resolves the namespace again, and must get the same catalog name.
+    seen.claims = state.claims.clone();
+    is_cached_data_sufficient(&view, &seen).then(|| seen.translate_to_wan_addresses())
 }
 
 /// Returns whether a client agent's cached catalog data is enough to answer a query.
@@ -415,11 +456,8 @@ pub async fn answer_forwarded(
     let outcome = {
         let scope = query.scope(zone);
         let mut state = store.snapshot();
-        if wan && let AnswerSource::View(view) = AnswerSource::for_query(&query, &scope, zone) {
-            let seen = state.view(&view, &mut WatchSet::default());
-            if is_cached_data_sufficient(&view, &seen) {
-                state = Arc::new(seen.translate_to_wan_addresses());
-            }
+        if wan && let Some(translated) = wan_view(&state, &scope, zone) {
+            state = Arc::new(translated);
         }
         let mut rng = SmallRng::from_rng(&mut rand::rng());
         let (now, viewer) = (unix_seconds(), acl.viewer(&token_hash));
@@ -469,7 +507,7 @@ fn remote_datacenter_response(
     }
 }
 
-/// Encodes the NXDOMAIN response for an unknown datacenter.
+/// Encodes the negative response for an unknown datacenter.
 fn unknown_datacenter_response(
     request: &Message,
     answer: ResponseSections,

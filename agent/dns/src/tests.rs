@@ -6,6 +6,7 @@ mod equivalence;
 mod exchange;
 mod metrics;
 mod names;
+mod namespaces;
 mod recursion;
 mod response_rate;
 mod rfc;
@@ -17,10 +18,10 @@ use hickory_proto::{
     op::{Edns, Message, Query},
     rr::{Name, Record, RecordType},
 };
-use lictor_api::types::config_entry::ConfigEntry;
+use lictor_api::types::{claim::Claim, config_entry::ConfigEntry};
 use lictor_config::runtime::{Dns, Network, Soa};
 use lictor_core::{
-    fsm::{self, Command, ConfigEntryCommand, FEATURE_LEVEL},
+    fsm::{self, ClaimCommand, Command, ConfigEntryCommand, FEATURE_LEVEL},
     state::{State, watch::ChangedTopics},
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -112,6 +113,31 @@ fn with_gateway(mut state: State) -> State {
     let upsert = ConfigEntryCommand::Upsert { entry: entry.unwrap(), expected: None };
     let (index, command) = (state.index + 1, Command::ConfigEntry(Box::new(upsert)));
     fsm::apply(&mut state, index, command, &mut ChangedTopics::default());
+    state
+}
+
+fn set_claim(state: &mut State, service: &str, namespace: &str) {
+    let (service, namespace) = (service.to_owned(), namespace.to_owned());
+    let claim = ClaimCommand::Set(Claim { service, namespace, ..Claim::default() });
+    let index = state.index + 1;
+    fsm::apply(state, index, Command::Claim(claim), &mut ChangedTopics::default());
+}
+
+/// Adds the mesh service `web.prod` in the qualified namespace `prod`, and gives `web` to the plain
+/// namespace `shop`.
+fn with_namespaces(mut state: State) -> State {
+    set_claim(&mut state, "*.prod", "prod");
+    set_claim(&mut state, "web", "shop");
+    for service in [
+        json!({"ID": "web.prod", "Service": "web.prod", "Address": "10.2.0.1", "Tags": ["v1.2"],
+            "Port": 80, "Ports": [{"Name": "http", "Port": 80}, {"Name": "admin", "Port": 9090}]}),
+        json!({"ID": "web.prod-sidecar-proxy", "Service": "web.prod-sidecar-proxy",
+            "Kind": "connect-proxy", "Address": "10.2.0.2", "Port": 21000,
+            "Proxy": {"DestinationServiceName": "web.prod"}}),
+    ] {
+        let request = json!({"Node": "Foo", "SkipNodeUpdate": true, "Service": service});
+        register_in_catalog(&mut state, request);
+    }
     state
 }
 

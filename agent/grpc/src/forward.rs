@@ -278,9 +278,11 @@ impl ViewStream {
     /// Returns an update if the view or the token's permissions have changed since the last
     /// message.
     fn read(&self, state: &State, topics: &mut WatchSet) -> Option<Result<ViewUpdate, AclError>> {
-        let topic = self.view.topic();
-        let index = state.topic_index(&topic);
-        topics.add(topic);
+        let mut index = 0;
+        for topic in self.view.subscription_topics() {
+            index = state.topic_index(&topic).max(index);
+            topics.add(topic);
+        }
         self.acl.watch(state, &self.token_hash, topics);
         let caller = match self.acl.by_hash(&self.token_hash) {
             Ok(caller) => caller,

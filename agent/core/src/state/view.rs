@@ -5,11 +5,14 @@
 //! records and `X-Consul-Index` as those of the servers. The agent receives the full view first,
 //! and then only changes. The server finds the changes by comparing pointers. All other work
 //! depends only on the size of the change.
+//!
+//! A subscription to a service such as `api.prod` also carries the claim `*.prod`. With it, a
+//! client agent can answer `api.service.prod.ns.consul` from the view.
 
 use std::{mem, sync::Arc};
 
 use lictor_api::{
-    NodeName, ServiceId, ServiceName,
+    NodeName, ServiceId, ServiceName, namespace,
     types::{
         catalog::{Node, NodeService},
         health::{CheckServiceNode, HealthCheck},
@@ -17,7 +20,7 @@ use lictor_api::{
 };
 
 use super::{
-    Catalog, Folded, State, Topic, WatchSet,
+    Catalog, Claims, Folded, State, Topic, WatchSet,
     acl::StoredToken,
     catalog::{NodeOrInstance, fold},
 };
@@ -37,7 +40,7 @@ pub enum View {
 #[derive(Debug)]
 pub struct ViewChange {
     /// A state that contains only the new or changed nodes and service instances, with their health
-    /// checks.
+    /// checks. Its claims replace those of the view.
     pub state: State,
     /// The node name and ID of each removed service instance. An empty ID means that the node
     /// itself was removed. The associated health checks are removed too.
@@ -79,6 +82,25 @@ impl View {
             Self::Connect(service) => Topic::Connect(service.clone()),
         }
     }
+
+    /// Returns the namespace in the name of the view's service, if the name has one.
+    pub fn namespace(&self) -> Option<&str> {
+        match self {
+            Self::Node(_) => None,
+            Self::Service(name) | Self::Connect(name) => {
+                namespace::split(name.as_str()).map(|(_, namespace)| namespace)
+            }
+        }
+    }
+
+    /// Returns the topics whose changes a subscriber must receive.
+    pub fn subscription_topics(&self) -> impl Iterator<Item = Topic> {
+        [self.topic()].into_iter().chain(self.namespace_claim().map(Topic::Claim))
+    }
+
+    fn namespace_claim(&self) -> Option<Folded<ServiceName>> {
+        self.namespace().map(|name| Folded::from_mixed_case(&namespace::wildcard(name)))
+    }
 }
 
 impl State {
@@ -119,6 +141,7 @@ impl State {
         self.index = state.index;
         self.index_offset = state.index_offset;
         self.index_floor = state.index_floor;
+        self.claims = state.claims;
         self.catalog.apply_incremental_update(state.catalog, &gone);
     }
 
@@ -181,7 +204,14 @@ impl ViewCursor {
             }
         }
         gone.extend(before.map(|old| old.entry().key()));
-        ViewChange { state: state.subset_for_view(view, &new), gone }
+        let mut subset = state.subset_for_view(view, &new);
+        // A subscriber that sees no instance must not learn that the namespace exists.
+        if !self.0.is_empty()
+            && let Some(claim) = view.namespace_claim().and_then(|it| state.claims.get(it.as_str()))
+        {
+            subset.claims = Claims::from_records(vec![claim.clone()], claim.modify_index);
+        }
+        ViewChange { state: subset, gone }
     }
 }
 
@@ -199,11 +229,11 @@ impl SentRecord {
 
 #[cfg(test)]
 mod tests {
-    use lictor_api::wire;
+    use lictor_api::{types::claim::Claim, wire};
 
     use super::*;
     use crate::{
-        fsm::{self, Command},
+        fsm::{self, ClaimCommand, Command},
         state::{IpAddresses, watch::ChangedTopics},
     };
 
@@ -263,6 +293,35 @@ mod tests {
             nothing.catalog.checks().map(|check| &*check.name).collect::<Vec<_>>(),
             ["alive"]
         );
+    }
+
+    #[test]
+    fn subscription_follows_the_claim_of_its_namespace() {
+        let mut whole = State::default();
+        let mut apply = |command: Command| {
+            let index = whole.index + 1;
+            fsm::apply(&mut whole, index, command, &mut ChangedTopics::default());
+            whole.clone()
+        };
+        let claim = |service: &str| {
+            let (service, namespace) = (service.to_owned(), "prod".to_owned());
+            Command::Claim(ClaimCommand::Set(Claim { service, namespace, ..Claim::default() }))
+        };
+        let view = View::service(&"api.prod".into());
+        let (mut cursor, mut copy) = (ViewCursor::default(), State::default());
+        let mut claims_in_copy = |state: &State| {
+            copy.follow(cursor.update(state, &view, &|_, _| true));
+            copy.claims.list().map(|claim| claim.service.clone()).collect::<Vec<_>>()
+        };
+        let body = br#"{"Node":"n1","Address":"10.0.0.1","Service":{"Service":"api.prod"}}"#;
+        apply(Command::Register(wire::from_slice(body).unwrap()));
+        assert!(claims_in_copy(&apply(claim("db.prod"))).is_empty());
+        let qualified = apply(claim("*.prod"));
+        assert_eq!(claims_in_copy(&qualified), ["*.prod"]);
+        let hidden = ViewCursor::default().update(&qualified, &view, &|_, _| false);
+        assert_eq!(hidden.state.claims.list().count(), 0);
+        let released = apply(Command::Claim(ClaimCommand::Release("*.prod".to_owned())));
+        assert!(claims_in_copy(&released).is_empty());
     }
 
     #[test]

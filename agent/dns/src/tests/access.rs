@@ -38,6 +38,13 @@ fn caller_for_token(name: &str) -> Caller {
     Caller::new(Principal::Token(name.into()), Arc::new(permissions))
 }
 
+/// Returns a caller that has `rules` and may read all nodes.
+fn viewer(rules: &str) -> Caller {
+    let table = resolve::compile(&format!(r#"node_prefix "" {{ policy = "read" }} {rules}"#));
+    let permissions = Permissions::of_tables(vec![table.unwrap()], DefaultPolicy::Deny);
+    Caller::new(Principal::Anonymous, Arc::new(permissions))
+}
+
 /// Returns the number of answer and additional records in the response.
 fn count_records(state: &State, question: &str, viewer: Option<&Caller>) -> usize {
     let (name, qtype) = question.split_once(' ').unwrap();
@@ -79,16 +86,31 @@ fn filters_every_name_form_by_acl() {
 #[test]
 fn mesh_names_require_service_read_regardless_of_case() {
     let state = with_gateway(test_catalog());
-    let viewer = |rules: &str| {
-        let table = resolve::compile(&format!(r#"node_prefix "" {{ policy = "read" }} {rules}"#));
-        let permissions = Permissions::of_tables(vec![table.unwrap()], DefaultPolicy::Deny);
-        Caller::new(Principal::Anonymous, Arc::new(permissions))
-    };
     let denied =
         viewer(r#"service_prefix "" { policy = "read" } service "web" { policy = "deny" }"#);
     let allowed = viewer(r#"service_prefix "web" { policy = "read" }"#);
     for question in ["web.connect.consul A", "WEB.connect.consul A", "wEb.virtual.consul A"] {
         assert_eq!(count_records(&state, question, Some(&denied)), 0, "{question}");
         assert!(count_records(&state, question, Some(&allowed)) > 0, "{question}");
+    }
+}
+
+#[test]
+fn namespace_lookups_require_read_on_the_catalog_name() {
+    let state = with_namespaces(test_catalog());
+    let (plain, qualified) = (
+        viewer(
+            r#"service "web" { policy = "read" } service "web-sidecar-proxy" { policy = "read" }"#,
+        ),
+        viewer(r#"service_prefix "web.prod" { policy = "read" }"#),
+    );
+    for kind in ["service", "connect", "virtual"] {
+        for (namespace, allowed, denied) in
+            [("PROD", &qualified, &plain), ("shop", &plain, &qualified)]
+        {
+            let question = format!("Web.{kind}.{namespace}.ns.consul A");
+            assert!(count_records(&state, &question, Some(allowed)) > 0, "{question}");
+            assert_eq!(count_records(&state, &question, Some(denied)), 0, "{question}");
+        }
     }
 }

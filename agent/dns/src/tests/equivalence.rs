@@ -9,7 +9,7 @@ use crate::compare;
 /// Returns the test catalog with an extra service. The service's instances have duplicate
 /// addresses, both IPv4 and IPv6 addresses, a host name, and checks in the warning state.
 pub(super) fn mixed_address_catalog() -> State {
-    let mut state = test_catalog();
+    let mut state = with_namespaces(test_catalog());
     for (id, address) in
         [(1, "10.0.0.1"), (2, "10.0.0.2"), (3, "10.0.0.2"), (4, "fd00::4"), (5, "db.example.com")]
     {
@@ -59,7 +59,12 @@ fn via_general_path(
 
 #[test]
 fn fast_path_answers_service_and_node_addresses() {
-    for name in ["web.service.consul.", "crowd.service.dc1.consul.", "foo.node.consul."] {
+    for name in [
+        "web.service.consul.",
+        "crowd.service.dc1.consul.",
+        "web.service.prod.ns.consul.",
+        "foo.node.consul.",
+    ] {
         for message in [query(name, RecordType::A), with_edns(query(name, RecordType::A), 1232)] {
             let packet = message.to_vec().unwrap();
             let fast = via_fast_path(&packet, Transport::Udp, &zone(), 1);
@@ -70,7 +75,7 @@ fn fast_path_answers_service_and_node_addresses() {
 }
 
 /// One example of every supported form of DNS name.
-pub(super) const EXAMPLE_QUERY_NAMES: [&str; 21] = [
+pub(super) const EXAMPLE_QUERY_NAMES: [&str; 28] = [
     "web.service.consul.",
     "CROWD.service.consul.",
     "crowd.service.dc1.dc.consul.",
@@ -80,6 +85,13 @@ pub(super) const EXAMPLE_QUERY_NAMES: [&str; 21] = [
     "admin.port.web.service.consul.",
     "web.connect.consul.",
     "web.virtual.consul.",
+    "web.service.prod.ns.consul.",
+    "web.service.dc1.dc.shop.ns.consul.",
+    "CROWD.service.default.ns.dc1.dc.consul.",
+    "_web._tcp.prod.ns.consul.",
+    "web.connect.prod.ns.consul.",
+    "web.virtual.prod.ns.consul.",
+    "service.ingress.ns.consul.",
     "web6.service.consul.",
     "db.service.consul.",
     "foo.node.consul.",
@@ -114,6 +126,7 @@ proptest! {
         zone.settings.udp_answer_max_bytes = max_bytes;
         zone.settings.node_ttl = Duration::from_secs(ttl);
         zone.settings.service_ttl.insert("cr*".to_owned(), Duration::from_secs(ttl));
+        zone.settings.service_ttl.insert("web.prod".to_owned(), Duration::from_secs(ttl));
         if has_recursors {
             zone.settings.recursors.push("127.0.0.1:53".parse().unwrap());
         }

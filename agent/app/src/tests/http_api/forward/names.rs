@@ -5,6 +5,8 @@ use hickory_proto::{
     op::{Message, MessageType, OpCode, Query, ResponseCode},
     rr::{Name, RData, Record, RecordType, rdata::PTR},
 };
+use lictor_api::types::claim::Claim;
+use lictor_core::fsm::{ClaimCommand, Command};
 use tokio::net::UdpSocket;
 
 use super::*;
@@ -178,5 +180,69 @@ async fn client_resolves_cname_target() {
     pair.register(r#"{"Node":"n2","Address":"web.service.consul"}"#).await;
     let found = async || resolve_addresses(&pair.client, "n2.node.consul.").await;
     pair.until(async || found().await == ["web.service.consul.", "10.0.0.7"]).await;
+    pair.stop().await;
+}
+
+/// Bypasses the HTTP API, which rejects a wildcard as a service name.
+async fn change_claim(pair: &ServerClientPair, command: ClaimCommand) {
+    pair.server.agent().server().unwrap().propose(Command::Claim(command)).await.unwrap();
+}
+
+fn claim(service: &str, namespace: &str) -> ClaimCommand {
+    let (service, namespace) = (service.to_owned(), namespace.to_owned());
+    ClaimCommand::Set(Claim { service, namespace, ..Claim::default() })
+}
+
+#[tokio::test]
+async fn client_follows_claims_and_caches_qualified_names() {
+    let mut pair = ServerClientPair::start().await;
+    pair.register(r#"{"Node":"n1","Address":"10.0.0.1","Service":{"Service":"web"}}"#).await;
+    pair.register(r#"{"Node":"n2","Address":"10.0.0.2","Service":{"Service":"web.shop"}}"#).await;
+    let name = "web.service.shop.ns.consul.";
+    // Only claims change, so no catalog update refreshes the client's view.
+    for (command, address) in [
+        (claim("web", "shop"), "10.0.0.1"),
+        (claim("*.shop", "shop"), "10.0.0.2"),
+        (ClaimCommand::Release("*.shop".to_owned()), "10.0.0.1"),
+        (claim("*.shop", "shop"), "10.0.0.2"),
+    ] {
+        change_claim(&pair, command).await;
+        let is_qualified = pair.server.agent().store.snapshot().claims.is_qualified("shop");
+        pair.until(async || resolve_addresses(&pair.client, name).await == [address]).await;
+        let views = pair.client.agent().views.clone().unwrap();
+        let key = (View::service(&"web.shop".into()), views.dns_token_hash());
+        let cached = || views.get(&key).map(|view| view.claims.is_qualified("shop"));
+        pair.until(async || cached() == Some(is_qualified)).await;
+    }
+    let default = "web.service.default.ns.consul.";
+    pair.until(async || resolve_addresses(&pair.client, default).await == ["10.0.0.1"]).await;
+    pair.disconnect().await;
+    assert_eq!(resolve_addresses(&pair.client, name).await, ["10.0.0.2"]);
+    assert_eq!(resolve_addresses(&pair.client, default).await, ["10.0.0.1"]);
+    pair.stop().await;
+}
+
+#[tokio::test]
+async fn namespace_lookup_returns_wan_addresses() {
+    let pair = ServerClientPair::start().await;
+    pair.register(
+        r#"{"Node":"n1","Address":"10.0.0.1","TaggedAddresses":{"wan":"192.0.2.1"},
+            "Service":{"Service":"web"}}"#,
+    )
+    .await;
+    change_claim(&pair, claim("web", "shop")).await;
+    let query = lictor_dns::ForwardedQuery {
+        packet: dns_question("web.service.shop.ns.dc1.dc.consul."),
+        transport: lictor_dns::truncate::Transport::Udp,
+        wan: true,
+        domain: String::new(),
+        settings: None,
+        token_hash: None,
+        token: None,
+        origin: lictor_cluster::message::Origin::default(),
+    };
+    let (zone, executor) = (pair.server.agent().dns.load_full(), pair.server.agent().executor());
+    let answer = lictor_dns::answer_forwarded(query, &zone, &executor).await.unwrap();
+    assert_eq!(dns_address(&answer), "192.0.2.1");
     pair.stop().await;
 }
