@@ -46,13 +46,13 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    pub(crate) fn open(side: Side, service: &str, src_addr: SocketAddr) -> Self {
+    pub(crate) fn open(side: Side, service: impl Into<String>, src_addr: SocketAddr) -> Self {
         metrics::connection_opened(side);
         Self {
             side,
             src_addr,
             started: Instant::now(),
-            service: service.to_owned(),
+            service: service.into(),
             identity: None,
             dst_addr: None,
             bytes: Bytes::default(),

@@ -228,7 +228,7 @@ impl Inbound {
 
     fn open_log_record(&self, from: SocketAddr) -> Record {
         let snapshot = self.state.snapshot.borrow();
-        let service = snapshot.proxy.as_ref().map_or("", |proxy| &proxy.service);
+        let service = snapshot.proxy.as_ref().map_or("", |proxy| proxy.service.as_str());
         Record::open(Side::Inbound, service, from)
     }
 

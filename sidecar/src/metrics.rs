@@ -1,22 +1,28 @@
 //! Declares all metrics except those of HTTP requests, which are in [`requests`]. No other module
 //! uses the metrics crates. docs/reference/metrics.md lists the metrics for users.
 //!
-//! All labels have a bounded set of values: the side, the configured services, the result class and
-//! the startup step. Connections are counted when they open and close, and their bytes every few
-//! seconds. The copy loop itself updates no metric. Without [`Metrics::install`] or an embedder's
-//! recorder, these functions do nothing.
+//! All labels have a bounded set of values: the side, the configured services and their namespaces,
+//! the result class and the startup step. Connections are counted when they open and close, and
+//! their bytes every few seconds. The copy loop itself updates no metric. Without
+//! [`Metrics::install`] or an embedder's recorder, these functions do nothing.
 
 mod application;
 pub mod exposition;
 pub(crate) mod requests;
 
 use std::{
+    borrow::Cow,
     sync::OnceLock,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use ::metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
+use ::metrics::{Label, Unit, counter, describe_counter, describe_gauge, gauge};
 use http::Uri;
+use lictor_api::{
+    names::fold,
+    namespace::{self, namespace_of},
+    upstream::{PREPARED_QUERY, split_namespace_label},
+};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 
 use crate::outcome::{Class, Side};
@@ -36,6 +42,9 @@ const SERVER_CONNECTED: &str = "lictor_sidecar_server_connected";
 const STREAM_FAILURES: &str = "lictor_sidecar_server_stream_failures_total";
 const APPLICATION_UP: &str = "lictor_sidecar_application_metrics_up";
 const STARTUP_SECONDS: &str = "lictor_sidecar_start_seconds";
+
+/// Not `namespace`, because Kubernetes service discovery sets that label to the scraped pod's.
+const NAMESPACE_LABEL: &str = "service_namespace";
 
 /// The recorder of this process, once it is installed.
 static INSTALLED_METRICS: OnceLock<Metrics> = OnceLock::new();
@@ -129,27 +138,44 @@ fn describe_metrics() {
     describe_gauge!(STARTUP_SECONDS, Unit::Seconds, "Time from process start to each startup step");
 }
 
+/// Returns the value of [`NAMESPACE_LABEL`], or `None` if the series of `service` omit the label.
+fn service_namespace(service: &str) -> Option<Cow<'_, str>> {
+    let namespace = namespace_of(service);
+    // Prepared queries and unresolved upstreams can contain dots, but are not catalog names.
+    let is_qualified = !namespace.eq_ignore_ascii_case(namespace::DEFAULT)
+        && !service.starts_with(PREPARED_QUERY)
+        && split_namespace_label(service).is_none();
+    is_qualified.then(|| fold(namespace))
+}
+
+fn service_labels(side: Option<Side>, service: &str, result: Option<Class>) -> Vec<Label> {
+    let mut labels = Vec::with_capacity(4);
+    labels.extend(side.map(|side| Label::new("side", side.as_str())));
+    labels.push(Label::new("service", service.to_owned()));
+    labels
+        .extend(service_namespace(service).map(|it| Label::new(NAMESPACE_LABEL, it.into_owned())));
+    labels.extend(result.map(|class| Label::new("result", class.as_str())));
+    labels
+}
+
 pub(crate) fn connection_opened(side: Side) {
     counter!(CONNECTIONS_OPENED, "side" => side.as_str()).increment(1);
     gauge!(CONNECTIONS_OPEN, "side" => side.as_str()).increment(1.0);
 }
 
 pub(crate) fn connection_closed(side: Side, service: &str, class: Class) {
-    let side = side.as_str();
-    gauge!(CONNECTIONS_OPEN, "side" => side).decrement(1.0);
-    counter!(CONNECTIONS_CLOSED, "side" => side, "service" => service.to_owned(), "result" => class.as_str())
-        .increment(1);
+    gauge!(CONNECTIONS_OPEN, "side" => side.as_str()).decrement(1.0);
+    counter!(CONNECTIONS_CLOSED, service_labels(Some(side), service, Some(class))).increment(1);
 }
 
 /// Adds newly copied bytes of a connection to the sent and received byte counters.
 pub(crate) fn add_copied_bytes(side: Side, service: &str, sent: u64, received: u64) {
-    let side = side.as_str();
-    counter!(SENT_BYTES, "side" => side, "service" => service.to_owned()).increment(sent);
-    counter!(RECEIVED_BYTES, "side" => side, "service" => service.to_owned()).increment(received);
+    counter!(SENT_BYTES, service_labels(Some(side), service, None)).increment(sent);
+    counter!(RECEIVED_BYTES, service_labels(Some(side), service, None)).increment(received);
 }
 
 pub(crate) fn endpoint_failed(service: &str) {
-    counter!(ENDPOINT_FAILURES, "service" => service.to_owned()).increment(1);
+    counter!(ENDPOINT_FAILURES, service_labels(None, service, None)).increment(1);
 }
 
 pub(crate) fn spans_dropped(count: usize) {
@@ -178,4 +204,17 @@ pub(crate) fn stream_failed() {
 
 pub(crate) fn record_startup_time(step: &'static str, after: Duration) {
     gauge!(STARTUP_SECONDS, "step" => step).set(after.as_secs_f64());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_qualified_catalog_names_have_a_namespace() {
+        assert_eq!(service_namespace("db.Prod").as_deref(), Some("prod"));
+        for name in ["", "db", "db.default", "db.svc.prod.ns", "prepared_query:db.nearest"] {
+            assert_eq!(service_namespace(name), None, "{name}");
+        }
+    }
 }

@@ -114,7 +114,7 @@ impl Outbound {
         find_router: impl FnOnce() -> FindRouter,
     ) {
         let Accepted { mut stream, peer, slot } = accepted;
-        let mut record = Record::open(Side::Outbound, &self.cluster.service, peer);
+        let mut record = Record::open(Side::Outbound, self.cluster.service(), peer);
         let outcome = if slot.is_some() {
             let proxied = self.proxy(&mut stream, &mut record, destination, find_router);
             tokio::select! {
@@ -139,11 +139,12 @@ impl Outbound {
         find_router: impl FnOnce() -> FindRouter,
     ) -> Outcome {
         let is_routed = matches!(destination, Destination::Any | Destination::Next(_));
-        if is_routed
-            && self.cluster.current().is_none()
-            && !Box::pin(self.cluster.wait_for_endpoints()).await
-        {
-            return Outcome::because(Class::NotReady, "no endpoints known yet");
+        if is_routed && self.cluster.current().is_none() {
+            if !Box::pin(self.cluster.wait_for_endpoints()).await {
+                return Outcome::because(Class::NotReady, "no endpoints known yet");
+            }
+            // The catalog name arrives with the endpoints.
+            record.service = self.cluster.service();
         }
         let router = self.router().filter(|_| is_routed);
         // For HTTP, an upstream's own limit applies to the connections to its instances.

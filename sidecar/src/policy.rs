@@ -1,8 +1,9 @@
 //! Evaluates this service's intentions to decide whether a source may connect or send a request.
 //!
-//! The intention with the highest precedence wins, and a deny wins a tie. The list is sorted here,
-//! so the order from the server does not matter. Names are case-folded on both sides, as on the
-//! servers, because a certificate carries the name as it was registered.
+//! A source is a service name, `*.NAMESPACE` or `*`. The matching intention with the highest
+//! precedence wins, and a deny wins a tie. The list is sorted here, so the order from the server
+//! does not matter. Names are case-folded on both sides, as on the servers, because a certificate
+//! carries the name as it was registered.
 //!
 //! This module is pure. It reports which JWTs a request needs, but does not verify them.
 
@@ -14,7 +15,12 @@ use std::{
 };
 
 use http::request::Parts;
-use lictor_api::{mesh::v1, names::fold, pod::PodId};
+use lictor_api::{
+    mesh::v1,
+    names::fold,
+    namespace::{Pattern, namespace_of},
+    pod::PodId,
+};
 use lictor_rules::{AmbiguousRequest, Permissions, Verdict};
 
 /// The intentions that decide which client services may connect to this service.
@@ -52,11 +58,15 @@ pub(crate) enum Denied {
 struct CompiledIntentions {
     /// The intentions as the server sent them.
     received: v1::Intentions,
-    /// The deciding rule of each source that has its own, sorted by the name in normalized case.
-    by_source: Vec<(String, Rule)>,
-    /// The rule of all other sources: a wildcard intention, or the default policy.
+    /// INVARIANT: hidden rules are omitted, so the narrowest match has the highest precedence.
+    by_service: RuleTable,
+    by_namespace: RuleTable,
+    /// The rule of all other sources: the intention for `*`, or the default policy.
     fallback: Rule,
 }
+
+/// Rules sorted by their lowercase name.
+struct RuleTable(Vec<(String, Rule)>);
 
 enum Rule {
     Allow,
@@ -148,29 +158,48 @@ impl From<v1::Intentions> for Policy {
         let mut sorted: Vec<&v1::Intention> = received.list.iter().collect();
         // At equal precedence, a deny comes first, then permissions, then an allow.
         sorted.sort_by_key(|it| (Reverse(it.precedence), it.allow, it.http.is_some()));
-        let mut by_source = BTreeMap::new();
+        let mut by_service = BTreeMap::<String, Rule>::new();
+        let mut by_namespace = BTreeMap::<String, Rule>::new();
         let mut fallback = Rule::from_action(received.default_allow);
         for intention in sorted {
-            if intention.source == "*" {
-                // The wildcard hides all intentions with a lower precedence.
-                fallback = Rule::compile(intention);
-                break;
-            }
-            let source = fold(&intention.source).into_owned();
-            by_source.entry(source).or_insert_with(|| Rule::compile(intention));
+            let source = fold(&intention.source);
+            // A wildcard hides the later intentions for the sources that it matches.
+            let (rules, name) = match Pattern::parse(&source) {
+                Pattern::Any => {
+                    fallback = Rule::compile(intention);
+                    break;
+                }
+                Pattern::Namespace(namespace) => (&mut by_namespace, namespace),
+                Pattern::Service(name) if by_namespace.contains_key(namespace_of(name)) => continue,
+                Pattern::Service(name) => (&mut by_service, name),
+            };
+            rules.entry(name.to_owned()).or_insert_with(|| Rule::compile(intention));
         }
-        let by_source = by_source.into_iter().collect();
-        let intentions = Arc::new(CompiledIntentions { received, by_source, fallback });
+        let intentions = Arc::new(CompiledIntentions {
+            received,
+            by_service: RuleTable(by_service.into_iter().collect()),
+            by_namespace: RuleTable(by_namespace.into_iter().collect()),
+            fallback,
+        });
         Self { intentions, revoked: Arc::default() }
     }
 }
 
 impl CompiledIntentions {
     fn rule_for(&self, source: &str) -> &Rule {
+        self.by_service
+            .get(source)
+            .or_else(|| self.by_namespace.get(namespace_of(source)))
+            .unwrap_or(&self.fallback)
+    }
+}
+
+impl RuleTable {
+    fn get(&self, name: &str) -> Option<&Rule> {
         // Fold while comparing, so that no request has to allocate.
-        let folded = || source.bytes().map(|byte| byte.to_ascii_lowercase());
-        let found = self.by_source.binary_search_by(|(name, _)| name.bytes().cmp(folded()));
-        found.map_or(&self.fallback, |index| &self.by_source[index].1)
+        let folded = || name.bytes().map(|byte| byte.to_ascii_lowercase());
+        let index = self.0.binary_search_by(|(key, _)| key.bytes().cmp(folded())).ok()?;
+        Some(&self.0[index].1)
     }
 }
 

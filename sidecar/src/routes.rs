@@ -13,7 +13,7 @@ use rand::{Rng, RngExt as _};
 use crate::outcome::Side;
 use crate::telemetry::RouteMetrics;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Routes {
     matches: MatchList,
     routes: Vec<Route>,
@@ -21,7 +21,7 @@ pub(crate) struct Routes {
     pub(crate) cluster_ids: Vec<String>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Route {
     pub(crate) rewrite: Option<PrefixRewrite>,
     pub(crate) timeouts: RequestTimeouts,
@@ -33,7 +33,7 @@ pub(crate) struct Route {
 }
 
 /// One weighted destination of a route.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Split {
     /// The position in [`Routes::cluster_ids`].
     pub(crate) cluster: usize,
@@ -58,6 +58,19 @@ impl Routes {
             id.clone_into(&mut cluster_ids[position]);
         }
         Ok(Self { matches, routes, cluster_ids })
+    }
+
+    /// Returns these routes with the metrics of `service`, or `None` if they already have them.
+    pub(crate) fn renamed(&self, service: &str) -> Option<Self> {
+        if *self.routes.first()?.splits[0].metrics.service == *service {
+            return None;
+        }
+        let mut renamed = self.clone();
+        for split in renamed.routes.iter_mut().flat_map(|route| &mut route.splits) {
+            let old = &split.metrics;
+            split.metrics = RouteMetrics::new(Side::Outbound, service, &old.route, &old.target);
+        }
+        Some(renamed)
     }
 
     /// Returns the first route that matches `request`.

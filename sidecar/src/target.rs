@@ -22,6 +22,7 @@ pub enum Bind {
 /// Identifies an upstream listener.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct UpstreamKey {
+    /// The name as it was written, which may differ from the catalog name.
     pub(crate) service: String,
     pub(crate) bind: Bind,
 }
@@ -30,8 +31,11 @@ pub(crate) struct UpstreamKey {
 // `Eq` lets `Arc` compare by pointer first, which matters with thousands of endpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// The destination service.
+    /// The catalog name of the destination service.
     pub service: String,
+    /// The name in the upstream's declaration, if it differs from `service`. It identifies the
+    /// listener, which opens before the catalog name is known.
+    pub written_name: Option<String>,
     /// The local address on which the sidecar listens for this upstream. `None` if the upstream is
     /// reachable only through transparent proxying.
     pub bind: Option<Bind>,
@@ -210,6 +214,7 @@ impl Target {
     pub fn new(service: String, bind: Option<Bind>, endpoints: Vec<Endpoint>) -> Self {
         Self {
             service,
+            written_name: None,
             bind,
             virtual_addresses: Vec::new(),
             dialed_directly: false,
@@ -231,7 +236,8 @@ impl Target {
     /// Returns the key of the upstream's listener, if it has one.
     pub(crate) fn key(&self) -> Option<UpstreamKey> {
         let bind = self.bind.clone()?;
-        Some(UpstreamKey { service: self.service.clone(), bind })
+        let service = self.written_name.as_ref().unwrap_or(&self.service).clone();
+        Some(UpstreamKey { service, bind })
     }
 }
 

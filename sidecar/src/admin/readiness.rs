@@ -176,9 +176,14 @@ impl Handle {
     }
 
     /// Returns the local address of the upstream `service`, if it has an open TCP listener.
+    /// `service` is the written name, or else the catalog name.
     pub fn upstream_address(&self, service: &str) -> Option<SocketAddr> {
+        let snapshot = Arc::clone(&self.0.snapshot.borrow());
         let listeners = self.0.listeners.borrow();
-        let mut of_service = listeners.upstreams.iter().filter(|(key, _)| key.service == service);
-        of_service.find_map(|(_, bound)| bound.as_ref().ok()?.address())
+        let written = listeners.upstreams.iter().filter(|(key, _)| key.service == service);
+        let targets = snapshot.targets.values().filter(|target| target.service == service);
+        let resolved = targets.filter_map(|target| listeners.upstreams.get(&target.key()?));
+        let mut matching = written.map(|(_, bound)| bound).chain(resolved);
+        matching.find_map(|bound| bound.as_ref().ok()?.address())
     }
 }

@@ -122,7 +122,10 @@ impl Snapshot {
         for upstream in message.upstreams {
             let id = upstream.id.clone();
             match parse_target(upstream, &mut rejected) {
-                Ok(target) => drop(self.targets.insert(id, Arc::new(target))),
+                Ok(target) => {
+                    self.rename_routes(&id, &target.service);
+                    self.targets.insert(id, Arc::new(target));
+                }
                 Err(error) => rejected.push(error),
             }
         }
@@ -142,6 +145,14 @@ impl Snapshot {
         rejected
     }
 
+    /// Updates the service name in an upstream's request metrics. The servers do not resend
+    /// unchanged routes when the catalog name changes.
+    fn rename_routes(&mut self, id: &str, service: &str) {
+        if let Some(renamed) = self.routes.get(id).and_then(|routes| routes.renamed(service)) {
+            Arc::make_mut(&mut self.routes).insert(id.to_owned(), Arc::new(renamed));
+        }
+    }
+
     /// Replaces the routes of one upstream. If they are invalid, the upstream keeps its current
     /// routes, or those from before a snapshot, `previous`.
     fn apply_routing(
@@ -154,6 +165,7 @@ impl Snapshot {
             Ok(routes) => (Some(Arc::new(routes)), Ok(())),
             Err(source) => {
                 let kept = previous.and_then(|previous| previous.get(&id)).cloned();
+                let kept = kept.map(|routes| routes.renamed(service).map_or(routes, Arc::new));
                 (kept, Err(InvalidConfigItem::Routing { id: id.clone(), source }))
             }
         };
@@ -241,6 +253,30 @@ mod tests {
         let (snapshot, rejected) = apply_messages(messages);
         assert_eq!(snapshot.routes["a"].cluster_ids, ["good"]);
         assert_eq!(rejected.len(), 2, "{rejected:?}");
+    }
+
+    #[test]
+    fn new_catalog_name_changes_route_metrics_but_not_the_listener_key() {
+        let splits = vec![v1::Split { weight: 1, ..<_>::default() }];
+        let routes = vec![v1::Route { splits, ..<_>::default() }];
+        let routings = vec![v1::Routing { upstream: "a".into(), routes }];
+        let (mut snapshot, _) =
+            apply_messages(vec![v1::WatchResponse { routings, ..initial_snapshot() }]);
+        let key = snapshot.targets["a"].key();
+        let (request, ()) = http::Request::new(()).into_parts();
+        for (resolved, expected, keeps_routes) in
+            [("web.prod", "web.prod", false), ("web.prod", "web.prod", true), ("", "web", false)]
+        {
+            let before = Arc::clone(&snapshot.routes["a"]);
+            let changed =
+                v1::Upstream { resolved_service: resolved.into(), ..upstream("a", 1, &[]) };
+            snapshot.apply(v1::WatchResponse { upstreams: vec![changed], ..<_>::default() });
+            let (target, routes) = (&snapshot.targets["a"], &snapshot.routes["a"]);
+            let split = routes.find(&request).unwrap().draw_split(&mut rand::rng());
+            assert_eq!([&*target.service, &*split.metrics.service], [expected; 2]);
+            assert_eq!(target.key(), key);
+            assert_eq!(Arc::ptr_eq(&before, routes), keeps_routes);
+        }
     }
 
     #[test]

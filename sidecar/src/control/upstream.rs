@@ -89,7 +89,13 @@ pub(super) fn parse_cluster(
     let backup_endpoints = parse_endpoints(&upstream.id, upstream.backup_endpoints, rejected);
     let timeout = Duration::from_millis(upstream.connect_timeout_ms.into());
     let check = upstream.passive_health_check.unwrap_or_default();
+    let (service, written_name) = if upstream.resolved_service.is_empty() {
+        (upstream.service, None)
+    } else {
+        (upstream.resolved_service, Some(upstream.service))
+    };
     Target {
+        written_name,
         connect_timeout: (!timeout.is_zero()).then_some(timeout),
         max_connections: upstream.max_connections.map(|max| max as usize),
         max_concurrent_requests: upstream.max_concurrent_requests.map(|max| max as usize),
@@ -99,7 +105,7 @@ pub(super) fn parse_cluster(
         server_error_ejection: parse_server_error_ejection(check),
         unsupported: Some(upstream.unsupported).filter(|reason| !reason.is_empty()),
         backup_endpoints,
-        ..Target::new(upstream.service, None, endpoints)
+        ..Target::new(service, None, endpoints)
     }
 }
 

@@ -16,6 +16,7 @@ use std::{
 
 use http::StatusCode;
 
+use super::{NAMESPACE_LABEL, service_namespace};
 use crate::outcome::{Class, Side};
 
 const REQUESTS: &str = "lictor_sidecar_requests_total";
@@ -45,7 +46,7 @@ static REGISTRY: Registry = Registry::new();
 #[derive(Debug)]
 pub(crate) struct RouteMetrics {
     side: Side,
-    service: Box<str>,
+    pub(crate) service: Box<str>,
     pub(crate) route: Box<str>,
     pub(crate) target: Box<str>,
     counters: OnceLock<Arc<Counters>>,
@@ -76,7 +77,11 @@ impl RouteMetrics {
         let [service, route, target] = [&*self.service, route, target]
             .map(|value| value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
         let side = self.side.as_str();
-        format!(r#"side="{side}",service="{service}",route="{route}",target="{target}""#)
+        // A namespace is a DNS label, so it needs no escaping.
+        let namespace = service_namespace(&self.service)
+            .map(|namespace| format!(r#",{NAMESPACE_LABEL}="{namespace}""#))
+            .unwrap_or_default();
+        format!(r#"side="{side}",service="{service}"{namespace},route="{route}",target="{target}""#)
     }
 }
 

@@ -63,7 +63,7 @@ impl Outbound {
         let state = &self.cluster.state;
         let source = RequestSource {
             side: Side::Outbound,
-            service: self.cluster.service.clone(),
+            service: record.service.clone(),
             address: record.src_addr,
             identity: None,
             telemetry: Arc::clone(&state.telemetry),

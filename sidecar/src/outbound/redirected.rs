@@ -58,7 +58,8 @@ impl Redirected {
     pub(crate) fn update(&self, snapshot: &Snapshot) {
         let (before, mut routes) = (Arc::clone(&self.routes.borrow()), Routes::default());
         for (id, target) in snapshot.targets.iter().filter(|(_, target)| target.bind.is_none()) {
-            let known = before.upstreams.get(id).filter(|it| it.cluster.service == target.service);
+            let known =
+                before.upstreams.get(id).filter(|it| it.cluster.service() == target.service);
             let upstream = known.cloned().unwrap_or_else(|| {
                 let Outbound { cluster, drain, .. } = &*self.original;
                 let (state, limits) = (Arc::clone(&cluster.state), cluster.limits.clone());

@@ -42,9 +42,12 @@ impl Router {
                     Some(cluster) => Arc::clone(cluster),
                     None if id.is_empty() => HttpCluster::new(Arc::clone(own)),
                     None => {
-                        let service = targets.get(id).map_or(&own.service, |it| &it.service);
                         let (state, limits) = (Arc::clone(&own.state), own.limits.clone());
-                        HttpCluster::new(Arc::new(ClusterHandle::new(service, state, limits)))
+                        HttpCluster::new(Arc::new(ClusterHandle::new(
+                            &own.service(),
+                            state,
+                            limits,
+                        )))
                     }
                 };
                 let clusters = routes.cluster_ids.iter().map(cluster).collect();

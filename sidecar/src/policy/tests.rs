@@ -1,5 +1,6 @@
 use http::Request;
 use lictor_api::mesh::v1::text_match::Comparison;
+use proptest::prelude::*;
 
 use super::*;
 
@@ -69,6 +70,64 @@ fn deny_wins_at_equal_precedence() {
 #[test]
 fn wildcard_hides_named_source_with_lower_precedence() {
     assert!(!policy(true, &[("web", true, 6), ("*", false, 8)]).allows("web"));
+}
+
+#[test]
+fn namespace_wildcard_matches_the_last_label_ignoring_case() {
+    let policy = policy(false, &[("*.Prod", true, 8)]);
+    for source in ["web.prod", "WEB.PROD", "web.evil.prod"] {
+        assert!(policy.allows(source), "{source}");
+    }
+    for source in ["prod", "webprod", "web.prod2", "web.xprod", "web.prod.evil", ".prod"] {
+        assert!(!policy.allows(source), "{source}");
+    }
+}
+
+#[test]
+fn default_namespace_wildcard_matches_only_unqualified_names() {
+    let policy = policy(false, &[("*.default", true, 8)]);
+    assert!(policy.allows("web") && !policy.allows("web.prod"));
+}
+
+#[test]
+fn precedence_decides_between_service_and_namespace() {
+    for allow in [false, true] {
+        let service_first = policy(allow, &[("*.prod", !allow, 1), ("web.prod", allow, 2)]);
+        assert_eq!(service_first.allows("web.prod"), allow);
+        assert_eq!(service_first.allows("api.prod"), !allow);
+        let namespace_first = policy(allow, &[("*.prod", !allow, 2), ("Web.PROD", allow, 1)]);
+        assert_eq!(namespace_first.allows("web.prod"), !allow);
+    }
+}
+
+#[test]
+fn namespace_wildcard_can_have_permissions() {
+    let mut intentions =
+        policy_with_permissions(&[("/a", true)], false).intentions.received.clone();
+    intentions.list[1].source = "*.default".to_owned();
+    let policy = Policy::from(intentions);
+    assert_eq!(denial(&policy, None, "/a"), None);
+    assert_eq!(denial(&policy, None, "/b"), Some(Denied::NoPermission));
+    assert_eq!(policy.admit("web", None), Err(Denied::HttpOnly));
+    assert_eq!(policy.admit("web.prod", None), Ok(()));
+}
+
+proptest! {
+    #[test]
+    fn decision_equals_a_linear_search(
+        rows in proptest::collection::vec(
+            (r"[aAb*](\.(x|X|y|default|x\.y))?", any::<bool>(), 0..4_u32),
+            0..10,
+        ),
+        source in r"[aAbc](\.(x|X|y|z|default|x\.y))?",
+        default_allow in any::<bool>(),
+    ) {
+        let list: Vec<_> = rows.iter().map(|row| (row.0.as_str(), row.1, row.2)).collect();
+        let matching = list.iter().filter(|row| Pattern::parse(row.0).matches(&source));
+        let winner = matching.max_by_key(|row| (row.2, !row.1));
+        let expected = winner.map_or(default_allow, |row| row.1);
+        prop_assert_eq!(policy(default_allow, &list).allows(&source), expected);
+    }
 }
 
 #[test]

@@ -173,7 +173,7 @@ impl<'a> Failover<'a> {
             return;
         }
         let Some(pause) = attempt.failed(Instant::now()) else { return };
-        let (service, instance) = (&self.cluster.service, &attempt.instance);
+        let (service, instance) = (self.cluster.service(), &attempt.instance);
         tracing::warn!(
             dst.service = %service,
             dst.addr = %format_args!("{}:{}", instance.host, instance.port),
@@ -181,7 +181,7 @@ impl<'a> Failover<'a> {
             error = %reason,
             "endpoint ejected"
         );
-        metrics::endpoint_failed(service);
+        metrics::endpoint_failed(&service);
     }
 
     /// Returns the address of the instance that was tried last.

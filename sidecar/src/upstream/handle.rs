@@ -18,7 +18,8 @@ use crate::{
 /// The current [`Cluster`] of an upstream, with the settings needed to connect to it.
 #[derive(Debug)]
 pub(crate) struct ClusterHandle {
-    pub(crate) service: String,
+    /// Used until the servers have sent the catalog name.
+    initial_name: String,
     pub(crate) state: Arc<State>,
     pub(crate) limits: Limits,
     /// The upstream's current instances, or `None` until the servers have sent them.
@@ -27,7 +28,13 @@ pub(crate) struct ClusterHandle {
 
 impl ClusterHandle {
     pub(crate) fn new(service: &str, state: Arc<State>, limits: Limits) -> Self {
-        Self { service: service.to_owned(), state, limits, current: watch::Sender::default() }
+        Self { initial_name: service.to_owned(), state, limits, current: watch::Sender::default() }
+    }
+
+    /// Returns the name for logs and metrics. It can change with each update.
+    pub(crate) fn service(&self) -> String {
+        let cluster = self.current.borrow();
+        cluster.as_ref().map_or(&self.initial_name, |cluster| &cluster.target.service).clone()
     }
 
     /// Replaces the endpoints. Open connections are not affected.
@@ -114,13 +121,14 @@ impl ClusterHandle {
         });
         let Some(pause) = pause else { return };
         let Instance { host, port, .. } = &*attempt.instance;
+        let service = self.service();
         tracing::warn!(
-            dst.service = %self.service,
+            dst.service = %service,
             dst.addr = %format_args!("{host}:{port}"),
             ?pause,
             error = "too many consecutive server errors",
             "endpoint ejected"
         );
-        metrics::endpoint_failed(&self.service);
+        metrics::endpoint_failed(&service);
     }
 }

@@ -17,6 +17,7 @@ mod lifecycle;
 mod listeners;
 mod memory;
 mod metrics;
+mod namespaces;
 mod pod;
 mod port_protocols;
 mod redirected;

@@ -49,6 +49,17 @@ fn renders_counters_and_a_cumulative_histogram() {
 }
 
 #[test]
+fn all_series_of_a_qualified_service_have_its_namespace() {
+    let registry = Registry::new();
+    let metrics = RouteMetrics::new(Side::Inbound, "web.prod", "default", "web.prod");
+    registry.counters_for(&metrics).record(RequestSample { grpc_status: Some(0), ..SUCCESS });
+    let page = render_page(&registry, Instant::now());
+    let labels = r#"{side="inbound",service="web.prod",service_namespace="prod",route="default","#;
+    assert!(page.contains(labels), "{page}");
+    assert!(page.lines().all(|line| line.starts_with('#') || line.contains(labels)), "{page}");
+}
+
+#[test]
 fn page_is_valid_with_special_characters_in_labels() {
     let registry = Registry::new();
     route_counters(&registry, "a\"b\n\\").record(SUCCESS);

@@ -55,7 +55,7 @@ fn set_upstreams(redirected: &Redirected, targets: Vec<Target>) {
 #[track_caller]
 fn assert_route(redirected: &Redirected, to: &str, service: &str, destination: Destination) {
     let (upstream, found) = redirected.route(Some(socket(to)), Instant::now());
-    assert_eq!((&*upstream.cluster.service, found), (service, destination));
+    assert_eq!((&*upstream.cluster.service(), found), (service, destination));
 }
 
 #[track_caller]

@@ -80,6 +80,17 @@ fn counts_continue_after_a_route_change() {
 }
 
 #[test]
+fn request_on_an_old_connection_reports_the_new_service_name() {
+    let source = request_source(Side::Outbound, "renamed");
+    let mut record = RequestRecord::begin(&source, &mut request_head());
+    record.set_route(&RouteMetrics::new(Side::Outbound, "renamed.prod", "1", "other"));
+    record.fail(Outcome::new(Class::RequestTimeout));
+    drop(record);
+    let failures = source.failures.to_json();
+    assert!(failures.contains("renamed.prod"), "{failures}");
+}
+
+#[test]
 fn canceled_request_is_a_reset_and_not_a_failure() {
     let source = request_source(Side::Inbound, "canceled");
     drop(RequestRecord::begin(&source, &mut request_head()));

@@ -10,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use lictor_api::mesh::v1::{self, mesh_server};
+use lictor_api::{
+    mesh::v1::{self, mesh_server, watch_request::Subject},
+    namespace::qualify,
+};
 use tokio::sync::watch;
 use tokio_stream::{StreamExt as _, wrappers::WatchStream};
 use tonic::{Request, Response, Status};
@@ -27,6 +30,8 @@ pub(crate) struct Mesh {
     leaf_life: Duration,
     /// The token that callers must present, if any.
     pub(crate) token: Mutex<Option<&'static str>>,
+    /// If set, all callers are pods in this qualified namespace.
+    pub(crate) namespace: OnceLock<&'static str>,
     /// Whether all requests fail with "permission denied".
     pub(crate) refuses: AtomicBool,
     /// While true, `Watch` requests block.
@@ -45,6 +50,7 @@ impl Mesh {
             first_is_removed: AtomicBool::new(false),
             leaf_life,
             token: Mutex::default(),
+            namespace: OnceLock::new(),
             refuses: AtomicBool::default(),
             holds_streams: watch::Sender::default(),
             watched: AtomicUsize::default(),
@@ -163,6 +169,13 @@ impl Mesh {
         roots
     }
 
+    fn catalog_name(&self, requested: &str) -> String {
+        match self.namespace.get() {
+            Some(namespace) => qualify(requested, namespace).into_owned(),
+            None => requested.to_owned(),
+        }
+    }
+
     /// Authenticates a caller as a server does.
     fn authenticate<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if self.refuses.load(Ordering::Relaxed) {
@@ -206,6 +219,7 @@ impl mesh_server::Mesh for Mesh {
         if service == "forbidden" {
             return Err(Status::permission_denied("service \"forbidden\" is not yours"));
         }
+        let service = self.catalog_name(&service);
         let leaf = self.next_ca.get().unwrap_or(&self.ca).sign(&csr_der, &service, self.leaf_life);
         self.signed.send_modify(|count| *count += 1);
         Ok(Response::new(v1::SignResponse {
@@ -224,10 +238,12 @@ impl mesh_server::Mesh for Mesh {
         self.watched.fetch_add(1, Ordering::Relaxed);
         self.authenticate(&request)?;
         self.holds_streams.subscribe().wait_for(|holds| !holds).await.unwrap();
-        let subject = request.into_inner().subject;
-        let Some(v1::watch_request::Subject::Service(name)) = subject else {
-            return Err(Status::not_found("No sidecar proxy registered"));
+        let name = match request.into_inner().subject {
+            Some(Subject::Service(name)) => name,
+            Some(Subject::SidecarFor(name)) if self.namespace.get().is_some() => name,
+            _ => return Err(Status::not_found("No sidecar proxy registered")),
         };
+        let name = self.catalog_name(&name);
         let changes = WatchStream::new(self.config_channel(&name).subscribe());
         Ok(Response::new(Box::pin(changes.map(Ok))))
     }
