@@ -16,6 +16,7 @@ mod docker;
 mod error_messages;
 mod install;
 mod kv;
+mod namespaces;
 mod nomad;
 mod routing;
 mod sidecar_status;

@@ -7,6 +7,7 @@
 //! as `unknown`, never as `ok`.
 
 pub(crate) mod mtls;
+pub(crate) mod owners;
 pub(crate) mod probe;
 pub(crate) mod reach;
 

@@ -3,6 +3,7 @@
 mod bypass;
 mod facts;
 mod judge;
+mod wildcards;
 
 use std::{
     collections::BTreeMap,
@@ -30,6 +31,7 @@ use super::{
 };
 use bypass::MeshBypassServices;
 use facts::{CriticalCheck, DnsProbe, DoctorFacts};
+use wildcards::NamespaceWildcards;
 
 /// Maximum number of ports to probe.
 const MAX_PROBED_PORTS: usize = 16;
@@ -53,7 +55,8 @@ impl Subcommand for DoctorCommand {
 Checks the agent's address, ports, DNS, clock, disk and token permissions, and the cluster's leader,
 servers and members. Also reports join errors, critical services, expiring certificates, insecure
 settings, config entries that are stored but not applied, and pods whose traffic can bypass the
-mesh. In a server pod, it checks the operator too.
+mesh. It warns about intentions for '*.NAMESPACE' if that namespace has plain names or no services.
+In a server pod, it checks the operator too.
 
 Examples:
   lictor doctor
@@ -93,7 +96,10 @@ Exit codes: 0 if nothing is broken, 1 if something is broken, 2 if a check could
 /// # Errors
 /// Returns the reason if the agent does not respond.
 async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
-    let (ready, own, leader, members, servers, roots, unapplied, open, critical) = tokio::join!(
+    let mesh = async {
+        tokio::join!(MeshBypassServices::fetch(client), NamespaceWildcards::fetch(client))
+    };
+    let (ready, own, leader, members, servers, roots, unapplied, mesh, critical) = tokio::join!(
         send_with_clock(client, "/v1/agent/ready"),
         fetch(client, "/v1/agent/self", &[("diagnosis", "")], ""),
         send_with_clock(client, "/v1/status/leader"),
@@ -101,7 +107,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         fetch(client, "/v1/operator/autopilot/health", &[], ""),
         fetch(client, "/v1/connect/ca/roots", &[("stale", "")], ""),
         unapplied_entries(client),
-        Box::pin(MeshBypassServices::fetch(client)),
+        Box::pin(mesh),
         fetch::<Vec<CriticalCheck>>(client, "/v1/health/state/critical", &[("stale", "")], ""),
     );
     check_is_agent(&ready.0)?;
@@ -116,7 +122,8 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         servers,
         roots,
         unapplied,
-        mesh_bypass_services: open,
+        mesh_bypass_services: mesh.0,
+        namespace_wildcards: mesh.1,
         critical_checks: critical.unwrap_or_default(),
         ports: BTreeMap::new(),
         dns: None,

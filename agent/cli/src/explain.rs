@@ -8,6 +8,7 @@ mod catalog;
 mod connection;
 mod facts;
 mod judge;
+mod naming;
 mod pods;
 mod routing;
 
@@ -32,6 +33,7 @@ use super::{
         format_help,
         mtls::MtlsModeSettings,
         now,
+        owners::NameOwners,
         probe::{self, SidecarProbe, is_local, is_loopback},
         reach, send, unapplied_entries,
     },
@@ -72,6 +74,12 @@ Examples:
       Shows the route, the targets, the timeouts and the deciding permission of one HTTP request.
   lictor explain -sidecar 127.0.0.1:19000 web db
       Also shows recent failures of a sidecar started with -admin-bind 127.0.0.1:19000.
+  lictor explain web.prod db
+      Checks db.prod. A short destination is in the qualified namespace of the source.
+  lictor explain web.staging db.svc.prod.ns
+      Checks another namespace. db.prod and prod/db work too. default/db is db without a namespace.
+  lictor explain '*.staging' db.prod
+      Checks only the intentions, because the source is a wildcard.
 
 Exit codes: 0 if the destination is reachable, 1 if it is not, 2 if the result is unknown. A
 source pod without a transparent proxy causes a warning, because the catalog does not show its
@@ -86,17 +94,20 @@ upstreams. Warnings do not change the exit code.",
         let request = self.request.query_parameters()?;
         let config = self.api.config()?;
         let client = Client::new(config.clone())?;
-        let findings = match Box::pin(self.gather_facts(&client, &request)).await {
-            Ok(facts) => judge::evaluate_facts(&facts),
+        let report = match Box::pin(self.gather_facts(&client, &request)).await {
+            Ok(facts) => {
+                let findings = judge::evaluate_facts(&facts);
+                judge::build_explain_report(findings, &facts.source.name, &facts.destination.name)
+            }
             Err(reason) => {
                 let finding =
                     Box::pin(reach::diagnose_unreachable_agent(&client, &config, &reason)).await;
                 // Report an unreachable agent as "unknown" instead of "broken", because mesh
                 // traffic keeps flowing while an agent is down.
-                vec![Finding { verdict: Verdict::Unknown, ..finding }]
+                let findings = vec![Finding { verdict: Verdict::Unknown, ..finding }];
+                judge::build_explain_report(findings, &self.source, &self.destination)
             }
         };
-        let report = judge::build_explain_report(findings, &self.source, &self.destination);
         report.print(&self.format)
     }
 }
@@ -113,8 +124,39 @@ impl ExplainCommand {
         client: &Client,
         request: &[(&'static str, String)],
     ) -> Result<ExplainFacts, String> {
-        let pair = [("source", &*self.source), ("destination", &*self.destination)];
-        let by = [("by", "destination"), ("name", &*self.destination)];
+        // Most names resolve without the claims. Waiting for the claims first would double the
+        // timeout while the servers are down.
+        let assumed = self.catalog_names(&NameOwners::default());
+        let (owners, facts) = tokio::join!(
+            Box::pin(NameOwners::fetch(client)),
+            Box::pin(self.query_agent(client, &assumed, request)),
+        );
+        let mut facts = facts?;
+        let resolved = self.catalog_names(&owners);
+        if resolved != assumed {
+            facts = Box::pin(self.query_agent(client, &resolved, request)).await?;
+        }
+        facts.owners = owners;
+        facts.shown = probe_sidecars(&facts, is_local(client.base())).await;
+        Ok(facts)
+    }
+
+    /// Returns the catalog names of the source and the destination.
+    fn catalog_names(&self, owners: &NameOwners) -> (String, String) {
+        let source = owners.resolve(&self.source);
+        let destination = owners.resolve_upstream(&self.destination, &source);
+        (source, destination)
+    }
+
+    /// Fetches the facts for two catalog names, except the claims and the probe results.
+    async fn query_agent(
+        &self,
+        client: &Client,
+        (source, destination): &(String, String),
+        request: &[(&'static str, String)],
+    ) -> Result<ExplainFacts, String> {
+        let pair = [("source", source.as_str()), ("destination", destination.as_str())];
+        let by = [("by", "destination"), ("name", destination.as_str())];
         let mut traffic = pair.to_vec();
         traffic.extend(request.iter().map(|(name, value)| (*name, value.as_str())));
         let config = async {
@@ -128,8 +170,8 @@ impl ExplainCommand {
             send(client, "/v1/agent/ready", &[]),
             fetch(client, "/v1/status/leader", &[], ""),
             fetch(client, "/v1/catalog/services", &[], "'service:read'"),
-            catalog_entries(client, &self.source),
-            catalog_entries(client, &self.destination),
+            catalog_entries(client, source),
+            catalog_entries(client, destination),
             fetch(client, "/v1/connect/intentions/check", &pair, ""),
             fetch(client, "/v1/connect/intentions/match", &by, ""),
             fetch(client, "/v1/connect/ca/roots", &[], ""),
@@ -138,11 +180,13 @@ impl ExplainCommand {
         );
         check_is_agent(&ready)?;
         let (unapplied, mtls, routing) = config;
-        let mut facts = ExplainFacts {
+        Ok(ExplainFacts {
             leader,
             names,
             source: from,
             destination: to,
+            destination_argument: self.destination.clone(),
+            owners: NameOwners::default(),
             allowed,
             intentions,
             routing,
@@ -153,9 +197,7 @@ impl ExplainCommand {
             shown: BTreeMap::new(),
             failures,
             now: now(),
-        };
-        facts.shown = probe_sidecars(&facts, is_local(client.base())).await;
-        Ok(facts)
+        })
     }
 
     /// Fetches recent connection failures from the sidecars given by `-sidecar`. Without that flag,

@@ -54,7 +54,11 @@ const UNSUPPORTED_CONSUL_COMMANDS: [(&str, &str); 12] = [
          sidecar ('lictor connect proxy').",
     ),
     ("license", "No license key is needed."),
-    ("namespace", "Only the namespace \"default\" exists. Separate teams with ACL policies."),
+    (
+        "namespace",
+        "Only service names have namespaces, as in api.prod; see 'lictor claims -h'. Separate the \
+         KV data of teams with ACL policies.",
+    ),
     ("operator area", "Connect datacenters with WAN federation; see docs/vms/datacenters.md."),
     ("partition", "Only the partition \"default\" exists. Run a separate datacenter instead."),
     ("peering", NO_PEERING_MESSAGE),

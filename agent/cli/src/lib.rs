@@ -156,6 +156,7 @@ pub static COMMANDS: &[CommandEntry] = &[
     command_entry::<catalog::NodesCommand>(),
     command_entry::<catalog::ServicesCommand>(),
     command_entry::<claims::ListCommand>(),
+    command_entry::<claims::QualifyCommand>(),
     command_entry::<claims::ReleaseCommand>(),
     command_entry::<claims::SetCommand>(),
     command_entry::<config::DeleteCommand>(),

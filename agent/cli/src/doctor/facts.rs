@@ -10,7 +10,7 @@ use lictor_api::types::{
 };
 use serde::Deserialize;
 
-use super::bypass::MeshBypassServices;
+use super::{bypass::MeshBypassServices, wildcards::NamespaceWildcards};
 use crate::{
     diagnosis::{Fetched, probe::PortState},
     resolve::DnsResult,
@@ -38,6 +38,7 @@ pub(super) struct DoctorFacts {
     pub(super) roots: Fetched<CaRootList>,
     pub(super) unapplied: Vec<UnappliedEntry>,
     pub(super) mesh_bypass_services: MeshBypassServices,
+    pub(super) namespace_wildcards: NamespaceWildcards,
     /// The critical health checks that the token may read. Empty if the request failed.
     pub(super) critical_checks: Vec<CriticalCheck>,
     /// Port probe results by address.

@@ -126,6 +126,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         findings.extend(operator_webhook_finding(facts, own));
     }
     findings.extend(facts.mesh_bypass_services.bypass_warnings());
+    findings.extend(facts.namespace_wildcards.warnings());
     findings.extend(unapplied_findings(&facts.unapplied));
     findings
 }

@@ -1,12 +1,13 @@
 //! The step of `lictor explain` that reports intentions, L7 permissions and external authorization.
 
 use lictor_api::{
-    names::fold,
+    namespace::Pattern,
     types::explain::{BAD_REQUEST_REASON, DecidingIntention, IntentionDecision},
 };
 
 use super::{
     facts::ExplainFacts,
+    pods::pod_proxies,
     routing::{all_splits, failure_verdict},
 };
 use crate::diagnosis::{FetchError, Finding, Verdict, shell_quote};
@@ -70,11 +71,12 @@ fn connection_finding(facts: &ExplainFacts) -> Finding {
             return Finding::new(plain.verdict, plain.subject, text, plain.mend);
         }
     };
-    // The first match decides, because the servers sort intentions by precedence, and no two
-    // intentions of equal precedence match the same connection.
-    let source = fold(&facts.source.name);
-    let mut all = lists.values().flatten();
-    if let Some(intention) = all.find(|it| it.source_name == "*" || it.source_name == source) {
+    // The narrowest destination decides, and then the narrowest source.
+    let all = lists.values().flatten();
+    let matching = all.filter(|it| Pattern::parse(&it.source_name).matches(&facts.source.name));
+    let deciding = matching
+        .min_by_key(|&it| (Pattern::parse(&it.destination_name), Pattern::parse(&it.source_name)));
+    if let Some(intention) = deciding {
         decision.intention = Some(intention.into());
         if !intention.permissions.is_empty() {
             "its L7 permissions deny TCP connections".clone_into(&mut decision.detail);
@@ -111,11 +113,12 @@ fn decision_finding(
     if *allowed {
         return Finding::ok("intention", text);
     }
-    Finding::new(on_denial, "intention", text, denial_advice(&facts.source.name, service, decision))
+    Finding::new(on_denial, "intention", text, denial_advice(facts, service, decision))
 }
 
 /// The user may have denied the traffic on purpose, so the advice starts with "to allow it".
-fn denial_advice(source: &str, service: &str, decision: &IntentionDecision) -> String {
+fn denial_advice(facts: &ExplainFacts, service: &str, decision: &IntentionDecision) -> String {
+    let source = &facts.source.name;
     let create = |flag: &str| {
         let (source, service) = (shell_quote(source), shell_quote(service));
         format!("to allow it: lictor intention create {flag}{source} {service}")
@@ -125,7 +128,12 @@ fn denial_advice(source: &str, service: &str, decision: &IntentionDecision) -> S
             "change the request, or RequestNormalization in the mesh config entry".to_owned()
         }
         Some(intention) if intention.is_from_kubernetes => {
-            "edit its ServiceIntentions resource: kubectl get serviceintentions -A".to_owned()
+            // An allow source would replace or bypass all of the permissions.
+            let allow = resource_advice(facts, service).filter(|_| decision.detail.is_empty());
+            allow.unwrap_or_else(|| {
+                let list = facts.owners.list_resources_command(&intention.destination_name);
+                format!("edit its ServiceIntentions resource: {list}")
+            })
         }
         // `intention create` would replace or bypass all of the permissions.
         Some(intention) if !decision.detail.is_empty() => format!(
@@ -133,19 +141,60 @@ fn denial_advice(source: &str, service: &str, decision: &IntentionDecision) -> S
              {}",
             shell_quote(&intention.destination_name)
         ),
-        Some(intention) if intention.precedence == 9 => create("-replace "),
+        Some(intention)
+            if intention.source_name.eq_ignore_ascii_case(source)
+                && intention.destination_name.eq_ignore_ascii_case(service) =>
+        {
+            create("-replace ")
+        }
+        None if pod_proxies(&facts.destination).next().is_some() => {
+            resource_advice(facts, service).unwrap_or_else(|| create(""))
+        }
         _ => create(""),
     }
+}
+
+/// Returns the `ServiceIntentions` fields that allow the source, because they differ from qualified
+/// names. Returns `None` if neither name is qualified, or if no namespace owns `service`.
+fn resource_advice(facts: &ExplainFacts, service: &str) -> Option<String> {
+    let (owners, source) = (&facts.owners, facts.source.name.as_str());
+    let namespace = owners.qualified_namespace_of(service).or_else(|| {
+        owners.owner(service).filter(|_| owners.qualified_namespace_of(source).is_some())
+    })?;
+    let source = match owners.short_name_and_namespace(source) {
+        Some((short, own)) if own == namespace => yaml_scalar(short),
+        Some((short, other)) => {
+            format!("{}, namespace: {}", yaml_scalar(short), yaml_scalar(other))
+        }
+        None => yaml_scalar(source),
+    };
+    let destination = owners.short_name_and_namespace(service).map_or(service, |(short, _)| short);
+    Some(format!(
+        "to allow it, set the source {{name: {source}, action: allow}} in a ServiceIntentions \
+         resource with the destination {{name: {}}}: kubectl -n {} get serviceintentions",
+        yaml_scalar(destination),
+        shell_quote(namespace)
+    ))
+}
+
+/// Quotes a wildcard, because a leading `*` starts a YAML alias.
+fn yaml_scalar(name: &str) -> String {
+    if name.starts_with('*') { format!("{name:?}") } else { name.to_owned() }
 }
 
 /// Describes an intention with its scope, precedence and origin.
 fn describe_intention(intention: &DecidingIntention) -> String {
     let DecidingIntention { source_name, destination_name, precedence, .. } = intention;
-    let scope = match precedence {
-        9 => "exact match",
-        8 => "any source",
-        6 => "any destination",
-        _ => "all services",
+    let scope = match (Pattern::parse(source_name), Pattern::parse(destination_name)) {
+        (Pattern::Service(_), Pattern::Service(_)) => "exact match",
+        (Pattern::Namespace(_), Pattern::Service(_)) => "source namespace",
+        (Pattern::Any, Pattern::Service(_)) => "any source",
+        (Pattern::Service(_), Pattern::Namespace(_)) => "destination namespace",
+        (Pattern::Namespace(_), Pattern::Namespace(_)) => "source and destination namespaces",
+        (Pattern::Any, Pattern::Namespace(_)) => "any source, destination namespace",
+        (Pattern::Service(_), Pattern::Any) => "any destination",
+        (Pattern::Namespace(_), Pattern::Any) => "source namespace, any destination",
+        (Pattern::Any, Pattern::Any) => "all services",
     };
     let origin =
         if intention.is_from_kubernetes { ", from a ServiceIntentions object" } else { "" };

@@ -6,7 +6,7 @@ use lictor_api::{
     contract::{
         K8S_CHECK_TYPE, META_K8S_NAMESPACE, META_POD_NAME, SERF_CHECK_ID, SIDECAR_LISTENING_CHECK,
     },
-    names::{fold, join_host_port},
+    names::join_host_port,
     types::{
         catalog::Upstream,
         health::{CheckServiceNode, CheckStatus, HealthCheck},
@@ -14,9 +14,11 @@ use lictor_api::{
     },
     upstream::unsupported_datacenter,
 };
-use strsim::osa_distance;
 
-use super::facts::{CatalogEntries, ExplainFacts, address, host, is_healthy};
+use super::{
+    facts::{CatalogEntries, ExplainFacts, address, host, is_healthy},
+    naming::{most_similar_name, other_namespace_advice, unregistered_service_message},
+};
 use crate::diagnosis::{Finding, Verdict, one_line, probe::is_loopback, shell_quote};
 
 /// Advice for Kubernetes users. It is appended to suggested fixes that otherwise apply only to
@@ -36,7 +38,7 @@ pub(super) fn source_service_finding(facts: &ExplainFacts) -> Finding {
                 "register it, or run a sidecar with its name: lictor connect proxy -service {} \
                  -upstream {}:PORT{KUBERNETES_HINT}",
                 shell_quote(name),
-                shell_quote(&facts.destination.name)
+                shell_quote(&facts.upstream_name(&facts.destination.name))
             );
             Finding::new(
                 Verdict::Warning,
@@ -59,13 +61,14 @@ pub(super) fn upstream_finding(facts: &ExplainFacts) -> Option<Finding> {
         (Err(_), _) => return None,
     };
     let destination = &facts.destination.name;
+    let written = facts.upstream_name(destination);
     if proxies.is_empty() {
         return (!instances.is_empty()).then(|| {
             let mend = format!(
                 "if no sidecar is running, start one: lictor connect proxy -service {} \
                  -upstream {}:PORT",
                 shell_quote(source),
-                shell_quote(destination)
+                shell_quote(&written)
             );
             let text = format!("{source} is registered without a sidecar for outbound connections");
             Finding::new(Verdict::Warning, "upstream", text, mend)
@@ -92,8 +95,8 @@ pub(super) fn upstream_finding(facts: &ExplainFacts) -> Option<Finding> {
     }
     let text = format!("no registered sidecar of {source} has an upstream for {destination}");
     let upstreams = proxies.iter().flat_map(|row| &row.service.proxy.upstreams);
-    let similar =
-        most_similar_name(destination, upstreams.map(|upstream| &upstream.destination_name));
+    let resolved = Vec::from_iter(upstreams.map(|it| facts.resolve_upstream(&it.destination_name)));
+    let similar = most_similar_name(destination, resolved.iter());
     let is_unknown =
         |name: &&String| facts.names.as_ref().is_ok_and(|names| !names.contains_key(*name));
     let (text, mend) = match similar.filter(is_unknown) {
@@ -104,7 +107,7 @@ pub(super) fn upstream_finding(facts: &ExplainFacts) -> Option<Finding> {
         None => (
             text,
             format!(
-                "add {destination} to connect.sidecar_service.proxy.upstreams of {source}, unless \
+                "add {written} to connect.sidecar_service.proxy.upstreams of {source}, unless \
                  its sidecar has -upstream"
             ),
         ),
@@ -118,11 +121,13 @@ pub(super) fn destination_service_finding(facts: &ExplainFacts) -> Finding {
     match instances {
         Err(missing) => Finding::unknown("destination", missing),
         Ok(rows) if rows.is_empty() && endpoints.as_ref().is_ok_and(Vec::is_empty) => {
-            let mend = format!(
-                "correct the name, or register it where it runs: lictor services register -name={} \
-                 -port=PORT{KUBERNETES_HINT}",
-                shell_quote(name)
-            );
+            let mend = other_namespace_advice(facts).unwrap_or_else(|| {
+                format!(
+                    "correct the name, or register it where it runs: lictor services register \
+                     -name={} -port=PORT{KUBERNETES_HINT}",
+                    shell_quote(name)
+                )
+            });
             Finding::new(
                 Verdict::Broken,
                 "destination",
@@ -186,7 +191,11 @@ pub(super) fn sidecar_health_finding(facts: &ExplainFacts) -> Finding {
             "the pods of {name} have its identity but are not instances, so upstreams and DNS do \
              not lead to them; transparent pods can call them by pod or Service address"
         );
-        let mend = format!("to make them instances, select them with a Service named {name}");
+        let service = match (facts.owners.qualified_namespace_of(name), name.rsplit_once('.')) {
+            (Some(namespace), Some((short, _))) => format!("{short} in namespace {namespace}"),
+            _ => name.clone(),
+        };
+        let mend = format!("to make them instances, select them with a Service named {service}");
         return Finding::new(Verdict::Unknown, "sidecars", text, mend);
     }
     let causes: Vec<(String, String)> =
@@ -224,11 +233,12 @@ pub(super) fn connection_path_finding(facts: &ExplainFacts) -> Option<Finding> {
 /// Searches the source service's sidecars for an upstream to the destination service. Returns the
 /// first match, as the sidecar and the upstream.
 fn registered_upstream(facts: &ExplainFacts) -> Option<(&CheckServiceNode, &Upstream)> {
-    let wanted = fold(&facts.destination.name);
+    let wanted = &facts.destination.name;
     let proxies = facts.source.endpoints.iter().flatten();
     let mut upstreams =
         proxies.flat_map(|row| row.service.proxy.upstreams.iter().map(move |it| (row, it)));
-    upstreams.find(|(_, upstream)| fold(&upstream.destination_name) == wanted)
+    upstreams
+        .find(|(_, it)| facts.resolve_upstream(&it.destination_name).eq_ignore_ascii_case(wanted))
 }
 
 /// Formats the address or Unix socket path on which an upstream listens.
@@ -259,24 +269,6 @@ fn describe_instances(name: &str, rows: &[CheckServiceNode]) -> String {
         [node] => format!("{name}{spelled} runs on {node}"),
         _ => format!("{name}{spelled} has {} instances, on {}", nodes.len(), nodes.join(", ")),
     }
-}
-
-/// Returns the message for an unregistered service, with a similar registered name if there is one.
-fn unregistered_service_message(facts: &ExplainFacts, given: &str) -> String {
-    match most_similar_name(given, facts.names.iter().flat_map(BTreeMap::keys)) {
-        Some(known) => format!("no service {given} is registered; did you mean {known}?"),
-        None => format!("no service {given} is registered"),
-    }
-}
-
-/// Returns the name closest to `given`, if it is similar enough to suggest a typo.
-fn most_similar_name<'a>(
-    given: &str,
-    names: impl Iterator<Item = &'a String>,
-) -> Option<&'a String> {
-    let name = fold(given);
-    let (edits, known) = names.map(|known| (osa_distance(&name, &fold(known)), known)).min()?;
-    (edits <= (name.len() / 3).max(1) && edits < name.len()).then_some(known)
 }
 
 /// Returns why a sidecar is unhealthy and a suggested fix, or `None` if it is healthy.

@@ -164,7 +164,12 @@ pub(super) fn connection_failure_findings(facts: &ExplainFacts) -> Vec<Finding> 
 fn involves_source_and_destination(failure: &ConnectionFailure, facts: &ExplainFacts) -> bool {
     let identity: Option<SpiffeId> = failure.identity.parse().ok();
     let source = identity.as_ref().and_then(SpiffeId::service_name);
-    failure.service.eq_ignore_ascii_case(&facts.destination.name)
-        && (failure.side == "outbound"
-            || source.is_none_or(|name| name.eq_ignore_ascii_case(&facts.source.name)))
+    let is_destination = |name: &str| name.eq_ignore_ascii_case(&facts.destination.name);
+    if failure.side == "outbound" {
+        // A sidecar may report an upstream by its written name.
+        return is_destination(&failure.service)
+            || is_destination(&facts.resolve_upstream(&failure.service));
+    }
+    is_destination(&failure.service)
+        && source.is_none_or(|name| name.eq_ignore_ascii_case(&facts.source.name))
 }

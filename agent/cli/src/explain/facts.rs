@@ -14,7 +14,7 @@ use lictor_api::{
 };
 use serde::Deserialize;
 
-use crate::diagnosis::{Fetched, mtls::MtlsModeSettings, probe::SidecarProbe};
+use crate::diagnosis::{Fetched, mtls::MtlsModeSettings, owners::NameOwners, probe::SidecarProbe};
 
 /// The agent responses and probe results from which `lictor explain` derives its findings.
 #[derive(Debug)]
@@ -25,6 +25,9 @@ pub(super) struct ExplainFacts {
     pub(super) names: Fetched<BTreeMap<String, Vec<String>>>,
     pub(super) source: CatalogEntries,
     pub(super) destination: CatalogEntries,
+    /// The destination as given on the command line.
+    pub(super) destination_argument: String,
+    pub(super) owners: NameOwners,
     /// Response of the intention check. Its `Allowed` key says whether the source may connect.
     pub(super) allowed: Fetched<BTreeMap<String, bool>>,
     /// Intentions that match the destination, keyed by its name, highest precedence first.
@@ -49,12 +52,22 @@ impl ExplainFacts {
     pub(super) fn explanation(&self) -> Option<&RouteExplanation> {
         self.routing.as_ref().ok()?.as_ref()
     }
+
+    /// Returns how the source writes `service` in an upstream.
+    pub(super) fn upstream_name(&self, service: &str) -> String {
+        self.owners.upstream_name(service, &self.source.name)
+    }
+
+    /// Returns the catalog name that `written` means in an upstream of the source.
+    pub(super) fn resolve_upstream(&self, written: &str) -> String {
+        self.owners.resolve_upstream(written, &self.source.name)
+    }
 }
 
 /// The catalog entries of a service.
 #[derive(Debug)]
 pub(super) struct CatalogEntries {
-    /// The service name as given on the command line.
+    /// The catalog name. Its letter case may differ from the registration.
     pub(super) name: String,
     pub(super) instances: Fetched<Vec<CheckServiceNode>>,
     /// The service's sidecars and its mesh-native instances.

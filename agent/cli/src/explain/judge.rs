@@ -12,7 +12,7 @@ use lictor_api::{
 use super::{
     authorization, catalog, connection,
     facts::ExplainFacts,
-    pods,
+    naming, pods,
     routing::{self, DestinationShare},
 };
 use crate::diagnosis::{DiagnosisReport, FetchError, Finding, Verdict, unapplied_findings};
@@ -22,6 +22,12 @@ use crate::diagnosis::{DiagnosisReport, FetchError, Finding, Verdict, unapplied_
 pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     let mut findings: Vec<Finding> = server_outage_finding(facts).into_iter().collect();
     if !findings.is_empty() && facts.destination.endpoints.is_err() {
+        return findings;
+    }
+    findings.extend(naming::short_destination_finding(facts));
+    if let Some(wildcard) = naming::wildcard_finding(facts) {
+        findings.push(wildcard);
+        findings.extend(authorization::authorization_findings(facts));
         return findings;
     }
     // List the connection failures that sidecars recorded first, before problems that are only

@@ -20,8 +20,9 @@ pub(super) fn unknown_upstream_finding(facts: &ExplainFacts) -> Option<Finding> 
          {destination} bypasses it"
     );
     let mend = format!(
-        "check that the annotation connect-service-upstreams of {source} lists {destination}, or \
-         set the annotation lictor.dev/transparent-proxy: \"true\""
+        "check that the annotation connect-service-upstreams of {source} lists {}, or set the \
+         annotation lictor.dev/transparent-proxy: \"true\"",
+        facts.upstream_name(destination)
     );
     Some(Finding::new(Verdict::Warning, "upstream", text, mend))
 }
@@ -52,7 +53,7 @@ pub(super) fn open_ports_finding(facts: &ExplainFacts) -> Option<Finding> {
     })
 }
 
-fn pod_proxies(service: &CatalogEntries) -> impl Iterator<Item = &CheckServiceNode> {
+pub(super) fn pod_proxies(service: &CatalogEntries) -> impl Iterator<Item = &CheckServiceNode> {
     service.endpoints.iter().flatten().filter(|row| row.service.meta.contains_key(META_POD_UID))
 }
 

@@ -138,7 +138,7 @@ fn target_finding(
         Some(primary) if !is_destination(primary, facts) => format!(
             "check that service: lictor explain {} {}",
             shell_quote(&facts.source.name),
-            shell_quote(&primary.service)
+            shell_quote(&facts.upstream_name(&primary.service))
         ),
         _ => format!("start a healthy instance of {} with a sidecar", facts.destination.name),
     };

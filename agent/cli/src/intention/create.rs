@@ -7,12 +7,19 @@ use http::{Method, StatusCode};
 use lictor_api::contract::SOURCE_TYPE_CONSUL;
 use lictor_api::{
     client::{Answer, Client},
+    namespace::Pattern,
     text_file,
     types::intention::Intention,
     wire,
 };
 
-use crate::{Subcommand, api_flags::ApiFlags, go_flags::parse_key_value_pairs, output};
+use crate::{
+    Subcommand,
+    api_flags::ApiFlags,
+    diagnosis::owners::{NameOwners, conversion_commands},
+    go_flags::parse_key_value_pairs,
+    output,
+};
 
 /// Endpoint that addresses an intention by source and destination.
 pub(super) const EXACT_INTENTION_API_PATH: &str = "/v1/connect/intentions/exact";
@@ -45,10 +52,17 @@ impl Subcommand for CreateCommand {
     const PATH: &'static str = "intention create";
     const ABOUT: &'static str = "Allow or deny connections from one service to another";
     const DETAILS: &'static str = "\
+api.prod is the service api in the qualified namespace prod. '*.prod' is all services of that
+namespace, and '*.default' is all names without a namespace. Consul's forms prod/api, 'prod/*' and
+'*/*' work too.
+
 Examples:
   lictor intention create web db
   lictor intention create -deny '*' db
-  lictor intention create -replace -deny web db";
+  lictor intention create -replace -deny web db
+  lictor intention create web.staging db.prod
+  lictor intention create -deny '*' '*.prod'
+  lictor intention create 'prod/*' prod/db";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
         if self.allow && self.deny {
@@ -60,6 +74,7 @@ Examples:
                 format!("Error creating intention {:?}", super::describe(&intention))
             })?;
             output::print_escaped_line(format!("Created: {}", super::describe(&intention)));
+            warn_about_plain_namespaces(&client, &intention).await;
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -114,6 +129,31 @@ impl CreateCommand {
         }
         Ok(())
     }
+}
+
+/// Warns if a wildcard names a namespace with plain names, because it matches none of them.
+async fn warn_about_plain_namespaces(client: &Client, intention: &Intention) {
+    let names = [&intention.source_name, &intention.destination_name];
+    let mut namespaces = Vec::from_iter(names.into_iter().filter_map(|it| wildcard_namespace(it)));
+    namespaces.dedup();
+    if namespaces.is_empty() {
+        return;
+    }
+    let owners = Box::pin(NameOwners::fetch(client)).await;
+    for namespace in namespaces {
+        if let Some(name) = owners.first_plain_name(namespace) {
+            output::print_error_line(format!(
+                "Warning: *.{namespace} does not match the plain names of namespace {namespace}, \
+                 such as {name}. Name each service, or convert the namespace: {}",
+                conversion_commands(namespace)
+            ));
+        }
+    }
+}
+
+/// Returns `shop` for `*.shop` and `shop/*`.
+fn wildcard_namespace(name: &str) -> Option<&str> {
+    Pattern::parse(name).namespace().or_else(|| name.strip_suffix("/*"))
 }
 
 /// Reads the stored intention with the same source and destination.
@@ -204,6 +244,14 @@ mod tests {
         for (key, value) in body.as_object().unwrap() {
             assert_eq!(sent.get(key), Some(value), "{sent}");
         }
+    }
+
+    #[tokio::test]
+    async fn namespace_wildcard_is_created_even_if_claims_are_unreadable() {
+        let responses = &[("200 OK", r#"{"ID":"x"}"#), ("403 Forbidden", "Permission denied")];
+        let requests = create(&["shop/*", "db.prod"], responses).await;
+        assert!(requests[0].contains(r#""SourceName":"shop/*""#), "{requests:?}");
+        assert_eq!(requests[1], "GET /v1/internal/claims?stale");
     }
 
     #[tokio::test]

@@ -6,11 +6,12 @@ use anyhow::Context;
 use http::StatusCode;
 use lictor_api::{
     client::escape,
+    namespace::Pattern,
     types::{explain::IntentionDecision, intention::Intention},
 };
 
 use super::{create::EXACT_INTENTION_API_PATH, request_flags::RequestFlags};
-use crate::{Subcommand, api_flags::ApiFlags, output};
+use crate::{Subcommand, api_flags::ApiFlags, diagnosis::owners::NameOwners, output};
 
 /// Arguments that select an intention.
 #[derive(Debug, clap::Args)]
@@ -46,8 +47,10 @@ impl Subcommand for GetCommand {
     const PATH: &'static str = "intention get";
     const ABOUT: &'static str = "Show one intention";
     const DETAILS: &'static str = "\
-Example:
-  lictor intention get web db";
+Examples:
+  lictor intention get web db
+  lictor intention get '*.staging' db.prod
+  lictor intention get 'staging/*' prod/db";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
         let (path, query) = self.which.endpoint();
@@ -92,6 +95,9 @@ Example:
 
 #[derive(Debug, clap::Args)]
 pub struct ListCommand {
+    /// List only intentions whose source or destination is in this namespace
+    #[arg(long)]
+    namespace: Option<String>,
     #[command(flatten)]
     api: ApiFlags,
 }
@@ -99,14 +105,29 @@ pub struct ListCommand {
 impl Subcommand for ListCommand {
     const PATH: &'static str = "intention list";
     const ABOUT: &'static str = "List all intentions";
+    const DETAILS: &'static str = "\
+Examples:
+  lictor intention list
+  lictor intention list -namespace prod
+
+-namespace prod selects api.prod, '*.prod' and any plain names that prod owns, but not '*'.
+-namespace default selects the names without a namespace.";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
-        let intentions: Vec<Intention> = self
-            .api
-            .client()?
+        let client = self.api.client()?;
+        let mut intentions: Vec<Intention> = client
             .get_json("/v1/connect/intentions", &[])
             .await
             .context("Failed to retrieve the intentions list")?;
+        // COMPAT: in Consul, the namespace `*` selects all namespaces.
+        if let Some(namespace) = self.namespace.as_deref().filter(|it| !matches!(*it, "" | "*")) {
+            let owners = Box::pin(NameOwners::fetch(&client)).await;
+            intentions.retain(|intention| involves_namespace(intention, namespace, &owners));
+            if intentions.is_empty() {
+                output::print_error_line(format!("There are no intentions in {namespace:?}."));
+                return Ok(ExitCode::from(2));
+            }
+        }
         if intentions.is_empty() {
             output::print_error_line("There are no intentions.");
             return Ok(ExitCode::from(2));
@@ -125,6 +146,13 @@ impl Subcommand for ListCommand {
         output::print_table(&rows);
         Ok(ExitCode::SUCCESS)
     }
+}
+
+fn involves_namespace(intention: &Intention, namespace: &str, owners: &NameOwners) -> bool {
+    [&intention.source_name, &intention.destination_name].into_iter().any(|name| {
+        Pattern::Namespace(namespace).matches(name)
+            || owners.owner(name).is_some_and(|owner| owner.eq_ignore_ascii_case(namespace))
+    })
 }
 
 #[derive(Debug, clap::Args)]
@@ -147,7 +175,9 @@ impl Subcommand for MatchCommand {
     const DETAILS: &'static str = "\
 Examples:
   lictor intention match db
-  lictor intention match -source web";
+  lictor intention match -source web
+  lictor intention match db.prod
+  lictor intention match -source staging/web";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
         if self.source && self.destination {
@@ -186,6 +216,10 @@ impl Subcommand for CheckCommand {
 Examples:
   lictor intention check web db
   lictor intention check -path /admin -method POST web api
+  lictor intention check web.staging db.prod
+  lictor intention check staging/web prod/db
+
+Names are catalog names: db is the service without a namespace, even if the source has one.
 
 Without -path, -method and -header, the command checks a TCP connection, which an intention with
 L7 permissions or a JWT requirement denies. With them, it checks an HTTP request as the destination
@@ -246,8 +280,10 @@ impl Subcommand for DeleteCommand {
     const PATH: &'static str = "intention delete";
     const ABOUT: &'static str = "Delete an intention";
     const DETAILS: &'static str = "\
-Example:
-  lictor intention delete web db";
+Examples:
+  lictor intention delete web db
+  lictor intention delete '*.staging' db.prod
+  lictor intention delete 'staging/*' prod/db";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
         let (path, query) = self.which.endpoint();
@@ -264,6 +300,27 @@ mod tests {
 
     use super::*;
     use crate::go_flags::parse;
+
+    #[test]
+    fn namespace_filter_selects_by_suffix_or_owner() {
+        let owners = NameOwners::from_pairs(&[("cart", "shop")]);
+        for (source, destination, namespace, expected) in [
+            ("web.prod", "db", "prod", true),
+            ("*", "*.prod", "prod", true),
+            ("web.staging", "prod", "prod", false),
+            ("*", "cart", "shop", true),
+            ("web.prod", "db", "default", true),
+            ("*", "*.prod", "default", false),
+        ] {
+            let (source_name, destination_name) = (source.to_owned(), destination.to_owned());
+            let intention = Intention { source_name, destination_name, ..Intention::default() };
+            assert_eq!(
+                involves_namespace(&intention, namespace, &owners),
+                expected,
+                "{intention:?}"
+            );
+        }
+    }
 
     #[test]
     fn selects_intention_by_services_or_id() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::doctor::bypass::MeshBypassServices;
+use crate::doctor::{bypass::MeshBypassServices, wildcards::NamespaceWildcards};
 
 const NOW: i64 = 1_800_000_000;
 
@@ -50,6 +50,7 @@ fn healthy_facts() -> DoctorFacts {
         roots: Err(FetchError::Rejected("Connect must be enabled".to_owned())),
         unapplied: Vec::new(),
         mesh_bypass_services: MeshBypassServices::default(),
+        namespace_wildcards: NamespaceWildcards::default(),
         critical_checks: Vec::new(),
         ports: BTreeMap::from([("10.0.0.1:8301".to_owned(), PortState::Open)]),
         dns: Some(DnsProbe {

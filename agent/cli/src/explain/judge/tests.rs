@@ -1,6 +1,7 @@
 //! Each test adds a fault to the data of a healthy cluster and checks what `lictor explain`
 //! reports.
 
+mod namespaces;
 mod routing;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -15,6 +16,7 @@ use super::*;
 use crate::{
     diagnosis::{
         mtls::MtlsModeSettings,
+        owners::NameOwners,
         probe::{Certificate, PortState, SidecarProbe},
     },
     explain::facts::CatalogEntries,
@@ -64,6 +66,8 @@ fn healthy_facts() -> ExplainFacts {
         names: Ok(from_json(json!({"consul": [], "db": [], "web": []}))),
         source: catalog_entries("web"),
         destination: catalog_entries("db"),
+        destination_argument: "db".to_owned(),
+        owners: NameOwners::default(),
         allowed: Ok(from_json(json!({"Allowed": true}))),
         intentions: Ok(from_json(json!({"db": []}))),
         routing: Ok(None),
