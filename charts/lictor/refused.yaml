@@ -2,7 +2,7 @@
 #
 # An entry is a reason, or {except: [VALUES], reason: REASON}. A plain entry applies unless its key is null, false, 0,
 # "", "-", [] or {}. An entry with `except` applies to every value but null and the listed ones. No entry applies inside
-# a block that has `enabled: false`.
+# a block that has `enabled: false`. An entry with `onlyWith: KEY` applies only if that key is set too.
 
 # Ignoring these keys would weaken security or remove a feature. Helm fails and lists all that are in use.
 rejected:
@@ -12,7 +12,6 @@ rejected:
   global.acls.replicationToken.secretName: the chart does not support federation between datacenters; remove the value
   global.adminPartitions.enabled: admin partitions are a Consul Enterprise feature; install one release in each cluster and remove the value
   global.acls.partitionToken.secretName: admin partitions are a Consul Enterprise feature; remove the value
-  global.enableConsulNamespaces: Consul namespaces are a Consul Enterprise feature; use connectInject.addK8SNamespaceSuffix to keep equal service names apart
   global.secretsBackend.vault.enabled: Vault is not supported; use Kubernetes Secrets
   global.cloud.enabled: the HashiCorp Cloud Platform is not supported; remove the value
   global.generateManifests: "use `helm template` or the manifests in deploy/kubernetes"
@@ -37,6 +36,26 @@ rejected:
   syncCatalog.toK8S: catalog sync creates no Kubernetes Services; use dns.coredns.manage to let pods resolve catalog services through DNS
   syncCatalog.k8sSourceNamespace: use syncCatalog.k8sAllowNamespaces
   syncCatalog.ingress.enabled: catalog sync registers only Services; annotate the ingress controller's Service instead
+  syncCatalog.consulNamespaces.mirroringK8S:
+    onlyWith: global.enableConsulNamespaces
+    except: [false, "false"]
+    reason: catalog sync does not qualify names; set the value to false, and use syncCatalog.addK8SNamespaceSuffix to keep equal names apart
+  syncCatalog.consulNamespaces.mirroringK8SPrefix:
+    onlyWith: global.enableConsulNamespaces
+    except: [""]
+    reason: catalog sync does not qualify names; remove the value, and use syncCatalog.consulPrefix to prefix the service names
+  syncCatalog.consulNamespaces.consulDestinationNamespace:
+    onlyWith: global.enableConsulNamespaces
+    except: ["", default]
+    reason: synced services are always in the namespace default; remove the value, and use syncCatalog.consulPrefix to prefix the service names
+  connectInject.consulNamespaces.mirroringK8S:
+    onlyWith: global.enableConsulNamespaces
+    except: [true, "true"]
+    reason: Kubernetes namespaces cannot share a mesh namespace other than default; set the value to true, or remove global.enableConsulNamespaces to keep plain service names
+  connectInject.consulNamespaces.mirroringK8SPrefix:
+    onlyWith: global.enableConsulNamespaces
+    except: [""]
+    reason: a mesh namespace always has the name of its Kubernetes namespace; remove the value, and remove the prefix from upstreams and custom resources
   connectInject.aclBindingRuleSelector:
     except: ["", serviceaccount.name!=default]
     reason: sidecars use no binding rule; use connectInject.k8sAllowNamespaces or connectInject.namespaceSelector to limit which pods join the mesh
@@ -99,6 +118,10 @@ ignored:
   connectInject.certs: the operator issues the webhook's certificate
   connectInject.caBundle: the operator issues the webhook's certificate
   connectInject.healthChecks: the catalog always follows the readiness of pods
+  connectInject.consulNamespaces.consulDestinationNamespace:
+    onlyWith: global.enableConsulNamespaces
+    except: ["", default]
+    reason: as in Consul, mirroringK8S takes precedence
   connectInject.consulNode.meta: catalog nodes have no custom metadata
   connectInject.disruptionBudget.minAvailable: use connectInject.disruptionBudget.maxUnavailable
   connectInject.serviceAccount.annotations: annotate the operator's ServiceAccount with kubectl
@@ -144,7 +167,6 @@ unneeded:
   - connectInject.cni.autorotateToken
   - connectInject.cni.resourceQuota
   - connectInject.cni.tokenExpiration
-  - connectInject.consulNamespaces
   - connectInject.dataplaneAsSidecarInitContainer
   - connectInject.globalConfigACLToken
   - connectInject.initContainer

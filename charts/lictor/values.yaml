@@ -22,6 +22,10 @@ global:
   # DNS domain for service discovery. It cannot be changed after installation.
   # @schema {pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$"}
   domain: consul
+  # Gives every namespace qualified service names, such as api.prod, so that several namespaces can run the same
+  # manifests. A namespace opts out with the label lictor.dev/qualified-names=false. Namespaces that already own service
+  # names keep those names until you convert them. KV and ACLs have no namespaces. See docs/kubernetes/namespaces.md.
+  enableConsulNamespaces: false
   # Registry of the three images: REGISTRY/lictor, REGISTRY/lictor-operator and REGISTRY/lictor-sidecar.
   imageRegistry: localhost
   # Tag of the three images. If empty, the chart's appVersion is used.
@@ -331,10 +335,14 @@ connectInject:
   # from the UID of the namespace kube-system.
   # @schema {pattern: "^[A-Za-z0-9._-]*$"}
   cluster: ""
-  # Appends the namespace to each service name, as in web-staging. Use this if several namespaces have a Service of the
-  # same name. If false, each name belongs to the first namespace that uses it; `lictor claims` lists the owners. A name
-  # from the annotation connect-service never gets the suffix. If you change this value, update the names in your
-  # upstreams and intentions.
+  # Settings for global.enableConsulNamespaces. They have no effect while that value is false.
+  consulNamespaces:
+    # Names each mesh namespace after its Kubernetes namespace. Only true is supported.
+    # @schema [true, false, "true", "false"]
+    mirroringK8S: true
+  # Appends the namespace to each service name, as in web-staging, except in namespaces with qualified names. Upstreams
+  # and intentions must include the suffix, so prefer global.enableConsulNamespaces. A name from the annotation
+  # connect-service never gets the suffix. If you change this value, update the names in your upstreams and intentions.
   addK8SNamespaceSuffix: false
   transparentProxy:
     # Enables the transparent proxy for injected pods, unless a pod or its namespace overrides this. Such a pod calls

@@ -10,6 +10,7 @@ mod docs;
 mod goldens;
 mod lifecycle;
 mod monitoring;
+mod namespaces;
 mod notes;
 mod objects;
 mod platforms;

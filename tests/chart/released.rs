@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Renders the chart with `--set-json` settings.
-fn render_chart(helm: &Path, settings: &[&str]) -> String {
+pub(crate) fn render_chart(helm: &Path, settings: &[&str]) -> String {
     let arguments: Vec<String> = settings.iter().map(|one| format!("--set-json={one}")).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     run(helm, "template", "default", &arguments).unwrap_or_else(|error| panic!("{error}"))
@@ -27,7 +27,7 @@ fn find_object(render: &str, name: &str) -> Value {
 }
 
 /// Returns the settings file of the server or the operator.
-fn parse_settings_file(render: &str, program: &str) -> serde_json::Value {
+pub(crate) fn parse_settings_file(render: &str, program: &str) -> serde_json::Value {
     let map = find_object(render, &format!("ConfigMap/lictor-{program}"));
     serde_json::from_str(text(&map["data"][format!("{program}.json")])).expect("JSON")
 }

@@ -20,7 +20,9 @@ fn rejects_unknown_keys_at_every_level() {
     blocks.extend(["operator", "server.storage", "server.resources"].map(str::to_owned));
     let mut paths: Vec<_> = blocks.iter().map(|block| format!("{block}.surprise")).collect();
     paths.push("surprise".to_owned());
-    let settings: Vec<_> = paths.iter().map(|path| format!("{path}=1")).collect();
+    let mut settings: Vec<_> = paths.iter().map(|path| format!("{path}=1")).collect();
+    // The block `connectInject.consulNamespaces` is checked only while it is in use.
+    settings.push("global.enableConsulNamespaces=true".to_owned());
     let rejection = rejection(&helm, &settings.iter().map(String::as_str).collect::<Vec<_>>());
     for path in paths {
         assert!(rejection.contains(&format!("  {path}: unknown key")), "{path}: {rejection}");

@@ -8,6 +8,7 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- include "lictor.restoreDefaults" . }}
 {{- include "lictor.applyDeprecated" . }}
 {{- include "lictor.convertConsulValues" . }}
+{{- include "lictor.noteUnusedNamespaces" (list . $given) }}
 {{- include "lictor.checkKeys" (list . $given) }}
 {{- include "lictor.checkServers" . }}
 {{- with .Values.report.errors }}
@@ -69,7 +70,8 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- range $entry.except }}
 {{- $accepted = append $accepted (toJson .) }}
 {{- end }}
-{{- if not (has (include "lictor.at" .) $accepted) }}{{ $entry.reason }}{{ end }}
+{{- $applies := or (not $entry.onlyWith) (include "lictor.isSet" (list (index . 0) $entry.onlyWith)) }}
+{{- if and $applies (not (has (include "lictor.at" .) $accepted)) }}{{ $entry.reason }}{{ end }}
 {{- else if include "lictor.isSet" . }}
 {{- $entry }}
 {{- end }}

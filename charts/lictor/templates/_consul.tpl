@@ -36,6 +36,21 @@
 {{- include "lictor.rejectConsulTemplates" . }}
 {{- end }}
 
+{{/* Notes the namespace settings that have no effect: (list . VALUES_AS_GIVEN). */}}
+{{- define "lictor.noteUnusedNamespaces" -}}
+{{- $root := index . 0 }}
+{{- $inject := $root.Values.connectInject }}
+{{- if not $root.Values.global.enableConsulNamespaces }}
+{{- if ne (toJson $inject.consulNamespaces) `{"mirroringK8S":true}` }}
+{{- include "lictor.note" (list $root "connectInject.consulNamespaces is ignored: it needs global.enableConsulNamespaces") }}
+{{- end }}
+{{- /* Consul does not read the block either, so its unknown keys are harmless. */}}
+{{- $_ := unset ((index . 1).connectInject | default dict) "consulNamespaces" }}
+{{- else if not $inject.enabled }}
+{{- include "lictor.note" (list $root "global.enableConsulNamespaces is ignored: it needs connectInject.enabled") }}
+{{- end }}
+{{- end }}
+
 {{/* Clears the image values that have the name of a published Consul or Envoy image, in any registry. */}}
 {{- define "lictor.dropConsulImages" -}}
 {{- $known := `^(consul(-enterprise|-k8s|-k8s-control-plane|-dataplane)?(-fips)?|envoy(-alpine|-distroless)?)([:@]|$)` }}
@@ -166,6 +181,9 @@ checks can run. */}}
 {{- end }}
 {{- if and $values.syncCatalog.enabled (not (hasKey $values.syncCatalog "toK8S")) }}
 {{- $lines = append $lines "Catalog sync creates no Kubernetes Services. To resolve catalog services in pods, set dns.coredns.manage=true." }}
+{{- end }}
+{{- if and $values.global.enableConsulNamespaces $values.syncCatalog.enabled (kindIs "invalid" ($values.syncCatalog.consulNamespaces).mirroringK8S) }}
+{{- $lines = append $lines "Catalog sync does not qualify names, so synced services are in the namespace default. See docs/kubernetes/sync.md." }}
 {{- end }}
 {{- if and $servers (eq $values.server.storage "1Gi") }}
 {{- $lines = append $lines "Each server's volume has 1Gi instead of 10Gi. To change server.storage, follow docs/kubernetes/upgrade.md." }}

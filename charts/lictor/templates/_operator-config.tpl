@@ -69,6 +69,10 @@
     "loadBalancerEndpoints" $sync.syncLoadBalancerEndpoints
     "allowedNamespaces" (include "lictor.allowed" (list $sync.k8sAllowNamespaces true) | fromYamlArray)
     "deniedNamespaces" $sync.k8sDenyNamespaces) }}
+{{- /* Older operators reject this key, so it is omitted unless it is needed. */}}
+{{- if and $global.enableConsulNamespaces $inject.enabled }}
+{{- $_ := set $config.inject "qualifiedNames" true }}
+{{- end }}
 {{- if not (include "lictor.replacesPods" .) }}
 {{- $_ := set $config.inject "keepUnprotectedPods" true }}
 {{- end }}
