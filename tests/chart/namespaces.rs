@@ -25,7 +25,7 @@ fn qualified_names(render: &str) -> Option<Value> {
     parse_settings_file(render, "operator")["inject"].get("qualifiedNames").cloned()
 }
 
-/// `connectInject.consulNamespaces=null` is what an upgrade with `--reuse-values` renders.
+/// The `null` block stands for the values that `--reuse-values` takes from an older release.
 #[test]
 #[ignore = "needs helm"]
 fn consul_namespaces_turn_on_qualified_names() {
