@@ -1,5 +1,6 @@
 # The HashiCorp Japan chain: services that call each other through the mesh. See README.md beside this file.
 # Apply it into any namespace where injection is not excluded: kubectl apply -f hashicorp-japan.yaml
+# In a namespace with qualified names, the upstreams and intentions refer to that namespace's services.
 ---
 # The end of the chain.
 apiVersion: v1
