@@ -16,9 +16,10 @@ const EXCLUDED_COMMAND_MARKERS: [&str; 10] = [
     // Commands that change the Helm release. They are tested in the modules `install`, `servers`
     // and `drills`.
     "helm ",
-    "create namespace",
     "delete pvc",
     "statefulset",
+    // Commands that create a namespace. The module `namespaces` runs those for the example.
+    "create namespace",
     // Commands that rotate keys. The modules `drills` and `operator` test them.
     "connect ca",
     "secret lictor-server-keys",

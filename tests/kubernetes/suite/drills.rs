@@ -14,6 +14,7 @@ mod callers;
 mod external;
 mod faults;
 mod instances;
+mod qualified;
 mod readiness;
 mod releases;
 mod traffic;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use harness::deadline;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::ownership;
 
@@ -37,7 +37,15 @@ pub(crate) const UPGRADE_NAMESPACE: &str = "lictor-upgrade";
 pub(crate) const ROUTING_NAMESPACE: &str = "lictor-routing";
 /// Transparent namespace whose pods have probes, hooks and several ports.
 pub(crate) const PROTECTED_NAMESPACE: &str = "lictor-protected";
-pub(crate) const ALL_NAMESPACES: [&str; 12] = [
+/// Qualified namespace with the example, a canary and Patroni's Services.
+pub(crate) const STAGING_NAMESPACE: &str = "lictor-staging";
+/// Qualified namespace with the example and Flagger's Services.
+pub(crate) const PRODUCTION_NAMESPACE: &str = "lictor-production";
+/// Namespace that starts with plain names and is converted to qualified names.
+pub(crate) const LEGACY_NAMESPACE: &str = "lictor-legacy";
+/// Qualified namespace that is created after an upgrade.
+pub(crate) const NEWCOMER_NAMESPACE: &str = "lictor-newcomer";
+pub(crate) const ALL_NAMESPACES: [&str; 16] = [
     PROTECTED_NAMESPACE,
     SYSTEM,
     DEMO,
@@ -50,11 +58,17 @@ pub(crate) const ALL_NAMESPACES: [&str; 12] = [
     RESTRICTED_NAMESPACE,
     UPGRADE_NAMESPACE,
     ROUTING_NAMESPACE,
+    STAGING_NAMESPACE,
+    PRODUCTION_NAMESPACE,
+    LEGACY_NAMESPACE,
+    NEWCOMER_NAMESPACE,
 ];
 
 /// The namespace labels that give every pod a transparent proxy.
 pub(crate) const TRANSPARENT_LABELS: [&str; 2] =
     ["lictor.dev/connect-inject=true", "lictor.dev/transparent-proxy=true"];
+/// The namespace label that requests qualified names.
+pub(crate) const QUALIFIED_LABEL: &str = "lictor.dev/qualified-names=true";
 /// The namespace label that enforces the Pod Security level `restricted`.
 pub(crate) const RESTRICTED_LABEL: &str = "pod-security.kubernetes.io/enforce=restricted";
 /// The Secret in [`DEMO`] that keeps the management token for later runs of single steps.
@@ -142,6 +156,32 @@ impl Cluster {
         self.run("kubectl", &["-n", namespace, "apply", "-f", "-"], yaml)
     }
 
+    /// Applies custom resources, each given as kind, name and spec, and waits for a `condition`
+    /// such as `Synced` or `Effective=False`.
+    pub(crate) fn apply_resources(
+        &self,
+        namespace: &str,
+        condition: &str,
+        resources: &[(&str, &str, Value)],
+    ) {
+        let manifest = |(kind, name, spec): &(&str, &str, Value)| {
+            let version = "consul.hashicorp.com/v1alpha1";
+            json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec})
+        };
+        let items: Vec<Value> = resources.iter().map(manifest).collect();
+        let list = json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string();
+        self.apply_to(namespace, &list).unwrap_or_else(|error| panic!("{error}"));
+        let condition = format!("--for=condition={condition}");
+        let wait = ["-n", namespace, "wait", &condition, "--timeout=30s", "-f", "-"];
+        self.run("kubectl", &wait, &list).unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// Runs the `lictor` CLI in a server's pod.
+    pub(crate) fn lictor(&self, arguments: &[&str]) -> Result<String, String> {
+        let exec = ["-n", SYSTEM, "exec", "lictor-server-0", "--", "/lictor"];
+        self.try_kubectl(&[&exec[..], arguments].concat())
+    }
+
     /// Runs a shell command in the client pod and returns its output, regardless of the exit code.
     pub(crate) fn client(&self, line: &str) -> String {
         let line = format!("{{ {line}\n}} 2>&1 || true");
@@ -167,6 +207,11 @@ impl Cluster {
         if !labels.is_empty() {
             self.kubectl(&[&["label", "namespace", name], labels].concat());
         }
+        self.wait_for_default_objects(name);
+    }
+
+    /// Waits until pods can start in the new namespace `name`.
+    pub(crate) fn wait_for_default_objects(&self, name: &str) {
         eventually("the namespace has its default objects", 30, || {
             self.try_kubectl(&[
                 "-n",

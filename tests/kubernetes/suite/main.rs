@@ -28,6 +28,7 @@ mod intentions;
 mod kubectl;
 mod metrics;
 mod migration;
+mod namespaces;
 mod operator;
 mod ownership;
 mod programs;
@@ -122,6 +123,43 @@ const PHASES: &[Phase] = &[
         servers::roots_are_restored => "a deleted roots ConfigMap is restored within seconds",
         workloads::replicas_share_the_load => "three replicas share the load",
     ]],
+    &[sequence![
+        namespaces::deploy => "the example starts in two qualified namespaces",
+        namespaces::each_chain_stays_in_its_namespace =>
+            "explicit and transparent upstreams stay in their namespace",
+    ]],
+    &[
+        sequence![
+            namespaces::intentions::sources_select_namespaces =>
+                "only an intention that names another namespace admits its services",
+            namespaces::intentions::team_sets_default_deny =>
+                "a team's default deny applies only to its own namespace",
+            namespaces::intentions::unknown_namespace_is_reported =>
+                "an unknown namespace appears in a resource's status",
+        ],
+        sequence![
+            namespaces::dns_resolves_each_namespace => "DNS answers for each namespace",
+            namespaces::rollouts::canary_stays_in_its_namespace =>
+                "a canary in one namespace does not affect the other",
+            namespaces::rollouts::flagger_canary_has_application_identity =>
+                "Flagger's canary calls as its application, and only its Service leads to it",
+            namespaces::rollouts::calls_follow_patroni_failover =>
+                "Services and explicit upstreams follow a Patroni failover",
+        ],
+        sequence![
+            namespaces::short_upstream_never_falls_back =>
+                "a short upstream never reaches another namespace",
+            namespaces::claims::foreign_names_are_refused =>
+                "a plain namespace cannot use or configure a qualified name",
+            namespaces::claims::label_renames_nothing =>
+                "the label renames nothing in a namespace that owns names",
+            namespaces::claims::qualify_converts_the_namespace =>
+                "lictor claims qualify converts a namespace",
+            namespaces::claims::each_service_of_a_pod_is_qualified =>
+                "each service of a pod has its own qualified name and intentions",
+        ],
+    ],
+    &[sequence![namespaces::delete => "the qualified namespaces are deleted",]],
     // These steps start twenty pods, which would delay the pods of any other step.
     &[
         sequence![
@@ -196,6 +234,8 @@ const PHASES: &[Phase] = &[
             "a killed operator leader is replaced within twenty seconds",
         identity::deleted_namespaces_own_nothing =>
             "deleted namespaces terminate and release their names",
+        namespaces::claims::deleted_namespaces_own_nothing =>
+            "deleted qualified namespaces release their names",
         servers::rolling_restart => "an upgrade under writes and calls loses nothing",
     ]],
     &[

@@ -83,16 +83,7 @@ fn kubectl(cluster: &Cluster, arguments: &[&str]) {
 
 /// Applies custom resources, each given as kind, name and spec, and waits until they are synced.
 fn apply_resources(cluster: &Cluster, resources: &[(&str, &str, Value)]) {
-    let manifest = |(kind, name, spec): &(&str, &str, Value)| {
-        let version = "consul.hashicorp.com/v1alpha1";
-        json!({ "apiVersion": version, "kind": kind, "metadata": { "name": name }, "spec": spec })
-    };
-    let items: Vec<Value> = resources.iter().map(manifest).collect();
-    let list = json!({ "apiVersion": "v1", "kind": "List", "items": items }).to_string();
-    cluster.apply_to(ROUTING_NAMESPACE, &list).unwrap_or_else(|error| panic!("{error}"));
-    let synced =
-        ["-n", ROUTING_NAMESPACE, "wait", "--for=condition=Synced", "--timeout=30s", "-f", "-"];
-    cluster.run("kubectl", &synced, &list).unwrap_or_else(|error| panic!("{error}"));
+    cluster.apply_resources(ROUTING_NAMESPACE, "Synced", resources);
 }
 
 /// Starts the pods, and sends all requests of `diner` to the version `v1`.

@@ -22,15 +22,10 @@ pub(super) fn run_helm(cluster: &Cluster, arguments: &[&str]) {
     done.unwrap_or_else(|error| panic!("{error}"));
 }
 
-fn run_in_server_pod(cluster: &Cluster, command: &[&str]) -> Result<String, String> {
-    let server = ["-n", SYSTEM, "exec", "lictor-server-0", "--", "/lictor"];
-    cluster.try_kubectl(&[&server[..], command].concat())
-}
-
 /// Writes a unique value to the KV store and returns it.
 pub(super) fn store(cluster: &Cluster) -> String {
     let value = now().to_string();
-    let stored = run_in_server_pod(cluster, &["kv", "put", "drills/data", &value]);
+    let stored = cluster.lictor(&["kv", "put", "drills/data", &value]);
     stored.unwrap_or_else(|error| panic!("{error}"));
     value
 }
@@ -38,7 +33,7 @@ pub(super) fn store(cluster: &Cluster) -> String {
 /// Waits until the KV store returns the `value` that `store` wrote.
 pub(super) fn holds(cluster: &Cluster, value: &str) {
     let get = ["kv", "get", "drills/data"];
-    eventually("the data is there", 30, || match run_in_server_pod(cluster, &get)? {
+    eventually("the data is there", 30, || match cluster.lictor(&get)? {
         found if found == value => Ok(()),
         found => Err(found),
     });

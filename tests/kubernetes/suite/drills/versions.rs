@@ -8,6 +8,7 @@ use std::{env, path::PathBuf};
 use super::{
     CHAIN, LossWindow, Stage, complete,
     faults::{field, node},
+    qualified::{self, PlainNames},
     releases::{AWAY, holds, recycle_released_volumes, run_helm, store, uninstall},
     restart,
     traffic::Traffic,
@@ -158,7 +159,7 @@ pub(super) fn upgrade_from_single_http_port(stage: &mut Stage<'_>) -> Option<Los
 
 /// Upgrades from `version`. Old and new sidecars call each other in both directions, through
 /// explicit upstreams and through the transparent proxy. Their intentions name each pod's service,
-/// so a renamed pod would fail calls.
+/// so a renamed pod would fail calls. Their namespaces request qualified names throughout.
 fn upgrade_with_mixed_sidecars(
     stage: &mut Stage<'_>,
     version: &OlderVersion,
@@ -169,6 +170,7 @@ fn upgrade_with_mixed_sidecars(
     let (old, new) = (version.registry(), cluster.registry.as_str());
     let mut pair = PeerPods::deploy(cluster);
     pair.assert_sidecars_are_from([&old, &old]);
+    let names = PlainNames::record_and_label(cluster);
 
     // `corp-app` is in the middle of the chain. Its new sidecars call old sidecars and are called
     // by them. After the rollback, they also use old servers.
@@ -181,12 +183,17 @@ fn upgrade_with_mixed_sidecars(
     upgrade_release(cluster, 0);
     holds(cluster, &value);
     stage.traffic.go_on(AWAY);
+    names.assert_unchanged();
+    qualified::check_namespace_intentions(cluster);
+    pair.assert_sidecars_are_from([&old, &old]);
     pair.replace_pod("east");
     pair.assert_sidecars_are_from([new, &old]);
     stage.traffic.go_on(AWAY);
     pair.replace_pod("west");
     pair.assert_sidecars_are_from([new, new]);
     restart(cluster, DEMO, &CHAIN);
+    names.assert_unchanged();
+    names.remove_labels();
     pair.assert_no_failures_and_clean_up();
     None
 }
