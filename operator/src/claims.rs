@@ -283,7 +283,12 @@ pub fn related_service_names<'a>(
 /// validated again, because users can edit the annotation after admission.
 ///
 /// `services` includes the Service that is named after the pod's ServiceAccount, if there is one.
-pub fn names(pod: &Pod, selecting: &[&Service], services: &[&Service], naming: Naming) -> Vec<Name> {
+pub fn names(
+    pod: &Pod,
+    selecting: &[&Service],
+    services: &[&Service],
+    naming: Naming,
+) -> Vec<Name> {
     let several = annotations::list(pod.annotations(), ANNOTATION_SERVICES);
     if pod::is_valid_service_list(&several) {
         return several.iter().map(|it| name_from_annotation(pod, it, selecting, naming)).collect();
@@ -307,7 +312,8 @@ fn name_from_account(pod: &Pod, selecting: &[&Service], services: &[&Service]) -
     let account = pod::service_account(pod);
     let has_name = |it: &&Service| it.metadata.name.as_deref() == Some(account) && !is_ignored(it);
     let workloads = pod::workloads(pod);
-    let is_workload = workloads.contains(&account) || workloads.is_empty() && pod.name_any() == account;
+    let is_workload =
+        workloads.contains(&account) || workloads.is_empty() && pod.name_any() == account;
     if !pod::has_own_account(pod) || !(is_workload || services.iter().any(has_name)) {
         return None;
     }
@@ -369,7 +375,11 @@ fn name(pod: &Pod, selecting: &[&Service], naming: Naming) -> Name {
 ///
 /// The criteria are, in order: the Service targets the annotated port, is named after the
 /// ServiceAccount, is named after the workload, and is not headless. Ties are sorted by name.
-fn best_ranked_services<'a>(pod: &Pod, selecting: &[&'a Service], workload: &[&str]) -> Vec<&'a Service> {
+fn best_ranked_services<'a>(
+    pod: &Pod,
+    selecting: &[&'a Service],
+    workload: &[&str],
+) -> Vec<&'a Service> {
     let annotated = annotations::get(pod.annotations(), SERVICE_PORT);
     let first = annotated.and_then(|ports| resolve_port(pod, ports.split(',').next()?.trim()));
     let rank = |service: &Service| {

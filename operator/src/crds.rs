@@ -22,10 +22,13 @@ pub mod service_router;
 pub mod service_splitter;
 
 use kube::api::ApiResource;
-use lictor_api::{namespace::{DEFAULT, Pattern}, types::config_entry::{
-    GLOBAL, JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
-    SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
-}};
+use lictor_api::{
+    namespace::{DEFAULT, Pattern},
+    types::config_entry::{
+        GLOBAL, JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
+        SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
+    },
+};
 use serde_json::{Value, json};
 
 use crate::config::Config;
@@ -81,7 +84,9 @@ impl Kind {
     /// Returns whether the config entry with this name applies to all services. A JWT provider
     /// does, because the intentions of any service can trust it.
     pub fn is_mesh_wide(&self, entry_name: &str) -> bool {
-        self.only_name.is_some() || self.entry == JWT_PROVIDER || matches!(Pattern::parse(entry_name), Pattern::Any | Pattern::Namespace(DEFAULT))
+        self.only_name.is_some()
+            || self.entry == JWT_PROVIDER
+            || matches!(Pattern::parse(entry_name), Pattern::Any | Pattern::Namespace(DEFAULT))
     }
 
     /// Returns whether the kind's entries are part of a discovery chain, and can therefore send a

@@ -53,7 +53,9 @@ impl<'a> PodRegistrations<'a> {
     pub(super) fn service_name(self, state: &State, requested: &str) -> Option<String> {
         self.owned_entries(state)
             .filter_map(|entry| Some((identity_granted_by_entry(entry.service)?, entry.service)))
-            .max_by_key(|&(name, entry)| (self.is_name(name, requested), entry.create_index, entry.id.as_str()))
+            .max_by_key(|&(name, entry)| {
+                (self.is_name(name, requested), entry.create_index, entry.id.as_str())
+            })
             .map(|(name, _)| name.to_owned())
     }
 

@@ -189,7 +189,9 @@ fn sort_by_precedence<'a>(
     rows: &mut dyn Iterator<Item = IntentionRef<'a>>,
 ) -> Vec<IntentionRef<'a>> {
     let mut rows: Vec<_> = rows.collect();
-    rows.sort_by_key(|row| (Reverse(row.source.precedence), Pattern::parse(&row.source.name), &row.entry.name));
+    rows.sort_by_key(|row| {
+        (Reverse(row.source.precedence), Pattern::parse(&row.source.name), &row.entry.name)
+    });
     rows
 }
 

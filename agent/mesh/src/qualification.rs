@@ -147,7 +147,8 @@ fn claims_of<'a>(state: &'a State, namespace: &'a str) -> impl Iterator<Item = &
 
 fn is_pod_in(instance: Instance<'_>, namespace: &str) -> bool {
     let meta = &instance.service.meta;
-    meta.contains_key(META_POD_UID) && meta.get(META_K8S_NAMESPACE).is_some_and(|it| it == namespace)
+    meta.contains_key(META_POD_UID)
+        && meta.get(META_K8S_NAMESPACE).is_some_and(|it| it == namespace)
 }
 
 /// Returns a claimed or registered name that has the suffix of `namespace` but another owner.

@@ -219,7 +219,9 @@ impl<S: Servers> Controller<S> {
         let mut outcomes: Vec<SyncOutcome> =
             plan.synced.drain(..).map(|object| (object, Ok(false))).collect();
         for (object, why) in plan.refused.drain(..) {
-            if matches!(why, Conflict::NoOwner { .. } | Conflict::UnknownNamespace(_)) && is_in_owner_grace_period(&object) {
+            if matches!(why, Conflict::NoOwner { .. } | Conflict::UnknownNamespace(_))
+                && is_in_owner_grace_period(&object)
+            {
                 is_in_sync = false;
             } else {
                 outcomes.push((object, Err((&why).into())));
@@ -245,7 +247,12 @@ impl<S: Servers> Controller<S> {
 
     /// Applies the removals and writes of `plan`, and tells the other controllers what the servers
     /// store afterwards. Returns the outcomes of the written objects.
-    async fn apply_plan(&self, mut plan: Plan, stored: &StoredEntries, owners: &Owners) -> Vec<SyncOutcome> {
+    async fn apply_plan(
+        &self,
+        mut plan: Plan,
+        stored: &StoredEntries,
+        owners: &Owners,
+    ) -> Vec<SyncOutcome> {
         let (mut rules, mut protocols) =
             (MeshSecurityRules::default(), ServiceProtocols::default());
         for entry in stored.values().flatten() {

@@ -18,7 +18,10 @@ use std::{
 };
 
 use k8s_openapi::{
-    api::{core::v1::{Namespace, Node, Pod, Service}, discovery::v1::EndpointSlice},
+    api::{
+        core::v1::{Namespace, Node, Pod, Service},
+        discovery::v1::EndpointSlice,
+    },
     jiff::Timestamp,
 };
 use kube::{

@@ -56,7 +56,13 @@ fn reference_paths(kind: &Kind) -> &'static [ReferencePath] {
 }
 
 /// Resolves the references of the object `name` in `namespace`.
-pub fn resolve(kind: &Kind, namespace: &str, name: &str, spec: &Value, owners: &Owners) -> Resolved {
+pub fn resolve(
+    kind: &Kind,
+    namespace: &str,
+    name: &str,
+    spec: &Value,
+    owners: &Owners,
+) -> Resolved {
     let is_qualified = is_qualified(owners, namespace);
     let mut resolver = Resolver { namespace, is_qualified, owners, problem: None };
     let mut spec = spec.clone();
@@ -65,13 +71,15 @@ pub fn resolve(kind: &Kind, namespace: &str, name: &str, spec: &Value, owners: &
         is_unusable = !intentions::resolve(&mut resolver, &mut spec);
     }
     // Without a name, a route, split, redirect or failover means the object's own service.
-    let own = kind.is_chain_kind().then(|| name.strip_suffix(&format!(".{namespace}")).unwrap_or(name));
+    let own =
+        kind.is_chain_kind().then(|| name.strip_suffix(&format!(".{namespace}")).unwrap_or(name));
     for (path, field) in reference_paths(kind) {
         visit(&mut spec, path, &mut |object| resolver.rewrite(object, field, own));
     }
     is_unusable |= kind.is_chain_kind() && resolver.problem.is_some();
     let names_service = kind.is_chain_kind() || kind.entry == SERVICE_DEFAULTS;
-    let name = if names_service { resolver.resolve_in_own_namespace(name) } else { name.to_owned() };
+    let name =
+        if names_service { resolver.resolve_in_own_namespace(name) } else { name.to_owned() };
     Resolved { name, spec, problem: resolver.problem, is_unusable }
 }
 

@@ -2,8 +2,8 @@
 
 use schemars::JsonSchema;
 
-use super::schema::{Namespace, 
-    Duration, EnvoyExtension, Expose, MeshGateway, Peer, Tenancy, TransparentProxy,
+use super::schema::{
+    Duration, EnvoyExtension, Expose, MeshGateway, Namespace, Peer, Tenancy, TransparentProxy,
 };
 
 /// Protocol and proxy settings for the service that has this object's name.

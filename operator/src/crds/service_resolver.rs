@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 
-use super::schema::{Namespace, Duration, Json, LocalityPriority, Peer, Tenancy, Timeout};
+use super::schema::{Duration, Json, LocalityPriority, Namespace, Peer, Tenancy, Timeout};
 
 /// Defines which instances receive the traffic for the service that has this object's name.
 #[derive(JsonSchema)]

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 
-use super::schema::{Namespace, HeaderModifiers, Tenancy, Timeout};
+use super::schema::{HeaderModifiers, Namespace, Tenancy, Timeout};
 
 /// Routes HTTP requests for the service that has this object's name.
 #[derive(JsonSchema)]

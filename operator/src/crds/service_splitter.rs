@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 
-use super::schema::{Namespace, HeaderModifiers, Tenancy};
+use super::schema::{HeaderModifiers, Namespace, Tenancy};
 
 /// Splits the requests for the service that has this object's name across services or subsets.
 #[derive(JsonSchema)]

@@ -18,7 +18,13 @@ use lictor_api::{
     upstream::{Upstream, split_namespace_label},
 };
 
-use crate::{annotations, claims::{Naming, Owners, is_qualified}, config::Inject, contract::KUBERNETES_SERVICE, pod};
+use crate::{
+    annotations,
+    claims::{Naming, Owners, is_qualified},
+    config::Inject,
+    contract::KUBERNETES_SERVICE,
+    pod,
+};
 
 /// The stored intentions, and the owners that their names depend on.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -31,7 +37,10 @@ pub struct IntentionTable {
 impl IntentionTable {
     /// Builds the table from `service-intentions` entries. Pass all of the servers' entries,
     /// because entries created outside this cluster also allow connections.
-    pub fn new<'a>(entries: impl IntoIterator<Item = &'a ServiceIntentions>, owners: Owners) -> Self {
+    pub fn new<'a>(
+        entries: impl IntoIterator<Item = &'a ServiceIntentions>,
+        owners: Owners,
+    ) -> Self {
         let rules = entries.into_iter().map(|entry| {
             // A source with L7 permissions was configured on purpose and needs no warning.
             let sources = entry.sources.iter().map(|source| {
@@ -46,7 +55,8 @@ impl IntentionTable {
     /// narrowest destination decides, and then the narrowest source.
     fn allows(&self, source: &str, destination: &str) -> bool {
         let mut entries = patterns_matching(destination).filter_map(|it| self.rules.get(&*it));
-        let rule = entries.find_map(|sources| patterns_matching(source).find_map(|it| sources.get(&*it)));
+        let rule =
+            entries.find_map(|sources| patterns_matching(source).find_map(|it| sources.get(&*it)));
         rule.is_some_and(|allows| *allows)
     }
 
@@ -179,7 +189,8 @@ mod tests {
         let team = json!({"Name": "*.shop", "Sources": [{"Name": "*.shop", "Action": "allow"}]});
         let entries = [serde_json::from_value(team).unwrap()];
         let owners = [("*.shop".to_owned(), "shop".to_owned())].into();
-        let (shared, allowed) = (Intentions::default(), IntentionTable::new(&entries, owners).into());
+        let (shared, allowed) =
+            (Intentions::default(), IntentionTable::new(&entries, owners).into());
         shared.share(&allowed);
         let upstreams = upstream::parse("db:1,db.svc.default.ns:2").unwrap();
         let warnings = shared.warnings(&pod("web"), "shop", &upstreams, &Inject::default());

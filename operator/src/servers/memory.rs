@@ -256,7 +256,8 @@ impl Servers for MemoryServers {
 
     async fn set_qualified(&self, namespace: &str, is_qualified: bool) -> Result<(), ServersError> {
         let (mut state, record) = (self.state(), lictor_api::namespace::wildcard(namespace));
-        let refused = |status, body| Err(ServersError::Refused { what: record.clone(), status, body });
+        let refused =
+            |status, body| Err(ServersError::Refused { what: record.clone(), status, body });
         let foreign = state.claims.keys().find(|name| name.ends_with(&record[1..]));
         match foreign {
             _ if state.lacks_routes => return refused(404, String::new()),

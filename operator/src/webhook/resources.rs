@@ -11,7 +11,10 @@ use kube::{
     api::DynamicObject,
     core::admission::{AdmissionRequest, AdmissionResponse},
 };
-use lictor_api::{namespace::wildcard, types::config_entry::{InvalidEntry, list, text}};
+use lictor_api::{
+    namespace::wildcard,
+    types::config_entry::{InvalidEntry, list, text},
+};
 use lictor_validation::check_sidecar_settings;
 use serde_json::{Map, Value};
 
@@ -49,7 +52,10 @@ pub(super) fn admit(
     let entry = kind.config_entry(&name, spec, Map::new());
     // The CRD's schema checks the rest, and its messages use the resource's field names.
     let checked = entry.map(|entry| {
-        entry.check_required_extensions().and_then(|()| check_sidecar_settings(&entry)).and_then(|()| check_unique_sources(written))
+        entry
+            .check_required_extensions()
+            .and_then(|()| check_sidecar_settings(&entry))
+            .and_then(|()| check_unique_sources(written))
     });
     match checked {
         Err(error) if kind.entry != REGISTRATION => {
@@ -80,7 +86,8 @@ pub(super) fn admit(
 /// The schema cannot check this, because its list keys would need a default for `namespace`.
 fn check_unique_sources(spec: &Value) -> Result<(), InvalidEntry> {
     let mut seen = BTreeSet::new();
-    let mut sources = list(spec, "sources").iter().map(|it| (text(it, "name"), text(it, "namespace")));
+    let mut sources =
+        list(spec, "sources").iter().map(|it| (text(it, "name"), text(it, "namespace")));
     sources.find(|source| !seen.insert(*source)).map_or(Ok(()), |(name, _)| {
         Err(InvalidEntry::Rule(format!("sources lists {name:?} twice; remove the duplicate")))
     })
@@ -179,7 +186,8 @@ mod tests {
     fn admits_default_deny_of_a_qualified_namespace_but_no_duplicate_source() {
         let source = |namespace| json!({"name": "web", "namespace": namespace, "action": "deny"});
         for (second, is_allowed) in [("b", true), ("a", false)] {
-            let spec = json!({"destination": {"name": "*"}, "sources": [source("a"), source(second)]});
+            let spec =
+                json!({"destination": {"name": "*"}, "sources": [source("a"), source(second)]});
             let mut request = request("ServiceIntentions", &spec, None);
             request.namespace = Some("shop".to_owned());
             let response = super::admit(&request, &Config::for_tests(), true);

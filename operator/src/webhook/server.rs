@@ -205,7 +205,8 @@ impl Webhook {
                 Some((template, injector)) => workloads::admit(&request, template, &injector),
                 None => {
                     let labels = self.injector(&request).and_then(|injector| injector.labels);
-                    let is_qualified = labels.is_some_and(|it| it.requests_qualified_names(&self.config));
+                    let is_qualified =
+                        labels.is_some_and(|it| it.requests_qualified_names(&self.config));
                     resources::admit(&request, &self.config, is_qualified)
                 }
             },

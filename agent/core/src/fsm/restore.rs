@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
-        CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL, SERVICE_ROUTES_LEVEL,
-        VAULT_CA_LEVEL,
+        CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL,
+        SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL,
     },
     state::{
         PreparedQueries, RestoreBuffer, ServiceRoutes, State,

@@ -9,10 +9,7 @@ use lictor_api::{
     namespace::{Pattern, patterns_matching},
     types::config_entry::SERVICE_INTENTIONS,
 };
-use lictor_core::state::{
-    Folded, State, Topic, WatchSet,
-    catalog::revoked::RevokedPods,
-};
+use lictor_core::state::{Folded, State, Topic, WatchSet, catalog::revoked::RevokedPods};
 
 use super::jwt_providers;
 use crate::{
@@ -105,7 +102,8 @@ impl Policy {
         if of_namespaces.is_empty() {
             return;
         }
-        let default = Rule { source: ANY.into(), allow: self.default_allow, precedence: 0, http: None };
+        let default =
+            Rule { source: ANY.into(), allow: self.default_allow, precedence: 0, http: None };
         let fallback = self.rules.iter().find(|rule| rule.source == ANY).unwrap_or(&default);
         let lists_all = fallback.may_allow() && of_namespaces.iter().any(|rule| !rule.allow);
         if lists_all {

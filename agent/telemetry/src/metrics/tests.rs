@@ -34,6 +34,11 @@ const SIDECAR_AND_OPERATOR_SECTIONS: &str = "
 `lictor-sidecar --metrics ADDR:PORT` shows them to Prometheus at `/metrics`; in a pod they are at
 port 20200. `side` is `inbound` for connections from the mesh, `outbound` for the application's.
 
+`service` is the destination's catalog name. An upstream written as `db` in the qualified namespace
+`prod` has `db.prod`. A series with such a name also has the label `service_namespace`, which is the
+lowercase text after the last dot. Unqualified names and prepared queries have no such label. See
+the [example query](../operations/monitoring.md#sidecar-metrics).
+
 | Name | Labels | Meaning |
 |---|---|---|
 | `lictor_sidecar_connections_opened_total` | `side` | Connections that were accepted. |

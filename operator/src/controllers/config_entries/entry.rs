@@ -18,8 +18,7 @@ use super::{conflict::Conflict, objects::Object, owner::Owner};
 use crate::{
     config::Config,
     contract::{
-        KUBERNETES, META_EXTERNAL_SOURCE, META_REVISION, META_SOURCE_DATACENTER,
-        RESERVED_META,
+        KUBERNETES, META_EXTERNAL_SOURCE, META_REVISION, META_SOURCE_DATACENTER, RESERVED_META,
     },
     crds::REGISTRATION,
     servers::{Entry, RegisteredInstance},

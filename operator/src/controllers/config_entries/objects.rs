@@ -21,7 +21,11 @@ use serde_json::Value;
 use crate::{
     claims::Owners,
     controllers::MAX_RETRY_INTERVAL,
-    crds::{KINDS, Kind, references::{Resolved, resolve}, schema::Condition},
+    crds::{
+        KINDS, Kind,
+        references::{Resolved, resolve},
+        schema::Condition,
+    },
     watch::events,
 };
 

@@ -3,7 +3,10 @@
 //! `Synced` reports whether the servers have stored the resource's config entry. `Effective`
 //! reports whether all fields of the entry take effect.
 
-use super::{conflict::{Conflict, UNKNOWN_NAMESPACE}, objects::Object};
+use super::{
+    conflict::{Conflict, UNKNOWN_NAMESPACE},
+    objects::Object,
+};
 use crate::{crds::schema::Condition, servers::ServersError};
 
 /// The reason why an object is not synced.

@@ -109,13 +109,23 @@ impl View {
     /// that is missing from the cache may still exist in the cluster.
     pub(super) fn is_synced(&self) -> bool {
         let Self { pods, services, namespaces, manual_slices, nodes, .. } = self;
-        pods.is_synced && services.is_synced && namespaces.is_synced && manual_slices.is_synced && nodes.is_synced
+        pods.is_synced
+            && services.is_synced
+            && namespaces.is_synced
+            && manual_slices.is_synced
+            && nodes.is_synced
     }
 
     /// Returns whether any change is waiting to be reconciled.
     pub(super) fn has_work(&self) -> bool {
-        let DirtySet { pods, namespaces, all_pods, services, service_names, names, .. } = &self.dirty;
-        !(pods.is_empty() && namespaces.is_empty() && services.is_empty() && service_names.is_empty()) || *all_pods || *names
+        let DirtySet { pods, namespaces, all_pods, services, service_names, names, .. } =
+            &self.dirty;
+        !(pods.is_empty()
+            && namespaces.is_empty()
+            && services.is_empty()
+            && service_names.is_empty())
+            || *all_pods
+            || *names
     }
 
     /// Returns whether a pod has stopped being ready.

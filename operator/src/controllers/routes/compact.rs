@@ -12,7 +12,11 @@ use lictor_api::{
     types::kubernetes::{EndpointSlice, EndpointState, NamedPort, ServiceRoute, SliceEndpoint},
 };
 
-use crate::{annotations::remove_consul_keys, claims::{Naming, service_selector}, contract::SERVICE_NAME_LABEL};
+use crate::{
+    annotations::remove_consul_keys,
+    claims::{Naming, service_selector},
+    contract::SERVICE_NAME_LABEL,
+};
 
 /// A Service with this label is handled by a custom proxy, and kube-proxy ignores it.
 const SERVICE_PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
@@ -70,7 +74,8 @@ impl CompactService {
             ..ServiceRoute::default()
         };
         let names = || naming.candidate_names(&settings.name, &settings.namespace).to_vec();
-        let mut candidate_mesh_names = service_selector(&service).map(|_| names()).unwrap_or_default();
+        let mut candidate_mesh_names =
+            service_selector(&service).map(|_| names()).unwrap_or_default();
         candidate_mesh_names.dedup();
         Some(Self { uid: service.uid(), settings, candidate_mesh_names })
     }

@@ -23,7 +23,9 @@ pub(super) fn resolve(resolver: &mut Resolver<'_>, spec: &mut Value) -> bool {
 
 fn resolve_destination(resolver: &mut Resolver<'_>, destination: &mut Value) -> bool {
     let name = text(destination, "name").to_owned();
-    let Some(fields) = destination.as_object_mut().filter(|_| !name.is_empty()) else { return true };
+    let Some(fields) = destination.as_object_mut().filter(|_| !name.is_empty()) else {
+        return true;
+    };
     let namespace = take_text(fields, "namespace");
     let resolved = match (name.as_str(), namespace.as_str()) {
         (ANY, ANY) => Some(ANY.to_owned()),
@@ -90,7 +92,8 @@ fn source_names(
         (ANY, DEFAULT) => {
             // COMPAT: without qualified namespaces, this source matches all services.
             let is_narrowed = owners.keys().any(|name| is_namespace_record(name));
-            if !resolver.is_qualified && (denies_everyone || !is_narrowed && !has_mesh_wide_source) {
+            if !resolver.is_qualified && (denies_everyone || !is_narrowed && !has_mesh_wide_source)
+            {
                 return written(ANY);
             }
             let dotted = claimed().map(|(name, _)| name).filter(|name| {

@@ -7,9 +7,15 @@ use crate::crds::KINDS;
 
 /// `prod` and `staging` are qualified. `shop` and `bank` have plain names.
 fn owners() -> Owners {
-    [("*.prod", "prod"), ("*.staging", "staging"), ("web", "shop"), ("db", "shop"), ("a.v1", "bank")]
-        .map(|(name, owner)| (name.to_owned(), owner.to_owned()))
-        .into()
+    [
+        ("*.prod", "prod"),
+        ("*.staging", "staging"),
+        ("web", "shop"),
+        ("db", "shop"),
+        ("a.v1", "bank"),
+    ]
+    .map(|(name, owner)| (name.to_owned(), owner.to_owned()))
+    .into()
 }
 
 fn resolve_in(namespace: &str, kind: &str, spec: &Value, owners: &Owners) -> Resolved {
@@ -37,7 +43,11 @@ fn sources(namespace: &str, written: &[&str], owners: &Owners) -> (Vec<String>, 
 #[test]
 fn resolves_intention_sources() {
     for (namespace, written, expected) in [
-        ("prod", &["allow web", "allow staging/web"][..], &["allow web.prod", "allow web.staging"][..]),
+        (
+            "prod",
+            &["allow web", "allow staging/web"][..],
+            &["allow web.prod", "allow web.staging"][..],
+        ),
         ("prod", &["allow default/web", "allow db.default"], &["allow web", "allow db"]),
         ("prod", &["allow *", "deny staging/*"], &["allow *.prod", "deny *.staging"]),
         ("prod", &["deny *"], &["deny *"]),
@@ -112,7 +122,11 @@ fn resolves_the_targets_of_a_chain() {
         ("ServiceResolver", json!({"redirect": {"service": "b"}}), "/redirect"),
         ("ServiceResolver", json!({"failover": {"*": {"service": "b"}}}), "/failover/*"),
         ("ServiceSplitter", json!({"splits": [{"weight": 100, "service": "b"}]}), "/splits/0"),
-        ("ServiceRouter", json!({"routes": [{"destination": {"service": "b"}}]}), "/routes/0/destination"),
+        (
+            "ServiceRouter",
+            json!({"routes": [{"destination": {"service": "b"}}]}),
+            "/routes/0/destination",
+        ),
     ] {
         let resolved = resolve_in("prod", kind, &spec, &owners());
         assert_eq!(resolved.spec.pointer(pointer).unwrap()["service"], "b.prod", "{kind}");
@@ -127,9 +141,11 @@ fn service_defaults_are_stored_despite_an_unknown_namespace() {
     let target = json!({"Target": {"Service": {"Name": "authz"}}});
     let spec = json!({"upstreamConfig": {"overrides": [{"name": "db", "namespace": "prdo"}]},
         "envoyExtensions": [{"name": "builtin/ext-authz", "arguments": {"Config": {"GrpcService": target}}}]});
-    let Resolved { spec, problem, is_unusable, .. } = resolve_in("prod", "ServiceDefaults", &spec, &owners());
+    let Resolved { spec, problem, is_unusable, .. } =
+        resolve_in("prod", "ServiceDefaults", &spec, &owners());
     assert!(problem.is_some() && !is_unusable);
     assert_eq!(spec["upstreamConfig"]["overrides"], json!([{"name": "db.prdo"}]));
-    let service = &spec["envoyExtensions"][0]["arguments"]["Config"]["GrpcService"]["Target"]["Service"];
+    let service =
+        &spec["envoyExtensions"][0]["arguments"]["Config"]["GrpcService"]["Target"]["Service"];
     assert_eq!(*service, json!({"name": "authz.prod"}));
 }

@@ -132,7 +132,13 @@ impl ClusterModel {
 
     /// Registers the pods as the leader does.
     fn reconcile(&mut self) {
-        let mut owners = claims::compute_owners(&self.claims, &BTreeSet::new(), [], &self.services, Naming::Plain);
+        let mut owners = claims::compute_owners(
+            &self.claims,
+            &BTreeSet::new(),
+            [],
+            &self.services,
+            Naming::Plain,
+        );
         let services: Vec<&Service> = self.services.iter().map(AsRef::as_ref).collect();
         self.registered.clear();
         for pod in &self.pods {

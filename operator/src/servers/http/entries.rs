@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use lictor_api::{
-    contract::META_K8S_RESOURCE,
     client::escape,
     contract::META_K8S_CLUSTER,
+    contract::META_K8S_RESOURCE,
     types::{
         catalog::{DeregisterRequest, Node, NodeServiceList},
         config_entry::ConfigEntry,

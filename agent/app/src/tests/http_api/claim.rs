@@ -22,7 +22,7 @@ async fn only_administrator_assigns_vm_service_name_to_namespace() {
 
 const QUALIFY_SHOP: &str = "PUT /v1/internal/qualified-namespaces/shop";
 
-async fn assert_conflict(agent: &TestAgent, request: &str, body: &str, expected: &str) {
+async fn assert_conflict(agent: &TestAgent, request: &str, body: &'static str, expected: &str) {
     let response = agent.send(request, body).await;
     assert_eq!(response.status, 409, "{request}: {}", response.text());
     assert!(response.text().contains(expected), "{request}: {}", response.text());
@@ -57,7 +57,8 @@ async fn conversion_waits_until_deny_intentions_cover_the_new_names() {
     agent.check("PUT /v1/internal/claims", made, 200, &[], "true").await;
     assert_conflict(&agent, QUALIFY_SHOP, "", "lictor claims qualify shop").await;
     let deny = async |source: &str, destination: &str| {
-        let request = format!("PUT /v1/connect/intentions/exact?source={source}&destination={destination}");
+        let request =
+            format!("PUT /v1/connect/intentions/exact?source={source}&destination={destination}");
         agent.check(&request, r#"{"Action":"deny"}"#, 200, &[], "true").await;
     };
     let convert = format!("{QUALIFY_SHOP}?convert");
@@ -69,7 +70,7 @@ async fn conversion_waits_until_deny_intentions_cover_the_new_names() {
     deny("crawler", "web.shop").await;
     agent.check(&convert, "", 200, &[], "true").await;
     let claims = agent.get("/v1/internal/claims").await.json();
-    assert_eq!((&claims[0]["Service"], claims[1].is_null()), (&json!("*.shop"), true));
+    assert_eq!((&claims[0]["Service"], claims[1].is_null()), (&"*.shop".into(), true));
     let check = "GET /v1/connect/intentions/check?source=shop/web&destination=vault";
     agent.check(check, "", 200, &[], r#"{"Allowed":false}"#).await;
     agent.stop().await;

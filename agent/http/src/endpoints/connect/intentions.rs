@@ -342,7 +342,10 @@ fn intention_id_in_path(request: &Request) -> Result<&str, HttpError> {
     Ok(id)
 }
 
-pub(super) fn source_and_destination(cx: &Context, request: &Request) -> Result<(String, String), HttpError> {
+pub(super) fn source_and_destination(
+    cx: &Context,
+    request: &Request,
+) -> Result<(String, String), HttpError> {
     let name = |parameter| service_name(cx, parameter, required_parameter(request, parameter)?);
     Ok((name("source")?, name("destination")?))
 }

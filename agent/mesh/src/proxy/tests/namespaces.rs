@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::{
     transparent::{
         apply_command_and_list_changed_topics, compile_with_topics, intention_command,
-        state_with_services,
+        state_with_services, upsert_entry_command,
     },
     *,
 };
@@ -16,7 +16,10 @@ const DEFAULT_DENY: CompileOptions<'_> = CompileOptions { default_allow: false, 
 
 fn claim(state: &mut State, service: &str, namespace: &str) {
     let (service, namespace) = (service.to_owned(), namespace.to_owned());
-    apply(state, Command::Claim(ClaimCommand::Set(Claim { service, namespace, ..Claim::default() })));
+    apply(
+        state,
+        Command::Claim(ClaimCommand::Set(Claim { service, namespace, ..Claim::default() })),
+    );
 }
 
 fn transparent_proxy(service: &str) -> NodeService {
@@ -32,7 +35,9 @@ fn upstream_request(service: &str) -> [UpstreamRequest; 1] {
 #[test]
 fn upstream_name_never_falls_back_to_another_namespace() {
     let mut state = state_with_services(&["db", "db.prod", "cart", "db.bank", "db.vms"]);
-    for (service, owner) in [("*.prod", "prod"), ("*.test", "test"), ("cart", "shop"), ("db.bank", "evil")] {
+    for (service, owner) in
+        [("*.prod", "prod"), ("*.test", "test"), ("cart", "shop"), ("db.bank", "evil")]
+    {
         claim(&mut state, service, owner);
     }
     for (caller, written, expected) in [
@@ -64,12 +69,14 @@ fn namespace_cannot_replace_the_mesh_wide_authorization_service() {
     let mut state = state_with_services(&[]);
     claim(&mut state, "*.prod", "prod");
     let config = json!({"GrpcService": {"Target": {"Service": {"Name": "authz"}}}});
-    let extension = json!({"Name": "builtin/ext-authz", "Required": true, "Arguments": {"Config": config}});
+    let extension =
+        json!({"Name": "builtin/ext-authz", "Required": true, "Arguments": {"Config": config}});
     let entry = json!({"Kind": "proxy-defaults", "Name": "global", "EnvoyExtensions": [extension]});
     apply(&mut state, upsert_entry_command(entry));
     for (written, address) in [("authz", ""), ("authz.svc.default.ns", "127.0.0.1:5000")] {
         let options = CompileOptions { upstreams: &upstream_request(written), ..TEST_OPTIONS };
-        let (messages, _) = compile_with_topics(&state, &sidecar_for_service("web.prod", 1), options);
+        let (messages, _) =
+            compile_with_topics(&state, &sidecar_for_service("web.prod", 1), options);
         let proxy = diff(None, &messages, 0).proxy.unwrap();
         assert_eq!(proxy.external_authorization[0].address, address, "{written}");
     }
@@ -84,7 +91,8 @@ fn namespace_source_gets_the_revocations_of_its_namespace_only() {
         let (before, topics) = compile_with_topics(&state, &db, DEFAULT_DENY);
         let uid = "0d1b2ad7-8e6e-4a3c-9a59-0f0c0f3b2a11".to_owned();
         let ended = vec![EndedPod { service: service.to_owned(), uid }];
-        let command = Command::Claim(ClaimCommand::Update(ClaimChanges { ended, ..<_>::default() }));
+        let command =
+            Command::Claim(ClaimCommand::Update(ClaimChanges { ended, ..<_>::default() }));
         let touched = apply_command_and_list_changed_topics(&mut state, command);
         assert_eq!(topics.iter().any(|topic| touched.contains(topic)), is_sent, "{service}");
         let (now, _) = compile_with_topics(&state, &db, DEFAULT_DENY);
@@ -114,7 +122,9 @@ fn sidecar_among_200_namespaces_hears_only_of_its_own() {
             register_command(&new, sidecar_for_service(&new, 1), CheckStatus::Passing),
             register_command(&old, sidecar_for_service(&old, 21000), CheckStatus::Critical),
             intention_command(&format!("*.{team}"), &old, Deny),
-            upsert_entry_command(json!({"Kind": "service-resolver", "Name": new, "ConnectTimeout": "9s"})),
+            upsert_entry_command(
+                json!({"Kind": "service-resolver", "Name": new, "ConnectTimeout": "9s"}),
+            ),
         ] {
             let touched = apply_command_and_list_changed_topics(&mut state, command);
             assert_eq!(topics.iter().any(|topic| touched.contains(topic)), is_own, "{touched:?}");
@@ -127,12 +137,20 @@ fn sidecar_among_200_namespaces_hears_only_of_its_own() {
 fn generated_command() -> impl Strategy<Value = Command> {
     let (service, pattern) = ("(a|b)(\\.x|\\.y)?", "(a|\\*)(\\.x|\\.y)?|\\*\\.default");
     prop_oneof![
-        service.prop_map(|it| register_command(&it, sidecar_for_service(&it, 1), CheckStatus::Passing)),
+        service.prop_map(|it| register_command(
+            &it,
+            sidecar_for_service(&it, 1),
+            CheckStatus::Passing
+        )),
         service.prop_map(|it| Command::Deregister(wire::from_value(json!({"Node": it})).unwrap())),
-        (service, service).prop_map(|(name, to)| upsert_entry_command(json!({"Kind": "service-resolver",
+        (service, service)
+            .prop_map(|(name, to)| upsert_entry_command(json!({"Kind": "service-resolver",
             "Name": name, "Failover": {"*": {"Service": to}}}))),
-        (pattern, pattern, any::<bool>())
-            .prop_map(|(from, to, allows)| intention_command(&from, &to, if allows { Allow } else { Deny })),
+        (pattern, pattern, any::<bool>()).prop_map(|(from, to, allows)| intention_command(
+            &from,
+            &to,
+            if allows { Allow } else { Deny }
+        )),
         (pattern, pattern).prop_map(|(source, destination)| {
             Command::Intention(Box::new(IntentionCommand::Delete { destination, source }))
         }),

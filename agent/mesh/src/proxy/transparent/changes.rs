@@ -73,7 +73,8 @@ impl TransparentListener {
             if kind == SERVICE_INTENTIONS && pattern.is_wildcard() {
                 let known = before.known_services().chain(self.known_services());
                 configured.extend(known.filter(|service| pattern.matches(service.as_str())));
-            } else if matches!(kind, SERVICE_DEFAULTS | SERVICE_INTENTIONS) || CHAIN_KINDS.contains(&kind)
+            } else if matches!(kind, SERVICE_DEFAULTS | SERVICE_INTENTIONS)
+                || CHAIN_KINDS.contains(&kind)
             {
                 configured.insert(service_key(name.as_str()));
             }

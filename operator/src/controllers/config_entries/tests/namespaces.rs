@@ -6,7 +6,11 @@ use super::*;
 async fn resources_configure_only_the_names_of_their_own_namespace() {
     let intentions = |resource, destination: Value, source: &str| {
         let sources = json!([{"name": "web", "namespace": source, "action": "allow"}]);
-        object("ServiceIntentions", resource, json!({"destination": destination, "sources": sources}))
+        object(
+            "ServiceIntentions",
+            resource,
+            json!({"destination": destination, "sources": sources}),
+        )
     };
     let redirect = json!({"redirect": {"namespace": "prdo"}});
     let cases = [
@@ -17,9 +21,15 @@ async fn resources_configure_only_the_names_of_their_own_namespace() {
         (object("ServiceResolver", "prod/api", redirect), "UnknownNamespace"),
         (object("ServiceDefaults", "shop/db.prod", json!({})), "DestinationNotOwned"),
         (intentions("test/a", json!({"name": "db.prod"}), ""), "DestinationNotOwned"),
-        (intentions("test/b", json!({"name": "*", "namespace": "prod"}), ""), "DestinationNotOwned"),
+        (
+            intentions("test/b", json!({"name": "*", "namespace": "prod"}), ""),
+            "DestinationNotOwned",
+        ),
         (intentions("test/c", json!({"name": "*", "namespace": "*"}), ""), "DestinationNotOwned"),
-        (intentions("test/d", json!({"name": "*", "namespace": "default"}), ""), "DestinationNotOwned"),
+        (
+            intentions("test/d", json!({"name": "*", "namespace": "default"}), ""),
+            "DestinationNotOwned",
+        ),
         (intentions("test/e", json!({"name": "web.default"}), ""), "DestinationNotOwned"),
     ];
     let mut fixture = fixture(200, &cases.clone().map(|(object, _)| object)).await;
@@ -28,8 +38,12 @@ async fn resources_configure_only_the_names_of_their_own_namespace() {
         owners.get_or_insert_default().extend(records);
     });
     fixture.controller.reconcile().await;
-    let intentions = ["*.test", "api.prod", "api.test"].map(|it| format!("service-intentions/{it}"));
-    assert_eq!(fixture.entries(), [&["service-defaults/api.prod".to_owned()], &intentions[..]].concat());
+    let intentions =
+        ["*.test", "api.prod", "api.test"].map(|it| format!("service-intentions/{it}"));
+    assert_eq!(
+        fixture.entries(),
+        [&["service-defaults/api.prod".to_owned()], &intentions[..]].concat()
+    );
     for (object, reason) in cases {
         let conditions = fixture.controller.current_conditions(&object);
         let decisive = conditions.iter().find(|it| it.status == "False").or(conditions.last());

@@ -4,20 +4,22 @@
 
 use std::{borrow::Cow, collections::BTreeSet, mem, sync::Arc};
 
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::Service;
 use kube::{Resource as _, ResourceExt as _};
 use lictor_api::{
     contract::SIDECAR_PROXY_SUFFIX,
     types::claim::{EndedPod, MACHINES},
 };
 
-use super::{MAX_PODS, PlannedBatch, PodChange, RegisteredPod, Registrar, namespaces::NOT_QUALIFIED};
+use super::{
+    MAX_PODS, PlannedBatch, PodChange, RegisteredPod, Registrar,
+};
 use crate::{
     claims::{self, Naming, Owners},
     controllers::pods::view::View,
     plan::{self, InstanceSummary},
     pod,
-    registration::{self, DesiredState, Notice, PodContext},
+    registration::{self, PodContext},
     servers::Servers,
     sync,
     watch::cache::Key,
@@ -148,17 +150,6 @@ impl<S: Servers> Registrar<'_, S> {
             || (self.refused.contains_key(key) && others.any(|row| row.id.starts_with(&prefix)))
     }
 
-    /// Returns the state of a pod whose namespace has no naming yet.
-    fn state_of_waiting_pod(&self, pod: &Pod) -> DesiredState {
-        let obstacle = self.naming_changes.obstacles.get(&pod.namespace().unwrap_or_default());
-        let notice = |note: &String| Notice {
-            about: pod.object_ref(&()),
-            reason: NOT_QUALIFIED,
-            note: note.clone(),
-        };
-        DesiredState { notices: obstacle.map(notice).into_iter().collect(), ..DesiredState::default() }
-    }
-
     fn plan_pod(&mut self, view: &View, key: Key, planned: &mut PlannedBatch) {
         let pod = view.get(&key);
         let uid = pod.as_ref().and_then(|pod| pod.uid()).unwrap_or_default();
@@ -175,7 +166,7 @@ impl<S: Servers> Registrar<'_, S> {
             if self.naming_changes.waiting.contains(&key.0)
                 || view.find_namespace(&key.0).is_none() && registered.is_none()
             {
-                return self.state_of_waiting_pod(pod);
+                return self.naming_changes.state_of_waiting_pod(pod);
             }
             let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
             let naming = self.naming.in_namespace(&self.owners, &key.0);

@@ -8,7 +8,8 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use kube::{Resource as _, ResourceExt as _};
 use lictor_api::{
     contract::LICTOR_PREFIX,
     namespace::QUALIFIED_NAMES_LABEL,
@@ -25,12 +26,12 @@ use crate::{
         view::{CachedNamespace, View},
     },
     injection::namespace::can_be_qualified,
-    registration::Notice,
+    registration::{DesiredState, Notice},
     servers::{Servers, ServersError},
 };
 
 /// Reason of the Event about a request for qualified names that has no effect.
-pub(super) const NOT_QUALIFIED: &str = "NamesNotQualified";
+const NOT_QUALIFIED: &str = "NamesNotQualified";
 /// Pause before a refused request is sent again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -42,14 +43,23 @@ pub(super) struct NamingChanges {
     /// Whether to turn qualified names on or off, by namespace.
     requests: BTreeMap<String, bool>,
     /// The reason why a waiting namespace cannot be qualified.
-    pub(super) obstacles: BTreeMap<String, String>,
+    obstacles: BTreeMap<String, String>,
     /// Time at which refused requests are sent again.
     pub(super) retry_at: Option<Instant>,
     /// The warnings about all namespaces, if they have not been published yet.
     notices: Option<Notices>,
 }
 
-/// What the servers store about one namespace.
+impl NamingChanges {
+    /// Returns the state of a pod whose namespace has no naming yet.
+    pub(super) fn state_of_waiting_pod(&self, pod: &Pod) -> DesiredState {
+        let obstacle = self.obstacles.get(&pod.namespace().unwrap_or_default()).cloned();
+        let notice = |note| Notice { about: pod.object_ref(&()), reason: NOT_QUALIFIED, note };
+        DesiredState { notices: Vec::from_iter(obstacle.map(notice)), ..DesiredState::default() }
+    }
+}
+
+/// The claims of one namespace.
 #[derive(Default, Clone, Copy)]
 struct Holdings<'a> {
     /// Set if the namespace is qualified.
@@ -77,7 +87,11 @@ fn decide(name: &str, state: &CachedNamespace, holdings: Holdings<'_>, config: &
         Err(invalid) => {
             let note = format!("label {label}: {:?} is not \"true\" or \"false\"", invalid.value);
             let is_undecided = is_eligible && holdings.record.is_none() && holdings.name.is_none();
-            return if is_undecided { Action::Block(note) } else { Action::Warn(NOT_QUALIFIED, note) };
+            return if is_undecided {
+                Action::Block(note)
+            } else {
+                Action::Warn(NOT_QUALIFIED, note)
+            };
         }
     };
     match (holdings.record, holdings.name, is_requested) {
@@ -166,7 +180,8 @@ impl<S: Servers> Registrar<'_, S> {
             if planned.waiting.contains(name) {
                 planned.obstacles.insert(name.to_owned(), note.clone());
             }
-            notices.insert((String::new(), name.to_owned()), vec![notice(name, state, reason, note)]);
+            notices
+                .insert((String::new(), name.to_owned()), vec![notice(name, state, reason, note)]);
         }
         planned.retry_at = self.naming_changes.retry_at.filter(|_| !planned.requests.is_empty());
         planned.notices = Some(notices);

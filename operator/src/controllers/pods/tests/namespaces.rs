@@ -7,7 +7,8 @@ use super::*;
 impl Leader<'_> {
     /// Applies a namespace. An empty `label` leaves `qualified-names` unset.
     fn apply_namespace(&self, name: &str, label: &str) {
-        let object = json!({"metadata": {"name": name, "labels": {"lictor.dev/qualified-names": label}}});
+        let object =
+            json!({"metadata": {"name": name, "labels": {"lictor.dev/qualified-names": label}}});
         lock(&self.view).namespace(Event::Apply(serde_json::from_value(object).unwrap()));
     }
 
@@ -34,8 +35,14 @@ impl Leader<'_> {
     /// Reconciles, and returns the warnings about pods and namespaces as `REASON: NOTE`.
     async fn warnings(&mut self) -> String {
         let mut notices = self.reconcile_dirty_pods().await;
-        notices.extend(self.registrar.take_namespace_notices().into_iter().flatten().flat_map(|it| it.1));
-        notices.iter().map(|it| format!("{}: {}\n", it.reason, it.note)).collect::<Vec<_>>().concat()
+        notices.extend(
+            self.registrar.take_namespace_notices().into_iter().flatten().flat_map(|it| it.1),
+        );
+        notices
+            .iter()
+            .map(|it| format!("{}: {}\n", it.reason, it.note))
+            .collect::<Vec<_>>()
+            .concat()
     }
 }
 
@@ -44,7 +51,11 @@ fn identities(servers: &MemoryServers) -> Vec<String> {
     let state = servers.state();
     let proxies = state.instances.values().filter(|it| it.service.id.ends_with("-sidecar-proxy"));
     let show = |service: &catalog::NodeService| {
-        let catalog::ConnectProxyConfig { destination_service_name: name, local_service_port: port, .. } = &service.proxy;
+        let catalog::ConnectProxyConfig {
+            destination_service_name: name,
+            local_service_port: port,
+            ..
+        } = &service.proxy;
         let sign = if service.proxy.destination_service_id.is_empty() { '?' } else { '=' };
         format!("{}{sign}{name}:{port}", service.meta["pod-name"])
     };
