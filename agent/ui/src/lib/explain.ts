@@ -5,6 +5,7 @@ import { byVerdict, type Finding } from './findings';
 import { plural } from './format';
 import { isPod, withoutIdentityOnly } from './instance';
 import { fold, type Decision } from './mesh';
+import { splitName, upstreamReference } from './namespace';
 import { authorizationFindings, destinationShare, routeFindings } from './route-findings';
 import type { IntentionDecision, RouteExplanation } from './routes';
 import type { Instance, Roots, Upstream } from './types';
@@ -55,7 +56,7 @@ export function explain(facts: Facts): Finding[] {
     if (direct) {
       const count = `${direct} of ${plural(pods.length, 'pod')} of ${source} ${direct === 1 ? 'has' : 'have'}`;
       const text = `${count} no transparent proxy, and the catalog does not show the upstreams of such a pod; a call to the Service address of ${destination} bypasses the mesh`;
-      const mend = `check that the annotation connect-service-upstreams of ${source} lists ${destination}, or set the annotation lictor.dev/transparent-proxy: "true"`;
+      const mend = `check that the annotation connect-service-upstreams of ${source} lists ${upstreamReference(source, destination)}, or set the annotation lictor.dev/transparent-proxy: "true"`;
       add('unknown', 'upstream', text, mend);
     } else if (port) add('ok', 'upstream', `${local(port)} forwards to ${destination}`);
     else if (callers.some((one) => one.Service.Proxy?.Mode === 'transparent')) {
@@ -100,7 +101,9 @@ function destinationFindings(facts: Facts): Finding[] {
   if (!endpoints) add('unknown', 'sidecars', HIDDEN);
   else if (hasOnlyIdentityOnlyPods) {
     const text = `the pods of ${destination} have its identity but are not instances, so upstreams and DNS do not lead to them; transparent pods can call them by pod or Service address`;
-    add('unknown', 'sidecars', text, `to make them instances, select them with a Service named ${destination}`);
+    const parts = splitName(destination);
+    const service = parts ? `${parts.short} in the namespace ${parts.namespace}` : destination;
+    add('unknown', 'sidecars', text, `to make them instances, select them with a Service named ${service}`);
   } else if (endpoints.length) {
     const text = `${ready} of ${plural(endpoints.length, 'sidecar')} of ${destination} ${ready === 1 ? 'is' : 'are'} healthy`;
     add(ready ? 'ok' : 'broken', 'sidecars', text, ready ? '' : 'start it: lictor connect proxy -sidecar-for ID');

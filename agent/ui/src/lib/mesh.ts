@@ -3,10 +3,9 @@
 // it takes one question and not thousands.
 
 import { keyOf } from './format';
+import { ANY, describePattern, patternsMatching } from './namespace';
 import { requiresJwt } from './permissions';
 import type { Intention, Summary } from './types';
-
-export const ANY = '*';
 
 /** What a service's definition says to have a sidecar that calls another one. */
 export const SIDECAR = `connect {
@@ -32,28 +31,36 @@ export type Decision = {
 /** Names are one in any spelling, as at the servers: in ASCII. */
 export const fold = (name: string) => name.replace(/[A-Z]+/g, (letters) => letters.toLowerCase());
 
-const covers = (stored: string, name: string) => stored === ANY || fold(stored) === fold(name);
+/** Whether the source or destination of an intention includes `name`. */
+export const covers = (pattern: string, name: string) => patternsMatching(fold(name)).includes(fold(pattern));
 
 /** Whether connections are allowed that none of the listed intentions matches. It is not known as long as
     some are not visible: one of those may match. */
 export const otherwise = ({ isPart, defaultPolicy }: { isPart: boolean; defaultPolicy: string }) =>
   isPart || !defaultPolicy ? undefined : defaultPolicy === 'allow';
 
-/** Decides about a connection as the servers do: the highest precedence, and of equal ones a deny. */
+/** Decides a connection as the servers do. The narrowest destination wins, then the narrowest source, then a deny.
+    `Precedence` is not enough, because a namespace source and `*` can have the same value. */
 export function decide(
   intentions: Intention[],
   source: string,
   destination: string,
   defaultAllow: boolean | undefined,
 ): Decision {
+  const sources = patternsMatching(fold(source));
+  const destinations = patternsMatching(fold(destination));
   let by: Intention | undefined;
+  let bestRank = Infinity;
   for (const one of intentions) {
-    if (!covers(one.SourceName, source) || !covers(one.DestinationName, destination)) continue;
-    const isHigher = !by || one.Precedence > by.Precedence;
-    if (isHigher || (one.Precedence === by!.Precedence && one.Action !== 'allow')) by = one;
+    const destinationRank = destinations.indexOf(fold(one.DestinationName));
+    if (destinationRank < 0) continue;
+    const sourceRank = sources.indexOf(fold(one.SourceName));
+    if (sourceRank < 0) continue;
+    const rank = destinationRank * sources.length + sourceRank;
+    if (rank < bestRank || (rank === bestRank && one.Action !== 'allow')) [by, bestRank] = [one, rank];
   }
-  // Who may not see the intentions about a destination sees none of them, and those come first.
-  if (!by || (defaultAllow === undefined && by.DestinationName === ANY)) return { allows: defaultAllow, isPart: false };
+  // ACLs may hide the intentions of a narrower destination, which would take precedence.
+  if (!by || (defaultAllow === undefined && fold(by.DestinationName) !== fold(destination))) return { allows: defaultAllow, isPart: false };
   if (!by.Permissions?.length) return { allows: by.Action === 'allow', isPart: by.Action === 'allow' && requiresJwt(by.JWT), by };
   // The default policy decides the requests that match no permission.
   const allows = by.Permissions.some((permission) => permission.Action === 'allow') || defaultAllow;
@@ -75,10 +82,10 @@ export function verdict({ Action, Permissions, JWT }: Intention) {
 
 /** An intention in a sentence. */
 export function sentence(one: Intention) {
-  const name = (name: string) => (name === ANY ? 'any service' : name);
-  return `${name(one.SourceName)} → ${name(one.DestinationName)}: ${verdict(one)}`;
+  return `${describePattern(one.SourceName)} → ${describePattern(one.DestinationName)}: ${verdict(one)}`;
 }
 
+/** Either end can be a namespace wildcard such as `*.prod`. */
 export type Edge = {
   from: string;
   to: string;
@@ -89,13 +96,15 @@ export type Edge = {
   decision: Decision;
 };
 
-/** Returns the connections to the targets of each upstream, and those that an intention between exactly
-    two services allows. */
+/** Returns the connections to the targets of each upstream, and one for each allow intention without `*`.
+    A namespace wildcard stays one node, because an edge for each pair of its services would be quadratic.
+    Only the service `focus` gets its own edges for the wildcards that include it. */
 export function edges(
   services: Summary[],
   intentions: Intention[],
   defaultAllow: boolean | undefined,
   findTargets: (upstream: string) => string[],
+  focus = '',
 ): Edge[] {
   const found = new Map<string, Edge>();
   // Of thousands of intentions a few are about one destination.
@@ -107,8 +116,10 @@ export function edges(
   const add = (from: string, to: string, isDeclared: boolean, upstream = to) => {
     const key = keyOf(fold(from), fold(to));
     if (found.has(key)) return;
-    const matching = [...(about.get(fold(to)) ?? []), ...(about.get(ANY) ?? [])];
-    found.set(key, { from, to, isDeclared, upstream, decision: decide(matching, from, to, defaultAllow) });
+    const matching = patternsMatching(fold(to)).flatMap((pattern) => about.get(pattern) ?? []);
+    const decision = decide(matching, from, to, defaultAllow);
+    // A narrower intention can deny a connection that a wildcard allows.
+    if (isDeclared || decision.allows !== false) found.set(key, { from, to, isDeclared, upstream, decision });
   };
   for (const service of services) {
     for (const upstream of service.Upstreams) {
@@ -117,7 +128,11 @@ export function edges(
   }
   for (const one of intentions) {
     const { SourceName: from, DestinationName: to } = one;
-    if (from !== ANY && to !== ANY && decide([one], from, to, defaultAllow).allows) add(from, to, false);
+    if (from === ANY || to === ANY || !decide([one], from, to, defaultAllow).allows) continue;
+    add(from, to, false);
+    if (!focus || [from, to].map(fold).includes(fold(focus))) continue;
+    if (covers(from, focus)) add(focus, to, false);
+    if (covers(to, focus)) add(from, focus, false);
   }
   return [...found.values()];
 }

@@ -4,6 +4,7 @@
 import type { Finding } from './findings';
 import { word } from './format';
 import { fold } from './mesh';
+import { describePattern, wildcardNamespace } from './namespace';
 import {
   activeTarget,
   allSplits,
@@ -112,7 +113,9 @@ function decisionFinding(decision: IntentionDecision, call: Call, service: strin
   let decider = 'no intention matches, and the default policy';
   if (intention) {
     const { SourceName, DestinationName, Precedence } = intention;
-    decider = `the intention ${SourceName} → ${DestinationName} (${SCOPES[Precedence] ?? 'all services'}, precedence ${Precedence})`;
+    const names = [SourceName, DestinationName];
+    const scope = names.some(wildcardNamespace) ? names.map(describePattern).join(' to ') : (SCOPES[Precedence] ?? 'all services');
+    decider = `the intention ${SourceName} → ${DestinationName} (${scope}, precedence ${Precedence})`;
   }
   const text = `${decider} ${Allowed ? 'allows' : 'denies'} ${traffic}${Detail && `: ${Detail}`}`;
   return Allowed ? finding('ok', 'intention', text) : finding(onDenial, 'intention', text, denialAdvice(decision, call.source, service));

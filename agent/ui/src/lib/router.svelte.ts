@@ -2,6 +2,7 @@
 
 import { tick } from 'svelte';
 
+import { wildcardNamespace } from './namespace';
 import { parse, parts, write, type Route } from './route';
 import { settings } from './settings';
 
@@ -58,6 +59,18 @@ export const toInstance = (service: string, node: string, id: string) => to('ser
 /** The address of a page with a query. */
 export const toQuery = (page: string, query: Record<string, string>) =>
   write(settings.path, router.datacenter, [page], query);
+
+/** The URL of a service's page. A namespace wildcard leads to the list of its services. */
+export function toService(name: string) {
+  const namespace = wildcardNamespace(name);
+  return namespace ? toQuery('services', { namespace }) : to('services', name, 'instances');
+}
+
+/** The URL of the topology around a service or a namespace wildcard. */
+export function toTopology(name: string) {
+  const namespace = wildcardNamespace(name);
+  return toQuery('topology', namespace ? { namespace } : { service: name });
+}
 
 /** The address of a folder, a key, or of the page that makes one there. */
 export const toKey = (name: string, kind: 'folder' | 'key' | 'new') => to(...parts(name, kind));

@@ -1,5 +1,7 @@
 // What the agent has written into the page that it served.
 
+import { namespaceOf } from './namespace';
+
 export type Settings = {
   /** Where the pages are, with a slash at both ends: `ui_config.content_path`. */
   path: string;
@@ -31,7 +33,7 @@ export const settings = read();
 export function dashboard(template: string | undefined, service: string, datacenter: string) {
   const values: Record<string, string> = {
     'Service.Name': service,
-    'Service.Namespace': 'default',
+    'Service.Namespace': namespaceOf(service),
     'Service.Partition': 'default',
     Datacenter: datacenter,
   };

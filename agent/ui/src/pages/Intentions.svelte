@@ -1,10 +1,13 @@
 <script lang="ts">
   import { live } from '../lib/live.svelte';
   import { decide, fold, isProxy, otherwise } from '../lib/mesh';
+  import { listNamespaces } from '../lib/namespace';
+  import { concernsNamespace, selectedNamespace } from '../lib/namespace-lists';
   import { router } from '../lib/router.svelte';
   import type { Intention, Summary } from '../lib/types';
   import Connection from '../parts/Connection.svelte';
   import IntentionTable from '../parts/IntentionTable.svelte';
+  import NamespaceFilter from '../parts/NamespaceFilter.svelte';
   import Page from '../parts/Page.svelte';
   import Search from '../parts/Search.svelte';
   import Wait from '../parts/Wait.svelte';
@@ -16,13 +19,17 @@
   let source = $state('');
   let destination = $state('');
 
+  const names = $derived((services.value ?? []).filter((one) => !isProxy(one)).map((one) => one.Name));
+  const namespaces = $derived(listNamespaces([...names, ...(answer.value ?? []).flatMap((one) => [one.SourceName, one.DestinationName])]));
+  const namespace = $derived(selectedNamespace(router.route.query, namespaces));
   const filter = $derived(router.route.query.get('filter') ?? '');
   const rows = $derived(
-    (answer.value ?? []).filter((one) =>
-      `${one.SourceName} ${one.DestinationName} ${one.Description}`.toLowerCase().includes(filter.toLowerCase()),
+    (answer.value ?? []).filter(
+      (one) =>
+        (!namespace || concernsNamespace(one, namespace)) &&
+        `${one.SourceName} ${one.DestinationName} ${one.Description}`.toLowerCase().includes(filter.toLowerCase()),
     ),
   );
-  const names = $derived((services.value ?? []).filter((one) => !isProxy(one)).map((one) => one.Name));
 </script>
 
 <Page title="Intentions">
@@ -55,10 +62,13 @@
     {/if}
     <Wait {answer}>
       {#snippet children(all)}
-        {#if all.length > 8}
-          <Search label="Search intentions" bind:value={() => filter, (filter) => router.filter({ filter })} />
+        {#snippet search()}<Search label="Search intentions" bind:value={() => filter, (filter) => router.filter({ filter })} />{/snippet}
+        {#if namespaces.length}
+          <div class="line">{@render search()}<NamespaceFilter {namespaces} selected={namespace} /></div>
+        {:else if all.length > 8}
+          {@render search()}
         {/if}
-        <IntentionTable bind:this={table} isFiltered={answer.isPart || all.length > 0} {rows} {names} changed={() => answer.refresh()} />
+        <IntentionTable bind:this={table} isFiltered={answer.isPart || all.length > 0} {rows} {names} {namespaces} changed={() => answer.refresh()} />
       {/snippet}
     </Wait>
   </div>

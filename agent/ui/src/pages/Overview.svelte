@@ -9,7 +9,7 @@
   import { live, type Live } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { edges, fold, isProxy, otherwise, sentence, worst } from '../lib/mesh';
-  import { router, to, toQuery } from '../lib/router.svelte';
+  import { router, to, toQuery, toTopology } from '../lib/router.svelte';
   import { needsLogin, session } from '../lib/session.svelte';
   import type { Check, ClusterHealth, Intention, Node, Roots, Self, Summary } from '../lib/types';
   import { label, UNAPPLIED, type Unapplied } from '../lib/unapplied';
@@ -160,7 +160,7 @@
         </a>
       </div>
       {#if mesh.length <= MAX_LINES}
-        <div class="pane"><Picture services={new Map(all.map((one) => [fold(one.Name), one]))} edges={mesh} choose={(edge) => router.go(toQuery('topology', { service: edge.to }))} /></div>
+        <div class="pane"><Picture services={new Map(all.map((one) => [fold(one.Name), one]))} edges={mesh} choose={(edge) => router.go(toTopology(edge.to))} /></div>
       {/if}
     </section>
   {/if}

@@ -5,7 +5,8 @@
   import { addressOf, isIdentityOnly, withoutIdentityOnly, worstStatus } from '../lib/instance';
   import { live } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
-  import { edges, fold, isProxy, otherwise, SIDECAR } from '../lib/mesh';
+  import { covers, edges, fold, isProxy, otherwise, SIDECAR } from '../lib/mesh';
+  import { dnsName, listNamespaces, splitName } from '../lib/namespace';
   import { router, to, toInstance, toQuery } from '../lib/router.svelte';
   import { dashboard, settings } from '../lib/settings';
   import type { Instance, Intention, Self, Summary } from '../lib/types';
@@ -54,13 +55,17 @@
       .sort((a, b) => Number(isPassing(a)) - Number(isPassing(b))),
   );
   const around = $derived(
-    edges((services.value ?? []).filter((one) => !isProxy(one)), intentions.value ?? [], otherwise(intentions), findTargets).filter(
+    edges((services.value ?? []).filter((one) => !isProxy(one)), intentions.value ?? [], otherwise(intentions), findTargets, name).filter(
       (edge) => [edge.from, edge.to, edge.upstream].map(fold).includes(fold(name)),
     ),
   );
   const deciding = $derived(
-    (intentions.value ?? []).filter((one) => [one.SourceName, one.DestinationName].some((other) => other === '*' || fold(other) === fold(name))),
+    (intentions.value ?? []).filter((one) => [one.SourceName, one.DestinationName].some((pattern) => covers(pattern, name))),
   );
+  const namespaces = $derived(listNamespaces([name, ...(intentions.value ?? []).flatMap((one) => [one.SourceName, one.DestinationName])]));
+  const proxyDestination = $derived(instances.value?.find((one) => one.Service.Proxy?.DestinationServiceName)?.Service.Proxy?.DestinationServiceName);
+  const namespace = $derived(splitName(proxyDestination ?? name.replace(/-sidecar-proxy$/, ''))?.namespace);
+  const breadcrumbs = $derived<[string, string][]>(namespace ? [[toQuery('services', { namespace }), namespace]] : []);
   const tags = $derived([...new Set((instances.value ?? []).flatMap((one) => one.Service.Tags))].sort());
   const domain = $derived(own.value?.DebugConfig.DNSDomain.replace(/\.$/, '') ?? 'consul');
 
@@ -79,11 +84,12 @@
   const stateOf = (one: Instance) => worstStatus(one.Checks);
 </script>
 
-<Page title={name} above={[[to('services'), 'Services']]}>
+<Page title={name} above={[[to('services'), 'Services'], ...breadcrumbs]}>
   {#snippet acts()}
     {#if board}<a class="button" href={board} target="_blank" rel="noreferrer">Dashboard</a>{/if}
   {/snippet}
   {#snippet about()}
+    {#if namespace}Namespace {namespace}{all.length ? ',' : ''}{/if}
     {#if all.length}
       {all.filter(isPassing).length} of {plural(all.length, 'instance')} passing{#if tags.length}, tagged {tags.join(', ')}{/if}
     {/if}
@@ -175,25 +181,32 @@
   {:else if shown === 'intentions'}
     <Wait answer={intentions}>
       {#snippet children(_all)}
-        <IntentionTable isFiltered rows={deciding} destination={name} changed={() => intentions.refresh()} />
+        <IntentionTable isFiltered rows={deciding} {namespaces} destination={name} changed={() => intentions.refresh()} />
       {/snippet}
     </Wait>
   {:else}
     <div class="stack routing">
       <section class="stack">
         <h2>DNS names</h2>
-        <dl class="names">
-          <dt>Healthy instances</dt><dd><Copy text={dns(name, 'service')} /></dd>
-          <dt>In this datacenter</dt><dd><Copy text={dns(name, 'service', router.datacenter)} /></dd>
-          {#each tags.slice(0, 6) as tag (tag)}<dt>Tagged {tag}</dt><dd><Copy text={dns(tag, name, 'service')} /></dd>{/each}
-          {#if proxies.value?.length}
-            <dt>Mesh endpoints</dt><dd><Copy text={dns(name, 'connect')} /></dd>
-            <dt>Virtual IP</dt><dd><Copy text={dns(name, 'virtual')} /></dd>
-          {/if}
-          {#if own.value && own.value.DebugConfig.DNSPort > 0}
-            <dt>Example query</dt><dd><Copy text={`dig @${location.hostname} -p ${own.value.DebugConfig.DNSPort} ${dns(name, 'service')} SRV`} /></dd>
-          {/if}
-        </dl>
+        {#if namespace && proxyDestination}
+          <p>Look up this proxy as a mesh endpoint of <a href={to('services', proxyDestination, 'routing')}>{proxyDestination}</a>.</p>
+        {:else if splitName(name)?.short.includes('.')}
+          <p class="quiet">{name} has no DNS name, because DNS reads the text before its first dot as a tag.</p>
+        {:else}
+          <dl class="names">
+            <dt>Healthy instances</dt><dd><Copy text={dns(dnsName(name, 'service'))} /></dd>
+            <dt>In this datacenter</dt><dd><Copy text={dns(dnsName(name, 'service', router.datacenter))} /></dd>
+            {#each tags.slice(0, 6) as tag (tag)}<dt>Tagged {tag}</dt><dd><Copy text={dns(tag, dnsName(name, 'service'))} /></dd>{/each}
+            {#if proxies.value?.length}
+              <dt>Mesh endpoints</dt><dd><Copy text={dns(dnsName(name, 'connect'))} /></dd>
+              <dt>Virtual IP</dt><dd><Copy text={dns(dnsName(name, 'virtual'))} /></dd>
+            {/if}
+            {#if own.value && own.value.DebugConfig.DNSPort > 0}
+              <dt>Example query</dt><dd><Copy text={`dig @${location.hostname} -p ${own.value.DebugConfig.DNSPort} ${dns(dnsName(name, 'service'))} SRV`} /></dd>
+            {/if}
+          </dl>
+          {#if namespace}<p class="small quiet">These names resolve only if the Kubernetes namespace {namespace} has qualified names.</p>{/if}
+        {/if}
       </section>
       <section class="stack">
         <h2>Routing</h2>

@@ -1,12 +1,15 @@
 <script lang="ts">
-  import { count, plural } from '../lib/format';
+  import { count, keyOf, plural } from '../lib/format';
   import { live } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { decide, fold, isProxy, otherwise, worst } from '../lib/mesh';
-  import { router, to } from '../lib/router.svelte';
+  import { listNamespaces, namespaceOf } from '../lib/namespace';
+  import { destinationFinder, groupByNamespace, selectedNamespace, type NamespaceGroup } from '../lib/namespace-lists';
+  import { router, to, toQuery } from '../lib/router.svelte';
   import type { Intention, Summary } from '../lib/types';
   import Choice from '../parts/Choice.svelte';
   import Empty from '../parts/Empty.svelte';
+  import NamespaceFilter from '../parts/NamespaceFilter.svelte';
   import Page from '../parts/Page.svelte';
   import Rods from '../parts/Rods.svelte';
   import Search from '../parts/Search.svelte';
@@ -26,16 +29,26 @@
   const all = $derived(answer.value ?? []);
   const isOf = (kind: string) => (one: Summary) => (kind === 'sidecars') === isProxy(one);
   const ofKind = $derived(all.filter(isOf(kind)));
+  const findDestination = $derived(destinationFinder(all));
+  const namespaces = $derived(listNamespaces(all.map(findDestination)));
+  const namespace = $derived(selectedNamespace(query, namespaces));
+  const inNamespace = $derived(namespace ? all.filter((one) => namespaceOf(findDestination(one)) === namespace) : all);
+  const candidates = $derived(inNamespace.filter(isOf(kind)));
   const tags = $derived([...new Set(ofKind.flatMap((one) => one.Tags))].sort());
   const wanted = $derived((query.get('filter') ?? '').toLowerCase());
-  const rows = $derived(
-    ofKind.filter(
+  const matching = $derived(
+    candidates.filter(
       (one) =>
         (!health || worst(one) === health) &&
         (!tag || one.Tags.includes(tag)) &&
         (!wanted || one.Name.toLowerCase().includes(wanted) || one.Tags.some((tag) => tag.toLowerCase().includes(wanted))),
     ),
   );
+  // Group headings are ordinary rows, so the table still renders only the visible ones.
+  const rows = $derived<(Summary | NamespaceGroup)[]>(
+    namespaces.length ? groupByNamespace(matching, findDestination).flatMap((group) => [group, ...group.services]) : matching,
+  );
+
   function isDenied(from: string, upstream: string) {
     return findTargets(upstream).some((target) => decide(intentions.value ?? [], from, target, otherwise(intentions)).allows === false);
   }
@@ -47,8 +60,27 @@
     if (failingSidecars.has(fold(`${Name}-sidecar-proxy`))) return 'sidecar critical';
     return Upstreams.some((upstream) => isDenied(Name, upstream)) ? 'upstream denied' : '';
   }
-  const inState = (state: string) => ofKind.filter((one) => worst(one) === state).length;
+  const inState = (state: string) => candidates.filter((one) => worst(one) === state).length;
 </script>
+
+{#snippet groupCells(group: NamespaceGroup)}
+  <th scope="row" class="group cut">
+    <a href={toQuery('services', { ...Object.fromEntries(query), namespace: group.namespace })} aria-label="Namespace {group.namespace}">{group.namespace}</a>
+  </th>
+  <td class="group quiet small" colspan="2">{plural(group.services.length, kind === 'sidecars' ? 'sidecar' : 'service')}</td>
+  <td class="group wide" colspan="2"></td>
+{/snippet}
+
+{#snippet serviceCells(one: Summary)}
+  {const problem = $derived(meshProblem(one))}
+  <td class={['cut', { isGrouped: namespaces.length }]}><a href={to('services', one.Name, 'instances')}>{one.Name}</a></td>
+  <td class="status"><State state={worst(one)} />{#if problem}<p class="bad small">{problem}</p>{/if}</td>
+  <td><Rods counts={one.Instances} /></td>
+  <td class="wide cut quiet small">
+    {#if isProxy(one)}sidecar{:else if one.Kind}{one.Kind.replace('-', ' ')}{:else if one.Upstreams.length}upstreams: {#each one.Upstreams as to, at (at)}{at ? ', ' : ''}{#if isDenied(one.Name, to)}<span class="bad">{to} (denied)</span>{:else}{to}{/if}{/each}{:else if one.ConnectNative}native mTLS{:else if one.ConnectedWithProxy}has a sidecar{/if}
+  </td>
+  <td class="wide cut quiet small">{one.Tags.join(', ')}</td>
+{/snippet}
 
 <Page title="Services">
   <Wait {answer}>
@@ -64,12 +96,13 @@
       {:else}
         <div class="line tools">
           <Search label="Search by name or tag" bind:value={() => query.get('filter') ?? '', (filter) => router.filter({ filter })} />
+          <NamespaceFilter {namespaces} selected={namespace} />
           <Choice
             label="Status"
             value={health}
             choose={(state) => router.filter({ state })}
             options={[
-              { value: '', title: 'All', count: ofKind.length },
+              { value: '', title: 'All', count: candidates.length },
               { value: 'critical', title: 'Critical', count: inState('critical'), tone: 'bad' },
               { value: 'warning', title: 'Warning', count: inState('warning'), tone: 'warn' },
               { value: 'passing', title: 'Passing', count: inState('passing') },
@@ -88,7 +121,7 @@
             choose={(kind) => router.filter({ kind, state: '', tag: '' })}
             options={[
               { value: '', title: 'Services' },
-              { value: 'sidecars', title: 'Sidecars', count: all.filter(isProxy).length },
+              { value: 'sidecars', title: 'Sidecars', count: inNamespace.filter(isProxy).length },
             ]}
           />
         </div>
@@ -96,7 +129,7 @@
           <Table
             label="Services"
             {rows}
-            key={(one) => one.Name}
+            key={(one) => ('services' in one ? keyOf('namespace', one.namespace) : keyOf(one.Name))}
             columns={[
               { title: 'Name' },
               { title: 'Status', width: '8.5rem' },
@@ -106,20 +139,13 @@
             ]}
           >
             {#snippet row(one)}
-              {const problem = $derived(meshProblem(one))}
-              <td class="cut"><a href={to('services', one.Name, 'instances')}>{one.Name}</a></td>
-              <td class="status"><State state={worst(one)} />{#if problem}<p class="bad small">{problem}</p>{/if}</td>
-              <td><Rods counts={one.Instances} /></td>
-              <td class="wide cut quiet small">
-                {#if isProxy(one)}sidecar{:else if one.Kind}{one.Kind.replace('-', ' ')}{:else if one.Upstreams.length}upstreams: {#each one.Upstreams as to, at (at)}{at ? ', ' : ''}{#if isDenied(one.Name, to)}<span class="bad">{to} (denied)</span>{:else}{to}{/if}{/each}{:else if one.ConnectNative}native mTLS{:else if one.ConnectedWithProxy}has a sidecar{/if}
-              </td>
-              <td class="wide cut quiet small">{one.Tags.join(', ')}</td>
+              {#if 'services' in one}{@render groupCells(one)}{:else}{@render serviceCells(one)}{/if}
             {/snippet}
           </Table>
         {:else}
           <Empty title="No matching services">
             {plural(ofKind.length, 'service')} {ofKind.length === 1 ? 'is' : 'are'} hidden by the filters.
-            <button type="button" class="link" onclick={() => router.filter({ filter: '', state: '', tag: '' })}>Show all {count(ofKind.length)}</button>
+            <button type="button" class="link" onclick={() => router.filter({ filter: '', state: '', tag: '', namespace: '' })}>Show all {count(ofKind.length)}</button>
           </Empty>
         {/if}
       {/if}
@@ -128,6 +154,22 @@
 </Page>
 
 <style>
+  .group {
+    padding-bottom: 4px;
+    border-bottom: 1px solid var(--edge);
+    vertical-align: bottom;
+  }
+  th.group {
+    font-size: inherit;
+    font-weight: 600;
+  }
+  th.group a {
+    color: var(--ink);
+    text-decoration: none;
+  }
+  .isGrouped {
+    padding-left: 12px;
+  }
   .status {
     line-height: 1.15;
   }

@@ -4,12 +4,15 @@
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { edges, fold, isProxy, neighborhood, otherwise, outcome, SIDECAR, type Edge } from '../lib/mesh';
   import { QUERY, rate, traffic, type Vector } from '../lib/metrics';
-  import { router, to, toQuery } from '../lib/router.svelte';
+  import { countNodes, describePattern, listNamespaces, namespaceOf } from '../lib/namespace';
+  import { selectedNamespace } from '../lib/namespace-lists';
+  import { router, to, toService, toTopology } from '../lib/router.svelte';
   import { settings } from '../lib/settings';
   import type { Intention, Summary } from '../lib/types';
   import Choice from '../parts/Choice.svelte';
   import Connection from '../parts/Connection.svelte';
   import Empty from '../parts/Empty.svelte';
+  import NamespaceFilter from '../parts/NamespaceFilter.svelte';
   import Page from '../parts/Page.svelte';
   import Picture, { MAX_SERVICES, sample } from '../parts/Picture.svelte';
   import Search from '../parts/Search.svelte';
@@ -35,12 +38,14 @@
   let chosen = $state.raw<{ from: string; to: string }>();
 
   const services = $derived(new Map((answer.value ?? []).map((one) => [fold(one.Name), one])));
-  const all = $derived(
-    edges((answer.value ?? []).filter((one) => !isProxy(one)), intentions.value ?? [], otherwise(intentions), findTargets),
-  );
+  const applications = $derived((answer.value ?? []).filter((one) => !isProxy(one)));
+  const all = $derived(edges(applications, intentions.value ?? [], otherwise(intentions), findTargets, focus));
+  const namespaces = $derived(listNamespaces([...applications.map((one) => one.Name), ...all.flatMap((edge) => [edge.from, edge.to])]));
+  const namespace = $derived(selectedNamespace(query, namespaces));
+  const inNamespace = $derived(namespace ? all.filter(({ from, to }) => [from, to].map(namespaceOf).includes(namespace)) : all);
   const near = $derived(focus ? neighborhood(all, focus, steps) : undefined);
   const shown = $derived(
-    all.filter(
+    inNamespace.filter(
       ({ from, to, decision }) =>
         (!near || (near.has(fold(from)) && near.has(fold(to)))) &&
         (!isDenied || decision.allows === false) &&
@@ -52,12 +57,13 @@
   const current = $derived(chosen && all.find((edge) => edge.from === chosen!.from && edge.to === chosen!.to));
 
   const choose = (edge: Edge) => (chosen = { from: edge.from, to: edge.to });
-  const many = $derived(new Set(shown.flatMap((edge) => [fold(edge.from), fold(edge.to)])).size);
+  const nodes = $derived([...new Set(shown.flatMap((edge) => [fold(edge.from), fold(edge.to)]))]);
+  const many = $derived(nodes.length);
 </script>
 
 <Page title={focus ? `Topology of ${focus}` : 'Topology'} above={focus ? [[to('topology'), 'Topology']] : []}>
   {#snippet acts()}
-    {#if focus}<a class="button" href={to('services', focus, 'instances')}>Open {focus}</a>{/if}
+    {#if focus}<a class="button" href={toService(focus)}>Open {focus}</a>{/if}
   {/snippet}
   <Wait {answer}>
     {#snippet children(_all)}
@@ -70,13 +76,14 @@
       {:else}
         <div class="line tools">
           <Search label="Search services" bind:value={filter} />
+          <NamespaceFilter {namespaces} selected={namespace} />
           <Choice
             label="Connection filter"
             value={isDenied ? 'denied' : ''}
             choose={(denied) => router.filter({ denied })}
             options={[
-              { value: '', title: 'All', count: all.length },
-              { value: 'denied', title: 'Denied', count: all.filter((edge) => edge.decision.allows === false).length, tone: 'bad' },
+              { value: '', title: 'All', count: inNamespace.length },
+              { value: 'denied', title: 'Denied', count: inNamespace.filter((edge) => edge.decision.allows === false).length, tone: 'bad' },
             ]}
           />
           {#if focus}
@@ -109,10 +116,11 @@
             </div>
           {/if}
           <p class="small quiet">
-            {plural(many, 'service')}, {plural(shown.length, 'connection')}.
+            {countNodes(nodes)}, {plural(shown.length, 'connection')}.
             {many <= MAX_SERVICES
               ? 'Select a connection to allow or deny it. Select a service to see its neighbors.'
               : 'There are too many services to draw. Search for a service or select one below.'}
+            {#if many > MAX_SERVICES && namespaces.length && !namespace}You can also select a namespace.{/if}
           </p>
           {#if figures.error}<p class="small warn">Metrics are unavailable: {figures.error.message}</p>{/if}
           <Table
@@ -129,8 +137,8 @@
             ]}
           >
             {#snippet row(edge)}
-              <td class="cut"><a href={toQuery('topology', { service: edge.from })}>{edge.from}</a></td>
-              <td class="cut"><a href={toQuery('topology', { service: edge.to })}>{edge.to}</a></td>
+              <td class="cut"><a href={toTopology(edge.from)}>{describePattern(edge.from)}</a></td>
+              <td class="cut"><a href={toTopology(edge.to)}>{describePattern(edge.to)}</a></td>
               <td><State state={outcome(edge.decision)} /></td>
               {#if flows}
                 {const flow = $derived(flows.get(fold(edge.to)))}
@@ -140,13 +148,13 @@
                 {edge.decision.by ? `intention, precedence ${edge.decision.by.Precedence}` : edge.decision.allows === undefined ? '–' : 'default policy'}
               </td>
               <td class="acts">
-                <button type="button" class="link small" onclick={() => choose(edge)} aria-label="Change {edge.from} to {edge.to}">Change</button>
+                <button type="button" class="link small" onclick={() => choose(edge)} aria-label="Change {describePattern(edge.from)} to {describePattern(edge.to)}">Change</button>
               </td>
             {/snippet}
           </Table>
         {:else}
           <Empty title="No matching connections">
-            <button type="button" class="link" onclick={() => ((filter = ''), router.filter({ denied: '' }))}>Show all {all.length}</button>
+            <button type="button" class="link" onclick={() => ((filter = ''), router.filter({ denied: '', namespace: '' }))}>Show all {all.length}</button>
           </Empty>
         {/if}
       {/if}

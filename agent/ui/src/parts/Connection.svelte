@@ -4,7 +4,8 @@
   import { keyOf } from '../lib/format';
   import { send } from '../lib/live.svelte';
   import { fold, outcome, sentence, type Decision } from '../lib/mesh';
-  import { to } from '../lib/router.svelte';
+  import { describePattern, isWildcard } from '../lib/namespace';
+  import { to, toService } from '../lib/router.svelte';
   import { ui } from '../lib/ui.svelte';
   import type { Action } from '../lib/types';
   import Explain from './Explain.svelte';
@@ -20,6 +21,10 @@
   let isExplained = $state(false);
   let isConfirmingDeny = $state(false);
 
+  const sourceText = $derived(describePattern(source));
+  const destinationText = $derived(describePattern(destination));
+  const hasWildcard = $derived([source, destination].some(isWildcard));
+
   /** The intention is between exactly these two. */
   const isExact = $derived(decision.by?.SourceName === fold(source) && decision.by.DestinationName === fold(destination));
 
@@ -28,7 +33,7 @@
     // The servers keep a JWT requirement, because it belongs to the destination's config entry.
     const body = { SourceType: 'consul', Action: action, Description: isExact ? decision.by!.Description : '' };
     await send(`/v1/connect/intentions/exact?${pair}`, { method: 'PUT', body });
-    ui.say(`Connections from ${source} to ${destination} are now ${action === 'allow' ? 'allowed' : 'denied'}.`);
+    ui.say(`Connections from ${sourceText} to ${destinationText} are now ${action === 'allow' ? 'allowed' : 'denied'}.`);
     changed();
   }
 
@@ -38,10 +43,10 @@
   }
 </script>
 
-<section class="connection" id={keyOf(source, destination)} aria-label="{source} to {destination}">
+<section class="connection" id={keyOf(source, destination)} aria-label="{sourceText} to {destinationText}">
   <div class="line spread">
     <p>
-      <strong><a href={to('services', source, 'instances')}>{source}</a> → <a href={to('services', destination, 'instances')}>{destination}</a></strong>
+      <strong><a href={toService(source)}>{sourceText}</a> → <a href={toService(destination)}>{destinationText}</a></strong>
       <State state={outcome(decision)} />
       <span class="quiet small">
         {decision.by
@@ -59,18 +64,19 @@
         {#if !decision.allows && !decision.isPart}<button type="button" onclick={allow}>Allow</button>{/if}
         {#if decision.allows !== false}<button type="button" onclick={() => (isConfirmingDeny = true)}>Deny</button>{/if}
       {/if}
-      <button type="button" onclick={() => (isExplained = true)}>Explain</button>
+      {#if !hasWildcard}<button type="button" onclick={() => (isExplained = true)}>Explain</button>{/if}
     </div>
   </div>
   {#if fold(upstream) !== fold(destination)}
     <p class="small quiet">{source} calls the upstream <a href={to('services', upstream, 'routing')}>{upstream}</a>, which routes to {destination}.</p>
   {/if}
+  {#if hasWildcard}<p class="small quiet">More specific intentions take precedence for individual services.</p>{/if}
   {#if decision.by}<RequestRules intention={decision.by} />{/if}
   {#if error}<Problem {error} />{/if}
 </section>
 {#if isConfirmingDeny}
-  <Form title="Deny connections from {source} to {destination}?" verb="Deny connections" isDanger run={() => decide('deny')} close={() => (isConfirmingDeny = false)}>
-    <p>Open connections from {source} to {destination} will be closed immediately, and new connections will be rejected.</p>
+  <Form title="Deny connections from {sourceText} to {destinationText}?" verb="Deny connections" isDanger run={() => decide('deny')} close={() => (isConfirmingDeny = false)}>
+    <p>Open connections from {sourceText} to {destinationText} will be closed immediately, and new connections will be rejected.</p>
   </Form>
 {/if}
 {#if isExplained}<Explain {source} destination={upstream} close={() => (isExplained = false)} />{/if}

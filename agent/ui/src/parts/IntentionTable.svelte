@@ -4,7 +4,8 @@
   import type { ApiError } from '../lib/errors';
   import { keyOf } from '../lib/format';
   import { send } from '../lib/live.svelte';
-  import { ANY, sentence, verdict } from '../lib/mesh';
+  import { sentence, verdict } from '../lib/mesh';
+  import { describePattern, wildcard } from '../lib/namespace';
   import { requiresJwt } from '../lib/permissions';
   import type { Action, Intention } from '../lib/types';
   import Choice from './Choice.svelte';
@@ -18,13 +19,15 @@
   type Props = {
     rows: Intention[];
     names?: string[];
+    /** The namespaces whose wildcards the form suggests. */
+    namespaces: string[];
     /** The destination of a new one. */
     destination?: string;
     /** Whether intentions may exist that are not in `rows`. */
     isFiltered: boolean;
     changed: () => void;
   };
-  let { rows, names = [], destination = '', isFiltered, changed }: Props = $props();
+  let { rows, names = [], namespaces, destination = '', isFiltered, changed }: Props = $props();
 
   type Draft = { source: string; destination: string; action: Action; description: string; old?: Intention };
   let draft = $state<Draft>();
@@ -32,7 +35,8 @@
 
   const isNewDeny = $derived(draft?.action === 'deny' && (!draft.old || draft.old.Action === 'allow'));
 
-  const name = (name: string) => (name === ANY ? 'any service' : name);
+  const wildcardHint = $derived(`Use * for any service${namespaces.length ? ', or *.NAMESPACE for any service in a namespace' : ''}.`);
+
   const address = (source: string, destination: string) =>
     `/v1/connect/intentions/exact?${path`source=${source}&destination=${destination}`}`;
 
@@ -91,8 +95,8 @@
     ]}
   >
     {#snippet row(one)}
-      <td class="cut">{name(one.SourceName)}</td>
-      <td class="cut">{name(one.DestinationName)}</td>
+      <td class="cut">{describePattern(one.SourceName)}</td>
+      <td class="cut">{describePattern(one.DestinationName)}</td>
       <td><State state={verdict(one)} /></td>
       <td class="wide number quiet">{one.Precedence}</td>
       <td class="wide cut quiet small">{one.Description}</td>
@@ -119,11 +123,14 @@
     run={save}
     close={() => (draft = undefined)}
   >
-    <datalist id="services">{#each names as name (name)}<option value={name}></option>{/each}</datalist>
-    <Field label="Source" hint={draft.old ? undefined : 'The service that opens the connection. Use * for any service.'}>
+    <datalist id="services">
+      {#each names as name (name)}<option value={name}></option>{/each}
+      {#each namespaces.map(wildcard) as pattern (pattern)}<option value={pattern}>{describePattern(pattern)}</option>{/each}
+    </datalist>
+    <Field label="Source" hint={draft.old ? undefined : `The service that opens the connection. ${wildcardHint}`}>
       <input bind:value={draft.source} list="services" required disabled={!!draft.old} autocomplete="off" spellcheck="false" />
     </Field>
-    <Field label="Destination" hint={draft.old ? undefined : 'The service that accepts the connection. Use * for any service.'}>
+    <Field label="Destination" hint={draft.old ? undefined : `The service that accepts the connection. ${wildcardHint}`}>
       <input bind:value={draft.destination} list="services" required disabled={!!draft.old} autocomplete="off" spellcheck="false" />
     </Field>
     {#if draft.old?.Permissions?.length || requiresJwt(draft.old?.JWT)}

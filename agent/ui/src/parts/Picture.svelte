@@ -12,7 +12,8 @@
   import { layout, singleColumn } from '../lib/layout';
   import { fold, outcome, worst, type Edge } from '../lib/mesh';
   import { rate, type Traffic } from '../lib/metrics';
-  import { toQuery } from '../lib/router.svelte';
+  import { countNodes, describePattern, isWildcard } from '../lib/namespace';
+  import { toTopology } from '../lib/router.svelte';
   import type { Summary } from '../lib/types';
 
   type Props = {
@@ -33,6 +34,9 @@
   const NARROW = 640;
   /** Width in pixels of the space beside a single column, which holds the edges. */
   const GUTTER = 96;
+
+  /** Width in pixels of the loop for connections within a namespace. */
+  const LOOP = 28;
 
   let near = $state('');
   let availableWidth = $state(0);
@@ -58,6 +62,8 @@
     isColumn ? { width: Math.min(260, availableWidth - GUTTER - 2 * MARGIN), height: 44, across: GUTTER, down: 12 } : wideSize,
   );
   const plan = $derived(isColumn ? singleColumn(widePlan, size) : widePlan);
+  const isLoop = ({ from, to }: Edge) => from === to && isWildcard(from);
+  const width = $derived(plan.width + 2 * MARGIN + (!isColumn && edges.some(isLoop) ? LOOP : 0));
   const letters = $derived(isColumn ? Math.floor(size.width / 8) : isMany ? 18 : 23);
 
   // In a graph that is larger than its scrolling parent, center the selected service.
@@ -81,6 +87,7 @@
       const apex = size.width + GUTTER * 1.3 * (1 - 60 / (60 + Math.abs(end - start)));
       return `M${size.width} ${start}C${apex} ${start} ${apex} ${end} ${size.width + 5} ${end}`;
     }
+    if (isLoop(edge)) return `M${from.x + size.width} ${from.y - 7}c${LOOP} -8 ${LOOP} 22 5 14`;
     const isBack = to.x <= from.x;
     const [x1, x2] = isBack ? [from.x, to.x + size.width + 5] : [from.x + size.width, to.x - 5];
     const bend = isBack ? -Math.max(40, (x1 - x2) / 2) : Math.max(28, (x2 - x1) / 2);
@@ -101,11 +108,11 @@
 
   function about(name: string, title: string) {
     const service = services.get(name);
-    const to = edges.filter((edge) => fold(edge.from) === name).map((edge) => `${edge.to} (${how(edge)})`);
-    const from = edges.filter((edge) => fold(edge.to) === name).map((edge) => `${edge.from} (${how(edge)})`);
+    const to = edges.filter((edge) => fold(edge.from) === name).map((edge) => `${describePattern(edge.to)} (${how(edge)})`);
+    const from = edges.filter((edge) => fold(edge.to) === name).map((edge) => `${describePattern(edge.from)} (${how(edge)})`);
     return [
-      title,
-      service ? `${plural(service.InstanceCount, 'instance')}, ${worst(service)}` : 'not registered',
+      describePattern(title),
+      service ? `${plural(service.InstanceCount, 'instance')}, ${worst(service)}` : !isWildcard(name) && 'not registered',
       to.length && `connects to ${to.join(', ')}`,
       from.length && `receives connections from ${from.join(', ')}`,
     ]
@@ -123,9 +130,9 @@
 <div bind:this={ruler} bind:clientWidth={availableWidth}></div>
 <svg class={{ isNear: near, isMany }}
   role="group"
-  aria-label="{plural(names.size, 'service')} and {plural(edges.length, 'connection')}"
-  viewBox="{-MARGIN} {-MARGIN} {plan.width + 2 * MARGIN} {plan.height + 2 * MARGIN}"
-  width={plan.width + 2 * MARGIN}
+  aria-label="{countNodes([...names.keys()])} and {plural(edges.length, 'connection')}"
+  viewBox="{-MARGIN} {-MARGIN} {width} {plan.height + 2 * MARGIN}"
+  {width}
   height={plan.height + 2 * MARGIN}
 >
   <defs>
@@ -141,7 +148,7 @@
       class={[`edge ${kind}`, { isChosen: chosen && chosen.from === edge.from && chosen.to === edge.to, isOfNear: near && touches(edge, near) }]}
       role="button"
       tabindex="-1"
-      aria-label="{edge.from} to {edge.to}: {how(edge)}"
+      aria-label="{describePattern(edge.from)} to {describePattern(edge.to)}: {how(edge)}"
       onclick={() => choose(edge)}
       onkeydown={(event) => event.key === 'Enter' && choose(edge)}
     >
@@ -154,19 +161,19 @@
     {const service = $derived(services.get(name))}
     {const figures = $derived(traffic?.get(name))}
     <a
-      href={toQuery('topology', { service: title })}
+      href={toTopology(title)}
       aria-label={about(name, title)}
-      class={[`node ${service ? worst(service) : 'none'}`, { isFocus: name === fold(focus), isOfNear: near === name || edges.some((edge) => touches(edge, name) && touches(edge, near)) }]}
+      class={[`node ${service ? worst(service) : 'none'}`, { isNamespace: isWildcard(name), isFocus: name === fold(focus), isOfNear: near === name || edges.some((edge) => touches(edge, name) && touches(edge, near)) }]}
       onmouseenter={() => (near = name)}
       onmouseleave={() => (near = '')}
       onfocus={() => (near = name)}
       onblur={() => (near = '')}
     >
-      <title>{title}</title>
+      <title>{describePattern(title)}</title>
       <rect x={place.x} y={place.y - size.height / 2} width={size.width} height={size.height} rx="4" />
       <path class="rod" d="M{place.x + 9} {place.y - size.height / 2 + inset}v{size.height - 2 * inset}" />
       <text x={place.x + 18} y={place.y + (traffic ? -3 : 4.5)}>{short(title)}</text>
-      {#if traffic}
+      {#if traffic && !isWildcard(name)}
         <text class="figures" x={place.x + 18} y={place.y + 13}>
           {figures ? rate(figures.all) : 'no connections'}{#if figures?.denied}<tspan class="refused">, {rate(figures.denied)} denied</tspan>{/if}
         </text>
@@ -255,6 +262,10 @@
   }
   .none text {
     fill: var(--quiet);
+  }
+  .isNamespace rect {
+    stroke: var(--edge);
+    stroke-dasharray: none;
   }
   .node:hover rect,
   .node:focus-visible rect,

@@ -52,14 +52,15 @@
     </tr>
   </thead>
   <tbody bind:this={body}>
+    <!-- Spacer rows have no colspan, because narrow screens would then reserve width for the hidden columns. -->
     {#if from > 0}
-      <tr class="room" aria-hidden="true"><td colspan={columns.length} style:height="{from * height}px"></td></tr>
+      <tr class="room" aria-hidden="true"><td style:height="{from * height}px"></td></tr>
     {/if}
     {#each shown as one, at (key(one))}
       <tr aria-rowindex={from + at + 2} style:height="{height}px">{@render row(one)}</tr>
     {/each}
     {#if below > 0}
-      <tr class="room" aria-hidden="true"><td colspan={columns.length} style:height="{below * height}px"></td></tr>
+      <tr class="room" aria-hidden="true"><td style:height="{below * height}px"></td></tr>
     {/if}
   </tbody>
 </table>
