@@ -152,11 +152,8 @@ pub fn desired_state(
         };
         let has_annotated_ports =
             names.len() > 1 || annotations::get(pod.annotations(), SERVICE_PORT).is_some();
-        // A canary is no instance, but needs a default port for the HTTP rules of its service.
-        let is_called = role == Role::Instance
-            || context.naming == Naming::Qualified && name.kubernetes_service.is_some();
         let (role, ports) = match ports(pod, names, at, &identity.selecting, context) {
-            Some(ports) if has_annotated_ports || is_called => (role, ports),
+            Some(ports) if has_annotated_ports || identity.is_called(name, role) => (role, ports),
             Some(_) => (Role::IdentityOnly, registered_default_port(context)),
             None if has_annotated_ports => {
                 notice("NoPort", missing_port_message(name));

@@ -147,7 +147,7 @@ impl TestAgent {
             node: String::new(),
             supports_http: true,
             supports_namespace_wildcards: true,
-        supports_authorization_body: true,
+            supports_authorization_body: true,
             allows_no_identity: false,
         };
         Ok(self.client.clone().watch(request).await?.into_inner())

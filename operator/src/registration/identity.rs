@@ -133,6 +133,13 @@ impl<'a> PodIdentity<'a> {
         }
     }
 
+    /// Returns whether the pod needs a default port for `name`. A canary is no instance, but needs
+    /// one for the HTTP rules of its service.
+    pub(super) fn is_called(&self, name: &Name, role: Role) -> bool {
+        role == Role::Instance
+            || self.naming == Naming::Qualified && name.kubernetes_service.is_some()
+    }
+
     /// Returns whether a Service makes the pod an endpoint of `service`. Any Service counts for a
     /// single-service pod, unless it would give the pod another name. Each name of a multi-service
     /// pod has its own Service. So has a qualified name, because a canary or a database replica

@@ -11,9 +11,7 @@ use lictor_api::{
     types::claim::{EndedPod, MACHINES},
 };
 
-use super::{
-    MAX_PODS, PlannedBatch, PodChange, RegisteredPod, Registrar,
-};
+use super::{MAX_PODS, PlannedBatch, PodChange, RegisteredPod, Registrar};
 use crate::{
     claims::{self, Naming, Owners},
     controllers::pods::view::View,
