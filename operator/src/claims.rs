@@ -239,22 +239,12 @@ pub fn selecting_services<'a>(
     pod: &Pod,
     services: impl Iterator<Item = &'a Service>,
 ) -> Vec<&'a Service> {
-    let selects =
-        |service: &&Service| matches_selector(service, pod) && service_selector(service).is_some();
+    let selects = |service: &&Service| {
+        pod::matches_selector(service, pod) && service_selector(service).is_some()
+    };
     let mut found: Vec<_> = services.filter(selects).collect();
     found.sort_by_key(|service| service.name_any());
     found
-}
-
-/// Returns whether a Service's selector matches a pod in the same namespace, even if the Service
-/// has the `service-ignore` label.
-pub fn matches_selector(service: &Service, pod: &Pod) -> bool {
-    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-    selector.is_some_and(|selector| {
-        !selector.is_empty()
-            && service.metadata.namespace == pod.metadata.namespace
-            && selector.iter().all(|(key, value)| pod.labels().get(key) == Some(value))
-    })
 }
 
 /// Returns the service name in the pod's `connect-service` or `kubernetes-service` annotation.

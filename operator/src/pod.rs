@@ -133,6 +133,17 @@ pub fn resolve_port(pod: &Pod, port: &str) -> Option<u16> {
     named.map(|(number, _)| number)
 }
 
+/// Returns whether a Service's selector matches a pod in the same namespace, even if the Service
+/// has the `service-ignore` label.
+pub fn matches_selector(service: &Service, pod: &Pod) -> bool {
+    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    selector.is_some_and(|selector| {
+        !selector.is_empty()
+            && service.metadata.namespace == pod.metadata.namespace
+            && selector.iter().all(|(key, value)| pod.labels().get(key) == Some(value))
+    })
+}
+
 pub fn tcp_service_ports(service: &Service) -> impl Iterator<Item = &core::v1::ServicePort> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     ports.filter(|port| is_tcp(port.protocol.as_deref()))

@@ -13,7 +13,7 @@ use lictor_api::{
     },
 };
 
-use crate::{claims, pod};
+use crate::pod;
 
 /// Values of `appProtocol` that are known not to be plaintext HTTP. An unknown value declares
 /// nothing, so that a typo turns off no HTTP rule.
@@ -100,7 +100,7 @@ fn declared_protocol(port: &ServicePort) -> Option<PortProtocol> {
 /// Returns the protocols that the Services which select `pod` declare for its ports.
 pub fn declared_protocols(pod: &Pod, services: &[&Service]) -> PortProtocols {
     let mut declared = BTreeMap::<u16, PortProtocol>::new();
-    let selecting = services.iter().filter(|service| claims::matches_selector(service, pod));
+    let selecting = services.iter().filter(|service| pod::matches_selector(service, pod));
     for port in selecting.flat_map(|service| pod::tcp_service_ports(service)) {
         if let Some((number, protocol)) = pod::target_port(pod, port).zip(declared_protocol(port)) {
             let known = declared.entry(number).or_insert(protocol);

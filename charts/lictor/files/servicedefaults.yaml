@@ -282,18 +282,16 @@ spec:
                         maxLength: 4096
                         type: string
                       namespace:
-                        description: Consul namespace. Only `default` is supported.
-                        maxLength: 253
+                        description: Kubernetes namespace of the service, or `default` for an unqualified name. With qualified names, it defaults to the namespace of this object.
+                        maxLength: 63
+                        pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                         type: string
-                        x-kubernetes-validations:
-                        - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
-                          rule: self in ['', 'default']
                       partition:
                         description: Consul admin partition. Only `default` is supported.
                         maxLength: 253
                         type: string
                         x-kubernetes-validations:
-                        - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                        - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                           rule: self in ['', 'default']
                       passiveHealthCheck:
                         description: Settings for temporarily ejecting failing instances.
@@ -328,7 +326,7 @@ spec:
                         maxLength: 253
                         type: string
                         x-kubernetes-validations:
-                        - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                        - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                           rule: self == ''
                       protocol:
                         description: Protocol of the upstream.
@@ -385,18 +383,16 @@ spec:
                           maxLength: 4096
                           type: string
                         namespace:
-                          description: Consul namespace. Only `default` is supported.
-                          maxLength: 253
+                          description: Kubernetes namespace of the service, or `default` for an unqualified name. With qualified names, it defaults to the namespace of this object.
+                          maxLength: 63
+                          pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                           type: string
-                          x-kubernetes-validations:
-                          - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
-                            rule: self in ['', 'default']
                         partition:
                           description: Consul admin partition. Only `default` is supported.
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                          - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                             rule: self in ['', 'default']
                         passiveHealthCheck:
                           description: Settings for temporarily ejecting failing instances.
@@ -431,7 +427,7 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                          - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                             rule: self == ''
                         protocol:
                           description: Protocol of the upstream.

@@ -42,24 +42,22 @@ spec:
                 description: The service that these intentions protect.
                 properties:
                   name:
-                    description: Lowercase service name, or `*` for all services.
+                    description: Lowercase service name, or `*` for all services of the namespace.
                     maxLength: 128
                     minLength: 1
                     pattern: ^(\*|[a-z0-9._-]+)$
                     type: string
                   namespace:
-                    description: Consul namespace. Only `default` is supported.
-                    maxLength: 253
+                    description: Kubernetes namespace of the service, `default` for an unqualified name, or `*` for all namespaces. With qualified names, it defaults to the namespace of this object.
+                    maxLength: 63
+                    pattern: ^(\*|[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                     type: string
-                    x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
-                      rule: self in ['', 'default']
                   partition:
                     description: Consul admin partition. Only `default` is supported.
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                 required:
                 - name
@@ -117,31 +115,29 @@ spec:
                       maxLength: 512
                       type: string
                     name:
-                      description: Lowercase name of the source service, or `*` for all services.
+                      description: Lowercase name of the source service, or `*` for all services of the namespace.
                       maxLength: 128
                       minLength: 1
                       pattern: ^(\*|[a-z0-9._-]+)$
                       type: string
                     namespace:
-                      description: Consul namespace. Only `default` is supported.
-                      maxLength: 253
+                      description: Kubernetes namespace of the service, `default` for an unqualified name, or `*` for all namespaces. With qualified names, it defaults to the namespace of this object.
+                      maxLength: 63
+                      pattern: ^(\*|[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                       type: string
-                      x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
-                        rule: self in ['', 'default']
                     partition:
                       description: Consul admin partition. Only `default` is supported.
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                      - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                         rule: self in ['', 'default']
                     peer:
                       description: 'Cluster peer. Not supported: must be empty.'
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                      - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                     permissions:
                       description: Rules for HTTP requests. The first match applies. If none matches, the default intention policy applies. The destination's protocol must be `http`, `http2` or `grpc`.
@@ -270,7 +266,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                      - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                   required:
                   - name
@@ -278,12 +274,12 @@ spec:
                   x-kubernetes-validations:
                   - message: exactly one of action and permissions must be set
                     rule: has(self.action) != (has(self.permissions) && size(self.permissions) > 0)
+                  - message: the namespace * needs the name *
+                    rule: '!has(self.__namespace__) || self.__namespace__ != ''*'' || self.name == ''*'''
                 maxItems: 512
                 minItems: 1
                 type: array
-                x-kubernetes-list-map-keys:
-                - name
-                x-kubernetes-list-type: map
+                x-kubernetes-list-type: atomic
             required:
             - destination
             - sources

@@ -59,12 +59,10 @@ spec:
                       maxItems: 64
                       type: array
                     namespace:
-                      description: Consul namespace. Only `default` is supported.
-                      maxLength: 253
+                      description: Kubernetes namespace of the service, or `default` for an unqualified name. With qualified names, it defaults to the namespace of this object.
+                      maxLength: 63
+                      pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                       type: string
-                      x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
-                        rule: self in ['', 'default']
                     policy:
                       description: Consul Enterprise only. The servers reject this field.
                       type: object
@@ -74,7 +72,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                      - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                     service:
                       description: Name of the failover service.
@@ -94,25 +92,23 @@ spec:
                             maxLength: 4096
                             type: string
                           namespace:
-                            description: Consul namespace. Only `default` is supported.
-                            maxLength: 253
+                            description: Kubernetes namespace of the service, or `default` for an unqualified name. With qualified names, it defaults to the namespace of this object.
+                            maxLength: 63
+                            pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                             type: string
-                            x-kubernetes-validations:
-                            - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
-                              rule: self in ['', 'default']
                           partition:
                             description: Consul admin partition. Only `default` is supported.
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                            - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                               rule: self in ['', 'default']
                           peer:
                             description: 'Cluster peer. Not supported: must be empty.'
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                            - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                               rule: self == ''
                           service:
                             description: Name of the target service.
@@ -224,32 +220,30 @@ spec:
                     maxLength: 4096
                     type: string
                   namespace:
-                    description: Consul namespace. Only `default` is supported.
-                    maxLength: 253
+                    description: Kubernetes namespace of the service, or `default` for an unqualified name. With qualified names, it defaults to the namespace of this object.
+                    maxLength: 63
+                    pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                     type: string
-                    x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
-                      rule: self in ['', 'default']
                   partition:
                     description: Consul admin partition. Only `default` is supported.
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   peer:
                     description: 'Cluster peer. Not supported: must be empty.'
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                       rule: self == ''
                   samenessGroup:
                     description: 'Sameness group. Not supported: must be empty.'
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                       rule: self == ''
                   service:
                     description: Name of the target service.

@@ -52,12 +52,10 @@ spec:
                           pattern: ^(0|-?([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
                           type: string
                         namespace:
-                          description: Consul namespace. Only `default` is supported.
-                          maxLength: 253
+                          description: Kubernetes namespace of the service, or `default` for an unqualified name. With qualified names, it defaults to the namespace of this object.
+                          maxLength: 63
+                          pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                           type: string
-                          x-kubernetes-validations:
-                          - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
-                            rule: self in ['', 'default']
                         numRetries:
                           description: Maximum number of retries.
                           minimum: 0
@@ -67,7 +65,7 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                          - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                             rule: self in ['', 'default']
                         prefixRewrite:
                           description: Replacement for the matched path or path prefix.

@@ -44,18 +44,16 @@ spec:
                   description: A share of the requests.
                   properties:
                     namespace:
-                      description: Consul namespace. Only `default` is supported.
-                      maxLength: 253
+                      description: Kubernetes namespace of the service, or `default` for an unqualified name. With qualified names, it defaults to the namespace of this object.
+                      maxLength: 63
+                      pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                       type: string
-                      x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
-                        rule: self in ['', 'default']
                     partition:
                       description: Consul admin partition. Only `default` is supported.
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the mesh, without peers, sameness groups, namespaces and partitions'
+                      - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
                         rule: self in ['', 'default']
                     requestHeaders:
                       description: Changes to the headers of requests.

@@ -35,7 +35,9 @@ fn check_fields(schema: &Value, of: &Type, path: &str) {
                 let rule = schema["x-kubernetes-validations"][0]["rule"].as_str();
                 let is_refused = rule.is_some_and(|rule| rule.starts_with("self in ['',"));
                 // `destination` provides the entry's name.
-                assert!(is_refused || path == "service-intentions.destination", "{path}");
+                let is_destination = path == "service-intentions.destination";
+                // The operator merges a `namespace` into the name beside it.
+                assert!(is_refused || is_destination || name == "namespace", "{path}");
             }
         }
         Type::List(of) => check_fields(&schema["items"], of, path),

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
 use lictor_api::types::kubernetes::PodSettings;
 
-use crate::{annotations, claims, contract::SERVICE_PORT, pod};
+use crate::{annotations, contract::SERVICE_PORT, pod};
 
 /// Maximum length of [`PodSettings::service_ports`]. For ports beyond this limit, the sidecar
 /// connects to the application only at the pod's IP address.
@@ -45,7 +45,7 @@ pub(super) fn pod_settings(
 /// Services that select the pod. Services with the `service-ignore` label are included, because
 /// they still route connections to the pod.
 fn annotated_and_target_ports(pod: &Pod, services: &[&Service]) -> BTreeSet<u16> {
-    let selecting = services.iter().filter(|service| claims::matches_selector(service, pod));
+    let selecting = services.iter().filter(|service| pod::matches_selector(service, pod));
     let targeted = selecting.flat_map(|service| pod::target_ports(pod, service));
     let annotated = annotations::list(pod.annotations(), SERVICE_PORT).into_iter();
     let annotated = annotated.take(pod::MAX_PORTS).filter_map(|port| pod::resolve_port(pod, port));

@@ -2,7 +2,6 @@
 
 use std::{fmt, net::SocketAddr, sync::Arc};
 
-use super::settings::RequestSource;
 use crate::metrics::requests::RouteMetrics;
 
 /// The route and target of a request that ended before it had a route.
@@ -20,8 +19,8 @@ pub(super) struct RequestDetails {
 
 impl RequestDetails {
     /// Prefers the route's name for the service, because a connection can outlive a rename.
-    pub(super) fn service_name<'a>(&'a self, source: &'a RequestSource) -> &'a str {
-        self.route.as_ref().map_or(source.service.as_str(), |metrics| &*metrics.service)
+    pub(super) fn service_name<'a>(&'a self, of_connection: &'a str) -> &'a str {
+        self.route.as_ref().map_or(of_connection, |metrics| &*metrics.service)
     }
 
     pub(super) fn route_name(&self) -> &str {

@@ -149,7 +149,7 @@ impl Drop for RequestRecord {
     fn drop(&mut self) {
         let (now, outcome, span) = (Instant::now(), self.take_outcome(), self.span.take());
         let (source, details) = (&*self.source, &self.details);
-        let (side, service) = (source.side, details.service_name(source));
+        let (side, service) = (source.side, details.service_name(&source.service));
         let sample = RequestSample {
             status: self.status,
             grpc_status: self.grpc_status,

@@ -29,7 +29,7 @@ pub(super) fn log_request(
                 side = source.side.as_str(),
                 src.addr = %source.address,
                 src.identity = source.identity.as_ref().map(tracing::field::display),
-                dst.service = %details.service_name(source),
+                dst.service = %details.service_name(&source.service),
                 dst.target = details.target_name(),
                 dst.addr = details.destination.map(tracing::field::display),
                 route = details.route_name(),

@@ -249,6 +249,17 @@ fn key_rules_are_case_sensitive() {
 }
 
 #[test]
+fn namespace_intention_needs_write_access_to_every_name() {
+    let all = r#"service_prefix "" { policy = "read" intentions = "write" }"#;
+    let exception = r#"service "db.prod" { policy = "read" intentions = "read" }"#;
+    let access = Access::Intention { destination: "*.prod", write: true };
+    for (rules, is_allowed) in [(all.to_owned(), true), (format!("{all}\n{exception}"), false)] {
+        let permissions = Permissions::new([&Rules::parse(&rules).unwrap()], DefaultPolicy::Deny);
+        assert_eq!(permissions.allow(&access), is_allowed, "{rules}");
+    }
+}
+
+#[test]
 fn denying_all_services_also_denies_wildcard_intentions() {
     let permissions =
         permissions(&[r#"service_prefix "" { policy = "deny" }"#], DefaultPolicy::Allow);

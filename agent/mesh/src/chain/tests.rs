@@ -259,3 +259,17 @@ fn permissive_mode_can_be_enabled_only_while_the_mesh_entry_allows_it() {
         );
     }
 }
+
+#[test]
+fn qualified_service_differs_from_a_subset_of_the_same_spelling() {
+    let splits = json!([{ "Weight": 50, "Service": "api.prod" },
+        { "Weight": 50, "Service": "prod", "ServiceSubset": "api" }]);
+    let subset = json!({ "Kind": "service-resolver", "Name": "prod", "Subsets": { "api": {} } });
+    let entries = [http("web"), http("prod"), http("api.prod"), subset, splitter("web", splits)];
+    let chain = compile_web_chain(&entries, &ChainOverrides::default());
+    let targets = chain["Targets"].as_object().unwrap().values();
+    let names: Vec<&str> = targets.map(|target| text(target, "SNI")).collect();
+    assert_eq!(names.len(), 2, "{chain}");
+    assert!(names.contains(&"api.prod.dc1.internal.1.consul"), "{names:?}");
+    assert!(names.contains(&"api.prod.default.dc1.internal.1.consul"), "{names:?}");
+}

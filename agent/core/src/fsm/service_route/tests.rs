@@ -38,7 +38,7 @@ fn apply_changes(state: &mut State, changes: Value) -> Vec<String> {
     let (index, mut touched) = (state.index + 1, ChangedTopics::default());
     assert_eq!(fsm::apply(state, index, command, &mut touched), Response::Done);
     let service = |topic: &Topic| match topic {
-        Topic::Connect(service) => Some(service.to_string()),
+        Topic::Connect(service) if !service.as_str().starts_with('*') => Some(service.to_string()),
         _ => None,
     };
     touched.topics().filter_map(service).collect()

@@ -176,7 +176,8 @@ proptest! {
             prop_assert!(is_woken || delta == WatchResponse::default(), "{:?}", delta);
             known.retain(|id, _| !delta.removed_upstreams.contains(id));
             known.extend(delta.upstreams.into_iter().map(|it| (it.id.clone(), it)));
-            prop_assert_eq!(known.values().cloned().collect::<Vec<_>>(), diff(None, &now, 0).upstreams);
+            let all = diff(None, &now, 0).upstreams.into_iter().map(|it| (it.id.clone(), it));
+            prop_assert_eq!(&known, &all.collect::<BTreeMap<_, _>>());
             for service in state.catalog.mesh(None).services().map(|it| it.as_str()) {
                 let is_allowed = crate::intention::permits(&state.config_entries, "a.x", service, default_allow);
                 prop_assert!(!is_allowed || known.contains_key(&format!("{service}:virtual")), "{}", service);

@@ -120,7 +120,7 @@ fn service_change_dirties_pods_that_the_old_or_new_selector_matches() {
     }
     assert_eq!(view.take_pods(usize::MAX).len(), 4);
     let service = |color: &str| -> Service {
-        let metadata = json!({"namespace": "shop", "name": "web"});
+        let metadata = json!({"namespace": "shop", "name": "front"});
         let spec = json!({"selector": {"app": "web", "color": color}});
         serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap()
     };

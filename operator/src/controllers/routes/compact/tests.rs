@@ -90,7 +90,7 @@ fn ignored_service_has_route_but_no_mesh_name() {
             .candidate_mesh_names
     };
     assert!(names(false).is_empty());
-    assert_eq!(names(true), ["web-shop", "web"]);
+    assert_eq!(names(true), ["web-shop", "web", "web.shop"]);
 }
 
 #[test]
