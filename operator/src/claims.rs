@@ -426,6 +426,9 @@ pub fn check_claim(
     }
     let account = pod::service_account(pod);
     if !matches_name(account) {
+        let short =
+            naming.without_suffix(&service, &namespace).filter(|_| naming == Naming::Qualified);
+        let service = short.unwrap_or(&service).to_owned();
         return Err(ClaimError::NotQualified { service, account: account.to_owned(), namespace });
     }
     if !pod::has_own_account(pod) {

@@ -18,16 +18,19 @@ use kube::{Resource as _, ResourceExt as _};
 use lictor_api::{
     NodeName,
     contract::{
-        ANNOTATION_SERVICE, ANNOTATION_SERVICES, META_K8S_CLUSTER, META_K8S_NAMESPACE,
-        META_K8S_SERVICE_NAME, META_MANAGED_BY, META_POD_NAME, META_POD_UID, OPERATOR,
-        POD_PROXY_PORT, REDIRECTED_PORT, SIDECAR_PROXY_SUFFIX,
+        ANNOTATION_PORTS, ANNOTATION_SERVICE, ANNOTATION_SERVICES, ANNOTATION_UPSTREAMS,
+        META_K8S_CLUSTER, META_K8S_NAMESPACE, META_K8S_SERVICE_NAME, META_MANAGED_BY,
+        META_POD_NAME, META_POD_UID, OPERATOR, POD_PROXY_PORT, REDIRECTED_PORT,
+        SIDECAR_PROXY_SUFFIX,
     },
     names::fold,
+    namespace,
     types::{
         catalog::{ConnectProxyConfig, Locality, Node, NodeService, ServiceKind, ServicePort},
         health::CheckStatus,
         kubernetes::{EndpointProxy, POD_SETTINGS_KEY, PORT_PROTOCOLS_KEY, PodSettings},
     },
+    upstream::{self, Upstream},
 };
 
 use self::{
@@ -136,8 +139,7 @@ pub fn desired_state(
     let mut notice = |reason, note| {
         desired.notices.push(Notice { about: pod.object_ref(&()), reason, note });
     };
-    annotation_edit_warnings(pod).for_each(|note| notice("InvalidAnnotation", note));
-    identity.rename_warning(owners).into_iter().for_each(|it| notice("ServiceNameChanges", it));
+    pod_warnings(pod, &identity, owners).for_each(|(reason, note)| notice(reason, note));
     let mut instances = Vec::new();
     for (at, (name, public_port)) in names.iter().zip(POD_PROXY_PORT..).enumerate() {
         if !name.ambiguous.is_empty() {
@@ -197,6 +199,18 @@ pub fn desired_state(
     desired
 }
 
+/// Returns the reason and the text of each warning that does not affect the registration.
+fn pod_warnings(
+    pod: &Pod,
+    identity: &PodIdentity<'_>,
+    owners: &Owners,
+) -> impl Iterator<Item = (&'static str, String)> {
+    annotation_edit_warnings(pod)
+        .map(|note| ("InvalidAnnotation", note))
+        .chain(unknown_namespace_warning(pod, owners).map(|note| ("UnknownNamespace", note)))
+        .chain(identity.rename_warning(owners).map(|note| ("ServiceNameChanges", note)))
+}
+
 /// Returns warnings about annotations that were edited after the pod was created. The webhook
 /// rejects invalid annotations, so only a later edit can introduce one. The sidecar keeps using the
 /// last valid value.
@@ -213,6 +227,25 @@ fn service_list_edit_warning(pod: &Pod) -> Option<String> {
     let (now, before) = (list(ANNOTATION_SERVICE), list(ANNOTATION_SERVICES));
     let is_edited = now != before && now.len().max(before.len()) > 1;
     is_edited.then(|| format!("{ANNOTATION_SERVICE}: {:?} applies only to new pods", now.join(",")))
+}
+
+/// Returns a warning if an upstream names a namespace that owns nothing, which suggests a typo.
+fn unknown_namespace_warning(pod: &Pod, owners: &Owners) -> Option<String> {
+    let annotation = |name| annotations::get(pod.annotations(), name);
+    let ports = annotation(ANNOTATION_PORTS).unwrap_or_default();
+    let upstreams = upstream::parse_in_pod(annotation(ANNOTATION_UPSTREAMS)?, ports).ok()?;
+    upstreams.iter().find_map(|Upstream { service, .. }| {
+        let given = fold(upstream::split_namespace_label(service)?.1);
+        let is_known = given == namespace::DEFAULT
+            || claims::is_qualified(owners, &given)
+            || owners.values().any(|owner| *owner == given);
+        (!is_known).then(|| {
+            format!(
+                "upstream {service}: namespace {given:?} is unknown to the mesh; check its spelling \
+                 in the annotation {ANNOTATION_UPSTREAMS}"
+            )
+        })
+    })
 }
 
 fn ambiguous_service_message(name: &Name) -> String {

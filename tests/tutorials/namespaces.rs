@@ -47,7 +47,7 @@ fn register(agent: &Agent, name: &str) {
 fn commands_accept_and_report_qualified_names() {
     let agent = Agent::dev(json!({ "default_intention_policy": "deny" }));
     assert_eq!(agent.put("/v1/internal/qualified-namespaces/prod", ""), "true");
-    agent.cli_stdout(&["claims", "qualify", "staging"]);
+    assert_eq!(agent.put("/v1/internal/qualified-namespaces/staging", ""), "true");
     agent.cli_stdout(&["claims", "set", "cart", "shop"]);
     for name in ["api.prod", "db.prod", "api.staging"] {
         register(&agent, name);
@@ -64,6 +64,9 @@ fn commands_accept_and_report_qualified_names() {
     for (command, expected) in [
         ("claims", "qualified namespace"),
         ("intention check api.prod prod/db", "Allowed"),
+        ("intention check api.prod db.svc.prod.ns", "Allowed"),
+        ("intention check api.prod db", "db means db.prod"),
+        ("claims qualify shpo", "owns no service name"),
         ("intention check staging/api db.prod", "Denied"),
         ("intention get staging/* prod/db", "*.staging"),
         ("intention match prod/db", "*.staging => db.prod (deny)\n*.prod => *.prod (allow)"),

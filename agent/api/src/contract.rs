@@ -58,6 +58,9 @@ pub const META_K8S_SERVICE_NAME: &str = "k8s-service-name";
 pub const META_K8S_CLUSTER: &str = "k8s-cluster";
 /// Config entry meta key for the custom resource that defines the entry, as `namespace/name`.
 pub const META_K8S_RESOURCE: &str = "k8s-resource";
+/// Meta key of intentions from a namespace without qualified names. Lists the sources that have a
+/// `namespace` field and do not simply allow. They keep their meaning if the namespace is converted.
+pub const META_K8S_PINNED_SOURCES: &str = "k8s-pinned-sources";
 /// Service meta key for the program that registered the instance. Servers treat an instance as a
 /// pod only if the operator registered it.
 pub const META_MANAGED_BY: &str = "managed-by";

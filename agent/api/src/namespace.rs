@@ -111,6 +111,12 @@ pub fn qualify_reference<'a>(name: &'a str, own: &str) -> Cow<'a, str> {
     }
 }
 
+/// Splits a name that a qualified namespace writes as `db.shop`, unless a namespace has claimed that
+/// exact name. `shop` may have unqualified names, or may be a typo.
+pub fn split_unclaimed(name: &str, is_claimed: impl Fn(&str) -> bool) -> Option<(&str, &str)> {
+    split(name).filter(|_| !is_claimed(&fold(name)))
+}
+
 /// Returns the pattern for all services of `namespace`, such as `*.prod`.
 pub fn wildcard(namespace: &str) -> String {
     format!("{ANY}.{namespace}")

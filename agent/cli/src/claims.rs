@@ -85,7 +85,8 @@ namespace shop becomes web.shop. Label the namespace first. The token needs oper
 
 The servers refuse while the namespace has registered pods. They also refuse while an intention
 from outside the namespace restricts or protects an old name, and has no counterpart for the new
-name. With -force, running pods are renamed: calls can fail, and deny intentions can lapse.
+name. The namespace's own deny sources for other namespaces need a namespace field. With -force,
+running pods are renamed: calls can fail, and deny intentions can lapse.
 
 Example:
   kubectl label namespace shop lictor.dev/qualified-names=true

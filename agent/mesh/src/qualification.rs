@@ -5,11 +5,11 @@
 //! rights.
 
 use lictor_api::{
-    contract::{META_K8S_NAMESPACE, META_K8S_RESOURCE, META_POD_UID},
+    contract::{META_K8S_NAMESPACE, META_K8S_PINNED_SOURCES, META_K8S_RESOURCE, META_POD_UID},
     namespace::{self, Pattern, is_namespace_name, qualify, wildcard},
     types::{
         claim::{Claim, ClaimChanges, ClaimedBy},
-        intention::ServiceIntentions,
+        intention::{IntentionAction, ServiceIntentions},
     },
 };
 use lictor_core::{
@@ -43,6 +43,21 @@ pub enum QualificationError {
     )]
     OwnsNames { namespace: String, service: String },
     #[error(
+        "namespace {0:?} owns no service name, so there is nothing to convert; check its spelling, \
+         or give it the label lictor.dev/qualified-names=true"
+    )]
+    NothingToConvert(String),
+    #[error(
+        "namespace {namespace:?} has intentions for {destination:?}, which is not its service; an \
+         administrators' namespace cannot be converted, so move these intentions first"
+    )]
+    Administrative { namespace: String, destination: String },
+    #[error(
+        "the source {source_name:?} of the intentions for {destination} would mean another service \
+         after the conversion; add a namespace field to it first, or accept the change with -force"
+    )]
+    SourceChanges { source_name: String, destination: String },
+    #[error(
         "service {service:?} has the suffix of namespace {namespace:?} but does not belong to it; \
          remove that service and run \"lictor claims release {service}\", or move it into the \
          namespace with \"lictor claims set {service} {namespace}\""
@@ -50,7 +65,7 @@ pub enum QualificationError {
     SuffixInUse { namespace: String, service: String },
     #[error(
         "namespace {namespace:?} has pods of {service:?}, and deny intentions would lapse while \
-         they are renamed; scale its workloads to zero, or accept that with -force"
+         they are renamed; scale its workloads to zero and wait until their pods are gone"
     )]
     HasPods { namespace: String, service: String },
     #[error(
@@ -95,8 +110,14 @@ pub fn qualify_command(
             let (namespace, service) = (namespace.to_owned(), service.clone());
             return Err(QualificationError::OwnsNames { namespace, service });
         }
-        (_, Conversion::IfSafe) => check_conversion(state, namespace, &old)?,
-        _ => {}
+        (None, Conversion::Never) => {}
+        (None, _) => return Err(QualificationError::NothingToConvert(namespace.to_owned())),
+        (_, Conversion::Forced) => check_not_administrative(state, namespace)?,
+        (_, Conversion::IfSafe) => {
+            check_not_administrative(state, namespace)?;
+            check_own_sources(state, namespace)?;
+            check_conversion(state, namespace, &old)?;
+        }
     }
     if let Some(service) = find_foreign_name(state, namespace) {
         return Err(QualificationError::SuffixInUse { namespace: namespace.to_owned(), service });
@@ -167,6 +188,44 @@ fn find_foreign_name(state: &State, namespace: &str) -> Option<String> {
         }
     };
     names.find(is_foreign).map(str::to_owned)
+}
+
+/// After a conversion, the namespace's resources would protect its own names instead of the mesh.
+fn check_not_administrative(state: &State, namespace: &str) -> Result<(), QualificationError> {
+    let is_foreign = |name: &str| {
+        Pattern::parse(name).is_wildcard()
+            || state.claims.owner(name).is_some_and(|it| it != namespace)
+    };
+    let mut own =
+        state.config_entries.intentions().filter(|entry| is_resource_in(entry, namespace));
+    own.find(|entry| is_foreign(&entry.name)).map_or(Ok(()), |entry| {
+        let (namespace, destination) = (namespace.to_owned(), entry.name.clone());
+        Err(QualificationError::Administrative { namespace, destination })
+    })
+}
+
+/// Checks that the namespace's resources restrict no other namespace's service by a short name.
+fn check_own_sources(state: &State, namespace: &str) -> Result<(), QualificationError> {
+    let own = state.config_entries.intentions().filter(|entry| is_resource_in(entry, namespace));
+    let changes = |IntentionRef { entry, source }: &IntentionRef<'_>| {
+        let pinned = entry.meta.get(META_K8S_PINNED_SOURCES);
+        let keeps_meaning = match Pattern::parse(&source.name) {
+            // A deny for `*` still covers all namespaces, but permissions do not.
+            Pattern::Any => source.permissions.is_empty(),
+            pattern => {
+                pattern.is_wildcard()
+                    || source.name.contains('.')
+                    || state.claims.owner(&source.name) == Some(namespace)
+            }
+        };
+        source.action != Some(IntentionAction::Allow)
+            && !keeps_meaning
+            && !pinned.is_some_and(|names| names.split(',').any(|name| name == source.name))
+    };
+    intention::list(own).into_iter().find(changes).map_or(Ok(()), |it| {
+        let (source_name, destination) = (it.source.name.clone(), it.entry.name.clone());
+        Err(QualificationError::SourceChanges { source_name, destination })
+    })
 }
 
 /// Checks that no deny intention lapses if `namespace` gives up the names in `old`.

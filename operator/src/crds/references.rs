@@ -31,6 +31,8 @@ pub struct Resolved {
     /// Whether the problem affects the destination of traffic or of intentions. Such a resource must
     /// not be stored, because another namespace could claim the name.
     pub is_unusable: bool,
+    /// The value of [`lictor_api::contract::META_K8S_PINNED_SOURCES`].
+    pub pinned_sources: Vec<String>,
 }
 
 /// The path of the objects that refer to a service, and their field with its name. The step `*`
@@ -64,7 +66,8 @@ pub fn resolve(
     owners: &Owners,
 ) -> Resolved {
     let is_qualified = is_qualified(owners, namespace);
-    let mut resolver = Resolver { namespace, is_qualified, owners, problem: None };
+    let mut resolver =
+        Resolver { namespace, is_qualified, owners, problem: None, pinned_sources: Vec::new() };
     let mut spec = spec.clone();
     let mut is_unusable = false;
     if kind.entry == SERVICE_INTENTIONS {
@@ -80,7 +83,13 @@ pub fn resolve(
     let names_service = kind.is_chain_kind() || kind.entry == SERVICE_DEFAULTS;
     let name =
         if names_service { resolver.resolve_in_own_namespace(name) } else { name.to_owned() };
-    Resolved { name, spec, problem: resolver.problem, is_unusable }
+    Resolved {
+        name,
+        spec,
+        problem: resolver.problem,
+        is_unusable,
+        pinned_sources: resolver.pinned_sources,
+    }
 }
 
 /// Calls `rewrite` for each JSON object at `path`. Keys are compared as the servers compare them.
@@ -111,9 +120,17 @@ struct Resolver<'a> {
     is_qualified: bool,
     owners: &'a Owners,
     problem: Option<String>,
+    pinned_sources: Vec<String>,
 }
 
 impl Resolver<'_> {
+    /// Returns the name and the namespace of a reference. With qualified names, `db.shop` is short
+    /// for the name `db` and the namespace `shop`.
+    fn split<'a>(&self, name: &'a str, namespace: &'a str) -> (&'a str, &'a str) {
+        let dotted = namespace::split_unclaimed(name, |name| self.owners.contains_key(name));
+        dotted.filter(|_| self.is_qualified && namespace.is_empty()).unwrap_or((name, namespace))
+    }
+
     /// Replaces the name in `object[field]` and the `namespace` field with a catalog name.
     fn rewrite(&mut self, object: &mut Map<String, Value>, field: &str, own: Option<&str>) {
         let namespace = take_text(object, "namespace");
@@ -125,8 +142,9 @@ impl Resolver<'_> {
         let own = own.filter(|_| is_elsewhere).unwrap_or_default();
         let name = if given.is_empty() { own } else { &given };
         if !name.is_empty() {
-            let resolved = self.resolve(name, &namespace);
-            let resolved = resolved.unwrap_or_else(|| qualify(name, &namespace).into_owned());
+            let (name, namespace) = self.split(name, &namespace);
+            let resolved = self.resolve(name, namespace);
+            let resolved = resolved.unwrap_or_else(|| qualify(name, namespace).into_owned());
             object.insert(field.to_owned(), resolved.into());
         }
     }

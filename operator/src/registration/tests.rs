@@ -403,3 +403,18 @@ fn instances_inherit_node_locality() {
         assert_eq!(instance.service.locality.as_deref(), Some(&place));
     }
 }
+
+#[test]
+fn warns_about_an_upstream_in_an_unknown_namespace() {
+    for (namespace, is_warned) in [("shop", false), ("default", false), ("shpo", true)] {
+        let mut pod = Pod::clone(&pod("web-0", "shop", json!({})));
+        let key = "lictor.dev/connect-service-upstreams".to_owned();
+        pod.annotations_mut().insert(key, format!("db.svc.{namespace}.ns:5432"));
+        let notices = desired_with_services(&pod, None, &[service("shop")]).notices;
+        assert_eq!(
+            notices.iter().any(|it| it.reason == "UnknownNamespace"),
+            is_warned,
+            "{namespace}"
+        );
+    }
+}

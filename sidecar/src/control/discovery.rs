@@ -212,7 +212,7 @@ fn report_unsupported(now: &Snapshot, state: &State) {
         };
         let (service, bind) = (&target.service, target.bind.as_ref());
         tracing::warn!(upstream = %service, addr = bind.map(tracing::field::display), %reason,
-            "upstream is not supported, rejecting its connections");
+            "upstream cannot be used, rejecting its connections");
         let outcome = Outcome::because(Class::Unsupported, reason);
         state.failures.record_failure(Side::Outbound, service, None, None, &outcome);
     }

@@ -88,7 +88,10 @@ impl NameOwners {
     pub(crate) fn resolve_upstream(&self, text: &str, source: &str) -> String {
         match self.qualified_namespace_of(source) {
             Some(own) if text != ANY && split_explicit_namespace(text).is_none() => {
-                namespace::qualify_reference(text, own).into_owned()
+                match namespace::split_unclaimed(text, |name| self.owner(name).is_some()) {
+                    Some((name, space)) if name != ANY => self.resolve(&format!("{space}/{name}")),
+                    _ => namespace::qualify_reference(text, own).into_owned(),
+                }
             }
             _ => self.resolve(text),
         }

@@ -234,9 +234,8 @@ receives it. Use lictor explain to also follow routes and rewrites.";
             vec![("source", self.source.as_str()), ("destination", self.destination.as_str())];
         query.extend(request.iter().map(|(name, value)| (*name, value.as_str())));
         let subject = if request.is_empty() { "connection" } else { "request" };
-        let decision: IntentionDecision = self
-            .api
-            .client()?
+        let client = self.api.client()?;
+        let decision: IntentionDecision = client
             .get_json("/v1/connect/intentions/check", &query)
             .await
             .with_context(|| format!("Error checking the {subject}"))?;
@@ -247,6 +246,16 @@ receives it. Use lictor explain to also follow routes and rewrites.";
         output::print_line(if decision.allowed { "Allowed" } else { "Denied" });
         if !request.is_empty() {
             print_request_details(&decision);
+        }
+        if self.source.contains(['.', '/']) {
+            let (owners, given) = (NameOwners::fetch(&client).await, &self.destination);
+            let own = owners.resolve_upstream(given, &owners.resolve(&self.source));
+            if own != owners.resolve(given) {
+                output::print_error_line(format!(
+                    "Note: this is the result for the catalog name {given}. In the source's \
+                     upstreams, {given} means {own}."
+                ));
+            }
         }
         Ok(if decision.allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }

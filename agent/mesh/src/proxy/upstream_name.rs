@@ -30,10 +30,18 @@ pub(super) fn resolve<'a>(
         return resolve_in_namespace(state, topics, service, namespace).map(Cow::Owned);
     }
     let own = namespace::split(caller).map(|(_, namespace)| namespace);
-    Ok(match own.filter(|own| is_qualified(state, topics, own)) {
-        Some(own) => qualify_reference(written, own),
-        None => Cow::Borrowed(written),
-    })
+    let Some(own) = own.filter(|own| is_qualified(state, topics, own)) else {
+        return Ok(Cow::Borrowed(written));
+    };
+    if written.contains('.') {
+        topics.add(Topic::Claim(service_key(written)));
+    }
+    match namespace::split_unclaimed(written, |name| state.claims.get(name).is_some()) {
+        Some((service, other)) => {
+            resolve_in_namespace(state, topics, service, other).map(Cow::Owned)
+        }
+        None => Ok(qualify_reference(written, own)),
+    }
 }
 
 fn is_qualified(state: &State, topics: &mut WatchSet, namespace: &str) -> bool {

@@ -7,7 +7,10 @@
 //! created by another client, and the operator does not change it.
 
 use lictor_api::{
-    contract::{CONSUL_PREFIX, META_K8S_CLUSTER, META_K8S_RESOURCE, META_SYNTHETIC_NODE},
+    contract::{
+        CONSUL_PREFIX, META_K8S_CLUSTER, META_K8S_PINNED_SOURCES, META_K8S_RESOURCE,
+        META_SYNTHETIC_NODE,
+    },
     names::fold,
     types::config_entry::{ConfigEntry, text},
     wire::same_key,
@@ -23,6 +26,9 @@ use crate::{
     crds::REGISTRATION,
     servers::{Entry, RegisteredInstance},
 };
+
+/// The servers' limit for a value in an entry's metadata.
+const MAX_META_VALUE_BYTES: usize = 512;
 
 /// Returns the name of an object's entry, in the format of [`key`].
 pub fn name(object: &Object) -> String {
@@ -133,6 +139,14 @@ fn meta(object: &Object, config: &Config) -> Map<String, Value> {
     say(&format!("{CONSUL_PREFIX}{META_SOURCE_DATACENTER}"), &config.datacenter);
     say(META_K8S_CLUSTER, &config.cluster);
     say(META_K8S_RESOURCE, &object.resource());
+    let pinned = object.resolved.iter().flat_map(|resolved| &resolved.pinned_sources);
+    // A source that does not fit only makes the servers refuse a conversion without `-force`.
+    let mut room = MAX_META_VALUE_BYTES;
+    let fits = |name: &&String| room.checked_sub(name.len() + 1).map(|left| room = left).is_some();
+    let pinned: Vec<&str> = pinned.take_while(fits).map(String::as_str).collect();
+    if !pinned.is_empty() {
+        say(META_K8S_PINNED_SOURCES, &pinned.join(","));
+    }
     meta
 }
 

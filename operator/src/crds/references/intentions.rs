@@ -60,6 +60,9 @@ fn resolve_sources(resolver: &mut Resolver<'_>, sources: &mut Vec<Value>) {
         let Some(fields) = source.as_object_mut() else { return true };
         let namespace = take_text(fields, "namespace");
         let names = source_names(resolver, source, &namespace, has_mesh_wide_source);
+        if !resolver.is_qualified && !namespace.is_empty() && text(source, "action") != "allow" {
+            resolver.pinned_sources.extend(names.written.iter().chain(&names.members).cloned());
+        }
         let renamed = |name: String| {
             let mut source = source.clone();
             source["name"] = name.into();
@@ -80,7 +83,8 @@ fn source_names(
     namespace: &str,
     has_mesh_wide_source: bool,
 ) -> SourceNames {
-    let (name, action, owners) = (text(source, "name"), text(source, "action"), resolver.owners);
+    let (name, namespace) = resolver.split(text(source, "name"), namespace);
+    let (action, owners) = (text(source, "action"), resolver.owners);
     let written = |name: &str| SourceNames { written: Some(name.to_owned()), ..Default::default() };
     let claimed = || owners.iter().filter(|(name, _)| !is_namespace_record(name));
     // Users write a deny for `*` to keep everyone else out, which includes other namespaces.

@@ -54,6 +54,11 @@ fn resolves_intention_sources() {
         ("prod", &["deny *", "allow */*"], &["deny *.prod", "allow *"]),
         ("prod", &["allow default/*"], &["allow *.default", "allow a.v1"]),
         ("prod", &["allow shop/web"], &["allow web"]),
+        (
+            "prod",
+            &["allow web.shop", "allow a.v1", "allow default/b.v1"],
+            &["allow web", "allow a.v1", "allow b.v1"],
+        ),
         ("prod", &["deny shop/web"], &["deny web", "deny web.shop"]),
         ("prod", &["allow shop/*", "deny shop/db"], &["deny db", "allow web", "deny db.shop"]),
         ("prod", &["deny shop/*"], &["deny db", "deny web", "deny *.shop"]),
@@ -78,6 +83,7 @@ fn sources_are_unchanged_without_qualified_namespaces() {
 fn unknown_source_is_denied_and_reported() {
     for (written, expected, text) in [
         ("allow prdo/web", "deny web.prdo", r#"namespace "prdo" is unknown"#),
+        ("deny web.prdo", "deny web.prdo", r#"namespace "prdo" is unknown"#),
         ("allow prdo/*", "deny *.prdo", r#"namespace "prdo" is unknown"#),
         ("allow bank/web", "deny web.bank", r#"namespace "bank" has no service "web""#),
     ] {

@@ -75,3 +75,27 @@ async fn conversion_waits_until_deny_intentions_cover_the_new_names() {
     agent.check(check, "", 200, &[], r#"{"Allowed":false}"#).await;
     agent.stop().await;
 }
+
+#[tokio::test]
+async fn conversion_waits_until_own_resources_keep_their_meaning() {
+    let agent = TestAgent::start().await;
+    let convert = format!("{QUALIFY_SHOP}?convert");
+    assert_conflict(&agent, &convert, "", "nothing to convert").await;
+    let made = r#"{"Made":[{"Service":"web","Namespace":"shop"}]}"#;
+    agent.check("PUT /v1/internal/claims", made, 200, &[], "true").await;
+    let mesh_wide = r#"{"Kind":"service-intentions","Name":"*","Meta":{"k8s-resource":"shop/all"},
+        "Sources":[{"Name":"*","Action":"deny"}]}"#;
+    agent.check("PUT /v1/config", mesh_wide, 200, &[], "true").await;
+    assert_conflict(&agent, &format!("{convert}&force"), "", "administrators' namespace").await;
+    agent.send("DELETE /v1/config/service-intentions/*", "").await;
+    let short = r#"{"Kind":"service-intentions","Name":"web","Meta":{"k8s-resource":"shop/web"},
+        "Sources":[{"Name":"bad","Action":"deny"}]}"#;
+    agent.check("PUT /v1/config", short, 200, &[], "true").await;
+    assert_conflict(&agent, &convert, "", r#"the source "bad""#).await;
+    let pinned = r#"{"Kind":"service-intentions","Name":"web",
+        "Meta":{"k8s-resource":"shop/web","k8s-pinned-sources":"bad"},
+        "Sources":[{"Name":"bad","Action":"deny"},{"Name":"*","Action":"deny"}]}"#;
+    agent.check("PUT /v1/config", pinned, 200, &[], "true").await;
+    agent.check(&convert, "", 200, &[], "true").await;
+    agent.stop().await;
+}

@@ -22,6 +22,7 @@ use lictor_api::{
         },
         intention::{Intention, ServiceIntentions, SourceIntention},
     },
+    upstream::split_namespace_label,
     wire::{self, DecodeError},
 };
 use lictor_core::{
@@ -360,9 +361,11 @@ fn required_parameter<'a>(
         .ok_or(HttpError::MissingParameter(parameter))
 }
 
-/// Returns the catalog name for `name`, `namespace/name` or `default/namespace/name`.
+/// Returns the catalog name for `name`, `namespace/name`, `default/namespace/name` or
+/// `name.svc.namespace.ns`.
 fn service_name(cx: &Context, parameter: &'static str, text: &str) -> Result<String, HttpError> {
-    let found = match text.split('/').collect::<Vec<_>>()[..] {
+    let labeled = split_namespace_label(text).map(|(name, namespace)| vec![namespace, name]);
+    let found = match labeled.unwrap_or_else(|| text.split('/').collect())[..] {
         [name] => Some(name.to_owned()),
         [namespace, name] | ["default", namespace, name] => match (namespace, name) {
             (namespace::DEFAULT, _) | (ANY, ANY) => Some(name.to_owned()),

@@ -47,6 +47,8 @@ fn upstream_name_never_falls_back_to_another_namespace() {
         ("web.test", "db.prod", Some("db.prod")),
         ("web.test", "db.svc.default.ns", Some("db")),
         ("web.test", "cart.svc.shop.ns", Some("cart")),
+        ("web.test", "cart.shop", Some("cart")),
+        ("web.test", "db.vms", Some("db.vms")),
         ("web.test", "db.svc.shop.ns", None),
         ("web.test", "db.svc.bank.ns", None),
         ("web", "db.svc.vms.ns", Some("db.vms")),

@@ -50,3 +50,16 @@ async fn resources_configure_only_the_names_of_their_own_namespace() {
         assert_eq!(decisive.unwrap().reason, reason, "{}", object.resource());
     }
 }
+
+#[tokio::test]
+async fn entry_lists_the_deny_sources_that_survive_a_conversion() {
+    let sources = json!([{"name": "vm", "namespace": "default", "action": "deny"},
+        {"name": "short", "action": "deny"}, {"name": "api", "namespace": "shop", "action": "allow"}]);
+    let spec = json!({"destination": {"name": "web"}, "sources": sources});
+    let mut fixture = fixture(200, &[object("ServiceIntentions", "shop/web", spec)]).await;
+    fixture.controller.reconcile().await;
+    assert_eq!(
+        fixture.stored_entry("service-intentions", "web")["Meta"]["k8s-pinned-sources"],
+        "vm"
+    );
+}
