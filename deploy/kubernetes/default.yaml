@@ -1241,8 +1241,8 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh,
-                        without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness
+                        groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   node:
                     description: Ignored. The check always belongs to this Registration's
@@ -1262,8 +1262,8 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh,
-                        without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness
+                        groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   serviceId:
                     description: Ignored. The check always belongs to this Registration's
@@ -1328,8 +1328,8 @@ spec:
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:
-                - message: 'is not supported: a service has one name in the mesh,
-                    without peers, sameness groups, namespaces and partitions'
+                - message: 'is not supported: the mesh has no peers, sameness groups
+                    or partitions, and a Registration has no namespace'
                   rule: self in ['', 'default']
               service:
                 description: The service instance to register.
@@ -1376,16 +1376,16 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh,
-                        without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness
+                        groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   partition:
                     description: Consul admin partition. Only `default` is supported.
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh,
-                        without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness
+                        groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   port:
                     description: Port of the instance.
@@ -1826,20 +1826,19 @@ spec:
                         maxLength: 4096
                         type: string
                       namespace:
-                        description: Consul namespace. Only `default` is supported.
-                        maxLength: 253
+                        description: Kubernetes namespace of the service, or `default`
+                          for an unqualified name. With qualified names, it defaults
+                          to the namespace of this object.
+                        maxLength: 63
+                        pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                         type: string
-                        x-kubernetes-validations:
-                        - message: 'is not supported: a service has one name in the
-                            mesh, without peers, sameness groups, namespaces and partitions'
-                          rule: self in ['', 'default']
                       partition:
                         description: Consul admin partition. Only `default` is supported.
                         maxLength: 253
                         type: string
                         x-kubernetes-validations:
-                        - message: 'is not supported: a service has one name in the
-                            mesh, without peers, sameness groups, namespaces and partitions'
+                        - message: 'is not supported: the mesh has no peers, sameness
+                            groups or partitions, and a Registration has no namespace'
                           rule: self in ['', 'default']
                       passiveHealthCheck:
                         description: Settings for temporarily ejecting failing instances.
@@ -1877,8 +1876,8 @@ spec:
                         maxLength: 253
                         type: string
                         x-kubernetes-validations:
-                        - message: 'is not supported: a service has one name in the
-                            mesh, without peers, sameness groups, namespaces and partitions'
+                        - message: 'is not supported: the mesh has no peers, sameness
+                            groups or partitions, and a Registration has no namespace'
                           rule: self == ''
                       protocol:
                         description: Protocol of the upstream.
@@ -1937,22 +1936,19 @@ spec:
                           maxLength: 4096
                           type: string
                         namespace:
-                          description: Consul namespace. Only `default` is supported.
-                          maxLength: 253
+                          description: Kubernetes namespace of the service, or `default`
+                            for an unqualified name. With qualified names, it defaults
+                            to the namespace of this object.
+                          maxLength: 63
+                          pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                           type: string
-                          x-kubernetes-validations:
-                          - message: 'is not supported: a service has one name in
-                              the mesh, without peers, sameness groups, namespaces
-                              and partitions'
-                            rule: self in ['', 'default']
                         partition:
                           description: Consul admin partition. Only `default` is supported.
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: a service has one name in
-                              the mesh, without peers, sameness groups, namespaces
-                              and partitions'
+                          - message: 'is not supported: the mesh has no peers, sameness
+                              groups or partitions, and a Registration has no namespace'
                             rule: self in ['', 'default']
                         passiveHealthCheck:
                           description: Settings for temporarily ejecting failing instances.
@@ -1990,9 +1986,8 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: a service has one name in
-                              the mesh, without peers, sameness groups, namespaces
-                              and partitions'
+                          - message: 'is not supported: the mesh has no peers, sameness
+                              groups or partitions, and a Registration has no namespace'
                             rule: self == ''
                         protocol:
                           description: Protocol of the upstream.
@@ -2110,26 +2105,26 @@ spec:
                 description: The service that these intentions protect.
                 properties:
                   name:
-                    description: Lowercase service name, or `*` for all services.
+                    description: Lowercase service name, or `*` for all services of
+                      the namespace.
                     maxLength: 128
                     minLength: 1
                     pattern: ^(\*|[a-z0-9._-]+)$
                     type: string
                   namespace:
-                    description: Consul namespace. Only `default` is supported.
-                    maxLength: 253
+                    description: Kubernetes namespace of the service, `default` for
+                      an unqualified name, or `*` for all namespaces. With qualified
+                      names, it defaults to the namespace of this object.
+                    maxLength: 63
+                    pattern: ^(\*|[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                     type: string
-                    x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh,
-                        without peers, sameness groups, namespaces and partitions'
-                      rule: self in ['', 'default']
                   partition:
                     description: Consul admin partition. Only `default` is supported.
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh,
-                        without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness
+                        groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                 required:
                 - name
@@ -2191,34 +2186,33 @@ spec:
                       type: string
                     name:
                       description: Lowercase name of the source service, or `*` for
-                        all services.
+                        all services of the namespace.
                       maxLength: 128
                       minLength: 1
                       pattern: ^(\*|[a-z0-9._-]+)$
                       type: string
                     namespace:
-                      description: Consul namespace. Only `default` is supported.
-                      maxLength: 253
+                      description: Kubernetes namespace of the service, `default`
+                        for an unqualified name, or `*` for all namespaces. With qualified
+                        names, it defaults to the namespace of this object.
+                      maxLength: 63
+                      pattern: ^(\*|[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                       type: string
-                      x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the
-                          mesh, without peers, sameness groups, namespaces and partitions'
-                        rule: self in ['', 'default']
                     partition:
                       description: Consul admin partition. Only `default` is supported.
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the
-                          mesh, without peers, sameness groups, namespaces and partitions'
+                      - message: 'is not supported: the mesh has no peers, sameness
+                          groups or partitions, and a Registration has no namespace'
                         rule: self in ['', 'default']
                     peer:
                       description: 'Cluster peer. Not supported: must be empty.'
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the
-                          mesh, without peers, sameness groups, namespaces and partitions'
+                      - message: 'is not supported: the mesh has no peers, sameness
+                          groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                     permissions:
                       description: Rules for HTTP requests. The first match applies.
@@ -2357,8 +2351,8 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the
-                          mesh, without peers, sameness groups, namespaces and partitions'
+                      - message: 'is not supported: the mesh has no peers, sameness
+                          groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                   required:
                   - name
@@ -2367,12 +2361,13 @@ spec:
                   - message: exactly one of action and permissions must be set
                     rule: has(self.action) != (has(self.permissions) && size(self.permissions)
                       > 0)
+                  - message: the namespace * needs the name *
+                    rule: '!has(self.__namespace__) || self.__namespace__ != ''*''
+                      || self.name == ''*'''
                 maxItems: 512
                 minItems: 1
                 type: array
-                x-kubernetes-list-map-keys:
-                - name
-                x-kubernetes-list-type: map
+                x-kubernetes-list-type: atomic
             required:
             - destination
             - sources
@@ -2498,13 +2493,12 @@ spec:
                       maxItems: 64
                       type: array
                     namespace:
-                      description: Consul namespace. Only `default` is supported.
-                      maxLength: 253
+                      description: Kubernetes namespace of the service, or `default`
+                        for an unqualified name. With qualified names, it defaults
+                        to the namespace of this object.
+                      maxLength: 63
+                      pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                       type: string
-                      x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the
-                          mesh, without peers, sameness groups, namespaces and partitions'
-                        rule: self in ['', 'default']
                     policy:
                       description: Consul Enterprise only. The servers reject this
                         field.
@@ -2515,8 +2509,8 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the
-                          mesh, without peers, sameness groups, namespaces and partitions'
+                      - message: 'is not supported: the mesh has no peers, sameness
+                          groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                     service:
                       description: Name of the failover service.
@@ -2536,32 +2530,28 @@ spec:
                             maxLength: 4096
                             type: string
                           namespace:
-                            description: Consul namespace. Only `default` is supported.
-                            maxLength: 253
+                            description: Kubernetes namespace of the service, or `default`
+                              for an unqualified name. With qualified names, it defaults
+                              to the namespace of this object.
+                            maxLength: 63
+                            pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                             type: string
-                            x-kubernetes-validations:
-                            - message: 'is not supported: a service has one name in
-                                the mesh, without peers, sameness groups, namespaces
-                                and partitions'
-                              rule: self in ['', 'default']
                           partition:
                             description: Consul admin partition. Only `default` is
                               supported.
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: a service has one name in
-                                the mesh, without peers, sameness groups, namespaces
-                                and partitions'
+                            - message: 'is not supported: the mesh has no peers, sameness
+                                groups or partitions, and a Registration has no namespace'
                               rule: self in ['', 'default']
                           peer:
                             description: 'Cluster peer. Not supported: must be empty.'
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: a service has one name in
-                                the mesh, without peers, sameness groups, namespaces
-                                and partitions'
+                            - message: 'is not supported: the mesh has no peers, sameness
+                                groups or partitions, and a Registration has no namespace'
                               rule: self == ''
                           service:
                             description: Name of the target service.
@@ -2681,36 +2671,35 @@ spec:
                     maxLength: 4096
                     type: string
                   namespace:
-                    description: Consul namespace. Only `default` is supported.
-                    maxLength: 253
+                    description: Kubernetes namespace of the service, or `default`
+                      for an unqualified name. With qualified names, it defaults to
+                      the namespace of this object.
+                    maxLength: 63
+                    pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                     type: string
-                    x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh,
-                        without peers, sameness groups, namespaces and partitions'
-                      rule: self in ['', 'default']
                   partition:
                     description: Consul admin partition. Only `default` is supported.
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh,
-                        without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness
+                        groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   peer:
                     description: 'Cluster peer. Not supported: must be empty.'
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh,
-                        without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness
+                        groups or partitions, and a Registration has no namespace'
                       rule: self == ''
                   samenessGroup:
                     description: 'Sameness group. Not supported: must be empty.'
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: a service has one name in the mesh,
-                        without peers, sameness groups, namespaces and partitions'
+                    - message: 'is not supported: the mesh has no peers, sameness
+                        groups or partitions, and a Registration has no namespace'
                       rule: self == ''
                   service:
                     description: Name of the target service.
@@ -2859,14 +2848,12 @@ spec:
                           pattern: ^(0|-?([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
                           type: string
                         namespace:
-                          description: Consul namespace. Only `default` is supported.
-                          maxLength: 253
+                          description: Kubernetes namespace of the service, or `default`
+                            for an unqualified name. With qualified names, it defaults
+                            to the namespace of this object.
+                          maxLength: 63
+                          pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                           type: string
-                          x-kubernetes-validations:
-                          - message: 'is not supported: a service has one name in
-                              the mesh, without peers, sameness groups, namespaces
-                              and partitions'
-                            rule: self in ['', 'default']
                         numRetries:
                           description: Maximum number of retries.
                           minimum: 0
@@ -2876,9 +2863,8 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: a service has one name in
-                              the mesh, without peers, sameness groups, namespaces
-                              and partitions'
+                          - message: 'is not supported: the mesh has no peers, sameness
+                              groups or partitions, and a Registration has no namespace'
                             rule: self in ['', 'default']
                         prefixRewrite:
                           description: Replacement for the matched path or path prefix.
@@ -3184,20 +3170,19 @@ spec:
                   description: A share of the requests.
                   properties:
                     namespace:
-                      description: Consul namespace. Only `default` is supported.
-                      maxLength: 253
+                      description: Kubernetes namespace of the service, or `default`
+                        for an unqualified name. With qualified names, it defaults
+                        to the namespace of this object.
+                      maxLength: 63
+                      pattern: ^([a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
                       type: string
-                      x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the
-                          mesh, without peers, sameness groups, namespaces and partitions'
-                        rule: self in ['', 'default']
                     partition:
                       description: Consul admin partition. Only `default` is supported.
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: a service has one name in the
-                          mesh, without peers, sameness groups, namespaces and partitions'
+                      - message: 'is not supported: the mesh has no peers, sameness
+                          groups or partitions, and a Registration has no namespace'
                         rule: self in ['', 'default']
                     requestHeaders:
                       description: Changes to the headers of requests.
