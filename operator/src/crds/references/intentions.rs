@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use lictor_api::{
     names::ANY,
     namespace::{DEFAULT, namespace_of, qualify, wildcard},
-    types::config_entry::text,
+    types::config_entry::{list, text},
 };
 use serde_json::{Value, json};
 
@@ -15,8 +15,9 @@ use crate::claims::{is_namespace_record, is_qualified};
 /// Rewrites `spec`, and returns whether its destination exists.
 pub(super) fn resolve(resolver: &mut Resolver<'_>, spec: &mut Value) -> bool {
     let is_known = spec.get_mut("destination").is_none_or(|it| resolve_destination(resolver, it));
+    let requires_jwt = spec["jwt"].is_object();
     if let Some(Value::Array(sources)) = spec.get_mut("sources") {
-        resolve_sources(resolver, sources);
+        resolve_sources(resolver, sources, requires_jwt);
     }
     is_known
 }
@@ -49,13 +50,22 @@ struct SourceNames {
     denied: Option<String>,
 }
 
-fn resolve_sources(resolver: &mut Resolver<'_>, sources: &mut Vec<Value>) {
+fn resolve_sources(resolver: &mut Resolver<'_>, sources: &mut Vec<Value>, requires_jwt: bool) {
     let covers_mesh = |source: &Value| match (text(source, "name"), text(source, "namespace")) {
         (ANY, "") => !resolver.is_qualified,
         written => written == (ANY, ANY),
     };
     let has_mesh_wide_source = sources.iter().any(covers_mesh);
-    let (mut members, mut denied) = (Vec::new(), Vec::new());
+    let (mut members, mut default_members, mut denied) = (Vec::new(), Vec::new(), Vec::new());
+    // With qualified names, `*` covers only this namespace. Other namespaces must not get past its
+    // permissions or its JWT requirement through the default policy.
+    let restricts_requests = |source: &Value| {
+        (text(source, "name"), text(source, "namespace")) == (ANY, "")
+            && (requires_jwt || !list(source, "permissions").is_empty())
+    };
+    if resolver.is_qualified && sources.iter().any(restricts_requests) {
+        denied.push(json!({"name": ANY, "action": "deny"}));
+    }
     sources.retain_mut(|source| {
         let Some(fields) = source.as_object_mut() else { return true };
         let namespace = take_text(fields, "namespace");
@@ -68,12 +78,14 @@ fn resolve_sources(resolver: &mut Resolver<'_>, sources: &mut Vec<Value>) {
             source["name"] = name.into();
             source
         };
+        let members = if namespace == DEFAULT { &mut default_members } else { &mut members };
         members.extend(names.members.into_iter().map(renamed));
         denied.extend(names.denied.map(|name| json!({"name": name, "action": "deny"})));
         names.written.map(|name| source["name"] = name.into()).is_some()
     });
     let mut seen: BTreeSet<String> = sources.iter().map(|it| text(it, "name").to_owned()).collect();
-    let derived = members.into_iter().chain(denied);
+    // The first source for a name wins, and a namespace is narrower than `default`.
+    let derived = members.into_iter().chain(default_members).chain(denied);
     sources.extend(derived.filter(|source| seen.insert(text(source, "name").to_owned())));
 }
 

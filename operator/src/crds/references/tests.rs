@@ -53,6 +53,11 @@ fn resolves_intention_sources() {
         ("prod", &["deny *"], &["deny *"]),
         ("prod", &["deny *", "allow */*"], &["deny *.prod", "allow *"]),
         ("prod", &["allow default/*"], &["allow *.default", "allow a.v1"]),
+        (
+            "prod",
+            &["allow default/*", "deny bank/*"],
+            &["allow *.default", "deny a.v1", "deny *.bank"],
+        ),
         ("prod", &["allow shop/web"], &["allow web"]),
         (
             "prod",
@@ -77,6 +82,27 @@ fn resolves_intention_sources() {
 fn sources_are_unchanged_without_qualified_namespaces() {
     let (resolved, _) = sources("shop", &["allow default/*", "deny default/web"], &Owners::new());
     assert_eq!(resolved, ["allow *", "deny web"]);
+}
+
+#[test]
+fn other_namespaces_cannot_bypass_the_request_rules_for_all_sources() {
+    let permissions = json!([{"action": "deny", "http": {"pathPrefix": "/admin"}}]);
+    let restricted = json!({"name": "*", "permissions": permissions});
+    let everyone = json!({"name": "*", "namespace": "*", "action": "allow"});
+    let jwt = json!({"providers": [{"name": "okta"}]});
+    for (sources, jwt, expected) in [
+        (json!([restricted]), None, "deny"),
+        (json!([{"name": "*", "action": "allow"}]), Some(jwt), "deny"),
+        (json!([restricted, everyone]), None, "allow"),
+    ] {
+        let spec = json!({"destination": {"name": "api"}, "sources": sources, "jwt": jwt});
+        let resolved = resolve_in("prod", "ServiceIntentions", &spec, &owners());
+        let [own, others] = &resolved.spec["sources"].as_array().unwrap()[..] else {
+            panic!("{resolved:?}")
+        };
+        assert_eq!(own["name"], "*.prod");
+        assert_eq!(*others, json!({"name": "*", "action": expected}), "{spec}");
+    }
 }
 
 #[test]
