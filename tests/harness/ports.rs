@@ -1,14 +1,21 @@
 //! Allocates loopback ports below the kernel's ephemeral range.
 //!
 //! Each test process reserves a block of ports by listening on the block's first port.
+//!
+//! INVARIANT: the check of a port opens no socket that could block it. A child process that another
+//! thread starts holds a copy of every socket until it calls `exec`, even if the parent closes it.
 
 use std::{
-    net::{TcpListener, UdpSocket},
+    fs::File,
+    io::Read,
+    net::{Ipv4Addr, TcpListener},
     sync::{
         OnceLock,
         atomic::{AtomicU16, Ordering},
     },
 };
+
+use tokio::net::TcpSocket;
 
 const FIRST_PORT: u16 = 22000;
 const LAST_PORT: u16 = 32000;
@@ -43,11 +50,33 @@ pub fn consecutive(count: u16) -> u16 {
 }
 
 fn is_free(port: u16) -> bool {
-    TcpListener::bind(("127.0.0.1", port)).is_ok() && UdpSocket::bind(("127.0.0.1", port)).is_ok()
+    bind_without_listening(port).is_some() && !has_udp_socket(port)
+}
+
+/// With `SO_REUSEADDR`, a socket that does not listen leaves its port available to a listener.
+fn bind_without_listening(port: u16) -> Option<TcpSocket> {
+    let socket = TcpSocket::new_v4().expect("a socket can be opened");
+    socket.set_reuseaddr(true).expect("a socket can be set");
+    socket.bind((Ipv4Addr::LOCALHOST, port).into()).is_ok().then_some(socket)
+}
+
+/// Reads the kernel's tables, because any bound UDP socket blocks its port.
+fn has_udp_socket(port: u16) -> bool {
+    let suffix = format!(":{port:04X}");
+    // The kernel can skip a row between two reads, so the buffer must allow large reads.
+    let mut tables = String::with_capacity(1 << 16);
+    let mut append = |path| File::open(path)?.read_to_string(&mut tables);
+    append("/proc/thread-self/net/udp").expect("/proc is mounted");
+    // This table is missing if IPv6 is disabled.
+    append("/proc/thread-self/net/udp6").ok();
+    let mut local_addresses = tables.lines().filter_map(|line| line.split_whitespace().nth(1));
+    local_addresses.any(|address| address.ends_with(&suffix))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::UdpSocket;
+
     use super::*;
 
     #[test]
@@ -57,5 +86,13 @@ mod tests {
         let first = consecutive(3);
         assert!(first > bound, "{first} and the next two ports include {bound}");
         assert!(free() >= first + 3);
+    }
+
+    #[test]
+    fn inherited_probe_does_not_block_a_listener() {
+        let port = free();
+        let _inherited = bind_without_listening(port).unwrap();
+        let _listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
+        assert!(!is_free(port));
     }
 }

@@ -47,14 +47,21 @@ pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 pub(crate) fn unused_address() -> SocketAddr {
     let [a, b, c, ..] = rand::random::<[u8; 16]>();
     let ip = IpAddr::V4(Ipv4Addr::new(127, a.clamp(1, 254), b, c.clamp(1, 254)));
-    let listener = std::net::TcpListener::bind((ip, 0)).unwrap();
-    listener.local_addr().unwrap()
+    pick_port(ip)
 }
 
 /// Returns a port that is free on every address.
 pub(crate) fn unused_port() -> u16 {
-    let listener = std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
-    listener.local_addr().unwrap().port()
+    pick_port(Ipv4Addr::UNSPECIFIED.into()).port()
+}
+
+/// The socket must not listen. A child process that another test starts holds a copy of it until
+/// `exec`, and would block the port.
+fn pick_port(ip: IpAddr) -> SocketAddr {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind((ip, 0).into()).unwrap();
+    socket.local_addr().unwrap()
 }
 
 /// Polls until `condition` holds; panics with `what` after [`TEST_TIMEOUT`].

@@ -21,6 +21,14 @@ use serde_json::{Value, json};
 use super::*;
 use crate::Source;
 
+/// Returns a socket that refuses connections until it listens. A closed listener would not do: the
+/// child process of another test's script check can still hold a copy of it.
+pub(super) fn refusing_socket() -> tokio::net::TcpSocket {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket
+}
+
 struct RunnerFixture {
     local: Arc<LocalState>,
     store: Arc<Store>,
@@ -262,17 +270,14 @@ async fn runs_check_until_deregistered() {
 
 #[tokio::test]
 async fn tcp_check_passes_once_port_opens() {
-    // No other test uses this address, so the port stays free while it is closed.
-    let taken = tokio::net::TcpListener::bind("127.0.9.1:0").await.unwrap();
-    let address = taken.local_addr().unwrap();
-    drop(taken);
-    let tcp = address.to_string();
+    let socket = refusing_socket();
+    let tcp = socket.local_addr().unwrap().to_string();
     let runners = RunnerFixture::start(&json!([{"name": "nginx",
         "check": {"tcp": tcp, "interval": "1s", "timeout": "1s"}}]));
     let refused = format!("dial tcp {tcp}: connect: connection refused");
     assert_eq!(runners.check_result("service:nginx"), Some((CheckStatus::Critical, String::new())));
     runners.wait_for_result("service:nginx", CheckStatus::Critical, &refused).await;
-    let _listening = tokio::net::TcpListener::bind(address).await.unwrap();
+    let _listening = socket.listen(16).unwrap();
     let success = format!("TCP connect {tcp}: Success");
     runners.wait_for_result("service:nginx", CheckStatus::Passing, &success).await;
     runners.stop().await;
@@ -290,7 +295,8 @@ async fn udp_check_passes_unless_refused() {
     let (dialer, dialing) = (Dialer::default(), CheckDialing::default());
     let success = Outcome::passing(format!("UDP connect {address}: Success"));
     assert_eq!(udp::run(&check, &dialer, &dialing).await, success);
-    drop(socket);
+    // A connected socket refuses the datagrams of other senders.
+    socket.connect(&address).await.unwrap();
     let refused = format!("read udp {address}: connection refused");
     assert_eq!(udp::run(&check, &dialer, &dialing).await, Outcome::critical(refused));
 }

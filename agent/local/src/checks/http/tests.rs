@@ -11,6 +11,7 @@ use tokio::{
 };
 
 use super::*;
+use crate::checks::tests::refusing_socket;
 
 /// Sends one response per connection and returns the requests.
 async fn start_mock_server(responses: Vec<String>) -> (SocketAddr, JoinHandle<Vec<String>>) {
@@ -278,11 +279,13 @@ async fn resolves_localhost_and_reports_refusal_like_go() {
         Outcome::passing(format!("HTTP GET {url}: 200 OK Output: ok"))
     );
     serving.await.unwrap();
+    let closed = refusing_socket();
+    let port = closed.local_addr().unwrap().port();
+    let url = format!("http://localhost:{port}/");
     assert_eq!(
         run_check_once(&http_check(url.clone())).await,
         Outcome::critical(format!(
-            "Get \"{url}\": dial tcp 127.0.0.1:{}: connect: connection refused",
-            address.port()
+            "Get \"{url}\": dial tcp 127.0.0.1:{port}: connect: connection refused"
         ))
     );
 }

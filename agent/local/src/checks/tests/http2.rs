@@ -25,7 +25,7 @@ use serde_json::json;
 use tokio::{io::AsyncWriteExt, net::TcpListener};
 use tokio_rustls::TlsAcceptor;
 
-use super::RunnerFixture;
+use super::{RunnerFixture, refusing_socket};
 use crate::checks::{Outcome, grpc, h2ping};
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(20);
@@ -192,7 +192,8 @@ async fn refused_or_unresponsive_server_is_critical() {
     let late = "HTTP2 ping failed: context deadline exceeded";
     assert_eq!(ping(&address, plain).await, Outcome::critical(late));
 
-    drop(silent);
+    let closed = refusing_socket();
+    let address = closed.local_addr().unwrap().to_string();
     let refused = format!("dial tcp {address}: connect: connection refused");
     let outcome = grpc_check(&address, check_with_timeout(LONG_TIMEOUT)).await;
     assert_eq!(outcome, Outcome::critical(format!("{DIAL_ERROR_PREFIX}{refused}\"")));
@@ -202,10 +203,8 @@ async fn refused_or_unresponsive_server_is_critical() {
 
 #[tokio::test]
 async fn grpc_check_applies_failure_thresholds() {
-    // No other test uses this address, so the port stays closed.
-    let taken = TcpListener::bind("127.0.9.2:0").await.unwrap();
-    let address = taken.local_addr().unwrap().to_string();
-    drop(taken);
+    let closed = refusing_socket();
+    let address = closed.local_addr().unwrap().to_string();
     let runners = RunnerFixture::start(&json!([{"name": "web", "check": {"grpc": address,
         "interval": "1s", "failures_before_warning": 1, "failures_before_critical": 2}}]));
     let refused = format!("{DIAL_ERROR_PREFIX}dial tcp {address}: connect: connection refused\"");
