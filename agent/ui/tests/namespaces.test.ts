@@ -62,8 +62,13 @@ test('the pages group, filter and decide by namespace', async () => {
     await agent.ask(`/v1/connect/intentions/exact?source=${source}&destination=${destination}`, { SourceType: 'consul', Action });
   }
   await page.goto(`${agent.url}/ui/dc1/intentions?namespace=bank`);
-  await page.getByLabel('Source service').fill('web.prod');
   await page.getByLabel('Destination service').fill('db.bank');
+  for (const reference of ['prod/web', 'web.svc.prod.ns']) {
+    await page.getByLabel('Source service').fill(reference);
+    await page.getByText(`${reference} is not a catalog name`).waitFor();
+    expect(await page.getByText('Matching intention').count()).toBe(0);
+  }
+  await page.getByLabel('Source service').fill('web.prod');
   await page.getByText('Matching intention: any service → any service in bank: deny').waitFor();
   await page.getByRole('button', { name: 'New intention' }).click();
   const dialog = page.getByRole('dialog');

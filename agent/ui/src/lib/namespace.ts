@@ -70,3 +70,6 @@ export function upstreamReference(source: string, destination: string) {
   if (short.includes('.')) return destination;
   return namespace === namespaceOf(source) ? short : `${short}.svc.${namespace}.ns`;
 }
+
+/** Returns whether `text` is `prod/api` or `api.svc.prod.ns`. Only the servers can resolve these forms. */
+export const isNamespaceReference = (text: string) => text.includes('/') || /\.svc\.[^.]+\.ns$/i.test(text);

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { live } from '../lib/live.svelte';
   import { decide, fold, isProxy, otherwise } from '../lib/mesh';
-  import { listNamespaces } from '../lib/namespace';
+  import { isNamespaceReference, listNamespaces } from '../lib/namespace';
   import { concernsNamespace, selectedNamespace } from '../lib/namespace-lists';
   import { router } from '../lib/router.svelte';
   import type { Intention, Summary } from '../lib/types';
@@ -22,6 +22,7 @@
   const names = $derived((services.value ?? []).filter((one) => !isProxy(one)).map((one) => one.Name));
   const namespaces = $derived(listNamespaces([...names, ...(answer.value ?? []).flatMap((one) => [one.SourceName, one.DestinationName])]));
   const namespace = $derived(selectedNamespace(router.route.query, namespaces));
+  const reference = $derived([source.trim(), destination.trim()].find(isNamespaceReference));
   const filter = $derived(router.route.query.get('filter') ?? '');
   const rows = $derived(
     (answer.value ?? []).filter(
@@ -52,7 +53,9 @@
       <span>?</span>
       <datalist id="all">{#each names as name (name)}<option value={name}></option>{/each}</datalist>
     </form>
-    {#if source.trim() && destination.trim() && answer.value}
+    {#if reference}
+      <p class="warn" role="status">{reference} is not a catalog name. Enter the name from the service list, such as api or api.prod.</p>
+    {:else if source.trim() && destination.trim() && answer.value}
       <Connection
         source={fold(source.trim())}
         destination={fold(destination.trim())}
