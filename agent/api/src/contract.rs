@@ -61,6 +61,10 @@ pub const META_K8S_RESOURCE: &str = "k8s-resource";
 /// Meta key of intentions from a namespace without qualified names. Lists the sources that have a
 /// `namespace` field and do not simply allow. They keep their meaning if the namespace is converted.
 pub const META_K8S_PINNED_SOURCES: &str = "k8s-pinned-sources";
+/// Description of a deny source such as `*.shop` or `web.shop` that the operator adds for a namespace
+/// with plain names. Servers also apply such a source to the namespace's matching names that the
+/// entry does not list yet.
+pub const NEW_NAMES_SOURCE_DESCRIPTION: &str = "Added by the operator to cover new service names";
 /// Service meta key for the program that registered the instance. Servers treat an instance as a
 /// pod only if the operator registered it.
 pub const META_MANAGED_BY: &str = "managed-by";

@@ -7,10 +7,12 @@
 //!
 //! See Consul's "Service intentions", section "Precedence and match order".
 
+mod new_names;
 mod request;
 mod row;
 mod validate;
 
+pub(crate) use new_names::unlisted_names;
 pub use request::{RequestDecision, compile_request_rules, decide_request};
 pub(crate) use request::{convert_permissions, convert_request_rules};
 pub use row::IntentionRef;

@@ -13,7 +13,7 @@ use lictor_core::state::{State, Topic, WatchSet};
 
 use crate::routing::{has_chain, service_key};
 
-/// Returns the catalog name of the upstream that a proxy of the service `caller` declares as `written`.
+/// Returns the catalog name of the upstream that a proxy of `caller` declares as `written`.
 ///
 /// # Errors
 /// The reason for rejecting the upstream's connections.

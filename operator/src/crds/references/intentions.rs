@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use lictor_api::{
+    contract::NEW_NAMES_SOURCE_DESCRIPTION,
     names::ANY,
     namespace::{DEFAULT, namespace_of, qualify, wildcard},
     types::config_entry::{list, text},
@@ -70,7 +71,8 @@ fn resolve_sources(resolver: &mut Resolver<'_>, sources: &mut Vec<Value>, requir
         let Some(fields) = source.as_object_mut() else { return true };
         let namespace = take_text(fields, "namespace");
         let names = source_names(resolver, source, &namespace, has_mesh_wide_source);
-        if !resolver.is_qualified && !namespace.is_empty() && text(source, "action") != "allow" {
+        let restricts = text(source, "action") != "allow";
+        if !resolver.is_qualified && !namespace.is_empty() && restricts {
             resolver.pinned_sources.extend(names.written.iter().chain(&names.members).cloned());
         }
         let renamed = |name: String| {
@@ -80,7 +82,9 @@ fn resolve_sources(resolver: &mut Resolver<'_>, sources: &mut Vec<Value>, requir
         };
         let members = if namespace == DEFAULT { &mut default_members } else { &mut members };
         members.extend(names.members.into_iter().map(renamed));
-        denied.extend(names.denied.map(|name| json!({"name": name, "action": "deny"})));
+        let description = if restricts { NEW_NAMES_SOURCE_DESCRIPTION } else { "" };
+        let deny = |name| json!({"name": name, "action": "deny", "description": description});
+        denied.extend(names.denied.map(deny));
         names.written.map(|name| source["name"] = name.into()).is_some()
     });
     let mut seen: BTreeSet<String> = sources.iter().map(|it| text(it, "name").to_owned()).collect();

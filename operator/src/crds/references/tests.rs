@@ -1,5 +1,6 @@
 //! Tests of the catalog names that custom resources refer to.
 
+use lictor_api::contract::NEW_NAMES_SOURCE_DESCRIPTION;
 use serde_json::json;
 
 use super::*;
@@ -102,6 +103,24 @@ fn other_namespaces_cannot_bypass_the_request_rules_for_all_sources() {
         };
         assert_eq!(own["name"], "*.prod");
         assert_eq!(*others, json!({"name": "*", "action": expected}), "{spec}");
+    }
+}
+
+#[test]
+fn restriction_of_a_plain_namespace_covers_its_new_names() {
+    let permissions = json!([{"action": "deny", "http": {"pathPrefix": "/admin"}}]);
+    for (source, expected) in [
+        (json!({"name": "*", "namespace": "shop", "action": "deny"}), Some("*.shop")),
+        (json!({"name": "*", "namespace": "shop", "permissions": permissions}), Some("*.shop")),
+        (json!({"name": "new", "namespace": "shop", "action": "deny"}), Some("new.shop")),
+        (json!({"name": "new", "namespace": "shop", "action": "allow"}), None),
+        (json!({"name": "*", "namespace": "staging", "action": "deny"}), None),
+    ] {
+        let spec = json!({"destination": {"name": "api"}, "sources": [source]});
+        let resolved = resolve_in("prod", "ServiceIntentions", &spec, &owners());
+        let mut sources = resolved.spec["sources"].as_array().unwrap().iter();
+        let marked = sources.find(|it| it["description"] == NEW_NAMES_SOURCE_DESCRIPTION);
+        assert_eq!(marked.and_then(|it| it["name"].as_str()), expected, "{spec}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests for proxies in namespaces with qualified names.
 
 use IntentionAction::{Allow, Deny};
-use lictor_api::types::claim::Claim;
+use lictor_api::{contract::NEW_NAMES_SOURCE_DESCRIPTION, namespace::Pattern, types::claim::Claim};
 use proptest::prelude::*;
 
 use super::{
@@ -81,6 +81,36 @@ fn namespace_cannot_replace_the_mesh_wide_authorization_service() {
             compile_with_topics(&state, &sidecar_for_service("web.prod", 1), options);
         let proxy = diff(None, &messages, 0).proxy.unwrap();
         assert_eq!(proxy.external_authorization[0].address, address, "{written}");
+    }
+}
+
+#[test]
+fn deny_of_a_plain_namespace_covers_a_name_as_soon_as_it_is_claimed() {
+    for (denied, description, (service, namespace), is_allowed) in [
+        ("*.shop", NEW_NAMES_SOURCE_DESCRIPTION, ("web", "shop"), false),
+        ("*.shop", NEW_NAMES_SOURCE_DESCRIPTION, ("web", "bank"), true),
+        ("*.shop", NEW_NAMES_SOURCE_DESCRIPTION, ("listed", "shop"), true),
+        ("web.shop", NEW_NAMES_SOURCE_DESCRIPTION, ("web", "shop"), false),
+        ("web.shop", NEW_NAMES_SOURCE_DESCRIPTION, ("web-shop", "shop"), false),
+        ("web.shop", NEW_NAMES_SOURCE_DESCRIPTION, ("cart", "shop"), true),
+        ("web.shop", "", ("web", "shop"), true),
+    ] {
+        let mut state = state_with_services(&[]);
+        let sources = json!([{"Name": denied, "Action": "deny", "Description": description},
+            {"Name": "listed", "Action": "allow"}, {"Name": "*", "Action": "allow"}]);
+        let entry = json!({"Kind": "service-intentions", "Name": "db", "Sources": sources});
+        apply(&mut state, upsert_entry_command(entry));
+        let (_, topics) = compile_with_topics(&state, &sidecar_for_service("db", 1), DEFAULT_DENY);
+        let claim =
+            Claim { service: service.into(), namespace: namespace.into(), ..<_>::default() };
+        let command = Command::Claim(ClaimCommand::Set(claim));
+        let touched = apply_command_and_list_changed_topics(&mut state, command);
+        let is_recompiled = topics.iter().any(|topic| touched.contains(topic));
+        assert_eq!(is_recompiled, !description.is_empty(), "{denied}");
+        let policy = Policy::compile(&state, &mut WatchSet::default(), "db", false);
+        let matching = policy.rules.iter().filter(|it| Pattern::parse(&it.source).matches(service));
+        let deciding = matching.max_by_key(|rule| rule.precedence).unwrap();
+        assert_eq!(deciding.allow, is_allowed, "{denied} {namespace}/{service}");
     }
 }
 
