@@ -58,8 +58,8 @@ pub const META_K8S_SERVICE_NAME: &str = "k8s-service-name";
 pub const META_K8S_CLUSTER: &str = "k8s-cluster";
 /// Config entry meta key for the custom resource that defines the entry, as `namespace/name`.
 pub const META_K8S_RESOURCE: &str = "k8s-resource";
-/// Meta key of intentions from a namespace without qualified names. Lists the sources that have a
-/// `namespace` field and do not simply allow. They keep their meaning if the namespace is converted.
+/// Meta key of intentions from a namespace without qualified names. Lists the wildcard and
+/// restricting sources that keep their meaning if the namespace is converted.
 pub const META_K8S_PINNED_SOURCES: &str = "k8s-pinned-sources";
 /// Description of a deny source such as `*.shop` or `web.shop` that the operator adds for a namespace
 /// with plain names. Servers also apply such a source to the namespace's matching names that the

@@ -4,20 +4,21 @@
 //! Intentions match `*.prod` by the text of a name, so such a name would gain the namespace's
 //! rights.
 
+mod error;
+mod intentions;
+
 use lictor_api::{
-    contract::{META_K8S_NAMESPACE, META_K8S_PINNED_SOURCES, META_K8S_RESOURCE, META_POD_UID},
-    namespace::{self, Pattern, is_namespace_name, qualify, wildcard},
-    types::{
-        claim::{Claim, ClaimChanges, ClaimedBy},
-        intention::{IntentionAction, ServiceIntentions},
-    },
+    contract::{META_K8S_NAMESPACE, META_POD_UID},
+    namespace::{self, Pattern, is_namespace_name, wildcard},
+    types::claim::{Claim, ClaimChanges, ClaimedBy},
 };
 use lictor_core::{
     fsm::ClaimCommand,
     state::{Instance, State},
 };
 
-use crate::intention::{self, IntentionRef};
+pub use self::error::QualificationError;
+use self::intentions::{check_counterparts, check_not_administrative, check_own_sources};
 
 /// How to treat the unqualified names that a namespace already owns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,61 +28,6 @@ pub enum Conversion {
     /// Release them, unless a deny intention could lapse.
     IfSafe,
     Forced,
-}
-
-/// The reason why a namespace keeps its kind of names, or why a name cannot change its owner.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the message of each variant is its documentation")]
-pub enum QualificationError {
-    #[error("{0:?} is not a namespace: use up to 63 lowercase letters, digits or '-'")]
-    InvalidName(String),
-    #[error("the namespace \"default\" holds the unqualified names, so it cannot be qualified")]
-    Default,
-    #[error(
-        "namespace {namespace:?} already owns the name {service:?}; to rename its services, run: \
-         lictor claims qualify {namespace}"
-    )]
-    OwnsNames { namespace: String, service: String },
-    #[error(
-        "namespace {0:?} owns no service name, so there is nothing to convert; check its spelling, \
-         or give it the label lictor.dev/qualified-names=true"
-    )]
-    NothingToConvert(String),
-    #[error(
-        "namespace {namespace:?} has intentions for {destination:?}, which is not its service; an \
-         administrators' namespace cannot be converted, so move these intentions first"
-    )]
-    Administrative { namespace: String, destination: String },
-    #[error(
-        "the source {source_name:?} of the intentions for {destination} would mean another service \
-         after the conversion; add a namespace field to it first, or accept the change with -force"
-    )]
-    SourceChanges { source_name: String, destination: String },
-    #[error(
-        "service {service:?} has the suffix of namespace {namespace:?} but does not belong to it; \
-         remove that service and run \"lictor claims release {service}\", or move it into the \
-         namespace with \"lictor claims set {service} {namespace}\""
-    )]
-    SuffixInUse { namespace: String, service: String },
-    #[error(
-        "namespace {namespace:?} has pods of {service:?}, and deny intentions would lapse while \
-         they are renamed; scale its workloads to zero and wait until their pods are gone"
-    )]
-    HasPods { namespace: String, service: String },
-    #[error(
-        "the intention {source_name} => {destination} would not apply to the new name {renamed:?}; \
-         add the same intention for that name first, or accept the change with -force"
-    )]
-    IntentionLapses { source_name: String, destination: String, renamed: String },
-    #[error(
-        "namespace {namespace:?} keeps its qualified names while it owns {service:?}; remove its \
-         workloads and release their names first"
-    )]
-    InUse { namespace: String, service: String },
-    #[error("service name {service:?} can belong only to the qualified namespace {owner:?}")]
-    ForeignSuffix { service: String, owner: String },
-    #[error("namespace {namespace:?} has qualified names, so assign {service}.{namespace} instead")]
-    MissingSuffix { namespace: String, service: String },
 }
 
 /// Returns the command that gives `namespace` qualified names. `since` is the current time.
@@ -116,7 +62,8 @@ pub fn qualify_command(
         (_, Conversion::IfSafe) => {
             check_not_administrative(state, namespace)?;
             check_own_sources(state, namespace)?;
-            check_conversion(state, namespace, &old)?;
+            check_no_pods(state, namespace, &old)?;
+            old.iter().try_for_each(|it| check_counterparts(state, namespace, &it.service))?;
         }
     }
     if let Some(service) = find_foreign_name(state, namespace) {
@@ -190,77 +137,12 @@ fn find_foreign_name(state: &State, namespace: &str) -> Option<String> {
     names.find(is_foreign).map(str::to_owned)
 }
 
-/// After a conversion, the namespace's resources would protect its own names instead of the mesh.
-fn check_not_administrative(state: &State, namespace: &str) -> Result<(), QualificationError> {
-    let is_foreign = |name: &str| {
-        Pattern::parse(name).is_wildcard()
-            || state.claims.owner(name).is_some_and(|it| it != namespace)
+fn check_no_pods(state: &State, namespace: &str, old: &[Claim]) -> Result<(), QualificationError> {
+    let has_pods = |claim: &&Claim| {
+        state.catalog.connect_instances(&claim.service).any(|it| is_pod_in(it, namespace))
     };
-    let mut own =
-        state.config_entries.intentions().filter(|entry| is_resource_in(entry, namespace));
-    own.find(|entry| is_foreign(&entry.name)).map_or(Ok(()), |entry| {
-        let (namespace, destination) = (namespace.to_owned(), entry.name.clone());
-        Err(QualificationError::Administrative { namespace, destination })
+    old.iter().find(has_pods).map_or(Ok(()), |claim| {
+        let (namespace, service) = (namespace.to_owned(), claim.service.clone());
+        Err(QualificationError::HasPods { namespace, service })
     })
-}
-
-/// Checks that the namespace's resources restrict no other namespace's service by a short name.
-fn check_own_sources(state: &State, namespace: &str) -> Result<(), QualificationError> {
-    let own = state.config_entries.intentions().filter(|entry| is_resource_in(entry, namespace));
-    let changes = |IntentionRef { entry, source }: &IntentionRef<'_>| {
-        let pinned = entry.meta.get(META_K8S_PINNED_SOURCES);
-        let keeps_meaning = match Pattern::parse(&source.name) {
-            // A deny for `*` still covers all namespaces, but permissions do not.
-            Pattern::Any => source.permissions.is_empty(),
-            pattern => {
-                pattern.is_wildcard()
-                    || source.name.contains('.')
-                    || state.claims.owner(&source.name) == Some(namespace)
-            }
-        };
-        source.action != Some(IntentionAction::Allow)
-            && !keeps_meaning
-            && !pinned.is_some_and(|names| names.split(',').any(|name| name == source.name))
-    };
-    intention::list(own).into_iter().find(changes).map_or(Ok(()), |it| {
-        let (source_name, destination) = (it.source.name.clone(), it.entry.name.clone());
-        Err(QualificationError::SourceChanges { source_name, destination })
-    })
-}
-
-/// Checks that no deny intention lapses if `namespace` gives up the names in `old`.
-fn check_conversion(
-    state: &State,
-    namespace: &str,
-    old: &[Claim],
-) -> Result<(), QualificationError> {
-    let entries = &state.config_entries;
-    for Claim { service, .. } in old {
-        if state.catalog.connect_instances(service).any(|it| is_pod_in(it, namespace)) {
-            let (namespace, service) = (namespace.to_owned(), service.clone());
-            return Err(QualificationError::HasPods { namespace, service });
-        }
-        let short = service.strip_suffix(&format!("-{namespace}")).unwrap_or(service);
-        let renamed = qualify(short, namespace).into_owned();
-        let successors = [qualify(service, namespace).into(), renamed.clone(), wildcard(namespace)];
-        let as_source = intention::for_source(entries, service).into_iter().filter(|it| {
-            let has_successor = it.entry.sources.iter().any(|it| successors.contains(&it.name));
-            it.source.name == *service && !has_successor
-        });
-        let has_successor = successors.iter().any(|name| entries.intentions_for(name).is_some());
-        let as_destination =
-            intention::list(entries.intentions_for(service).filter(|_| !has_successor));
-        let lapses = |it: &IntentionRef<'_>| !it.allows() && !is_resource_in(it.entry, namespace);
-        if let Some(IntentionRef { entry, source }) = as_source.chain(as_destination).find(lapses) {
-            let (source_name, destination) = (source.name.clone(), entry.name.clone());
-            return Err(QualificationError::IntentionLapses { source_name, destination, renamed });
-        }
-    }
-    Ok(())
-}
-
-/// The operator rewrites the entries of a namespace's own resources with the new names.
-fn is_resource_in(entry: &ServiceIntentions, namespace: &str) -> bool {
-    let resource = entry.meta.get(META_K8S_RESOURCE).and_then(|it| it.split_once('/'));
-    resource.is_some_and(|(found, _)| found == namespace)
 }

@@ -60,7 +60,7 @@ impl<'a> IntentionRef<'a> {
     }
 
     /// Finds the intention for the source service `source` in a stored config entry, ignoring case.
-    pub(super) fn find(entry: &'a ServiceIntentions, source: &str) -> Option<Self> {
+    pub(crate) fn find(entry: &'a ServiceIntentions, source: &str) -> Option<Self> {
         let name = &*fold(source);
         // Stored sources are sorted by pattern.
         let wanted = Pattern::parse(name);

@@ -72,7 +72,12 @@ fn resolve_sources(resolver: &mut Resolver<'_>, sources: &mut Vec<Value>, requir
         let namespace = take_text(fields, "namespace");
         let names = source_names(resolver, source, &namespace, has_mesh_wide_source);
         let restricts = text(source, "action") != "allow";
-        if !resolver.is_qualified && !namespace.is_empty() && restricts {
+        let is_pinned = match (names.written.as_deref(), namespace.as_str()) {
+            (Some(ANY), "") => text(source, "action") == "deny",
+            (Some(ANY), namespace) => namespace == ANY,
+            (_, namespace) => !namespace.is_empty() && restricts,
+        };
+        if !resolver.is_qualified && is_pinned {
             resolver.pinned_sources.extend(names.written.iter().chain(&names.members).cloned());
         }
         let renamed = |name: String| {

@@ -125,6 +125,22 @@ fn restriction_of_a_plain_namespace_covers_its_new_names() {
 }
 
 #[test]
+fn wildcard_is_pinned_only_if_a_conversion_keeps_it() {
+    let mut converted = owners();
+    converted.insert("*.shop".into(), "shop".into());
+    for (namespace, action) in
+        [("", "allow"), ("", "deny"), ("*", "allow"), ("*", "deny"), ("default", "deny")]
+    {
+        let source = json!({"name": "*", "namespace": namespace, "action": action});
+        let spec = json!({"destination": {"name": "web"}, "sources": [source]});
+        let [before, after] =
+            [&owners(), &converted].map(|it| resolve_in("shop", "ServiceIntentions", &spec, it));
+        let is_kept = before.spec["sources"] == after.spec["sources"];
+        assert_eq!(before.pinned_sources == ["*"], is_kept, "{spec}");
+    }
+}
+
+#[test]
 fn unknown_source_is_denied_and_reported() {
     for (written, expected, text) in [
         ("allow prdo/web", "deny web.prdo", r#"namespace "prdo" is unknown"#),

@@ -77,6 +77,37 @@ async fn conversion_waits_until_deny_intentions_cover_the_new_names() {
 }
 
 #[tokio::test]
+async fn conversion_needs_a_counterpart_for_each_deny_that_matches_an_old_name() {
+    let agent = TestAgent::start().await;
+    let made =
+        r#"{"Made":[{"Service":"web","Namespace":"shop"},{"Service":"db","Namespace":"shop"}]}"#;
+    agent.check("PUT /v1/internal/claims", made, 200, &[], "true").await;
+    let write = async |action: &str, pair: &str| {
+        let (source, destination) = pair.split_once(" => ").unwrap();
+        let request =
+            format!("PUT /v1/connect/intentions/exact?source={source}&destination={destination}");
+        agent.check(&request, &format!(r#"{{"Action":"{action}"}}"#), 200, &[], "true").await;
+    };
+    let convert = format!("{QUALIFY_SHOP}?convert");
+    write("allow", "* => web.shop").await;
+    for (old, counterparts) in [
+        ("*.default => vault", &["*.shop => vault"][..]),
+        ("crawler => web", &["crawler => web.shop"]),
+        ("scraper => web", &["scraper => web.shop"]),
+        ("web => db", &["web.shop => db", "web.shop => db.shop"]),
+        ("guest => *.default", &["guest => *.shop", "guest => web.shop"]),
+    ] {
+        write("deny", old).await;
+        for counterpart in counterparts {
+            assert_conflict(&agent, &convert, "", old).await;
+            write("deny", counterpart).await;
+        }
+    }
+    agent.check(&convert, "", 200, &[], "true").await;
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn conversion_waits_until_own_resources_keep_their_meaning() {
     let agent = TestAgent::start().await;
     let convert = format!("{QUALIFY_SHOP}?convert");
@@ -92,8 +123,12 @@ async fn conversion_waits_until_own_resources_keep_their_meaning() {
         "Sources":[{"Name":"bad","Action":"deny"}]}"#;
     agent.check("PUT /v1/config", short, 200, &[], "true").await;
     assert_conflict(&agent, &convert, "", r#"the source "bad""#).await;
+    let everyone = r#"{"Kind":"service-intentions","Name":"web","Meta":{"k8s-resource":"shop/web"},
+        "Sources":[{"Name":"*","Action":"allow"}]}"#;
+    agent.check("PUT /v1/config", everyone, 200, &[], "true").await;
+    assert_conflict(&agent, &convert, "", r#"the source "*""#).await;
     let pinned = r#"{"Kind":"service-intentions","Name":"web",
-        "Meta":{"k8s-resource":"shop/web","k8s-pinned-sources":"bad"},
+        "Meta":{"k8s-resource":"shop/web","k8s-pinned-sources":"bad,*"},
         "Sources":[{"Name":"bad","Action":"deny"},{"Name":"*","Action":"deny"}]}"#;
     agent.check("PUT /v1/config", pinned, 200, &[], "true").await;
     agent.check(&convert, "", 200, &[], "true").await;
