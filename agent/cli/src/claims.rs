@@ -84,9 +84,10 @@ Releases the plain names of the namespace and qualifies it in one step. The serv
 namespace shop becomes web.shop. Label the namespace first. The token needs operator:write.
 
 The servers refuse while the namespace has registered pods. They also refuse while an intention
-from outside the namespace restricts or protects an old name, and has no counterpart for the new
-name. The namespace's own deny sources for other namespaces need a namespace field. With -force,
-running pods are renamed: calls can fail, and deny intentions can lapse.
+restricts or protects an old name or *.default, and has no counterpart for the new name. In the
+namespace's own resources, deny sources for other namespaces and sources * that allow calls need a
+namespace field. With -force, running pods are renamed: calls can fail, and deny intentions can
+lapse.
 
 Example:
   kubectl label namespace shop lictor.dev/qualified-names=true

@@ -63,7 +63,7 @@ pub fn qualify_command(
             check_not_administrative(state, namespace)?;
             check_own_sources(state, namespace)?;
             check_no_pods(state, namespace, &old)?;
-            old.iter().try_for_each(|it| check_counterparts(state, namespace, &it.service))?;
+            check_counterparts(state, namespace, &old)?;
         }
     }
     if let Some(service) = find_foreign_name(state, namespace) {

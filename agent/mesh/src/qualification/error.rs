@@ -41,10 +41,10 @@ pub enum QualificationError {
     )]
     HasPods { namespace: String, service: String },
     #[error(
-        "the intention {source_name} => {destination} would not apply to the new name {renamed:?}; \
-         add the same intention for that name first, or accept the change with -force"
+        "the intention {intention} would not apply to the new names; add the same intention for \
+         {counterpart} first, or accept the change with -force"
     )]
-    IntentionLapses { source_name: String, destination: String, renamed: String },
+    IntentionLapses { intention: String, counterpart: String },
     #[error(
         "namespace {namespace:?} keeps its qualified names while it owns {service:?}; remove its \
          workloads and release their names first"

@@ -3,7 +3,10 @@
 use lictor_api::{
     contract::{META_K8S_PINNED_SOURCES, META_K8S_RESOURCE},
     namespace::{Pattern, namespace_of, patterns_matching, qualify, wildcard},
-    types::intention::{IntentionAction, ServiceIntentions},
+    types::{
+        claim::Claim,
+        intention::{IntentionAction, ServiceIntentions},
+    },
 };
 use lictor_core::state::State;
 
@@ -50,46 +53,47 @@ pub(super) fn check_own_sources(state: &State, namespace: &str) -> Result<(), Qu
     })
 }
 
-/// Checks that each intention that restricts `service` has a counterpart for its qualified name.
+/// Checks that each intention that restricts a name in `old` has a counterpart for the new name.
 pub(super) fn check_counterparts(
+    state: &State,
+    namespace: &str,
+    old: &[Claim],
+) -> Result<(), QualificationError> {
+    old.iter().try_for_each(|Claim { service, .. }| {
+        check_as_source(state, namespace, service)?;
+        check_as_destination(state, namespace, service)
+    })
+}
+
+fn check_as_source(
     state: &State,
     namespace: &str,
     service: &str,
 ) -> Result<(), QualificationError> {
-    let lapsing = lapsing_as_source(state, namespace, service)
-        .or_else(|| lapsing_as_destination(state, namespace, service));
-    lapsing.map_or(Ok(()), |IntentionRef { entry, source }| {
-        let (source_name, destination) = (source.name.clone(), entry.name.clone());
-        let [renamed, ..] = successors(namespace, service);
-        Err(QualificationError::IntentionLapses { source_name, destination, renamed })
-    })
-}
-
-fn lapsing_as_source<'a>(
-    state: &'a State,
-    namespace: &str,
-    service: &str,
-) -> Option<IntentionRef<'a>> {
     let (old, new) = (predecessors(service), successors(namespace, service));
-    state.config_entries.intentions().find_map(|entry| {
-        let row = old.iter().find_map(|name| IntentionRef::find(entry, name))?;
+    for entry in state.config_entries.intentions() {
+        let find = |name: &String| IntentionRef::find(entry, name);
+        let Some(row) = old.iter().find_map(find) else { continue };
         let is_rewritten = row.source.name == service && is_resource_in(entry, namespace);
-        let has_counterpart = new.iter().any(|name| IntentionRef::find(entry, name).is_some());
-        (!row.allows() && !is_rewritten && !has_counterpart).then_some(row)
-    })
+        if !row.allows() && !is_rewritten && new.iter().find_map(find).is_none() {
+            return Err(missing_counterpart(
+                row,
+                &rename(namespace, &row.source.name),
+                &entry.name,
+            ));
+        }
+    }
+    Ok(())
 }
 
-fn lapsing_as_destination<'a>(
-    state: &'a State,
+fn check_as_destination(
+    state: &State,
     namespace: &str,
     service: &str,
-) -> Option<IntentionRef<'a>> {
+) -> Result<(), QualificationError> {
     let entry_for = |name: &String| state.config_entries.intentions_for(name);
     let new = Vec::from_iter(successors(namespace, service).iter().filter_map(entry_for));
-    let has_counterpart = |old_source: &str| {
-        let is_renamed = state.claims.owner(old_source) == Some(namespace);
-        let [renamed, ..] = successors(namespace, old_source);
-        let source = if is_renamed { &renamed } else { old_source };
+    let has_counterpart = |source: &str| {
         let deciding = new.iter().find_map(|entry| {
             patterns_matching(source).find_map(|name| IntentionRef::find(entry, &name))
         });
@@ -98,7 +102,33 @@ fn lapsing_as_destination<'a>(
     };
     let old = predecessors(service);
     let old = old.iter().filter_map(entry_for).filter(|entry| !is_resource_in(entry, namespace));
-    intention::list(old).into_iter().find(|row| !row.allows() && !has_counterpart(&row.source.name))
+    for row in intention::list(old).into_iter().filter(|row| !row.allows()) {
+        let source = match &row.source.name {
+            name if state.claims.owner(name) == Some(namespace) => rename(namespace, name),
+            name => name.clone(),
+        };
+        if !has_counterpart(&source) {
+            return Err(missing_counterpart(row, &source, &rename(namespace, service)));
+        }
+    }
+    Ok(())
+}
+
+fn missing_counterpart(
+    row: IntentionRef<'_>,
+    source: &str,
+    destination: &str,
+) -> QualificationError {
+    QualificationError::IntentionLapses {
+        intention: format!("{} => {}", row.source.name, row.entry.name),
+        counterpart: format!("{source} => {destination}"),
+    }
+}
+
+/// Returns the pattern that replaces one of the [`predecessors`] of a name.
+fn rename(namespace: &str, pattern: &str) -> String {
+    let [name, _, all] = successors(namespace, pattern);
+    if Pattern::parse(pattern).is_wildcard() { all } else { name }
 }
 
 /// Returns the patterns that stop matching `service` after the conversion, narrowest first.

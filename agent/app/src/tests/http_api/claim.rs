@@ -94,12 +94,13 @@ async fn conversion_needs_a_counterpart_for_each_deny_that_matches_an_old_name()
         ("*.default => vault", &["*.shop => vault"][..]),
         ("crawler => web", &["crawler => web.shop"]),
         ("scraper => web", &["scraper => web.shop"]),
-        ("web => db", &["web.shop => db", "web.shop => db.shop"]),
-        ("guest => *.default", &["guest => *.shop", "guest => web.shop"]),
+        ("web => db", &["web.shop => db.shop", "web.shop => db"]),
+        ("guest => *.default", &["guest => db.shop", "guest => web.shop"]),
+        ("*.default => db", &["*.shop => db", "*.default => db.shop", "*.shop => db.shop"]),
     ] {
         write("deny", old).await;
         for counterpart in counterparts {
-            assert_conflict(&agent, &convert, "", old).await;
+            assert_conflict(&agent, &convert, "", &format!("for {counterpart} first")).await;
             write("deny", counterpart).await;
         }
     }
