@@ -7,17 +7,21 @@ mod json;
 mod toml;
 mod yaml;
 
-use serde_json::{Map, Value};
-
 pub(crate) use json::{JsonStyle, to_json};
 pub(crate) use toml::to_toml;
 pub(crate) use yaml::{resolve_plain_scalar, to_yaml};
 
-use crate::{MAX_STEPS, value::struct_name};
+use crate::{MAX_STEPS, value::Value};
 
-/// Returns the RFC 3339 form of a `Time` struct, or `None` for any other object.
-fn timestamp_text(object: &Map<String, Value>) -> Option<&str> {
-    struct_name(object).filter(|name| *name == "Time").and_then(|_| object.get("RFC3339")?.as_str())
+/// Returns the RFC 3339 form of a `Time` struct, or `None` for any other value.
+fn timestamp_text(value: &Value) -> Option<&str> {
+    let Value::Struct(record) = value else { return None };
+    record.field("RFC3339").filter(|_| record.name() == "Time")?.as_str()
+}
+
+/// Converts a number from Vault to an integer if possible, and otherwise to a float.
+fn parsed_json_number(number: &Value) -> Value {
+    number.as_i64().map_or_else(|| number.as_f64().unwrap_or_default().into(), Value::Int64)
 }
 
 /// Stops an encoder whose output exceeds the work limit. Indentation and repeated table names can

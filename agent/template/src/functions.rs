@@ -4,6 +4,8 @@
 //! its implementation. A value piped into a function becomes its last argument.
 
 mod addresses;
+mod changed_maps;
+mod formats;
 mod host;
 mod lists;
 mod maps;
@@ -22,7 +24,6 @@ use std::{
 };
 
 use regex::Regex;
-use serde_json::Value;
 
 pub(crate) use numbers::integer_range;
 
@@ -31,14 +32,16 @@ use crate::{
     host::{Host, InterfaceAddress},
     interface::Address,
     query::Query,
-    shared::Shared,
-    value::{as_integer, kind, size, struct_name},
+    value::{ANY_LIST, Value, size},
 };
 
 /// Maximum argument count of a variadic function.
 const ANY: usize = usize::MAX;
-/// Steps charged for each stored value. This limits a template's stored values to about 300 MB.
-const VALUE_STEPS: usize = 4;
+/// Steps charged for a new map and for each entry, in proportion to their memory use.
+const MAP_STEPS: usize = 32;
+const ENTRY_STEPS: usize = 4;
+/// Number of values that a function may read for one step. Reading is much cheaper than storing.
+const READS_PER_STEP: usize = 16;
 
 /// The functions that Go's `text/template` predefines, apart from `and` and `or`. Address templates
 /// have them too, and a denylist does not apply to them.
@@ -56,27 +59,27 @@ pub(crate) struct Scope<'a> {
     pub(crate) used: BTreeSet<Query>,
     pub(crate) missing: BTreeSet<Query>,
     /// Values stored with the `scratch.*` functions.
-    scratch: BTreeMap<String, Arc<Value>>,
-    /// Results of `node`, copied from the source once per rendering.
-    nodes: BTreeMap<Query, Shared>,
+    scratch: BTreeMap<String, Value>,
     /// The local addresses, read from the host once per rendering.
-    addresses: Option<Shared>,
+    addresses: Option<Value>,
     /// Recently compiled regular expressions, by pattern.
     regexes: BTreeMap<String, Arc<Regex>>,
-    changed_maps: sprig::ChangedMaps,
+    changed_maps: changed_maps::ChangedMaps,
     /// Steps used so far, limited to [`MAX_STEPS`].
     steps: usize,
 }
 
-type Arguments = [Shared];
-type Call<T> = fn(&mut Scope<'_>, &Arguments) -> Result<T, String>;
+type Arguments = [Value];
+type Call = fn(&mut Scope<'_>, &Arguments) -> Result<Value, String>;
 
 /// The implementation of a function.
 enum Body {
-    /// Builds a new value, whose length counts toward [`MAX_STEPS`].
-    Build(Call<Value>),
-    /// Returns an existing value, or a part of one, without a copy.
-    Select(Call<Shared>),
+    /// May visit its arguments recursively. Their size and the size of the result count toward
+    /// [`MAX_STEPS`].
+    Build(Call),
+    /// Looks only at the outermost level of its arguments, and charges for its own work. This keeps
+    /// a lookup in a large map cheap.
+    Select(Call),
 }
 
 /// A function that templates can call.
@@ -90,6 +93,7 @@ pub(crate) struct Function {
 /// Looks up a function by name.
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
     let families = [
+        formats::FUNCTIONS,
         host::FUNCTIONS,
         lists::FUNCTIONS,
         maps::FUNCTIONS,
@@ -113,7 +117,8 @@ pub(crate) fn find_for_addresses(name: &str) -> Option<&'static Function> {
 /// Looks up a method of a struct or a list. A method is a function named `Type.Method` or
 /// `list.Method` whose first argument is the receiver.
 pub(crate) fn find_method(receiver: &Value, method: &str) -> Option<&'static Function> {
-    let owner = if receiver.is_array() { "list" } else { struct_name(receiver.as_object()?)? };
+    let owner = if matches!(receiver, Value::List(_)) { "list" } else { receiver.struct_name()? };
+    let owner = if owner == "Scratch" { "scratch" } else { owner };
     let name = format!("{owner}.{method}");
     find(&name).or_else(|| find_for_addresses(&name))
 }
@@ -137,11 +142,11 @@ fn matches_glob(pattern: &str, name: &str) -> bool {
     })
 }
 
-const fn builder(name: &'static str, min: usize, max: usize, call: Call<Value>) -> Function {
+const fn builder(name: &'static str, min: usize, max: usize, call: Call) -> Function {
     Function { name, count: (min, max), body: Body::Build(call) }
 }
 
-const fn selector(name: &'static str, min: usize, max: usize, call: Call<Shared>) -> Function {
+const fn selector(name: &'static str, min: usize, max: usize, call: Call) -> Function {
     Function { name, count: (min, max), body: Body::Select(call) }
 }
 
@@ -158,7 +163,7 @@ impl Function {
         &self,
         scope: &mut Scope<'_>,
         arguments: &Arguments,
-    ) -> Result<Shared, String> {
+    ) -> Result<Value, String> {
         let (min, max) = self.count;
         if !(min..=max).contains(&arguments.len()) {
             let count = match max {
@@ -176,13 +181,14 @@ impl Function {
                 call(scope, arguments).map_err(named)
             }
             Body::Build(call) => {
+                for argument in arguments.iter().filter(|argument| argument.is_collection()) {
+                    scope.charge_read(argument).map_err(named)?;
+                }
                 let value = call(scope, arguments).map_err(named)?;
-                scope.spend(match &value {
-                    Value::String(text) => text.len(),
-                    Value::Array(items) => items.len(),
-                    _ => 1,
-                })?;
-                Ok(value.into())
+                if value.is_collection() {
+                    scope.spend(size(&value).map_err(named)?)?;
+                }
+                scope.charge_for(value)
             }
         }
     }
@@ -197,10 +203,9 @@ impl<'a> Scope<'a> {
             used: BTreeSet::new(),
             missing: BTreeSet::new(),
             scratch: BTreeMap::new(),
-            nodes: BTreeMap::new(),
             addresses: None,
             regexes: BTreeMap::new(),
-            changed_maps: sprig::ChangedMaps::default(),
+            changed_maps: changed_maps::ChangedMaps::default(),
             steps: 0,
         }
     }
@@ -224,11 +229,11 @@ impl<'a> Scope<'a> {
 
     pub(crate) fn set_interface_addresses(&mut self, addresses: &[InterfaceAddress]) {
         let records = addresses.iter().filter_map(Address::new).map(|it| it.to_record());
-        self.addresses = Some(records.collect::<Value>().into());
+        self.addresses = Some(Value::list(ANY_LIST, records.collect()));
     }
 
     /// Returns the list of all local addresses.
-    pub(crate) fn interface_addresses(&mut self) -> Result<Shared, String> {
+    pub(crate) fn interface_addresses(&mut self) -> Result<Value, String> {
         if self.addresses.is_none() {
             let addresses = self.host()?.interface_addresses();
             self.set_interface_addresses(&addresses);
@@ -241,7 +246,9 @@ impl<'a> Scope<'a> {
     fn lookup(&mut self, query: &Query) -> Option<&'a Value> {
         let source = self.source;
         let result = source.query_result(query);
-        self.used.insert(query.clone());
+        if !self.used.contains(query) {
+            self.used.insert(query.clone());
+        }
         if result.is_none() {
             self.missing.insert(query.clone());
         }
@@ -257,33 +264,42 @@ impl<'a> Scope<'a> {
         Ok(())
     }
 
-    /// Clones a value for storage in a collection or in `scratch`. The value's size counts toward
-    /// the work limit of the rendering (`MAX_STEPS`). Without that limit, a `range` loop could
-    /// nest values until memory runs out.
-    fn copy(&mut self, value: &Value) -> Result<Value, String> {
-        self.spend(size(value, 0)?.saturating_mul(VALUE_STEPS))?;
-        Ok(value.clone())
+    /// Charges for the memory of a new value, without the values that it shares. Without this
+    /// limit, a `range` loop could store values until memory runs out.
+    fn charge_for(&mut self, value: Value) -> Result<Value, String> {
+        self.spend(match &value {
+            Value::String(text) => text.len(),
+            Value::List(list) => ENTRY_STEPS + list.items().len(),
+            Value::Map(map) => MAP_STEPS + map.len() * ENTRY_STEPS,
+            _ => 1,
+        })?;
+        Ok(value)
+    }
+
+    /// Charges for reading a whole value, and checks that it is safe to visit recursively.
+    pub(crate) fn charge_read(&mut self, value: &Value) -> Result<(), String> {
+        self.spend(size(value)? / READS_PER_STEP)
     }
 }
 
 /// Returns the argument at index `at` as a string.
 fn text(arguments: &Arguments, at: usize) -> Result<&str, String> {
-    let value = &*arguments[at];
-    value.as_str().ok_or_else(|| format!("expected a string, not {}", kind(value)))
+    let value = &arguments[at];
+    value.as_str().ok_or_else(|| format!("expected a string, not {}", value.kind()))
 }
 
 /// Returns the argument at index `at` as an integer.
 fn integer(arguments: &Arguments, at: usize) -> Result<i64, String> {
-    let value = &*arguments[at];
-    as_integer(value).ok_or_else(|| format!("expected an integer, not {}", kind(value)))
+    let value = &arguments[at];
+    value.as_whole_number().ok_or_else(|| format!("expected an integer, not {}", value.kind()))
 }
 
 /// Returns the argument at index `at` as a list. Nil is an empty list.
 fn list(arguments: &Arguments, at: usize) -> Result<&[Value], String> {
-    match &*arguments[at] {
-        Value::Array(items) => Ok(items),
-        Value::Null => Ok(&[]),
-        other => Err(format!("expected a list, not {}", kind(other))),
+    match &arguments[at] {
+        Value::List(list) => Ok(list.items()),
+        Value::Nil => Ok(&[]),
+        other => Err(format!("expected a list, not {}", other.kind())),
     }
 }
 

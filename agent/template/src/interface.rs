@@ -7,16 +7,12 @@ mod sort;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-use serde_json::Value;
 
 pub(crate) use rfcs::{is_forwardable, is_special_purpose};
 pub(crate) use select::{exclude, include};
 pub(crate) use sort::sort_addresses;
 
-use crate::{
-    host::InterfaceAddress,
-    value::{kind, record},
-};
+use crate::{host::InterfaceAddress, value::Value};
 
 /// One address of an interface. Templates hold it as an `IfAddr` struct.
 #[derive(Clone)]
@@ -25,7 +21,7 @@ pub(crate) struct Address {
     pub(crate) network: IpNet,
     /// The interface's name, or the address's alias such as `eth0:1`.
     label: String,
-    index: u64,
+    index: i64,
     /// The interface's flags, separated by `|`.
     flags: String,
     pub(crate) is_default: bool,
@@ -56,16 +52,16 @@ impl Address {
     }
 
     pub(crate) fn from_record(value: &Value) -> Result<Self, String> {
-        let text = |name: &str| value[name].as_str().unwrap_or_default().to_owned();
+        let text = |name: &str| value.field(name).as_str().unwrap_or_default().to_owned();
         let Some(network) = parse_network(&text("SockAddr")) else {
-            return Err(format!("expected an interface address, not {}", kind(value)));
+            return Err(format!("expected an interface address, not {}", value.kind()));
         };
         Ok(Self {
             network,
             label: text("Label"),
-            index: value["Index"].as_u64().unwrap_or(0),
+            index: value.field("Index").as_i64().unwrap_or(0),
             flags: text("Flags"),
-            is_default: value["IsDefault"] == true,
+            is_default: value.field("IsDefault").is_true(),
         })
     }
 
@@ -75,14 +71,14 @@ impl Address {
         let fields = vec![
             ("SockAddr", address.into()),
             ("Type", self.family().into()),
-            ("Index", self.index.into()),
+            ("Index", Value::Int(self.index)),
             ("Name", name.into()),
             ("Label", self.label.as_str().into()),
             ("Flags", self.flags.as_str().into()),
             ("IsDefault", self.is_default.into()),
             ("String", printed.into()),
         ];
-        record("IfAddr", fields)
+        Value::record("sockaddr.IfAddr", fields)
     }
 
     pub(crate) fn interface_name(&self) -> &str {

@@ -8,11 +8,11 @@
 //! No published crate fits. `gotmpl` has 17,000 lines and a single maintainer, and lacks the method
 //! calls that `scratch` needs. `gtmpl` has had no release since 2021.
 //!
-//! Values are JSON, and the `value` module describes how Go structs are represented. Output matches
-//! Go's, with the exceptions in `docs/reference/template-functions.md`.
+//! Each [`Value`] keeps its Go type and identity. Output matches Go's, with the exceptions in
+//! `docs/reference/template-functions.md`.
 //!
 //! INVARIANT: any input parses to a template or to an error with a line number, and rendering
-//! always terminates. [`MAX_DEPTH`] limits nesting in parsing, rendering and values. [`MAX_STEPS`]
+//! always terminates. [`MAX_DEPTH`] limits nesting in parsing and rendering. [`MAX_STEPS`]
 //! limits evaluation, stored values and output.
 
 #![forbid(unsafe_code)]
@@ -26,7 +26,6 @@ mod parse;
 mod print;
 mod query;
 mod render;
-mod shared;
 mod sockaddr;
 mod value;
 
@@ -35,19 +34,17 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
-
 pub use bytes::{bytes_to_text, text_to_bytes};
 pub use host::{
     FileWrite, Host, InterfaceAddress, MAX_PLUGIN_OUTPUT_BYTES, Options, PLUGIN_TIMEOUT,
 };
 pub use query::{Kind, Query, VaultOperation, VaultRequest};
 pub use sockaddr::render_address_template;
-pub use value::record;
+pub use value::Value;
 
-/// Maximum nesting depth of blocks, parentheses, template calls, lists and maps.
+/// Maximum nesting depth of blocks, parentheses and template calls.
 pub const MAX_DEPTH: usize = 100;
-/// Work budget of one rendering. Evaluated nodes, output bytes and copied values count toward it.
+/// Work budget of one rendering. Evaluated nodes, output bytes and new values count toward it.
 pub const MAX_STEPS: usize = 1 << 24;
 
 /// Supplies external data to a template.

@@ -11,9 +11,7 @@ mod literals;
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
-use serde_json::Value;
-
-use crate::{Error, MAX_DEPTH, functions::Function};
+use crate::{Error, MAX_DEPTH, functions::Function, value::Value};
 
 /// Whitespace removed by the trim markers `{{-` and `-}}`.
 const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
@@ -66,12 +64,12 @@ pub(crate) struct Pipe {
 /// A value followed by a chain of field accesses, for example `$x.Node.Address`.
 pub(crate) struct Operand {
     pub(crate) base: Base,
-    pub(crate) fields: Vec<String>,
+    pub(crate) fields: Vec<Arc<str>>,
 }
 
 pub(crate) enum Base {
     Dot,
-    Constant(Arc<Value>),
+    Constant(Value),
     Variable(String),
     Function(&'static Function),
     /// Short-circuiting `and` (`false`) or `or` (`true`). Evaluation stops at the first argument
@@ -132,7 +130,7 @@ fn is_letter(c: char) -> bool {
 }
 
 fn constant(value: impl Into<Value>) -> Base {
-    Base::Constant(Arc::new(value.into()))
+    Base::Constant(value.into())
 }
 
 impl<'t> Parser<'t> {
@@ -369,7 +367,7 @@ impl<'t> Parser<'t> {
             && field.starts_with(is_letter)
         {
             self.rest = field;
-            fields.push(self.word().to_owned());
+            fields.push(self.word().into());
         }
         Ok(Operand { base, fields })
     }
@@ -379,7 +377,7 @@ impl<'t> Parser<'t> {
         let mut name = self.word().to_owned();
         match name.as_str() {
             "true" | "false" => return Ok(constant(name == "true")),
-            "nil" => return Ok(constant(Value::Null)),
+            "nil" => return Ok(constant(Value::Nil)),
             "and" | "or" => return Ok(Base::Logic(name == "or")),
             "executeTemplate" => return Ok(Base::Execute),
             _ => {}

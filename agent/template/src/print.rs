@@ -3,61 +3,71 @@
 mod dump;
 mod verbs;
 
-use serde_json::{Map, Number, Value};
-
 pub(crate) use dump::dump;
 pub(crate) use verbs::{printf, spew_printf};
 
 use crate::{
     bytes::raw_byte,
-    value::{has_integer_keys, members, struct_name},
+    value::{Key, Value},
 };
 
 /// Formats a value as an action such as `{{ .x }}` prints it.
 pub(crate) fn display(value: &Value) -> String {
-    if value.is_null() { "<no value>".to_owned() } else { format_value(value) }
+    if value.is_untyped_nil() { "<no value>".to_owned() } else { format_nested(value) }
 }
 
-/// Formats a value like `%v`. Unlike in [`display`], nil is printed as `<nil>`.
+/// Formats a value like `%v`. Unlike in [`display`], nil is `<nil>`, and a pointer starts with `&`.
 pub(crate) fn format_value(value: &Value) -> String {
+    let text = format_nested(value);
+    if prints_as_pointer(value) { format!("&{text}") } else { text }
+}
+
+fn prints_as_pointer(value: &Value) -> bool {
+    matches!(value, Value::Struct(record) if record.is_pointer()) && string_method(value).is_none()
+}
+
+/// Go prints a nested pointer as an address, which changes at every run. This prints its struct.
+fn format_nested(value: &Value) -> String {
     let joined = |parts: Vec<String>| parts.join(" ");
     match value {
-        Value::Null => "<nil>".to_owned(),
+        Value::Nil | Value::NilPointer(_) => "<nil>".to_owned(),
         Value::Bool(value) => value.to_string(),
-        Value::Number(number) => self::number(number),
-        Value::String(text) => text.clone(),
-        Value::Array(items) => format!("[{}]", joined(items.iter().map(format_value).collect())),
-        Value::Object(object) => {
-            if let Some(text) = string_method(object) {
-                return text.to_owned();
-            }
-            let members = members(object).into_iter();
-            if struct_name(object).is_some() {
-                let fields = members.map(|(_, value)| format_value(value));
-                return format!("{{{}}}", joined(fields.collect()));
-            }
-            let entries = members.map(|(name, value)| format!("{name}:{}", format_value(value)));
-            format!("map[{}]", joined(entries.collect()))
+        Value::Int(number) | Value::Int64(number) => number.to_string(),
+        Value::Uint8(number) => number.to_string(),
+        Value::Uint64(number) => number.to_string(),
+        Value::Float(float) => general_float(*float, None),
+        Value::String(text) | Value::JsonNumber(text) => text.to_string(),
+        Value::List(list) => {
+            format!("[{}]", joined(list.items().iter().map(format_nested).collect()))
         }
+        Value::Map(map) => {
+            let entry = |(key, value): (&Key, &Value)| {
+                format!("{}:{}", format_nested(&key.0), format_nested(value))
+            };
+            format!("map[{}]", joined(map.entries().iter().map(entry).collect()))
+        }
+        Value::Struct(record) => string_method(value).map_or_else(
+            || {
+                let fields = record.fields().iter().map(|(_, field)| format_nested(field));
+                format!("{{{}}}", joined(fields.collect()))
+            },
+            str::to_owned,
+        ),
     }
 }
 
 /// Returns the text of a struct whose Go type has a `String` method, which is stored as a field.
-fn string_method(object: &Map<String, Value>) -> Option<&str> {
-    struct_name(object).and_then(|_| object.get("String")?.as_str())
-}
-
-/// Formats a number like `%v`.
-pub(crate) fn number(number: &Number) -> String {
-    match number.as_f64().filter(|_| number.is_f64()) {
-        Some(float) => general_float(float, None),
-        None => number.to_string(),
-    }
+fn string_method(value: &Value) -> Option<&str> {
+    let Value::Struct(record) = value else { return None };
+    record.field("String")?.as_str()
 }
 
 /// Formats a float like `%g`, with at most `digits` significant digits. Without `digits`, it uses
 /// the fewest that identify the float.
 fn general_float(float: f64, digits: Option<usize>) -> String {
+    if float.is_infinite() {
+        return if float > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
+    }
     let digits = digits.map(|digits| digits.max(1));
     let (mantissa, power) = scientific_parts(float, digits.map(|digits| digits - 1));
     let trimmed = |text: String| {
@@ -84,37 +94,6 @@ pub(crate) fn scientific_parts(float: f64, decimals: Option<usize>) -> (String, 
     };
     let (mantissa, power) = text.split_once('e').unwrap_or((text.as_str(), "0"));
     (mantissa.to_owned(), power.parse().unwrap_or(0))
-}
-
-/// Returns the name of the value's Go type, for `%T`.
-///
-/// Lists and maps do not record their Go type, so they get the types of decoded JSON.
-pub(crate) fn go_type(value: &Value) -> String {
-    let name = match value {
-        Value::Null => "<nil>",
-        Value::Bool(_) => "bool",
-        Value::Number(number) if number.is_f64() => "float64",
-        Value::Number(_) => "int",
-        Value::String(_) => "string",
-        Value::Array(items) => match items.first() {
-            Some(first) if first.as_object().and_then(struct_name).is_some() => {
-                return format!("[]{}", go_type(first));
-            }
-            _ => "[]interface {}",
-        },
-        Value::Object(object) => match struct_name(object) {
-            Some("Time") => "time.Time",
-            Some("IfAddr") => "sockaddr.IfAddr",
-            Some(name @ ("AgentWeights" | "HealthCheckDefinition" | "ServiceAddress")) => {
-                return format!("api.{name}");
-            }
-            Some(name @ ("CARoot" | "HealthCheck" | "LeafCert")) => return format!("*api.{name}"),
-            Some(name) => return format!("*dependency.{name}"),
-            None if has_integer_keys(object) => "map[int][]interface {}",
-            None => "map[string]interface {}",
-        },
-    };
-    name.to_owned()
 }
 
 /// Quotes and escapes a string like `%q`.

@@ -2,16 +2,13 @@
 
 use std::{mem, slice, sync::Arc};
 
-use serde_json::Value;
-
 use crate::{
     Error, MAX_DEPTH, Rendering, Source, Template,
     functions::{Function, Scope, find_method, integer_range, is_denied},
     host::Options,
     parse::{Base, Branch, Keyword, Node, Operand, Pipe},
     print::display,
-    shared::Shared,
-    value::{as_integer, has_integer_keys, is_true, kind, members},
+    value::Value,
 };
 
 /// Control flow after a node is evaluated.
@@ -29,7 +26,7 @@ struct Renderer<'a, 's> {
     function_denylist: &'a [String],
     output: String,
     /// Variables in scope, innermost last.
-    variables: Vec<(&'a str, Shared)>,
+    variables: Vec<(&'a str, Value)>,
     /// Line of the most recently evaluated pipeline, for error messages.
     line: usize,
     depth: usize,
@@ -40,7 +37,7 @@ pub(crate) fn render(template: &Template, source: &dyn Source, options: Options<
     let mut scope = Scope::new(source);
     scope.host = options.host;
     scope.sandbox_path = options.sandbox_path;
-    let text = render_text(template, &mut scope, options, &Shared::default());
+    let text = render_text(template, &mut scope, options, &Value::default());
     Rendering { text, used: scope.used, missing: scope.missing }
 }
 
@@ -49,7 +46,7 @@ pub(crate) fn render_text(
     template: &Template,
     scope: &mut Scope<'_>,
     options: Options<'_>,
-    dot: &Shared,
+    dot: &Value,
 ) -> Result<String, Error> {
     let mut renderer = Renderer {
         template,
@@ -67,7 +64,7 @@ pub(crate) fn render_text(
 }
 
 impl<'a> Renderer<'a, '_> {
-    fn nodes(&mut self, nodes: &'a [Node], dot: &Shared) -> Result<Flow, String> {
+    fn nodes(&mut self, nodes: &'a [Node], dot: &Value) -> Result<Flow, String> {
         self.enter()?;
         let scope_start = self.variables.len();
         let mut flow = Flow::Next;
@@ -82,20 +79,20 @@ impl<'a> Renderer<'a, '_> {
         Ok(flow)
     }
 
-    fn node(&mut self, node: &'a Node, dot: &Shared) -> Result<Flow, String> {
+    fn node(&mut self, node: &'a Node, dot: &Value) -> Result<Flow, String> {
         match node {
             Node::Text(text) => self.write(text)?,
             Node::Print(pipe) => {
                 let value = self.pipe(pipe, dot)?;
                 if pipe.names.is_empty() {
-                    self.write(&display(&value))?;
+                    self.print(&value)?;
                 }
             }
             Node::Branch(branch) => return self.branch(branch, dot),
             Node::Template(name, data) => {
                 let data = match data {
                     Some(pipe) => self.pipe(pipe, dot)?,
-                    None => Shared::default(),
+                    None => Value::default(),
                 };
                 self.run(name, data)?;
             }
@@ -105,14 +102,14 @@ impl<'a> Renderer<'a, '_> {
         Ok(Flow::Next)
     }
 
-    fn branch(&mut self, branch: &'a Branch, dot: &Shared) -> Result<Flow, String> {
+    fn branch(&mut self, branch: &'a Branch, dot: &Value) -> Result<Flow, String> {
         let scope_start = self.variables.len();
         let flow = if branch.keyword == Keyword::Range {
             self.range(branch, dot)?
         } else {
             let value = self.pipe(&branch.pipe, dot)?;
             let inner = if branch.keyword == Keyword::With { &value } else { dot };
-            if is_true(&value) {
+            if value.is_true() {
                 self.nodes(&branch.body, inner)?
             } else {
                 self.nodes(&branch.otherwise, dot)?
@@ -122,13 +119,9 @@ impl<'a> Renderer<'a, '_> {
         Ok(flow)
     }
 
-    fn range(&mut self, branch: &'a Branch, dot: &Shared) -> Result<Flow, String> {
+    fn range(&mut self, branch: &'a Branch, dot: &Value) -> Result<Flow, String> {
         let pipe = &branch.pipe;
-        let mut value = self.value(pipe, dot)?;
-        if let Some(count) = as_integer(&value) {
-            value = integer_range(0, count)?.into();
-        }
-        let items = items(&value)?;
+        let items = items(&self.value(pipe, dot)?)?;
         if items.is_empty() {
             return self.nodes(&branch.otherwise, dot);
         }
@@ -137,7 +130,7 @@ impl<'a> Renderer<'a, '_> {
         for (key, item) in items {
             // With two variables, the first receives the key or index.
             if let [first, second] = &pipe.names[..] {
-                self.set(pipe, first, key.into())?;
+                self.set(pipe, first, key)?;
                 self.set(pipe, second, item.clone())?;
             } else if let [only] = &pipe.names[..] {
                 self.set(pipe, only, item.clone())?;
@@ -152,7 +145,7 @@ impl<'a> Renderer<'a, '_> {
     }
 
     /// Runs a named template in a new scope whose only variable is `$`, set to `data`.
-    fn run(&mut self, name: &str, data: Shared) -> Result<(), String> {
+    fn run(&mut self, name: &str, data: Value) -> Result<(), String> {
         let template = self.template;
         let Some(nodes) = template.named.get(name) else {
             return Err(format!("template {name:?} not defined"));
@@ -164,7 +157,7 @@ impl<'a> Renderer<'a, '_> {
     }
 
     /// Evaluates a pipeline and assigns the result to its variables.
-    fn pipe(&mut self, pipe: &'a Pipe, dot: &Shared) -> Result<Shared, String> {
+    fn pipe(&mut self, pipe: &'a Pipe, dot: &Value) -> Result<Value, String> {
         let value = self.value(pipe, dot)?;
         for name in &pipe.names {
             self.set(pipe, name, value.clone())?;
@@ -172,7 +165,7 @@ impl<'a> Renderer<'a, '_> {
         Ok(value)
     }
 
-    fn set(&mut self, pipe: &'a Pipe, name: &'a str, value: Shared) -> Result<(), String> {
+    fn set(&mut self, pipe: &'a Pipe, name: &'a str, value: Value) -> Result<(), String> {
         if pipe.declares {
             self.variables.push((name, value));
             return Ok(());
@@ -184,13 +177,12 @@ impl<'a> Renderer<'a, '_> {
         Ok(())
     }
 
-    fn value(&mut self, pipe: &'a Pipe, dot: &Shared) -> Result<Shared, String> {
+    fn value(&mut self, pipe: &'a Pipe, dot: &Value) -> Result<Value, String> {
         self.enter()?;
         let mut value = None;
         for command in &pipe.commands {
             self.line = pipe.line;
-            let result = self.command(command, value, dot)?;
-            value = Some(self.scope.latest_version(result)?);
+            value = Some(self.command(command, value, dot)?);
         }
         self.depth -= 1;
         Ok(value.unwrap_or_default())
@@ -199,15 +191,15 @@ impl<'a> Renderer<'a, '_> {
     fn command(
         &mut self,
         command: &'a [Operand],
-        piped: Option<Shared>,
-        dot: &Shared,
-    ) -> Result<Shared, String> {
-        let Some((first, rest)) = command.split_first() else { return Ok(Shared::default()) };
+        piped: Option<Value>,
+        dot: &Value,
+    ) -> Result<Value, String> {
+        let Some((first, rest)) = command.split_first() else { return Ok(Value::default()) };
         if let Base::Logic(end) = first.base {
             let mut last = None;
             for operand in rest {
                 let value = self.operand(operand, dot)?;
-                if is_true(&value) == end {
+                if value.is_true() == end {
                     return Ok(value);
                 }
                 last = Some(value);
@@ -241,7 +233,7 @@ impl<'a> Renderer<'a, '_> {
         }
     }
 
-    fn call(&mut self, function: &Function, arguments: &[Shared]) -> Result<Shared, String> {
+    fn call(&mut self, function: &Function, arguments: &[Value]) -> Result<Value, String> {
         self.check_allowed(function.name())?;
         function.call(self.scope, arguments)
     }
@@ -253,7 +245,7 @@ impl<'a> Renderer<'a, '_> {
         Ok(())
     }
 
-    fn operand(&mut self, operand: &'a Operand, dot: &Shared) -> Result<Shared, String> {
+    fn operand(&mut self, operand: &'a Operand, dot: &Value) -> Result<Value, String> {
         self.select(&operand.base, &operand.fields, dot)
     }
 
@@ -261,12 +253,12 @@ impl<'a> Renderer<'a, '_> {
     fn select(
         &mut self,
         base: &'a Base,
-        fields: &[String],
-        dot: &Shared,
-    ) -> Result<Shared, String> {
+        fields: &[Arc<str>],
+        dot: &Value,
+    ) -> Result<Value, String> {
         let value = match base {
             Base::Dot => dot.clone(),
-            Base::Constant(value) => Arc::clone(value).into(),
+            Base::Constant(value) => value.clone(),
             Base::Variable(name) => {
                 let known = self.variables.iter().rev().find(|(known, _)| known == name);
                 let (_, value) = known.ok_or_else(|| undefined(name))?;
@@ -281,9 +273,8 @@ impl<'a> Renderer<'a, '_> {
                 );
             }
         };
-        let value = self.scope.latest_version(value)?;
         // COMPAT: any field of nil is nil.
-        if fields.is_empty() || value.is_null() && !self.strict {
+        if fields.is_empty() || value.is_untyped_nil() && !self.strict {
             return Ok(value);
         }
         fields.iter().try_fold(value, |value, name| {
@@ -295,17 +286,25 @@ impl<'a> Renderer<'a, '_> {
     }
 
     /// Implements `executeTemplate`: runs a named template and returns its output as a string.
-    fn execute(&mut self, arguments: &[Shared]) -> Result<Shared, String> {
+    fn execute(&mut self, arguments: &[Value]) -> Result<Value, String> {
         self.check_allowed("executeTemplate")?;
         let (name, data) = match arguments {
-            [name] => (name, Shared::default()),
+            [name] => (name, Value::default()),
             [name, data] => (name, data.clone()),
             _ => return Err("executeTemplate takes 1 to 2 arguments".to_owned()),
         };
         let output = mem::take(&mut self.output);
         self.run(name.as_str().unwrap_or_default(), data)?;
         let text = mem::replace(&mut self.output, output);
-        Ok(Value::from(text).into())
+        Ok(text.into())
+    }
+
+    fn print(&mut self, value: &Value) -> Result<(), String> {
+        if let Some(text) = value.as_text() {
+            return self.write(text);
+        }
+        self.scope.charge_read(value)?;
+        self.write(&display(value))
     }
 
     fn write(&mut self, text: &str) -> Result<(), String> {
@@ -327,20 +326,22 @@ fn undefined(name: &str) -> String {
 }
 
 /// Returns the elements that `range` iterates over, each with its index or key.
-fn items(value: &Shared) -> Result<Vec<(Value, Shared)>, String> {
-    match &**value {
-        Value::Null => Ok(Vec::new()),
-        Value::Array(_) => {
-            Ok((0..).map_while(|index| Some((index.into(), value.item(index)?))).collect())
+fn items(value: &Value) -> Result<Vec<(Value, Value)>, String> {
+    let numbered = |(index, item): (usize, Value)| (index.into(), item);
+    match (value, value.as_whole_number()) {
+        (Value::Nil, _) => Ok(Vec::new()),
+        (Value::List(list), _) => {
+            Ok(list.items().iter().cloned().enumerate().map(numbered).collect())
         }
-        Value::Object(object) => {
-            let keys = members(object).into_iter().map(|(key, _)| key.as_str());
-            let typed = |key: &str| match key.parse::<i64>() {
-                Ok(number) if has_integer_keys(object) => Value::from(number),
-                _ => Value::from(key),
+        (Value::Map(_) | Value::Struct(_), _) => Ok(value.members()),
+        (_, Some(count)) => {
+            let typed = |number: i64| match value {
+                Value::Int64(_) => Value::Int64(number),
+                Value::Uint64(_) => Value::Uint64(number.unsigned_abs()),
+                _ => Value::Int(number),
             };
-            keys.map(|key| Ok((typed(key), value.member(key, false)?))).collect()
+            Ok(integer_range(0, count)?.map(typed).enumerate().map(numbered).collect())
         }
-        other => Err(format!("range cannot iterate over {}", kind(other))),
+        _ => Err(format!("range cannot iterate over {}", value.kind())),
     }
 }

@@ -3,8 +3,6 @@
 //! An address template is a Go template with its own functions. Its dot is the list of all local
 //! addresses.
 
-use serde_json::Value;
-
 use crate::{
     Error, Source, Template,
     functions::{Scope, find_for_addresses},
@@ -12,6 +10,7 @@ use crate::{
     parse::parse,
     query::Query,
     render::render_text,
+    value::Value,
 };
 
 /// Address templates have no functions that read from a [`Source`].

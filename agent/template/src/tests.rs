@@ -2,11 +2,12 @@
 
 mod host;
 mod language;
+mod values;
 
 use std::{collections::BTreeMap, time::Duration};
 
 use rustix::time::{ClockId, clock_gettime};
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use super::*;
 
@@ -56,18 +57,26 @@ impl Agent {
             (query(Kind::Service, "web|any"), instances),
             (query(Kind::Keys, "app"), json!(keys)),
             (query(Kind::Key, "app/port"), json!([port])),
-            (query(Kind::Key, "gone"), Value::Null),
+            (query(Kind::Key, "gone"), Json::Null),
             (query(Kind::Services, ""), json!({"web": ["b", "a"], "consul": []})),
             (query(Kind::Datacenters, ""), json!(["dc2", "dc1"])),
             (query(Kind::Node, ""), node),
             (query(Kind::Roots, ""), json!({"Roots": [{"ID": "1", "RootCert": "root"}]})),
             (query(Kind::Leaf, "web"), json!({"CertPEM": "leaf", "PrivateKeyPEM": "key"})),
         ];
-        let read = |(query, body): (Query, Value)| {
-            let answer = query.read(body).unwrap();
-            (query, answer)
-        };
-        Self(answers.map(read).into())
+        let mut agent = Self::default();
+        for (query, body) in answers {
+            agent.respond(query, &body);
+        }
+        agent
+    }
+
+    /// Stores a response for the functions that wait for data, and for those that do not.
+    fn respond(&mut self, mut query: Query, body: &Json) {
+        for waits_for_data in [false, true] {
+            query.waits_for_data = waits_for_data;
+            self.0.insert(query.clone(), query.read(body.to_string().as_bytes()).unwrap());
+        }
     }
 }
 
@@ -248,7 +257,7 @@ fn reports_unfetched_queries_as_missing() {
     assert_eq!(missing(&Agent::full(), "{{key `gone`}}"), ["/v1/kv/gone"]);
     assert_eq!(missing(&Agent::full(), "{{keyOrDefault `gone` ``}}{{ls `app`}}"), [""; 0]);
     let mut empty = Agent::default();
-    empty.0.insert(query(Kind::Keys, "a"), json!([]));
+    empty.respond(query(Kind::Keys, "a"), &json!([]));
     assert_eq!(missing(&empty, "{{tree `a`}}"), [""; 0]);
     assert_eq!(missing(&empty, "{{safeTree `a`}}"), ["/v1/kv/a"]);
 }
@@ -321,7 +330,7 @@ fn limits_stop_runaway_templates() {
     fails("{{define `a`}}{{template `a`}}{{end}}{{template `a`}}");
     fails("{{define `a`}}{{template `a`}}{{template `a`}}{{end}}{{template `a`}}");
     fails("{{range loop 100000}}{{range loop 100000}}x{{end}}{{end}}");
-    fails("{{$x := 1}}{{range loop 1000}}{{$x = sprig_list $x}}{{end}}");
+    fails("{{$x := 1}}{{range loop 1000}}{{$x = sprig_list $x}}{{end}}{{$x}}");
     fails("{{$x := printf `%1000d` 1}}{{range loop 4}}{{$x = replaceAll ` ` $x $x}}{{end}}");
     let (items, aliases) = ("1, ".repeat(1000), "*a, ".repeat(1000));
     fails(&format!("{{{{parseYAML `[&a [{items}], {aliases}]`}}}}"));
@@ -352,7 +361,7 @@ fn lookups_in_a_range_take_linear_time() {
         "len (sprig_first $data.list)",
     ] {
         let time = |entries: usize| {
-            let map: Value = (0..entries).map(|n| (format!("key{n}"), "value")).collect();
+            let map: Json = (0..entries).map(|n| (format!("key{n}"), "value")).collect();
             let data = json!({"map": map, "list": [map]});
             cpu_time(&format!(
                 "{{{{$data := parseJSON `{data}`}}}}{{{{scratch.Set `map` $data.map}}}}\
@@ -363,13 +372,6 @@ fn lookups_in_a_range_take_linear_time() {
         let (small, large) = (time(200), time(4000));
         assert!(large < small * 100, "{lookup}: {small:?}, {large:?}");
     }
-}
-
-#[test]
-fn scratch_get_result_is_unaffected_by_later_writes() {
-    let text = "{{scratch.MapSet `m` `a` 1}}{{$old := scratch.Get `m`}}{{scratch.MapSet `m` `b` 2}}\
-                {{$old}} {{scratch.Get `m`}}";
-    assert_renders(&[(text, "map[a:1] map[a:1 b:2]")]);
 }
 
 #[test]

@@ -1,148 +1,273 @@
-//! Go's value semantics on top of JSON: structs, maps, truthiness and comparison.
+//! The values that templates compute with. Each one keeps its Go type, because the type decides
+//! what a template prints: the zero value of an absent map entry, for example.
 //!
-//! A struct is a JSON object with its type name stored under [`TYPE`]. Accessing a missing struct
-//! field is an error, which catches typos. A missing map key yields a zero value.
+//! Cloning a value is cheap, and the clone of a map is the same map, as in Go.
 
-mod check_definition;
+mod collections;
+mod compare;
+mod json;
+mod size;
 
-use std::{cmp::Ordering, collections::BTreeMap, iter};
+use std::sync::Arc;
 
-use serde_json::{Map, Value};
+pub(crate) use collections::{ANY_LIST, Entries, MapType, STRING_LIST};
+pub(crate) use collections::{List, Map, Struct};
+pub(crate) use compare::{Key, compare, is_equal};
+pub(crate) use json::{JsonNumbers, decode_json};
+pub(crate) use size::{deep_copy, size};
 
-pub(crate) use check_definition::check_definition;
-use check_definition::with_implied_fields;
-
-use crate::MAX_DEPTH;
-
-/// Key that holds a struct's type name. The leading NUL keeps it distinct from data keys.
-const TYPE: &str = "\0type";
-/// Key that lists the struct fields that are nil lists or nil maps in Go. They are stored as empty
-/// collections, and only the JSON and TOML encoders treat them differently.
-pub(crate) const NIL_FIELDS: &str = "\0nil";
-/// Type name of a map whose keys are integers. The keys are stored as strings, in numeric order.
-const INTEGER_MAP: &str = "map[int]";
-/// Number of string bytes that count as one value in size accounting.
-pub(crate) const VALUE_BYTES: usize = 64;
-/// Number of entries that decide whether a map is a map of strings. Checking all entries would make
-/// each lookup of a missing key linear.
-const TYPE_SAMPLE: usize = 64;
-
-static NIL: Value = Value::Null;
-static EMPTY_STRING: Value = Value::String(String::new());
-
-/// Builds a struct with the given type name and fields.
-pub fn record(name: &str, fields: Vec<(&'static str, Value)>) -> Value {
-    iter::once((TYPE, Value::from(name))).chain(fields).collect()
+/// A Go value.
+#[derive(Clone, Default, PartialEq)]
+pub enum Value {
+    /// An interface without a value.
+    #[default]
+    Nil,
+    /// A nil pointer, with the name of its type.
+    NilPointer(&'static str),
+    Bool(bool),
+    Int(i64),
+    Int64(i64),
+    Uint8(u8),
+    Uint64(u64),
+    Float(f64),
+    String(Arc<str>),
+    /// A number from Vault. Go's `json.Number` is a string type that holds the digits as written.
+    JsonNumber(Arc<str>),
+    List(List),
+    Map(Map),
+    Struct(Struct),
 }
 
-/// Builds a map with integer keys.
-pub(crate) fn integer_map(entries: BTreeMap<i64, Vec<Value>>) -> Value {
-    let marker = (!entries.is_empty()).then(|| (TYPE.to_owned(), Value::from(INTEGER_MAP)));
-    let entries = entries.into_iter().map(|(key, items)| (key.to_string(), Value::from(items)));
-    marker.into_iter().chain(entries).collect()
-}
-
-pub(crate) fn has_integer_keys(object: &Map<String, Value>) -> bool {
-    object.get(TYPE).is_some_and(|name| *name == INTEGER_MAP)
-}
-
-/// Returns the type name of a struct, or `None` for a map.
-pub(crate) fn struct_name(object: &Map<String, Value>) -> Option<&str> {
-    object.get(TYPE)?.as_str().filter(|name| *name != INTEGER_MAP)
-}
-
-/// Returns whether a struct's field is listed under [`NIL_FIELDS`].
-pub(crate) fn is_nil_field(object: &Map<String, Value>, name: &str) -> bool {
-    let names = object.get(NIL_FIELDS).and_then(Value::as_array);
-    names.is_some_and(|names| names.iter().any(|nil| *nil == name))
-}
-
-/// Returns an object's members: in declaration order for a struct, and sorted by key for a map.
-pub(crate) fn members(object: &Map<String, Value>) -> Vec<(&String, &Value)> {
-    let members = with_implied_fields(object).iter();
-    let mut members: Vec<_> =
-        members.filter(|(name, _)| *name != TYPE && *name != NIL_FIELDS).collect();
-    if !object.contains_key(TYPE) {
-        members.sort_by_key(|(name, _)| *name);
+impl Value {
+    /// Builds a `[]string`.
+    pub fn strings<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> Self {
+        Self::list(STRING_LIST, texts.into_iter().map(|text| text.as_ref().into()).collect())
     }
-    members
-}
 
-/// Looks up a struct field or a map key.
-///
-/// With `strict`, a missing map key is an error. Otherwise it yields an empty string in a map of
-/// strings, as in Go, and nil in any other map.
-pub(crate) fn member<'v>(value: &'v Value, name: &str, strict: bool) -> Result<&'v Value, String> {
-    let Value::Object(object) = value else {
-        return Err(format!("{} has no field {name}", kind(value)));
-    };
-    if let Some(member) = object.get(name) {
-        return Ok(member);
+    /// Builds a list whose Go type is `go_type`.
+    pub(crate) fn list(go_type: &'static str, items: Vec<Self>) -> Self {
+        Self::List(List::new(go_type, Some(items)))
     }
-    match (with_implied_fields(object).get(name), struct_name(object)) {
-        (Some(member), _) => Ok(member),
-        (None, Some(kind)) => Err(format!("{kind} has no field {name}")),
-        (None, None) if strict => Err(format!("the map has no entry for key {name:?}")),
-        (None, None) if object.values().take(TYPE_SAMPLE).all(Value::is_string) => {
-            Ok(&EMPTY_STRING)
+
+    pub(crate) fn nil_list(go_type: &'static str) -> Self {
+        Self::List(List::new(go_type, None))
+    }
+
+    pub(crate) fn map<K: Into<Self>, V: Into<Self>>(
+        map_type: MapType,
+        entries: impl IntoIterator<Item = (K, V)>,
+    ) -> Self {
+        let entries = entries.into_iter().map(|(key, value)| (Key(key.into()), value.into()));
+        Self::Map(Map::new(map_type, Some(entries.collect())))
+    }
+
+    pub(crate) fn empty_map(map_type: MapType) -> Self {
+        Self::Map(Map::new(map_type, Some(Entries::new())))
+    }
+
+    pub(crate) fn nil_map(map_type: MapType) -> Self {
+        Self::Map(Map::new(map_type, None))
+    }
+
+    /// Builds a struct. `go_type` starts with `*` if templates get a pointer to the struct.
+    pub(crate) fn record(go_type: &'static str, fields: Vec<(&'static str, Self)>) -> Self {
+        Self::Struct(Struct::new(go_type, fields))
+    }
+
+    /// Returns whether this is an interface without a value.
+    pub(crate) fn is_untyped_nil(&self) -> bool {
+        matches!(self, Self::Nil)
+    }
+
+    /// Returns whether the value equals nil, which includes nil pointers, lists and maps.
+    pub fn is_nil(&self) -> bool {
+        match self {
+            Self::Nil | Self::NilPointer(_) => true,
+            Self::List(list) => list.is_nil(),
+            Self::Map(map) => map.is_nil(),
+            _ => false,
         }
-        (None, None) => Ok(&NIL),
+    }
+
+    pub(crate) fn is_collection(&self) -> bool {
+        matches!(self, Self::List(_) | Self::Map(_) | Self::Struct(_))
+    }
+
+    /// Returns the truth value: nil, false, zero and empty values are false.
+    pub(crate) fn is_true(&self) -> bool {
+        match self {
+            Self::Nil | Self::NilPointer(_) => false,
+            Self::Bool(value) => *value,
+            Self::Float(float) => *float != 0.0,
+            Self::String(text) | Self::JsonNumber(text) => !text.is_empty(),
+            Self::List(list) => !list.items().is_empty(),
+            Self::Map(map) => map.len() > 0,
+            Self::Struct(_) => true,
+            _ => self.as_i128() != Some(0),
+        }
+    }
+
+    pub(crate) fn as_str(&self) -> Option<&str> {
+        if let Self::String(text) = self { Some(text) } else { None }
+    }
+
+    /// Returns the text of any string type, which includes a number from Vault.
+    pub(crate) fn as_text(&self) -> Option<&str> {
+        if let Self::String(text) | Self::JsonNumber(text) = self { Some(text) } else { None }
+    }
+
+    /// Returns the items of a list, or none for any other value.
+    pub(crate) fn items(&self) -> &[Self] {
+        if let Self::List(list) = self { list.items() } else { &[] }
+    }
+
+    /// Returns the number of any integer type.
+    pub(crate) fn as_i128(&self) -> Option<i128> {
+        match *self {
+            Self::Int(number) | Self::Int64(number) => Some(number.into()),
+            Self::Uint8(number) => Some(number.into()),
+            Self::Uint64(number) => Some(number.into()),
+            _ => None,
+        }
+    }
+
+    /// Returns an integer, or a number from Vault that is written as one.
+    pub(crate) fn as_i64(&self) -> Option<i64> {
+        match self {
+            Self::JsonNumber(text) => text.parse().ok(),
+            _ => self.as_i128()?.try_into().ok(),
+        }
+    }
+
+    /// Returns any number as a float.
+    pub(crate) fn as_f64(&self) -> Option<f64> {
+        match self {
+            Self::Float(float) => Some(*float),
+            Self::JsonNumber(text) => text.parse().ok(),
+            _ => self.as_i128().map(|number| number as f64),
+        }
+    }
+
+    /// Returns any whole number as an integer, which includes floats such as `2.0`.
+    pub(crate) fn as_whole_number(&self) -> Option<i64> {
+        let is_whole = |float: &f64| float.fract() == 0.0 && float.abs() < 9e15;
+        self.as_i64().or_else(|| self.as_f64().filter(is_whole).map(|float| float as i64))
+    }
+
+    /// Returns a field of a struct or an entry of a map, or nil if there is none.
+    pub(crate) fn field(&self, name: &str) -> Self {
+        let found = match self {
+            Self::Struct(record) => record.field(name).cloned(),
+            Self::Map(map) => map.get(&name.into()),
+            _ => None,
+        };
+        found.unwrap_or_default()
+    }
+
+    /// Evaluates `.name`. An absent map entry is the zero value of the map's type, or with `strict`
+    /// an error.
+    pub(crate) fn member(&self, name: &Arc<str>, strict: bool) -> Result<Self, String> {
+        match self {
+            Self::Struct(record) => {
+                let field = record.field(name).cloned();
+                field.ok_or_else(|| format!("{} has no field {name}", record.name()))
+            }
+            Self::Map(map) => match map.get(&Self::String(Arc::clone(name))) {
+                Some(entry) => Ok(entry),
+                None if strict => Err(format!("the map has no entry for key {name:?}")),
+                None => Ok(map.map_type().zero_entry()),
+            },
+            _ => Err(format!("{} has no field {name}", self.kind())),
+        }
+    }
+
+    /// Returns the fields of a struct in declaration order, or the entries of a map in key order.
+    pub(crate) fn members(&self) -> Vec<(Self, Self)> {
+        match self {
+            Self::Struct(record) => record
+                .fields()
+                .iter()
+                .map(|(name, field)| ((*name).into(), field.clone()))
+                .collect(),
+            Self::Map(map) => {
+                map.entries().iter().map(|(key, entry)| (key.0.clone(), entry.clone())).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the name of a struct's type without its package, or `None` for any other value.
+    pub(crate) fn struct_name(&self) -> Option<&'static str> {
+        if let Self::Struct(record) = self { Some(record.name()) } else { None }
+    }
+
+    /// Returns the name of the Go type, as `%T` prints it.
+    pub(crate) fn go_type(&self) -> &'static str {
+        match self {
+            Self::Nil => "<nil>",
+            Self::NilPointer(name) => name,
+            Self::Bool(_) => "bool",
+            Self::Int(_) => "int",
+            Self::Int64(_) => "int64",
+            Self::Uint8(_) => "uint8",
+            Self::Uint64(_) => "uint64",
+            Self::Float(_) => "float64",
+            Self::String(_) => "string",
+            Self::JsonNumber(_) => "json.Number",
+            Self::List(list) => list.go_type(),
+            Self::Map(map) => map.map_type().go_type(),
+            Self::Struct(record) => record.go_type(),
+        }
+    }
+
+    /// Describes the type for error messages.
+    pub(crate) fn kind(&self) -> &'static str {
+        match self {
+            Self::Nil | Self::NilPointer(_) => "nil",
+            Self::Bool(_) => "a boolean",
+            Self::String(_) => "a string",
+            Self::List(_) => "a list",
+            Self::Map(_) => "a map",
+            Self::Struct(_) => "a struct",
+            _ => "a number",
+        }
     }
 }
 
-/// Estimates the size of a JSON value, for enforcing memory limits. The value itself and each value
-/// nested in it count as 1. Strings and object keys add 1 for every [`VALUE_BYTES`] bytes of their
-/// length.
-///
-/// # Errors
-/// Fails if the nesting, starting from `depth`, exceeds [`MAX_DEPTH`].
-pub(crate) fn size(value: &Value, depth: usize) -> Result<usize, String> {
-    if depth > MAX_DEPTH {
-        return Err(format!("more than {MAX_DEPTH} nested lists and maps"));
-    }
-    let units = |text: &str| text.len() / VALUE_BYTES;
-    let add = |sum: usize, value: &Value| size(value, depth + 1).map(|inner| sum + inner);
-    let member = |sum: usize, (name, value): (&String, &Value)| add(sum + units(name), value);
-    match value {
-        Value::String(text) => Ok(1 + units(text)),
-        Value::Array(items) => items.iter().try_fold(1, add),
-        Value::Object(object) => object.iter().try_fold(1, member),
-        Value::Null | Value::Bool(_) | Value::Number(_) => Ok(1),
+impl From<&str> for Value {
+    fn from(text: &str) -> Self {
+        // The default is a shared empty string, which saves an allocation.
+        Self::String(if text.is_empty() { Arc::default() } else { text.into() })
     }
 }
 
-/// Describes the value's type for error messages.
-pub(crate) fn kind(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "nil",
-        Value::Bool(_) => "a boolean",
-        Value::Number(_) => "a number",
-        Value::String(_) => "a string",
-        Value::Array(_) => "a list",
-        Value::Object(_) => "a map",
+impl From<String> for Value {
+    fn from(text: String) -> Self {
+        text.as_str().into()
     }
 }
 
-/// Returns the value's truthiness: nil, false, zero and empty values are false.
-pub(crate) fn is_true(value: &Value) -> bool {
-    match value {
-        Value::Null => false,
-        Value::Bool(value) => *value,
-        Value::Number(number) => number.as_f64() != Some(0.0),
-        Value::String(text) => !text.is_empty(),
-        Value::Array(items) => !items.is_empty(),
-        Value::Object(object) => !object.is_empty(),
+impl From<bool> for Value {
+    fn from(value: bool) -> Self {
+        Self::Bool(value)
     }
 }
 
-/// Returns the value as an integer, also accepting floats such as `2.0`.
-pub(crate) fn as_integer(value: &Value) -> Option<i64> {
-    let is_whole = |float: &f64| float.fract() == 0.0 && float.abs() < 9e15;
-    value.as_i64().or_else(|| value.as_f64().filter(is_whole).map(|float| float as i64))
+impl From<f64> for Value {
+    fn from(float: f64) -> Self {
+        Self::Float(float)
+    }
+}
+
+/// A length or an index is an `int`.
+impl From<usize> for Value {
+    fn from(count: usize) -> Self {
+        Self::Int(count.try_into().unwrap_or(i64::MAX))
+    }
 }
 
 /// Parses an integer in Go's notation: an optional sign, then decimal digits or digits after `0x`,
-/// `0o`, `0b` or `0` (octal).
+/// `0o`, `0b` or `0` (octal). The result is an `int`, or a `uint64` if it is too large for that.
 pub(crate) fn parse_go_integer(text: &str) -> Option<Value> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text).to_ascii_lowercase();
     let prefixed = [("0x", 16), ("0o", 8), ("0b", 2)]
@@ -152,21 +277,7 @@ pub(crate) fn parse_go_integer(text: &str) -> Option<Value> {
         prefixed.unwrap_or((unsigned.as_str(), if unsigned.starts_with('0') { 8 } else { 10 }));
     let size = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))?;
     if text.starts_with('-') {
-        return 0_i64.checked_sub_unsigned(size).map(Value::from);
+        return 0_i64.checked_sub_unsigned(size).map(Value::Int);
     }
-    Some(size.into())
-}
-
-/// Compares two values. Returns `None` if their types differ or have no ordering.
-pub(crate) fn compare(a: &Value, b: &Value) -> Option<Ordering> {
-    match (a, b) {
-        (Value::Null, Value::Null) => Some(Ordering::Equal),
-        (Value::Bool(a), Value::Bool(b)) => Some(a.cmp(b)),
-        (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
-        (Value::Number(_), Value::Number(_)) => match (a.as_i64(), b.as_i64()) {
-            (Some(a), Some(b)) => Some(a.cmp(&b)),
-            _ => a.as_f64()?.partial_cmp(&b.as_f64()?),
-        },
-        _ => None,
-    }
+    Some(i64::try_from(size).map_or(Value::Uint64(size), Value::Int))
 }

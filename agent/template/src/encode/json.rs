@@ -1,19 +1,15 @@
 //! Writes JSON as Go's `encoding/json` does.
 
-use serde_json::{Map, Number, Value};
-
 use super::{check_length, timestamp_text};
 use crate::{
     bytes::raw_byte,
-    print::scientific_parts,
-    value::{is_nil_field, is_true, members, struct_name},
+    print::{format_value, scientific_parts},
+    value::{Struct, Value},
 };
 
 /// The fields that come first in the JSON form of a check's definition.
 const LEADING_DEFINITION_FIELDS: [&str; 3] =
     ["Interval", "Timeout", "DeregisterCriticalServiceAfter"];
-
-static NIL: Value = Value::Null;
 
 #[derive(Clone, Copy)]
 pub(crate) struct JsonStyle {
@@ -26,7 +22,7 @@ pub(crate) struct JsonStyle {
 /// Encodes a value as JSON.
 ///
 /// # Errors
-/// Fails if the result exceeds the work limit.
+/// Fails for an infinite float, and if the result exceeds the work limit.
 pub(crate) fn to_json(value: &Value, style: JsonStyle) -> Result<String, String> {
     let mut writer = JsonWriter { output: String::new(), style };
     writer.value(value, 0)?;
@@ -41,20 +37,29 @@ struct JsonWriter {
 impl JsonWriter {
     fn value(&mut self, value: &Value, depth: usize) -> Result<(), String> {
         match value {
-            Value::Null | Value::Bool(_) => self.output.push_str(&value.to_string()),
-            Value::Number(number) => self.output.push_str(&json_number(number)),
+            _ if value.is_nil() => self.output.push_str("null"),
+            Value::Float(float) => self.output.push_str(&json_float(*float)?),
             Value::String(text) => self.string(text),
-            Value::Array(items) => {
-                self.collection(['[', ']'], items.iter().map(|item| (None, item)), depth)?;
+            Value::List(list) => {
+                self.collection(['[', ']'], list.items().iter().map(|item| (None, item)), depth)?;
             }
-            Value::Object(object) => match timestamp_text(object) {
+            Value::Map(_) => {
+                let entries = value.members().into_iter().map(|(key, it)| (format_value(&key), it));
+                let mut entries: Vec<(String, Value)> = entries.collect();
+                // Integer keys are sorted as strings too.
+                entries.sort_by(|(a, _), (b, _)| a.cmp(b));
+                let entries = entries.iter().map(|(key, entry)| (Some(key.as_str()), entry));
+                self.collection(['{', '}'], entries, depth)?;
+            }
+            Value::Struct(record) => match timestamp_text(value) {
                 Some(text) => self.string(text),
                 None => {
-                    let fields = json_fields(object).into_iter();
+                    let fields = json_fields(record).into_iter();
                     let entries = fields.map(|(name, value)| (Some(name), value));
                     self.collection(['{', '}'], entries, depth)?;
                 }
             },
+            _ => self.output.push_str(&format_value(value)),
         }
         check_length(&self.output)
     }
@@ -113,40 +118,35 @@ impl JsonWriter {
     }
 }
 
-fn json_number(number: &Number) -> String {
-    let Some(float) = number.as_f64().filter(|_| number.is_f64()) else {
-        return number.to_string();
-    };
+fn json_float(float: f64) -> Result<String, String> {
+    if !float.is_finite() {
+        return Err(format!("JSON cannot represent {float}"));
+    }
     if float == 0.0 || (1e-6..1e21).contains(&float.abs()) {
-        return float.to_string();
+        return Ok(float.to_string());
     }
     let (mantissa, power) = scientific_parts(float, None);
-    format!("{mantissa}e{power:+}")
+    Ok(format!("{mantissa}e{power:+}"))
 }
 
-/// Returns an object's members with the names, order and omissions of the Go type's JSON form.
-fn json_fields(object: &Map<String, Value>) -> Vec<(&str, &Value)> {
-    let type_name = struct_name(object);
-    let mut fields = Vec::with_capacity(object.len());
-    for (name, value) in members(object) {
-        match (type_name.unwrap_or_default(), name.as_str()) {
+/// Returns a struct's fields with the names, order and omissions of the Go type's JSON form.
+fn json_fields(record: &Struct) -> Vec<(&str, &Value)> {
+    let mut fields = Vec::with_capacity(record.fields().len());
+    for (name, value) in record.fields() {
+        match (record.name(), *name) {
             ("CARoot", "RootCertPEM") => fields.push(("RootCert", value)),
             ("HealthCheck", "Namespace" | "Partition" | "PeerName")
             | ("HealthCheckDefinition", "SessionName")
             | ("LeafCert", "CertPEM" | "PrivateKeyPEM")
-                if !is_true(value) => {}
+                if !value.is_true() => {}
             ("HealthCheckDefinition", name) if name.ends_with("Duration") => {}
-            (_, name) if is_nil_field(object, name) => fields.push((name, &NIL)),
+            // `Data` stands for a method.
+            ("PemEncoded", "Data") => {}
             (_, name) => fields.push((name, value)),
         }
     }
-    match type_name {
-        Some("HealthCheckDefinition") => {
-            fields.sort_by_key(|(name, _)| !LEADING_DEFINITION_FIELDS.contains(name));
-        }
-        Some(_) => {}
-        // Integer keys are sorted as strings too.
-        None => fields.sort_by_key(|(name, _)| *name),
+    if record.name() == "HealthCheckDefinition" {
+        fields.sort_by_key(|(name, _)| !LEADING_DEFINITION_FIELDS.contains(name));
     }
     fields
 }

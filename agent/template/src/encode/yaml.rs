@@ -4,13 +4,12 @@ use std::{cmp::Ordering, sync::LazyLock};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use regex::Regex;
-use serde_json::{Map, Value};
 
-use super::{check_length, timestamp_text};
+use super::{check_length, parsed_json_number, timestamp_text};
 use crate::{
     bytes::{raw_byte, text_to_bytes},
     print::format_value,
-    value::{has_integer_keys, members, parse_go_integer, struct_name},
+    value::{Value, parse_go_integer},
 };
 
 /// A long string continues on the next line at its first space after this column.
@@ -60,7 +59,7 @@ pub(crate) fn to_yaml(value: &Value) -> Result<String, String> {
 /// Returns the nil, boolean or number that an unquoted scalar means in YAML 1.1, if any.
 pub(crate) fn resolve_plain_scalar(text: &str) -> Option<Value> {
     match text {
-        "" | "~" | "null" | "Null" | "NULL" => Some(Value::Null),
+        "" | "~" | "null" | "Null" | "NULL" => Some(Value::Nil),
         "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" | "true" | "True" | "TRUE" => {
             Some(true.into())
         }
@@ -85,44 +84,41 @@ impl YamlWriter {
     fn node(&mut self, value: &Value, outer: usize, position: Position) -> Result<(), String> {
         let indent = if position == Position::Root { 0 } else { outer + 2 };
         let text = match value {
-            Value::Array(items) if !items.is_empty() => {
+            Value::List(list) if value.is_true() => {
                 let indent = if position == Position::AfterKey { outer } else { indent };
-                for (at, item) in items.iter().enumerate() {
+                for (at, item) in list.items().iter().enumerate() {
                     self.start_entry(at, indent, position)?;
                     self.write("-");
                     self.node(item, indent, Position::AfterIndicator)?;
                 }
                 return Ok(());
             }
-            Value::Object(object) if !object.is_empty() => match timestamp_text(object) {
+            Value::Map(_) | Value::Struct(_) if value.is_true() => match timestamp_text(value) {
                 Some(text) => text.to_owned(),
-                None => return self.mapping(object, indent, position),
+                None => return self.mapping(value, indent, position),
             },
             Value::String(text) => {
                 self.write(if position == Position::Root { "" } else { " " });
                 return self.string(text, Some(outer + 2));
             }
-            Value::Array(_) => "[]".to_owned(),
-            Value::Object(_) => "{}".to_owned(),
-            Value::Null => "null".to_owned(),
-            Value::Bool(_) | Value::Number(_) => format_value(value),
+            Value::List(_) => "[]".to_owned(),
+            Value::Map(_) => "{}".to_owned(),
+            _ => plain_scalar(value),
         };
         self.write(if position == Position::Root { "" } else { " " });
         self.write(&text);
         Ok(())
     }
 
-    fn mapping(
-        &mut self,
-        object: &Map<String, Value>,
-        indent: usize,
-        position: Position,
-    ) -> Result<(), String> {
-        let type_name = struct_name(object);
-        for (at, (name, value)) in yaml_members(object).into_iter().enumerate() {
+    fn mapping(&mut self, object: &Value, indent: usize, position: Position) -> Result<(), String> {
+        let type_name = object.struct_name();
+        for (at, (key, value)) in yaml_members(object).iter().enumerate() {
             self.start_entry(at, indent, position)?;
-            if type_name.is_some() || has_integer_keys(object) {
+            let name = key.as_str().unwrap_or_default();
+            if type_name.is_some() {
                 self.write(&name.to_lowercase());
+            } else if key.as_str().is_none() {
+                self.write(&plain_scalar(key));
             } else if name.len() <= MAX_SIMPLE_KEY_BYTES && !name.contains(is_line_break) {
                 self.string(name, None)?;
             } else {
@@ -136,7 +132,7 @@ impl YamlWriter {
             self.write(":");
             // COMPAT: the short duration fields of a check are integers in YAML.
             let is_check = type_name == Some("HealthCheckDefinition");
-            if is_check && *value == "0s" && !name.ends_with("Duration") {
+            if is_check && value.as_str() == Some("0s") && !name.ends_with("Duration") {
                 self.write(" 0");
             } else {
                 self.node(value, indent, Position::AfterKey)?;
@@ -243,22 +239,48 @@ impl YamlWriter {
     }
 }
 
-/// Returns an object's members in the order in which they are written.
-fn yaml_members(object: &Map<String, Value>) -> Vec<(&String, &Value)> {
-    if struct_name(object).is_some() {
-        return members(object);
+/// Formats nil, a boolean or a number.
+fn plain_scalar(value: &Value) -> String {
+    match value {
+        Value::Nil | Value::NilPointer(_) => "null".to_owned(),
+        Value::JsonNumber(_) => plain_scalar(&parsed_json_number(value)),
+        Value::Float(float) if !float.is_finite() => {
+            float.to_string().to_lowercase().replacen("inf", ".inf", 1).replace("nan", ".nan")
+        }
+        _ => format_value(value),
+    }
+}
+
+/// Returns the members of a map or a struct in the order in which they are written.
+fn yaml_members(object: &Value) -> Vec<(Value, Value)> {
+    if object.struct_name().is_some() {
+        return object.members();
     }
     // The order is not transitive for some mixes of digits and letters, so `sort_by` could panic.
-    let mut sorted: Vec<(&String, &Value)> = Vec::with_capacity(object.len());
-    for (name, value) in members(object) {
-        let at = sorted.partition_point(|(other, _)| compare_keys(other, name).is_lt());
-        sorted.insert(at, (name, value));
+    let mut sorted: Vec<(Value, Value)> = Vec::new();
+    for (key, value) in object.members() {
+        let at = sorted.partition_point(|(other, _)| compare_keys(other, &key).is_lt());
+        sorted.insert(at, (key, value));
     }
     sorted
 }
 
-/// Compares keys so that `a2` precedes `a10`, and letters follow all other characters.
-fn compare_keys(a: &str, b: &str) -> Ordering {
+/// Orders numbers and booleans by value, then nil, then strings.
+fn compare_keys(a: &Value, b: &Value) -> Ordering {
+    let rank = |key: &Value| match key {
+        Value::Bool(value) => (0, f64::from(u8::from(*value))),
+        Value::Nil => (1, 0.0),
+        Value::String(_) => (2, 0.0),
+        _ => (0, key.as_f64().unwrap_or_default()),
+    };
+    match a.as_str().zip(b.as_str()) {
+        Some((a, b)) => compare_names(a, b),
+        None => rank(a).partial_cmp(&rank(b)).unwrap_or(Ordering::Equal),
+    }
+}
+
+/// Compares names so that `a2` precedes `a10`, and letters follow all other characters.
+fn compare_names(a: &str, b: &str) -> Ordering {
     let Some(((at, first), second)) = a.char_indices().zip(b.chars()).find(|((_, x), y)| x != y)
     else {
         return a.len().cmp(&b.len());

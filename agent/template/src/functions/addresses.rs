@@ -1,13 +1,11 @@
 //! The functions of address templates. Other templates reach them through `sockaddr`.
 
-use serde_json::Value;
-
 use super::{Arguments, Function, Scope, builder, integer, list, selector, text};
 use crate::{
     interface::{
         Address, apply_math, exclude, include, is_forwardable, is_special_purpose, sort_addresses,
     },
-    shared::Shared,
+    value::{ANY_LIST, Value},
 };
 
 /// Steps charged for each address that a function reads or returns.
@@ -70,7 +68,7 @@ fn parse_list(scope: &mut Scope<'_>, records: &[Value]) -> Result<Vec<Address>, 
 
 fn records(scope: &mut Scope<'_>, addresses: &[Address]) -> Result<Value, String> {
     scope.spend(addresses.len().saturating_mul(ADDRESS_STEPS))?;
-    Ok(addresses.iter().map(Address::to_record).collect())
+    Ok(Value::list(ANY_LIST, addresses.iter().map(Address::to_record).collect()))
 }
 
 /// Applies `change` to the list of addresses in the last argument.
@@ -84,7 +82,7 @@ fn transform(
 }
 
 fn local_addresses(scope: &mut Scope<'_>) -> Result<Vec<Address>, String> {
-    let all: [Shared; 1] = [scope.interface_addresses()?];
+    let all: [Value; 1] = [scope.interface_addresses()?];
     parse_list(scope, list(&all, 0)?)
 }
 
@@ -112,7 +110,7 @@ fn interface_ips(scope: &mut Scope<'_>, pattern: &str) -> Result<Vec<Address>, S
 
 /// Returns an attribute of one address, or of the first address of a list.
 fn attribute(value: &Value, name: &str) -> Result<Value, String> {
-    let first = value.as_array().map_or(Some(value), |items| items.first());
+    let first = if let Value::List(list) = value { list.items().first() } else { Some(value) };
     first_attribute(first.map(Address::from_record).transpose()?.as_slice(), name)
 }
 

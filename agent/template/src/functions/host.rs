@@ -4,14 +4,13 @@
 //! A rendering that is already waiting for data is discarded and repeated later. Plugins, file
 //! writes and debug output are skipped in it, so that they do not act on placeholder values.
 
-use serde_json::Value;
-
 use super::{ANY, Arguments, Function, Scope, builder, text};
 use crate::{
     bytes::{bytes_to_text, text_to_bytes},
     host::{FileWrite, Host},
     print::{dump, spew_printf},
     sockaddr::evaluate_in_scope,
+    value::Value,
 };
 
 /// Steps charged for a plugin run or a file write. One rendering can make 16,384 of them.

@@ -1,159 +1,87 @@
-//! List and map functions: membership, indexing, grouping, and JSON, YAML and TOML conversion.
+//! Functions that read lists, maps and strings: membership, length, indexing and slicing.
 
-use std::cmp::Ordering;
-
-use serde_json::{Map, Value, json};
-
-use super::{
-    ANY, Arguments, Function, Scope, builder, integer, list, maps::insert_nested, selector, text,
-    yaml,
-};
+use super::{ANY, Arguments, Function, Scope, integer, list, selector, text};
 use crate::{
     bytes::{bytes_to_text, text_to_bytes},
-    encode::{JsonStyle, to_json, to_toml, to_yaml},
     print::format_value,
-    shared::Shared,
-    value::{compare, has_integer_keys, is_true, kind},
+    value::{Map, MapType, Value},
 };
 
 pub(super) static FUNCTIONS: &[Function] = &[
-    builder("byKey", 1, 1, by_key),
-    builder("byTag", 1, 1, by_tag),
-    builder("contains", 2, 2, |_, a| Ok(is_in(&a[1], &a[0]).into())),
-    builder("containsAll", 2, 2, |_, a| Ok(list(a, 0)?.iter().all(|it| is_in(&a[1], it)).into())),
-    builder("containsAny", 2, 2, |_, a| Ok(list(a, 0)?.iter().any(|it| is_in(&a[1], it)).into())),
-    builder("containsNone", 2, 2, |_, a| {
+    selector("contains", 2, 2, |_, a| Ok(is_in(&a[1], &a[0]).into())),
+    selector("containsAll", 2, 2, |_, a| Ok(list(a, 0)?.iter().all(|it| is_in(&a[1], it)).into())),
+    selector("containsAny", 2, 2, |_, a| Ok(list(a, 0)?.iter().any(|it| is_in(&a[1], it)).into())),
+    selector("containsNone", 2, 2, |_, a| {
         Ok((!list(a, 0)?.iter().any(|it| is_in(&a[1], it))).into())
     }),
-    builder("containsNotAll", 2, 2, |_, a| {
+    selector("containsNotAll", 2, 2, |_, a| {
         Ok((!list(a, 0)?.iter().all(|it| is_in(&a[1], it))).into())
     }),
-    builder("explode", 1, 1, explode),
-    builder("in", 2, 2, |_, a| Ok(is_in(&a[0], &a[1]).into())),
+    selector("in", 2, 2, |_, a| Ok(is_in(&a[0], &a[1]).into())),
     selector("index", 1, ANY, index),
-    builder("len", 1, 1, |_, a| match &*a[0] {
-        Value::String(text) => Ok(text_to_bytes(text).len().into()),
-        Value::Array(items) => Ok(items.len().into()),
-        Value::Object(object) => Ok((object.len() - usize::from(has_integer_keys(object))).into()),
-        other => Err(format!("{} has no length", kind(other))),
+    selector("len", 1, 1, |_, a| match &a[0] {
+        Value::String(text) | Value::JsonNumber(text) => Ok(text_to_bytes(text).len().into()),
+        Value::List(list) => Ok(list.items().len().into()),
+        Value::Map(map) => Ok(map.len().into()),
+        other => Err(format!("{} has no length", other.kind())),
     }),
-    builder("parseJSON", 1, 1, |_, a| match text(a, 0)? {
-        "" => Ok(json!({})),
-        text => serde_json::from_str(text).map(with_floats).map_err(|error| error.to_string()),
-    }),
-    builder("parseYAML", 1, 1, |_, a| match text(a, 0)? {
-        "" => Ok(json!({})),
-        text => yaml::read(text),
-    }),
-    builder("slice", 1, 4, slice),
-    selector("sprig_coalesce", 0, ANY, |_, a| {
-        Ok(a.iter().find(|value| is_true(value)).cloned().unwrap_or_default())
-    }),
-    selector("sprig_default", 1, ANY, |_, a| {
-        Ok(a.get(1).filter(|given| is_true(given)).unwrap_or(&a[0]).clone())
-    }),
-    builder("sprig_dict", 0, ANY, dict),
-    builder("sprig_empty", 1, 1, |_, a| Ok((!is_true(&a[0])).into())),
-    selector("sprig_first", 1, 1, |_, a| list(a, 0).map(|_| a[0].item(0).unwrap_or_default())),
-    selector("sprig_last", 1, 1, |_, a| {
-        Ok(a[0].item(list(a, 0)?.len().saturating_sub(1)).unwrap_or_default())
-    }),
-    builder("sprig_list", 0, ANY, |scope, a| a.iter().map(|value| scope.copy(value)).collect()),
-    selector("sprig_ternary", 3, 3, |_, a| Ok(a[usize::from(!is_true(&a[2]))].clone())),
-    builder("toJSON", 1, 1, |_, a| json_text(a, false, true)),
-    builder("toJSONPretty", 1, 1, |_, a| json_text(a, true, true)),
-    builder("toTOML", 1, 1, |_, a| Ok(to_toml(&a[0])?.into())),
-    builder("toUnescapedJSON", 1, 1, |_, a| json_text(a, false, false)),
-    builder("toUnescapedJSONPretty", 1, 1, |_, a| json_text(a, true, false)),
-    builder("toYAML", 1, 1, |_, a| Ok(to_yaml(&a[0])?.into())),
+    selector("slice", 1, 4, slice),
 ];
 
-/// Returns whether a list contains an element, or a string contains a substring.
+/// Returns whether a list contains an item, or a string contains a substring.
+///
+/// COMPAT: only signed integers, floats and strings match, and only their own type. A port number
+/// is therefore never in a list from `parseJSON`, which holds floats.
 fn is_in(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
-        (Value::Array(items), _) => {
-            items.iter().any(|item| compare(item, part) == Some(Ordering::Equal))
+        (Value::List(list), Value::Int(number) | Value::Int64(number)) => list
+            .items()
+            .iter()
+            .any(|it| matches!(it, Value::Int(n) | Value::Int64(n) if n == number)),
+        (Value::List(list), Value::Float(_) | Value::String(_) | Value::JsonNumber(_)) => {
+            list.items().contains(part)
         }
-        (Value::String(text), Value::String(part)) => text.contains(part),
+        (Value::String(text), Value::String(part))
+        | (Value::JsonNumber(text), Value::JsonNumber(part)) => text.contains(&**part),
         _ => false,
     }
 }
 
-/// Groups KV pairs by the first segment of their key, and strips that segment.
-fn by_key(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
-    let mut groups = Map::new();
-    for pair in list(a, 0)? {
-        let key = pair["Key"].as_str().unwrap_or_default();
-        let Some((group, rest)) = key.split_once('/').filter(|(_, rest)| !rest.is_empty()) else {
-            continue;
-        };
-        let mut pair = pair.clone();
-        pair["Key"] = rest.into();
-        let group = groups.entry(group).or_insert_with(|| json!({}));
-        group[rest] = pair;
-    }
-    Ok(groups.into())
-}
-
-/// Groups services or instances by their tags.
-fn by_tag(scope: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
-    let mut groups = Map::new();
-    for service in list(a, 0)? {
-        for tag in service["Tags"].as_array().into_iter().flatten() {
-            let group = groups.entry(tag.as_str().unwrap_or_default());
-            if let Value::Array(group) = group.or_insert_with(|| json!([])) {
-                group.push(scope.copy(service)?);
-            }
-        }
-    }
-    Ok(groups.into())
-}
-
-/// Converts KV pairs to nested maps, splitting each key at slashes.
-fn explode(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
-    let mut root = Map::new();
-    for pair in list(a, 0)? {
-        let key = pair["Key"].as_str().unwrap_or_default();
-        insert_nested(&mut root, key, pair["Value"].clone())?;
-    }
-    Ok(root.into())
-}
-
-/// Builds a map from alternating keys and values.
-fn dict(scope: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
-    let mut map = Map::new();
-    for at in (0..a.len()).step_by(2) {
-        let value = a.get(at + 1).map_or(Ok("".into()), |value| scope.copy(value))?;
-        map.insert(format_value(&a[at]), value);
-    }
-    Ok(map.into())
-}
-
 /// Indexes into nested lists and maps: `index x 1 "a"` is `x[1]["a"]`.
-fn index(_: &mut Scope<'_>, a: &Arguments) -> Result<Shared, String> {
-    (1..a.len()).try_fold(a[0].clone(), |found, at| {
-        if !found.is_array() && !a[at].is_number() {
-            return found.member(text(a, at)?, false);
+fn index(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
+    (1..a.len()).try_fold(a[0].clone(), |found, at| match &found {
+        Value::Map(map) => {
+            Ok(map.get(&map_key(map, &a[at])?).unwrap_or_else(|| map.map_type().zero_entry()))
         }
-        let index = integer(a, at)?;
-        let position = usize::try_from(index).ok();
-        match &*found {
-            Value::Array(_) => {
-                let item = position.and_then(|position| found.item(position));
-                item.ok_or_else(|| format!("the list has no item {index}"))
-            }
-            Value::String(text) => {
-                let byte = position.and_then(|position| text_to_bytes(text).get(position).copied());
-                let byte = byte.ok_or_else(|| format!("the string has no byte {index}"))?;
-                Ok(Value::from(byte).into())
-            }
-            _ => found.member(&index.to_string(), false),
+        Value::List(list) => {
+            let index = integer(a, at)?;
+            let item = usize::try_from(index).ok().and_then(|index| list.items().get(index));
+            item.cloned().ok_or_else(|| format!("the list has no item {index}"))
         }
+        Value::String(text) | Value::JsonNumber(text) => {
+            let index = integer(a, at)?;
+            let byte =
+                usize::try_from(index).ok().and_then(|i| text_to_bytes(text).get(i).copied());
+            byte.map(Value::Uint8).ok_or_else(|| format!("the string has no byte {index}"))
+        }
+        Value::Struct(_) => found.member(&text(a, at)?.into(), false),
+        other => Err(format!("cannot index {}", other.kind())),
     })
 }
 
+/// Converts an index to the key type of a map.
+fn map_key(map: &Map, index: &Value) -> Result<Value, String> {
+    let converted = match (map.map_type(), index) {
+        (MapType::ByPort, Value::String(text)) => text.parse().ok().map(Value::Int),
+        (MapType::ByPort, _) => index.as_whole_number().map(Value::Int),
+        (MapType::Yaml, _) | (_, Value::String(_)) => Some(index.clone()),
+        _ => index.as_whole_number().map(|number| format_value(&Value::Int(number)).into()),
+    };
+    converted.ok_or_else(|| format!("{} is not a key of this map", index.kind()))
+}
+
 /// Implements `slice x from to` for strings and lists.
-fn slice(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
+fn slice(scope: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
     let index_at = |at: usize| -> Result<Option<usize>, String> {
         if a.len() <= at {
             return Ok(None);
@@ -161,28 +89,17 @@ fn slice(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
         Ok(Some(usize::try_from(integer(a, at)?).map_err(|_| "slice index is negative")?))
     };
     let (from, to) = (index_at(1)?.unwrap_or(0), index_at(2)?);
-    let part = match &*a[0] {
-        Value::String(text) => {
+    let part = match &a[0] {
+        Value::String(text) | Value::JsonNumber(text) => {
             let bytes = text_to_bytes(text);
             bytes.get(from..to.unwrap_or(bytes.len())).map(bytes_to_text).map(Value::from)
         }
-        Value::Array(items) => items.get(from..to.unwrap_or(items.len())).map(Value::from),
-        other => return Err(format!("cannot slice {}", kind(other))),
+        Value::List(list) => {
+            let items = list.items().get(from..to.unwrap_or(list.items().len()));
+            let copy = |items: &[Value]| Value::list(list.go_type(), items.to_vec());
+            items.map(|items| if list.is_nil() { a[0].clone() } else { copy(items) })
+        }
+        other => return Err(format!("cannot slice {}", other.kind())),
     };
-    part.ok_or_else(|| "invalid slice range".to_owned())
-}
-
-fn json_text(a: &Arguments, is_pretty: bool, escapes_html: bool) -> Result<Value, String> {
-    Ok(to_json(&a[0], JsonStyle { is_pretty, escapes_html })?.into())
-}
-
-/// COMPAT: Go decodes every JSON number as a float. A million therefore prints as `1e+06`, and
-/// `divide` does not round.
-pub(super) fn with_floats(value: Value) -> Value {
-    match value {
-        Value::Number(number) => number.as_f64().into(),
-        Value::Array(items) => items.into_iter().map(with_floats).collect(),
-        Value::Object(map) => map.into_iter().map(|(key, it)| (key, with_floats(it))).collect(),
-        other => other,
-    }
+    scope.charge_for(part.ok_or("invalid slice range")?)
 }

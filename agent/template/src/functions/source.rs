@@ -1,68 +1,77 @@
 //! Functions that read external data: the agent's API, files, the environment and the clock.
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::{ANY, Arguments, Function, Scope, builder, selector, text};
 use crate::{
-    query::{Kind, Query, status},
-    shared::Shared,
-    value::kind,
+    query::{Kind, Query, worst_status},
+    value::Value,
 };
 
 pub(super) static FUNCTIONS: &[Function] = &[
-    builder("Time.Format", 2, 2, |_, a| timestamp(a[0]["Unix"].as_i64().unwrap_or(0), text(a, 1)?)),
-    builder("caLeaf", 0, ANY, |scope, a| match optional(a)? {
-        "" => Ok(Value::Null),
-        service => lookup(scope, Kind::Leaf, service, Value::Null),
+    builder("Time.Format", 2, 2, |_, a| {
+        timestamp(a[0].field("Unix").as_i64().unwrap_or(0), text(a, 1)?)
     }),
-    builder("caRoots", 0, ANY, |scope, _| lookup(scope, Kind::Roots, "", json!([]))),
-    builder("connect", 0, ANY, |scope, a| instances(scope, Kind::Connect, a)),
-    builder("datacenters", 0, 1, |scope, a| match a.first().map(|value| &**value) {
-        None | Some(Value::Bool(false)) => lookup(scope, Kind::Datacenters, "", json!([])),
-        Some(Value::Bool(true)) => lookup(scope, Kind::ReachableDatacenters, "", json!([])),
-        Some(other) => Err(format!("expected a boolean, not {}", kind(other))),
+    selector("caLeaf", 0, ANY, |scope, a| match optional(a)? {
+        "" => Ok(Value::Nil),
+        service => lookup(scope, Kind::Leaf, service, Value::Nil),
+    }),
+    selector("caRoots", 0, ANY, |scope, _| lookup_list(scope, Kind::Roots, "")),
+    selector("connect", 0, ANY, |scope, a| instances(scope, Kind::Connect, a)),
+    selector("datacenters", 0, 1, |scope, a| match a.first() {
+        None | Some(Value::Bool(false)) => lookup_list(scope, Kind::Datacenters, ""),
+        Some(Value::Bool(true)) => lookup_list(scope, Kind::ReachableDatacenters, ""),
+        Some(other) => Err(format!("expected a boolean, not {}", other.kind())),
     }),
     builder("env", 1, 1, |scope, a| Ok(variable(scope, text(a, 0)?).into())),
     builder("envOrDefault", 2, 2, |scope, a| {
         Ok(scope.source.variable(text(a, 0)?).map_or(text(a, 1)?.into(), Value::from))
     }),
-    builder("exportedServices", 0, 1, |scope, a| match optional(a)? {
-        "" | "default" => lookup(scope, Kind::ExportedServices, "", json!([])),
+    selector("exportedServices", 0, 1, |scope, a| match optional(a)? {
+        "" | "default" => lookup_list(scope, Kind::ExportedServices, ""),
         partition => Err(format!("the partition {partition:?} is unsupported")),
     }),
-    builder("file", 1, 1, |scope, a| match text(a, 0)?.trim() {
+    selector("file", 1, 1, |scope, a| match text(a, 0)?.trim() {
         "" => Ok("".into()),
         path => {
             scope.check_sandbox(path)?;
             lookup(scope, Kind::File, path, "".into())
         }
     }),
-    builder("key", 1, 1, key),
-    builder("keyExists", 1, 1, |scope, a| Ok(value_of(scope, text(a, 0)?)?.is_some().into())),
-    builder("keyOrDefault", 2, 2, |scope, a| {
-        let value = value_of(scope, text(a, 0)?)?.filter(|value| *value != "");
+    selector("key", 1, 1, |scope, a| {
+        Ok(value_of(scope, text(a, 0)?, true)?.map_or("".into(), Value::clone))
+    }),
+    selector("keyExists", 1, 1, |scope, a| {
+        Ok(value_of(scope, text(a, 0)?, false)?.is_some().into())
+    }),
+    selector("keyOrDefault", 2, 2, |scope, a| {
+        let value = value_of(scope, text(a, 0)?, false)?.filter(|value| value.is_true());
         Ok(value.map_or(text(a, 1)?.into(), Value::clone))
     }),
-    builder("list.AggregatedStatus", 1, 1, |_, a| Ok(status(&a[0]).into())),
-    builder("ls", 1, 1, |scope, a| pairs(scope, text(a, 0)?, false, false)),
+    selector("list.AggregatedStatus", 1, 1, |_, a| {
+        let checks = a[0].items().iter().map(|it| (it.field("CheckID"), it.field("Status")));
+        let checks: Vec<(Value, Value)> = checks.collect();
+        let texts = checks.iter().filter_map(|(id, status)| id.as_str().zip(status.as_str()));
+        Ok(worst_status(texts).into())
+    }),
+    selector("ls", 1, 1, |scope, a| pairs(scope, text(a, 0)?, false, false)),
     builder("mustEnv", 1, 1, |scope, a| match variable(scope, text(a, 0)?) {
         value if value.is_empty() => Err(format!("{} is not set", text(a, 0)?)),
         value => Ok(value.into()),
     }),
-    selector("node", 0, ANY, node),
-    builder("nodes", 0, ANY, |scope, a| lookup(scope, Kind::Nodes, &joined(a)?, json!([]))),
-    builder("peerings", 0, ANY, |scope, a| lookup(scope, Kind::Peerings, &joined(a)?, json!([]))),
-    builder("safeLs", 1, 1, |scope, a| pairs(scope, text(a, 0)?, false, true)),
-    builder("safeTree", 1, 1, |scope, a| pairs(scope, text(a, 0)?, true, true)),
-    builder("service", 0, ANY, |scope, a| instances(scope, Kind::Service, a)),
-    builder("services", 0, ANY, |scope, a| lookup(scope, Kind::Services, &joined(a)?, json!([]))),
+    selector("node", 0, ANY, |scope, a| lookup(scope, Kind::Node, &joined(a)?, Value::Nil)),
+    selector("nodes", 0, ANY, |scope, a| lookup_list(scope, Kind::Nodes, &joined(a)?)),
+    selector("peerings", 0, ANY, |scope, a| lookup_list(scope, Kind::Peerings, &joined(a)?)),
+    selector("safeLs", 1, 1, |scope, a| pairs(scope, text(a, 0)?, false, true)),
+    selector("safeTree", 1, 1, |scope, a| pairs(scope, text(a, 0)?, true, true)),
+    selector("service", 0, ANY, |scope, a| instances(scope, Kind::Service, a)),
+    selector("services", 0, ANY, |scope, a| lookup_list(scope, Kind::Services, &joined(a)?)),
     builder("timestamp", 0, 1, |scope, a| match optional(a)? {
         "" => timestamp(scope.source.now(), "2006-01-02T15:04:05Z07:00"),
         "unix" => Ok(scope.source.now().to_string().into()),
         layout => timestamp(scope.source.now(), layout),
     }),
-    builder("tree", 1, 1, |scope, a| pairs(scope, text(a, 0)?, true, false)),
+    selector("tree", 1, 1, |scope, a| pairs(scope, text(a, 0)?, true, false)),
 ];
 
 /// Elements of Go's time layouts and their `strftime` equivalents. Times are in UTC.
@@ -113,13 +122,12 @@ fn lookup(
     Ok(scope.lookup(&query).map_or(placeholder, Value::clone))
 }
 
-/// Returns a node with its services. The result is cached, because templates often look up single
-/// fields of it in loops.
-fn node(scope: &mut Scope<'_>, a: &Arguments) -> Result<Shared, String> {
-    let query = Query::parse(Kind::Node, &joined(a)?)?;
-    let result = scope.lookup(&query);
-    let copy = || result.cloned().unwrap_or_default().into();
-    Ok(scope.nodes.entry(query).or_insert_with(copy).clone())
+fn lookup_list(scope: &mut Scope<'_>, kind: Kind, written: &str) -> Result<Value, String> {
+    lookup(scope, kind, written, empty_list(kind))
+}
+
+fn empty_list(kind: Kind) -> Value {
+    Value::list(kind.list_type(), Vec::new())
 }
 
 /// Concatenates the arguments, so that `nodes "@dc2" "~_agent"` is `nodes "@dc2~_agent"`.
@@ -136,8 +144,8 @@ fn optional(arguments: &Arguments) -> Result<&str, String> {
 fn instances(scope: &mut Scope<'_>, kind: Kind, a: &Arguments) -> Result<Value, String> {
     let parts: Result<Vec<&str>, String> = (0..a.len()).map(|at| text(a, at)).collect();
     match parts?.join("|").as_str() {
-        _ if optional(a)?.is_empty() => Ok(json!([])),
-        written => lookup(scope, kind, written, json!([])),
+        _ if optional(a)?.is_empty() => Ok(empty_list(kind)),
+        written => lookup_list(scope, kind, written),
     }
 }
 
@@ -145,23 +153,23 @@ fn variable(scope: &Scope<'_>, name: &str) -> String {
     scope.source.variable(name).unwrap_or_default()
 }
 
-/// Returns the value of a KV key, or `None` if it does not exist or has not been fetched yet.
-fn value_of<'a>(scope: &mut Scope<'a>, path: &str) -> Result<Option<&'a Value>, String> {
+/// Returns the value of a KV key, or `None` if it does not exist or has not been fetched yet. With
+/// `required`, the template waits until the key exists.
+fn value_of<'a>(
+    scope: &mut Scope<'a>,
+    path: &str,
+    required: bool,
+) -> Result<Option<&'a Value>, String> {
     if path.is_empty() {
         return Ok(None);
     }
-    let query = Query::parse(Kind::Key, path)?;
-    Ok(scope.lookup(&query).filter(|value| !value.is_null()))
-}
-
-/// Returns the value of a KV key. If the key does not exist, the template waits for it.
-fn key(scope: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
-    let path = text(a, 0)?;
-    let value = value_of(scope, path)?;
-    if value.is_none() && !path.is_empty() {
-        scope.missing.insert(Query::parse(Kind::Key, path)?);
+    let mut query = Query::parse(Kind::Key, path)?;
+    query.waits_for_data = required;
+    let value = scope.lookup(&query).filter(|value| !value.is_nil());
+    if required && value.is_none() {
+        scope.missing.insert(query);
     }
-    Ok(value.map_or("".into(), Value::clone))
+    Ok(value)
 }
 
 /// Returns the KV pairs under `prefix`, including nested keys if `recursive` is set. With
@@ -173,19 +181,21 @@ fn pairs(
     required: bool,
 ) -> Result<Value, String> {
     if prefix.is_empty() {
-        return Ok(json!([]));
+        return Ok(empty_list(Kind::Keys));
     }
-    let query = Query::parse(Kind::Keys, prefix)?;
-    let known = scope.lookup(&query).and_then(Value::as_array);
+    let mut query = Query::parse(Kind::Keys, prefix)?;
+    query.waits_for_data = required;
     let is_wanted = |pair: &&Value| {
-        let key = pair["Key"].as_str().unwrap_or_default();
+        let key = pair.field("Key");
+        let key = key.as_str().unwrap_or_default();
         !key.is_empty() && !key.ends_with('/') && (recursive || !key.contains('/'))
     };
-    let pairs: Vec<Value> = known.into_iter().flatten().filter(is_wanted).cloned().collect();
+    let known = scope.lookup(&query).map(Value::items).unwrap_or_default();
+    let pairs: Vec<Value> = known.iter().filter(is_wanted).cloned().collect();
     if required && pairs.is_empty() {
         scope.missing.insert(query);
     }
-    Ok(pairs.into())
+    scope.charge_for(Value::list(Kind::Keys.list_type(), pairs))
 }
 
 /// Formats a Unix timestamp with a Go time layout.

@@ -5,7 +5,6 @@
 //! modules, because they share code with consul-template's own functions.
 
 mod case;
-mod changed_maps;
 mod dates;
 mod encoding;
 mod lists;
@@ -21,15 +20,8 @@ mod urls;
 mod values;
 mod versions;
 
-use serde_json::Value;
-
-pub(super) use changed_maps::ChangedMaps;
-
 use super::{ANY, Arguments, Function, Scope, builder};
-use crate::value::{VALUE_BYTES, parse_go_integer, size};
-
-/// Number of values that a function may read for one step. Reading is much cheaper than copying.
-const READS_PER_STEP: usize = 16;
+use crate::value::{Value, parse_go_integer};
 
 /// Functions that fail when they are called. They are defined so that a template still parses if it
 /// uses them only in a branch that is not taken.
@@ -104,11 +96,11 @@ fn reject_random(_: &mut Scope<'_>, _: &Arguments) -> Result<Value, String> {
 fn to_integer(value: &Value) -> i64 {
     match value {
         Value::Bool(value) => i64::from(*value),
-        Value::Number(number) => {
-            number.as_i64().unwrap_or_else(|| number.as_f64().unwrap_or_default() as i64)
+        Value::Float(float) => *float as i64,
+        Value::String(text) | Value::JsonNumber(text) => {
+            parse_integer_literal(text).unwrap_or_default()
         }
-        Value::String(text) => parse_integer_literal(text).unwrap_or_default(),
-        _ => 0,
+        _ => value.as_i128().unwrap_or_default() as i64,
     }
 }
 
@@ -119,19 +111,4 @@ fn parse_integer_literal(text: &str) -> Option<i64> {
         _ => text,
     };
     parse_go_integer(&text.replace('_', ""))?.as_i64()
-}
-
-/// Charges for reading a whole value. This bounds functions with large inputs and small results.
-fn charge_read(scope: &mut Scope<'_>, value: &Value) -> Result<(), String> {
-    match value {
-        Value::String(text) => scope.spend(text.len() / VALUE_BYTES),
-        _ => scope.spend(size(value, 0)? / READS_PER_STEP),
-    }
-}
-
-/// Copies a value for a result that is no larger than the function's arguments. Such a copy cannot
-/// multiply memory use, so it costs less than [`Scope::copy`].
-fn copy_part(scope: &mut Scope<'_>, value: &Value) -> Result<Value, String> {
-    scope.spend(size(value, 0)?)?;
-    Ok(value.clone())
 }

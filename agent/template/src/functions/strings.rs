@@ -10,12 +10,12 @@ use base64::{
 };
 use lictor_api::pattern::Compiler;
 use regex::Regex;
-use serde_json::Value;
 
 use super::{ANY, Arguments, Function, Scope, builder, check_result_size, integer, list, text};
 use crate::{
     bytes::{bytes_to_text, raw_byte, text_to_bytes},
     print::{display, format_value, is_printable, printf, quoted},
+    value::Value,
 };
 
 /// Maximum indentation width. Larger widths are capped.
@@ -58,8 +58,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     builder("sprig_lower", 1, 1, lower),
     builder("sprig_nindent", 2, 2, |_, a| Ok(format!("\n{}", display(&indented(a, true)?)).into())),
     builder("sprig_quote", 0, ANY, |_, a| {
-        let values = a.iter().filter(|value| !value.is_null());
-        let texts: Vec<String> = values.map(|value| quoted(&display(value))).collect();
+        let values = a.iter().filter(|value| !value.is_untyped_nil());
+        let texts: Vec<String> = values.map(|value| quoted(&format_value(value))).collect();
         Ok(texts.join(" ").into())
     }),
     builder("sprig_replace", 3, 3, replace),
@@ -96,12 +96,18 @@ fn hex(bytes: &[u8]) -> Value {
 }
 
 fn lower(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
+    if text(a, 0)?.is_ascii() {
+        return Ok(text(a, 0)?.to_ascii_lowercase().into());
+    }
     let lower = |c: char| c.to_lowercase().next().unwrap_or(c);
     Ok(text(a, 0)?.chars().map(lower).collect::<String>().into())
 }
 
 /// COMPAT: Go maps each character to one character, so `ß` does not become `SS`.
 fn upper(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
+    if text(a, 0)?.is_ascii() {
+        return Ok(text(a, 0)?.to_ascii_uppercase().into());
+    }
     let upper = |c: char| c.to_uppercase().next().filter(|_| c.to_uppercase().len() == 1);
     Ok(text(a, 0)?.chars().map(|c| upper(c).unwrap_or(c)).collect::<String>().into())
 }
@@ -129,9 +135,9 @@ fn replace(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
 fn split(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
     let (separator, whole) = (text(a, 0)?, text(a, 1)?.trim());
     Ok(match (separator, whole) {
-        (_, "") => Value::Array(Vec::new()),
-        ("", _) => whole.chars().map(String::from).collect(),
-        _ => whole.split(separator).collect(),
+        (_, "") => Value::strings([""; 0]),
+        ("", _) => Value::strings(whole.chars().map(String::from)),
+        _ => Value::strings(whole.split(separator)),
     })
 }
 
@@ -189,7 +195,7 @@ fn title(text: &str) -> String {
 fn print(a: &Arguments, always_space: bool, format: fn(&Value) -> String) -> String {
     let mut printed = String::new();
     for (at, value) in a.iter().enumerate() {
-        if at > 0 && (always_space || !value.is_string() && !a[at - 1].is_string()) {
+        if at > 0 && (always_space || value.as_text().is_none() && a[at - 1].as_text().is_none()) {
             printed.push(' ');
         }
         printed.push_str(&format(value));

@@ -2,9 +2,8 @@
 //!
 //! A template that calls one only in a branch that is not taken still renders.
 
-use serde_json::Value;
-
 use super::{ANY, Arguments, Function, Scope, builder};
+use crate::value::Value;
 
 pub(super) static FUNCTIONS: &[Function] = &[
     builder("call", 1, ANY, |_, _| Err("is not supported, because no value is a function".into())),

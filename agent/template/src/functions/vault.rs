@@ -4,27 +4,28 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
-
-use super::{ANY, Arguments, Function, Scope, builder, text};
-use crate::query::{Kind, Query, VaultOperation, VaultRequest};
+use super::{ANY, Arguments, Function, Scope, selector, text};
+use crate::{
+    query::{Kind, Query, VaultOperation, VaultRequest},
+    value::{STRING_LIST, Value},
+};
 
 pub(super) static FUNCTIONS: &[Function] = &[
-    builder("pkiCert", 0, ANY, |scope, a| {
+    selector("pkiCert", 0, ANY, |scope, a| {
         let destination = scope.source.destination().to_owned();
         lookup(scope, VaultOperation::IssueCertificate { destination }, a)
     }),
     // COMPAT: any further argument makes the call a write, even an empty one.
-    builder("secret", 0, ANY, |scope, a| {
+    selector("secret", 0, ANY, |scope, a| {
         lookup(scope, if a.len() > 1 { VaultOperation::Write } else { VaultOperation::Read }, a)
     }),
-    builder("secrets", 1, 1, |scope, a| {
+    selector("secrets", 1, 1, |scope, a| {
         let names = if text(a, 0)?.is_empty() {
-            Value::Null
+            Value::Nil
         } else {
             lookup(scope, VaultOperation::List, a)?
         };
-        Ok(if names.is_null() { json!([]) } else { names })
+        Ok(if names.is_untyped_nil() { Value::nil_list(STRING_LIST) } else { names })
     }),
 ];
 
@@ -35,7 +36,7 @@ fn lookup(
     a: &Arguments,
 ) -> Result<Value, String> {
     if a.is_empty() {
-        return Ok(Value::Null);
+        return Ok(Value::Nil);
     }
     let path = text(a, 0)?.trim().trim_matches('/');
     if path.is_empty() {
@@ -47,7 +48,7 @@ fn lookup(
     query.vault = Some(VaultRequest { operation, arguments: parse_arguments(a)? });
     // While other data is missing, the arguments may be placeholders. A write must not send those.
     if is_write && !scope.missing.is_empty() && scope.source.query_result(&query).is_none() {
-        return Ok(Value::Null);
+        return Ok(Value::Nil);
     }
     Ok(scope.lookup(&query).cloned().unwrap_or_default())
 }

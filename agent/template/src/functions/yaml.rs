@@ -1,18 +1,22 @@
-//! Parses YAML into a JSON value, with limits on time and memory.
+//! Parses YAML into the types that Go's `yaml.v2` chooses, with limits on time and memory.
 //!
 //! An alias expands to a copy of its anchor, so a small document can exhaust memory (the "billion
 //! laughs" attack). The parser therefore counts the values that it creates.
 
-use std::fmt;
+use std::{fmt, slice};
 
 use granit_parser::{ErrorKind, Scanner, StrInput};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Value};
 
-use crate::{encode::resolve_plain_scalar, value::VALUE_BYTES};
+use crate::{
+    encode::resolve_plain_scalar,
+    value::{ANY_LIST, Entries, Key, Map, MapType, Value},
+};
 
 /// Number of values allowed beyond one per input byte. Only aliases can use this allowance.
 const MAX_ALIASED_VALUES: usize = 1 << 18;
+/// Number of string bytes that count as one value.
+const VALUE_BYTES: usize = 64;
 /// Input with at most this many opening brackets cannot be nested deeply enough to be slow.
 const MAX_UNCHECKED_BRACKETS: usize = 255;
 /// Maximum product of opening brackets and bytes in text whose nesting depth is unknown.
@@ -26,7 +30,7 @@ pub(super) fn read(text: &str) -> Result<Value, String> {
     check_nesting(text)?;
     let mut left = text.len() + MAX_ALIASED_VALUES;
     let Some(document) = serde_yaml::Deserializer::from_str(text).next() else {
-        return Ok(Value::Null);
+        return Ok(Value::Nil);
     };
     BudgetedValue(&mut left, text).deserialize(document).map_err(|error| error.to_string())
 }
@@ -85,7 +89,7 @@ impl<'de> Visitor<'de> for BudgetedValue<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON-compatible value")
+        f.write_str("a value without a custom tag")
     }
 
     fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
@@ -93,11 +97,11 @@ impl<'de> Visitor<'de> for BudgetedValue<'_> {
     }
 
     fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
-        Ok(value.into())
+        Ok(Value::Int(value))
     }
 
     fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
-        Ok(value.into())
+        Ok(i64::try_from(value).map_or(Value::Uint64(value), Value::Int))
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
@@ -119,11 +123,11 @@ impl<'de> Visitor<'de> for BudgetedValue<'_> {
     }
 
     fn visit_none<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
+        Ok(Value::Nil)
     }
 
     fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
+        Ok(Value::Nil)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
@@ -131,29 +135,30 @@ impl<'de> Visitor<'de> for BudgetedValue<'_> {
         while let Some(item) = items.next_element_seed(BudgetedValue(self.0, self.1))? {
             list.push(item);
         }
-        Ok(list.into())
+        Ok(Value::list(ANY_LIST, list))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
-        let mut map = Map::new();
-        while let Some(name) = members.next_key::<String>()? {
-            spend::<A::Error>(self.0, name.len() / VALUE_BYTES)?;
-            match (name == "<<", members.next_value_seed(BudgetedValue(self.0, self.1))?) {
-                (true, Value::Object(merged)) => map.extend(merged),
-                // Of several merged maps, the first has precedence.
-                (true, Value::Array(maps)) => {
-                    for merged in maps.into_iter().rev() {
-                        let Value::Object(merged) = merged else {
-                            return Err(A::Error::custom("<< needs a map or a list of maps"));
-                        };
-                        map.extend(merged);
-                    }
-                }
-                (_, value) => {
-                    map.insert(name, value);
-                }
+        let mut entries = Entries::new();
+        while let Some(key) = members.next_key_seed(BudgetedValue(self.0, self.1))? {
+            if key.is_collection() {
+                return Err(A::Error::custom("a list or a map cannot be a key"));
+            }
+            let value = members.next_value_seed(BudgetedValue(self.0, self.1))?;
+            if key.as_str() != Some("<<") || !value.is_collection() {
+                entries.insert(Key(key), value);
+                continue;
+            }
+            let maps =
+                if let Value::List(list) = &value { list.items() } else { slice::from_ref(&value) };
+            // Of several merged maps, the first has precedence.
+            for merged in maps.iter().rev() {
+                let Value::Map(merged) = merged else {
+                    return Err(A::Error::custom("<< needs a map or a list of maps"));
+                };
+                entries.extend(Entries::clone(&merged.entries()));
             }
         }
-        Ok(map.into())
+        Ok(Value::Map(Map::new(MapType::Yaml, Some(entries))))
     }
 }

@@ -92,11 +92,13 @@ pub(crate) fn is_forwardable(address: &Address) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Value;
 
     #[test]
     fn public_ipv6_networks_are_not_special_purpose() {
         for (network, expected) in [("2001:470::1/64", false), ("2001:db8::1/64", true)] {
-            let address = Address::from_record(&serde_json::json!({ "SockAddr": network }));
+            let address =
+                Address::from_record(&Value::record("IfAddr", vec![("SockAddr", network.into())]));
             assert_eq!(is_special_purpose(&address.unwrap()), expected, "{network}");
         }
     }

@@ -2,11 +2,9 @@
 
 use std::str::Chars;
 
-use serde_json::{Number, Value};
-
 use crate::{
     bytes::{bytes_to_text, text_to_bytes},
-    value::parse_go_integer,
+    value::{Value, parse_go_integer},
 };
 
 /// A constant and the input after it, or an error message.
@@ -28,7 +26,7 @@ pub(super) fn parse_number(input: &str) -> Parsed<'_> {
     let end = input.char_indices().find(|(at, c)| !is_part(*at, *c));
     let (written, rest) = input.split_at(end.map_or(input.len(), |(at, _)| at));
     let digits = written.replace('_', "");
-    let float = || digits.parse().ok().and_then(Number::from_f64).map(Value::Number);
+    let float = || digits.parse().ok().filter(|float: &f64| float.is_finite()).map(Value::Float);
     match parse_go_integer(&digits).or_else(float) {
         Some(number) => Ok((number, rest)),
         None => Err(format!("{written:?} is not an integer or a decimal float")),
@@ -44,8 +42,10 @@ pub(super) fn parse_character(input: &str) -> Parsed<'_> {
         Some(c) => Some(Escape::Character(c)),
     };
     match (character, chars.next()) {
-        (Some(Escape::Byte(byte)), Some('\'')) => Ok((byte.into(), chars.as_str())),
-        (Some(Escape::Character(c)), Some('\'')) => Ok((u32::from(c).into(), chars.as_str())),
+        (Some(Escape::Byte(byte)), Some('\'')) => Ok((Value::Int(byte.into()), chars.as_str())),
+        (Some(Escape::Character(c)), Some('\'')) => {
+            Ok((Value::Int(u32::from(c).into()), chars.as_str()))
+        }
         _ => Err("single quotes must enclose one character; use double quotes for a string".into()),
     }
 }

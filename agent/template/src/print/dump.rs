@@ -1,20 +1,17 @@
 //! The multi-line debug format of `spew_dump` and `spew_sdump`.
 
-use serde_json::Value;
-
-use super::{format_value, go_type, quoted, string_method};
+use super::{format_value, quoted, string_method};
 use crate::{
     MAX_STEPS,
     bytes::text_to_bytes,
-    shared::Shared,
-    value::{members, struct_name},
+    value::{ANY_LIST, Value},
 };
 
 /// Describes each value with its type and length. Map keys are sorted, and addresses are omitted.
 ///
 /// # Errors
 /// Fails if the result is longer than [`MAX_STEPS`] bytes.
-pub(crate) fn dump(values: &[Shared]) -> Result<String, String> {
+pub(crate) fn dump(values: &[Value]) -> Result<String, String> {
     let mut output = String::new();
     for value in values {
         write_value(&mut output, value, 0)?;
@@ -27,21 +24,22 @@ fn write_value(output: &mut String, value: &Value, depth: usize) -> Result<(), S
     if output.len() > MAX_STEPS {
         return Err(format!("the result has more than {MAX_STEPS} bytes"));
     }
-    let (sizes, entries): (String, Vec<(String, &Value)>) = match value {
-        Value::Array(items) => {
+    let (sizes, entries): (String, Vec<(String, Value)>) = match value {
+        Value::List(list) if !list.is_nil() => {
             // A list that Go has decoded from JSON has grown by doubling.
-            let (length, capacity) = (items.len(), items.len().next_power_of_two());
-            let entries = items.iter().map(|item| (String::new(), item));
+            let length = list.items().len();
+            let capacity =
+                if list.go_type() == ANY_LIST { length.next_power_of_two() } else { length };
+            let entries = list.items().iter().map(|item| (String::new(), item.clone()));
             (format!("(len={length} cap={capacity}) "), entries.collect())
         }
-        Value::Object(object) if string_method(object).is_none() => {
-            let is_struct = struct_name(object).is_some();
-            let label = |name: &str| {
-                if is_struct { format!("{name}: ") } else { format!("{}: ", scalar(&name.into())) }
-            };
-            let members = members(object);
-            let sizes = if is_struct { String::new() } else { format!("(len={}) ", members.len()) };
-            (sizes, members.into_iter().map(|(name, value)| (label(name), value)).collect())
+        Value::Map(map) if !map.is_nil() => {
+            let entries = value.members().into_iter().map(|(key, it)| (scalar(&key) + ": ", it));
+            (format!("(len={}) ", map.len()), entries.collect())
+        }
+        Value::Struct(record) if string_method(value).is_none() => {
+            let fields = record.fields().iter().map(|(name, it)| (format!("{name}: "), it.clone()));
+            (String::new(), fields.collect())
         }
         _ => {
             output.push_str(&scalar(value));
@@ -49,7 +47,7 @@ fn write_value(output: &mut String, value: &Value, depth: usize) -> Result<(), S
         }
     };
     let sizes = if entries.is_empty() { "" } else { sizes.as_str() };
-    output.push_str(&format!("({}) {sizes}{{\n", go_type(value)));
+    output.push_str(&format!("({}) {sizes}{{\n", value.go_type()));
     for (at, (label, entry)) in entries.iter().enumerate() {
         output.push_str(&" ".repeat(depth + 1));
         output.push_str(label);
@@ -63,11 +61,13 @@ fn write_value(output: &mut String, value: &Value, depth: usize) -> Result<(), S
 
 fn scalar(value: &Value) -> String {
     match value {
-        Value::Null => "(interface {}) <nil>".to_owned(),
+        Value::Nil => "(interface {}) <nil>".to_owned(),
         Value::String(text) if text.is_empty() => "(string) \"\"".to_owned(),
         Value::String(text) => {
             format!("(string) (len={}) {}", text_to_bytes(text).len(), quoted(text))
         }
-        _ => format!("({}) {}", go_type(value), format_value(value)),
+        Value::JsonNumber(text) => format!("(json.Number) (len={}) {text}", text.len()),
+        Value::List(_) | Value::Map(_) => format!("({}) <nil>", value.go_type()),
+        _ => format!("({}) {}", value.go_type(), format_value(value)),
     }
 }

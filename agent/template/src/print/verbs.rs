@@ -3,17 +3,11 @@
 //! COMPAT: a mistake in a format is not an error. It is marked in the output, for example as
 //! `%!d(string=a)` or `%!s(MISSING)`.
 
-use serde_json::{Map, Value};
-
 use super::{
-    format_value, general_float, go_literal, go_type, is_printable, scientific_parts, string_method,
+    format_value, general_float, go_literal, is_printable, prints_as_pointer, scientific_parts,
+    string_method,
 };
-use crate::{
-    MAX_STEPS,
-    bytes::text_to_bytes,
-    shared::Shared,
-    value::{as_integer, members, struct_name},
-};
+use crate::{MAX_STEPS, bytes::text_to_bytes, value::Value};
 
 /// Maximum field width and precision. Larger values are capped.
 const MAX_WIDTH: usize = 1000;
@@ -32,7 +26,7 @@ struct Directive<'f> {
 struct Formatter<'f> {
     /// The unparsed remainder of the format.
     rest: &'f str,
-    arguments: &'f [Shared],
+    arguments: &'f [Value],
     /// Index of the next argument.
     next: usize,
     /// Whether the format has an explicit argument index. Unused arguments are then allowed.
@@ -46,12 +40,12 @@ struct Formatter<'f> {
 ///
 /// # Errors
 /// Fails if the result is longer than [`MAX_STEPS`] bytes.
-pub(crate) fn printf(format: &str, arguments: &[Shared]) -> Result<String, String> {
+pub(crate) fn printf(format: &str, arguments: &[Value]) -> Result<String, String> {
     Formatter::new(format, arguments, false).format_all()
 }
 
 /// Like [`printf`], but `%#v` prints the type of each value in parentheses.
-pub(crate) fn spew_printf(format: &str, arguments: &[Shared]) -> Result<String, String> {
+pub(crate) fn spew_printf(format: &str, arguments: &[Value]) -> Result<String, String> {
     Formatter::new(format, arguments, true).format_all()
 }
 
@@ -89,21 +83,18 @@ impl Directive<'_> {
     /// Formats a value that is not a list or a map. Returns `None` if the verb does not fit.
     fn scalar(&self, value: &Value) -> Option<String> {
         match (value, self.verb) {
-            (Value::Null, 'v') | (Value::Bool(_), 't' | 'v') => {
+            (Value::Nil | Value::NilPointer(_), 'v') | (Value::Bool(_), 't' | 'v') => {
                 Some(self.padded("", &format_value(value), true))
             }
-            (Value::String(text), _) => self.string(text),
-            // Numbers from Vault are strings in Go, so templates print them with `%s`.
-            (Value::Number(_), 's') => self.string(&format_value(value)),
-            (Value::Number(number), 'e' | 'E' | 'f' | 'F' | 'g' | 'G') => {
-                Some(self.float(number.as_f64()?))
+            (Value::String(text), _) | (Value::JsonNumber(text), 's' | 'v' | 'q' | 'x' | 'X') => {
+                self.string(text)
             }
-            (Value::Number(number), 'v') if number.is_f64() => Some(self.float(number.as_f64()?)),
-            (Value::Number(number), _) => {
-                let unsigned = number.as_u64().map(i128::from);
-                self.integer(unsigned.or_else(|| as_integer(value).map(i128::from))?)
+            // Go prints an error marker for a number with the verb of another type.
+            (_, 's') => value.as_f64().and_then(|_| self.string(&format_value(value))),
+            (_, 'e' | 'E' | 'f' | 'F' | 'g' | 'G') | (Value::Float(_), 'v') => {
+                Some(self.float(value.as_f64()?))
             }
-            _ => None,
+            _ => self.integer(value.as_i128().or_else(|| value.as_whole_number().map(i128::from))?),
         }
     }
 
@@ -157,6 +148,9 @@ impl Directive<'_> {
     }
 
     fn float(&self, float: f64) -> String {
+        if !float.is_finite() {
+            return self.padded("", &general_float(float, None), false);
+        }
         let (size, decimals) = (float.abs(), self.precision.unwrap_or(6));
         let mut text = match self.verb {
             'e' | 'E' => {
@@ -174,7 +168,7 @@ impl Directive<'_> {
 }
 
 impl<'f> Formatter<'f> {
-    fn new(format: &'f str, arguments: &'f [Shared], is_spew: bool) -> Self {
+    fn new(format: &'f str, arguments: &'f [Value], is_spew: bool) -> Self {
         let output = String::new();
         Self { rest: format, arguments, next: 0, is_reordered: false, is_spew, output }
     }
@@ -194,14 +188,14 @@ impl<'f> Formatter<'f> {
                 (verb, None) => self.write(&format!("%!{verb}(MISSING)"))?,
                 (_, Some(value)) => {
                     self.next += 1;
-                    self.value(&directive, value)?;
+                    self.argument(&directive, value)?;
                 }
             }
         }
         self.write(self.rest)?;
         let unused = arguments.get(self.next..).unwrap_or_default();
         if !unused.is_empty() && !self.is_reordered {
-            let unused: Vec<String> = unused.iter().map(|value| with_type(value)).collect();
+            let unused: Vec<String> = unused.iter().map(with_type).collect();
             self.write(&format!("%!(EXTRA {})", unused.join(", ")))?;
         }
         Ok(self.output)
@@ -231,7 +225,7 @@ impl<'f> Formatter<'f> {
             return self.take_while(|c| c.is_ascii_digit()).parse().unwrap_or(0);
         };
         self.rest = rest;
-        let size = self.arguments.get(self.next).and_then(|value| as_integer(value));
+        let size = self.arguments.get(self.next).and_then(Value::as_whole_number);
         self.next = self.next.saturating_add(1);
         size.unwrap_or(0)
     }
@@ -253,35 +247,56 @@ impl<'f> Formatter<'f> {
         taken
     }
 
-    /// Formats one argument. The verb applies to each element of a list, a map or a struct.
-    fn value(&mut self, directive: &Directive<'_>, value: &Value) -> Result<(), String> {
+    fn argument(&mut self, directive: &Directive<'_>, value: &Value) -> Result<(), String> {
         if directive.verb == 'T' {
-            return self.write(&directive.padded("", &go_type(value), true));
+            return self.write(&directive.padded("", value.go_type(), true));
         }
+        if value.is_untyped_nil() && directive.verb != 'v' {
+            return self.write(&format!("%!{}(<nil>)", directive.verb));
+        }
+        if value.is_untyped_nil() && !self.is_spew {
+            return self.write(&directive.padded("", "<nil>", true));
+        }
+        if prints_as_pointer(value) && !self.is_spew {
+            self.write("&")?;
+        }
+        self.value(directive, value)
+    }
+
+    /// Formats a value. The verb applies to each element of a list, a map or a struct.
+    fn value(&mut self, directive: &Directive<'_>, value: &Value) -> Result<(), String> {
         let shows_types = directive.verb == 'v' && directive.has('#');
         let is_go_syntax = shows_types && !self.is_spew;
+        let type_name = if value.is_untyped_nil() { "interface {}" } else { value.go_type() };
         if shows_types && self.is_spew {
-            let name = if value.is_null() { "interface {}".to_owned() } else { go_type(value) };
-            self.write(&format!("({name})"))?;
-        } else if is_go_syntax && (value.is_array() || value.is_object()) {
-            self.write(&go_type(value))?;
+            self.write(&format!("({type_name})"))?;
+        } else if is_go_syntax && matches!(value, Value::NilPointer(_)) {
+            return self.write(&format!("({type_name})(nil)"));
+        } else if is_go_syntax && value.is_nil() {
+            return self.write(&format!("{type_name}(nil)"));
+        } else if is_go_syntax && value.is_collection() {
+            self.write(type_name.trim_start_matches('*'))?;
         }
         match value {
-            Value::Array(items) => {
+            Value::Nil => self.write("<nil>"),
+            Value::List(list) => {
                 let (open, separator, close) =
                     if is_go_syntax { ("{", ", ", "}") } else { ("[", " ", "]") };
                 self.write(open)?;
-                for (at, item) in items.iter().enumerate() {
+                for (at, item) in list.items().iter().enumerate() {
                     self.write(if at == 0 { "" } else { separator })?;
                     self.value(directive, item)?;
                 }
                 self.write(close)
             }
-            Value::Object(object) => match string_method(object) {
+            Value::Map(_) | Value::Struct(_) => match string_method(value) {
                 Some(text) => self.value(directive, &text.into()),
-                None => self.object(directive, object, is_go_syntax),
+                None => self.members(directive, value, is_go_syntax),
             },
             Value::String(text) if shows_types && self.is_spew => self.write(text),
+            Value::Uint8(_) | Value::Uint64(_) if is_go_syntax => {
+                self.write(&format!("{:#x}", value.as_i128().unwrap_or(0)))
+            }
             _ => {
                 let mismatch = || format!("%!{}({})", directive.verb, with_type(value));
                 self.write(&directive.scalar(value).unwrap_or_else(mismatch))
@@ -289,26 +304,26 @@ impl<'f> Formatter<'f> {
         }
     }
 
-    fn object(
+    fn members(
         &mut self,
         directive: &Directive<'_>,
-        object: &Map<String, Value>,
+        object: &Value,
         is_go_syntax: bool,
     ) -> Result<(), String> {
-        let is_struct = struct_name(object).is_some();
+        let is_struct = matches!(object, Value::Struct(_));
         let shows_names = directive.verb == 'v' && (directive.has('+') || directive.has('#'));
         let (open, close) = if is_struct || is_go_syntax { ("{", "}") } else { ("map[", "]") };
         let separator = if is_go_syntax { ", " } else { " " };
         self.write(open)?;
-        for (at, (name, value)) in members(object).into_iter().enumerate() {
+        for (at, (name, value)) in object.members().into_iter().enumerate() {
             self.write(if at == 0 { "" } else { separator })?;
             if !is_struct && !self.is_spew {
-                self.value(directive, &name.as_str().into())?;
+                self.value(directive, &name)?;
                 self.write(":")?;
             } else if !is_struct || shows_names {
-                self.write(&format!("{name}:"))?;
+                self.write(&format!("{}:", format_value(&name)))?;
             }
-            self.value(directive, value)?;
+            self.value(directive, &value)?;
         }
         self.write(close)
     }
@@ -324,8 +339,8 @@ impl<'f> Formatter<'f> {
 
 /// Formats a value for the marker of a mistake, for example as `string=a`.
 fn with_type(value: &Value) -> String {
-    if value.is_null() {
+    if value.is_untyped_nil() {
         return format_value(value);
     }
-    format!("{}={}", go_type(value), format_value(value))
+    format!("{}={}", value.go_type(), format_value(value))
 }

@@ -35,7 +35,7 @@ fn printf_has_go_verbs_and_marks_mistakes() {
         ("{{printf `%d %s` `a`}} {{printf `x` 1}}", "%!d(string=a) %!s(MISSING) x%!(EXTRA int=1)"),
         (
             "{{with index services 1}}{{.}} {{printf `%+v` .}}{{end}}",
-            "{web [a b]} {Name:web Tags:[a b]}",
+            "{web [a b]} &{Name:web Tags:[a b]}",
         ),
     ]);
 }
@@ -43,8 +43,7 @@ fn printf_has_go_verbs_and_marks_mistakes() {
 #[test]
 fn bytes_that_are_not_utf8_reach_the_output() {
     let mut agent = Agent::default();
-    let key = query(Kind::Key, "k");
-    agent.0.insert(key.clone(), key.read(json!([{"Value": "/w=="}])).unwrap());
+    agent.respond(query(Kind::Key, "k"), &json!([{"Value": "/w=="}]));
     let template = b"Gr\xfc\xdfe \xf4\x8f\xbf\xbf {{/* \xfc */}}{{key `k`}} {{len \"\xfc\"}} \
                      {{`/w==` | base64Decode | base64Encode}}";
     let text = render(&agent, &bytes_to_text(template)).text.unwrap();

@@ -4,12 +4,11 @@
 
 use jiff::{SignedDuration, Timestamp, tz::Offset};
 use lictor_api::GoDuration;
-use serde_json::Value;
 
-use super::{charge_read, time::Time};
+use super::time::Time;
 use crate::{
     functions::{Arguments, Function, Scope, builder, text},
-    value::{kind, record, struct_name},
+    value::Value,
 };
 
 const HTML_LAYOUT: &str = "2006-01-02";
@@ -65,16 +64,16 @@ pub(super) static FUNCTIONS: &[Function] = &[
 /// Builds the struct that templates see.
 fn time_value(time: Time) -> Value {
     let fields: Vec<(&'static str, Value)> = vec![
-        ("Unix", time.instant.as_second().into()),
+        ("Unix", Value::Int64(time.instant.as_second())),
         ("RFC3339", time.format(RFC3339_LAYOUT).into()),
         ("String", time.format(PRINT_LAYOUT).into()),
     ];
-    record("Time", fields)
+    Value::record("time.Time", fields)
 }
 
 fn as_time(value: &Value) -> Option<Time> {
-    value.as_object().and_then(struct_name).filter(|name| *name == "Time")?;
-    Time::parse(RFC3339_LAYOUT, value["RFC3339"].as_str()?)
+    value.struct_name().filter(|name| *name == "Time")?;
+    Time::parse(RFC3339_LAYOUT, value.field("RFC3339").as_str()?)
 }
 
 fn utc_time(seconds: i64) -> Result<Time, String> {
@@ -84,7 +83,7 @@ fn utc_time(seconds: i64) -> Result<Time, String> {
 }
 
 fn require_time(value: &Value) -> Result<Time, String> {
-    as_time(value).ok_or_else(|| format!("expected a time, not {}", kind(value)))
+    as_time(value).ok_or_else(|| format!("expected a time, not {}", value.kind()))
 }
 
 /// Reads a time or a Unix timestamp. COMPAT: any other value stands for the current time.
@@ -108,7 +107,7 @@ fn format_date_in_zone(scope: &mut Scope<'_>, a: &Arguments) -> Result<Value, St
 
 fn parse_date(scope: &mut Scope<'_>, a: &Arguments) -> Result<Option<Value>, String> {
     scope.spend(text(a, 0)?.len())?;
-    charge_read(scope, &a[1])?;
+    scope.charge_read(&a[1])?;
     Ok(Time::parse(text(a, 0)?, text(a, 1)?).map(time_value))
 }
 

@@ -2,12 +2,11 @@
 
 use aws_lc_rs::digest::{self, Algorithm};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use serde_json::Value;
 
-use super::charge_read;
 use crate::{
     bytes::{bytes_to_text, text_to_bytes},
     functions::{Arguments, Function, Scope, builder, text},
+    value::Value,
 };
 
 const BASE32_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
@@ -15,7 +14,7 @@ const ADLER_MODULUS: u32 = 65_521;
 
 pub(super) static FUNCTIONS: &[Function] = &[
     builder("sprig_adler32sum", 1, 1, |scope, a| {
-        charge_read(scope, &a[0])?;
+        scope.charge_read(&a[0])?;
         Ok(adler32(&text_to_bytes(text(a, 0)?)).to_string().into())
     }),
     builder("sprig_b32dec", 1, 1, |_, a| Ok(decode(text(a, 0)?, 32, decode_base32))),
@@ -28,7 +27,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
 ];
 
 fn hash(scope: &mut Scope<'_>, a: &Arguments, kind: &'static Algorithm) -> Result<Value, String> {
-    charge_read(scope, &a[0])?;
+    scope.charge_read(&a[0])?;
     let sum = digest::digest(kind, &text_to_bytes(text(a, 0)?));
     Ok(sum.as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<String>().into())
 }

@@ -1,11 +1,10 @@
 //! Sprig's arithmetic, number conversion and sequences. As in Go, integers wrap on overflow.
 
-use serde_json::{Number, Value};
-
 use super::to_integer;
 use crate::{
     functions::{ANY, Arguments, Function, Scope, builder, integer, text},
     print::format_value,
+    value::Value,
 };
 
 /// Maximum length of a sequence from `until`, `untilStep` or `seq`.
@@ -15,12 +14,12 @@ const DIVISION_PLACES: i32 = 16;
 
 pub(super) static FUNCTIONS: &[Function] = &[
     builder("sprig_add", 0, ANY, |_, a| Ok(fold_integers(a, i64::wrapping_add))),
-    builder("sprig_add1", 1, 1, |_, a| Ok(to_integer(&a[0]).wrapping_add(1).into())),
+    builder("sprig_add1", 1, 1, |_, a| Ok(Value::Int64(to_integer(&a[0]).wrapping_add(1)))),
     builder("sprig_add1f", 1, 1, |_, a| {
         fold_decimals(&[to_float(&a[0]), 1.0], Decimal::sum, |a, b| a + b)
     }),
     builder("sprig_addf", 0, ANY, |_, a| fold_decimals(&floats(a), Decimal::sum, |a, b| a + b)),
-    builder("sprig_atoi", 1, 1, |_, a| Ok(text(a, 0)?.parse::<i64>().unwrap_or(0).into())),
+    builder("sprig_atoi", 1, 1, |_, a| Ok(Value::Int(text(a, 0)?.parse().unwrap_or(0)))),
     builder("sprig_biggest", 1, ANY, |_, a| Ok(fold_integers(a, i64::max))),
     builder("sprig_ceil", 1, 1, |_, a| finite(to_float(&a[0]).ceil())),
     builder("sprig_div", 2, 2, |_, a| divide(a, i64::wrapping_div)),
@@ -29,8 +28,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     }),
     builder("sprig_float64", 1, 1, |_, a| finite(to_float(&a[0]))),
     builder("sprig_floor", 1, 1, |_, a| finite(to_float(&a[0]).floor())),
-    builder("sprig_int", 1, 1, |_, a| Ok(to_integer(&a[0]).into())),
-    builder("sprig_int64", 1, 1, |_, a| Ok(to_integer(&a[0]).into())),
+    builder("sprig_int", 1, 1, |_, a| Ok(Value::Int(to_integer(&a[0])))),
+    builder("sprig_int64", 1, 1, |_, a| Ok(Value::Int64(to_integer(&a[0])))),
     builder("sprig_max", 1, ANY, |_, a| Ok(fold_integers(a, i64::max))),
     builder("sprig_maxf", 1, ANY, |_, a| finite(floats(a).into_iter().fold(f64::MIN, f64::max))),
     builder("sprig_min", 1, ANY, |_, a| Ok(fold_integers(a, i64::min))),
@@ -45,14 +44,14 @@ pub(super) static FUNCTIONS: &[Function] = &[
         fold_decimals(&floats(a), Decimal::difference, |a, b| a - b)
     }),
     builder("sprig_toDecimal", 1, 1, |_, a| {
-        Ok(i64::from_str_radix(&format_value(&a[0]), 8).unwrap_or(0).into())
+        Ok(Value::Int64(i64::from_str_radix(&format_value(&a[0]), 8).unwrap_or(0)))
     }),
     builder("sprig_until", 1, 1, |_, a| {
         let stop = integer(a, 0)?;
-        Ok(sequence(0, stop.into(), stop.signum())?.into())
+        sequence(0, stop.into(), stop.signum()).map(int_list)
     }),
     builder("sprig_untilStep", 3, 3, |_, a| {
-        Ok(sequence(integer(a, 0)?, integer(a, 1)?.into(), integer(a, 2)?)?.into())
+        sequence(integer(a, 0)?, integer(a, 1)?.into(), integer(a, 2)?).map(int_list)
     }),
 ];
 
@@ -119,15 +118,18 @@ fn to_float(value: &Value) -> f64 {
 }
 
 fn floats(a: &Arguments) -> Vec<f64> {
-    a.iter().map(|value| to_float(value)).collect()
+    a.iter().map(to_float).collect()
 }
 
 fn finite(float: f64) -> Result<Value, String> {
-    Number::from_f64(float).map(Value::Number).ok_or_else(|| "the result is not finite".to_owned())
+    float
+        .is_finite()
+        .then_some(Value::Float(float))
+        .ok_or_else(|| "the result is not finite".to_owned())
 }
 
 fn fold_integers(a: &Arguments, operation: fn(i64, i64) -> i64) -> Value {
-    a.iter().map(|value| to_integer(value)).reduce(operation).unwrap_or(0).into()
+    Value::Int64(a.iter().map(to_integer).reduce(operation).unwrap_or(0))
 }
 
 /// Combines the operands in decimal, or as floats if they have too many digits for [`Decimal`].
@@ -144,13 +146,13 @@ fn fold_decimals(
 fn divide(a: &Arguments, operation: fn(i64, i64) -> i64) -> Result<Value, String> {
     match to_integer(&a[1]) {
         0 => Err("division by zero".to_owned()),
-        divisor => Ok(operation(to_integer(&a[0]), divisor).into()),
+        divisor => Ok(Value::Int64(operation(to_integer(&a[0]), divisor))),
     }
 }
 
 /// Implements `round value places threshold`. COMPAT: a negative number is always rounded down.
 fn round(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
-    let threshold = a.get(2).map_or(0.5, |value| to_float(value));
+    let threshold = a.get(2).map_or(0.5, to_float);
     let scale = 10f64.powf(integer(a, 1)? as f64);
     let scaled = to_float(&a[0]) * scale;
     let rounded = if scaled.fract() >= threshold { scaled.ceil() } else { scaled.floor() };
@@ -165,6 +167,10 @@ fn sequence(start: i64, stop: i128, step: i64) -> Result<Vec<i64>, String> {
         return Err(format!("the sequence has more than {MAX_SEQUENCE_LENGTH} numbers"));
     }
     Ok((0..length).map(|number| (start + number * step) as i64).collect())
+}
+
+fn int_list(numbers: Vec<i64>) -> Value {
+    Value::list("[]int", numbers.into_iter().map(Value::Int).collect())
 }
 
 /// Implements `seq`, which takes the arguments of the Unix command.

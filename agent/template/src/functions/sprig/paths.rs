@@ -1,8 +1,9 @@
 //! Sprig's functions for paths with slashes. They never access the file system.
 
-use serde_json::Value;
-
-use crate::functions::{Arguments, Function, Scope, builder, text};
+use crate::{
+    functions::{Arguments, Function, Scope, builder, text},
+    value::Value,
+};
 
 pub(super) static FUNCTIONS: &[Function] = &[
     builder("sprig_base", 1, 1, base_name),

@@ -4,11 +4,10 @@
 use std::sync::Arc;
 
 use regex::{NoExpand, Regex};
-use serde_json::Value;
 
-use super::charge_read;
-use crate::functions::{
-    Arguments, Function, Scope, builder, check_result_size, integer, strings, text,
+use crate::{
+    functions::{Arguments, Function, Scope, builder, check_result_size, integer, strings, text},
+    value::{STRING_LIST, Value},
 };
 
 /// Steps charged for each match in a list, in proportion to its memory use.
@@ -43,7 +42,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
 /// expression.
 fn compile(scope: &mut Scope<'_>, a: &Arguments) -> Result<Result<Arc<Regex>, String>, String> {
     scope.spend(text(a, 0)?.len())?;
-    charge_read(scope, &a[1])?;
+    scope.charge_read(&a[1])?;
     Ok(strings::regex(scope, a))
 }
 
@@ -59,7 +58,13 @@ fn find_first(scope: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
 fn find_all(scope: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
     let regex = compile(scope, a)??;
     let matches = regex.find_iter(text(a, 1)?).take(result_limit(a)?);
-    matches.map(|found| scope.spend(MATCH_STEPS + found.len()).map(|()| found.as_str())).collect()
+    let texts =
+        matches.map(|found| scope.spend(MATCH_STEPS + found.len()).map(|()| found.as_str()));
+    texts.collect::<Result<Vec<&str>, String>>().map(strings_or_nil)
+}
+
+fn strings_or_nil(texts: Vec<&str>) -> Value {
+    if texts.is_empty() { Value::nil_list(STRING_LIST) } else { Value::strings(texts) }
 }
 
 /// Replaces every match. With `expands`, `$1` and `${name}` in the replacement stand for groups.
@@ -86,5 +91,5 @@ fn split(scope: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
     if has_last_part {
         parts.push(&whole[start..]);
     }
-    Ok(parts.into())
+    Ok(strings_or_nil(parts))
 }

@@ -1,11 +1,10 @@
 //! Sprig's functions that cut, pad, split and wrap strings. As in Go, positions count bytes.
 
-use serde_json::Value;
-
 use crate::{
     bytes::{bytes_to_text, text_to_bytes},
     functions::{ANY, Arguments, Function, Scope, builder, check_result_size, integer, text},
     print::format_value,
+    value::{MapType, Value},
 };
 
 const ELLIPSIS: &[u8] = b"...";
@@ -31,7 +30,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
         Ok(text(a, 1)?.repeat(count).into())
     }),
     builder("sprig_split", 2, 2, |scope, a| Ok(numbered(split(scope, a, 1, usize::MAX)?))),
-    builder("sprig_splitList", 2, 2, |scope, a| Ok(split(scope, a, 1, usize::MAX)?.into())),
+    builder("sprig_splitList", 2, 2, |scope, a| {
+        Ok(Value::strings(split(scope, a, 1, usize::MAX)?))
+    }),
     builder("sprig_splitn", 3, 3, |scope, a| {
         let limit = usize::try_from(integer(a, 1)?).unwrap_or(usize::MAX);
         Ok(numbered(split(scope, a, 2, limit)?))
@@ -56,7 +57,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
 /// Joins the arguments that are not nil with spaces, and puts `quote` around each.
 fn join_arguments(a: &Arguments, quote: &str) -> Result<Value, String> {
     let (mut parts, mut length) = (Vec::new(), 0);
-    for value in a.iter().filter(|value| !value.is_null()) {
+    for value in a.iter().filter(|value| !value.is_untyped_nil()) {
         let part = format!("{quote}{}{quote}", format_value(value));
         length += part.len();
         check_result_size(1, length)?;
@@ -94,7 +95,8 @@ fn split<'a>(
 
 /// Builds a map with the keys `_0`, `_1` and so on.
 fn numbered(parts: Vec<&str>) -> Value {
-    parts.into_iter().enumerate().map(|(number, part)| (format!("_{number}"), part)).collect()
+    let entries = parts.into_iter().enumerate().map(|(number, part)| (format!("_{number}"), part));
+    Value::map(MapType::Strings, entries)
 }
 
 /// Keeps the first bytes of a string, or the last bytes if the count is negative.

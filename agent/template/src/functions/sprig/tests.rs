@@ -1,8 +1,6 @@
 //! Table tests of the Sprig functions. The expected results are those of the Go library.
 
-use serde_json::Value;
-
-use crate::{Query, Source, Template};
+use crate::{Query, Source, Template, value::Value};
 
 /// A source without data, at 2 January 2026, 15:04:05 UTC.
 struct FixedClock;
@@ -233,7 +231,7 @@ fn invalid_calls_and_runaway_work_fail() {
             "$x := @list (len (@repeat 16000000 `x`))}}{{range 99}}{{$x = @concat $x $x}}{{end",
             "more than",
         ),
-        ("$x := @dict}}{{range 200}}{{$x = (@set $x `k` (@dict)).k}}{{end", "more than"),
+        ("$x := @dict}}{{@set $x `k` $x | @toJson", "contains itself"),
     ] {
         let error = render(actions).unwrap_err();
         assert!(error.contains(expected), "{actions}: {error}");

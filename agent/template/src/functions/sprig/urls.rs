@@ -1,12 +1,11 @@
 //! Sprig's `urlParse` and `urlJoin`. As in Go, a URL may be relative, and it is not normalized.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
-use serde_json::{Value, json};
 
 use crate::{
     bytes::{bytes_to_text, text_to_bytes},
     functions::{Arguments, Function, Scope, builder, text},
-    value::kind,
+    value::{Key, MapType, Value},
 };
 
 /// The characters that Go escapes in a path.
@@ -54,22 +53,26 @@ fn parse_url(scope: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
         _ => ("", "", rest),
     };
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-    Ok(json!({
-        "fragment": unescape(fragment)?,
-        "host": unescape(host)?,
-        "hostname": unescape(host_name(host)?)?,
-        "opaque": opaque,
-        "path": unescape(path)?,
-        "query": query,
-        "scheme": scheme.to_ascii_lowercase(),
-        "userinfo": normalize_user(user)?,
-    }))
+    let parts = [
+        ("fragment", unescape(fragment)?),
+        ("host", unescape(host)?),
+        ("hostname", unescape(host_name(host)?)?),
+        ("opaque", opaque.to_owned()),
+        ("path", unescape(path)?),
+        ("query", query.to_owned()),
+        ("scheme", scheme.to_ascii_lowercase()),
+        ("userinfo", normalize_user(user)?),
+    ];
+    Ok(Value::map(MapType::Any, parts))
 }
 
 fn join_url(_: &mut Scope<'_>, a: &Arguments) -> Result<Value, String> {
-    let parts = a[0].as_object().ok_or_else(|| format!("expected a map, not {}", kind(&a[0])))?;
+    let Value::Map(parts) = &a[0] else {
+        return Err(format!("expected a map, not {}", a[0].kind()));
+    };
+    let parts = parts.entries();
     let part = |key: &str| {
-        let value = parts.get(key).map_or(Some(""), Value::as_str);
+        let value = parts.get(&Key(key.into())).map_or(Some(""), Value::as_str);
         value.ok_or_else(|| format!("{key} must be a string"))
     };
     let enclose = |prefix: &str, part: &str, suffix: &str| match part {

@@ -3,11 +3,9 @@
 
 use std::cmp::Ordering;
 
-use serde_json::Value;
-
 use crate::{
     functions::{Arguments, Function, Scope, builder, text},
-    value::record,
+    value::Value,
 };
 
 /// The operators of a constraint. Each one precedes its prefixes.
@@ -26,15 +24,15 @@ pub(super) static FUNCTIONS: &[Function] = &[
         };
         let labels = label('-', prerelease) + &label('+', metadata);
         let fields: Vec<(&'static str, Value)> = vec![
-            ("Major", major.into()),
-            ("Minor", minor.into()),
-            ("Patch", patch.into()),
+            ("Major", Value::Uint64(major)),
+            ("Minor", Value::Uint64(minor)),
+            ("Patch", Value::Uint64(patch)),
             ("Prerelease", prerelease.into()),
             ("Metadata", metadata.into()),
             ("Original", written.into()),
             ("String", format!("{major}.{minor}.{patch}{labels}").into()),
         ];
-        Ok(record("Version", fields))
+        Ok(Value::record("*semver.Version", fields))
     }),
     builder("sprig_semverCompare", 2, 2, check_constraint),
 ];
