@@ -527,6 +527,9 @@ pub async fn run(
                 }
                 sleep(DEBOUNCE_INTERVAL).await;
             }
+            // The servers may be back long before the backoff ends, and the request expects to read
+            // its own write.
+            () = local.sync_requested.notified(), if !is_synced => sleep(MIN_RETRY_INTERVAL).await,
             // A new ACL token may permit writes that were rejected, or hide catalog entries that
             // were visible. Compare all local registrations again.
             Ok(()) = tokens.changed() => scope.widen_to_all_local(),

@@ -41,15 +41,22 @@ use lictor_api::{
 };
 use lictor_config::{RuntimeConfig, runtime::CheckDialing};
 use lictor_core::acl::PermissionDenied;
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, timeout_at},
+};
 
 pub use error::RegistrationError;
 pub use registration::{CheckPolicy, Source};
-pub use state::{LocalCheck, LocalRegistrations, LocalService};
+pub use state::{Change, LocalCheck, LocalRegistrations, LocalService};
 
 use declared::Declared;
 use persist::{FileOperation, PersistError, PersistedCheck, RegistrationFiles};
 use state::Registration;
+
+/// Maximum time after a change for which requests wait until the catalog has it. The timeout can
+/// expire when there is no leader.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The agent settings that apply to its local services and checks.
 #[derive(Debug, Clone)]
@@ -78,6 +85,8 @@ pub struct LocalState {
     results: watch::Sender<()>,
     /// The last version of local state that was synced to the catalog.
     synced: watch::Sender<u64>,
+    /// Ends the backoff of anti-entropy when a request waits for a sync.
+    sync_requested: Notify,
     /// The error message with which the servers most recently rejected a local service or check.
     refusal: Mutex<Option<String>>,
     node_id: String,
@@ -104,6 +113,7 @@ impl LocalState {
             changes: watch::Sender::new(0),
             results: watch::Sender::new(()),
             synced: watch::Sender::new(0),
+            sync_requested: Notify::new(),
             refusal: Mutex::default(),
             node_id: node_id.to_owned(),
         };
@@ -267,12 +277,15 @@ impl LocalState {
     }
 
     /// Records a client's status update for a TTL check and restarts the TTL.
+    ///
+    /// Returns the change that gave the check this status. It is an earlier change if the update
+    /// repeats the status, and a concurrent writer may still be waiting for its sync.
     pub fn update_ttl(
         &self,
         id: &CheckId,
         status: CheckStatus,
         output: &str,
-    ) -> Result<(), RegistrationError> {
+    ) -> Result<Option<Change>, RegistrationError> {
         let (generation, limit) = {
             let mut table = lock(&self.table);
             let local =
@@ -290,14 +303,14 @@ impl LocalState {
             cut => format!("{cut} ... (captured {limit} of {} bytes)", output.len()),
         };
         self.update_check(id, generation, status, &bounded);
-        Ok(())
+        Ok(lock(&self.table).check(id).and_then(|local| local.last_change))
     }
 
     /// Marks a TTL check critical, unless a status update has moved its deadline into the future.
     pub fn expire_ttl(&self, id: &CheckId, generation: u64) {
-        if lock(&self.table).expire_ttl(id, generation, Instant::now()) {
-            self.results.send_replace(());
-            self.changes.send_modify(|version| *version += 1);
+        let mut table = lock(&self.table);
+        if table.expire_ttl(id, generation, Instant::now()) {
+            self.publish(table);
         }
     }
 
@@ -310,11 +323,9 @@ impl LocalState {
             (settings.check_update_interval, kept)
         };
         let defer = interval / 2 + interval.mul_f64(rand::random::<f64>());
-        let changed =
-            lock(&self.table).set_status(id, generation, status, output, Instant::now(), defer);
-        if changed {
-            self.results.send_replace(());
-            self.changes.send_modify(|version| *version += 1);
+        let mut table = lock(&self.table);
+        if table.set_status(id, generation, status, output, Instant::now(), defer) {
+            self.publish(table);
         }
     }
 
@@ -361,20 +372,29 @@ impl LocalState {
         self.changes.subscribe()
     }
 
-    /// Returns the version of local state, which increases with every change.
-    pub fn version(&self) -> u64 {
-        *self.changes.borrow()
+    /// Returns a change that covers all completed changes.
+    pub fn changes_so_far(&self) -> Change {
+        Change { version: *self.changes.borrow(), at: Instant::now() }
     }
 
-    /// Waits until the servers have applied or rejected all changes up to `version`. The caller
-    /// must apply a timeout.
+    /// Waits until the servers have applied or rejected `change` and all earlier changes.
+    ///
+    /// The timeout counts from the change. During an outage, heartbeats that repeat an unsynced
+    /// status therefore do not wait again.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
-    pub async fn synced(&self, version: u64) {
+    pub async fn wait_for_sync(&self, change: Change) {
+        let deadline = change.at + SYNC_TIMEOUT;
+        if *self.synced.borrow() >= change.version || deadline <= Instant::now() {
+            return;
+        }
+        self.sync_requested.notify_one();
         let mut synced = self.synced.subscribe();
-        // Cannot fail, because `self` owns the sender.
-        drop(synced.wait_for(|synced| *synced >= version).await);
+        let waiting = synced.wait_for(|synced| *synced >= change.version);
+        if timeout_at(deadline, waiting).await.is_err() {
+            tracing::debug!(target: "agent", "change is not synced to the catalog yet");
+        }
     }
 
     /// Returns the servers' error message if they currently reject a local registration.
@@ -398,10 +418,18 @@ impl LocalState {
         let before = table.clone();
         change(&mut table);
         table.expose_checks(&before, &self.settings.load().expose_ports);
+        self.publish(table);
+        self.definitions.send_modify(|version| *version += 1);
+    }
+
+    /// Gives the changed table a new version, unlocks it and notifies the subscribers of changes
+    /// and results.
+    fn publish(&self, mut table: MutexGuard<'_, LocalRegistrations>) {
+        let version = table.advance_version();
         drop(table);
         self.results.send_replace(());
-        self.definitions.send_modify(|version| *version += 1);
-        self.changes.send_modify(|version| *version += 1);
+        // A concurrent writer may have published a later version first.
+        self.changes.send_modify(|published| *published = version.max(*published));
     }
 
     /// Changes local state without notifying subscribers. Anti-entropy uses this to mark entries as

@@ -70,6 +70,17 @@ pub struct LocalCheck {
     /// When to write the check's latest output to the catalog. If the output changes but the status
     /// does not, the write is postponed to reduce the load on the servers.
     pub output_sync_at: Option<Instant>,
+    /// The latest registration or result whose catalog write is not postponed. `None` for
+    /// maintenance mode entries.
+    pub last_change: Option<Change>,
+}
+
+/// A change of local state that must reach the catalog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Change {
+    /// A version of local state that includes the change.
+    pub version: u64,
+    pub at: Instant,
 }
 
 impl LocalCheck {
@@ -128,6 +139,8 @@ pub struct LocalRegistrations {
     exposed: expose::ExposedChecks,
     node: NodeName,
     generation: u64,
+    /// Increases with every change that subscribers are notified of.
+    version: u64,
     removed_services: BTreeSet<ServiceId>,
     /// Maps each removed check to its service ID, which is empty for node checks.
     removed_checks: BTreeMap<CheckId, ServiceId>,

@@ -6,6 +6,7 @@ mod persistence;
 mod refused;
 mod reload;
 mod sidecar;
+mod sync_wait;
 
 use std::path::Path;
 

@@ -16,13 +16,12 @@ pub(super) mod token;
 
 pub(super) use health::{by_id, by_name};
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use http::StatusCode;
 use lictor_api::{contract::RESTART_REQUIRED_HEADER, go::parse_bool};
 use lictor_core::acl::Access;
 use lictor_local::{LocalState, RegistrationError};
-use tokio::time::timeout;
 
 use super::{Context, HttpError, Request, Response};
 
@@ -67,11 +66,8 @@ fn authorize_node(cx: &Context) -> Result<(), HttpError> {
     cx.authorize(&Access::Node { name: &node.name, write: true, synthetic: false })
 }
 
-/// Maximum time that a registration request waits for the change to reach the catalog. The request
-/// still succeeds after this timeout, which can expire when there is no leader.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Changes local state, waits for the catalog sync and responds with an empty 200.
+/// Changes local state, waits for the catalog sync and responds with an empty 200. The request also
+/// succeeds if the wait times out.
 ///
 /// COMPAT: clients expect to read back a registration immediately, as the tests of HashiCorp's Go
 /// client do.
@@ -84,9 +80,6 @@ async fn change(
         Ok(result) => result?,
         Err(_) => return Err(HttpError::Panicked),
     }
-    let changed = cx.agent.local.version();
-    if timeout(SYNC_TIMEOUT, cx.agent.local.synced(changed)).await.is_err() {
-        tracing::debug!("registration is not synced to the catalog yet");
-    }
+    cx.agent.local.wait_for_sync(cx.agent.local.changes_so_far()).await;
     Ok(Response::empty(StatusCode::OK))
 }

@@ -13,7 +13,7 @@ use lictor_api::{
 use tokio::time::Instant;
 
 use super::{
-    LocalCheck, LocalRegistrations, LocalService, MAINTENANCE_CHECK_TYPE,
+    Change, LocalCheck, LocalRegistrations, LocalService, MAINTENANCE_CHECK_TYPE,
     NODE_MAINTENANCE_CHECK_ID, Registration, service_maintenance_check_id,
 };
 use crate::{
@@ -23,6 +23,17 @@ use crate::{
 };
 
 impl LocalRegistrations {
+    /// Completes a change and returns the new version. The caller must hold the table lock from the
+    /// change until this call, because checks already refer to the new version.
+    pub(crate) fn advance_version(&mut self) -> u64 {
+        self.version += 1;
+        self.version
+    }
+
+    fn current_change(&self, now: Instant) -> Change {
+        Change { version: self.version + 1, at: now }
+    }
+
     /// Applies a validated registration, including its sidecar. Removes checks that belonged to the
     /// old definition and not to the new one.
     pub fn upsert(&mut self, registration: &Registration, source: Source, now: Instant) {
@@ -115,6 +126,7 @@ impl LocalRegistrations {
             critical_since,
             ttl_deadline: is_ttl.then(|| now + definition.ttl.0),
             output_sync_at: None,
+            last_change: Some(self.current_change(now)),
         };
         self.removed_checks.remove(&id);
         self.set_check(&id, Some(local));
@@ -175,6 +187,7 @@ impl LocalRegistrations {
             critical_since: None,
             ttl_deadline: None,
             output_sync_at: None,
+            last_change: None,
         };
         self.removed_checks.remove(&id);
         self.set_check(&id, Some(local));
@@ -241,6 +254,7 @@ impl LocalRegistrations {
         if same_status && same_output {
             return false;
         }
+        let change = self.current_change(now);
         self.change_check(id, |local| {
             local.check.status = status;
             output.clone_into(&mut local.check.output);
@@ -249,6 +263,9 @@ impl LocalRegistrations {
                 None => Some(now + defer),
                 already => already,
             };
+            if local.output_sync_at.is_none() {
+                local.last_change = Some(change);
+            }
             local.critical_since = match (status, local.critical_since) {
                 (CheckStatus::Critical, None) => Some(now),
                 (CheckStatus::Critical, since) => since,

@@ -5,6 +5,7 @@ mod closed;
 mod leaving;
 mod lost;
 mod names;
+mod own_writes;
 mod prepared_query;
 mod replication;
 

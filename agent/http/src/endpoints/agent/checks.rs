@@ -62,7 +62,7 @@ pub(crate) async fn mark_check_passing(
     cx: Context,
     request: Request,
 ) -> Result<Response, HttpError> {
-    report_ttl_status_with_note(&cx, &request, CheckStatus::Passing)
+    report_ttl_status_with_note(&cx, &request, CheckStatus::Passing).await
 }
 
 /// `PUT /v1/agent/check/warn/:id`: reports a TTL check as warning.
@@ -70,7 +70,7 @@ pub(crate) async fn mark_check_warning(
     cx: Context,
     request: Request,
 ) -> Result<Response, HttpError> {
-    report_ttl_status_with_note(&cx, &request, CheckStatus::Warning)
+    report_ttl_status_with_note(&cx, &request, CheckStatus::Warning).await
 }
 
 /// `PUT /v1/agent/check/fail/:id`: reports a TTL check as critical.
@@ -78,7 +78,7 @@ pub(crate) async fn mark_check_critical(
     cx: Context,
     request: Request,
 ) -> Result<Response, HttpError> {
-    report_ttl_status_with_note(&cx, &request, CheckStatus::Critical)
+    report_ttl_status_with_note(&cx, &request, CheckStatus::Critical).await
 }
 
 #[derive(Default, Deserialize)]
@@ -92,25 +92,29 @@ struct TtlCheckUpdate {
 pub(crate) async fn update(cx: Context, request: Request) -> Result<Response, HttpError> {
     let update: TtlCheckUpdate = request.decode()?;
     let status = update.status.parse().map_err(|_| HttpError::InvalidCheckStatus(update.status))?;
-    report_ttl_status(&cx, &request, status, &update.output)
+    report_ttl_status(&cx, &request, status, &update.output).await
 }
 
-fn report_ttl_status_with_note(
+async fn report_ttl_status_with_note(
     cx: &Context,
     request: &Request,
     status: CheckStatus,
 ) -> Result<Response, HttpError> {
-    report_ttl_status(cx, request, status, request.param("note").unwrap_or_default())
+    report_ttl_status(cx, request, status, request.param("note").unwrap_or_default()).await
 }
 
-fn report_ttl_status(
+/// COMPAT: as in Consul, the next catalog read shows the status. A new output alone follows after
+/// `check_update_interval`.
+async fn report_ttl_status(
     cx: &Context,
     request: &Request,
     status: CheckStatus,
     output: &str,
 ) -> Result<Response, HttpError> {
     let id = authorized_check_id(cx, request)?;
-    cx.agent.local.update_ttl(&id, status, output)?;
+    if let Some(change) = cx.agent.local.update_ttl(&id, status, output)? {
+        cx.agent.local.wait_for_sync(change).await;
+    }
     Ok(Response::empty(http::StatusCode::OK))
 }
 
