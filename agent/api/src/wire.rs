@@ -1,5 +1,6 @@
 //! Decodes JSON with Go's conventions: keys are case-insensitive, `snake_case` matches
-//! `PascalCase`, `null` is the zero value, and unknown keys are reported by name.
+//! `PascalCase`, and unknown keys are reported by name. In requests and configuration files, a
+//! `null` field counts as absent. Any other `null`, such as a list item, is the zero value.
 //!
 //! One [`serde::Deserializer`] over a parsed [`Value`] handles requests, responses and files. It
 //! matches each key against the struct's field names, so structs need no aliases. [`from_document`]
@@ -56,7 +57,8 @@ pub fn from_slice<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
 /// Decodes a response or a file written by an agent. Unknown keys are ignored, because the agent
 /// may be a newer version.
 pub fn from_slice_lossy<T: DeserializeOwned>(text: &[u8]) -> Result<T, DecodeError> {
-    T::deserialize(Decoder::new(parse(text)?, &mut Findings::default()))
+    let mut findings = Findings { keeps_null_fields: true, ..Findings::default() };
+    T::deserialize(Decoder::new(parse(text)?, &mut findings))
 }
 
 /// Decodes a parsed document. An unknown key is an error.
@@ -105,6 +107,9 @@ pub struct Findings {
     is_file: bool,
     /// Whether the conversions of [`from_value_weakly`] apply.
     is_weak: bool,
+    /// Whether a `null` field is the zero value instead of absent. Go writes an empty list in a
+    /// response as `null`, also in a required field.
+    keeps_null_fields: bool,
 }
 
 impl Findings {

@@ -9,6 +9,7 @@
 
 mod consul_keys;
 mod document;
+mod services;
 
 use std::{
     collections::HashSet,
@@ -280,6 +281,7 @@ fn decode_source(path: &Path, format: Format, text: &str) -> Result<Source, File
     source.apply_legacy_keys();
     source.services.append(&mut source.service);
     source.checks.append(&mut source.check);
+    source.services.iter_mut().for_each(services::append_single_check);
     Ok(source)
 }
 
@@ -305,6 +307,7 @@ where
     }
     let mut json = document.to_json();
     consul_keys::remove_default_tenancy(&mut json);
+    services::fill_warning_weights(&mut json);
     let mut findings = Findings::default();
     match wire::from_document::<T>(json, &mut findings) {
         Ok(decoded) if findings.unknown.is_empty() => Ok(decoded),

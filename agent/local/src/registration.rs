@@ -136,15 +136,12 @@ pub(super) fn take_single_check(definition: &mut ServiceDefinition) -> Option<Ch
 
 /// Validates a standalone check and fills in its defaults.
 pub fn check(
-    mut definition: CheckDefinition,
+    definition: CheckDefinition,
     source: Source,
     policy: CheckPolicy,
 ) -> Result<CheckDefinition, RegistrationError> {
-    // COMPAT: a check in a configuration file may omit its name, which then defaults to its ID.
-    if definition.name.is_empty() && source == Source::File {
-        definition.name = definition.id.to_string();
-    }
-    if definition.name.is_empty() {
+    // COMPAT: a check in a configuration file needs no name if it has an ID.
+    if definition.name.is_empty() && (source == Source::Http || definition.id.is_empty()) {
         return Err(RegistrationError::MissingCheckName);
     }
     let id = definition.name.clone();

@@ -66,7 +66,7 @@ pub enum ServiceKind {
 /// Load-balancing weights of a service instance. The overall status of its checks selects the
 /// weight that applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase", from = "GivenWeights")]
 pub struct Weights {
     /// Weight of a passing instance; 1 to 65535.
     pub passing: u32,
@@ -77,6 +77,22 @@ pub struct Weights {
 impl Default for Weights {
     fn default() -> Self {
         Self { passing: 1, warning: 1 }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct GivenWeights {
+    passing: Option<u32>,
+    warning: Option<u32>,
+}
+
+impl From<GivenWeights> for Weights {
+    /// COMPAT: in Consul's API, the warning weight is 0 if only the passing weight is given.
+    fn from(given: GivenWeights) -> Self {
+        let default =
+            given.passing.map_or_else(Self::default, |passing| Self { passing, warning: 0 });
+        Self { warning: given.warning.unwrap_or(default.warning), ..default }
     }
 }
 

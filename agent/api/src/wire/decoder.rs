@@ -150,6 +150,9 @@ impl<'a> Decoder<'a> {
                 continue;
             };
             let field = field_of(&key, known);
+            if field.is_some() && value.is_null() && !self.findings.keeps_null_fields {
+                continue;
+            }
             let earlier = entries.iter().position(|earlier| earlier.field == field);
             if field.is_none() || earlier.is_some() && self.findings.is_file {
                 // For a request, record only the first unknown key, because formatting its path

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 use crate::types::{
     agent::{CheckDefinition, ServiceDefinition},
-    catalog::RegisterRequest,
+    catalog::{RegisterRequest, Weights},
 };
 
 fn service(json: &str) -> Result<ServiceDefinition, DecodeError> {
@@ -83,13 +83,51 @@ fn files_require_duration_units_and_unique_keys() {
 }
 
 #[test]
-fn null_is_the_zero_value_everywhere() {
+fn null_field_is_absent() {
     let decoded =
         service(r#"{"Name":null,"Tags":null,"Port":null,"Check":null,"Meta":null,"Kind":null}"#)
             .unwrap();
     assert_eq!(decoded, ServiceDefinition::default());
     let decoded = service(r#"{"Check":{"Interval":null}}"#).unwrap();
     assert_eq!(decoded.check, Some(CheckDefinition::default()));
+    let document = json!({"Name": "a", "name": null, "Weights": {"Passing": null, "Warning": 2},
+        "Check": {"Args": ["true"], "ScriptArgs": null}});
+    let mut findings = Findings::default();
+    let of_file: ServiceDefinition = from_document(document.clone(), &mut findings).unwrap();
+    assert!(findings.unknown.is_empty());
+    for decoded in [of_file, from_value(document).unwrap()] {
+        assert_eq!(decoded.name.as_str(), "a");
+        assert_eq!(decoded.weights, Some(Weights { passing: 1, warning: 2 }));
+        assert_eq!(decoded.check.unwrap().args, ["true"]);
+    }
+}
+
+#[test]
+fn null_list_item_and_map_value_are_zero() {
+    let decoded = service(r#"{"Tags":["a",null],"Meta":{"b":null}}"#).unwrap();
+    assert_eq!(decoded.tags, ["a", ""]);
+    assert_eq!(decoded.meta["b"], "");
+}
+
+#[test]
+fn required_list_of_a_response_may_be_null() {
+    #[derive(Deserialize)]
+    struct Row {
+        names: Vec<String>,
+    }
+    assert!(from_slice_lossy::<Row>(br#"{"Names":null}"#).unwrap().names.is_empty());
+}
+
+#[test]
+fn warning_weight_is_zero_if_a_request_sets_only_the_passing_weight() {
+    for (given, passing, warning) in [
+        (json!({}), 1, 1),
+        (json!({"Passing": 5}), 5, 0),
+        (json!({"Passing": 5, "Warning": null}), 5, 0),
+        (json!({"Passing": 5, "Warning": 3}), 5, 3),
+    ] {
+        assert_eq!(from_value::<Weights>(given), Ok(Weights { passing, warning }));
+    }
 }
 
 #[test]

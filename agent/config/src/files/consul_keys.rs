@@ -84,7 +84,8 @@ pub(super) fn remove_default_tenancy(document: &mut Value) {
             members.retain(|key, value| {
                 let is_tenancy = same_key(key, "destination_namespace")
                     || same_key(key, "destination_partition");
-                !(is_upstream && is_tenancy && matches!(value.as_str(), Some("" | "default")))
+                let is_default = value.is_null() || matches!(value.as_str(), Some("" | "default"));
+                !(is_upstream && is_tenancy && is_default)
             });
             members.values_mut().for_each(remove_default_tenancy);
         }

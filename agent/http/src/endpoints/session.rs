@@ -11,6 +11,7 @@ use lictor_api::{
     types::session::{
         DEFAULT_LOCK_DELAY, MAX_TTL, ServiceCheck, Session, SessionBehavior, lock_delay,
     },
+    wire::{self, DecodeError, same_key},
 };
 use lictor_core::{
     acl::Access,
@@ -34,11 +35,9 @@ struct CreateSession {
     behavior: String,
     #[serde(rename = "TTL")]
     ttl: String,
-    #[serde(deserialize_with = "deserialize_explicit_checks")]
     node_checks: Option<Vec<CheckId>>,
     service_checks: Vec<ServiceCheck>,
     /// COMPAT: node and service checks in one list, as sent by clients older than Consul 1.7.
-    #[serde(deserialize_with = "deserialize_explicit_checks")]
     checks: Option<Vec<CheckId>>,
     /// `ID`, `CreateIndex` and `ModifyIndex` are accepted but ignored, because clients send back
     /// sessions that they have read.
@@ -50,14 +49,6 @@ struct CreateSession {
     _modify_index: IgnoredAny,
 }
 
-/// Deserializes a list of check IDs as `Some`, even if the value is `null`. `None` therefore means
-/// that the field is absent.
-fn deserialize_explicit_checks<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Option<Vec<CheckId>>, D::Error> {
-    Vec::deserialize(deserializer).map(Some)
-}
-
 fn deserialize_explicit_delay<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Duration>, D::Error> {
@@ -65,6 +56,21 @@ fn deserialize_explicit_delay<'de, D: Deserializer<'de>>(
 }
 
 impl CreateSession {
+    /// COMPAT: a `null` list of checks is empty, not absent. It removes the default check, as in
+    /// Consul.
+    fn decode(body: &[u8]) -> Result<Self, DecodeError> {
+        if body.is_empty() {
+            return Ok(Self::default());
+        }
+        let mut document = wire::parse(body)?;
+        for (key, value) in document.as_object_mut().into_iter().flatten() {
+            if value.is_null() && (same_key(key, "NodeChecks") || same_key(key, "Checks")) {
+                *value = json!([]);
+            }
+        }
+        wire::from_value(document)
+    }
+
     /// Validates the request and builds the session. `own_node` is the default node, and `shortest`
     /// is the minimum TTL.
     fn into_session(self, own_node: &NodeName, shortest: Duration) -> Result<Session, HttpError> {
@@ -113,8 +119,7 @@ fn node_checks(requested: Option<Vec<CheckId>>, legacy: Option<Vec<CheckId>>) ->
 
 /// `PUT /v1/session/create`: creates a session and returns its ID.
 pub(super) async fn create(cx: Context, request: Request) -> Result<Response, HttpError> {
-    let create: CreateSession =
-        if request.body.is_empty() { CreateSession::default() } else { request.decode()? };
+    let create = CreateSession::decode(&request.body).map_err(HttpError::Decode)?;
     let shortest = cx.agent.config.load().session_ttl_min;
     let session = create.into_session(&cx.agent.local.node().name, shortest)?;
     cx.authorize(&Access::Session { node: &session.node, write: true })?;

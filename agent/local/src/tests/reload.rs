@@ -86,7 +86,7 @@ fn invalid_reload_changes_nothing() {
 #[test]
 fn a_check_in_a_file_needs_an_id_or_a_name() {
     let local = open(&json!({"check": {"id": "disk", "ttl": "1m"}}));
-    assert_eq!(check(&local, "disk").name, "disk");
+    assert_eq!(check(&local, "disk").name, "");
     let refused = local.reload(&config(&json!({"check": {"ttl": "1m"}}))).unwrap_err();
     assert_eq!(format!("{:#}", anyhow::Error::from(refused)), "check \"\": Missing check name");
 }

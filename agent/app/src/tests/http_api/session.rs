@@ -44,6 +44,15 @@ async fn session_has_consul_defaults_and_format() {
 }
 
 #[tokio::test]
+async fn null_lock_delay_is_the_default() {
+    let agent = start_agent_with_healthy_node().await;
+    let id = create_session(&agent, r#"{"LockDelay":null}"#).await;
+    let sessions = agent.get(&format!("/v1/session/info/{id}")).await.json();
+    assert_eq!(sessions[0]["LockDelay"], 15_000_000_000_u64);
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn creates_session_with_requested_fields() {
     let agent = start_agent_with_healthy_node().await;
     agent.register_redis().await;
