@@ -505,10 +505,10 @@ section! {
                 default: "none", bounds: "IP addresses and networks such as 169.254.0.0/16",
                 reload: Live, example: r#"["169.254.1.0/24","127.0.0.1"]"#
             },
-            /// Follows redirects in HTTP checks that do not set `disable_redirects`. Otherwise a
+            /// Follows redirects in HTTP checks that do not set `disable_redirects`. If false, a
             /// redirect makes the check critical.
             check_follow_redirects: Option<bool> {
-                default: "false", bounds: "none", reload: Live, example: "true"
+                default: "true", bounds: "none", reload: Live, example: "false"
             },
             /// Watches that run a handler when data changes. Each has a `type`, the parameters of
             /// `lictor watch`, and optionally `token` and `datacenter`. The handler is `args` (a

@@ -14,6 +14,7 @@
 pub mod anti_entropy;
 pub mod check_kind;
 pub mod check_states;
+mod check_url;
 pub mod checks;
 pub mod consul_import;
 mod declared;

@@ -249,6 +249,7 @@ fn finalize_check(
     }
     validate_check(&check).map_err(RegistrationError::InvalidCheck)?;
     policy.authorize(&check, source)?;
+    remove_ignored_targets(&mut check);
     raise_to_minimum(&mut check.interval, MIN_INTERVAL, "interval", &check.id);
     let after = &mut check.deregister_critical_service_after;
     raise_to_minimum(after, MIN_DEREGISTER_AFTER, "deregister_critical_service_after", &check.id);
@@ -257,6 +258,33 @@ fn finalize_check(
         size => size.min(policy.max_output_bytes),
     };
     Ok(check)
+}
+
+/// Keeps one target of a check that has several, and warns about the others. COMPAT: Consul runs
+/// the first target in this order.
+fn remove_ignored_targets(check: &mut CheckDefinition) {
+    let CheckDefinition { id, http, tcp, udp, grpc, args, os_service, h2ping, .. } = check;
+    let mut first = None;
+    let mut is_ignored = |key: &'static str| {
+        let used = *first.get_or_insert(key);
+        if used != key {
+            tracing::warn!(target: "agent", check = %id, ignored = key, used, "check has several types; remove the ignored key or move it to a separate check");
+        }
+        used != key
+    };
+    for (key, target) in [("http", http), ("tcp", tcp), ("udp", udp), ("grpc", grpc)] {
+        if !target.is_empty() && is_ignored(key) {
+            target.clear();
+        }
+    }
+    if !args.is_empty() && is_ignored("args") {
+        args.clear();
+    }
+    for (key, target) in [("os_service", os_service), ("h2ping", h2ping)] {
+        if !target.is_empty() && is_ignored(key) {
+            target.clear();
+        }
+    }
 }
 
 /// Raises a duration to its minimum. COMPAT: Consul also accepts durations that are too short.
@@ -269,17 +297,12 @@ fn raise_to_minimum(duration: &mut GoDuration, minimum: Duration, key: &str, che
 
 fn validate_check(check: &CheckDefinition) -> Result<(), &'static str> {
     let CheckDefinition { http, tcp, udp, grpc, h2ping, os_service, .. } = check;
-    let kinds = [http, tcp, udp, grpc, h2ping, os_service];
-    let kinds =
-        kinds.iter().filter(|text| !text.is_empty()).count() + usize::from(!check.args.is_empty());
-    let (runs, alias) = (kinds > 0, is_alias(check));
+    let targets = [http, tcp, udp, grpc, h2ping, os_service];
+    let runs = targets.iter().any(|target| !target.is_empty()) || !check.args.is_empty();
+    let alias = is_alias(check);
     let (interval, ttl) = (!check.interval.is_zero(), !check.ttl.is_zero());
     let rules = [
         (interval && ttl, "Interval and TTL cannot both be specified"),
-        (
-            kinds > 1,
-            "Only one of Script, HTTP, TCP, UDP, gRPC, H2PING or OSService can be specified",
-        ),
         (runs && ttl, "TTL cannot be set for checks that the agent runs"),
         (
             runs && !interval,

@@ -26,6 +26,6 @@ pub(super) fn dialing(source: &Source) -> Result<CheckDialing, ConfigError> {
         allow_addresses: networks
             .map(|text| text.parse::<Network>().map_err(invalid))
             .collect::<Result<_, _>>()?,
-        follow_redirects: source.check_follow_redirects.unwrap_or(false),
+        follow_redirects: source.check_follow_redirects.unwrap_or(true),
     })
 }

@@ -1,9 +1,9 @@
 //! HTTP checks: 2xx is passing, 429 is a warning, and any other status is critical. The output
 //! includes the start of the response body.
 //!
-//! Each request uses a new connection. If the agent configuration enables redirects and the check
-//! does not set `disable_redirects`, up to ten are followed, as in Consul. The address guard in
-//! [`lictor_transport::dial`] applies to every redirect (CVE-2022-29153).
+//! Each request uses a new connection. Up to ten redirects are followed, unless the check or the
+//! agent configuration disables them. The address guard in [`lictor_transport::dial`] applies to
+//! every redirect (CVE-2022-29153).
 //!
 //! The body is read to the end, up to `MAX_BODY_BYTES`, because servers log an error when the
 //! connection closes early. If the body times out, the status code still determines the result, and
@@ -15,7 +15,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::{
     HeaderName, HeaderValue, Method, Request, StatusCode,
-    header::{ACCEPT, AUTHORIZATION, COOKIE, HOST, LOCATION, USER_AGENT},
+    header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION, USER_AGENT},
     response::Parts,
 };
 use http_body_util::Full;
@@ -31,6 +31,7 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::{Outcome, time_limit};
+use crate::check_url;
 
 const MAX_REDIRECTS: usize = 10;
 /// Maximum number of bytes to read from a response body. If the check's output limit is higher,
@@ -91,8 +92,9 @@ struct CheckRequest {
     method: Method,
     url: Url,
     body: String,
-    /// Whether a redirect led to another host, which must not receive the check's credentials.
-    is_cross_host: bool,
+    /// Whether a redirect led to another host or from HTTPS to HTTP. The request must then not
+    /// carry the check's credentials.
+    is_untrusted: bool,
 }
 
 /// Sends the check's request and follows redirects. `response` holds the latest response as soon as
@@ -107,9 +109,9 @@ async fn fetch(
     let mut hop = CheckRequest {
         method: Method::from_bytes(method.as_bytes())
             .map_err(|_| format!("net/http: invalid method {method:?}"))?,
-        url: Url::parse(&definition.http).map_err(|error| error.to_string())?,
+        url: check_url::parse(&definition.http).map_err(|error| error.to_string())?,
         body: definition.body.clone(),
-        is_cross_host: false,
+        is_untrusted: false,
     };
     let follows = dialing.follow_redirects && !definition.disable_redirects;
     for _ in 0..=MAX_REDIRECTS {
@@ -118,7 +120,8 @@ async fn fetch(
         let moved = response.as_ref().filter(|_| follows);
         let moved = moved.and_then(|moved| Some((redirect_target(&hop.url, moved)?, moved.status)));
         let Some((next, status)) = moved else { return Ok(()) };
-        hop.is_cross_host |= next.host() != hop.url.host();
+        let is_downgrade = hop.url.scheme() == "https" && next.scheme() != "https";
+        hop.is_untrusted |= is_downgrade || next.host() != hop.url.host();
         hop.url = next;
         let repeats =
             matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
@@ -190,7 +193,7 @@ fn build_request(
     definition: &CheckDefinition,
     hop: &CheckRequest,
 ) -> Result<Request<Full<Bytes>>, String> {
-    let CheckRequest { method, url, body, is_cross_host } = hop;
+    let CheckRequest { method, url, body, is_untrusted } = hop;
     let authority = &url[url::Position::BeforeHost..url::Position::AfterPort];
     let target = &url[url::Position::BeforePath..url::Position::AfterQuery];
     let mut request = Request::builder()
@@ -212,7 +215,8 @@ fn build_request(
     for (name, values) in &definition.header {
         let invalid = || format!("net/http: invalid header field {name:?}");
         let key = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
-        if *is_cross_host && [AUTHORIZATION, COOKIE].contains(&key) {
+        // Any custom header can hold a credential, such as `X-Api-Key`.
+        if *is_untrusted && ![ACCEPT, CONTENT_TYPE, USER_AGENT].contains(&key) {
             continue;
         }
         headers.remove(&key);

@@ -15,9 +15,9 @@ use lictor_api::{
     names::join_host_port,
     types::{agent::CheckDefinition, catalog::ExposePath},
 };
-use url::Url;
 
 use super::{LocalCheck, LocalRegistrations, LocalService};
+use crate::check_url;
 
 const GRPC_HEALTH_PATH: &str = "/grpc.health.v1.Health/Check";
 
@@ -46,7 +46,7 @@ impl LocalRegistrations {
         let authority = join_host_port(&route.host, route.port);
         let mut routed = LocalCheck::clone(local);
         let CheckDefinition { http, grpc, .. } = &mut routed.definition;
-        if let Ok(url) = Url::parse(http) {
+        if let Ok(url) = check_url::parse(http) {
             *http = format!("http://{authority}{}", &url[url::Position::BeforePath..]);
         } else {
             grpc.replace_range(..grpc.find('/').unwrap_or(grpc.len()), &authority);
@@ -172,7 +172,7 @@ fn exposed_instance(local: &LocalService) -> Option<ServiceId> {
 /// check, because exposed paths are plaintext.
 fn path_to_expose(check: &CheckDefinition) -> Option<ExposePath> {
     let (path, port, protocol) = if check.grpc.is_empty() {
-        let url = Url::parse(&check.http).ok().filter(|url| url.scheme() == "http")?;
+        let url = check_url::parse(&check.http).ok().filter(|url| url.scheme() == "http")?;
         (url.path().to_owned(), url.port_or_known_default()?, "http")
     } else {
         let authority = check.grpc.split('/').next().filter(|_| !check.grpc_use_tls)?;

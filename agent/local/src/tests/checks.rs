@@ -70,6 +70,19 @@ fn infers_check_type_for_http_and_file_sources() {
 }
 
 #[test]
+fn check_with_several_types_runs_the_first() {
+    let local = open(&json!({"enable_local_script_checks": true, "checks": [
+        {"name": "http", "interval": "1s", "tcp": "x:1", "http": "http://x/", "grpc": "x:1"},
+        {"name": "tcp", "interval": "1s", "args": ["true"], "tcp": "x:1"},
+        {"name": "script", "interval": "1s", "h2ping": "x:1", "args": ["true"]}]}));
+    for kind in ["http", "tcp", "script"] {
+        assert_eq!(check(&local, kind).check_type, kind);
+    }
+    // A remaining gRPC target would make an HTTPS check negotiate HTTP/2.
+    assert_eq!(local.snapshot().check("http").unwrap().definition.grpc, "");
+}
+
+#[test]
 fn older_checks_stay_unless_they_are_replaced() {
     let local = open(&json!({}));
     let with = |id: &str| json!({"Name": "web", "Check": {"CheckID": id, "TTL": "1h"}});
@@ -176,4 +189,10 @@ fn status_updates_require_ttl_check_and_truncate_output() {
         local.update_ttl(&"x".into(), CheckStatus::Passing, &"x".repeat(4097)).unwrap();
         assert_eq!(check(&local, "x").output.len(), kept, "{key}");
     }
+}
+
+#[test]
+fn checks_follow_redirects_by_default() {
+    assert!(open(&json!({})).check_dialing().follow_redirects);
+    assert!(!open(&json!({"check_follow_redirects": false})).check_dialing().follow_redirects);
 }

@@ -117,7 +117,7 @@ async fn truncates_reason_phrase() {
 }
 
 #[tokio::test]
-async fn redirect_is_critical_by_default() {
+async fn redirect_is_critical_if_the_agent_disables_redirects() {
     for line in ["301 Moved Permanently", "302 Found", "307 Temporary Redirect"] {
         let elsewhere = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let location = elsewhere.local_addr().unwrap();
@@ -291,6 +291,17 @@ async fn resolves_localhost_and_reports_refusal_like_go() {
 }
 
 #[tokio::test]
+async fn url_without_host_connects_to_localhost() {
+    let (address, serving) = start_mock_server(vec![response("200 OK", "ok")]).await;
+    let url = format!("http://:{}/", address.port());
+    assert_eq!(
+        run_check_once(&http_check(url.clone())).await,
+        Outcome::passing(format!("HTTP GET {url}: 200 OK Output: ok"))
+    );
+    serving.await.unwrap();
+}
+
+#[tokio::test]
 async fn unresponsive_server_is_critical_after_timeout() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
@@ -390,7 +401,7 @@ async fn credentials_do_not_follow_a_redirect_to_another_host() {
         format!("307 Temporary Redirect\r\nlocation: http://127.0.0.1:{}/", elsewhere.port());
     let (address, first) = start_mock_server(vec![here, response(&away, "")]).await;
     let mut definition = http_check(format!("http://localhost:{}/", address.port()));
-    for name in ["Authorization", "Cookie", "X-Other"] {
+    for name in ["Authorization", "Cookie", "X-Api-Key", "Host", "Accept"] {
         definition.header.insert(name.to_owned(), vec!["canary".to_owned()]);
     }
     assert_eq!(
@@ -398,8 +409,9 @@ async fn credentials_do_not_follow_a_redirect_to_another_host() {
         CheckStatus::Passing
     );
     let (first, second) = (first.await.unwrap(), second.await.unwrap());
-    assert!(first.iter().all(|request| request.matches("canary").count() == 3), "{first:?}");
+    assert!(first.iter().all(|request| request.matches("canary").count() == 5), "{first:?}");
     assert_eq!(second[0].matches("canary").count(), 1, "{second:?}");
+    assert!(second[0].contains("accept: canary\r\n"), "{second:?}");
 }
 
 #[tokio::test]
