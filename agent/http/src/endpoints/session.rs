@@ -22,7 +22,7 @@ use serde::{Deserialize, Deserializer, de::IgnoredAny};
 use serde_json::json;
 
 use super::{Context, HttpError, Request, Response};
-use crate::{RequestExt, ResponseExt};
+use crate::ResponseExt;
 
 /// Body of `PUT /v1/session/create`. All fields are optional.
 #[derive(Debug, Default, Deserialize)]
