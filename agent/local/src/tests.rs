@@ -2,10 +2,12 @@
 
 mod checks;
 mod expose;
+mod generated;
 mod persistence;
 mod refused;
 mod reload;
 mod sidecar;
+mod sync_wait;
 
 use std::path::Path;
 
