@@ -4,6 +4,7 @@
 //! INVARIANT: no verifier skips the handshake signature. Even a verifier that accepts any
 //! certificate requires the peer to hold that certificate's private key.
 
+mod chain;
 mod leaf;
 mod p521;
 mod roots;
@@ -31,6 +32,7 @@ use rustls::{
 };
 use x509_parser::{parse_x509_certificate, public_key::PublicKey};
 
+pub use chain::{permits_uri, verify_chain};
 pub use roots::{Purpose, Roots};
 
 /// The smallest RSA key that the crypto provider accepts.

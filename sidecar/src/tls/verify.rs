@@ -12,7 +12,7 @@
 use std::{iter, sync::Arc, time::Duration};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use lictor_api::{SpiffeId, tls::algorithms, verify_signatures};
+use lictor_api::{SpiffeId, tls, verify_signatures};
 use rustls::{
     DistinguishedName,
     client::danger::{ServerCertVerified, ServerCertVerifier},
@@ -47,9 +47,8 @@ pub(super) fn verify_chain(
         Role::Client => KeyUsage::client_auth(),
         Role::Server => KeyUsage::server_auth(),
     };
-    EndEntityCert::try_from(end_entity)
-        .map_err(unreadable_certificate_error)?
-        .verify_for_usage(algorithms().all, roots.anchors(), intermediates, now, usage, None, None)
+    let leaf = EndEntityCert::try_from(end_entity).map_err(unreadable_certificate_error)?;
+    tls::verify_chain(&leaf, intermediates, roots.anchors(), tls::algorithms().all, usage, now)
         .map_err(|error| VerifyError::Chain(error.to_string()))?;
     let ends = iter::once(end_entity).chain(intermediates).map(|one| not_after(one));
     if let Some(end) = ends.min().flatten() {

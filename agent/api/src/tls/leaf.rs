@@ -5,7 +5,7 @@
 //! every other check: dates, key usage, names, path building and the constraints of the CAs.
 //!
 //! INVARIANT: the issuer's signature is verified over the bytes that the peer sent ([`Original`]).
-//! Only leaves are rewritten, so a version 1 certificate never acts as an intermediate CA.
+//! Only leaves are upgraded, so a version 1 certificate never acts as an intermediate CA.
 
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,
@@ -86,16 +86,14 @@ fn sequence(content: &[u8]) -> Option<Vec<u8>> {
     Some([header, content].concat())
 }
 
-/// Wraps a signature algorithm for a leaf certificate that was rewritten in memory for webpki. When
+/// Wraps a signature algorithm for certificates that were rewritten in memory for webpki. When
 /// webpki asks to verify the rewritten bytes, this wrapper verifies the bytes that the peer sent
 /// instead.
 #[derive(Debug)]
 pub(super) struct Original<'a> {
     pub(super) algorithm: &'a dyn SignatureVerificationAlgorithm,
-    /// The [`signed_part`] of the rewritten leaf.
-    pub(super) rewritten: &'a [u8],
-    /// The [`signed_part`] of the leaf that the peer sent.
-    pub(super) original: &'a [u8],
+    /// The [`signed_part`] of each certificate, as rewritten and as sent by the peer.
+    pub(super) rewrites: &'a [(&'a [u8], &'a [u8])],
 }
 
 impl SignatureVerificationAlgorithm for Original<'_> {
@@ -105,7 +103,8 @@ impl SignatureVerificationAlgorithm for Original<'_> {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let message = if message == self.rewritten { self.original } else { message };
+        let rewrite = self.rewrites.iter().find(|(rewritten, _)| *rewritten == message);
+        let message = rewrite.map_or(message, |(_, original)| *original);
         self.algorithm.verify_signature(public_key, message, signature)
     }
 

@@ -12,6 +12,7 @@ use x509_parser::{parse_x509_certificate, time::ASN1Time};
 
 use super::{
     Unsupported, algorithms,
+    chain::verify_chain,
     leaf::{self, Original},
 };
 
@@ -80,17 +81,16 @@ impl Roots {
             return Ok(check_dates_and_purpose(leaf, purpose, now)?);
         }
         let signed_part = |der| leaf::signed_part(der).ok_or(CertificateError::BadEncoding);
-        let (rewritten, original) = (signed_part(readable)?, signed_part(leaf)?);
+        let rewrites = [(signed_part(readable)?, signed_part(leaf)?)];
         let all = algorithms().all.iter();
         let all: Vec<_> =
-            all.map(|&algorithm| Original { algorithm, rewritten, original }).collect();
+            all.map(|&algorithm| Original { algorithm, rewrites: &rewrites }).collect();
         let all: Vec<_> = all.iter().map(|it| it as &dyn SignatureVerificationAlgorithm).collect();
         let usage = match purpose {
             Purpose::Server => KeyUsage::server_auth(),
             Purpose::Client => KeyUsage::client_auth(),
         };
-        parsed
-            .verify_for_usage(&all, &self.store.roots, intermediates, now, usage, None, None)
+        verify_chain(&parsed, intermediates, &self.store.roots, &all, usage, now)
             .map_err(rejection)?;
         Ok(())
     }
