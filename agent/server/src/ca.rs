@@ -18,6 +18,7 @@ pub mod roots;
 mod rotation;
 pub mod server_tls;
 pub mod sign;
+pub mod usability;
 mod vault;
 
 use std::{
@@ -100,8 +101,8 @@ pub enum CaError {
     #[error("the root certificate in Vault is expiring: replace it, or set a new RootPKIPath")]
     VaultRootExpired,
     #[error(
-        "the Vault mount in RootPKIPath has no root certificate: restore it, or run lictor connect \
-         ca set-config to create a new root"
+        "the Vault mount in RootPKIPath is missing, inaccessible or has no root certificate: \
+         restore it, or run lictor connect ca set-config to create a new root"
     )]
     VaultRootMissing,
     #[error("the CA configuration changed during this operation: try again")]

@@ -16,13 +16,15 @@ use aws_lc_rs::digest;
 use lictor_api::types::connect::{BuiltinCaConfig, CaRoot};
 use lictor_core::state::{CertificateAuthority, certificate_authority::PrivateKeyPem};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, Issuer,
-    KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType, DnValue, IsCa,
+    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
+    SubjectPublicKeyInfo,
     string::{Ia5String, PrintableString},
 };
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use x509_parser::{
-    asn1_rs::Tag, certificate::X509Certificate, extensions::ParsedExtension, x509::X509Name,
+    asn1_rs::Tag, certificate::X509Certificate, extensions::ParsedExtension,
+    oid_registry::OID_X509_EXT_NAME_CONSTRAINTS, x509::X509Name,
 };
 
 use super::CaError;
@@ -38,6 +40,7 @@ pub(super) const MAX_BACKDATE: Duration = Duration::from_secs(24 * 3600);
 const CROSS_SIGNED_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The numbers that take exactly 8 bytes in DER, which drops leading zeros and has a sign bit.
 const SERIAL_NUMBERS: RangeInclusive<u64> = 1 << 55..=u64::MAX >> 1;
+const NAME_CONSTRAINTS_OID: [u64; 4] = [2, 5, 29, 30];
 
 /// A root certificate and its private key, before they are stored in the replicated state.
 pub struct NewRoot {
@@ -137,6 +140,14 @@ pub fn cross_sign(
         params.key_identifier_method = KeyIdMethod::PreSpecified(id.to_vec());
     }
     params.use_authority_key_identifier_extension = true;
+    // Without this copy, the path through the old root would bypass the new root's constraints.
+    let constraints = parsed.get_extension_unique(&OID_X509_EXT_NAME_CONSTRAINTS);
+    if let Some(constraints) = constraints.map_err(|_| CaError::BadRoot)? {
+        let mut copy =
+            CustomExtension::from_oid_content(&NAME_CONSTRAINTS_OID, constraints.value.to_vec());
+        copy.set_criticality(constraints.critical);
+        params.custom_extensions.push(copy);
+    }
     let certificate = params
         .signed_by(&key, &signer)
         .map_err(CaError::wrap_certificate_error("cross-signing the new root"))?;

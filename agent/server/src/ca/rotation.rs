@@ -12,6 +12,7 @@ use super::{
     CaError, MeshCa, prune,
     roots::{self, NewRoot},
     sign,
+    usability::check_ca_chain,
 };
 
 impl MeshCa {
@@ -48,6 +49,8 @@ impl MeshCa {
             (Some(_), None) => return Err(CaError::Config("RootCert needs PrivateKey".to_owned())),
             (None, key) => roots::create_root(cluster_id, &config, key, SystemTime::now())?,
         };
+        check_ca_chain(&stored.trust_domain(), &new.root.root_cert, &[])
+            .map_err(CaError::Config)?;
         self.activate_root(&stored, config, new, force).await
     }
 

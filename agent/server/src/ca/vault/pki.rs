@@ -19,6 +19,7 @@ use crate::ca::{
     CaError,
     roots::{self, MAX_BACKDATE, NewRoot},
     sign,
+    usability::check_ca_chain,
 };
 
 /// How far Vault backdates a certificate unless the request says otherwise.
@@ -35,7 +36,8 @@ pub(super) enum RootMount {
     Certificate(String),
 }
 
-/// Reads the root certificate. This request needs no token if the mount exists.
+/// Reads the root certificate. This request needs no token if the mount exists. Otherwise Vault
+/// checks the token's policy first, and responds with 403 unless the token may read the path.
 pub(super) async fn read_root(session: &VaultSession<'_>) -> Result<RootMount, Error> {
     let path = format!("{}/cert/ca", mount_path(session));
     match session.root_mount_client().read(&path).await {
@@ -45,6 +47,7 @@ pub(super) async fn read_root(session: &VaultSession<'_>) -> Result<RootMount, E
             Some(pem) => RootMount::Certificate(pem.to_owned()),
         }),
         Err(error) if error.status() == Some(400) => Ok(RootMount::WithoutCertificate),
+        Err(error) if error.is_permission_denied() => Ok(RootMount::Missing),
         Err(error) => Err(error),
     }
 }
@@ -60,6 +63,7 @@ pub(super) async fn request_intermediate(
     let root_pem = read_or_create_root(session, &trust_domain, config.root_cert_ttl.0).await?;
     let mut root = roots::build_ca_root(cluster_id, &root_pem)?;
     "Vault CA Primary Cert".clone_into(&mut root.name);
+    check_ca_chain(&trust_domain, &root_pem, &[]).map_err(CaError::Config)?;
 
     let now = SystemTime::now();
     let (root_start, root_end) = sign::pem_validity(&root_pem)?;
@@ -95,7 +99,7 @@ async fn read_or_create_root(
     session: &VaultSession<'_>,
     trust_domain: &str,
     ttl: Duration,
-) -> Result<String, Error> {
+) -> Result<String, CaError> {
     let (client, mount) = (session.root_mount_client(), mount_path(session));
     match read_root(session).await? {
         RootMount::Certificate(pem) => return Ok(pem),
@@ -106,7 +110,8 @@ async fn read_or_create_root(
                 "description": "Root CA of the service mesh",
                 "config": {"max_lease_ttl": seconds(ttl), "default_lease_ttl": seconds(ttl)},
             });
-            client.write(&format!("sys/mounts/{mount}"), &body).await?;
+            let created = client.write(&format!("sys/mounts/{mount}"), &body).await;
+            created.map_err(|error| mount_error(mount, error))?;
         }
     }
     let (key_type, key_bits) = session.config.key_type_and_bits();
@@ -123,6 +128,17 @@ async fn read_or_create_root(
     let pem = write_for_certificate(&client, &path, &body).await?;
     tracing::info!(mount, "created a root certificate in Vault");
     Ok(pem)
+}
+
+/// Explains a failure to create the mount. Vault responds with 400 if the path is in use.
+fn mount_error(mount: &str, error: Error) -> CaError {
+    if !matches!(error.status(), Some(400 | 403)) {
+        return error.into();
+    }
+    CaError::Config(format!(
+        "Vault has no PKI mount {mount:?}, and the servers cannot create it: correct RootPKIPath, \
+         create the mount, or allow the token to update sys/mounts/{mount} ({error})"
+    ))
 }
 
 async fn write_for_certificate(client: &Client, path: &str, body: &Value) -> Result<String, Error> {

@@ -1,16 +1,16 @@
 //! Logs in to Vault and keeps the token valid.
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use lictor_api::{
     Secret, text_file,
     types::vault_ca::{VaultAuthMethod, VaultCaConfig},
 };
-use lictor_vault::{Client, Config, Error};
+use lictor_vault::{Client, Error};
 use tokio::time::Instant;
 
-/// Long enough for Vault to generate an RSA root key.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+use super::environment::{client_config, process_variable, warn_about_unsupported_variables};
+
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// A long-lived token is checked this often, so that its revocation is reported.
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(300);
@@ -29,6 +29,7 @@ pub(super) struct VaultSession<'a> {
 impl<'a> VaultSession<'a> {
     /// Reads the TLS files. Sends no request.
     pub(super) fn new(config: &'a VaultCaConfig) -> Result<Self, Error> {
+        warn_about_unsupported_variables();
         let client = new_client(config, config.token.clone())?;
         Ok(Self { config, client, login_ttl: Duration::ZERO, refresh_at: Instant::now() })
     }
@@ -91,20 +92,7 @@ impl<'a> VaultSession<'a> {
 }
 
 fn new_client(config: &VaultCaConfig, token: Secret) -> Result<Client, Error> {
-    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    let path = |text: &str| given(text).map(PathBuf::from);
-    let client = Client::new(&Config {
-        address: config.address.clone(),
-        namespace: config.namespace.clone(),
-        ca_file: path(&config.ca_file),
-        ca_path: path(&config.ca_path),
-        client_cert: path(&config.cert_file),
-        client_key: path(&config.key_file),
-        tls_server_name: given(&config.tls_server_name),
-        tls_skip_verify: config.tls_skip_verify,
-        timeout: REQUEST_TIMEOUT,
-        ..Config::default()
-    })?;
+    let client = Client::new(&client_config(config, process_variable)?)?;
     client.set_token(token);
     Ok(client)
 }

@@ -26,6 +26,9 @@ const LOGIN_REQUEST: &str = "PUT auth/approle/login";
 struct MockPki {
     is_sealed: bool,
     is_mounted: bool,
+    /// Whether the token's policy allows reading all paths of the mount.
+    may_read_mount: bool,
+    forbids_mounting: bool,
     root: Option<NewRoot>,
     /// How long before its signing an intermediate becomes valid. It expires an hour after signing.
     backdate: Duration,
@@ -39,11 +42,12 @@ impl MockPki {
             _ if self.is_sealed => (503, json!({"errors": ["Vault is sealed"]})),
             LOGIN_REQUEST => (200, json!({"auth": {"client_token": "t", "lease_duration": 1}})),
             "GET auth/token/lookup-self" => (200, json!({"data": {"ttl": 0}})),
+            "PUT sys/mounts/pki" if self.forbids_mounting => (403, Value::Null),
             "PUT sys/mounts/pki" => {
                 self.is_mounted = true;
                 (204, Value::Null)
             }
-            _ if !self.is_mounted => (404, Value::Null),
+            _ if !self.is_mounted => (if self.may_read_mount { 404 } else { 403 }, Value::Null),
             "GET pki/cert/ca" => match &self.root {
                 Some(root) => certificate(&root.root.root_cert),
                 None => (400, json!({"errors": ["no default issuer"]})),
@@ -139,6 +143,21 @@ async fn leaves_are_trusted_by_both_roots_after_each_provider_switch() {
         fixture.assert_new_leaf_is_trusted_by(&fixture.active_root_pem()).await;
     }
     assert_eq!(fixture.vault.requests("PUT pki/root/generate/internal").len(), 1);
+}
+
+#[tokio::test]
+async fn missing_mount_is_created_if_the_policy_allows_it() {
+    for may_read_mount in [false, true] {
+        let pki = MockPki { may_read_mount, forbids_mounting: true, ..MockPki::default() };
+        let fixture = VaultFixture::start(pki).await;
+        let error = fixture.authority.initialize_ca(&fixture.config).await.unwrap_err().to_string();
+        assert!(error.contains("allow the token to update sys/mounts/pki"), "{error}");
+        assert!(fixture.vault.requests("PUT pki/root/generate/internal").is_empty());
+
+        fixture.pki.lock().unwrap().forbids_mounting = false;
+        fixture.authority.initialize_ca(&fixture.config).await.unwrap();
+        fixture.assert_new_leaf_is_trusted_by(&fixture.active_root_pem()).await;
+    }
 }
 
 #[tokio::test]
