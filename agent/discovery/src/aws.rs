@@ -13,15 +13,16 @@ use api::AwsApi;
 pub(crate) async fn list_addresses(
     client: &Client,
     query: &AwsQuery,
-) -> Result<Vec<String>, String> {
+    found: &mut Vec<String>,
+) -> Result<(), String> {
     match &query.service {
         AwsService::Ec2(address_type) => {
             let api = AwsApi::authenticate(client, query, "ec2").await?;
-            ec2::list_addresses(&api, query, *address_type).await
+            ec2::list_addresses(&api, query, *address_type, found).await
         }
         AwsService::Ecs { cluster, family } => {
             let api = AwsApi::authenticate(client, query, "ecs").await?;
-            ecs::list_addresses(&api, query, cluster.as_deref(), family.as_deref()).await
+            ecs::list_addresses(&api, query, cluster.as_deref(), family.as_deref(), found).await
         }
     }
 }

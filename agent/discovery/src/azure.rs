@@ -56,19 +56,20 @@ impl NetworkInterface {
 pub(crate) async fn list_addresses(
     client: &Client,
     query: &AzureQuery,
-) -> Result<Vec<String>, String> {
+    found: &mut Vec<String>,
+) -> Result<(), String> {
     let endpoint = client.endpoint("ARM_ENDPOINT", "https://management.azure.com")?;
     let mut url = first_page_url(client, query, &endpoint)?;
     let token = credentials::fetch_token(client, query, &endpoint).await;
     let token = token.map_err(|problem| format!("cannot get credentials: {problem}"))?;
-    let mut addresses = Vec::new();
+    // The API for network interfaces has no filter for tags.
     loop {
         let page: InterfacePage = client.get_json(&url, &token).await?;
         for interface in page.value {
-            addresses.extend(interface.into_matching_addresses(&query.interfaces));
+            found.extend(interface.into_matching_addresses(&query.interfaces));
         }
         let Some(link) = page.next_link.filter(|link| !link.is_empty()) else {
-            return Ok(addresses);
+            return Ok(());
         };
         // The next request carries the access token, so it must go to the same server.
         let next = url.join(&link).ok().filter(|next| next.origin() == endpoint.origin());

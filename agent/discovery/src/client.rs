@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use http::{
-    Request, Response,
+    Request, Response, StatusCode,
     header::{AUTHORIZATION, CONTENT_TYPE},
 };
 use lictor_api::{Secret, text_file};
@@ -87,6 +87,12 @@ impl Client {
     /// Returns the error of the last request that failed.
     pub(crate) fn last_failure(&self) -> Option<String> {
         self.progress().last_failure.as_ref().map(|failure| failure.message.clone())
+    }
+
+    /// Returns whether the last request that failed got status 400.
+    pub(crate) fn last_request_was_invalid(&self) -> bool {
+        let status = self.progress().last_failure.as_ref().and_then(|failure| failure.status);
+        status == Some(StatusCode::BAD_REQUEST)
     }
 
     /// Returns the `Retry-After` of the last request that failed, or zero.

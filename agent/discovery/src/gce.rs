@@ -23,6 +23,9 @@ struct Page<T> {
     next_page_token: Option<String>,
 }
 
+/// Instances by scope, such as `zones/us-west1-a`.
+type InstancePage = Page<BTreeMap<String, ZoneInstances>>;
+
 #[derive(Deserialize)]
 struct Zone {
     name: String,
@@ -68,7 +71,8 @@ impl Instance {
 pub(crate) async fn list_addresses(
     client: &Client,
     query: &GceQuery,
-) -> Result<Vec<String>, String> {
+    found: &mut Vec<String>,
+) -> Result<(), String> {
     let endpoint = client.endpoint(ENDPOINT_VARIABLE, DEFAULT_ENDPOINT)?;
     let project = credentials::find_project(client, query).await?;
     let project = extend_url(&endpoint, &["projects", project.as_str()], &[]);
@@ -77,25 +81,38 @@ pub(crate) async fn list_addresses(
         Some(pattern) => Some(list_zones(client, &project, &token, pattern).await?),
         None => None,
     };
-    // One aggregated list replaces a request for each of more than 100 zones. The API documents no
-    // filter for network tags, so only the label is sent.
-    let parameters = [("returnPartialSuccess", "true"), ("fields", INSTANCE_FIELDS)];
-    let mut url = extend_url(&project, &["aggregated", "instances"], &parameters);
-    if let Some((key, value)) = &query.label {
-        url.query_pairs_mut().append_pair("filter", &format!("labels.{key}={value:?}"));
+    let mut url = instances_url(&project, query.network_tag.as_deref(), query);
+    let mut first_page = client.get_json::<InstancePage>(&url, &token).await;
+    // The filter for network tags is go-discover's. Google does not document it.
+    if first_page.is_err() && query.network_tag.is_some() && client.last_request_was_invalid() {
+        url = instances_url(&project, None, query);
+        first_page = client.get_json(&url, &token).await;
     }
-    let (mut addresses, mut next) = (Vec::new(), Some(url.clone()));
-    while let Some(current) = next {
-        let page: Page<BTreeMap<String, ZoneInstances>> = client.get_json(&current, &token).await?;
-        next = next_page_url(&url, page.next_page_token);
+    let mut page = first_page?;
+    loop {
         for (scope, zone) in page.items.unwrap_or_default() {
             if zones.as_ref().is_none_or(|zones| zones.contains(&scope)) {
                 let instances = zone.instances.into_iter();
-                addresses.extend(instances.filter_map(|it| it.into_matching_address(query)));
+                found.extend(instances.filter_map(|it| it.into_matching_address(query)));
             }
         }
+        let Some(next) = next_page_url(&url, page.next_page_token) else { return Ok(()) };
+        page = client.get_json(&next, &token).await?;
     }
-    Ok(addresses)
+}
+
+/// Returns the URL of the instances with `network_tag` and the query's label. One aggregated list
+/// replaces a request for each of more than 100 zones.
+fn instances_url(project: &Url, network_tag: Option<&str>, query: &GceQuery) -> Url {
+    let tag = network_tag.map(|tag| format!("tags.items:{tag:?}"));
+    let label = query.label.as_ref().map(|(key, value)| format!("labels.{key}={value:?}"));
+    let filter = match (tag, label) {
+        (Some(tag), Some(label)) => Some(format!("({tag}) AND ({label})")),
+        (tag, label) => tag.or(label),
+    };
+    let mut parameters = vec![("returnPartialSuccess", "true"), ("fields", INSTANCE_FIELDS)];
+    parameters.extend(filter.as_deref().map(|filter| ("filter", filter)));
+    extend_url(project, &["aggregated", "instances"], &parameters)
 }
 
 /// Returns the zones whose whole name matches `pattern`, in the form `zones/NAME`.
@@ -106,7 +123,8 @@ async fn list_zones(
     pattern: &str,
 ) -> Result<BTreeSet<String>, String> {
     let filter = format!("name eq {pattern}");
-    let url = extend_url(project, &["zones"], &[("filter", filter.as_str())]);
+    let parameters = [("filter", filter.as_str()), ("fields", "nextPageToken,items/name")];
+    let url = extend_url(project, &["zones"], &parameters);
     let (mut zones, mut next) = (BTreeSet::new(), Some(url.clone()));
     while let Some(current) = next {
         let page: Page<Vec<Zone>> = client.get_json(&current, token).await?;

@@ -108,17 +108,26 @@ impl Discovery {
 }
 
 async fn list_addresses(client: &Client, query: &CloudQuery) -> Result<Vec<IpAddr>, String> {
+    let mut found = Vec::new();
     let listing = match query {
-        CloudQuery::Aws(query) => aws::list_addresses(client, query).boxed(),
-        CloudQuery::Gce(query) => gce::list_addresses(client, query).boxed(),
-        CloudQuery::Azure(query) => azure::list_addresses(client, query).boxed(),
+        CloudQuery::Aws(query) => aws::list_addresses(client, query, &mut found).boxed(),
+        CloudQuery::Gce(query) => gce::list_addresses(client, query, &mut found).boxed(),
+        CloudQuery::Azure(query) => azure::list_addresses(client, query, &mut found).boxed(),
     };
-    let listed = timeout(LOOKUP_TIMEOUT, listing).await;
-    let listed =
-        listed.map_err(|_| format!("the lookup took longer than {LOOKUP_TIMEOUT:?}"))??;
-    let mut addresses: Vec<IpAddr> = listed.iter().filter_map(|text| text.parse().ok()).collect();
+    let outcome = timeout(LOOKUP_TIMEOUT, listing).await;
+    let outcome =
+        outcome.unwrap_or_else(|_| Err(format!("the lookup took longer than {LOOKUP_TIMEOUT:?}")));
+    let mut addresses: Vec<IpAddr> = found.iter().filter_map(|text| text.parse().ok()).collect();
     if addresses.is_empty() {
+        outcome?;
         return Err("no running instance with an address matches".to_owned());
+    }
+    // One live member is enough to join, so an incomplete list is still useful.
+    if let Err(error) = outcome {
+        tracing::warn!(
+            target: "agent", %query, %error, addresses = addresses.len(),
+            "auto-join lookup is incomplete, using the addresses found so far"
+        );
     }
     // A random sample lets a later lookup try other instances.
     addresses.shuffle(&mut rand::rng());

@@ -72,9 +72,10 @@ pub(super) async fn list_addresses(
     api: &AwsApi<'_>,
     query: &AwsQuery,
     address_type: AwsAddressType,
-) -> Result<Vec<String>, String> {
+    found: &mut Vec<String>,
+) -> Result<(), String> {
     let tag_filter = format!("tag:{}", query.tag_key);
-    let (mut addresses, mut next_token) = (Vec::new(), String::new());
+    let mut next_token = String::new();
     loop {
         let mut fields = vec![
             ("Action", "DescribeInstances"),
@@ -93,12 +94,12 @@ pub(super) async fn list_addresses(
             .map_err(|_| invalid_response(&api.endpoint))?;
         for reservation in page.reservation_set.items {
             for instance in set_items(reservation.instances_set) {
-                addresses.extend(instance.into_addresses(address_type));
+                found.extend(instance.into_addresses(address_type));
             }
         }
         next_token = page.next_token.unwrap_or_default();
         if next_token.is_empty() {
-            return Ok(addresses);
+            return Ok(());
         }
     }
 }

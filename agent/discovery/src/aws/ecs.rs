@@ -80,40 +80,48 @@ pub(super) async fn list_addresses(
     query: &AwsQuery,
     cluster: Option<&str>,
     family: Option<&str>,
-) -> Result<Vec<String>, String> {
-    let clusters = match cluster {
-        Some(cluster) => vec![cluster.to_owned()],
-        None => list_arns(api, "ListClusters", Parameters::default()).await?,
-    };
-    let mut addresses = Vec::new();
-    for cluster in &clusters {
-        let (cluster, desired_status) = (Some(cluster.as_str()), Some("RUNNING"));
-        let running = Parameters { cluster, family, desired_status, ..Parameters::default() };
-        let arns = list_arns(api, "ListTasks", running).await?;
-        for batch in arns.chunks(TASKS_PER_REQUEST) {
+    found: &mut Vec<String>,
+) -> Result<(), String> {
+    if let Some(cluster) = cluster {
+        return search_cluster(api, query, cluster, family, found).await;
+    }
+    let mut parameters = Parameters::default();
+    loop {
+        let page: ArnPage = call_action(api, "ListClusters", &parameters).await?;
+        for cluster in &page.arns {
+            search_cluster(api, query, cluster, family, found).await?;
+        }
+        parameters.next_token = page.next_token.filter(|token| !token.is_empty());
+        if parameters.next_token.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// `ListTasks` has no filter for tags. Each page is described at once, so that a lookup that ends
+/// early keeps its matches.
+async fn search_cluster(
+    api: &AwsApi<'_>,
+    query: &AwsQuery,
+    cluster: &str,
+    family: Option<&str>,
+    found: &mut Vec<String>,
+) -> Result<(), String> {
+    let (cluster, desired_status) = (Some(cluster), Some("RUNNING"));
+    let mut running = Parameters { cluster, family, desired_status, ..Parameters::default() };
+    loop {
+        let page: ArnPage = call_action(api, "ListTasks", &running).await?;
+        for batch in page.arns.chunks(TASKS_PER_REQUEST) {
             let (tasks, include) = (Some(batch), Some(["TAGS"]));
             let parameters = Parameters { cluster, tasks, include, ..Parameters::default() };
             let list: TaskList = call_action(api, "DescribeTasks", &parameters).await?;
             for task in list.tasks {
-                addresses.extend(task.into_matching_address(query));
+                found.extend(task.into_matching_address(query));
             }
         }
-    }
-    Ok(addresses)
-}
-
-async fn list_arns(
-    api: &AwsApi<'_>,
-    action: &str,
-    mut parameters: Parameters<'_>,
-) -> Result<Vec<String>, String> {
-    let mut arns = Vec::new();
-    loop {
-        let page: ArnPage = call_action(api, action, &parameters).await?;
-        arns.extend(page.arns);
-        parameters.next_token = page.next_token.filter(|token| !token.is_empty());
-        if parameters.next_token.is_none() {
-            return Ok(arns);
+        running.next_token = page.next_token.filter(|token| !token.is_empty());
+        if running.next_token.is_none() {
+            return Ok(());
         }
     }
 }

@@ -83,7 +83,9 @@ async fn request_managed_identity_token(
         }
     };
     let mut parameters = vec![("api-version", version), ("resource", resource.as_str())];
-    if let Some(client_id) = client.variable("AZURE_CLIENT_ID").or(query.client_id.as_deref()) {
+    // COMPAT: in Consul, `AZURE_CLIENT_ID` selects the identity even if `client_id` is set.
+    let configured = find_setting(client, query.client_id.as_deref(), "CLIENT_ID");
+    if let Some(client_id) = client.variable("AZURE_CLIENT_ID").or(configured) {
         parameters.push(("client_id", client_id));
     }
     let url = extend_url(&endpoint, &[], &parameters);

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use http::{Response, header::RETRY_AFTER};
+use http::{Response, StatusCode, header::RETRY_AFTER};
 use reqsign_core::time::Timestamp;
 use serde::Deserialize;
 use url::Url;
@@ -24,6 +24,7 @@ const THROTTLING_CODES: [&str; 5] = [
 pub(super) struct Failure {
     /// Names the host, and contains no secret.
     pub(super) message: String,
+    pub(super) status: Option<StatusCode>,
     pub(super) is_transient: bool,
     pub(super) retry_after: Duration,
 }
@@ -33,7 +34,7 @@ impl Failure {
     pub(super) fn new(url: &Url, problem: &str, is_transient: bool) -> Self {
         let message =
             format!("request to {} failed: {problem}", url.origin().ascii_serialization());
-        Self { message, is_transient, retry_after: Duration::ZERO }
+        Self { message, status: None, is_transient, retry_after: Duration::ZERO }
     }
 
     /// Describes an error response by its status and error code. The response's text is omitted,
@@ -55,7 +56,7 @@ impl Failure {
             None => format!("status {status}"),
         };
         let retry_after = retry_after(response).unwrap_or_default().min(MAX_RETRY_AFTER);
-        Self { retry_after, ..Self::new(url, &problem, is_transient) }
+        Self { status: Some(status), retry_after, ..Self::new(url, &problem, is_transient) }
     }
 }
 

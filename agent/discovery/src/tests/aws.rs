@@ -184,3 +184,26 @@ async fn lists_tagged_ecs_tasks_despite_throttling() {
     let described = mock.requests().pop().unwrap().body;
     assert_eq!(described, r#"{"cluster":"main","tasks":["t1","t2"],"include":["TAGS"]}"#);
 }
+
+#[tokio::test]
+async fn failed_page_keeps_earlier_instances_and_tasks() {
+    let mock = Mock::start(|request| {
+        let task = json!({
+            "desiredStatus": "RUNNING", "tags": [{"key": "role", "value": "a b"}],
+            "attachments": [{"details": [{"name": "privateIPv4Address", "value": "10.0.0.1"}]}],
+        });
+        let body = match request.header("x-amz-target").rsplit('.').next() {
+            _ if request.body.to_lowercase().contains("nexttoken") => return reply(403, ""),
+            Some("ListClusters") => json!({"clusterArns": ["c"], "nextToken": "2"}),
+            Some("ListTasks") => json!({"taskArns": ["t"], "nextToken": "2"}),
+            Some("DescribeTasks") => json!({"tasks": [task]}),
+            _ => return respond_like_aws(request),
+        };
+        reply(200, &body.to_string())
+    })
+    .await;
+    for service in ["ec2", "ecs"] {
+        let entry = format!("{ENTRY} {STATIC_ARGUMENTS} service={service}");
+        assert_eq!(mock.discover(&entry, &[]).await.unwrap(), "10.0.0.1", "{service}");
+    }
+}

@@ -88,3 +88,29 @@ async fn token_does_not_follow_a_link_to_another_server() {
     assert!(error.contains("nextLink to another host"), "{error}");
     assert!(other.requests().is_empty());
 }
+
+#[tokio::test]
+async fn each_client_id_setting_selects_the_managed_identity() {
+    let (arm, azure) = (("ARM_CLIENT_ID", "arm"), ("AZURE_CLIENT_ID", "azure"));
+    for (argument, added, expected) in [
+        ("", vec![], ""),
+        ("", vec![arm], "arm"),
+        (" client_id=own", vec![arm], "own"),
+        (" client_id=own", vec![arm, azure], "azure"),
+    ] {
+        let mock = Mock::start(respond_like_azure).await;
+        let variables = [ENDPOINTS.to_vec(), added].concat();
+        mock.discover(&format!("{ENTRY}{argument}"), &variables).await.unwrap();
+        assert_eq!(mock.requests()[0].parameter("client_id"), expected);
+    }
+}
+
+#[tokio::test]
+async fn failed_page_keeps_earlier_matches() {
+    let mock = Mock::start(|request| match request.uri.path() {
+        "/page2" => reply(403, ""),
+        _ => respond_like_azure(request),
+    })
+    .await;
+    assert_eq!(mock.discover(ENTRY, &ENDPOINTS).await.unwrap(), "10.0.0.1");
+}

@@ -1,6 +1,6 @@
 //! Tests of Compute Engine and Google Cloud's credential chain.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use aws_lc_rs::{
     encoding::{AsDer, Pkcs8V1Der},
@@ -67,6 +67,56 @@ async fn selects_running_instances_by_tag_label_and_zone() {
     }
     let denied = mock.discover("provider=gce tag_value=a project_name=other", &ENDPOINTS).await;
     assert!(denied.unwrap_err().ends_with("status 403 Forbidden (forbidden)"));
+}
+
+#[tokio::test]
+async fn server_filters_instances_and_fields() {
+    let mock = Mock::start(respond_like_google).await;
+    for (arguments, expected) in [
+        ("tag_value=server", r#"tags.items:"server""#),
+        ("label_key=role label_value=a", r#"labels.role="a""#),
+        (
+            "tag_value=web label_key=role label_value=a",
+            r#"(tags.items:"web") AND (labels.role="a")"#,
+        ),
+    ] {
+        mock.discover(&format!("provider=gce {arguments}"), &ENDPOINTS).await.unwrap();
+        let last_page = mock.requests().pop().unwrap();
+        assert_eq!(last_page.parameter("filter"), expected);
+        assert!(last_page.parameter("fields").contains("networkInterfaces/networkIP"));
+    }
+}
+
+#[tokio::test]
+async fn agent_filters_by_tag_if_the_server_rejects_the_filter() {
+    let mock = Mock::start(|request| match request.parameter("filter").contains("tags") {
+        true => reply(400, ""),
+        false => respond_like_google(request),
+    })
+    .await;
+    let found = mock.discover("provider=gce tag_value=server", &ENDPOINTS).await;
+    assert_eq!(found.unwrap(), "10.0.0.1 10.0.0.4");
+}
+
+#[tokio::test]
+async fn lookup_that_times_out_keeps_its_matches() {
+    let mock = Mock::start(|request| match request.parameter("pageToken").as_str() {
+        "" => respond_like_google(request),
+        _ => reply(200, r#"{"nextPageToken": "again"}"#),
+    })
+    .await;
+    let expire_on_second_page = async {
+        while !mock.requests().iter().any(|request| request.parameter("pageToken") == "2") {
+            tokio::task::yield_now().await;
+        }
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(61)).await;
+        tokio::time::resume();
+    };
+    let lookup = Box::pin(mock.discover("provider=gce tag_value=server", &ENDPOINTS));
+    let (found, ()) = tokio::join!(lookup, expire_on_second_page);
+    assert_eq!(found.unwrap(), "10.0.0.1");
+    assert!(mock.requests().len() < 100, "the time limit did not end the lookup");
 }
 
 #[tokio::test]
