@@ -3,7 +3,8 @@
 //! A key set from a file or URL is loaded again when it has expired, or when a token names an
 //! unknown key. At most one load runs at a time. It has a task of its own, so that a client that
 //! disconnects does not cancel it. After a failure, the last good key set stays in use. A key set
-//! without a usable key counts as a failure.
+//! without a usable key counts as a failure. It may also be a revocation, so it limits the use of
+//! the last good key set to [`EMPTY_SET_GRACE_PERIOD`].
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,6 +31,8 @@ const MIN_FAILURE_PAUSE: Duration = Duration::from_secs(1);
 const MAX_FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum time that a request waits for a load.
 const MAX_REQUEST_WAIT: Duration = Duration::from_secs(10);
+/// How long the previous keys stay in use after the origin first returns no usable key.
+const EMPTY_SET_GRACE_PERIOD: Duration = Duration::from_secs(3600);
 
 pub(super) struct KeySource {
     provider: String,
@@ -40,6 +43,8 @@ pub(super) struct KeySource {
 
 struct LoadStatus {
     keys: Option<Arc<KeySet>>,
+    /// When the origin first returned no usable key, unless it has returned one since.
+    empty_since: Option<Instant>,
     /// Set if the latest attempt failed.
     error: Option<String>,
     is_loading: bool,
@@ -47,6 +52,13 @@ struct LoadStatus {
     /// The earliest time for a load that follows a failure or is caused by an unknown key.
     next_load_at: Instant,
     backoff: Backoff,
+}
+
+impl LoadStatus {
+    fn usable_keys(&self) -> Option<&Arc<KeySet>> {
+        let is_revoked = self.empty_since.is_some_and(|at| at.elapsed() >= EMPTY_SET_GRACE_PERIOD);
+        self.keys.as_ref().filter(|_| !is_revoked)
+    }
 }
 
 impl KeySource {
@@ -58,6 +70,7 @@ impl KeySource {
             connector: connector.clone(),
             status: watch::Sender::new(LoadStatus {
                 keys: None,
+                empty_since: None,
                 error: None,
                 is_loading: false,
                 expires_at: now,
@@ -86,7 +99,7 @@ impl KeySource {
         self: &Arc<Self>,
         key_id: Option<&str>,
     ) -> Result<Arc<KeySet>, String> {
-        let has_key = self.status.borrow().keys.as_ref().is_some_and(|keys| keys.has_key(key_id));
+        let has_key = self.status.borrow().usable_keys().is_some_and(|keys| keys.has_key(key_id));
         self.start_load_if_due(Duration::ZERO, !has_key);
         // Expired keys are used without waiting only while the origin is known to fail.
         let can_proceed = |status: &LoadStatus| {
@@ -100,7 +113,7 @@ impl KeySource {
         }
         let status = self.status.borrow();
         let problem = || status.error.as_deref().unwrap_or("it is still being loaded").to_owned();
-        status.keys.clone().ok_or_else(problem)
+        status.usable_keys().cloned().ok_or_else(problem)
     }
 
     /// Starts a load if the key set expires within `margin`, if it lacks a wanted key, or if the
@@ -172,8 +185,10 @@ impl KeySource {
 
     /// Stores the key set in `document`, or the error. Returns whether the key set is valid.
     fn record_attempt(&self, document: Result<Vec<u8>, Failure>, lifetime: Duration) -> bool {
-        let keys = match document {
-            Ok(document) => self.parse_keys(&document).map_err(|error| error.to_string()),
+        let parsed = document.map(|document| self.parse_keys(&document));
+        let is_empty = matches!(parsed, Ok(Err(KeySetError::NoUsableKey)));
+        let keys = match parsed {
+            Ok(keys) => keys.map_err(|error| error.to_string()),
             Err(error) => Err(chain(&*error)),
         };
         if let Err(error) = &keys {
@@ -183,12 +198,14 @@ impl KeySource {
         self.status.send_modify(|status| match keys {
             Ok(keys) => {
                 status.keys = Some(Arc::new(keys));
+                status.empty_since = None;
                 status.error = None;
                 status.expires_at = now + lifetime;
                 status.next_load_at = now + UNKNOWN_KEY_INTERVAL;
                 status.backoff.reset_delay();
             }
             Err(error) => {
+                status.empty_since = status.empty_since.or(is_empty.then_some(now));
                 status.error = Some(error);
                 status.next_load_at = now + status.backoff.next_pause();
             }

@@ -281,13 +281,15 @@ async fn failed_download_is_retried_and_keeps_the_last_good_keys() {
     skip_time(Duration::from_secs(11)).await;
     assert_verdict(&authorizer, &token, "allowed").await;
     server.respond_with(response(200, &[], "<html>"));
-    skip_time(Duration::from_secs(301)).await;
-    assert_verdict(&authorizer, &token, "allowed").await;
+    for seconds in [301, 3601] {
+        skip_time(Duration::from_secs(seconds)).await;
+        assert_verdict(&authorizer, &token, "allowed").await;
+    }
     assert!(server.requests().len() > 4);
 }
 
 #[tokio::test]
-async fn download_without_a_usable_key_keeps_the_last_good_keys() {
+async fn download_without_a_usable_key_keeps_the_last_good_keys_for_an_hour() {
     for document in [r#"{"keys": []}"#, r#"{"keys": [{"kty": "EC", "x": "", "y": ""}]}"#] {
         let (issuer, server) = (TestIssuer::new("1"), MockServer::start(None).await);
         server.respond_with(response(200, &[], issuer.key_set()));
@@ -297,6 +299,11 @@ async fn download_without_a_usable_key_keeps_the_last_good_keys() {
         skip_time(Duration::from_secs(301)).await;
         assert_verdict(&authorizer, &issuer.token(), "allowed").await;
         assert_eq!(server.requests().len(), 2);
+        skip_time(Duration::from_secs(3601)).await;
+        assert_verdict(&authorizer, &issuer.token(), "no usable signing key").await;
+        server.respond_with(response(200, &[], issuer.key_set()));
+        skip_time(Duration::from_secs(11)).await;
+        assert_verdict(&authorizer, &issuer.token(), "allowed").await;
     }
 }
 
