@@ -6,7 +6,8 @@ COPY . .
 RUN cargo build --release --locked -p lictor -p lictor-sidecar -p lictor-operator
 RUN for name in lictor lictor-sidecar lictor-operator; do \
       mkdir -p /$name && strip -o /$name/$name target/*/release/$name; \
-    done && deploy/image-root.sh /lictor /lictor-home
+    done && deploy/image-root.sh /lictor /lictor-home \
+    && mkdir /lictor-link && ln -s lictor /lictor-link/consul
 
 FROM scratch AS lictor
 COPY --from=build /lictor/ /
@@ -18,6 +19,13 @@ EXPOSE 8300 8301 8301/udp 8302 8302/udp 8500 8600 8600/udp
 # A link to /lictor. Under this name the program follows the conventions of Consul's image.
 ENTRYPOINT ["/usr/local/bin/docker-entrypoint.sh"]
 CMD ["agent", "-dev", "-client", "0.0.0.0"]
+
+# The alternative layout of the lictor image, in which /consul is the program.
+FROM scratch AS lictor-minimal
+COPY --from=build /lictor/lictor /lictor
+COPY --from=build /lictor-link/ /
+USER 65532:65532
+ENTRYPOINT ["/lictor"]
 
 FROM scratch AS lictor-sidecar
 COPY --from=build /lictor-sidecar/ /

@@ -2,12 +2,20 @@
 # Builds the images and writes them as docker archives: DIR/lictor.tar, lictor-sidecar.tar, lictor-operator.tar.
 #
 # usage: deploy/images.sh DIR        LICTOR_PROFILE=dev packs debug binaries (default release)
+#                                    LICTOR_BIN_DIR=DIR takes the programs in there instead of building them
+#                                    LICTOR_IMAGE_LAYOUT=minimal makes /consul the program (default consul)
 #
 # The names are localhost/NAME:VERSION, which is what the chart asks for by default. Binaries come from cargo on
 # this machine; the images from docker where its engine answers, else from buildah as root, which needs no engine.
 set -euo pipefail
-[ $# = 1 ] || { sed -n '4s/^# //p' "$0" >&2; exit 2; }
+[ $# = 1 ] || { sed -n '4,6s/^# //p' "$0" >&2; exit 2; }
+case ${LICTOR_IMAGE_LAYOUT:-consul} in
+  consul) agent_target=lictor ;;
+  minimal) agent_target=lictor-minimal ;;
+  *) echo "images.sh: LICTOR_IMAGE_LAYOUT is '$LICTOR_IMAGE_LAYOUT'; use consul or minimal" >&2; exit 2 ;;
+esac
 mkdir -p "$1"; out=$(realpath "$1")
+given=${LICTOR_BIN_DIR:+$(realpath "$LICTOR_BIN_DIR")}
 cd "$(dirname "$0")/.."
 profile=${LICTOR_PROFILE:-release}
 names="lictor lictor-sidecar lictor-operator"
@@ -15,18 +23,21 @@ names="lictor lictor-sidecar lictor-operator"
 version=$(cargo pkgid -p lictor); version=${version##*[#@]}
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
 # the whole workspace, so that nothing is compiled again that the tests have compiled
-artifacts=$(cargo build --profile "$profile" --workspace --bins --message-format json-render-diagnostics)
+[ -n "$given" ] || artifacts=$(cargo build --profile "$profile" --workspace --bins --message-format json-render-diagnostics)
 for name in $names; do
-  binary=$(jq -r --arg name "$name" 'select(.reason == "compiler-artifact" and .target.name == $name) | .executable // empty' <<< "$artifacts")
+  binary=$given/$name
+  [ -n "$given" ] || binary=$(jq -r --arg name "$name" 'select(.reason == "compiler-artifact" and .target.name == $name) | .executable // empty' <<< "$artifacts")
   mkdir -p "$work/$name"
   strip -o "$work/$name/$name" "$binary"
   ! readelf -l "$work/$name/$name" | grep -q INTERP || { echo "images.sh: $name is not a static executable" >&2; exit 1; }
 done
 deploy/image-root.sh "$work/lictor" "$work/lictor-home"
+mkdir "$work/lictor-link"; ln -s lictor "$work/lictor-link/consul"
 
 for name in $names; do
   image=localhost/$name:$version
-  build=(--build-context "build=$work" --target "$name" -t "$image" -f deploy/Dockerfile)
+  target=$name; [ "$name" != lictor ] || target=$agent_target
+  build=(--build-context "build=$work" --target "$target" -t "$image" -f deploy/Dockerfile)
   rm -f "$out/$name.tar"
   if docker info >/dev/null 2>&1; then
     docker buildx build -q "${build[@]}" --output "type=docker,dest=$out/$name.tar" "$work" >/dev/null

@@ -14,6 +14,7 @@ mod connect;
 mod diagnosis;
 mod docker;
 mod error_messages;
+mod image;
 mod install;
 mod kv;
 mod namespaces;
