@@ -1,12 +1,12 @@
 #!/bin/bash
 # Carries the data of a Consul cluster over to lictor: keys, access control, config entries, prepared queries.
 #
-# usage: deploy/from-consul.sh save|load DIR        at CONSUL_HTTP_ADDR, with CONSUL_HTTP_TOKEN and CONSUL_CACERT
+# usage: deploy/from-consul.sh save|load DIR [-accept-weaker-security]        at CONSUL_HTTP_ADDR, with CONSUL_HTTP_TOKEN and CONSUL_CACERT
 #
 # `save` asks a cluster, `load` fills an empty one; docs/migrate.md says when. DIR holds secrets. Needs curl and jq.
 set -euo pipefail
 shopt -s lastpipe # the loop in send() sets a variable of this shell
-if [ $# != 2 ] || ! [[ $1 =~ ^(save|load)$ ]]; then sed -n '4s/^# //p' "$0" >&2; exit 2; fi
+if ! [[ $#:${1-}:${3-} =~ ^(2:(save|load):|3:load:-accept-weaker-security)$ ]]; then sed -n '4s/^# //p' "$0" >&2; exit 2; fi
 address=${CONSUL_HTTP_ADDR:-127.0.0.1:8500}
 if [ -n "${CONSUL_CACERT-}" ]; then
   CONSUL_CACERT=$(realpath "$CONSUL_CACERT")
@@ -60,6 +60,7 @@ if [ "$1" = save ]; then
     request acl/tokens -f | jq -r '.[].AccessorID' | each acl/token > tokens.json
   fi
 else
+  consul snapshot inspect -config-entries entries.json || [ $# = 3 ] || exit 1
   failed=0
   consul kv import @keys.json > /dev/null || failed=1
   if [ -e policies.json ]; then

@@ -9,6 +9,7 @@ pub mod auto_join;
 pub mod client;
 pub mod contract;
 pub mod duration;
+pub mod envoy_settings;
 pub mod error;
 pub mod go;
 pub mod limits;

@@ -363,7 +363,9 @@ pub(crate) fn unapplied_findings<'a>(
         let flags =
             format!("-kind {} -name {}", shell_quote(&entry.kind), shell_quote(&entry.name));
         let mend = match entry.partial {
-            true => format!("remove these settings; lictor config read {flags} shows the entry"),
+            true => format!(
+                "correct or remove these settings; lictor config read {flags} shows the entry"
+            ),
             false => format!("if you do not need it: lictor config delete {flags}"),
         };
         warning(format!("{}/{}: {}", entry.kind, entry.name, entry.warning), mend)

@@ -1,6 +1,7 @@
 //! `lictor doctor`: diagnoses problems with an agent and its cluster, and suggests fixes.
 
 mod bypass;
+mod entries;
 mod facts;
 mod judge;
 mod wildcards;
@@ -15,6 +16,7 @@ use std::{
 use lictor_api::{
     client::{Answer, Client},
     contract::CONSUL_SERVICE,
+    types::config_entry::unapplied::REPORT_PATH,
 };
 use tokio::{task::JoinSet, time::timeout};
 
@@ -25,7 +27,7 @@ use super::{
         DiagnosisReport, Fetched, Verdict, check_is_agent, check_status, clock_ahead, decode,
         fetch, fetch_unfiltered, format_help, now,
         probe::{self, PortState, is_local},
-        reach, send, unapplied_entries,
+        reach, send,
     },
     resolve::{DnsResult, probe_name},
 };
@@ -54,9 +56,9 @@ impl Subcommand for DoctorCommand {
         "\
 Checks the agent's address, ports, DNS, clock, disk and token permissions, and the cluster's leader,
 servers and members. Also reports join errors, critical services, expiring certificates, insecure
-settings, config entries that are stored but not applied, and pods whose traffic can bypass the
-mesh. It warns about intentions for '*.NAMESPACE' if that namespace has plain names or no services.
-In a server pod, it checks the operator too.
+settings, stored config entries that are invalid or not applied, and pods whose traffic can bypass
+the mesh. It warns about intentions for '*.NAMESPACE' if that namespace has plain names or no
+services. In a server pod, it checks the operator too.
 
 Examples:
   lictor doctor
@@ -106,7 +108,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         fetch_unfiltered(client, "/v1/agent/members", "'node:read' on every node"),
         fetch(client, "/v1/operator/autopilot/health", &[], ""),
         fetch(client, "/v1/connect/ca/roots", &[("stale", "")], ""),
-        unapplied_entries(client),
+        fetch(client, REPORT_PATH, &[], ""),
         Box::pin(mesh),
         fetch::<Vec<CriticalCheck>>(client, "/v1/health/state/critical", &[("stale", "")], ""),
     );
@@ -132,6 +134,9 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
     };
     (facts.ports, facts.dns, facts.webhook) =
         tokio::join!(probe_ports(&facts), probe_dns(&facts), probe_webhook(&facts));
+    if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
+        entries::retry_if_slow(client, &mut facts.unapplied).await;
+    }
     Ok(facts)
 }
 

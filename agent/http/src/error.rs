@@ -414,6 +414,8 @@ errors! {
 
     /// The archive cannot be written or read.
     Archive(#[source] ArchiveError) = INTERNAL_SERVER_ERROR(fmt = wrapped::fmt_archive_error);
+    /// The restore of a Consul snapshot would weaken security.
+    RestoreRefused(String) = BAD_REQUEST("{0}");
 
     /// A request to remove a Raft peer has neither `?id` nor `?address`.
     MissingPeer = BAD_REQUEST(

@@ -8,16 +8,22 @@
 //! 3. [`check_change`] checks that sidecars can use the entry, and checks the write or delete
 //!    against the other entries. It compiles regular expressions, so it runs after authorization.
 
+mod restrictions;
+mod stored;
 mod warnings;
 
-use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry, unapplied::UnappliedEntry};
+use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry};
 use lictor_core::{
     fsm::{Command, ConfigEntryCommand, IntentionCommand},
-    state::{ConfigEntries, State},
+    state::State,
 };
 use lictor_validation::{check_sidecar_settings, check_source};
 
-pub use self::warnings::unapplied_settings;
+pub use self::{
+    restrictions::{lost_proxy_restrictions, lost_restrictions},
+    stored::{EntryFault, check_stored_entry, review_stored_entry},
+    warnings::unapplied_settings,
+};
 use crate::{chain, intention};
 
 /// Checks the cheap validation rules for a config entry that only servers enforce.
@@ -25,28 +31,6 @@ pub fn check_entry(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
     entry.check_required_extensions()?;
     let ConfigEntry::ServiceIntentions(entry) = entry else { return Ok(()) };
     intention::validate(entry).map_err(|error| InvalidEntry::Rule(error.to_string()))
-}
-
-/// Like [`unapplied_settings`], but also reports the error that a write of `entry` would get. An
-/// older version may have stored such an entry. As costly as [`check_sidecar_settings`].
-pub fn review_stored_entry(entries: &ConfigEntries, entry: &ConfigEntry) -> Option<UnappliedEntry> {
-    let unapplied = unapplied_settings(entries, entry);
-    let checked = entry.check_required_extensions().and_then(|()| check_stored_permissions(entry));
-    match checked.and_then(|()| check_sidecar_settings(entry)) {
-        Ok(()) => unapplied,
-        Err(error) => Some(warnings::append_error(entry, unapplied, &error)),
-    }
-}
-
-/// Repeats the checks that [`ConfigEntry::read`] applies to the permissions of a new entry.
-fn check_stored_permissions(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
-    let ConfigEntry::ServiceIntentions(entry) = entry else { return Ok(()) };
-    for source in &entry.sources {
-        intention::convert_permissions(&source.permissions).map_err(|error| {
-            InvalidEntry::Rule(format!("the source {:?} is denied: {error}", source.name))
-        })?;
-    }
-    Ok(())
 }
 
 /// Checks that sidecars can use what `command` writes, and that the config entries would still be

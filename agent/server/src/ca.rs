@@ -10,6 +10,7 @@
 //! in or held by Vault. Intermediates for other datacenters are deliberately not supported.
 
 pub mod at_rest;
+pub(crate) mod imported;
 pub mod leaf;
 pub mod prune;
 pub mod publish;

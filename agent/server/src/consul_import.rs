@@ -3,9 +3,9 @@
 //! One server converts the snapshot and replicates the result in lictor's own format, so the state
 //! machine never sees Consul's format. Records keep their IDs and indexes.
 //!
-//! INVARIANT: the converted state never grants access that the snapshot denies. A record that
-//! cannot be converted is skipped or restricted, and reported. If neither is safe, the import
-//! fails.
+//! INVARIANT: a record that cannot be converted is skipped or restricted, and reported. If the
+//! converted state may grant access that the snapshot denies, the report has a warning that is
+//! marked as weakening security. A restore then needs the caller's consent.
 //!
 //! Records are not saved in dependency order, so references are checked after the last record.
 
@@ -19,6 +19,7 @@ mod intentions;
 mod locks;
 mod records;
 mod report;
+mod review;
 
 use std::{
     io::{self, Read},
@@ -35,6 +36,7 @@ use self::{
 pub use self::{
     encoding::ValueError,
     report::{ImportReport, ImportWarning, RecordTotals, RestoreResponse},
+    review::review_exported_entries,
 };
 
 /// The first bytes of Consul's `state.bin`: a map with the single key `LastIndex`.
@@ -42,6 +44,8 @@ pub const CONSUL_STATE_PREFIX: &[u8] = b"\x81\xa9LastIndex";
 /// The output of an imported, passing `serfHealth` check until the node's agent joins. The leader
 /// gives such a node more time to join than other missing nodes.
 pub const AWAITING_AGENT_OUTPUT: &str = "Restored from a Consul snapshot, waiting for the agent";
+/// The query parameter and the CLI flag that allow a restore to weaken security.
+pub const ACCEPT_WEAKER_SECURITY: &str = "accept-weaker-security";
 /// Estimated memory that the tables need to index one record.
 const RECORD_OVERHEAD_BYTES: usize = 128;
 
@@ -64,12 +68,6 @@ pub enum ImportError {
          or partitions and would merge them"
     )]
     Enterprise(u8),
-    /// The record restricts access, and lictor cannot enforce the restriction.
-    #[error(
-        "{record} cannot be converted, and skipping it could grant access: {problem}; change it in \
-         Consul and save the snapshot again"
-    )]
-    Unenforceable { record: String, problem: String },
 }
 
 /// A failure to convert one record.
@@ -88,6 +86,7 @@ impl From<ValueError> for RecordError {
 struct Conversion {
     tables: ImportedTables,
     legacy_intentions: Vec<intentions::LegacyIntention>,
+    proxies: Vec<review::SavedProxy>,
     ca: ca::SavedCa,
     report: ImportReport,
     budget: MemoryBudget,
@@ -102,6 +101,7 @@ pub fn convert_consul_state(
     let mut conversion = Conversion {
         tables: ImportedTables::default(),
         legacy_intentions: Vec::new(),
+        proxies: Vec::new(),
         ca: ca::SavedCa::default(),
         report: ImportReport::default(),
         budget: MemoryBudget { bytes_left: max_memory_bytes },
@@ -119,7 +119,10 @@ pub fn convert_consul_state(
     conversion.resolve_session_references();
     conversion.convert_legacy_intentions();
     conversion.convert_ca();
-    Ok((conversion.tables.into_state(), conversion.report))
+    let Conversion { tables, proxies, mut report, .. } = conversion;
+    let state = tables.into_state();
+    report.review_state(&state, &proxies);
+    Ok((state, report))
 }
 
 impl Conversion {

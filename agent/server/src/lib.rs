@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod acl_validation;
 pub mod archive;
 pub mod autopilot;
 pub mod bootstrap;

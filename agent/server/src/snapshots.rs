@@ -43,7 +43,7 @@ use crate::{
     archive::{
         self, ArchiveError, ArchiveMetadata, ArchivedRaftServer, UnpackedArchive, UploadedArchive,
     },
-    consul_import::ImportWarning,
+    consul_import::{ACCEPT_WEAKER_SECURITY, ImportReport, ImportWarning},
 };
 pub use schedule::save_snapshots_on_schedule;
 
@@ -73,6 +73,21 @@ pub enum SnapshotError {
     /// The archive cannot be written or is invalid.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
+    /// lictor would not enforce some restrictions of a Consul snapshot.
+    #[error(
+        "the restore would weaken security, so nothing was changed. Change these records in Consul \
+         and save the snapshot again, or accept the risk with the flag -{ACCEPT_WEAKER_SECURITY} \
+         or the query parameter ?{ACCEPT_WEAKER_SECURITY}:\n{}",
+        .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+    )]
+    WeakerSecurity(Vec<ImportWarning>),
+}
+
+/// How a restore treats a Consul snapshot with restrictions that lictor would not enforce.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WeakerSecurity {
+    Refuse,
+    Accept,
 }
 
 /// The source of the encoded state that a restore replicates.
@@ -135,7 +150,7 @@ impl Server {
     }
 
     /// Restores a snapshot archive on every server. If Consul saved the archive, returns warnings
-    /// about the records that were skipped or changed.
+    /// about the records that do not work as in Consul.
     ///
     /// Once this server has started to write the snapshot to the Raft log, the restore continues
     /// even if this future is dropped. That happens, for example, when the client disconnects.
@@ -146,6 +161,7 @@ impl Server {
     pub async fn restore_snapshot(
         self: &Arc<Self>,
         archive: UploadedArchive,
+        weaker_security: WeakerSecurity,
     ) -> Result<Vec<ImportWarning>, SnapshotError> {
         let (server, runtime) = (self.clone(), Handle::current());
         let restore_guard = self.restore_lock.clone().lock_owned().await;
@@ -156,6 +172,10 @@ impl Server {
             // Decode the state only to verify it. Each server decodes it again from the log.
             let UnpackedArchive { meta, state, import } =
                 archive::unpack(archive.open().map_err(ArchiveError::Read)?)?;
+            let risks = import.as_ref().map(ImportReport::security_warnings).unwrap_or_default();
+            if weaker_security == WeakerSecurity::Refuse && !risks.is_empty() {
+                return Err(SnapshotError::WeakerSecurity(risks));
+            }
             let (level, source) = if import.is_some() {
                 (CONSUL_IMPORT_LEVEL, RestoreSource::Converted(server.encode_import(state)?))
             } else {

@@ -20,9 +20,9 @@ fn open(path: &Path) -> anyhow::Result<UnpackedArchive> {
     archive::unpack(file).with_context(|| format!("Error reading snapshot file {path:?}"))
 }
 
-/// Prints the records of a Consul snapshot that a restore skips or changes.
+/// Prints the records of a Consul snapshot that do not work as in Consul.
 fn print_import_warnings(warnings: &[ImportWarning]) {
     for warning in warnings {
-        output::print_error_line(format!("Warning: {warning}"));
+        output::print_error_line(format!("Warning: {}", warning.to_lines()));
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr};
 
 use lictor_api::types::{
     agent::Member,
-    config_entry::unapplied::UnappliedEntry,
+    config_entry::unapplied::Report,
     connect::CaRootList,
     operator::{OperatorHealth, ServerHealth},
 };
@@ -36,7 +36,7 @@ pub(super) struct DoctorFacts {
     pub(super) members: Fetched<Vec<Member>>,
     pub(super) servers: Fetched<OperatorHealth>,
     pub(super) roots: Fetched<CaRootList>,
-    pub(super) unapplied: Vec<UnappliedEntry>,
+    pub(super) unapplied: Fetched<Report>,
     pub(super) mesh_bypass_services: MeshBypassServices,
     pub(super) namespace_wildcards: NamespaceWildcards,
     /// The critical health checks that the token may read. Empty if the request failed.

@@ -8,11 +8,14 @@ use lictor_api::{
     types::agent::Member,
 };
 
-use super::facts::{AgentSelf, DnsProbe, DoctorFacts, gossip_address};
+use super::{
+    entries,
+    facts::{AgentSelf, DnsProbe, DoctorFacts, gossip_address},
+};
 use crate::{
     diagnosis::{
         FetchError, Finding, Verdict, expiry_finding, format_duration, one_line, probe::PortState,
-        root_expiry, shell_quote, unapplied_findings,
+        root_expiry, shell_quote,
     },
     resolve::DnsResult,
 };
@@ -127,7 +130,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     }
     findings.extend(facts.mesh_bypass_services.bypass_warnings());
     findings.extend(facts.namespace_wildcards.warnings());
-    findings.extend(unapplied_findings(&facts.unapplied));
+    findings.extend(entries::findings(&facts.unapplied, has_leader));
     findings
 }
 

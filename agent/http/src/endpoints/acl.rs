@@ -19,7 +19,7 @@ use aws_lc_rs::digest;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use lictor_api::query::{Consistency, QueryMeta};
 use lictor_core::{
-    acl::{Access, binding::is_valid_name},
+    acl::Access,
     fsm::{self, AclCommand, Command},
     state::{State, Topic},
 };
@@ -127,19 +127,6 @@ pub(super) async fn replication(cx: Context, request: Request) -> Result<Respons
     let (meta, ()) = read(&cx, &request, |_| ()).await?;
     let progress = cx.agent.replication().ok_or(HttpError::NoServers)?;
     Ok(Response::json(&progress.status())?.with_meta(&meta))
-}
-
-/// Checks that a name consists of 1 to `limit` letters, digits, `-` or `_`.
-fn check_name(kind: &'static str, name: &str, limit: usize) -> Result<(), HttpError> {
-    if name.is_empty() {
-        return Err(HttpError::AclInvalid(format!("Invalid {kind}: no Name is set")));
-    }
-    if !is_valid_name(name, limit) {
-        return Err(HttpError::AclInvalid(format!(
-            "Invalid {kind}: invalid Name. Only alphanumeric characters, '-' and '_' are allowed"
-        )));
-    }
-    Ok(())
 }
 
 /// Returns the ID in the path. Fails if it is empty or differs from the ID in the body.

@@ -1,6 +1,9 @@
 //! `/v1/config`: config entries (Consul "Config HTTP API"). Entry names are case-insensitive.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use lictor_api::{
     ServiceName,
@@ -16,7 +19,7 @@ use lictor_config::files;
 use lictor_core::{
     acl::Access,
     fsm::{Command, ConfigEntryCommand},
-    state::{Topic, WatchSet},
+    state::{ConfigEntries, Topic, WatchSet},
 };
 use lictor_filter::Filter;
 use lictor_mesh::{intention, validation};
@@ -28,6 +31,8 @@ use crate::{RequestExt, ResponseExt};
 
 /// Maximum size of the text that [`parse`] accepts. It is small, because any caller may send one.
 const MAX_PARSED_BYTES: usize = 128 << 10;
+/// Time after which [`list_unapplied`] validates no further entry.
+const MAX_REVIEW_TIME: Duration = Duration::from_secs(5);
 
 /// Returns the fields of a config entry kind. The Consul Enterprise kind `sameness-group` has no
 /// fields.
@@ -130,11 +135,28 @@ pub(super) async fn list_unapplied(cx: Context, request: Request) -> Result<Resp
         let name = entry.name().into();
         required_permission(entry.kind(), &name, false).is_none_or(|access| caller.may(&access))
     })?;
-    let review =
-        || readable.iter().filter_map(|it| validation::review_stored_entry(&stored, it)).collect();
-    let entries: Vec<UnappliedEntry> = pool::run(review).await;
-    let report = Report { kinds: unapplied::kinds(), entries };
+    let report = pool::run(|| review_entries(&stored, &readable, MAX_REVIEW_TIME)).await;
     Ok(Response::json(&report)?.with_meta(&meta).filtered(filtered))
+}
+
+/// Validates entries for at most `limit`. The remaining entries get only the cheap checks.
+fn review_entries(
+    stored: &ConfigEntries,
+    readable: &[&Arc<ConfigEntry>],
+    limit: Duration,
+) -> Report {
+    let started = Instant::now();
+    let mut report = Report { kinds: unapplied::kinds(), ..Report::default() };
+    for entry in readable {
+        let review = if started.elapsed() < limit {
+            validation::review_stored_entry(stored, entry)
+        } else {
+            report.unchecked += 1;
+            validation::unapplied_settings(stored, entry)
+        };
+        report.entries.extend(review);
+    }
+    report
 }
 
 /// Validates the change, then replicates it.
@@ -202,4 +224,24 @@ pub(super) async fn delete(cx: Context, request: Request) -> Result<Response, Ht
         return Response::json(&deleted);
     }
     Response::json(&serde_json::Map::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn review_counts_the_entries_after_its_time_limit() {
+        let routes = json!([{"Match": {"HTTP": {"PathRegex": "("}}}]);
+        let router = json!({"Kind": SERVICE_ROUTER, "Name": "web", "Routes": routes});
+        let router = Arc::new(ConfigEntry::read(router).unwrap());
+        let review = |limit| {
+            let report = review_entries(&ConfigEntries::default(), &[&router], limit);
+            (report.entries.len(), report.unchecked)
+        };
+        assert_eq!(review(Duration::MAX), (1, 0));
+        assert_eq!(review(Duration::ZERO), (0, 1));
+    }
 }

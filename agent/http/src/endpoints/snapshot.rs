@@ -9,9 +9,14 @@
 use std::{io, time::Duration};
 
 use http::StatusCode;
+use lictor_api::go::parse_bool;
 use lictor_cluster::message::Parts;
 use lictor_core::acl::Access;
-use lictor_server::{archive::UploadedArchive, consul_import::RestoreResponse};
+use lictor_server::{
+    archive::UploadedArchive,
+    consul_import::{ACCEPT_WEAKER_SECURITY, RestoreResponse},
+    snapshots::WeakerSecurity,
+};
 
 use super::{Context, HttpError, Request, Response};
 use crate::{RequestExt, ResponseExt};
@@ -38,14 +43,20 @@ pub(super) async fn save(cx: Context, request: Request) -> Result<Response, Http
 }
 
 /// `PUT /v1/snapshot`: restores an archive on all servers. The response has a body only if records
-/// of a Consul snapshot were skipped or changed.
+/// of a Consul snapshot have warnings. `?accept-weaker-security` allows the loss of restrictions.
 pub(super) async fn restore(cx: Context, request: Request) -> Result<Response, HttpError> {
     cx.authorize(&Access::Snapshot)?;
     let archive = match &request.archive {
         Some(file) => UploadedArchive::File(file.clone()),
         None => UploadedArchive::Memory(request.body.clone()),
     };
-    let warnings = cx.server()?.restore_snapshot(archive).await?;
+    let weaker_security = match request.param(ACCEPT_WEAKER_SECURITY) {
+        Some(value) if value.is_empty() || parse_bool(value) == Some(true) => {
+            WeakerSecurity::Accept
+        }
+        _ => WeakerSecurity::Refuse,
+    };
+    let warnings = cx.server()?.restore_snapshot(archive, weaker_security).await?;
     if warnings.is_empty() {
         return Ok(Response::empty(StatusCode::OK));
     }

@@ -18,7 +18,10 @@ use lictor_membership::SendError;
 use lictor_mesh::intention::InvalidIntention;
 use lictor_node::events::FireError;
 use lictor_runtime::files::is_disk_full;
-use lictor_server::{ServerError, archive::ArchiveError, ca::CaError, snapshots::SnapshotError};
+use lictor_server::{
+    ServerError, acl_validation::InvalidAclObject, archive::ArchiveError, ca::CaError,
+    snapshots::SnapshotError,
+};
 use lictor_telemetry::log::FollowError;
 
 use super::HttpError;
@@ -52,6 +55,16 @@ impl From<SnapshotError> for HttpError {
         match error {
             SnapshotError::Server(error) => Self::Server(error),
             SnapshotError::Archive(error) => Self::Archive(error),
+            SnapshotError::WeakerSecurity(_) => Self::RestoreRefused(error.to_string()),
+        }
+    }
+}
+
+impl From<InvalidAclObject> for HttpError {
+    fn from(error: InvalidAclObject) -> Self {
+        match error {
+            InvalidAclObject::Field(message) => Self::AclInvalid(message),
+            InvalidAclObject::Method(error) => Self::Login(error),
         }
     }
 }

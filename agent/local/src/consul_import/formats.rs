@@ -2,6 +2,7 @@
 
 use lictor_api::{
     CheckId, Secret, ServiceId,
+    envoy_settings::{RegisteredExtension, restricting_proxy_settings},
     error::chain,
     types::{
         agent::{CheckDefinition, ConnectDefinition, ServiceDefinition},
@@ -30,8 +31,8 @@ struct ServiceFile {
 }
 
 /// The parts of a file in `services/` that [`NodeService`] lacks and that must not be dropped.
-/// Without them, a service would join the wrong namespace, or an upstream would reach the wrong
-/// service.
+/// Without them, a service would join the wrong namespace, an upstream would reach the wrong
+/// service, or a proxy would admit more traffic.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct TenancyFile {
@@ -50,6 +51,7 @@ struct ServiceTenancy {
 #[serde(rename_all = "PascalCase", default)]
 struct ProxyTenancy {
     upstreams: Vec<UpstreamTenancy>,
+    envoy_extensions: Vec<RegisteredExtension>,
 }
 
 #[derive(Default, Deserialize)]
@@ -120,7 +122,15 @@ pub(super) fn service(bytes: &[u8], policy: CheckPolicy) -> Result<ImportedServi
     let ServiceFile { token, service, locally_registered_as_sidecar } = decode(bytes)?;
     let id = service.id.clone();
     let named = |problem: String| format!("service {id:?}: {problem}");
-    check_service_tenancy(&decode::<TenancyFile>(bytes)?.service).map_err(named)?;
+    let saved = decode::<TenancyFile>(bytes)?.service;
+    check_service_tenancy(&saved).map_err(named)?;
+    let lost = restricting_proxy_settings(&service.proxy, &saved.proxy.envoy_extensions);
+    if let Some(setting) = lost.first() {
+        return Err(named(format!(
+            "{setting} may restrict access, and sidecars do not apply it; to accept that, register \
+             the proxy again without it"
+        )));
+    }
     let mut proxy = service.proxy;
     // The agent derives these paths from the checks again.
     proxy.expose.paths.retain(|path| !path.parsed_from_check);

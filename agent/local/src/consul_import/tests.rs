@@ -181,3 +181,19 @@ fn unusable_files_are_named_without_their_tokens() {
         assert!(reason.contains(expected) && !reason.contains(TOKEN), "{name}: {reason}");
     }
 }
+
+#[test]
+fn proxy_with_an_envoy_restriction_is_not_taken_over() {
+    for (field, value, expected) in [
+        ("EnvoyExtensions", json!([{"Name": "builtin/lua", "Arguments": null}]), "builtin/lua"),
+        ("Config", json!({"envoy_public_listener_json": "{}"}), "envoy_public_listener_json"),
+    ] {
+        let dirs = Directories::new();
+        let mut proxy = web_proxy(&json!({"DestinationName": "db", "LocalBindPort": 9191}));
+        proxy["Proxy"][field] = value;
+        dirs.write_service("proxy", &proxy);
+        let report = dirs.import(&json!({}));
+        assert_eq!(report.services, 0);
+        assert!(report.unused[0].1.contains(expected), "{:?}", report.unused);
+    }
+}

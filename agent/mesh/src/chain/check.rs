@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use lictor_api::types::config_entry::{
     ChainOverrides, ConfigEntry, INGRESS_GATEWAY, IngressListener, InvalidEntry, JWT_PROVIDER,
     PROXY_DEFAULTS, RateLimits, SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER,
-    SERVICE_ROUTER, SERVICE_SPLITTER, ServiceIntentions, TERMINATING_GATEWAY,
+    SERVICE_ROUTER, SERVICE_SPLITTER, ServiceDefaults, ServiceIntentions, TERMINATING_GATEWAY,
 };
 use lictor_core::{
     fsm::{self, Command, ConfigEntryCommand, IntentionCommand},
@@ -48,6 +48,36 @@ pub(crate) fn check_change(state: &State, command: &Command) -> Result<(), Inval
         &mut ChangedTopics::default(),
     );
     EntryChange { kind, name, entries: &next_state.config_entries }.check()
+}
+
+/// Checks one stored entry against the others. Unlike [`check_change`], it does not report the
+/// entries that depend on `entry`, which the caller may not be allowed to read. Gateways are not
+/// checked, because they have no effect.
+pub(crate) fn check_stored(
+    entries: &ConfigEntries,
+    entry: &ConfigEntry,
+) -> Result<(), InvalidEntry> {
+    let change = EntryChange { kind: entry.kind(), name: entry.name(), entries };
+    match entry {
+        ConfigEntry::ServiceIntentions(intentions) => {
+            change.check_intention_protocol(intentions)?;
+            change.check_jwt_providers()
+        }
+        ConfigEntry::ServiceDefaults(defaults) => check_rate_limit_protocol(entries, defaults),
+        _ if NODE_KINDS.contains(&entry.kind()) => change.chain(entry.name()).map(drop),
+        _ => Ok(()),
+    }
+}
+
+/// Rejects rate limits for a service whose protocol is not based on HTTP.
+pub(crate) fn check_rate_limit_protocol(
+    entries: &ConfigEntries,
+    defaults: &ServiceDefaults,
+) -> Result<(), InvalidEntry> {
+    if defaults.rate_limits.as_ref().is_none_or(|limits| *limits == RateLimits::default()) {
+        return Ok(());
+    }
+    require_http(&defaults.name, &protocol(entries, &defaults.name), "RateLimits")
 }
 
 /// Identifies the config entry that is being written or deleted, and holds all config entries as
@@ -96,11 +126,8 @@ impl EntryChange<'_> {
     fn check_rate_limits(&self) -> Result<(), InvalidEntry> {
         for entry in self.affected_entries(SERVICE_DEFAULTS) {
             let ConfigEntry::ServiceDefaults(defaults) = entry else { continue };
-            if defaults.rate_limits.as_ref().is_some_and(|limits| *limits != RateLimits::default())
-            {
-                require_http(&defaults.name, &protocol(self.entries, &defaults.name), "RateLimits")
-                    .map_err(|error| self.name_dependent(entry, error))?;
-            }
+            check_rate_limit_protocol(self.entries, defaults)
+                .map_err(|error| self.name_dependent(entry, error))?;
         }
         Ok(())
     }

@@ -1,5 +1,8 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use lictor_core::{fsm, state::watch::ChangedTopics};
+use lictor_core::{
+    fsm,
+    state::{ConfigEntries, watch::ChangedTopics},
+};
 use serde_json::{Value, json};
 
 use super::*;
@@ -265,4 +268,34 @@ fn invalid_stored_entry_is_reported_with_its_error() {
     assert_eq!(review("/a+"), None);
     let warning = review("/(\u{e9}").unwrap().warning;
     assert!(warning.contains("Routes[0].Match.HTTP") && warning.is_ascii(), "{warning}");
+}
+
+#[test]
+fn stored_entries_are_checked_against_each_other() {
+    let mut state = State::default();
+    let mut store = |kind: &str, fields: Value| {
+        let entry = entry(kind, fields);
+        let command = ConfigEntryCommand::Upsert { entry: entry.clone(), expected: None };
+        let index = state.index + 1;
+        let command = Command::ConfigEntry(Box::new(command));
+        fsm::apply(&mut state, index, command, &mut ChangedTopics::default());
+        review_stored_entry(&state.config_entries, &entry).map(|it| it.warning).unwrap_or_default()
+    };
+    let router = json!({"Routes": [{"Destination": {"Service": "db"}}]});
+    let warning = store("service-router", router.clone());
+    assert!(warning.ends_with("behavior; connections to the service fail"), "{warning}");
+    // Anybody may read `proxy-defaults`, so its review must not name the router.
+    assert_eq!(store("proxy-defaults", json!({"Config": {"protocol": "tcp"}})), "");
+    assert_eq!(store("proxy-defaults", json!({"Config": {"protocol": "http"}})), "");
+    assert_eq!(store("service-router", router), "");
+    let sources = json!([{"Name": "api", "Action": "allow"}]);
+    assert_eq!(store("service-intentions", json!({"Sources": sources})), "");
+    let jwt = json!({"Providers": [{"Name": "gone"}]});
+    let warning = store("service-intentions", json!({"Sources": sources, "JWT": jwt}));
+    assert!(warning.contains("Provider Name: gone; callers are denied"), "{warning}");
+    let routes: Vec<Value> = (0..2000)
+        .map(|number| json!({"Destination": {"Service": format!("{number:0>200}")}}))
+        .collect();
+    let warning = store("service-router", json!({"Routes": routes}));
+    assert!(warning.contains("would have more than"), "{warning}");
 }

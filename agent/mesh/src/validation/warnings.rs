@@ -2,7 +2,7 @@
 
 use lictor_api::{
     names::prefix,
-    types::config_entry::{ConfigEntry, InvalidEntry, unapplied::UnappliedEntry},
+    types::config_entry::{ConfigEntry, unapplied::UnappliedEntry},
 };
 use lictor_core::state::ConfigEntries;
 
@@ -26,18 +26,12 @@ pub fn unapplied_settings(entries: &ConfigEntries, entry: &ConfigEntry) -> Optio
     Some(append_warning(entry, unapplied, warning))
 }
 
-pub(super) fn append_error(
-    entry: &ConfigEntry,
-    unapplied: Option<UnappliedEntry>,
-    error: &InvalidEntry,
-) -> UnappliedEntry {
-    let error = error.to_string();
-    let printable = prefix(&error, MAX_ERROR_BYTES)
-        .replace(|character: char| !(' '..='~').contains(&character), "?");
-    append_warning(entry, unapplied, &format!("the entry is invalid: {printable}"))
+/// Shortens an error, and makes it printable ASCII.
+pub(super) fn printable(error: &str) -> String {
+    prefix(error, MAX_ERROR_BYTES).replace(|character: char| !(' '..='~').contains(&character), "?")
 }
 
-fn append_warning(
+pub(super) fn append_warning(
     entry: &ConfigEntry,
     unapplied: Option<UnappliedEntry>,
     warning: &str,

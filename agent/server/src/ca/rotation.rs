@@ -98,7 +98,7 @@ fn add_cross_signed_chain(
     Ok(())
 }
 
-fn check_ca_config(config: &BuiltinCaConfig) -> Result<(), CaError> {
+pub(super) fn check_ca_config(config: &BuiltinCaConfig) -> Result<(), CaError> {
     const HOUR: Duration = Duration::from_secs(3600);
     let (leaf, root) = (config.leaf_cert_ttl.0, config.root_cert_ttl.0);
     if leaf < HOUR {

@@ -18,7 +18,7 @@ use super::{
     encoding::{Encoded, ValueError},
     records::{CA_CONFIG, CA_ROOT},
 };
-use crate::ca::roots::adopt_external_root;
+use crate::ca::{imported, roots::adopt_external_root};
 
 /// Maximum number of keys that are compared with the active root. Consul keeps one key for each
 /// rotation.
@@ -94,15 +94,6 @@ impl Conversion {
             roots_index: roots.iter().map(|(root, _)| root.modify_index).max().unwrap_or(0),
             ..CertificateAuthority::default()
         };
-        let (leaf_ttl, intermediate_ttl) =
-            (ca.config.leaf_cert_ttl.0, ca.config.intermediate_cert_ttl.0);
-        if let Some(vault) = &ca.config.vault
-            && let Err(problem) = vault.validate(leaf_ttl, intermediate_ttl)
-        {
-            let outcome = "restored, but signing may fail until you correct the Vault settings \
-                           with lictor connect ca set-config";
-            self.report.warn(CA_CONFIG, outcome, &problem);
-        }
         for (root, replaced) in roots {
             if let Some(replaced) = replaced.filter(|_| !root.active) {
                 let deadline = ca.root_trust_deadline(replaced);
@@ -110,7 +101,22 @@ impl Conversion {
             }
             ca.roots.push(root);
         }
+        self.review_ca(&ca);
         self.tables.ca = Some(Arc::new(ca));
+    }
+
+    fn review_ca(&mut self, ca: &CertificateAuthority) {
+        if let Err(problem) = imported::check_settings(ca) {
+            let outcome = "restored, but signing may fail until you correct the settings with \
+                           lictor connect ca set-config";
+            self.report.warn(CA_CONFIG, outcome, &problem.to_string());
+        }
+        if let (Some(root), Err(problem)) = (ca.active_root(), imported::check_signing(ca)) {
+            let outcome = "restored, but no working certificate is issued until you replace the \
+                           root with lictor connect ca set-config";
+            let name = format!("root {:?} {} ({problem})", root.name, root.id);
+            self.report.warn(CA_ROOT, outcome, &name);
+        }
     }
 
     /// Converts the settings that all providers share, and reports the others by name.

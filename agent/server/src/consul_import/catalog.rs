@@ -11,7 +11,7 @@ use lictor_api::{
     contract::{CONSUL_SERVICE, SERF_CHECK_ID},
     names::fold,
     types::{
-        catalog::{Node, NodeService},
+        catalog::{Node, NodeService, ServiceKind},
         coordinate::Entry,
         health::{CheckStatus, HealthCheck},
     },
@@ -22,6 +22,7 @@ use super::{
     AWAITING_AGENT_OUTPUT, Conversion, NO_PEERING,
     encoding::{Encoded, ValueError},
     records::{COORDINATES, REGISTER, VIRTUAL_IP},
+    review::SavedProxy,
 };
 
 /// Offsets end at half of 240.0.0.0/4, which leaves room to assign further addresses.
@@ -83,7 +84,16 @@ impl Conversion {
                 false
             });
         }
-        self.tables.services.push((node, Arc::new(service)));
+        let service = Arc::new(service);
+        if service.kind == ServiceKind::ConnectProxy {
+            let extensions = self.budget.decode(record.field("Proxy").field("EnvoyExtensions"))?;
+            self.proxies.push(SavedProxy {
+                node: node.clone(),
+                service: service.clone(),
+                extensions,
+            });
+        }
+        self.tables.services.push((node, service));
         Ok(())
     }
 

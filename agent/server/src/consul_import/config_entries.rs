@@ -4,21 +4,37 @@
 use std::sync::Arc;
 
 use lictor_api::types::config_entry::{
-    ConfigEntry, JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
+    ConfigEntry, InvalidEntry, JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS,
+    SERVICE_INTENTIONS,
     kinds::{self, Field, Type},
     text,
 };
 use serde_json::{Map, Value};
 
-use super::{Conversion, ImportError, RecordError, encoding::Encoded, records::CONFIG_ENTRY};
+use super::{
+    Conversion,
+    encoding::{Encoded, ValueError},
+    records::CONFIG_ENTRY,
+    report::ImportReport,
+};
 
 /// Fields of every kind that [`kinds::Kind::fields`] does not list.
 const COMMON_FIELDS: [&str; 6] = ["Kind", "Name", "Meta", "Hash", "CreateIndex", "ModifyIndex"];
 /// Kinds that can restrict access, for example through external authorization or TLS versions.
 const RESTRICTING_KINDS: [&str; 4] = [JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS];
+/// The fields of `service-defaults` that can restrict access.
+const RESTRICTING_SERVICE_FIELDS: [&str; 7] = [
+    "Destination",
+    "EnvoyExtensions",
+    "MaxInboundConnections",
+    "MaxRequestHeadersKB",
+    "MutualTLSMode",
+    "RateLimits",
+    "UpstreamConfig",
+];
 
 impl Conversion {
-    pub(super) fn add_config_entry(&mut self, record: Encoded<'_>) -> Result<(), RecordError> {
+    pub(super) fn add_config_entry(&mut self, record: Encoded<'_>) -> Result<(), ValueError> {
         // The record is a string that holds the kind and a write request.
         let mut inner = record.bytes();
         let kind = Encoded::take(&mut inner)?.text();
@@ -37,7 +53,7 @@ impl Conversion {
         let entry = if kind == SERVICE_INTENTIONS {
             self.convert_intentions_entry(document)
         } else {
-            self.convert_entry(&kind, document).map_err(RecordError::Import)?
+            self.convert_entry(&kind, document)
         };
         let Some(mut entry) = entry else { return Ok(()) };
         let modify_index = saved.field("ModifyIndex").number();
@@ -48,34 +64,60 @@ impl Conversion {
     }
 
     /// Converts an entry of any kind except intentions. Returns `None` if it is skipped.
-    fn convert_entry(
-        &mut self,
-        kind: &str,
-        mut document: Value,
-    ) -> Result<Option<ConfigEntry>, ImportError> {
-        let name = format!("{kind}/{}", if kind == MESH { MESH } else { text(&document, "Name") });
+    fn convert_entry(&mut self, kind: &str, mut document: Value) -> Option<ConfigEntry> {
+        let name = entry_name(&document);
         let removed = remove_unsupported_fields(&mut document).join(", ");
-        let entry = ConfigEntry::read(document)
-            .and_then(|entry| entry.check_required_extensions().map(|()| entry))
-            .map_err(|error| error.to_string());
-        let is_restricting = RESTRICTING_KINDS.contains(&kind);
-        let problem = match entry {
-            Ok(entry) if removed.is_empty() => return Ok(Some(entry)),
-            Ok(entry) if !is_restricting => {
-                let name = format!("{name} ({removed})");
-                self.report.warn(CONFIG_ENTRY, "restored without unsupported fields", &name);
-                return Ok(Some(entry));
+        // The purpose of an unsupported field is unknown.
+        let loses_restriction = !removed.is_empty() && RESTRICTING_KINDS.contains(&kind);
+        let is_restricting = loses_restriction || restricts_access(&document);
+        match ConfigEntry::read(document) {
+            Ok(entry) => {
+                let (outcome, name) =
+                    ("restored without unsupported fields", format!("{name} ({removed})"));
+                if loses_restriction {
+                    self.report.warn_weaker(CONFIG_ENTRY, outcome, &name);
+                } else if !removed.is_empty() {
+                    self.report.warn(CONFIG_ENTRY, outcome, &name);
+                }
+                Some(entry)
             }
-            Ok(_) => format!("it has unsupported fields ({removed})"),
-            Err(problem) => problem,
-        };
-        if is_restricting {
-            let record = format!("the config entry {name:?}");
-            return Err(ImportError::Unenforceable { record, problem });
+            Err(error) => {
+                self.report.warn_rejected_entry(&name, &error, is_restricting);
+                None
+            }
         }
-        let name = format!("{name} ({problem})");
-        self.report.warn(CONFIG_ENTRY, "skipped, because lictor rejects it", &name);
-        Ok(None)
+    }
+}
+
+impl ImportReport {
+    pub(super) fn warn_rejected_entry(
+        &mut self,
+        name: &str,
+        error: &InvalidEntry,
+        is_restricting: bool,
+    ) {
+        let (outcome, name) = ("skipped, because lictor rejects it", format!("{name} ({error})"));
+        if is_restricting {
+            self.warn_weaker(CONFIG_ENTRY, outcome, &name);
+        } else {
+            self.warn(CONFIG_ENTRY, outcome, &name);
+        }
+    }
+}
+
+/// Returns `KIND/NAME`.
+pub(super) fn entry_name(document: &Value) -> String {
+    let kind = text(document, "Kind");
+    format!("{kind}/{}", if kind == MESH { MESH } else { text(document, "Name") })
+}
+
+/// Returns whether more traffic could be allowed without this entry.
+pub(super) fn restricts_access(document: &Value) -> bool {
+    match text(document, "Kind") {
+        SERVICE_DEFAULTS => {
+            RESTRICTING_SERVICE_FIELDS.iter().any(|field| !is_zero_value(&document[*field]))
+        }
+        kind => kind == SERVICE_INTENTIONS || RESTRICTING_KINDS.contains(&kind),
     }
 }
 

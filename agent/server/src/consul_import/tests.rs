@@ -2,10 +2,13 @@
 
 mod damage;
 mod mesh;
+mod review;
 
 use std::time::SystemTime;
 
-use lictor_api::types::{acl::ANONYMOUS_ACCESSOR, connect::BuiltinCaConfig, health::CheckStatus};
+use lictor_api::types::{
+    config_entry::PROXY_DEFAULTS, connect::BuiltinCaConfig, health::CheckStatus,
+};
 use serde_json::{Value, json};
 
 use super::{records::*, *};
@@ -61,6 +64,12 @@ fn convert(records: &[(u8, Value)]) -> (State, String) {
 
 fn conversion_error(state: &[u8]) -> String {
     lictor_api::error::chain(&convert_consul_state(&mut &state[..], MEMORY_BYTES).unwrap_err())
+}
+
+fn entry_record(kind: &str, entry: &Value) -> (u8, Value) {
+    let entry = if kind == PROXY_DEFAULTS { binary(&encode(entry)) } else { entry.clone() };
+    let request = [encode(&json!(kind)), encode(&json!({"Entry": entry, "Op": ""}))].concat();
+    (CONFIG_ENTRY, binary(&request))
 }
 
 fn node_record(name: &str) -> (u8, Value) {
@@ -162,13 +171,6 @@ fn tokens_keep_their_secrets_links_and_expiry() {
     let types: Vec<&str> = listed.iter().map(|(name, _)| *name).collect();
     assert_eq!(types, ["ACLToken", "ACLPolicy", "ACLAuthMethod"]);
     assert_eq!(listed[0].1["SecretID"], "");
-}
-
-#[test]
-fn anonymous_token_with_legacy_rules_is_rejected() {
-    let token = json!({"AccessorID": ANONYMOUS_ACCESSOR, "SecretID": "anonymous", "Rules": "x"});
-    let error = conversion_error(&consul_state(&[(ACL_TOKEN, token)]));
-    assert!(error.contains("the anonymous token cannot be converted"), "{error}");
 }
 
 #[test]

@@ -10,7 +10,10 @@ use crate::{
     archive::{UploadedArchive, tests::consul_archive},
     autopilot,
     consul_import::tests::consul_state,
-    snapshots,
+    snapshots::{
+        self,
+        WeakerSecurity::{Accept, Refuse},
+    },
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -26,7 +29,7 @@ async fn restore_through_follower_reaches_every_server() {
     assert!(meta.index > 50);
     follower.propose(kv_set_command("lost", "v")).await.unwrap();
     let seen = follower.store().snapshot().index;
-    follower.restore_snapshot(UploadedArchive::Memory(archive.into())).await.unwrap();
+    follower.restore_snapshot(UploadedArchive::Memory(archive.into()), Refuse).await.unwrap();
     for member in &cluster.members {
         assert_eq!(read_kv_value(&member.server, "lost", Consistency::Default).await, None);
         assert_eq!(read_kv_value(&member.server, "k/49", Consistency::Default).await.unwrap(), "v");
@@ -54,10 +57,10 @@ async fn consul_archive_is_converted_and_indexes_continue_above_it() {
     let state = consul_state(&[(2, key), (35, serde_json::json!("a peering"))]);
     let upload = |state: &[u8]| UploadedArchive::Memory(consul_archive(state).into());
 
-    server.restore_snapshot(upload(&state[..state.len() - 1])).await.unwrap_err();
+    server.restore_snapshot(upload(&state[..state.len() - 1]), Refuse).await.unwrap_err();
     assert!(server.store().snapshot().kv.get("replaced").is_some());
 
-    let warnings = server.restore_snapshot(upload(&state)).await.unwrap();
+    let warnings = server.restore_snapshot(upload(&state), Refuse).await.unwrap();
     assert_eq!((&*warnings[0].record_type, warnings[0].count), ("Peering", 1));
     server.propose(kv_set_command("later", "v")).await.unwrap();
     let restored = server.store().snapshot();
@@ -65,6 +68,28 @@ async fn consul_archive_is_converted_and_indexes_continue_above_it() {
     assert_eq!(restored.kv.get("saved").unwrap().modify_index, 40);
     assert!(restored.kv.get("later").unwrap().modify_index > 500);
     assert!(restored.ca.is_some(), "a snapshot without a CA keeps the cluster's CA");
+}
+
+#[tokio::test]
+async fn restore_that_weakens_security_needs_consent() {
+    let server = crate::testing::start_single_server().await;
+    let cluster = ClusterCommand { id: "c".to_owned(), feature_level: FEATURE_LEVEL };
+    server.propose(Command::Cluster(cluster)).await.unwrap();
+    server.propose(kv_set_command("replaced", "v")).await.unwrap();
+    let rules = r#"namespace "default" { key "a" { policy = "deny" } }"#;
+    let policy = serde_json::json!({"ID": "p", "Name": "limited", "Rules": rules});
+    let archive = consul_archive(&consul_state(&[(19, policy)]));
+    let upload = || UploadedArchive::Memory(archive.clone().into());
+
+    let error = server.restore_snapshot(upload(), Refuse).await.unwrap_err().to_string();
+    for expected in ["limited", "flag -accept-weaker-security", "?accept-weaker-security"] {
+        assert!(error.contains(expected), "{error}");
+    }
+    assert!(server.store().snapshot().kv.get("replaced").is_some());
+
+    let warnings = server.restore_snapshot(upload(), Accept).await.unwrap();
+    assert!(warnings[0].weakens_security, "{warnings:?}");
+    assert!(server.store().snapshot().acl.policy("p").is_some());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,7 +104,7 @@ async fn restore_completes_after_client_disconnects() {
         // Wait until partial restore data appears (`staged`) or the restore finishes. A fast
         // restore may finish before its partial data is observed.
         () = staged => {}
-        restored = server.restore_snapshot(UploadedArchive::Memory(archive.into())) => {
+        restored = server.restore_snapshot(UploadedArchive::Memory(archive.into()), Refuse) => {
             restored.unwrap();
         }
     }
@@ -98,8 +123,8 @@ async fn cancelled_restore_does_not_overwrite_later_restore() {
     let old = archive().await;
     server.propose(kv_set_command("kept", "v")).await.unwrap();
     let new = archive().await;
-    assert!(server.restore_snapshot(old).now_or_never().is_none());
-    server.restore_snapshot(new).await.unwrap();
+    assert!(server.restore_snapshot(old, Refuse).now_or_never().is_none());
+    server.restore_snapshot(new, Refuse).await.unwrap();
     // The second restore waited for the first one to end.
     assert!(server.store().snapshot().kv.get("kept").is_some());
     cluster.stop().await;

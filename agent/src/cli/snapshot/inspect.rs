@@ -1,12 +1,26 @@
 //! `lictor snapshot inspect`: prints a snapshot's metadata and its size by record type.
 
-use std::{collections::BTreeMap, path::PathBuf, process::ExitCode};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{BufReader, Read},
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
+use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use lictor_cli::{Subcommand, output};
 use lictor_core::state::State;
-use lictor_server::{archive::UnpackedArchive, consul_import::ImportReport};
+use lictor_server::{
+    archive::UnpackedArchive,
+    consul_import::{ACCEPT_WEAKER_SECURITY, ImportReport, review_exported_entries},
+};
 use serde::Serialize;
+use serde_json::Value;
+
+/// Maximum size of the file that `-config-entries` reads.
+const MAX_EXPORT_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Format {
@@ -29,6 +43,9 @@ pub struct InspectCommand {
     /// With -kvdetails: include only keys with this prefix
     #[arg(long, default_value = "")]
     kvfilter: String,
+    /// Check the file entries.json of from-consul.sh instead of a snapshot
+    #[arg(long)]
+    config_entries: bool,
     /// Snapshot file written by `snapshot save`
     file: PathBuf,
 }
@@ -73,13 +90,20 @@ impl Subcommand for InspectCommand {
 Does not need a running agent. Verifies the whole file and loads the state into memory. The state
 may use up to an eighth of the machine's memory, or 512 MiB if that is more.
 
-For a snapshot that Consul saved, also warns about the records that a restore would skip or change.
+For a snapshot that Consul saved, also validates config entries, intentions, ACL records and the CA,
+and warns about each record that would not work as in Consul. The command fails if a restore would
+weaken security.
 
 Examples:
   lictor snapshot inspect backup.snap
   lictor snapshot inspect -kvdetails -kvdepth 3 -kvfilter app/ backup.snap";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
+        if self.config_entries {
+            let documents = read_exported_entries(&self.file)
+                .with_context(|| format!("Error reading config entries from {:?}", self.file))?;
+            return report_import(&review_exported_entries(documents));
+        }
         let archive = super::open(&self.file)?;
         let keys =
             self.kvdetails.then(|| key_prefix_stats(&archive.state, self.kvdepth, &self.kvfilter));
@@ -88,11 +112,34 @@ Examples:
             Format::Json => output::print_encoded_json(&serde_json::to_vec_pretty(&report)?)?,
             Format::Pretty => output::print_line(format_report(&report).trim_end()),
         }
-        if let Some(import) = &archive.import {
-            super::print_import_warnings(&import.warnings());
-        }
-        Ok(ExitCode::SUCCESS)
+        archive.import.as_ref().map_or(Ok(ExitCode::SUCCESS), report_import)
     }
+}
+
+/// Prints the warnings, and fails if one of them weakens security.
+fn report_import(import: &ImportReport) -> anyhow::Result<ExitCode> {
+    super::print_import_warnings(&import.warnings());
+    ensure!(
+        import.security_warnings().is_empty(),
+        "Importing this data would weaken security. Change the marked records in Consul and save \
+         again, or accept the risk by passing -{ACCEPT_WEAKER_SECURITY} to the restore."
+    );
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Reads a sequence of JSON lists of config entries.
+fn read_exported_entries(path: &Path) -> anyhow::Result<Vec<Value>> {
+    let file = File::open(path)?;
+    ensure!(
+        file.metadata()?.len() <= MAX_EXPORT_BYTES,
+        "the file exceeds {MAX_EXPORT_BYTES} bytes"
+    );
+    let reader = BufReader::new(file.take(MAX_EXPORT_BYTES));
+    let mut documents = Vec::new();
+    for list in serde_json::Deserializer::from_reader(reader).into_iter::<Option<Vec<Value>>>() {
+        documents.extend(list?.unwrap_or_default());
+    }
+    Ok(documents)
 }
 
 fn build_report(archive: &UnpackedArchive, keys: Option<Vec<RecordStats>>) -> Report {

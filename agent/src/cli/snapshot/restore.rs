@@ -5,7 +5,10 @@ use std::{fs::File, io::Seek, path::PathBuf, process::ExitCode, time::Duration};
 use anyhow::Context;
 use lictor_api::client::Upload;
 use lictor_cli::{Subcommand, api_flags::ApiFlags, output};
-use lictor_server::{archive, consul_import::RestoreResponse};
+use lictor_server::{
+    archive,
+    consul_import::{ACCEPT_WEAKER_SECURITY, RestoreResponse},
+};
 
 /// Timeout of a restore. It is long enough to upload the largest snapshot over a slow connection
 /// and for the servers to apply it.
@@ -14,6 +17,9 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Flags of `snapshot restore`.
 #[derive(Debug, clap::Args)]
 pub struct RestoreCommand {
+    /// Restore a Consul snapshot even if lictor would not enforce some of its restrictions
+    #[arg(long)]
+    accept_weaker_security: bool,
     /// Snapshot file written by `snapshot save`
     file: PathBuf,
     #[command(flatten)]
@@ -31,7 +37,8 @@ connect.ca_encryption_key_file must be the key file of the cluster that saved th
 recover a lost cluster, see docs/operations/recovery.md.
 
 Snapshots that Consul 1.7 to 1.21 saved are converted. The command warns about the records that
-were skipped or changed. See docs/migrate.md.
+do not work as in Consul. A restore that would weaken security fails before anything changes,
+unless you pass -accept-weaker-security. See docs/migrate.md.
 
 Servers accept a state of up to an eighth of their memory (1 GiB for 8 GiB), or 512 MiB if that is
 more. Send a file larger than 64 MiB directly to a server, because other agents do not forward it.
@@ -49,7 +56,9 @@ Examples:
         let mut progress = output::Progress::new("Sent");
         let upload = Upload::new(file, length, move |bytes| progress.add(bytes));
         let client = self.api.client()?.with_timeout(RESTORE_TIMEOUT);
-        let restored = client.upload("/v1/snapshot", &[], upload).await;
+        let query: &[(&str, &str)] =
+            if self.accept_weaker_security { &[(ACCEPT_WEAKER_SECURITY, "true")] } else { &[] };
+        let restored = client.upload("/v1/snapshot", query, upload).await;
         let answer = restored.context("Error restoring snapshot")?;
         // The body is empty if there are no warnings.
         if let Ok(response) = serde_json::from_slice::<RestoreResponse>(&answer.body) {

@@ -44,6 +44,9 @@ pub struct Report {
     pub kinds: Vec<UnappliedKind>,
     /// The stored entries that the caller may read and that are not fully applied.
     pub entries: Vec<UnappliedEntry>,
+    /// The number of readable entries that were not validated, because the time limit was reached.
+    #[serde(skip_serializing_if = "crate::types::is_default")]
+    pub unchecked: usize,
 }
 
 /// A kind whose entries have no effect.

@@ -48,7 +48,7 @@ fn healthy_facts() -> DoctorFacts {
         ]))),
         servers: Ok(from_json(json!({"Healthy": true, "FailureTolerance": 0, "Servers": servers}))),
         roots: Err(FetchError::Rejected("Connect must be enabled".to_owned())),
-        unapplied: Vec::new(),
+        unapplied: Ok(from_json(json!({}))),
         mesh_bypass_services: MeshBypassServices::default(),
         namespace_wildcards: NamespaceWildcards::default(),
         critical_checks: Vec::new(),
@@ -313,12 +313,22 @@ fn reports_clock_skew_to_local_machine_and_server() {
 fn warns_about_unapplied_entries_up_to_limit() {
     let entry = json!({"Kind": "service-router", "Name": "web", "Warning": "not applied"});
     assert_fault_is_reported(Verdict::Warning, "service-router/web: not applied", |facts| {
-        facts.unapplied = vec![from_json(entry.clone())];
+        facts.unapplied = Ok(from_json(json!({"Entries": [entry]})));
     });
-    let findings =
-        evaluate_facts(&DoctorFacts { unapplied: vec![from_json(entry); 25], ..healthy_facts() });
+    let unapplied = Ok(from_json(json!({"Entries": vec![entry; 25]})));
+    let findings = evaluate_facts(&DoctorFacts { unapplied, ..healthy_facts() });
     assert_eq!(findings.iter().filter(|finding| finding.subject == "config entry").count(), 11);
     assert_eq!(findings.last().unwrap().text, "15 more config entries are not fully applied");
+}
+
+#[test]
+fn reports_entries_that_were_not_validated() {
+    assert_fault_is_reported(Verdict::Unknown, "7 config entries were not validated", |facts| {
+        facts.unapplied = Ok(from_json(json!({"Unchecked": 7})));
+    });
+    assert_fault_is_reported(Verdict::Unknown, "were not validated: timeout", |facts| {
+        facts.unapplied = Err(FetchError::NoResponse("timeout".to_owned()));
+    });
 }
 
 #[test]

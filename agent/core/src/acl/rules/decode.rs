@@ -33,6 +33,8 @@ pub struct DecodedRules {
     /// Whether servers below [`crate::feature_level::LENIENT_ACL_RULES_LEVEL`] may reject the text
     /// or read it differently.
     pub needs_lenient_parser: bool,
+    /// Whether a `deny` rule is in a block that only Consul applies, such as `namespace`.
+    pub ignores_deny_rule: bool,
     warnings: Vec<String>,
     unlisted_warnings: usize,
 }
@@ -77,6 +79,8 @@ impl DecodedRules {
                 decoded.decode_block(&scope, item)?;
             } else {
                 decoded.warn_about_ignored_key(item, top_level_hint(base));
+                let is_consul_block = matches!(base, "identity" | "namespace" | "partition");
+                decoded.ignores_deny_rule |= is_consul_block && contains_deny(&item.value);
             }
         }
         decoded.rules.single = singles
@@ -265,6 +269,15 @@ impl RuleScope<'_> {
 
     fn expected_block_error(&self, at: Position) -> RulesError {
         RulesError::Shape { at, key: self.key.to_owned(), expected: EXPECTED_RULE_BLOCK }
+    }
+}
+
+fn contains_deny(value: &Value) -> bool {
+    match value {
+        Value::String(text) => text.eq_ignore_ascii_case("deny"),
+        Value::List(values) => values.iter().any(contains_deny),
+        Value::Object(body) => body.items.iter().any(|item| contains_deny(&item.value)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }
 

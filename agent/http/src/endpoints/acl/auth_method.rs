@@ -1,17 +1,13 @@
 //! `/v1/acl/auth-method` and `/v1/acl/auth-methods`.
 
 use lictor_api::{
-    GoDuration,
     types::acl::{AuthMethod, AuthMethodListStub, HIDDEN_SECRET},
     wire::same_key,
 };
-use lictor_auth::login;
 use lictor_core::{acl::Access, fsm::AclCommand};
+use lictor_server::acl_validation::check_auth_method;
 
-use super::{
-    authorize, check_name, delete_acl_object, id_in_path, read, store_acl_object,
-    token::MIN_TOKEN_LIFETIME, up_to_date_state,
-};
+use super::{authorize, delete_acl_object, id_in_path, read, store_acl_object, up_to_date_state};
 use crate::{
     RequestExt, ResponseExt,
     endpoints::{Context, HttpError, Request, Response},
@@ -19,7 +15,6 @@ use crate::{
 
 /// The term for this kind of ACL object in error messages.
 const ACL_OBJECT_KIND: &str = "auth method";
-const MAX_NAME_BYTES: usize = 128;
 /// The key in an auth method's `Config` whose value is a secret.
 const SECRET_CONFIG_KEY: &str = "ServiceAccountJWT";
 
@@ -74,7 +69,7 @@ pub(crate) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
     if !request.tail().is_empty() {
         id_in_path(ACL_OBJECT_KIND, &request, &method.name)?.clone_into(&mut method.name);
     }
-    validate_auth_method(&method)?;
+    check_auth_method(&method)?;
     cx.agent.logins.check_auth_method_is_usable(&method)?;
     (method.create_index, method.modify_index) = (0, 0);
     let state = up_to_date_state(&cx).await?;
@@ -83,22 +78,6 @@ pub(crate) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
     let old = state.acl.auth_method(&method.name);
     method.create_index = old.map_or(method.modify_index, |old| old.create_index);
     Response::json(&method)
-}
-
-fn validate_auth_method(method: &AuthMethod) -> Result<(), HttpError> {
-    check_name("Auth Method", &method.name, MAX_NAME_BYTES)?;
-    login::check(method)?;
-    let refuse = |text: String| Err(HttpError::AclInvalid(format!("Invalid Auth Method: {text}")));
-    if !matches!(method.token_locality.as_str(), "" | "local" | "global") {
-        let locality = &method.token_locality;
-        return refuse(format!("TokenLocality {locality:?}, expected \"local\" or \"global\""));
-    }
-    let shortest = GoDuration(MIN_TOKEN_LIFETIME);
-    let ttl = method.max_token_ttl;
-    if !ttl.is_zero() && ttl < shortest {
-        return refuse(format!("MaxTokenTTL {ttl}, expected at least {shortest}"));
-    }
-    Ok(())
 }
 
 /// `DELETE /v1/acl/auth-method/:name`: also deletes the method's binding rules and tokens.

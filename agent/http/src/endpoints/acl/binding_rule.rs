@@ -1,10 +1,9 @@
 //! `/v1/acl/binding-rule` and `/v1/acl/binding-rules`.
 
-use lictor_api::types::acl::{AuthMethod, BindingRule};
-use lictor_auth::login::{self, Account, Claims};
-use lictor_core::{acl::binding, fsm::AclCommand, state::State};
-use lictor_filter::{Filter, FilterError};
+use lictor_api::types::acl::BindingRule;
+use lictor_core::fsm::AclCommand;
 use lictor_runtime::pool;
+use lictor_server::acl_validation::check_binding_rule;
 
 use super::{
     authorize, delete_acl_object, get_acl_object, id_in_path, read, store_acl_object,
@@ -69,7 +68,7 @@ async fn write_binding_rule(
     replaces: bool,
 ) -> Result<Response, HttpError> {
     let state = up_to_date_state(cx).await?;
-    pool::run_if(lictor_filter::is_costly(&rule.selector), || validate_binding_rule(&state, &rule))
+    pool::run_if(lictor_filter::is_costly(&rule.selector), || check_binding_rule(&state, &rule))
         .await?;
     (rule.create_index, rule.modify_index) = (0, 0);
     let index =
@@ -78,40 +77,6 @@ async fn write_binding_rule(
     let old = state.acl.binding_rule(&rule.id);
     rule.create_index = old.map_or(rule.modify_index, |old| old.create_index);
     Response::json(&rule)
-}
-
-fn validate_binding_rule(state: &State, rule: &BindingRule) -> Result<(), HttpError> {
-    let invalid = |text: String| HttpError::AclInvalid(format!("Invalid Binding Rule: {text}"));
-    for (name, value) in [
-        ("AuthMethod", &rule.auth_method),
-        ("BindType", &rule.bind_type),
-        ("BindName", &rule.bind_name),
-    ] {
-        if value.is_empty() {
-            return Err(invalid(format!("no {name} is set")));
-        }
-    }
-    // If the auth method is deleted after this check, the state machine returns the same "cannot
-    // find auth method" error.
-    let method = state.acl.auth_method(&rule.auth_method);
-    let method = method.ok_or_else(|| {
-        invalid(format!("cannot find auth method with name {:?}", rule.auth_method))
-    })?;
-    let selector = parse_selector(method, rule);
-    selector.map_err(|error| invalid(format!("Selector is invalid: {error}")))?;
-    let variables = login::check(method)?.variables;
-    binding::check(rule, &variables).map_err(|error| invalid(error.to_string()))
-}
-
-/// Parses a rule's selector against the identity fields that its auth method provides.
-pub(super) fn parse_selector(
-    method: &AuthMethod,
-    rule: &BindingRule,
-) -> Result<Filter, FilterError> {
-    match method.method_type.as_str() {
-        "jwt" => Filter::parse::<Claims>(&rule.selector),
-        _ => Filter::parse::<Account>(&rule.selector),
-    }
 }
 
 /// `DELETE /v1/acl/binding-rule/:id`.

@@ -20,10 +20,9 @@ use lictor_core::{
     state::State,
 };
 use lictor_runtime::pool;
+use lictor_server::acl_validation::parse_selector;
 
-use super::{
-    binding_rule, propose, require_acls_enabled, store_acl_object, token, up_to_date_state,
-};
+use super::{propose, require_acls_enabled, store_acl_object, token, up_to_date_state};
 use crate::{
     RequestExt, ResponseExt,
     endpoints::{Context, HttpError, Request, Response},
@@ -89,7 +88,7 @@ fn apply_binding_rules(
     let datacenter = &cx.agent.config.load().datacenter;
     let mut token = Token::default();
     for rule in state.acl.binding_rules().filter(|rule| rule.auth_method == method.name) {
-        let selector = binding_rule::parse_selector(method, rule)?;
+        let selector = parse_selector(method, rule)?;
         if !selector.passes(&verified.fields)? {
             continue;
         }

@@ -4,15 +4,12 @@ use lictor_api::types::{
     acl::{GLOBAL_MANAGEMENT_ID, GLOBAL_READ_ONLY_ID, Policy, PolicyListStub},
     config_entry::unapplied::WARNING_HEADER,
 };
-use lictor_core::{
-    acl::{DecodedRules, binding::MAX_POLICY_NAME_BYTES},
-    feature_level::LENIENT_ACL_RULES_LEVEL,
-    fsm::AclCommand,
-};
+use lictor_core::{acl::DecodedRules, feature_level::LENIENT_ACL_RULES_LEVEL, fsm::AclCommand};
+use lictor_server::acl_validation::check_policy_name;
 
 use super::{
-    AclObjectLookup, authorize, check_name, content_hash, delete_acl_object, get_acl_object,
-    id_in_path, read, store_acl_object, up_to_date_state,
+    AclObjectLookup, authorize, content_hash, delete_acl_object, get_acl_object, id_in_path, read,
+    store_acl_object, up_to_date_state,
 };
 use crate::{
     RequestExt, ResponseExt,
@@ -119,19 +116,6 @@ async fn write_policy(
         tracing::warn!(policy = %policy.name, "{warning}");
     }
     respond_with_warning(&policy, warning)
-}
-
-/// COMPAT: Consul allows one `/` in a policy name, and reserves the prefix `builtin/`.
-fn check_policy_name(name: &str) -> Result<(), HttpError> {
-    match name.split_once('/') {
-        Some(("builtin", _)) => Err(HttpError::AclInvalid(
-            "Invalid Policy: invalid Name. The prefix \"builtin/\" is reserved".to_owned(),
-        )),
-        Some((group, rest)) if !group.is_empty() => {
-            check_name("Policy", &format!("{group}-{rest}"), MAX_POLICY_NAME_BYTES)
-        }
-        _ => check_name("Policy", name, MAX_POLICY_NAME_BYTES),
-    }
 }
 
 /// Checks that the rules are valid and that every server can parse them. Returns their warning.

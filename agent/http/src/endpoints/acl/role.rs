@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use lictor_api::types::acl::Role;
-use lictor_core::{acl::binding::MAX_ROLE_NAME_BYTES, fsm::AclCommand, state::State};
+use lictor_core::{fsm::AclCommand, state::State};
+use lictor_server::acl_validation::check_role_name;
 
 use super::{
-    AclObjectLookup, authorize, check_name, content_hash, delete_acl_object, get_acl_object,
-    id_in_path, link, read, store_acl_object, up_to_date_state,
+    AclObjectLookup, authorize, content_hash, delete_acl_object, get_acl_object, id_in_path, link,
+    read, store_acl_object, up_to_date_state,
 };
 use crate::{
     RequestExt, ResponseExt,
@@ -65,7 +66,7 @@ pub(crate) async fn update(cx: Context, request: Request) -> Result<Response, Ht
 }
 
 async fn write_role(cx: &Context, wanted: Role, replaces: bool) -> Result<Response, HttpError> {
-    check_name("Role", &wanted.name, MAX_ROLE_NAME_BYTES)?;
+    check_role_name(&wanted.name)?;
     let state = up_to_date_state(cx).await?;
     if replaces && state.acl.role(&wanted.id).is_none() {
         return Err(HttpError::AclNotFound(ACL_OBJECT_KIND));

@@ -13,6 +13,7 @@ use lictor_core::{
     fsm::AclCommand,
     state::{State, acl::StoredToken},
 };
+use lictor_server::acl_validation::MIN_TOKEN_LIFETIME;
 
 use super::{
     RESERVED_UUID_PREFIX, authorize, content_hash, delete_acl_object, id_in_path, link, read,
@@ -25,8 +26,6 @@ use crate::{
 
 /// The term for this kind of ACL object in error messages.
 const ACL_OBJECT_KIND: &str = "token";
-/// Minimum lifetime of an expiring token. COMPAT: Consul has no maximum.
-pub(super) const MIN_TOKEN_LIFETIME: Duration = Duration::from_secs(60);
 
 /// `GET /v1/acl/tokens`, filtered by at most one of `?policy=`, `?role=`, `?servicename=` and
 /// `?authmethod=`.

@@ -1,18 +1,12 @@
 //! Tests the conversion of config entries, intentions and virtual IP addresses.
 
-use lictor_api::types::config_entry::{IntentionAction, MESH, PROXY_DEFAULTS};
+use lictor_api::types::config_entry::{IntentionAction, MESH};
 use lictor_core::{
     fsm::{self, Command},
     state::watch::ChangedTopics,
 };
 
 use super::*;
-
-fn entry_record(kind: &str, entry: &Value) -> (u8, Value) {
-    let entry = if kind == PROXY_DEFAULTS { binary(&encode(entry)) } else { entry.clone() };
-    let request = [encode(&json!(kind)), encode(&json!({"Entry": entry, "Op": ""}))].concat();
-    (CONFIG_ENTRY, binary(&request))
-}
 
 fn source_actions(state: &State, destination: &str) -> Vec<String> {
     let sources = &state.config_entries.intentions_for(destination).unwrap().sources;
@@ -45,14 +39,6 @@ fn entries_lose_only_internal_and_unsupported_fields() {
     assert_eq!(warnings.lines().count(), 2, "{warnings}");
     assert!(warnings.contains("service-resolver/a (Future)"), "{warnings}");
     assert!(warnings.contains("bound-api-gateway/edge"), "{warnings}");
-}
-
-#[test]
-fn required_extension_that_sidecars_cannot_run_is_rejected() {
-    let entry =
-        json!({"Name": "web", "EnvoyExtensions": [{"Name": "builtin/lua", "Required": true}]});
-    let error = conversion_error(&consul_state(&[entry_record("service-defaults", &entry)]));
-    assert!(error.contains("\"service-defaults/web\" cannot be converted"), "{error}");
 }
 
 #[test]

@@ -1,0 +1,101 @@
+//! Repeats the validation of a write for a stored entry. A restore or an older version may have
+//! stored an entry that a write rejects.
+
+use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry, unapplied::UnappliedEntry};
+use lictor_core::state::ConfigEntries;
+use lictor_validation::check_sidecar_settings;
+
+use super::{
+    check_entry,
+    restrictions::http_authorization_fault,
+    warnings::{append_warning, printable, unapplied_settings},
+};
+use crate::{chain, intention};
+
+const SETTING_IGNORED: &str = "the invalid setting may have no effect";
+const CALLERS_DENIED: &str =
+    "callers are denied if their permissions or JWT requirement cannot be applied";
+
+/// A reason why a write would reject a stored entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EntryFault {
+    pub error: InvalidEntry,
+    /// How traffic behaves while the entry is stored.
+    pub effect: &'static str,
+}
+
+/// Returns the first error of each validation stage. Compiles the entry's regular expressions and
+/// its discovery chain, so it must not run on the async runtime.
+pub fn check_stored_entry(entries: &ConfigEntries, entry: &ConfigEntry) -> Vec<EntryFault> {
+    let stages = [
+        (check_fields(entry), field_effect(entry)),
+        (check_sidecar_settings(entry), sidecar_effect(entry)),
+        (chain::check::check_stored(entries, entry), conflict_effect(entry)),
+    ];
+    let faults = stages.into_iter();
+    faults
+        .filter_map(|(checked, effect)| Some(EntryFault { error: checked.err()?, effect }))
+        .collect()
+}
+
+/// Like [`unapplied_settings`], but also reports the faults of [`check_stored_entry`].
+pub fn review_stored_entry(entries: &ConfigEntries, entry: &ConfigEntry) -> Option<UnappliedEntry> {
+    let mut review = unapplied_settings(entries, entry);
+    for EntryFault { error, effect } in check_stored_entry(entries, entry) {
+        let warning = format!("the entry is invalid: {}; {effect}", printable(&error.to_string()));
+        review = Some(append_warning(entry, review, &warning));
+    }
+    match http_authorization_fault(entries, entry) {
+        Some(warning) => Some(append_warning(entry, review, warning)),
+        None => review,
+    }
+}
+
+fn check_fields(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
+    if let ConfigEntry::ServiceIntentions(intentions) = entry {
+        for source in &intentions.sources {
+            intention::convert_permissions(&source.permissions).map_err(|error| {
+                InvalidEntry::Rule(format!("the source {:?} is denied: {error}", source.name))
+            })?;
+        }
+    }
+    match ConfigEntry::read(entry.to_value()) {
+        Ok(_) | Err(InvalidEntry::Controlled) => {}
+        Err(error) => return Err(error),
+    }
+    if matches!(entry, ConfigEntry::Document(_)) {
+        let problem = "it is stored in the format of another version; write it again";
+        return Err(InvalidEntry::Rule(problem.to_owned()));
+    }
+    check_entry(entry)
+}
+
+fn field_effect(entry: &ConfigEntry) -> &'static str {
+    match entry {
+        ConfigEntry::Document(_) => "the whole entry has no effect",
+        ConfigEntry::ServiceIntentions(_) => CALLERS_DENIED,
+        _ => SETTING_IGNORED,
+    }
+}
+
+fn sidecar_effect(entry: &ConfigEntry) -> &'static str {
+    match entry {
+        ConfigEntry::JwtProvider(_) => "the provider's tokens may be rejected",
+        ConfigEntry::ServiceResolver(_) => {
+            "a subset with an invalid filter has no instances, and invalid load balancer settings \
+             are not applied"
+        }
+        ConfigEntry::ServiceRouter(_) | ConfigEntry::ServiceSplitter(_) => {
+            "sidecars may ignore all routes of the service, so requests can reach the wrong service"
+        }
+        _ => field_effect(entry),
+    }
+}
+
+fn conflict_effect(entry: &ConfigEntry) -> &'static str {
+    match entry {
+        ConfigEntry::ServiceDefaults(_) => "the rate limits are not enforced",
+        ConfigEntry::ServiceIntentions(_) => CALLERS_DENIED,
+        _ => "connections to the service fail",
+    }
+}
