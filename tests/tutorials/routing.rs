@@ -13,6 +13,7 @@ mod grpc;
 mod http1;
 mod http2;
 mod limits;
+mod manual;
 mod memory;
 mod mesh;
 mod protocols;

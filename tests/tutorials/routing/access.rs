@@ -130,21 +130,21 @@ fn intention_change_applies_to_an_open_connection(pair: &Pair) {
 }
 
 /// Signs tokens with ES256.
-struct TokenIssuer(EcdsaKeyPair);
+pub(super) struct TokenIssuer(EcdsaKeyPair);
 
 impl TokenIssuer {
-    fn generate() -> Self {
+    pub(super) fn generate() -> Self {
         Self(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap())
     }
 
-    fn key_set(&self) -> Value {
+    pub(super) fn key_set(&self) -> Value {
         // An uncompressed point is one format byte followed by both coordinates.
         let (x, y) = self.0.public_key().as_ref()[1..].split_at(32);
         let [x, y] = [x, y].map(|coordinate| URL_SAFE_NO_PAD.encode(coordinate));
         json!({ "keys": [{ "kty": "EC", "crv": "P-256", "alg": "ES256", "x": x, "y": y }] })
     }
 
-    fn sign(&self, claims: &Value) -> String {
+    pub(super) fn sign(&self, claims: &Value) -> String {
         let encode = |part: &Value| URL_SAFE_NO_PAD.encode(part.to_string());
         let signed = format!("{}.{}", encode(&json!({ "alg": "ES256" })), encode(claims));
         let signature = self.0.sign(&SystemRandom::new(), signed.as_bytes()).unwrap();

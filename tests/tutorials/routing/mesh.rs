@@ -33,10 +33,14 @@ pub(super) struct Mesh {
 impl Mesh {
     /// Starts an agent, with `protocol` as the default for all services.
     pub(super) fn start(protocol: &str) -> Self {
-        let agent = Agent::dev(json!({}));
-        let mesh = Self { sidecars: Vec::new(), metrics_port: ports::free(), agent };
+        let mesh = Self::start_without_entries();
         mesh.write_entry("proxy-defaults", "global", json!({ "Config": { "protocol": protocol } }));
         mesh
+    }
+
+    pub(super) fn start_without_entries() -> Self {
+        let agent = Agent::dev(json!({}));
+        Self { sidecars: Vec::new(), metrics_port: ports::free(), agent }
     }
 
     /// Writes a config entry, and returns `true` or the error message.

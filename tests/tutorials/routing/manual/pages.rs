@@ -1,0 +1,89 @@
+//! Splits the manual's pages into sections and code blocks.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// The text between two headings of any level.
+pub(super) struct Section {
+    /// The page's path below `docs`.
+    pub(super) page: String,
+    pub(super) heading: String,
+    pub(super) blocks: Vec<Block>,
+}
+
+pub(super) struct Block {
+    pub(super) language: String,
+    pub(super) text: String,
+    /// The expected output, from a `text` block that directly follows.
+    pub(super) sample: Option<String>,
+}
+
+impl Block {
+    /// Returns the `Kind` if the block is a config entry in HCL.
+    pub(super) fn entry_kind(&self) -> Option<&str> {
+        let line = self.text.lines().find(|line| line.starts_with("Kind"))?;
+        line.split('"').nth(1).filter(|_| self.language == "hcl")
+    }
+}
+
+fn docs_path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(name)
+}
+
+/// Returns all pages of `docs/traffic` in the order of the manual's index. Unlisted pages are last.
+pub(super) fn traffic_pages() -> Vec<String> {
+    let index = fs::read_to_string(docs_path("README.md")).unwrap();
+    let mut pages: Vec<String> = fs::read_dir(docs_path("traffic"))
+        .unwrap()
+        .map(|file| format!("traffic/{}", file.unwrap().file_name().to_string_lossy()))
+        .filter(|page| page.ends_with(".md"))
+        .collect();
+    pages.sort();
+    pages.sort_by_key(|page| index.find(&format!("]({page})")).unwrap_or(usize::MAX));
+    pages
+}
+
+pub(super) fn read_sections(page: &str) -> Vec<Section> {
+    parse_sections(page, &fs::read_to_string(docs_path(page)).unwrap())
+}
+
+fn parse_sections(page: &str, markdown: &str) -> Vec<Section> {
+    let mut sections: Vec<Section> = Vec::new();
+    let mut follows_block = false;
+    let mut lines = markdown.lines();
+    while let Some(line) = lines.next() {
+        if let Some(language) = line.trim_start().strip_prefix("```") {
+            let body = lines.by_ref().take_while(|line| line.trim() != "```");
+            let text: String = body.flat_map(|line| [line, "\n"]).collect();
+            let blocks = &mut sections.last_mut().expect("a page starts with a heading").blocks;
+            if follows_block && language == "text" {
+                blocks.last_mut().unwrap().sample = Some(text);
+            } else {
+                blocks.push(Block { language: language.to_owned(), text, sample: None });
+            }
+            follows_block = true;
+        } else if !line.is_empty() {
+            follows_block = false;
+            if line.starts_with('#') {
+                let heading = line.trim_start_matches('#').trim().to_owned();
+                sections.push(Section { page: page.to_owned(), heading, blocks: Vec::new() });
+            }
+        }
+    }
+    sections
+}
+
+#[test]
+fn blocks_belong_to_the_preceding_heading() {
+    let markdown = "# A\n```sh\n# comment\n```\n\n```text\noutput\n```\n\
+                    ## B\n```hcl\nKind = \"mesh\"\n```\nProse\n```text\nother\n```\n";
+    let sections = parse_sections("page.md", markdown);
+    let [first, second] = &sections[..] else { panic!("found {} sections", sections.len()) };
+    assert_eq!([&first.heading, &second.heading], ["A", "B"]);
+    assert_eq!(first.blocks[0].text, "# comment\n");
+    assert_eq!(first.blocks[0].sample.as_deref(), Some("output\n"));
+    assert_eq!(second.blocks[0].entry_kind(), Some("mesh"));
+    assert_eq!(second.blocks[0].sample, None);
+}
