@@ -1,5 +1,5 @@
 # What clients of one server notice: what a service costs beside 1,000 others and beside 10,000, a reload of 1,000 definitions, many
-# blocked queries on one service, and a filter. Prints rows for docs/performance.md; two minutes at most.
+# blocked queries on one service, and a filter. Prints rows for docs/development/measurements.md; two minutes at most.
 bench_surface() {
   ulimit -n "$(ulimit -Hn)"
   mkdir definitions

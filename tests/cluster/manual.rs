@@ -172,5 +172,7 @@ fn security_commands_work_without_splitting_cluster() {
     site.vm("client-1").must(INSECURE_SERVICES_SCRIPT);
     site.expect_mesh_traffic();
 
-    site.run_steps(&page::steps("operations/security.md"), || site.expect_healthy());
+    for name in ["operations/security.md", "operations/rotation.md"] {
+        site.run_steps(&page::steps(name), || site.expect_healthy());
+    }
 }

@@ -1,5 +1,5 @@
 #!/bin/bash
-# A gigabyte of keys, a log of four, a pool of a thousand members (scale.rs); prints rows for docs/performance.md.
+# A gigabyte of keys, a log of four, a pool of a thousand members (scale.rs); prints rows for docs/development/measurements.md.
 #
 # usage: tests/cluster/scale.sh      as root, with 8 GiB of memory and 16 of disk; LICTOR_OLD_BIN_DIR=DIR adds
 #                                    a client agent of the lictor in there to the pool

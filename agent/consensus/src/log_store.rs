@@ -19,8 +19,8 @@
 //!
 //! # Why a custom format
 //!
-//! A commit costs one sequential write and one sync. See "Log storage" in docs/performance.md for a
-//! comparison with redb and the raft-log crate.
+//! A commit costs one sequential write and one sync. "Log storage" in
+//! docs/development/measurements.md compares it with redb and the raft-log crate.
 
 mod change;
 mod growth;

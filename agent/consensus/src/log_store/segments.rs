@@ -2,7 +2,7 @@
 //!
 //! A commit appends one [frame] and syncs once. Segments are zero-filled up to 1 MiB ahead, so that
 //! a sync does not have to update the file size. This halves the sync time on ext4 (see "Log
-//! storage" in docs/performance.md).
+//! storage" in docs/development/measurements.md).
 //!
 //! INVARIANT: only zeros follow the last frame. A torn frame is zeroed before anything is appended.
 //!

@@ -1,4 +1,4 @@
-//! Checks what the manual promises about its examples, with requests through the sidecars.
+//! Checks the documented behavior of the examples, with requests through the sidecars.
 
 use std::collections::BTreeSet;
 
