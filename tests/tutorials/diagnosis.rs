@@ -517,7 +517,8 @@ fn unapplied_config_entries_are_reported() {
     let written = "Config entry written: service-defaults/db\n".to_owned();
     let lua = json!([{"Name": "builtin/lua"}]);
     assert_eq!(
-        write(json!({"Kind": "service-defaults", "Name": "db", "EnvoyExtensions": lua})),
+        write(json!({"Kind": "service-defaults", "Name": "db", "Protocol": "http",
+            "EnvoyExtensions": lua})),
         (true, written, format!("Warning: {warning}\n"))
     );
     let finding = format!("service-defaults/db: {warning}");

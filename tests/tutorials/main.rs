@@ -10,6 +10,7 @@ mod access;
 mod bootstrap;
 mod chain;
 mod command_line;
+mod config_write;
 mod connect;
 mod diagnosis;
 mod docker;

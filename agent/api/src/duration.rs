@@ -188,6 +188,48 @@ impl<'de> Deserialize<'de> for GoDuration {
     }
 }
 
+/// A duration from a configuration file that is serialized in its original spelling, such as `24h`
+/// instead of `24h0m0s`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WrittenDuration {
+    /// The parsed duration.
+    pub value: GoDuration,
+    text: String,
+}
+
+impl Serialize for WrittenDuration {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.text)
+    }
+}
+
+impl<'de> Deserialize<'de> for WrittenDuration {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Visitor;
+        impl<'de> de::Visitor<'de> for Visitor {
+            type Value = WrittenDuration;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a duration such as \"10s\"")
+            }
+            fn visit_newtype_struct<D: Deserializer<'de>>(
+                self,
+                written: D,
+            ) -> Result<WrittenDuration, D::Error> {
+                written.deserialize_any(self)
+            }
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<WrittenDuration, E> {
+                let value = GoDuration::deserialize(de::value::StrDeserializer::<E>::new(text))?;
+                Ok(WrittenDuration { value, text: text.to_owned() })
+            }
+            fn visit_u64<E: de::Error>(self, nanos: u64) -> Result<WrittenDuration, E> {
+                let value = GoDuration::deserialize(de::value::U64Deserializer::<E>::new(nanos))?;
+                Ok(WrittenDuration { value, text: value.to_string() })
+            }
+        }
+        deserializer.deserialize_newtype_struct(GoDuration::NAME, Visitor)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

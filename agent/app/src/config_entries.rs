@@ -22,7 +22,7 @@ pub(super) async fn write_missing_entries(
 ) {
     for mut entry in entries {
         if let ConfigEntry::ServiceIntentions(entry) = &mut entry {
-            entry.fold_names();
+            entry.record_written_form();
         }
         let write = async {
             while let Err(error) = write_entry_if_missing(&server, &entry).await {

@@ -1,18 +1,24 @@
 //! `lictor config ...`: reads and writes config entries, compatibly with Consul's CLI.
 
+mod removed_fields;
+
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
-use http::Method;
+use http::{Method, StatusCode};
 use lictor_api::{
-    client::{Answer, escape},
+    client::{Answer, Client, ClientError, escape},
     types::config_entry::ConfigEntry,
 };
 use lictor_config::files;
 use serde_json::Value;
 
+use self::removed_fields::removed_fields;
 use super::{Subcommand, api_flags::ApiFlags, output};
+
+/// Maximum number of removed fields that `config write` lists.
+const MAX_LISTED_FIELDS: usize = 20;
 
 #[derive(Debug, clap::Args)]
 pub struct WriteCommand {
@@ -30,8 +36,12 @@ pub struct WriteCommand {
 
 impl Subcommand for WriteCommand {
     const PATH: &'static str = "config write";
-    const ABOUT: &'static str = "Write a config entry";
+    const ABOUT: &'static str = "Create or replace a config entry";
     const DETAILS: &'static str = "\
+The file replaces the whole entry with the same kind and name, so it must contain every field that
+you want to keep. The command lists the removed fields on standard error, if the token may read the
+entry.
+
 Examples:
   lictor config write web.hcl
   lictor config write - < proxy-defaults.json";
@@ -47,16 +57,45 @@ Examples:
         let (kind, name) = (entry.kind(), entry.name());
         let index = self.modify_index.to_string();
         let query = [("cas", index.as_str())];
-        let answer = self
-            .api
-            .client()?
+        let client = self.api.client()?;
+        let previous = read_stored_entry(&client, kind, name).await;
+        let answer = client
             .put_json("/v1/config", if self.cas { &query } else { &[] }, &entry)
             .await
             .with_context(|| format!("Error writing config entry {kind}/{name}"))?;
         ensure!(answer.text().trim() == "true", "Config entry not updated: {kind}/{name}");
         output::print_line(format!("Config entry written: {kind}/{name}"));
         output::print_response_warning(&answer);
+        match previous {
+            Ok(previous) => print_removed_fields(&removed_fields(&previous, &entry.to_value())),
+            Err(error) => output::print_error_line(format!(
+                "Warning: cannot read the previous entry to list removed fields: {error}"
+            )),
+        }
         Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Returns the stored entry, or null if there is none.
+async fn read_stored_entry(client: &Client, kind: &str, name: &str) -> Result<Value, ClientError> {
+    let path = format!("/v1/config/{}/{}", escape(kind), escape(name));
+    let answer = client.get(&path, &[]).await?;
+    if answer.status == StatusCode::NOT_FOUND {
+        return Ok(Value::Null);
+    }
+    answer.success()?.document()
+}
+
+fn print_removed_fields(paths: &[String]) {
+    if paths.is_empty() {
+        return;
+    }
+    output::print_error_line("Warning: the write replaced the entry and removed these fields:");
+    for path in paths.iter().take(MAX_LISTED_FIELDS) {
+        output::print_error_line(format!("  {}", output::escape_cell(path)));
+    }
+    if paths.len() > MAX_LISTED_FIELDS {
+        output::print_error_line(format!("  and {} more", paths.len() - MAX_LISTED_FIELDS));
     }
 }
 

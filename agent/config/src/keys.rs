@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use lictor_api::{
     GoDuration, Secret,
+    duration::WrittenDuration,
     types::{
         acl::Token,
         agent::{CheckDefinition, ServiceDefinition},
@@ -184,6 +185,7 @@ key_types! {
     String => "string",
     Secret => "secret string",
     GoDuration => "duration",
+    WrittenDuration => "duration",
     ServiceDefinition => "service",
     CheckDefinition => "check",
     Token => "token",

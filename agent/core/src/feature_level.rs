@@ -76,6 +76,9 @@ pub const CONSUL_IMPORT_LEVEL: u32 = 9;
 /// The feature level that adds namespaces with qualified names, and intentions such as `*.prod`.
 /// Older servers would ignore these intentions, and send a short upstream name to another namespace.
 pub const QUALIFIED_NAMES_LEVEL: u32 = 10;
+/// The feature level that stores the written order and spelling of intentions and CA settings. They
+/// affect only responses, so a lower level drops them, as older servers do, and accepts the write.
+pub const WRITTEN_FORM_LEVEL: u32 = 10;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

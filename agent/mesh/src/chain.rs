@@ -82,13 +82,12 @@ pub fn compile(
 }
 
 /// Returns the protocol of a service: that of its `service-defaults`, or else that of
-/// `proxy-defaults`.
+/// `proxy-defaults`. An unknown protocol counts as TCP, as it does in sidecars.
 pub fn protocol(entries: &ConfigEntries, service: &str) -> String {
     let own = entries.find::<ServiceDefaults>(service).map(|entry| entry.protocol.as_str());
-    match own.filter(|own| !own.is_empty()).or_else(|| global_protocol(entries)) {
-        None | Some("") => TCP.to_owned(),
-        Some(protocol) => protocol.to_ascii_lowercase(),
-    }
+    let written = own.filter(|own| !own.is_empty()).or_else(|| global_protocol(entries));
+    let http = written.map(str::to_ascii_lowercase).filter(|protocol| is_http(protocol));
+    http.unwrap_or_else(|| TCP.to_owned())
 }
 
 /// Returns whether Consul validates a service as TCP. It ignores `proxy-defaults` for a service

@@ -36,6 +36,7 @@ use lictor_api::{
 };
 use lictor_cluster::rate::{Bucket, Buckets};
 use lictor_core::{
+    feature_level::WRITTEN_FORM_LEVEL,
     fsm::{CaCommand, Command},
     state::{CertificateAuthority, State, Topic, WatchSet},
 };
@@ -248,6 +249,11 @@ impl MeshCa {
         self.server.barrier(lictor_api::query::Consistency::Consistent).await?;
         if let Some(ca) = self.server.store().snapshot().ca.clone() {
             return self.encrypt_stored_key(&ca).await;
+        }
+        if config.written.is_some() {
+            // A new cluster raises its level shortly after the first election. If it has older
+            // servers, the wait fails and the settings are stored without their spelling.
+            drop(self.server.wait_for_feature_level(WRITTEN_FORM_LEVEL).await);
         }
         let cluster_id = match config.cluster_id.as_str() {
             "" => uuid::Uuid::new_v4().to_string(),

@@ -13,9 +13,10 @@ use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry};
 
 pub use self::request_rules::check_source;
 
-/// Checks that sidecars can use every setting of an entry. Compiles the entry's regular
-/// expressions and filters, so it must not run on the async runtime.
+/// Checks that an entry has no unknown keyword and that sidecars can use every setting. Compiles
+/// the entry's regular expressions and filters, so it must not run on the async runtime.
 pub fn check_sidecar_settings(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
+    entry.check_keywords()?;
     let checked = match entry {
         ConfigEntry::JwtProvider(provider) => jwt_provider::check_provider(provider),
         ConfigEntry::ProxyDefaults(defaults) => proxy_settings::check_proxy_config(defaults),

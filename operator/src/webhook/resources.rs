@@ -204,6 +204,17 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_protocol_is_reported() {
+        let config = Config::for_tests();
+        let denied = admit(&request("ServiceDefaults", &json!({"protocol": "h2"}), None), &config);
+        assert!(!denied.allowed);
+        assert!(denied.result.message.contains("tcp, http, http2, grpc"), "{:?}", denied.result);
+        let spec = json!({"upstreamConfig": {"defaults": {"protocol": "h2"}}});
+        let warned = admit(&request("ServiceDefaults", &spec, None), &config);
+        assert!(warned.allowed && warned.warnings.unwrap().concat().contains("use tcp instead"));
+    }
+
+    #[test]
     fn a_new_required_extension_is_rejected() {
         let spec = json!({"envoyExtensions": [{"name": "builtin/ext-authz", "required": true}]});
         let mut config = Config::for_tests();

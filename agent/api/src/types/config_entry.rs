@@ -18,6 +18,7 @@ mod document;
 pub mod ext_authz;
 mod gateways;
 mod jwt;
+mod keywords;
 pub mod kinds;
 mod mesh;
 mod permissions;
@@ -385,7 +386,8 @@ impl<'de> Deserialize<'de> for ConfigEntry {
     }
 }
 
-/// Reads and validates the L7 permissions of one intention, as leniently as [`ConfigEntry::read`].
+/// Reads and validates the L7 permissions of one intention. Accepts the same spellings as
+/// [`ConfigEntry::read`].
 ///
 /// # Errors
 /// Returns the first problem found.

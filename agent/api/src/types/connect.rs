@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::{is_default, vault_ca::VaultCaConfig};
-use crate::GoDuration;
+use crate::{GoDuration, wire::same_key};
 
 /// A root certificate of the mesh CA.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -120,7 +121,7 @@ pub struct CaConfiguration {
     /// `consul` for the built-in CA, or `vault`.
     pub provider: String,
     /// Settings of the provider.
-    pub config: BTreeMap<String, serde_json::Value>,
+    pub config: BTreeMap<String, Value>,
     /// Opaque provider state. Always `null` for the built-in CA.
     pub state: Option<BTreeMap<String, String>>,
     /// Accept a new root that the old one cannot cross-sign.
@@ -160,6 +161,45 @@ pub struct BuiltinCaConfig {
     /// key for one, the leader requests a new intermediate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vault: Option<Box<VaultCaConfig>>,
+    /// The settings as the operator wrote them, without secrets. Only responses use them. `None` if
+    /// they were stored while the cluster had older servers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub written: Option<BTreeMap<String, Value>>,
+}
+
+impl BuiltinCaConfig {
+    /// Records the `settings` from which this configuration was decoded. Vault credentials are
+    /// replaced with `hidden`. A private key and its root certificate are left out.
+    #[must_use]
+    pub fn with_written(self, mut settings: BTreeMap<String, Value>) -> Self {
+        let vault = self.vault.as_deref().map(VaultCaConfig::with_hidden_credentials);
+        let vault = vault.unwrap_or_default();
+        let params = json!(vault.auth_method.as_ref().map(|method| &method.params));
+        settings.retain(|name, value| {
+            if value.is_null() || *value == "" {
+                return true;
+            }
+            if same_key(name, "Token") {
+                *value = vault.token.expose().into();
+            } else if same_key(name, "AuthMethod") {
+                replace_login_params(value, &params);
+            }
+            !same_key(name, "PrivateKey") && !same_key(name, "RootCert")
+        });
+        Self { written: Some(settings), ..self }
+    }
+}
+
+/// Replaces the `Params` of a Vault auth method, which may be a list of HCL blocks.
+fn replace_login_params(method: &mut Value, params: &Value) {
+    match method {
+        Value::Array(blocks) => blocks.iter_mut().for_each(|it| replace_login_params(it, params)),
+        Value::Object(members) => {
+            let written = members.iter_mut().filter(|(key, _)| same_key(key, "Params"));
+            written.for_each(|(_, value)| value.clone_from(params));
+        }
+        _ => {}
+    }
 }
 
 /// Returns whether the CSR rate limit has its default value. The field is then omitted, because
@@ -180,6 +220,32 @@ impl Default for BuiltinCaConfig {
             rotation_period: GoDuration::default(),
             test_state: BTreeMap::new(),
             vault: None,
+            written: None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Map;
+
+    use super::*;
+
+    #[test]
+    fn written_settings_keep_their_spelling_but_no_secret() {
+        let login = |secret: &str| {
+            let params = json!({"role": "mesh", "secret_id": secret});
+            json!([{"type": "approle", "params": params}])
+        };
+        let shown = |secret: &str| {
+            json!({"address": "https://vault", "TLSSkipVerify": "false", "token": secret,
+                "auth_method": login(secret), "LeafCertTTL": "24h", "RootCert": ""})
+        };
+        let mut given: Map<String, Value> = serde_json::from_value(shown("HUSH")).unwrap();
+        given.insert("private_key".to_owned(), "HUSH".into());
+        let vault = Some(Box::new(VaultCaConfig::take_from(&mut given.clone()).unwrap()));
+        let config = BuiltinCaConfig { vault, ..BuiltinCaConfig::default() };
+        let config = config.with_written(given.into_iter().collect());
+        assert_eq!(json!(config.written), shown("hidden"));
     }
 }

@@ -20,6 +20,7 @@ mod monitor;
 mod operator;
 mod pprof;
 mod prepared_query;
+mod read_back;
 mod remote_exec;
 mod rename;
 mod rights;

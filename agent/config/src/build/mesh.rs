@@ -1,10 +1,11 @@
 //! Builds the service mesh settings from the `connect` and `kubernetes` blocks.
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use lictor_api::contract::{ROOTS_CONFIG_MAP, TOKEN_AUDIENCE};
+use lictor_api::duration::WrittenDuration;
 use lictor_api::types::{config_entry::ConfigEntry, connect::BuiltinCaConfig};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::{
     ConfigError,
@@ -33,10 +34,12 @@ pub(super) fn connect(
     };
     // COMPAT: as in Consul, `allow_tls` enables the mesh, whose CA signs agent certificates.
     let enabled = config.enabled.unwrap_or(true) || auto_encrypt.allow_tls;
+    let ca = vault_ca::with_provider(ca_config(&config.ca_config)?, config, warnings)?;
+    let written = written_ca_settings(&config.ca_config, &ca);
     Ok(Connect {
         enabled,
         ca_encryption_key_file: config.ca_encryption_key_file.as_ref().map(PathBuf::from),
-        ca: vault_ca::with_provider(ca_config(&config.ca_config)?, config, warnings)?,
+        ca: ca.with_written(written),
         default_allow,
         bootstrap_entries: entries(&source.config_entries.bootstrap)?,
     })
@@ -57,17 +60,18 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 fn ca_config(source: &CaConfigSource) -> Result<BuiltinCaConfig, ConfigError> {
     let default = BuiltinCaConfig::default();
+    let ttl = |given: &Option<WrittenDuration>| given.as_ref().map(|given| given.value);
     let ca = BuiltinCaConfig {
         cluster_id: source.cluster_id.clone().unwrap_or_default(),
-        leaf_cert_ttl: source.leaf_cert_ttl.unwrap_or(default.leaf_cert_ttl),
-        root_cert_ttl: source.root_cert_ttl.unwrap_or(default.root_cert_ttl),
-        intermediate_cert_ttl: source
-            .intermediate_cert_ttl
+        leaf_cert_ttl: ttl(&source.leaf_cert_ttl).unwrap_or(default.leaf_cert_ttl),
+        root_cert_ttl: ttl(&source.root_cert_ttl).unwrap_or(default.root_cert_ttl),
+        intermediate_cert_ttl: ttl(&source.intermediate_cert_ttl)
             .unwrap_or(default.intermediate_cert_ttl),
         csr_max_per_second: source.csr_max_per_second.unwrap_or(default.csr_max_per_second),
         rotation_period: default.rotation_period,
         test_state: source.test_state.clone(),
         vault: None,
+        written: None,
     };
     if !(HOUR..=8760 * HOUR).contains(&ca.leaf_cert_ttl.0) {
         return Err(ConfigError::invalid(
@@ -82,6 +86,33 @@ fn ca_config(source: &CaConfigSource) -> Result<BuiltinCaConfig, ConfigError> {
         ));
     }
     Ok(ca)
+}
+
+/// Returns the settings of `connect.ca_config` that take effect, under their names in the API.
+///
+/// COMPAT: Consul adds the default of each certificate lifetime that the file does not set.
+fn written_ca_settings(source: &CaConfigSource, ca: &BuiltinCaConfig) -> BTreeMap<String, Value> {
+    let defaults = json!({
+        "LeafCertTTL": "72h", "RootCertTTL": "87600h", "IntermediateCertTTL": "8760h",
+    });
+    let given = json!({
+        "ClusterID": source.cluster_id,
+        "LeafCertTTL": source.leaf_cert_ttl,
+        "RootCertTTL": source.root_cert_ttl,
+        "IntermediateCertTTL": source.intermediate_cert_ttl,
+        "CSRMaxPerSecond": source.csr_max_per_second,
+        // The built-in CA ignores other keys. Vault's settings contain their own.
+        "PrivateKeyType": source.private_key_type.as_deref().filter(|kind| *kind == "ec"),
+        "PrivateKeyBits": source.private_key_bits.filter(|bits| *bits == 256),
+        "TLSSkipVerify": source.tls_skip_verify.filter(|_| ca.vault.is_some()),
+    });
+    let mut written = BTreeMap::new();
+    for part in [defaults, given, json!(ca.vault)] {
+        if let Value::Object(settings) = part {
+            written.extend(settings.into_iter().filter(|(_, value)| !value.is_null()));
+        }
+    }
+    written
 }
 
 pub(super) fn kubernetes(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lictor_api::GoDuration;
+use lictor_api::duration::WrittenDuration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -46,16 +46,16 @@ section! {
             example: r#""2f7f0a0c-5c1e-4c0b-8a55-6a1c43a2f3ce""#
         },
         /// Lifetime of a service's certificate.
-        leaf_cert_ttl: Option<GoDuration> {
+        leaf_cert_ttl: Option<WrittenDuration> {
             default: "72h", bounds: "1h to 8760h", reload: Restart, example: r#""24h""#
         },
         /// Lifetime of a root certificate.
-        root_cert_ttl: Option<GoDuration> {
+        root_cert_ttl: Option<WrittenDuration> {
             default: "87600h", bounds: "0s or more; must exceed `leaf_cert_ttl`",
             reload: Restart, example: r#""43800h""#
         },
         /// Lifetime of the intermediate certificate that Vault signs.
-        intermediate_cert_ttl: Option<GoDuration> {
+        intermediate_cert_ttl: Option<WrittenDuration> {
             default: "8760h", bounds: "with Vault, at least three times `leaf_cert_ttl`",
             reload: Restart, example: r#""4380h""#
         },

@@ -61,3 +61,20 @@ fn blocks_merge_key_by_key_across_files() {
     let ca = build(merged, false, Vec::new()).unwrap().connect.ca;
     assert_eq!((ca.leaf_cert_ttl.to_string(), ca.csr_max_per_second), ("24h0m0s".to_owned(), 7));
 }
+
+#[test]
+fn ca_settings_keep_their_spelling_and_hide_the_token() {
+    let mut document = small(true);
+    document["connect"] = json!({"ca_provider": "vault", "ca_config": {
+        "leaf_cert_ttl": "1440m", "csr_max_per_second": 50, "tls_skip_verify": false,
+        "address": "https://vault.example", "token": "HUSH", "root_pki_path": "mesh",
+    }});
+    let merged = files::overlay(source(&document), source(&json!({"log_level": "warn"})));
+    let ca = build(merged, false, Vec::new()).unwrap().connect.ca;
+    let expected = json!({
+        "LeafCertTTL": "1440m", "RootCertTTL": "87600h", "IntermediateCertTTL": "8760h",
+        "CSRMaxPerSecond": 50, "TLSSkipVerify": false,
+        "Address": "https://vault.example", "Token": "hidden", "RootPKIPath": "mesh",
+    });
+    assert_eq!(json!(ca.written), expected);
+}

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Response};
 use crate::{
-    feature_level::{ACL_AND_CLUSTER_ID_LEVEL, VAULT_CA_LEVEL},
+    feature_level::{ACL_AND_CLUSTER_ID_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL},
     state::{
         CertificateAuthority, State, Topic, certificate_authority::PrivateKeyPem, watch::Change,
     },
@@ -75,9 +75,25 @@ impl CaCommand {
             Self::RenewIntermediate { .. } => VAULT_CA_LEVEL,
         }
     }
+
+    /// Clears the fields that servers at `feature_level` do not store.
+    fn clear_unsupported_fields(&mut self, feature_level: u32) {
+        if feature_level < WRITTEN_FORM_LEVEL
+            && let Self::Initialize { config, .. }
+            | Self::Configure { config }
+            | Self::Rotate { config, .. } = self
+        {
+            config.written = None;
+        }
+    }
 }
 
-pub(super) fn apply(state: &mut State, change: &mut Change<'_>, command: CaCommand) -> Response {
+pub(super) fn apply(
+    state: &mut State,
+    change: &mut Change<'_>,
+    mut command: CaCommand,
+) -> Response {
+    command.clear_unsupported_fields(state.cluster.feature_level);
     if let CaCommand::Initialize { cluster_id, config, root, signing_key } = command {
         if state.ca.is_some() {
             return Response::Applied(false);

@@ -14,13 +14,18 @@ use lictor_api::{
 use serde::{Deserialize, Serialize};
 
 use super::Response;
-use crate::state::{
-    State,
-    config_entry::{
-        canonical::{canonicalize, is_deny_intention, is_legacy_mixed_case_name},
-        feature_level::{entry_feature_level, intention_feature_level},
+use crate::{
+    feature_level::WRITTEN_FORM_LEVEL,
+    state::{
+        State,
+        config_entry::{
+            canonical::{
+                canonicalize, clear_written_form, is_deny_intention, is_legacy_mixed_case_name,
+            },
+            feature_level::{entry_feature_level, intention_feature_level},
+        },
+        watch::Change,
     },
-    watch::Change,
 };
 
 /// A change to one config entry. Before proposing the command, the server validates the entry and
@@ -101,7 +106,7 @@ pub(super) fn apply(
                     let old = old.into_iter().flat_map(|old| &old.sources);
                     entry.sources.extend(old.filter(|source| is_deny_intention(source)).cloned());
                 }
-                canonicalize(entry);
+                canonicalize_at_level(entry, state.cluster.feature_level);
             }
             upsert_config_entry(state, change, entry);
             Response::Applied(true)
@@ -130,7 +135,7 @@ pub(super) fn apply_intention(
     command: IntentionCommand,
 ) -> Response {
     match command {
-        IntentionCommand::Upsert { destination, source } => {
+        IntentionCommand::Upsert { destination, mut source } => {
             let of_old_log =
                 is_legacy_mixed_case_name(&destination) || is_legacy_mixed_case_name(&source.name);
             let mut entry =
@@ -145,9 +150,13 @@ pub(super) fn apply_intention(
             let name = fold(&source.name).into_owned();
             let replaced =
                 |old: &SourceIntention| old.name == name && !(of_old_log && is_deny_intention(old));
+            // As in Consul, an updated source keeps its position, and a new source comes last.
+            let previous = entry.sources.iter().find(|old| replaced(old) || has_id(old));
+            let position = previous.map_or(u32::MAX, |old| old.written.position);
             entry.sources.retain(|old| !replaced(old) && !has_id(old));
+            source.written.position = position;
             entry.sources.push(source);
-            canonicalize(&mut entry);
+            canonicalize_at_level(&mut entry, state.cluster.feature_level);
             upsert_config_entry(state, change, ConfigEntry::ServiceIntentions(entry));
             Response::Applied(true)
         }
@@ -160,6 +169,14 @@ pub(super) fn apply_intention(
             Response::Applied(remove_matching_intentions(state, change, &destination, gone))
         }
     }
+}
+
+/// Normalizes a written entry to the form that all servers at `feature_level` store.
+fn canonicalize_at_level(entry: &mut ServiceIntentions, feature_level: u32) {
+    if feature_level < WRITTEN_FORM_LEVEL {
+        clear_written_form(entry);
+    }
+    canonicalize(entry);
 }
 
 /// Removes the intentions of the service `destination` that match the predicate `gone`. Also

@@ -25,7 +25,7 @@ use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
         CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL,
-        SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL,
+        SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
         PreparedQueries, RestoreBuffer, ServiceRoutes, State,
@@ -176,6 +176,11 @@ fn commit_restore(
     }
     if state.cluster.feature_level < SERVICE_ROUTES_LEVEL {
         saved.service_routes = ServiceRoutes::default();
+    }
+    if state.cluster.feature_level < WRITTEN_FORM_LEVEL
+        && let Some(ca) = &mut saved.ca
+    {
+        Arc::make_mut(ca).config.written = None;
     }
     saved.catalog.clear_unsupported_fields(state.cluster.feature_level);
     saved.config_entries.clear_unsupported_fields(state.cluster.feature_level);

@@ -69,7 +69,7 @@ pub(super) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
     validation::check_entry(&entry)?;
     authorize(&cx, entry.kind(), entry.name(), true)?;
     if let ConfigEntry::ServiceIntentions(entry) = &mut entry {
-        entry.fold_names();
+        entry.record_written_form();
         if entry.sources.iter().any(|source| !source.legacy_id.is_empty()) {
             let entries = &cx.current().await?.config_entries;
             intention::check_ids(entries, &entry.name, &entry.sources)
@@ -172,6 +172,7 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
             required_permission(kind, &entry.name().into(), false)
                 .is_none_or(|access| caller.may(&access))
         })?;
+        let entries: Vec<_> = entries.into_iter().map(to_written_form).collect();
         let entries = request.filtering(|| filter.apply(entries)).await?;
         return Ok(Response::json(&entries)?.with_meta(&meta).filtered(filtered));
     }
@@ -180,10 +181,18 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
         cx.read(&request, topic, |state| state.config_entries.get(kind, name).cloned()).await?;
     authorize(&cx, kind, name, false)?;
     let response = match entry {
-        Some(entry) => Response::json(&entry)?,
+        Some(entry) => Response::json(&to_written_form(entry))?,
         None => HttpError::NoEntry { kind: kind.into(), name: name.into() }.into_response(),
     };
     Ok(response.with_meta(&meta))
+}
+
+/// Restores the order and letter case of intentions. Other kinds are stored as they are returned.
+fn to_written_form(entry: Arc<ConfigEntry>) -> Arc<ConfigEntry> {
+    if let ConfigEntry::ServiceIntentions(intentions) = &*entry {
+        return Arc::new(ConfigEntry::ServiceIntentions(intentions.to_written_form()));
+    }
+    entry
 }
 
 /// `DELETE /v1/config/:kind/:name`: returns `{}`, or with `?cas` whether the entry was deleted.

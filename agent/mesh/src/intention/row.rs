@@ -111,13 +111,14 @@ impl<'a> IntentionRef<'a> {
 
     fn fields(self) -> BorrowedIntentionFields<'a> {
         let Self { entry, source } = self;
+        let destination = &source.written.destination;
         BorrowedIntentionFields {
             id: &source.legacy_id,
             description: &source.description,
             source_ns: namespace::DEFAULT,
-            source_name: &source.name,
+            source_name: source.written_name(),
             destination_ns: namespace::DEFAULT,
-            destination_name: &entry.name,
+            destination_name: if destination.is_empty() { &entry.name } else { destination },
             source_type: &source.source_type,
             action: source.action,
             permissions: &source.permissions,

@@ -52,6 +52,24 @@ fn validation_uses_the_protocol_that_a_service_inherits() {
 }
 
 #[test]
+fn stored_unknown_protocol_is_reported_but_does_not_block_other_writes() {
+    let mut state = State::default();
+    let stored = json!({"Kind": "service-defaults", "Name": "db", "Protocol": "https"});
+    let stored = ConfigEntry::read(stored).unwrap();
+    let command = ConfigEntryCommand::Upsert { entry: stored.clone(), expected: None };
+    let command = Command::ConfigEntry(Box::new(command));
+    let error = submit(&mut state, command.clone()).unwrap_err();
+    assert!(error.contains("tcp, http, http2, grpc"), "{error}");
+
+    fsm::apply(&mut state, 1, command, &mut ChangedTopics::default());
+    assert!(state.config_entries.get("service-defaults", "db").is_some());
+    let warning = review_stored_entry(&state.config_entries, &stored).unwrap().warning;
+    assert!(warning.contains("\"https\""), "{warning}");
+    write(&mut state, "service-resolver", json!({"Failover": {"*": {"Service": "db"}}})).unwrap();
+    write(&mut state, "proxy-defaults", json!({"Config": {"protocol": "tcp"}})).unwrap();
+}
+
+#[test]
 fn inheriting_service_may_fail_over_to_tcp_but_not_route_there() {
     let mut state = State::default();
     write(&mut state, "proxy-defaults", json!({"Config": {"protocol": "http"}})).unwrap();

@@ -11,7 +11,7 @@
   import State from '../parts/State.svelte';
   import Wait from '../parts/Wait.svelte';
 
-  type Authority = { Provider: string; Config: Record<string, string> };
+  type Authority = { Provider: string; Config: Record<string, string | number> };
 
   const answer = live<Roots>(() => '/v1/connect/ca/roots');
   const authority = live<Authority>(() => '/v1/connect/ca/configuration');
@@ -77,7 +77,7 @@
               <dt>Trust domain</dt><dd><Copy text={roots.TrustDomain} /></dd>
               {#if authority.value}
                 <dt>Provider</dt><dd>{authority.value.Provider === 'consul' ? 'built-in' : authority.value.Provider}</dd>
-                {#if authority.value.Config.LeafCertTTL}<dt>Service certificate lifetime</dt><dd>{authority.value.Config.LeafCertTTL.replace(/(\d+h)0m0s$/, '$1')}</dd>{/if}
+                {#if typeof authority.value.Config.LeafCertTTL === 'string'}<dt>Service certificate lifetime</dt><dd>{authority.value.Config.LeafCertTTL.replace(/(\d+h)0m0s$/, '$1')}</dd>{/if}
               {/if}
               <dt>Rotate the root CA</dt>
               <dd>

@@ -26,7 +26,7 @@
   const hasWildcard = $derived([source, destination].some(isWildcard));
 
   /** The intention is between exactly these two. */
-  const isExact = $derived(decision.by?.SourceName === fold(source) && decision.by.DestinationName === fold(destination));
+  const isExact = $derived(!!decision.by && fold(decision.by.SourceName) === fold(source) && fold(decision.by.DestinationName) === fold(destination));
 
   async function decide(action: Action) {
     const pair = path`source=${source}&destination=${destination}`;

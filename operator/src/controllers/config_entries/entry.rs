@@ -175,6 +175,7 @@ pub fn normal(entry: &Entry) -> Entry {
         Entry::Config(entry) => entry.set_indexes(0, 0),
     }
     if let Entry::Config(ConfigEntry::ServiceIntentions(intentions)) = &mut entry {
+        intentions.fold_names();
         intentions.sources.sort_by(|a, b| a.name.cmp(&b.name));
         for source in &mut intentions.sources {
             source.precedence = 0;

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::{
     BOUND_API_GATEWAY, GLOBAL, InvalidEntry, MESH, PROXY_DEFAULTS,
-    kinds::{self, Field, HEAD, TAIL, Type},
+    kinds::{self, Field, HEAD, TAIL, Type, valid_values},
     schema::{empty_status, encode_float, is_empty, is_omitted},
     text,
 };
@@ -27,6 +27,7 @@ const MAX_UNKNOWN_KEYS: usize = 100;
 pub(super) fn normalize(document: Value) -> Result<Value, InvalidEntry> {
     let reject = |text: &str| Err(InvalidEntry::Document(text.to_owned()));
     let mut members = block("", document)?;
+    members.retain(|_, value| !value.is_null());
     let key = members.keys().find(|key| same_key(key, "Kind")).cloned();
     let kind = match key.and_then(|key| members.shift_remove(&key)) {
         Some(Value::String(kind)) => kind,
@@ -43,7 +44,7 @@ pub(super) fn normalize(document: Value) -> Result<Value, InvalidEntry> {
     if kind.name == BOUND_API_GATEWAY {
         return Err(InvalidEntry::Controlled);
     }
-    let mut reader = Reader::default();
+    let mut reader = Reader { skips_nulls: true, ..Reader::default() };
     let fields = reader.object("", &[HEAD, kind.fields, TAIL], Value::Object(members))?;
     reader.finish()?;
     let mut entry = Map::new();
@@ -88,9 +89,16 @@ fn set_fixed_name(kind: &str, entry: &mut Value) -> Result<(), InvalidEntry> {
 struct Reader {
     /// The paths of unknown keys.
     unknown: Vec<String>,
+    /// Whether a null list item, map value or unknown key counts as absent. This is off for
+    /// standalone permissions: a stored permission that is invalid must keep denying requests.
+    skips_nulls: bool,
 }
 
 impl Reader {
+    fn is_absent(&self, value: &Value) -> bool {
+        self.skips_nulls && value.is_null()
+    }
+
     fn note_unknown(&mut self, path: &str, key: &str) {
         if self.unknown.len() < MAX_UNKNOWN_KEYS {
             self.unknown.push(join(path, key));
@@ -128,6 +136,7 @@ impl Reader {
         let mut given = vec![Value::Null; fields.len()];
         for (key, value) in block(path, value)? {
             match fields.iter().position(|field| same_key(field.name, &key)) {
+                _ if self.is_absent(&value) => {}
                 // A second spelling of a key is rejected, because one value would be lost.
                 Some(field) if given[field].is_null() => given[field] = value,
                 Some(_) => self.note_unknown(path, &key),
@@ -154,7 +163,7 @@ impl Reader {
             Type::OneOf(known, message) => {
                 let text = string(path, value)?;
                 if !text.is_empty() && !known.iter().any(|known| *known == text) {
-                    return Err(rule_error(message, path, &text));
+                    return Err(keyword_error(message, path, &text, known));
                 }
                 text.into()
             }
@@ -184,15 +193,19 @@ impl Reader {
                 };
                 let mut read = Vec::with_capacity(items.len());
                 for (number, item) in items.into_iter().enumerate() {
-                    read.push(self.value(&format!("{path}[{number}]"), of, item)?);
+                    if !self.is_absent(&item) {
+                        read.push(self.value(&format!("{path}[{number}]"), of, item)?);
+                    }
                 }
                 if read.is_empty() { Value::Null } else { read.into() }
             }
             Type::Map(of) => {
                 let mut read = Map::new();
                 for (key, value) in members(path, value)? {
-                    let value = self.value(&join(path, &key), of, value)?;
-                    read.insert(key, value);
+                    if !self.is_absent(&value) {
+                        let value = self.value(&join(path, &key), of, value)?;
+                        read.insert(key, value);
+                    }
                 }
                 if read.is_empty() { Value::Null } else { read.into() }
             }
@@ -322,6 +335,14 @@ fn join(path: &str, key: &str) -> String {
 
 fn rule_error(message: &str, path: &str, value: &str) -> InvalidEntry {
     InvalidEntry::Rule(message.replace("{at}", path).replace("{}", value))
+}
+
+/// Adds the valid values to Consul's message, unless it lists them already.
+fn keyword_error(message: &str, path: &str, value: &str, known: &[&str]) -> InvalidEntry {
+    if known.iter().all(|keyword| message.contains(*keyword)) {
+        return rule_error(message, path, value);
+    }
+    rule_error(&format!("{message}; {}", valid_values(known)), path, value)
 }
 
 fn type_error(path: &str, expected: &str, found: &Value) -> InvalidEntry {

@@ -95,3 +95,8 @@ pub fn find(name: &str) -> Option<&'static Kind> {
 pub fn all() -> &'static [Kind] {
     &KINDS
 }
+
+/// Lists the values of a keyword field for an error message.
+pub(super) fn valid_values(known: &[&str]) -> String {
+    format!("the valid values are {}", known.join(", "))
+}

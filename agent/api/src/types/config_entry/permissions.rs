@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::{
-    IntentionAction, InvalidEntry, ServiceIntentions, SourceIntention,
+    IntentionAction, InvalidEntry, ServiceIntentions, SourceIntention, WrittenForm,
     common::{SAMENESS_GROUP, StringMap},
     kinds::Type::{Dropped, List, OneOf, Refused, Upper},
     rules,
@@ -188,6 +188,7 @@ impl SourceRequest {
             description: self.description,
             legacy_id: self.legacy_id,
             legacy_meta: self.legacy_meta.into_iter().collect(),
+            written: WrittenForm::default(),
         })
     }
 }

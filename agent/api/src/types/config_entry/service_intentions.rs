@@ -1,6 +1,6 @@
 //! The stored form of the `service-intentions` entry.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap, mem};
 
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +57,51 @@ pub struct SourceIntention {
     /// The meta of an intention created through the legacy endpoints.
     #[serde(skip_serializing_if = "is_default")]
     pub legacy_meta: BTreeMap<String, String>,
+    /// Set only in stored entries, never in requests or responses.
+    #[serde(skip_serializing_if = "is_default")]
+    pub written: WrittenForm,
+}
+
+/// The order and letter case in which a client wrote an intention. Stored sources are sorted and in
+/// lower case, but clients such as Terraform compare a response with their request.
+///
+/// INVARIANT: only responses use these fields. They never affect authorization.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct WrittenForm {
+    /// Orders the sources of one precedence. Sources with equal positions keep the stored order.
+    #[serde(skip_serializing_if = "is_default")]
+    pub position: u32,
+    /// The source's name if it has upper-case letters, or else empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub source: String,
+    /// The destination's name if it has upper-case letters, or else empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub destination: String,
+}
+
+impl WrittenForm {
+    /// Records the letter case of two names. Wildcards always read back in lower case, because
+    /// clients do not recognize `*.Prod` as one.
+    pub fn new(source: &str, destination: &str) -> Self {
+        let spelling = |name: &str| {
+            let has_capitals = name.bytes().any(|byte| byte.is_ascii_uppercase());
+            if has_capitals && !name.contains('*') { name.to_owned() } else { String::new() }
+        };
+        Self { position: 0, source: spelling(source), destination: spelling(destination) }
+    }
+}
+
+impl SourceIntention {
+    /// Returns the source's name in the letter case of the request.
+    pub fn written_name(&self) -> &str {
+        if self.written.source.is_empty() { &self.name } else { &self.written.source }
+    }
+
+    /// Returns the key by which responses sort the sources of an entry.
+    pub fn response_order(&self) -> (Reverse<u32>, u32) {
+        (Reverse(self.precedence), self.written.position)
+    }
 }
 
 /// The `service-intentions` config entry: all sources of one destination.
@@ -80,6 +125,33 @@ pub struct ServiceIntentions {
 }
 
 impl ServiceIntentions {
+    /// Records the order and letter case of a request in [`SourceIntention::written`], and then
+    /// converts the names to lower case.
+    pub fn record_written_form(&mut self) {
+        for (position, source) in (0..).zip(&mut self.sources) {
+            source.written = WrittenForm { position, ..WrittenForm::new(&source.name, &self.name) };
+        }
+        self.fold_names();
+    }
+
+    /// Converts a stored entry to a response, with the order and letter case of the request.
+    pub fn to_written_form(&self) -> Self {
+        let mut entry = self.clone();
+        entry.sources.sort_by_key(SourceIntention::response_order);
+        if let Some(first) = entry.sources.first()
+            && !first.written.destination.is_empty()
+        {
+            entry.name.clone_from(&first.written.destination);
+        }
+        for source in &mut entry.sources {
+            let written = mem::take(&mut source.written);
+            if !written.source.is_empty() {
+                source.name = written.source;
+            }
+        }
+        entry
+    }
+
     /// Converts the destination and source names to ASCII lower case, in which they are stored and
     /// compared. See [`fold`](crate::names::fold).
     pub fn fold_names(&mut self) {

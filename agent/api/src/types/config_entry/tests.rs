@@ -77,6 +77,17 @@ fn normalizes_alternative_spellings() {
 }
 
 #[test]
+fn null_counts_as_absent() {
+    let with_nulls = json!({"kind": null, "Kind": "service-router", "Name": "web", "name": null,
+        "Unknown": null, "Meta": {"a": null},
+        "Routes": [null, {"Match": null, "Destination": {"Service": "a", "Unknown": null}}]});
+    let plain = json!({"Kind": "service-router", "Name": "web",
+        "Routes": [{"Destination": {"Service": "a"}}]});
+    assert_eq!(read(with_nulls), plain);
+    assert!(read_permissions(vec![Value::Null]).is_err());
+}
+
+#[test]
 fn accepts_intentions_as_consul_returns_them() {
     let entry = json!({"Kind": "service-intentions", "Name": "db", "JWT": null, "Hash": 1,
         "Sources": [{"Name": "web", "Action": "allow", "Precedence": 9, "Type": "consul",
@@ -141,7 +152,12 @@ fn rejects_invalid_entries_with_consuls_messages() {
                 json!({"LoadBalancer": {"Policy": "maglev",
                 "HashPolicies": [{"Field": "x", "FieldValue": "y"}]}}),
             ),
-            "Bad LoadBalancer HashPolicy[0]: \"x\" is not a supported field",
+            "Bad LoadBalancer HashPolicy[0]: \"x\" is not a supported field; the valid values are \
+             header, cookie, query_parameter",
+        ),
+        (
+            of("service-defaults", json!({"Mode": "proxy"})),
+            "Invalid proxy mode: \"proxy\"; the valid values are transparent, direct",
         ),
         (
             of("service-resolver", json!({"RequestTimeout": u64::MAX})),

@@ -1,6 +1,6 @@
 //! The config entry kinds and fields that servers store but that have no effect on traffic.
 //!
-//! [`TABLE`] is the source of every warning about them: the response header of a write, `doctor`,
+//! [`TABLE`] is the source of the warnings about them: the response header of a write, `doctor`,
 //! `explain`, the web UI, admission warnings and the CRD status. Implementing a field means
 //! removing it from the table.
 
@@ -87,7 +87,7 @@ pub fn kinds() -> Vec<UnappliedKind> {
 impl ConfigEntry {
     /// Describes the settings that have no effect. Returns `None` if all settings apply.
     pub fn unapplied(&self) -> Option<UnappliedEntry> {
-        let (mut warnings, mut partial) = (Vec::new(), true);
+        let (mut warnings, mut partial) = (self.keyword_warnings(), true);
         for limitation in TABLE {
             let Some(warning) = limitation.warning(self) else { continue };
             partial &= !matches!(limitation.scope, Scope::Kinds(_));
@@ -167,8 +167,11 @@ impl Limitation {
                 .map(Setting::path)
                 .collect(),
             (Scope::ProxyConfigExcept(applied), ConfigEntry::ProxyDefaults(entry)) => {
-                let others = entry.config.keys().filter(|key| !applied.contains(&key.as_str()));
-                others.map(|key| format!("Config.{}", printable(key))).collect()
+                let is_applied =
+                    |key: &str| applied.contains(&key) || key.eq_ignore_ascii_case("protocol");
+                let others =
+                    entry.config.iter().filter(|(key, value)| !is_applied(key) && !value.is_null());
+                others.map(|(key, _)| format!("Config.{}", printable(key))).collect()
             }
             _ => return None,
         };

@@ -101,7 +101,7 @@ async fn entry_names_are_case_insensitive() {
         )
     };
     agent.check("PUT /v1/config", &put("DB", "Web", "deny"), 200, &[], "true").await;
-    let stored = r#"{"Kind":"service-intentions","Name":"db","Sources":[{"Name":"web","Action":"deny","Precedence":9,"Type":"consul"}],"CreateIndex":N,"ModifyIndex":N}"#;
+    let stored = r#"{"Kind":"service-intentions","Name":"DB","Sources":[{"Name":"Web","Action":"deny","Precedence":9,"Type":"consul"}],"CreateIndex":N,"ModifyIndex":N}"#;
     for name in ["db", "DB", "Db"] {
         let get = format!("GET /v1/config/service-intentions/{name}");
         agent.check(&get, "", 200, &[], stored).await;

@@ -63,7 +63,7 @@ async fn ca_config_update_rotates_root_only_for_new_key() {
     }});
     agent.check(&format!("PUT {path}"), &body.to_string(), 200, &[], "").await;
     let after: CaConfiguration = serde_json::from_slice(&agent.get(path).await.body).unwrap();
-    assert_eq!(after.config["LeafCertTTL"], "24h0m0s");
+    assert_eq!(after.config["LeafCertTTL"], "24h");
     assert_eq!(after.state.unwrap()["foo"], "bar");
     assert_eq!(agent.get("/v1/connect/ca/roots").await.json(), roots);
 
@@ -179,10 +179,10 @@ async fn intention_names_are_case_insensitive() {
     let exact = "/v1/connect/intentions/exact";
     let deny = r#"{"Action":"deny"}"#;
     agent.check(&format!("PUT {exact}?source=WEB&destination=Db"), deny, 200, &[], "true").await;
-    assert_eq!(list_intentions(&agent).await, ["web db deny"]);
+    assert_eq!(list_intentions(&agent).await, ["WEB Db deny"]);
     for (source, destination) in [("web", "db"), ("Web", "DB")] {
         let asked = format!("source={source}&destination={destination}");
-        assert_eq!(agent.get(&format!("{exact}?{asked}")).await.json()["SourceName"], "web");
+        assert_eq!(agent.get(&format!("{exact}?{asked}")).await.json()["SourceName"], "WEB");
         let check = format!("GET /v1/connect/intentions/check?{asked}");
         agent.check(&check, "", 200, &[JSON], r#"{"Allowed":false}"#).await;
         for (by, name) in [("source", source), ("destination", destination)] {
@@ -217,10 +217,10 @@ async fn intention_keeps_id_when_name_case_changes() {
     let body = r#"{"SourceName":"Web","DestinationName":"DB","Action":"deny"}"#;
     let created = agent.send("POST /v1/connect/intentions", body).await.json();
     let path = format!("/v1/connect/intentions/{}", created["ID"].as_str().unwrap());
-    assert_eq!(list_intentions(&agent).await, ["web db deny"]);
+    assert_eq!(list_intentions(&agent).await, ["Web DB deny"]);
     let body = r#"{"SourceName":"WEB","DestinationName":"Db","Action":"allow"}"#;
     assert_eq!(agent.send(&format!("PUT {path}"), body).await.status, 200);
-    assert_eq!(list_intentions(&agent).await, ["web db allow"]);
+    assert_eq!(list_intentions(&agent).await, ["WEB Db allow"]);
     assert_eq!(agent.get(&path).await.json()["ID"], created["ID"]);
     agent.check(&format!("DELETE {path}"), "", 200, &[JSON], "true").await;
     assert!(list_intentions(&agent).await.is_empty());

@@ -4,6 +4,7 @@ use lictor_api::types::{
     },
     claim::{ClaimChanges, EndedPod},
     config_entry::ConfigEntry,
+    connect::{BuiltinCaConfig, CaRoot},
     health::{HealthCheck, HealthCheckDefinition},
 };
 use proptest::prelude::*;
@@ -16,8 +17,8 @@ use crate::{
         NAMED_PORTS_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL, TRANSPARENT_PROXY_LEVEL,
         UNIX_SOCKETS_LEVEL,
     },
-    fsm::{ClaimCommand, Command, ConfigEntryCommand, KvCommand, apply},
-    state::Topic,
+    fsm::{CaCommand, ClaimCommand, Command, ConfigEntryCommand, KvCommand, apply},
+    state::{Topic, certificate_authority::PrivateKeyPem},
 };
 
 /// A simulated server, consisting of its state and the index of its last Raft log entry.
@@ -273,6 +274,54 @@ fn required_ext_authz_needs_its_feature_level_but_survives_older_snapshots() {
         assert_eq!(replica.restore("r", &older.state.to_snapshot().unwrap()), Response::Done);
         let restored = replica.state.config_entries.get(kind, name).unwrap();
         assert_eq!(entry_feature_level(restored), REQUIRED_EXT_AUTHZ_LEVEL);
+    }
+}
+
+/// Returns a server that has applied intentions and CA settings, with or without their written
+/// form. Older servers decode both variants to the one without it.
+fn server_with_written_form(feature_level: u32, is_recorded: bool) -> TestServer {
+    let sources = ["Shop", "billing"].map(|name| json!({"Name": name, "Action": "deny"}));
+    let entry = json!({"Kind": "service-intentions", "Name": "db", "Sources": sources});
+    let Ok(ConfigEntry::ServiceIntentions(mut entry)) = ConfigEntry::read(entry) else { panic!() };
+    let mut config = BuiltinCaConfig::default();
+    if is_recorded {
+        entry.record_written_form();
+        config = config.with_written([("LeafCertTTL".to_owned(), json!("72h"))].into());
+    }
+    entry.fold_names();
+    let entry = ConfigEntry::ServiceIntentions(entry);
+    let mut server = TestServer::default();
+    server.state.cluster.feature_level = feature_level;
+    server.apply(Command::ConfigEntry(Box::new(ConfigEntryCommand::Upsert {
+        entry,
+        expected: None,
+    })));
+    let (root, signing_key) = (CaRoot::default(), PrivateKeyPem::default());
+    let initialize = CaCommand::Initialize { cluster_id: String::new(), config, root, signing_key };
+    server.apply(Command::Ca(Box::new(initialize)));
+    server
+}
+
+#[test]
+fn written_form_does_not_change_the_state_of_a_cluster_with_older_servers() {
+    let level = WRITTEN_FORM_LEVEL - 1;
+    let [older, newer] =
+        [false, true].map(|is_recorded| server_with_written_form(level, is_recorded));
+    assert_eq!(newer.state.checksum().unwrap(), older.state.checksum().unwrap());
+}
+
+#[test]
+fn restore_keeps_the_written_form_only_at_its_feature_level() {
+    let bytes = server_with_written_form(WRITTEN_FORM_LEVEL, true).state.to_snapshot().unwrap();
+    for (level, first) in [(WRITTEN_FORM_LEVEL - 1, "billing"), (WRITTEN_FORM_LEVEL, "Shop")] {
+        let mut replica = TestServer::default();
+        replica.state.cluster.feature_level = level;
+        assert_eq!(replica.restore("r", &bytes), Response::Done);
+        let entry = replica.state.config_entries.intentions_for("db").unwrap();
+        assert_eq!(entry.sources[0].name, "billing", "lookups need sorted sources");
+        assert_eq!(entry.to_written_form().sources[0].name, first);
+        let config = &replica.state.ca.as_ref().unwrap().config;
+        assert_eq!(config.written.is_some(), level == WRITTEN_FORM_LEVEL);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Normalizes intentions for storage. In this canonical form, service names are in lower case, each
-//! source service appears once, and sources are sorted by descending precedence.
+//! source service appears once, and sources are sorted by pattern. Servers of all versions
+//! find a source by binary search, so the written order is only a position in each source.
 //!
 //! Logs and snapshots from older versions may contain service names that differ only in case, such
 //! as `web` and `Web`. The intentions for such names are merged.
@@ -9,7 +10,10 @@
 use lictor_api::{
     contract::SOURCE_TYPE_CONSUL,
     namespace::Pattern,
-    types::intention::{IntentionAction, ServiceIntentions, SourceIntention},
+    types::{
+        config_entry::WrittenForm,
+        intention::{IntentionAction, ServiceIntentions, SourceIntention},
+    },
 };
 
 /// Normalizes a `service-intentions` entry. Converts names to lower case, computes the precedence
@@ -35,6 +39,26 @@ pub(crate) fn canonicalize(entry: &mut ServiceIntentions) {
         narrowest_first.then_with(|| permissiveness_rank(a).cmp(&permissiveness_rank(b)))
     });
     entry.sources.dedup_by(|later, first| later.name == first.name);
+    normalize_positions(&mut entry.sources);
+}
+
+/// Renumbers the written positions, so that entries with equal responses are equal. All positions
+/// are 0 if the response has the stored order.
+fn normalize_positions(sources: &mut [SourceIntention]) {
+    if sources.is_sorted_by_key(SourceIntention::response_order) {
+        sources.iter_mut().for_each(|source| source.written.position = 0);
+        return;
+    }
+    let mut ordered: Vec<&mut SourceIntention> = sources.iter_mut().collect();
+    ordered.sort_by_key(|source| source.response_order());
+    for (position, source) in (0..).zip(ordered) {
+        source.written.position = position;
+    }
+}
+
+/// Removes the written order and letter case, which older servers do not store.
+pub(crate) fn clear_written_form(entry: &mut ServiceIntentions) {
+    entry.sources.iter_mut().for_each(|source| source.written = WrittenForm::default());
 }
 
 /// Merges the intentions of `other` into `entry`. The destination names of the two entries differ

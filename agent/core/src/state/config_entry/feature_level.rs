@@ -10,10 +10,10 @@ use lictor_api::{
     },
 };
 
-use super::{ConfigEntries, config_entry_key};
+use super::{ConfigEntries, canonical::clear_written_form, config_entry_key};
 use crate::feature_level::{
     ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL,
-    QUALIFIED_NAMES_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL,
+    QUALIFIED_NAMES_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL, WRITTEN_FORM_LEVEL,
 };
 
 /// Returns the lowest feature level at which servers store and apply every field of the entry.
@@ -56,13 +56,15 @@ impl ConfigEntries {
     /// Clears the fields that servers at `feature_level` cannot store. Only intentions have such
     /// fields, because older servers keep an entry of any other kind verbatim.
     pub(crate) fn clear_unsupported_fields(&mut self, feature_level: u32) {
-        if feature_level >= INTENTION_JWT_LEVEL {
+        if feature_level >= WRITTEN_FORM_LEVEL {
             return;
         }
-        let with_jwt: Vec<_> =
-            self.intentions().filter(|entry| entry.jwt.is_some()).cloned().collect();
-        for mut entry in with_jwt {
-            entry.jwt = None;
+        let intentions: Vec<_> = self.intentions().cloned().collect();
+        for mut entry in intentions {
+            clear_written_form(&mut entry);
+            if feature_level < INTENTION_JWT_LEVEL {
+                entry.jwt = None;
+            }
             let entry = ConfigEntry::ServiceIntentions(entry);
             self.entries.insert(config_entry_key(entry.kind(), entry.name()), Arc::new(entry));
         }

@@ -56,28 +56,37 @@ async fn read<T: Default>(
     cx.read(request, Topic::Roots, |state| state.ca.as_deref().map(show).unwrap_or_default()).await
 }
 
-/// `GET /v1/connect/ca/configuration`. Vault credentials are hidden.
+/// `GET /v1/connect/ca/configuration`: returns the settings as they were written. Vault credentials
+/// are hidden.
 pub(crate) async fn get_ca_configuration(cx: Context, _: Request) -> Result<Response, HttpError> {
     cx.authorize(&Access::Operator { write: false })?;
     let (_, ca) = super::initialized_ca(&cx).await?;
     let state = Some(ca.config.test_state.clone()).filter(|state| !state.is_empty());
-    let shown = BuiltinCaConfig { test_state: BTreeMap::new(), vault: None, ..ca.config.clone() };
-    let vault = ca.config.vault.as_ref().map(|vault| vault.with_hidden_credentials());
-    let provider = if vault.is_some() { VAULT_CA_PROVIDER } else { BUILTIN_CA_PROVIDER };
-    let mut config = BTreeMap::new();
-    for part in [serde_json::to_value(shown), serde_json::to_value(vault)] {
-        if let Value::Object(settings) = part.map_err(HttpError::Encode)? {
-            config.extend(settings);
-        }
-    }
+    let provider = if ca.config.vault.is_some() { VAULT_CA_PROVIDER } else { BUILTIN_CA_PROVIDER };
     Response::json(&CaConfiguration {
         provider: provider.to_owned(),
-        config,
+        config: shown_settings(&ca.config)?,
         state,
         force_without_cross_signing: false,
         create_index: ca.create_index,
         modify_index: ca.config_index,
     })
+}
+
+/// Returns the written settings, or the effective settings if an older version stored them.
+fn shown_settings(config: &BuiltinCaConfig) -> Result<BTreeMap<String, Value>, HttpError> {
+    if let Some(written) = &config.written {
+        return Ok(written.clone());
+    }
+    let common = BuiltinCaConfig { test_state: BTreeMap::new(), vault: None, ..config.clone() };
+    let vault = config.vault.as_ref().map(|vault| vault.with_hidden_credentials());
+    let mut shown = BTreeMap::new();
+    for part in [serde_json::to_value(common), serde_json::to_value(vault)] {
+        if let Value::Object(settings) = part.map_err(HttpError::Encode)? {
+            shown.extend(settings);
+        }
+    }
+    Ok(shown)
 }
 
 /// `PUT /v1/connect/ca/configuration`: updates the CA settings. A new `PrivateKey`, provider or
@@ -86,22 +95,24 @@ pub(crate) async fn configure(cx: Context, request: Request) -> Result<Response,
     cx.authorize(&Access::Operator { write: true })?;
     let wanted: CaConfiguration = request.decode()?;
     let (authority, old) = super::initialized_ca(&cx).await?;
-    let mut given = Map::from_iter(wanted.config);
+    check_unique_settings(&wanted.config)?;
+    let old_settings = shown_settings(&old.config)?;
+    let mut given = Map::from_iter(wanted.config.clone());
     let vault = take_vault_settings(&wanted.provider, &mut given, &old)?;
     let mut settings = Map::new();
     let (mut key, mut root) = (None, None);
     for (name, value) in given {
         let is = |known: &str| wire::same_key(&name, known);
         if is("PrivateKey") {
-            key = non_empty_string(value);
+            key = non_empty_string(value).or(key);
         } else if is("RootCert") {
-            root = non_empty_string(value);
-        } else if is("RotationPeriod") && value == old.config.rotation_period.to_string() {
+            root = non_empty_string(value).or(root);
+        } else if is("RotationPeriod") && old_settings.get(&name) == Some(&value) {
             // A snapshot of an old Consul has this setting, and clients write it back unchanged.
         } else if let Some(fixed) = FIXED_CA_SETTINGS.iter().find(|(known, ..)| is(known)) {
             check_fixed_setting(fixed, &value)?;
-        } else if is("Vault") {
-            // This field of the stored configuration is not part of the API.
+        } else if is("Vault") || is("Written") {
+            // These fields of the stored configuration are not part of the API.
             return Err(HttpError::Decode(wire::DecodeError::UnknownField(name)));
         } else if !is("SkipValidate") {
             settings.insert(name, value);
@@ -113,9 +124,26 @@ pub(crate) async fn configure(cx: Context, request: Request) -> Result<Response,
         return Err(CaError::Config("ClusterID cannot be changed".to_owned()).into());
     }
     let config = BuiltinCaConfig { cluster_id: old.config.cluster_id.clone(), vault, ..config };
+    let config = config.with_written(wanted.config);
     let force = wanted.force_without_cross_signing;
     authority.update_ca_config(config, key.as_deref(), root.as_deref(), force).await?;
     Ok(Response::empty(StatusCode::OK))
+}
+
+/// Rejects two spellings of one setting with different values. Only one would take effect, but the
+/// response would show both.
+fn check_unique_settings(settings: &BTreeMap<String, Value>) -> Result<(), CaError> {
+    let mut seen = BTreeMap::new();
+    for (name, value) in settings.iter().filter(|(_, value)| !value.is_null() && **value != "") {
+        let key = name.replace('_', "").to_ascii_lowercase();
+        if let Some((other, other_value)) = seen.insert(key, (name, value))
+            && other_value != value
+        {
+            let problem = format!("{other:?} and {name:?} are the same setting; remove one");
+            return Err(CaError::Config(problem));
+        }
+    }
+    Ok(())
 }
 
 /// Removes the Vault settings from `settings` and returns them, if `provider` selects Vault.

@@ -18,7 +18,8 @@ use lictor_api::{
     query::QueryMeta,
     types::{
         config_entry::{
-            InvalidEntry, JWT_PROVIDER, JwtRequirement, MESH, SERVICE_INTENTIONS, read_permissions,
+            InvalidEntry, JWT_PROVIDER, JwtRequirement, MESH, SERVICE_INTENTIONS, WrittenForm,
+            read_permissions,
         },
         intention::{Intention, ServiceIntentions, SourceIntention},
     },
@@ -194,8 +195,8 @@ async fn check_request_allowed(
 pub(crate) async fn get_by_id(cx: Context, request: Request) -> Result<Response, HttpError> {
     let id = intention_id_in_path(&request)?;
     let (meta, found) = read(&cx, &request, |state| intention::by_id(state, id)).await?;
-    if let Some(Intention { destination_name: destination, .. }) = &found {
-        cx.authorize(&Access::Intention { destination, write: false })?;
+    if let Some(Intention { destination_name, .. }) = &found {
+        cx.authorize(&Access::Intention { destination: &fold(destination_name), write: false })?;
     }
     respond_with_intention((meta, found))
 }
@@ -205,7 +206,7 @@ pub(crate) async fn put_by_id(cx: Context, request: Request) -> Result<Response,
     let id = intention_id_in_path(&request)?;
     let wanted = decode(&cx, &request)?;
     let old = require_intention(&cx, id).await?;
-    if old.destination_name != fold(&wanted.destination_name) {
+    if !old.destination_name.eq_ignore_ascii_case(&wanted.destination_name) {
         return Err(HttpError::IntentionDestination);
     }
     // The upsert also removes the previous intention with this ID.
@@ -216,7 +217,7 @@ pub(crate) async fn put_by_id(cx: Context, request: Request) -> Result<Response,
 /// `DELETE /v1/connect/intentions/:id`.
 pub(crate) async fn delete_by_id(cx: Context, request: Request) -> Result<Response, HttpError> {
     let old = require_intention(&cx, intention_id_in_path(&request)?).await?;
-    delete(&cx, &old.source_name, &old.destination_name).await?;
+    delete(&cx, &old.source_name, &fold(&old.destination_name)).await?;
     Response::json(&true)
 }
 
@@ -278,6 +279,7 @@ async fn upsert(cx: &Context, wanted: Intention) -> Result<(), HttpError> {
         description: wanted.description,
         legacy_id: wanted.id,
         legacy_meta: wanted.meta,
+        written: WrittenForm::new(&wanted.source_name, &wanted.destination_name),
     };
     let destination = fold(&wanted.destination_name).into_owned();
     let entry = ServiceIntentions {

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use super::{Checked, count_non_empty, reject_if, requests::check_route_match};
 use crate::types::config_entry::{
     HashPolicy, LoadBalancer, ResolverFailover, ResolverRedirect, ServiceResolver, ServiceRoute,
-    ServiceRouter, ServiceSplitter,
+    ServiceRouter, ServiceSplitter, kinds::valid_values,
 };
 
 /// Maximum length of a subset name, which must fit in a DNS label.
 const MAX_SUBSET_BYTES: usize = 63;
+const HASH_FIELDS: [&str; 3] = ["header", "cookie", "query_parameter"];
 const RETRY_CONDITIONS: [&str; 12] = [
     "5xx",
     "gateway-error",
@@ -44,7 +45,10 @@ fn check_route(route: &ServiceRoute) -> Checked {
     )?;
     let mut conditions = destination.retry_on.iter();
     match conditions.find(|condition| !RETRY_CONDITIONS.contains(&condition.as_str())) {
-        Some(condition) => Err(format!("contains an invalid retry condition: {condition:?}")),
+        Some(condition) => Err(format!(
+            "contains an invalid retry condition: {condition:?}; {}",
+            valid_values(&RETRY_CONDITIONS)
+        )),
         None => Ok(()),
     }
 }
@@ -200,8 +204,8 @@ fn check_load_balancer(balancer: &LoadBalancer) -> Checked {
 fn check_hash_policy(hash: &HashPolicy) -> Checked {
     let field = hash.field.as_str();
     let (has_field, has_value) = (!field.is_empty(), !hash.field_value.is_empty());
-    if !matches!(field, "" | "header" | "cookie" | "query_parameter") {
-        return Err(format!("{field:?} is not a supported field"));
+    if has_field && !HASH_FIELDS.contains(&field) {
+        return Err(format!("{field:?} is not a supported field; {}", valid_values(&HASH_FIELDS)));
     }
     if hash.source_ip {
         reject_if(

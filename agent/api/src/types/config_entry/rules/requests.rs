@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{Checked, count_non_empty, reject_if};
-use crate::types::config_entry::{HttpMatch, HttpPermission, HttpRouteMatch, HttpValueMatch};
+use crate::types::config_entry::{
+    HttpMatch, HttpPermission, HttpRouteMatch, HttpValueMatch, kinds::valid_values,
+};
 
 const METHODS: [&str; 9] =
     ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE"];
@@ -59,7 +61,10 @@ fn check_methods(methods: &[String]) -> Checked {
     let mut seen = BTreeSet::new();
     for method in methods {
         if !METHODS.contains(&method.as_str()) {
-            return Err(format!("Methods contains an invalid method {method:?}"));
+            return Err(format!(
+                "Methods contains an invalid method {method:?}; {}",
+                valid_values(&METHODS)
+            ));
         }
         if !seen.insert(method) {
             return Err(format!("Methods contains {method:?} more than once"));
@@ -72,7 +77,10 @@ fn check_methods(methods: &[String]) -> Checked {
 pub(super) fn check_gateway_match(conditions: &HttpMatch) -> Checked {
     let method = conditions.method.as_str();
     if !method.is_empty() && !METHODS.contains(&method) {
-        return Err(format!("Method contains an invalid method {method:?}"));
+        return Err(format!(
+            "Method contains an invalid method {method:?}; {}",
+            valid_values(&METHODS)
+        ));
     }
     check_value_matches("Query", &conditions.query, &["present", "exact"])?;
     check_value_matches("Headers", &conditions.headers, &["present", "exact", "prefix", "suffix"])?;
