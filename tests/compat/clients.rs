@@ -47,9 +47,7 @@ fn npm_consul_package_works() {
 #[test]
 #[ignore = "needs go and a download of consul-template"]
 fn consul_template_updates_file() {
-    tools::require(&["go"]);
-    let install = "GOBIN=$PWD go install github.com/hashicorp/consul-template@v0.41.1";
-    let program = installed("consul-template-0.41.1", install);
+    let program = crate::template::consul_template();
     let agent = Agent::dev(json!({}));
     let (template, file) = (agent.dir().join("list.ctmpl"), agent.dir().join("list"));
     let text = concat!(
@@ -57,7 +55,7 @@ fn consul_template_updates_file() {
         r#"{{ keyOrDefault "color" "red" }}"#,
     );
     fs::write(&template, text).unwrap();
-    let mut command = Command::new(program.join("consul-template"));
+    let mut command = Command::new(program);
     command.arg(format!("-consul-addr=127.0.0.1:{}", agent.ports.http));
     command.arg(format!("-template={}:{}", template.display(), file.display()));
     let _template = Process::start(&mut command, &agent.dir().join("template.log"));

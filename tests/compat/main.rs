@@ -15,6 +15,7 @@ mod prometheus;
 mod proxy;
 mod rust_client;
 mod shipped;
+mod template;
 
 use std::{fs, path::Path, process::Command};
 
