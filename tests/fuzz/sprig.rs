@@ -1,7 +1,6 @@
 //! Fuzz target for the parsers behind the Sprig template functions.
 
-use lictor_template::{Query, Source, Template};
-use serde_json::Value;
+use lictor_template::{Query, Source, Template, Value};
 
 /// Passes the two halves of the input to a template as the variables `first` and `second`.
 struct Halves<'a>(&'a str, &'a str);

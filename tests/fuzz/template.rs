@@ -1,26 +1,27 @@
 //! Fuzz targets for the templates of `lictor template` and for address templates.
 
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 use lictor_template::{
-    InterfaceAddress, Kind, Query, Rendering, Source, Template, bytes_to_text,
+    InterfaceAddress, Kind, Query, Rendering, Source, Template, Value, bytes_to_text,
     render_address_template, text_to_bytes,
 };
-use serde_json::{Value, json};
 
 /// A mock agent that returns the same instances for every service, and no other data.
 struct MockAgent;
 
-static SAMPLE_SERVICE_INSTANCES: LazyLock<Value> = LazyLock::new(|| {
-    json!([
-        {"Name": "web", "Address": "192.0.2.1", "Port": 80, "Tags": ["a", "b"], "Meta": {}},
-        {"Name": "web", "Address": "192.0.2.2", "Port": 81, "Tags": [], "Meta": {"weight": "1"}},
-    ])
-});
+const INSTANCES: &[u8] = br#"[
+    {"Service": {"Service": "web", "Address": "192.0.2.1", "Port": 80, "Tags": ["a", "b"]}},
+    {"Service": {"Service": "web", "Address": "192.0.2.2", "Port": 81, "Meta": {"weight": "1"}}}
+]"#;
 
 impl Source for MockAgent {
     fn query_result(&self, query: &Query) -> Option<&Value> {
-        (query.kind == Kind::Service).then(|| &*SAMPLE_SERVICE_INSTANCES)
+        static RESULT: OnceLock<Value> = OnceLock::new();
+        // The result is stored once, so it must not depend on the query's health states.
+        let is_passing_only = query.request().1.contains(&("passing", ""));
+        let read = || query.read(INSTANCES).expect("the instances are valid");
+        (query.kind == Kind::Service && is_passing_only).then(|| RESULT.get_or_init(read))
     }
 
     fn variable(&self, name: &str) -> Option<String> {

@@ -70,6 +70,7 @@ impl Conversion {
         let SavedCa { config, roots, keys } = mem::take(&mut self.ca);
         let active = roots.iter().map(|(root, _)| root).find(|root| root.active);
         let (Some(mut saved), Some(active)) = (config, active) else { return };
+        let mut written = saved.config.clone();
         let signer = match saved.provider.as_str() {
             "consul" => find_root_key(&saved.cluster_id, active, &keys).map(|key| (key, None)),
             // The leader requests an intermediate from Vault when it finds no key.
@@ -85,9 +86,13 @@ impl Conversion {
                 return self.report.warn(CA_ROOT, outcome, &problem);
             }
         };
+        let others: Vec<String> = saved.config.keys().cloned().collect();
+        self.retain_supported_settings(&mut saved.config);
+        written.retain(|name, _| saved.config.contains_key(name) || !others.contains(name));
+        let common = wire::from_value_weakly(Value::Object(saved.config)).unwrap_or_default();
         let mut ca = CertificateAuthority {
             cluster_id: saved.cluster_id,
-            config: BuiltinCaConfig { vault, ..self.convert_ca_settings(saved.config) },
+            config: BuiltinCaConfig { vault, ..common }.with_written(written.into_iter().collect()),
             signing_key,
             create_index: saved.create_index,
             config_index: saved.modify_index,
@@ -119,8 +124,8 @@ impl Conversion {
         }
     }
 
-    /// Converts the settings that all providers share, and reports the others by name.
-    fn convert_ca_settings(&mut self, mut settings: Map<String, Value>) -> BuiltinCaConfig {
+    /// Keeps the settings that all providers share, and reports the others by name.
+    fn retain_supported_settings(&mut self, settings: &mut Map<String, Value>) {
         settings.retain(|name, value| {
             if KEY_SETTINGS.iter().any(|known| wire::same_key(known, name)) {
                 return false;
@@ -132,7 +137,6 @@ impl Conversion {
             }
             is_supported
         });
-        wire::from_value_weakly(Value::Object(settings)).unwrap_or_default()
     }
 }
 

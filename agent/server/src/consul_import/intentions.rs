@@ -89,6 +89,7 @@ impl Conversion {
                 }
             }
         }
+        entry.record_written_form();
         (!entry.sources.is_empty()).then_some(ConfigEntry::ServiceIntentions(entry))
     }
 
@@ -127,6 +128,7 @@ impl Conversion {
                 ..SourceIntention::default()
             });
         }
+        entries.values_mut().for_each(ServiceIntentions::record_written_form);
         let entries = entries.into_values().map(ConfigEntry::ServiceIntentions);
         self.tables.config_entries.extend(entries.map(Arc::new));
     }

@@ -89,16 +89,12 @@ fn set_fixed_name(kind: &str, entry: &mut Value) -> Result<(), InvalidEntry> {
 struct Reader {
     /// The paths of unknown keys.
     unknown: Vec<String>,
-    /// Whether a null list item, map value or unknown key counts as absent. This is off for
+    /// Whether an unknown key with a null value counts as absent. This is off for
     /// standalone permissions: a stored permission that is invalid must keep denying requests.
     skips_nulls: bool,
 }
 
 impl Reader {
-    fn is_absent(&self, value: &Value) -> bool {
-        self.skips_nulls && value.is_null()
-    }
-
     fn note_unknown(&mut self, path: &str, key: &str) {
         if self.unknown.len() < MAX_UNKNOWN_KEYS {
             self.unknown.push(join(path, key));
@@ -136,7 +132,7 @@ impl Reader {
         let mut given = vec![Value::Null; fields.len()];
         for (key, value) in block(path, value)? {
             match fields.iter().position(|field| same_key(field.name, &key)) {
-                _ if self.is_absent(&value) => {}
+                _ if self.skips_nulls && value.is_null() => {}
                 // A second spelling of a key is rejected, because one value would be lost.
                 Some(field) if given[field].is_null() => given[field] = value,
                 Some(_) => self.note_unknown(path, &key),
@@ -193,19 +189,15 @@ impl Reader {
                 };
                 let mut read = Vec::with_capacity(items.len());
                 for (number, item) in items.into_iter().enumerate() {
-                    if !self.is_absent(&item) {
-                        read.push(self.value(&format!("{path}[{number}]"), of, item)?);
-                    }
+                    read.push(self.value(&format!("{path}[{number}]"), of, item)?);
                 }
                 if read.is_empty() { Value::Null } else { read.into() }
             }
             Type::Map(of) => {
                 let mut read = Map::new();
                 for (key, value) in members(path, value)? {
-                    if !self.is_absent(&value) {
-                        let value = self.value(&join(path, &key), of, value)?;
-                        read.insert(key, value);
-                    }
+                    let value = self.value(&join(path, &key), of, value)?;
+                    read.insert(key, value);
                 }
                 if read.is_empty() { Value::Null } else { read.into() }
             }

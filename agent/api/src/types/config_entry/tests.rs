@@ -79,12 +79,17 @@ fn normalizes_alternative_spellings() {
 #[test]
 fn null_counts_as_absent() {
     let with_nulls = json!({"kind": null, "Kind": "service-router", "Name": "web", "name": null,
-        "Unknown": null, "Meta": {"a": null},
-        "Routes": [null, {"Match": null, "Destination": {"Service": "a", "Unknown": null}}]});
+        "Unknown": null,
+        "Routes": [{"Match": null, "Destination": {"Service": "a", "Unknown": null}}]});
     let plain = json!({"Kind": "service-router", "Name": "web",
         "Routes": [{"Destination": {"Service": "a"}}]});
     assert_eq!(read(with_nulls), plain);
     assert!(read_permissions(vec![Value::Null]).is_err());
+    // Without the null item, the permission would allow every method.
+    let permission = json!({"Action": "allow", "HTTP": {"PathPrefix": "/", "Methods": [null]}});
+    let entry = json!({"Kind": "service-intentions", "Name": "db",
+        "Sources": [{"Name": "web", "Permissions": [permission]}]});
+    assert!(ConfigEntry::read(entry).is_err());
 }
 
 #[test]
