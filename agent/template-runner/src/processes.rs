@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use lictor_api::{GoDuration, client::Token};
+use lictor_cli_base::child::Child;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, timeout};
 
@@ -18,7 +19,6 @@ use super::{
     format_error,
     schema::ExecBlock,
 };
-use crate::child::Child;
 
 /// Default timeout of a template's command. COMPAT: matches consul-template.
 const COMMAND_TIMEOUT: GoDuration = GoDuration::from_secs(30);

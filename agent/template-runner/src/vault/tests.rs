@@ -7,7 +7,7 @@ use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use serde_json::json;
 
 use super::*;
-use crate::template::{
+use crate::{
     format_error,
     tests::{load_config, read, run_until_file_contains, runner},
 };

@@ -24,7 +24,7 @@ pub fn render_address(template: &str) -> Result<String, String> {
 }
 
 /// Lists all IP addresses in Go's order: by interface index, with IPv4 before IPv6.
-pub(crate) fn local_addresses() -> Vec<InterfaceAddress> {
+pub fn local_addresses() -> Vec<InterfaceAddress> {
     let default = default_interface();
     let addresses = getifaddrs().into_iter().flatten().filter_map(|entry| {
         let (address, mask) = (entry.address.as_ref()?, entry.netmask.as_ref()?);

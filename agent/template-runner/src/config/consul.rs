@@ -9,7 +9,7 @@ use lictor_api::{
 };
 
 use super::VariableLookup;
-use crate::template::schema::{BasicAuthBlock, ConsulBlock, SslBlock, non_empty};
+use crate::schema::{BasicAuthBlock, ConsulBlock, SslBlock, non_empty};
 
 /// Applies the block on top of the `CONSUL_*` environment variables.
 pub(super) fn client_config(

@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, bail, ensure};
+use lictor_cli_base::output;
 use lictor_template::{Kind, Options, Query, Source, Template, bytes_to_text, text_to_bytes};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -18,7 +19,6 @@ use super::{
     config::TemplateConfig, file, format_error, local_host::LocalHost, queries::QueryCache,
     schema::TemplateBlock,
 };
-use crate::output;
 
 /// Delay before retrying a failed file write.
 const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(10);

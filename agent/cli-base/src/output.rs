@@ -170,7 +170,7 @@ pub fn print_table(rows: &[Vec<String>]) {
 }
 
 /// Formats rows for [`print_table`], one line per row.
-pub(crate) fn render_table(rows: &[Vec<String>]) -> String {
+pub fn render_table(rows: &[Vec<String>]) -> String {
     let escape = |row: &Vec<String>| row.iter().map(|value| escape_cell(value)).collect();
     let rows: Vec<Vec<String>> = rows.iter().map(escape).collect();
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);

@@ -1,6 +1,6 @@
 //! Finds the consul-template settings that are accepted but have no effect.
 
-use crate::template::schema::{ConfigFile, DeduplicateBlock, ExecBlock, VaultBlock};
+use crate::schema::{ConfigFile, DeduplicateBlock, ExecBlock, VaultBlock};
 
 /// Returns one message for each key in `file` that has no effect.
 pub(super) fn ineffective_settings(file: &ConfigFile) -> Vec<String> {

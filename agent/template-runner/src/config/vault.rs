@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 use lictor_api::{GoDuration, Secret, go::parse_bool, text_file::decode_token};
 
 use super::VariableLookup;
-use crate::template::{
+use crate::{
     retry::RetryPolicy,
     schema::{SslBlock, VaultBlock, non_empty},
 };

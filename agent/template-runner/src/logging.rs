@@ -7,12 +7,12 @@ use std::{
 };
 
 use anyhow::Context;
+use lictor_cli_base::log_level;
 use lictor_config::{build::syslog_facility, runtime::LogRotation};
 use lictor_runtime::log::{Format, LogHandle, start_monitored};
 use lictor_telemetry::log::{file_output, filter, reopen, syslog_output};
 
 use super::schema::{LogFileBlock, SyslogBlock, non_empty};
-use crate::log_level;
 
 /// COMPAT: the default name in syslog messages and of the log file.
 const PROGRAM_NAME: &str = "consul-template";

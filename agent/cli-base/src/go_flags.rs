@@ -26,7 +26,7 @@ use clap::{
 };
 use lictor_api::error::refusal;
 
-use super::{help, output};
+use super::output;
 
 /// A failure to parse a command's flags. Messages match Go's `flag` package where it has an
 /// equivalent.
@@ -66,7 +66,7 @@ impl FlagError {
             output::print_text(&error.render().to_string());
             return ExitCode::SUCCESS;
         }
-        help::print_error(&format!("{self}\n\nTry 'lictor {command_path} -h'."));
+        output::print_error_line(format!("{self}\n\nTry 'lictor {command_path} -h'."));
         code
     }
 }

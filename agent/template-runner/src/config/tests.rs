@@ -1,7 +1,7 @@
 use std::fs;
 
 use super::*;
-use crate::template::{
+use crate::{
     schema::SignalSetting,
     tests::{directory_with_files, load_config},
 };

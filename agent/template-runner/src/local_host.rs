@@ -15,6 +15,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
+use lictor_cli_base::{interfaces, output};
 use lictor_template::{FileWrite, Host, InterfaceAddress, MAX_PLUGIN_OUTPUT_BYTES, PLUGIN_TIMEOUT};
 use nix::{
     fcntl::OFlag,
@@ -23,7 +24,6 @@ use nix::{
 };
 
 use super::owner::{group_id, user_id};
-use crate::output;
 
 /// Number of characters of a failed plugin's standard error that the error message quotes.
 const MAX_QUOTED_ERROR_CHARS: usize = 1000;
@@ -45,7 +45,7 @@ impl Host for LocalHost {
     }
 
     fn interface_addresses(&self) -> Vec<InterfaceAddress> {
-        crate::interfaces::local_addresses()
+        interfaces::local_addresses()
     }
 
     fn print_debug_output(&self, bytes: &[u8]) {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::session::{VaultSession, lifetime_from_seconds, renewal_delay};
-use crate::template::{config::VaultSettings, retry::FetchFailure};
+use crate::{config::VaultSettings, retry::FetchFailure};
 
 /// A lease that cannot be extended is replaced when this fraction of its first lifetime remains.
 /// That leaves the application time to switch to the new secret.

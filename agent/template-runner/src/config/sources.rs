@@ -11,7 +11,7 @@ use anyhow::{Context, anyhow, ensure};
 use lictor_config::files;
 
 use super::VariableLookup;
-use crate::template::{
+use crate::{
     flags::TemplateCommand,
     schema::{ConfigFile, decode_document},
 };

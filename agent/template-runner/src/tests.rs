@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
+use lictor_cli_base::go_flags::parse;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::go_flags::parse;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 

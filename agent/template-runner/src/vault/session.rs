@@ -10,7 +10,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::template::{
+use crate::{
     config::{VaultCredential, VaultSettings},
     format_error,
     retry::FetchFailure,
