@@ -9,7 +9,7 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, LazyLock},
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -21,8 +21,11 @@ use hyper_util::{
     client::legacy::connect::{Connected, Connection},
     rt::TokioIo,
 };
-use rustls::ClientConfig;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
+use rustls::{
+    ClientConfig,
+    client::danger::{ServerCertVerified, ServerCertVerifier},
+};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject};
 use tokio::{
     io::ReadBuf,
     net::{TcpStream, UnixStream},
@@ -54,7 +57,8 @@ pub(super) fn connector(config: &Config) -> Result<(Connector, String), ConfigEr
     if uri.host().is_none_or(str::is_empty) {
         return Err(ConfigError::Address(config.address.clone()));
     }
-    let builder = HttpsConnectorBuilder::new().with_tls_config(tls(config)?).https_or_http();
+    let tls_config = tls(config, scheme == "https")?;
+    let builder = HttpsConnectorBuilder::new().with_tls_config(tls_config).https_or_http();
     let dial = Dialer { socket };
     let connector = match &config.tls_server_name {
         None => builder.enable_http1().wrap_connector(dial),
@@ -278,12 +282,16 @@ impl Write for Stream {
 }
 
 /// Builds the TLS configuration. The system roots are used if no CA is configured.
-fn tls(config: &Config) -> Result<ClientConfig, ConfigError> {
+fn tls(config: &Config, is_https: bool) -> Result<ClientConfig, ConfigError> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| ConfigError::Tls(error.to_string()))?;
     let builder = if config.tls_skip_verify {
         builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer))
+    } else if config.ca_file.is_none() && config.ca_path.is_none() && config.ca_pem.is_none() {
+        builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(SystemVerifier::new(is_https)))
     } else {
         builder
             .dangerous()
@@ -299,7 +307,45 @@ fn tls(config: &Config) -> Result<ClientConfig, ConfigError> {
     Ok(builder.with_client_cert_resolver(own))
 }
 
-/// Loads the configured CA certificates, or the system roots if none are configured.
+/// Verifies servers with the system roots.
+#[derive(Debug)]
+struct SystemVerifier(LazyLock<ServerVerifier>);
+
+impl SystemVerifier {
+    /// Reading the roots takes as long as all other work of a short command. A client with an HTTP
+    /// address therefore reads them only if it follows a redirect to HTTPS.
+    fn new(is_https: bool) -> Self {
+        let verifier = Self(LazyLock::new(Self::load));
+        if is_https {
+            LazyLock::force(&verifier.0);
+        }
+        verifier
+    }
+
+    /// Missing system roots are not an error. Each handshake then fails with an unknown issuer.
+    fn load() -> ServerVerifier {
+        let mut roots = Roots::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        ServerVerifier(roots)
+    }
+}
+
+impl ServerCertVerifier for SystemVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        self.0.verify_server_cert(certificate, intermediates, name, ocsp_response, now)
+    }
+
+    crate::verify_signatures!();
+}
+
+/// Loads the configured CA certificates.
 fn roots(config: &Config) -> Result<Roots, ConfigError> {
     let mut roots = Roots::empty();
     let mut given = Vec::new();
@@ -313,12 +359,6 @@ fn roots(config: &Config) -> Result<Roots, ConfigError> {
     }
     if let Some(pem) = &config.ca_pem {
         given.extend(parse_certificates(Path::new("roots"), pem.as_bytes())?);
-    }
-    if config.ca_file.is_none() && config.ca_path.is_none() && config.ca_pem.is_none() {
-        // Missing system roots are not an error, because plain HTTP works without them.
-        given = rustls_native_certs::load_native_certs().certs;
-        roots.add_parsable_certificates(given);
-        return Ok(roots);
     }
     for certificate in given {
         roots.add(certificate).map_err(|error| ConfigError::Tls(error.to_string()))?;
