@@ -5,6 +5,7 @@
 mod certificate;
 mod kv;
 mod lease;
+mod redaction;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use tokio::time::sleep;
 use super::retry::FetchFailure;
 use certificate::CertificateBundle;
 use lease::Lease;
+use redaction::{hide_write_message, log_warnings};
 pub(super) use session::VaultSession;
 
 /// Shortest time between two fetches of the same secret.
@@ -33,12 +35,31 @@ enum Refresh {
     AtLeaseEnd(Lease),
 }
 
+impl Refresh {
+    async fn wait(self, session: &VaultSession, query: &Query) {
+        match self {
+            Self::After(delay) => sleep(delay.max(MIN_REFRESH_DELAY)).await,
+            Self::AtLeaseEnd(lease) => lease.renew_until_end(session, query).await,
+        }
+    }
+}
+
+/// A result, and what decides when it is replaced.
+struct Fetched {
+    value: Value,
+    refresh: Refresh,
+    /// Whether Vault revokes the result together with the token that requested it.
+    has_lease: bool,
+}
+
 /// Fetches successive results of one Vault query.
 pub(super) struct VaultFetcher {
     session: Arc<VaultSession>,
     request: VaultRequest,
     /// `None` before the first result and after a failure.
     refresh: Option<Refresh>,
+    /// The token that requested the latest result, if that result has a lease.
+    lease_owner: Option<lictor_api::Secret>,
     has_result: bool,
 }
 
@@ -50,24 +71,34 @@ struct VersionedWrite<'a> {
 
 impl VaultFetcher {
     pub(super) fn new(session: Arc<VaultSession>, request: VaultRequest) -> Self {
-        Self { session, request, refresh: None, has_result: false }
+        Self { session, request, refresh: None, lease_owner: None, has_result: false }
     }
 
     /// Waits until the previous result must be replaced, and fetches a new one.
     pub(super) async fn next_result(&mut self, query: &Query) -> Result<Value, FetchFailure> {
-        match self.refresh.take() {
-            Some(Refresh::After(delay)) => sleep(delay.max(MIN_REFRESH_DELAY)).await,
-            Some(Refresh::AtLeaseEnd(lease)) => lease.renew_until_end(&self.session, query).await,
-            None => {}
+        match (self.refresh.take(), self.lease_owner.take()) {
+            (Some(refresh), Some(token)) => tokio::select! {
+                () = refresh.wait(&self.session, query) => {}
+                () = self.session.wait_for_other_token(&token) => {}
+            },
+            (Some(refresh), None) => refresh.wait(&self.session, query).await,
+            (None, _) => {}
         }
         let (value, refresh) = match self.certificate_from_destination().await {
             Some(reused) => reused,
             None => {
                 let client = self.session.client().await?;
-                match self.fetch(&client, &query.name).await {
+                let fetched = match self.fetch(&client, &query.name).await {
                     Ok(fetched) => fetched?,
-                    Err(error) => return Err(self.session.handle_error(&client, error).await),
-                }
+                    Err(mut error) => {
+                        if !self.request.arguments.is_empty() {
+                            error = hide_write_message(error);
+                        }
+                        return Err(self.session.handle_error(&client, error).await);
+                    }
+                };
+                self.lease_owner = fetched.has_lease.then(|| client.token());
+                (fetched.value, fetched.refresh)
             }
         };
         (self.refresh, self.has_result) = (Some(refresh), true);
@@ -93,7 +124,7 @@ impl VaultFetcher {
         &self,
         client: &Client,
         target: &str,
-    ) -> Result<Result<(Value, Refresh), FetchFailure>, lictor_vault::Error> {
+    ) -> Result<Result<Fetched, FetchFailure>, lictor_vault::Error> {
         let (settings, arguments) = (&self.session.settings, &self.request.arguments);
         let (path, parameters) = split_query_string(target);
         let parameters: Vec<(&str, &str)> =
@@ -106,17 +137,19 @@ impl VaultFetcher {
                 let listing = client.list(&path).await?.unwrap_or_default();
                 let mut names = listing.strings("keys");
                 names.sort_unstable();
-                return Ok(Ok((names.into(), Refresh::After(settings.default_lease_duration))));
+                let refresh = Refresh::After(settings.default_lease_duration);
+                return Ok(Ok(Fetched { value: names.into(), refresh, has_lease: false }));
             }
             VaultOperation::IssueCertificate { .. } => {
                 let response = client.write(&path, arguments).await?;
-                log_warnings(&path, &response);
+                log_warnings(&path, &response, !arguments.is_empty());
                 return Ok(self.issued_certificate(&response));
             }
             VaultOperation::Read => {
                 let mount = kv::find_versioned_mount(client, &path, namespace).await?;
                 let path = mount.map_or(path.clone(), |mount| kv::data_path(&mount, &path));
-                let Some(secret) = client.read_with_query(&path, &parameters).await? else {
+                let secret = client.read_including_deleted(&path, &parameters).await?;
+                let Some(secret) = secret.filter(|secret| !kv::is_soft_deleted(secret)) else {
                     let problem = format!("no secret exists at {path} in Vault");
                     return Ok(Err(FetchFailure::temporary(problem)));
                 };
@@ -132,15 +165,16 @@ impl VaultFetcher {
                 }
             }
         };
-        log_warnings(&path, &secret);
+        log_warnings(&path, &secret, !arguments.is_empty());
         let refresh = match Lease::from_secret(&secret) {
             Some(lease) => Refresh::AtLeaseEnd(lease),
             None => Refresh::After(lease::time_until_reread(&secret, settings)),
         };
-        Ok(Ok((values::secret_value(secret), refresh)))
+        let has_lease = !secret.lease_id.is_empty() || secret.auth.is_some();
+        Ok(Ok(Fetched { value: values::secret_value(secret), refresh, has_lease }))
     }
 
-    fn issued_certificate(&self, response: &Secret) -> Result<(Value, Refresh), FetchFailure> {
+    fn issued_certificate(&self, response: &Secret) -> Result<Fetched, FetchFailure> {
         let bundle = CertificateBundle::from_response(response).ok_or_else(|| FetchFailure {
             problem: "the response from Vault does not contain one leaf certificate".to_owned(),
             is_rejection: true,
@@ -153,11 +187,13 @@ impl VaultFetcher {
             let problem = "Vault issued an expired certificate; check the clocks of both machines";
             FetchFailure::temporary(problem.to_owned())
         })?;
-        Ok((bundle.to_value(), Refresh::After(delay)))
+        let has_lease = !response.lease_id.is_empty();
+        Ok(Fetched { value: bundle.to_value(), refresh: Refresh::After(delay), has_lease })
     }
 }
 
-/// Splits `path?name=value&...` and decodes its parts.
+/// Splits `path?name=value&...` and decodes its parts. COMPAT: repeated slashes in the path are
+/// merged, as in Vault's Go client.
 fn split_query_string(target: &str) -> (String, Vec<(String, String)>) {
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -165,11 +201,7 @@ fn split_query_string(target: &str) -> (String, Vec<(String, String)>) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         (decode(name), decode(value))
     });
-    (decode(path), parameters.collect())
-}
-
-fn log_warnings(path: &str, response: &Secret) {
-    for warning in &response.warnings {
-        tracing::warn!(target: "template", path, "warning from Vault: {warning}");
-    }
+    let path = decode(path);
+    let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+    (segments.join("/"), parameters.collect())
 }

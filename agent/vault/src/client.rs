@@ -10,6 +10,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use lictor_api::client::{Transport, TransportError};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::{config::Config, error::Error, secret::Secret};
 
@@ -90,6 +91,22 @@ impl Client {
         }
     }
 
+    /// Like [`Self::read_with_query`], but also returns a deleted or destroyed version of a KV
+    /// secret. Vault sends the metadata of such a version with status 404.
+    pub async fn read_including_deleted(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<Option<Secret>, Error> {
+        let token = self.token();
+        let (request, response) = self.send(Method::GET, path, query, &token, Bytes::new()).await?;
+        if response.status() == StatusCode::NOT_FOUND {
+            let secret = decode_body(response.body()).ok();
+            return Ok(secret.filter(|secret| secret.data.contains_key("metadata")));
+        }
+        decode_response(request, &response, &token).map(Some)
+    }
+
     /// Lists a path. The names are in `strings("keys")`. Returns `None` if there are none.
     pub async fn list(&self, path: &str) -> Result<Option<Secret>, Error> {
         self.read_with_query(path, &[("list", "true")]).await
@@ -126,6 +143,20 @@ impl Client {
         query: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Secret, Error> {
+        let token = self.token();
+        let (request, response) = self.send(method, path, query, &token, body).await?;
+        decode_response(request, &response, &token)
+    }
+
+    /// Returns the description of the request for error messages, and the response.
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        token: &lictor_api::Secret,
+        body: Bytes,
+    ) -> Result<(String, Response<Bytes>), Error> {
         let mut url = self.url(path);
         let request = format!("{method} {url}");
         for (position, (name, value)) in query.iter().enumerate() {
@@ -134,14 +165,13 @@ impl Client {
             url.push('=');
             url.extend(utf8_percent_encode(value, QUERY));
         }
-        let token = self.token();
         // Boxing keeps the futures of the callers small.
-        let exchange = Box::pin(self.follow_redirects(&request, method, url, &token, body));
+        let exchange = Box::pin(self.follow_redirects(&request, method, url, token, body));
         let Ok(response) = tokio::time::timeout(self.timeout, exchange).await else {
             let reason = format!("no response within {:?}", self.timeout);
             return Err(Error::Unreachable { request, reason });
         };
-        decode_response(request, &response?, &token)
+        Ok((request, response?))
     }
 
     async fn follow_redirects(
@@ -218,7 +248,9 @@ fn decode_response(
     token: &lictor_api::Secret,
 ) -> Result<Secret, Error> {
     let (status, body) = (response.status(), response.body());
-    if !status.is_success() {
+    // The health endpoint of a standby reports its role with status 429.
+    let is_standby = status == StatusCode::TOO_MANY_REQUESTS && request.ends_with("/v1/sys/health");
+    if !status.is_success() && !is_standby {
         let message = error_message(status, body, token);
         return Err(Error::Status { request, status: status.as_u16(), message });
     }
@@ -226,10 +258,22 @@ fn decode_response(
         return Ok(Secret::default());
     }
     // serde's own message may quote a secret value, so only the position is reported.
-    serde_json::from_slice(body).map_err(|error| Error::InvalidResponse {
+    decode_body(body).map_err(|error| Error::InvalidResponse {
         request,
         problem: format!("unexpected content at line {}, column {}", error.line(), error.column()),
     })
+}
+
+/// COMPAT: as in Vault's Go client, a body without the envelope becomes the data. `sys/health`
+/// sends such a body.
+fn decode_body(body: &[u8]) -> serde_json::Result<Secret> {
+    let secret: Secret = serde_json::from_slice(body)?;
+    if secret != Secret::default() {
+        return Ok(secret);
+    }
+    let data: Map<String, Value> = serde_json::from_slice(body)?;
+    let is_plain = ["request_id", "data", "errors"].iter().all(|name| !data.contains_key(*name));
+    Ok(if is_plain { Secret { data, ..secret } } else { secret })
 }
 
 /// Returns Vault's error messages on one line. Other bodies are dropped, because a proxy's error

@@ -60,3 +60,21 @@ async fn login_replaces_the_token_without_sending_the_old_one() {
     assert_eq!(client.token().expose(), "new");
     assert!(!vault.requests("PUT auth/cert/login")[0].headers.contains_key("x-vault-token"));
 }
+
+#[tokio::test]
+async fn response_without_envelope_becomes_the_data() {
+    let vault = MockVault::start(|request| match request.line.as_str() {
+        "GET sys/health" => (429, json!({"standby": true})),
+        "GET sys/leader" => (200, json!({"ha_enabled": false})),
+        _ => (200, json!({"request_id": "", "data": null})),
+    })
+    .await;
+    let client = client(&vault.address);
+    for (path, expected) in [
+        ("sys/health", json!({"standby": true})),
+        ("sys/leader", json!({"ha_enabled": false})),
+        ("empty", json!({})),
+    ] {
+        assert_eq!(Value::Object(client.read(path).await.unwrap().unwrap().data), expected);
+    }
+}

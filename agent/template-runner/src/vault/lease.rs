@@ -8,12 +8,9 @@ use lictor_vault::Secret;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::session::{VaultSession, lifetime_from_seconds, renewal_delay};
+use super::session::{VaultSession, lifetime_from_seconds, renewal_delay, replacement_time};
 use crate::{config::VaultSettings, retry::FetchFailure};
 
-/// A lease that cannot be extended is replaced when this fraction of its first lifetime remains.
-/// That leaves the application time to switch to the new secret.
-const REPLACEMENT_MARGIN: f64 = 0.15;
 /// Maximum random deviation from `lease_renewal_threshold`, which spreads out the reads of many
 /// machines.
 const THRESHOLD_JITTER: f64 = 0.05;
@@ -50,15 +47,14 @@ impl Lease {
     /// Renews the lease repeatedly. Returns when the secret must be replaced: shortly before the
     /// lease expires, or as soon as Vault rejects a renewal.
     pub(super) async fn renew_until_end(&self, session: &VaultSession, query: &Query) {
-        let margin = self.lifetime.mul_f64(REPLACEMENT_MARGIN);
-        let mut replace_at = self.started + self.lifetime.saturating_sub(margin);
+        let mut replace_at = replacement_time(self.started, self.lifetime, self.lifetime);
         let (mut delay, mut retries) = (renewal_delay(self.lifetime), 0_u32);
         while Instant::now() + delay < replace_at {
             sleep(delay).await;
             match timeout_at(replace_at, self.renew(session)).await {
                 Ok(Ok(granted)) => {
                     tracing::debug!(target: "template", %query, "renewed the lease");
-                    replace_at = Instant::now() + granted.saturating_sub(margin);
+                    replace_at = replacement_time(Instant::now(), granted, self.lifetime);
                     (delay, retries) = (renewal_delay(granted), 0);
                 }
                 Ok(Err(FetchFailure { problem, is_rejection })) => {

@@ -108,7 +108,48 @@ async fn sealed_vault_is_retried_as_often_as_configured() {
     let flags = [address.as_str(), "-vault-retry-attempts=2", "-vault-retry-backoff=10ms"];
     let error = runner(dir.path(), "{{secret `app`}}", &flags).run().await.unwrap_err();
     assert!(format_error(&error).ends_with("Vault is sealed"), "{error:#}");
-    assert_eq!(vault.requests("GET app").len(), 3);
+    assert_eq!(vault.requests("GET sys/internal/ui/mounts/app").len(), 3);
+}
+
+#[tokio::test]
+async fn only_a_rejected_mount_lookup_selects_kv_version_1() {
+    for (status, expected) in [(403, "1"), (429, "2"), (500, "2"), (503, "2")] {
+        let mut has_failed = false;
+        let vault = MockVault::start(move |request| match request.line.as_str() {
+            "GET kv/app" => (200, json!({"data": {"version": 1}})),
+            "GET kv/data/app" => (200, json!({"data": {"version": 2}})),
+            _ if !std::mem::replace(&mut has_failed, true) => (status, Value::Null),
+            _ => (200, json!({"data": {"path": "kv/", "type": "kv", "options": {"version": "2"}}})),
+        })
+        .await;
+        let (dir, address) = (tempfile::tempdir().unwrap(), address_flag(&vault));
+        let flags = [address.as_str(), "-once", "-vault-retry-backoff=10ms"];
+        runner(dir.path(), "{{(secret `kv/app`).Data.version}}", &flags).run().await.unwrap();
+        assert_eq!(read(dir.path(), "out"), expected, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn new_token_in_the_file_replaces_only_leased_secrets() {
+    let vault = MockVault::start(|request| {
+        let data = json!({"owner": request.headers["x-vault-token"]});
+        match request.line.as_str() {
+            "GET leased" => (200, json!({"lease_id": "l", "lease_duration": 3600, "data": data})),
+            "GET static" => (200, json!({"lease_duration": 3600, "data": data})),
+            _ => NOT_FOUND,
+        }
+    })
+    .await;
+    let (dir, address) = (tempfile::tempdir().unwrap(), address_flag(&vault));
+    let sink = dir.path().join("sink");
+    let file_flag = format!("-vault-agent-token-file={}", sink.display());
+    let text = "{{(secret `leased`).Data.owner}} {{(secret `static`).Data.owner}}";
+    let mut runner = runner(dir.path(), text, &[address.as_str(), file_flag.as_str()]);
+    for (token, expected) in [("a", "a a"), ("b", "b a")] {
+        fs::write(&sink, token).unwrap();
+        run_until_file_contains(&mut runner, dir.path(), "out", expected).await;
+    }
+    runner.end().await;
 }
 
 #[tokio::test]
@@ -165,6 +206,36 @@ async fn kubernetes_login_sends_role_and_service_account_token() {
     assert_eq!(session.client().await.unwrap().token().expose(), "issued");
     let logins = vault.requests("PUT auth/cluster/login");
     assert_eq!(logins[0].body, json!({"role": "app", "jwt": "jwt"}));
+}
+
+#[tokio::test]
+async fn denial_repeats_the_login_only_if_the_token_is_invalid() {
+    let denied = |message: &str| (403, json!({"errors": [message]}));
+    let allowed = (200, json!({"data": {"ttl": 60}}));
+    // The responses to the token lookups after the login and after the denial.
+    for (first, later, logins) in [
+        (allowed.clone(), allowed.clone(), 1),
+        (allowed.clone(), (503, Value::Null), 1),
+        (allowed, denied("permission denied"), 2),
+        (denied("permission denied"), denied("permission denied"), 1),
+        (denied("permission denied"), denied("invalid token"), 2),
+    ] {
+        let case = format!("{first:?}, then {later:?}");
+        let mut first = Some(first);
+        let vault = MockVault::start(move |request| match request.line.as_str() {
+            "PUT auth/kubernetes/login" => (200, json!({"auth": {"client_token": "issued"}})),
+            "GET auth/token/lookup-self" => first.take().unwrap_or_else(|| later.clone()),
+            _ => (403, Value::Null),
+        })
+        .await;
+        let config = r#"vault { k8s_auth_role_name = "app" k8s_service_account_token = "jwt" }"#;
+        let settings = load_config(config, &[address_flag(&vault).as_str()], &[]).unwrap();
+        let session = VaultSession::new(settings.vault).unwrap();
+        let client = session.client().await.unwrap();
+        session.handle_error(&client, client.read("app").await.unwrap_err()).await;
+        session.client().await.unwrap();
+        assert_eq!(vault.requests("PUT auth/kubernetes/login").len(), logins, "{case}");
+    }
 }
 
 /// Returns a certificate and its key that are valid from 2020 until the start of `last_year`.
