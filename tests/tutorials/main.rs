@@ -21,6 +21,7 @@ mod nomad;
 mod routing;
 mod sidecar_status;
 mod template;
+mod template_inputs;
 mod template_vault;
 mod vault_ca;
 mod watch;

@@ -7,8 +7,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use harness::{Process, binary::binary, eventually, ports, tools};
-use serde_json::Value;
+use aws_lc_rs::{
+    rand::SystemRandom,
+    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair},
+};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use harness::{Process, binary::binary, eventually, ports, tools, within};
+use rcgen::KeyPair;
+use serde_json::{Value, json};
+
+use crate::template_inputs::Renderer;
 
 const ROOT_TOKEN: &str = "root-token";
 /// Lifetime of the tokens whose renewal is tested.
@@ -38,7 +46,11 @@ impl DevVault {
     /// Runs a command of Vault's CLI as root, and returns its output.
     fn cli(&self, arguments: &str) -> String {
         let mut command = Command::new(&self.program);
-        command.args(arguments.split(' ')).env_clear().env("HOME", &self.dir);
+        command
+            .args(arguments.split(' '))
+            .current_dir(&self.dir)
+            .env_clear()
+            .env("HOME", &self.dir);
         command.env("VAULT_ADDR", &self.address).env("VAULT_TOKEN", ROOT_TOKEN);
         let output = command.output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -53,6 +65,30 @@ impl DevVault {
         command.current_dir(&self.dir).env_clear();
         command.env("VAULT_ADDR", &self.address).env("VAULT_TOKEN", token);
         command
+    }
+
+    fn write_policy(&self, name: &str, path: &str, capabilities: &str) {
+        let rule = format!("path {path:?} {{ capabilities = [{capabilities}] }}");
+        fs::write(self.dir.join("policy.hcl"), rule).unwrap();
+        self.cli(&format!("policy write {name} policy.hcl"));
+    }
+
+    /// Mounts an auth method at `kubernetes/` with the role `app`, and returns a JWT for that role.
+    /// The JWT method accepts the same login request as the Kubernetes method.
+    fn enable_login(&self, role_settings: &str) -> String {
+        let key = KeyPair::generate().unwrap();
+        fs::write(self.dir.join("issuer.pem"), key.public_key_pem()).unwrap();
+        self.cli("auth enable -path=kubernetes jwt");
+        let config = "jwt_validation_pubkeys=@issuer.pem jwt_supported_algs=ES256";
+        self.cli(&format!("write auth/kubernetes/config {config}"));
+        let role = "role_type=jwt user_claim=sub bound_audiences=vault";
+        self.cli(&format!("write auth/kubernetes/role/app {role} {role_settings}"));
+        let claims = json!({"sub": "app", "aud": "vault", "iat": 1, "exp": 4_000_000_000_u64});
+        let encode = |part: &Value| URL_SAFE_NO_PAD.encode(part.to_string());
+        let signed = format!("{}.{}", encode(&json!({"alg": "ES256"})), encode(&claims));
+        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &key.serialize_der());
+        let signature = key.unwrap().sign(&SystemRandom::new(), signed.as_bytes()).unwrap();
+        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature.as_ref()))
     }
 
     fn render_once(&self, name: &str, text: &str) -> String {
@@ -103,4 +139,79 @@ fn renders_and_renews_vault_secrets() {
         assert!(lookup["data"]["last_renewal"].is_string(), "{}", renderer.log());
         assert!(!renderer.log().contains(token.as_str()));
     }
+}
+
+#[test]
+#[ignore = "needs micromamba and a download of Vault"]
+fn merges_slashes_reads_plain_responses_and_hides_arguments() {
+    let dir = tempfile::tempdir().unwrap();
+    let vault = DevVault::start(dir.path());
+    vault.cli("kv put secret/apps/shop word=fig");
+    let text = "{{(secret `secret//apps//shop`).Data.data.word}} {{secrets `secret//apps`}} \
+        {{(secret `sys/health`).Data.sealed}}";
+    assert_eq!(vault.render_once("paths", text), "fig [shop] false");
+
+    // Vault quotes the excessive TTL in a warning.
+    let text = "{{(secret `auth/token/create` `ttl=999999h`).Auth.Renewable}}";
+    let mut command = vault.template_command(ROOT_TOKEN, "warning", text);
+    let log = String::from_utf8(command.arg("-once").output().unwrap().stderr).unwrap();
+    assert!(log.contains("warnings from Vault are hidden") && !log.contains("999999"), "{log}");
+
+    let text = "{{secret `auth/token/create` `ttl=plum`}}";
+    let mut command = vault.template_command(ROOT_TOKEN, "error", text);
+    let log = String::from_utf8(command.arg("-once").output().unwrap().stderr).unwrap();
+    assert!(log.contains("with status 400") && !log.contains("plum"), "{log}");
+}
+
+#[test]
+#[ignore = "needs micromamba and a download of Vault"]
+fn deleted_or_denied_secret_does_not_block_other_inputs() {
+    let dir = tempfile::tempdir().unwrap();
+    let vault = DevVault::start(dir.path());
+    for name in ["denied", "destroyed", "live", "removed", "soft"] {
+        vault.cli(&format!("kv put secret/{name} word={name}"));
+    }
+    vault.write_policy("all", "secret/*", r#""read", "list""#);
+    let token = vault.cli("token create -field=token -policy=all -policy=later");
+    let text = "{{range split ` ` `denied destroyed live removed soft`}}\
+        {{with (secret (print `secret/` .)).Data.data}}{{.word}}{{else}}nil{{end}} {{end}}\
+        {{len (secrets `secret`)}}";
+    let mut command = vault.template_command(&token, "out", text);
+    command.args(["-log-level=warn", "-vault-default-lease-duration=1s"]);
+    let renderer = Renderer::start(&mut command, dir.path());
+    renderer.wait_for_output("denied destroyed live removed soft 5");
+
+    vault.write_policy("later", "secret/data/denied", r#""deny""#);
+    vault.cli("kv destroy -versions=1 secret/destroyed");
+    vault.cli("kv metadata delete secret/removed");
+    vault.cli("kv delete secret/soft");
+    for name in ["denied", "removed", "soft"] {
+        renderer.wait_for_log(&format!("secret/{name}: "));
+    }
+    vault.cli("kv put secret/live word=new");
+    renderer.wait_for_output("denied nil new removed soft 4");
+    let log = renderer.process.log();
+    assert_eq!(log.matches("keeping its last value").count(), 3, "{log}");
+}
+
+#[test]
+#[ignore = "needs micromamba and a download of Vault"]
+fn leased_secret_is_replaced_before_its_login_expires() {
+    let dir = tempfile::tempdir().unwrap();
+    let vault = DevVault::start(dir.path());
+    vault.write_policy("app", "auth/token/create", r#""update""#);
+    let jwt = vault.enable_login("token_policies=app token_ttl=20s token_max_ttl=25s");
+    // Vault revokes a child token together with its parent, long before its own lease ends.
+    let text = "{{(secret `auth/token/create` `ttl=1h`).Auth.ClientToken}}";
+    let mut command = vault.template_command("", "out", text);
+    command.env("VAULT_K8S_AUTH_ROLE_NAME", "app").env("VAULT_K8S_SERVICE_ACCOUNT_TOKEN", &jwt);
+    let renderer = Renderer::start(&mut command, dir.path());
+    let first =
+        eventually("the first token", || Some(renderer.output()).filter(|it| !it.is_empty()));
+    let second = within(Duration::from_secs(60), "a new token", || {
+        Some(renderer.output()).filter(|token| *token != first)
+    });
+    vault.cli(&format!("token lookup {second}"));
+    let log = renderer.process.log();
+    assert!(!log.contains("permission denied") && !log.contains(&jwt), "{log}");
 }

@@ -27,9 +27,28 @@ pub(super) fn write_output_file(entry: &TemplateBlock, output: &[u8]) -> anyhow:
     write_file(entry, path, output).with_context(|| format!("writing {}", path.display()))
 }
 
-fn write_file(entry: &TemplateBlock, path: &Path, output: &[u8]) -> anyhow::Result<bool> {
+/// Returns whether the destination is a regular file with the given contents and the configured
+/// owner. An unreadable file is not up to date.
+pub(super) fn is_up_to_date(entry: &TemplateBlock, output: &[u8]) -> bool {
+    let Some(path) = entry.destination.as_deref() else { return false };
+    let (Ok(old), Ok(owner)) = (fs::metadata(path), configured_owner(entry)) else { return false };
+    old.is_file() && has_owner(&old, owner) && fs::read(path).is_ok_and(|old| old == output)
+}
+
+/// A user ID and a group ID. `None` keeps the file's ID.
+type Owner = (Option<u32>, Option<u32>);
+
+fn configured_owner(entry: &TemplateBlock) -> anyhow::Result<Owner> {
     let uid = entry.user.as_deref().map(owner::user_id).transpose()?;
-    let gid = entry.group.as_deref().map(owner::group_id).transpose()?;
+    Ok((uid, entry.group.as_deref().map(owner::group_id).transpose()?))
+}
+
+fn has_owner(file: &Metadata, (uid, gid): Owner) -> bool {
+    uid.is_none_or(|uid| uid == file.uid()) && gid.is_none_or(|gid| gid == file.gid())
+}
+
+fn write_file(entry: &TemplateBlock, path: &Path, output: &[u8]) -> anyhow::Result<bool> {
+    let (uid, gid) = configured_owner(entry)?;
     let old = match fs::metadata(path) {
         Ok(old) => Some(old),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -37,10 +56,7 @@ fn write_file(entry: &TemplateBlock, path: &Path, output: &[u8]) -> anyhow::Resu
     };
     let old_mode = old.as_ref().map_or(DEFAULT_FILE_MODE, |old| old.mode() & MODE_BITS);
     let mode = entry.perms.map_or(old_mode, |mode| mode.0);
-    let has_owner = |old: &Metadata| {
-        uid.is_none_or(|uid| uid == old.uid()) && gid.is_none_or(|gid| gid == old.gid())
-    };
-    if old.as_ref().is_some_and(has_owner) && fs::read(path)? == output {
+    if old.as_ref().is_some_and(|old| has_owner(old, (uid, gid))) && fs::read(path)? == output {
         if mode != old_mode {
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }

@@ -22,7 +22,7 @@ pub struct TemplateCommand {
     /// Render each file once, then exit
     #[arg(long)]
     once: Option<bool>,
-    /// Print the files instead of writing them, and run no commands
+    /// Print the files that would change instead of writing them, and run no commands
     #[arg(long)]
     pub(super) dry: bool,
     /// Parse the templates, then exit

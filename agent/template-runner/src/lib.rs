@@ -21,6 +21,7 @@ mod runner;
 mod schema;
 mod signals;
 mod state;
+mod status;
 #[cfg(test)]
 mod tests;
 mod vault;

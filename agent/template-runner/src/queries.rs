@@ -1,7 +1,7 @@
 //! Watches the queries that templates use, with one task per query, and caches the latest results.
 //!
-//! INVARIANT: a result is kept until a newer one replaces it. While a server is unreachable,
-//! templates use the last results.
+//! INVARIANT: a result is kept until a newer one replaces it. Templates use the last result
+//! while a server is unreachable, and after the key of `key`, a file or a secret is deleted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,12 +13,16 @@ use lictor_api::GoDuration;
 use lictor_runtime::Tasks;
 use lictor_template::{Kind, Query};
 use serde_json::Value;
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
 
 use super::{
     agent_query::{AgentConnection, AgentFetcher},
     config::TemplateConfig,
     retry::{FetchFailure, RetryPolicy},
+    status::REMINDER_INTERVAL,
     vault::{VaultFetcher, VaultSession},
 };
 
@@ -44,6 +48,7 @@ pub(super) struct QueryCache {
 /// The latest result of a template query, and the task that keeps it updated.
 struct WatchedQuery {
     result: Option<Value>,
+    changed_at: Option<Instant>,
     task: Tasks,
 }
 
@@ -81,6 +86,12 @@ impl QueryCache {
         self.watched.get(query)?.result.as_ref()
     }
 
+    /// Returns the one of `queries` whose result changed last.
+    pub(super) fn last_changed<'q>(&self, queries: &'q BTreeSet<Query>) -> Option<&'q Query> {
+        let changed_at = |query: &Query| self.watched.get(query)?.changed_at;
+        queries.iter().max_by_key(|query| changed_at(query))
+    }
+
     /// Starts watching `queries` and stops watching all others.
     pub(super) fn watch(&mut self, queries: &BTreeSet<&Query>) {
         self.watched.retain(|query, _| queries.contains(query));
@@ -103,7 +114,8 @@ impl QueryCache {
             };
             let task = self.tasks.group();
             task.restart_until_shutdown("template.query", move || query_task.clone().run());
-            self.watched.insert(query.clone(), WatchedQuery { result: None, task });
+            self.watched
+                .insert(query.clone(), WatchedQuery { result: None, changed_at: None, task });
         }
         if uses_vault && !self.is_maintaining_vault_token {
             self.is_maintaining_vault_token = true;
@@ -130,6 +142,7 @@ impl QueryCache {
         while let Some((query, result)) = next {
             if let Some(watched) = self.watched.get_mut(&query) {
                 watched.result = Some(result.map_err(|problem| format!("{query}: {problem}"))?);
+                watched.changed_at = Some(Instant::now());
             }
             next = self.updates.try_recv().ok();
         }
@@ -172,11 +185,15 @@ impl QueryTask {
             None => Fetcher::Agent(AgentFetcher::new(agent)),
         };
         let (mut known, mut retries): (Option<Value>, u32) = (None, 0);
+        let mut log = QueryLog { query: &query, last_failure: None, is_deleted: false };
         loop {
+            let has_value = known.as_ref().is_some_and(|known| !is_absent_key(&query, known));
             let update = match fetcher.next_result(&query).await {
                 Ok(result) => {
                     retries = 0;
-                    if known.as_ref() == Some(&result) {
+                    let is_deleted = has_value && is_absent_key(&query, &result);
+                    log.record_response(is_deleted);
+                    if is_deleted || known.as_ref() == Some(&result) {
                         continue;
                     }
                     known = Some(result.clone());
@@ -186,11 +203,7 @@ impl QueryTask {
                     let may_retry = retry.retries_rejections || !is_rejection;
                     if let Some(delay) = retry.delay(retries).filter(|_| may_retry) {
                         retries = retries.saturating_add(1);
-                        let rounded = delay.as_millis().try_into().unwrap_or(u64::MAX);
-                        let rounded = GoDuration(Duration::from_millis(rounded));
-                        tracing::warn!(
-                            target: "template", "{query}: {problem}; retry {retries} in {rounded}"
-                        );
+                        log.record_retry(&problem, retries, delay, has_value);
                         sleep(delay).await;
                         continue;
                     }
@@ -206,6 +219,52 @@ impl QueryTask {
                 sender.closed().await;
                 return;
             }
+        }
+    }
+}
+
+/// Returns whether `result` says that the key of a `key` call does not exist.
+///
+/// COMPAT: only `key` keeps its last value. `keyOrDefault` and `keyExists` see the deletion.
+/// `safeLs` and `safeTree` see the empty prefix, and then block their template.
+fn is_absent_key(query: &Query, result: &Value) -> bool {
+    query.kind == Kind::Key && query.waits_for_data && result.is_null()
+}
+
+/// Logs the problems of one query at a bounded rate, and its recoveries.
+struct QueryLog<'a> {
+    query: &'a Query,
+    /// When a failure was last logged as a warning. `None` while requests succeed.
+    last_failure: Option<Instant>,
+    is_deleted: bool,
+}
+
+impl QueryLog<'_> {
+    fn record_response(&mut self, is_deleted: bool) {
+        let query = self.query;
+        if self.last_failure.take().is_some() {
+            tracing::warn!(target: "template", "{query}: the input has recovered");
+        }
+        if is_deleted && !self.is_deleted {
+            tracing::warn!(
+                target: "template", "{query}: the key was deleted; keeping its last value"
+            );
+        } else if self.is_deleted && !is_deleted {
+            tracing::warn!(target: "template", "{query}: the key exists again");
+        }
+        self.is_deleted = is_deleted;
+    }
+
+    fn record_retry(&mut self, problem: &str, retry: u32, delay: Duration, has_value: bool) {
+        let millis = delay.as_millis().try_into().unwrap_or(u64::MAX);
+        let (query, delay) = (self.query, GoDuration(Duration::from_millis(millis)));
+        let kept = if has_value { "; keeping its last value" } else { "" };
+        let message = format!("{query}: {problem}{kept}; retry {retry} in {delay}");
+        if self.last_failure.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL) {
+            self.last_failure = Some(Instant::now());
+            tracing::warn!(target: "template", "{message}");
+        } else {
+            tracing::debug!(target: "template", "{message}");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, future::pending, mem};
 use anyhow::{bail, ensure};
 use lictor_runtime::systemd::{NotifyState, notify};
 use nix::sys::signal::Signal;
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep_until};
 
 use super::{
     config::TemplateConfig, processes::ChildProcesses, queries::QueryCache, state::TemplateState,
@@ -104,19 +104,29 @@ impl TemplateRunner {
     async fn wait(&mut self) -> anyhow::Result<Option<u8>> {
         let writes = self.templates.iter().filter_map(TemplateState::write_due_at);
         let due = writes.chain(self.processes.reload_at).min();
-        let due = async {
-            match due {
-                Some(due) => sleep_until(due).await,
-                None => pending().await,
+        loop {
+            let reports = self.templates.iter().filter_map(|state| state.status.report_due_at());
+            let report_due = reports.min();
+            tokio::select! {
+                update = self.queries.next_update() => return match update {
+                    Ok(()) => Ok(None),
+                    Err(problem) => bail!(problem),
+                },
+                code = self.processes.wait_for_exit() => return code.map(Some),
+                () = sleep_until_due(due) => return Ok(None),
+                // A report causes no rendering, because template functions can have side effects.
+                () = sleep_until_due(report_due) => {}
             }
-        };
-        tokio::select! {
-            update = self.queries.next_update() => match update {
-                Ok(()) => Ok(None),
-                Err(problem) => bail!(problem),
-            },
-            code = self.processes.wait_for_exit() => code.map(Some),
-            () = due => Ok(None),
+            for template in &mut self.templates {
+                template.status.report_if_due();
+            }
         }
+    }
+}
+
+async fn sleep_until_due(due: Option<Instant>) {
+    match due {
+        Some(due) => sleep_until(due).await,
+        None => pending().await,
     }
 }

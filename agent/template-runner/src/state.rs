@@ -1,7 +1,7 @@
 //! One template and the state of its output file.
 //!
-//! INVARIANT: once written, a file is left unchanged while its template fails, a key is missing or
-//! a server is unreachable.
+//! INVARIANT: once written, a file is left unchanged while its template fails or waits for an
+//! input. Both conditions are logged.
 
 use std::{
     collections::BTreeSet,
@@ -16,12 +16,18 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
-    config::TemplateConfig, file, format_error, local_host::LocalHost, queries::QueryCache,
+    config::TemplateConfig,
+    file, format_error,
+    local_host::LocalHost,
+    queries::QueryCache,
     schema::TemplateBlock,
+    status::{ProblemKind, TemplateStatus},
 };
 
 /// Delay before retrying a failed file write.
 const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of inputs that one warning names.
+const MAX_NAMED_INPUTS: usize = 5;
 
 pub(super) struct TemplateState {
     pub(super) entry: TemplateBlock,
@@ -32,6 +38,7 @@ pub(super) struct TemplateState {
     pub(super) is_written: bool,
     /// Whether the latest attempt to render or write the file failed.
     pub(super) has_failed: bool,
+    pub(super) status: TemplateStatus,
     /// Set while a write of the output file is delayed. Holds the time at which the write is
     /// scheduled, and the latest time to which it may be postponed.
     due: Option<(Instant, Instant)>,
@@ -65,6 +72,7 @@ impl TemplateState {
             text: String::new(),
             is_written: false,
             has_failed: false,
+            status: TemplateStatus::default(),
             due: None,
             used: BTreeSet::new(),
             used_by_output: BTreeSet::new(),
@@ -107,15 +115,8 @@ impl TemplateState {
         };
         let rendering = template.render_with(&source, options);
         self.used = rendering.used;
-        if let Some(query) = rendering.missing.first() {
-            let absent = rendering.missing.iter().find(|query| queries.result(query).is_some());
-            if let Some(query) = absent.filter(|_| settings.err_on_failed_lookup) {
-                bail!("{entry}: {query} has no data, and err_on_failed_lookup is set");
-            }
-            tracing::debug!(target: "template", template = %entry, %query, "waiting for data");
-            self.has_failed = false;
-            self.cancel_delayed_write();
-            return Ok(false);
+        if !rendering.missing.is_empty() {
+            return self.wait_for_inputs(&rendering.missing, queries, settings).map(|()| false);
         }
         match rendering.text {
             Ok(text) => {
@@ -126,11 +127,48 @@ impl TemplateState {
                 if self.used.iter().any(|query| query.kind == Kind::Vault) {
                     hide_function_error_details(&mut error.message);
                 }
-                let error = anyhow!("{entry}: {error}");
+                let error = match queries.last_changed(&self.used).filter(|_| self.is_written) {
+                    Some(query) => anyhow!("{entry}: {error} (last changed input: {query})"),
+                    None => anyhow!("{entry}: {error}"),
+                };
                 self.cancel_delayed_write();
                 self.handle_failure(error).map(|()| false)
             }
         }
+    }
+
+    /// Records that the template is blocked by the `missing` inputs.
+    ///
+    /// # Errors
+    /// Fails if a key is absent and `err_on_failed_lookup` is set.
+    fn wait_for_inputs(
+        &mut self,
+        missing: &BTreeSet<Query>,
+        queries: &QueryCache,
+        settings: &TemplateConfig,
+    ) -> anyhow::Result<()> {
+        let entry = &self.entry;
+        let (absent, pending): (Vec<&Query>, Vec<&Query>) =
+            missing.iter().partition(|query| queries.result(query).is_some());
+        if settings.err_on_failed_lookup
+            && let Some(query) = absent.iter().find(|query| query.kind == Kind::Key)
+        {
+            bail!("{entry}: {query} has no data, and err_on_failed_lookup is set");
+        }
+        // While a response is pending, the name of an absent input may contain a placeholder.
+        let (kind, reason, inputs) = if pending.is_empty() {
+            (ProblemKind::Absent, "absent or empty", absent)
+        } else {
+            (ProblemKind::Pending, "no result yet", pending)
+        };
+        let names = list_inputs(&inputs);
+        let message =
+            format!("{entry}: waiting for {names} ({reason}); leaving the file unchanged");
+        tracing::debug!(target: "template", template = %entry, inputs = %names, "waiting for data");
+        self.status.set_problem(kind, message);
+        self.has_failed = false;
+        self.cancel_delayed_write();
+        Ok(())
     }
 
     /// Drops a write that is scheduled for outdated text. The next complete rendering schedules a
@@ -148,7 +186,8 @@ impl TemplateState {
             return Err(error);
         }
         self.has_failed = true;
-        tracing::error!(target: "template", "{}; leaving the file unchanged", format_error(&error));
+        let message = format!("{}; leaving the file unchanged", format_error(&error));
+        self.status.set_problem(ProblemKind::Failed, message);
         Ok(())
     }
 
@@ -157,11 +196,15 @@ impl TemplateState {
     fn update(&mut self, text: String, dry: bool) -> anyhow::Result<bool> {
         let (now, is_different) = (Instant::now(), self.text != text);
         self.text = text;
+        // After a failure, only a successful write shows that the template has recovered.
+        if dry || !self.has_failed {
+            self.status.clear(&self.entry);
+        }
         if dry {
             if is_different || !self.is_written {
-                self.print_output()?;
+                self.print_changed_output()?;
             }
-            self.is_written = true;
+            (self.is_written, self.has_failed) = (true, false);
             return Ok(false);
         }
         if let Some(wait) = self.entry.wait.filter(|_| is_different && self.is_written) {
@@ -176,6 +219,7 @@ impl TemplateState {
         match written {
             Ok(has_changed) => {
                 (self.is_written, self.has_failed) = (true, false);
+                self.status.clear(&self.entry);
                 Ok(has_changed)
             }
             Err(error) => {
@@ -185,15 +229,28 @@ impl TemplateState {
         }
     }
 
-    fn print_output(&self) -> anyhow::Result<()> {
+    /// COMPAT: `-dry` prints only the files that a real run would replace.
+    fn print_changed_output(&self) -> anyhow::Result<()> {
+        let bytes = text_to_bytes(&self.text);
+        if file::is_up_to_date(&self.entry, &bytes) {
+            return Ok(());
+        }
         let destination = self.entry.destination.clone().unwrap_or_default();
         output::print_line(format!("> {}", destination.display()));
-        let bytes = text_to_bytes(&self.text);
         if let Ok(text) = std::str::from_utf8(&bytes) {
             output::print_text(text);
             return Ok(());
         }
         output::print_bytes(&bytes)
+    }
+}
+
+fn list_inputs(inputs: &[&Query]) -> String {
+    let names: Vec<String> =
+        inputs.iter().take(MAX_NAMED_INPUTS).map(ToString::to_string).collect();
+    match inputs.len() - names.len() {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
     }
 }
 
