@@ -5,8 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use http::StatusCode;
 use lictor_api::client::{Answer, Client, ClientError, escape};
-use lictor_template::{Kind, Query, bytes_to_text};
-use serde_json::Value;
+use lictor_template::{Kind, Query, Value, bytes_to_text};
 use tokio::time::sleep;
 
 use super::{config::TemplateConfig, format_error, retry::FetchFailure};
@@ -43,7 +42,7 @@ impl AgentConnection {
         let (endpoint, mut parameters) = query.request();
         let mut path = endpoint.to_owned();
         if query.kind == Kind::Node && query.name.is_empty() {
-            let agent: Value = self.client.get_json("/v1/agent/self", &[]).await?;
+            let agent: serde_json::Value = self.client.get_json("/v1/agent/self", &[]).await?;
             path.push_str(&escape(agent["Config"]["NodeName"].as_str().unwrap_or_default()));
         } else if endpoint.ends_with('/') {
             path.push_str(&escape(&query.name));
@@ -113,15 +112,16 @@ impl AgentFetcher {
         let next = response.index().max(1);
         let may_be_absent =
             matches!(query.kind, Kind::Key | Kind::Keys | Kind::ExportedServices | Kind::Peerings);
-        let body = if may_be_absent && response.status == StatusCode::NOT_FOUND {
-            Value::Null
+        let result = if may_be_absent && response.status == StatusCode::NOT_FOUND {
+            query.read(&[])
         } else if query.kind == Kind::ReachableDatacenters {
-            let names: Vec<String> = response.success()?.json()?;
-            self.connection.reachable_datacenters(names).await.into()
+            let mut names: Vec<String> = response.success()?.json()?;
+            names.sort_unstable();
+            Ok(Value::strings(self.connection.reachable_datacenters(names).await))
         } else {
-            response.success()?.document()?
+            query.read(&response.success()?.body)
         };
-        let result = query.read(body).map_err(FetchFailure::temporary)?;
+        let result = result.map_err(FetchFailure::temporary)?;
         self.index = next;
         Ok(result)
     }

@@ -11,8 +11,7 @@ use std::{
 
 use lictor_api::GoDuration;
 use lictor_runtime::Tasks;
-use lictor_template::{Kind, Query};
-use serde_json::Value;
+use lictor_template::{Kind, Query, Value};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep},
@@ -228,7 +227,7 @@ impl QueryTask {
 /// COMPAT: only `key` keeps its last value. `keyOrDefault` and `keyExists` see the deletion.
 /// `safeLs` and `safeTree` see the empty prefix, and then block their template.
 fn is_absent_key(query: &Query, result: &Value) -> bool {
-    query.kind == Kind::Key && query.waits_for_data && result.is_null()
+    query.kind == Kind::Key && query.waits_for_data && result.is_nil()
 }
 
 /// Logs the problems of one query at a bounded rate, and its recoveries.

@@ -11,8 +11,9 @@ use std::{
 
 use anyhow::{Context, anyhow, bail, ensure};
 use lictor_cli_base::output;
-use lictor_template::{Kind, Options, Query, Source, Template, bytes_to_text, text_to_bytes};
-use serde_json::Value;
+use lictor_template::{
+    Kind, Options, Query, Source, Template, Value, bytes_to_text, text_to_bytes,
+};
 use tokio::time::Instant;
 
 use super::{

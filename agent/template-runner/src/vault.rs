@@ -9,14 +9,12 @@ mod redaction;
 mod session;
 #[cfg(test)]
 mod tests;
-mod values;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use lictor_template::{Query, VaultOperation, VaultRequest};
+use lictor_template::{Query, Value, VaultOperation, VaultRequest};
 use lictor_vault::{Client, Secret};
 use percent_encoding::percent_decode_str;
-use serde_json::Value;
 use tokio::time::sleep;
 
 use super::retry::FetchFailure;
@@ -138,7 +136,7 @@ impl VaultFetcher {
                 let mut names = listing.strings("keys");
                 names.sort_unstable();
                 let refresh = Refresh::After(settings.default_lease_duration);
-                return Ok(Ok(Fetched { value: names.into(), refresh, has_lease: false }));
+                return Ok(Ok(Fetched { value: Value::strings(names), refresh, has_lease: false }));
             }
             VaultOperation::IssueCertificate { .. } => {
                 let response = client.write(&path, arguments).await?;
@@ -171,7 +169,8 @@ impl VaultFetcher {
             None => Refresh::After(lease::time_until_reread(&secret, settings)),
         };
         let has_lease = !secret.lease_id.is_empty() || secret.auth.is_some();
-        Ok(Ok(Fetched { value: values::secret_value(secret), refresh, has_lease }))
+        let value = Value::secret(&secret.body, secret.is_plain).map_err(FetchFailure::temporary);
+        Ok(value.map(|value| Fetched { value, refresh, has_lease }))
     }
 
     fn issued_certificate(&self, response: &Secret) -> Result<Fetched, FetchFailure> {

@@ -266,14 +266,14 @@ fn decode_response(
 
 /// COMPAT: as in Vault's Go client, a body without the envelope becomes the data. `sys/health`
 /// sends such a body.
-fn decode_body(body: &[u8]) -> serde_json::Result<Secret> {
+fn decode_body(body: &Bytes) -> serde_json::Result<Secret> {
     let secret: Secret = serde_json::from_slice(body)?;
     if secret != Secret::default() {
-        return Ok(secret);
+        return Ok(Secret { body: body.clone(), ..secret });
     }
     let data: Map<String, Value> = serde_json::from_slice(body)?;
     let is_plain = ["request_id", "data", "errors"].iter().all(|name| !data.contains_key(*name));
-    Ok(if is_plain { Secret { data, ..secret } } else { secret })
+    Ok(if is_plain { Secret { data, body: body.clone(), is_plain, ..secret } } else { secret })
 }
 
 /// Returns Vault's error messages on one line. Other bodies are dropped, because a proxy's error

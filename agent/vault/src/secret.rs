@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use bytes::Bytes;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
@@ -22,6 +23,12 @@ pub struct Secret {
     pub auth: Option<Auth>,
     /// Set if the response is wrapped.
     pub wrap_info: Option<WrapInfo>,
+    /// The response as Vault sent it. Unlike `data`, it keeps the spelling of numbers.
+    #[serde(skip)]
+    pub body: Bytes,
+    /// Whether the response has no envelope, so that `data` holds all of it.
+    #[serde(skip)]
+    pub is_plain: bool,
 }
 
 impl Secret {

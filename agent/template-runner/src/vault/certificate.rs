@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use lictor_template::record;
+use lictor_template::Value;
 use lictor_vault::Secret;
 use pem::{EncodeConfig, LineEnding};
-use serde_json::Value;
 
 /// PEM blocks, sorted by role.
 #[derive(Default)]
@@ -67,17 +66,8 @@ impl CertificateBundle {
         time_until(self.not_after as f64)
     }
 
-    /// COMPAT: the fields are consul-template's. `.Data` repeats them, so that a template written
-    /// for `secret` needs fewer changes.
     pub(super) fn to_value(&self) -> Value {
-        let mut fields: Vec<(&'static str, Value)> = vec![
-            ("Cert", self.certificate.as_str().into()),
-            ("Key", self.key.as_str().into()),
-            ("CA", self.ca_chain.first().map_or("", String::as_str).into()),
-            ("CAChain", self.ca_chain.clone().into()),
-        ];
-        fields.push(("Data", record("PemEncoded", fields.clone())));
-        record("PemEncoded", fields)
+        Value::certificate(&self.certificate, &self.key, &self.ca_chain)
     }
 }
 

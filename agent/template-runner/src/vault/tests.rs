@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use lictor_testing::vault::MockVault;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::{

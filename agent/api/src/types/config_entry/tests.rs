@@ -177,10 +177,7 @@ fn rejects_invalid_entries_with_consuls_messages() {
             of("service-defaults", json!({"Protocol": "http", "protocol": "tcp"})),
             "1 error occurred:\n\t* invalid config key \"protocol\"\n\n",
         ),
-        (
-            json!([of("service-defaults", json!({})), of("service-defaults", json!({}))]),
-            "the entry must be one block, not a list",
-        ),
+        (json!([of("mesh", json!({})), {}]), "the entry must be one block, not a list"),
     ] {
         let error = ConfigEntry::read(document.clone()).unwrap_err();
         assert_eq!(error.to_string(), text, "{document}");
