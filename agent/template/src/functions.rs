@@ -114,11 +114,15 @@ pub(crate) fn find_for_addresses(name: &str) -> Option<&'static Function> {
     own.or_else(|| find(name).filter(|_| GO_FUNCTIONS.contains(&name)))
 }
 
-/// Looks up a method of a struct or a list. A method is a function named `Type.Method` or
+/// Looks up a method of a struct, a list or a number from Vault. A method is a function named `Type.Method` or
 /// `list.Method` whose first argument is the receiver.
 pub(crate) fn find_method(receiver: &Value, method: &str) -> Option<&'static Function> {
-    let owner = if matches!(receiver, Value::List(_)) { "list" } else { receiver.struct_name()? };
-    let owner = if owner == "Scratch" { "scratch" } else { owner };
+    let owner = match receiver {
+        Value::List(_) => "list",
+        Value::JsonNumber(_) => "Number",
+        _ if receiver.struct_name() == Some("Scratch") => "scratch",
+        _ => receiver.struct_name()?,
+    };
     let name = format!("{owner}.{method}");
     find(&name).or_else(|| find_for_addresses(&name))
 }

@@ -25,8 +25,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
         scope.charge_for(Value::list("<-chan int64", numbers.collect()))
     }),
     builder("lt", 2, 2, |_, a| Ok(order(&a[0], &a[1])?.is_some_and(Ordering::is_lt).into())),
-    builder("maximum", 2, 2, |_, a| compute(a, |a, b| Some(a.max(b)), f64::max)),
-    builder("minimum", 2, 2, |_, a| compute(a, |a, b| Some(a.min(b)), f64::min)),
+    builder("maximum", 2, 2, |_, a| extreme(a, Ordering::Greater)),
+    builder("minimum", 2, 2, |_, a| extreme(a, Ordering::Less)),
     builder("modulo", 2, 2, |_, a| compute(a, i128::checked_rem, |a, b| a % b)),
     builder("multiply", 2, 2, |_, a| compute(a, i128::checked_mul, |a, b| a * b)),
     selector("ne", 2, 2, |_, a| Ok((!is_equal(&a[0], &a[1])?).into())),
@@ -72,6 +72,16 @@ fn compute(
         (Some(first), Some(second)) => finite_float(floats(first, second), "the result"),
         _ => Err(format!("expected two numbers, not {} and {}", a[0].kind(), a[1].kind())),
     }
+}
+
+/// Returns the second argument if it compares as `wanted` with the first, and otherwise the first.
+fn extreme(a: &Arguments, wanted: Ordering) -> Result<Value, String> {
+    // Adding zero checks for a number, and gives it the type of an arithmetic result.
+    let widen = |number: &Value| {
+        compute(&[Value::Uint64(0), number.clone()], i128::checked_add, |a, b| a + b)
+    };
+    let (first, second) = (widen(&a[0])?, widen(&a[1])?);
+    Ok(if compare(&second, &first) == Some(wanted) { second } else { first })
 }
 
 fn finite_float(number: f64, what: &str) -> Result<Value, String> {

@@ -11,6 +11,9 @@ use crate::{
 };
 
 pub(super) static FUNCTIONS: &[Function] = &[
+    selector("Number.Float64", 1, 1, |_, a| Ok(a[0].as_f64().ok_or("out of range")?.into())),
+    selector("Number.Int64", 1, 1, |_, a| Ok(Value::Int64(a[0].as_i64().ok_or("not an integer")?))),
+    selector("Number.String", 1, 1, |_, a| Ok(a[0].as_text().unwrap_or_default().into())),
     selector("pkiCert", 0, ANY, |scope, a| {
         let destination = scope.source.destination().to_owned();
         lookup(scope, VaultOperation::IssueCertificate { destination }, a)
@@ -25,7 +28,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         } else {
             lookup(scope, VaultOperation::List, a)?
         };
-        Ok(if names.is_untyped_nil() { Value::nil_list(STRING_LIST) } else { names })
+        Ok(if names.is_true() { names } else { Value::nil_list(STRING_LIST) })
     }),
 ];
 

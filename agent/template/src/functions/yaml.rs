@@ -104,6 +104,14 @@ impl<'de> Visitor<'de> for BudgetedValue<'_> {
         Ok(i64::try_from(value).map_or(Value::Uint64(value), Value::Int))
     }
 
+    fn visit_i128<E>(self, value: i128) -> Result<Value, E> {
+        Ok(Value::Float(value as f64))
+    }
+
+    fn visit_u128<E>(self, value: u128) -> Result<Value, E> {
+        Ok(Value::Float(value as f64))
+    }
+
     fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
         Ok(value.into())
     }

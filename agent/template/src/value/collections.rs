@@ -1,9 +1,9 @@
-//! Lists, maps and structs. Each is a shared handle, and only a map can change.
+//! Lists, maps and structs. Each is a shared handle, so all holders see a change.
 
 use std::{
     collections::BTreeMap,
     mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use super::{Key, Value};
@@ -14,14 +14,15 @@ pub(crate) const STRING_LIST: &str = "[]string";
 pub(crate) type Entries = BTreeMap<Key, Value>;
 
 /// A Go slice. Equality is Go's `reflect.DeepEqual`, as for the other collections.
-#[derive(Clone, PartialEq)]
+#[derive(Clone)]
 pub struct List(Arc<ListData>);
 
-#[derive(PartialEq)]
 struct ListData {
     go_type: &'static str,
     /// `None` for a nil slice, which is empty but encodes as `null`.
     items: Option<Vec<Value>>,
+    /// Replaces `items` once the list has been sorted in place.
+    sorted: OnceLock<Box<[Value]>>,
 }
 
 /// A Go map. All clones see a change.
@@ -65,7 +66,7 @@ struct StructData {
 
 impl List {
     pub(super) fn new(go_type: &'static str, items: Option<Vec<Value>>) -> Self {
-        Self(Arc::new(ListData { go_type, items }))
+        Self(Arc::new(ListData { go_type, items, sorted: OnceLock::new() }))
     }
 
     pub(crate) fn go_type(&self) -> &'static str {
@@ -77,7 +78,22 @@ impl List {
     }
 
     pub(crate) fn items(&self) -> &[Value] {
-        self.0.items.as_deref().unwrap_or_default()
+        let sorted = self.0.sorted.get().map(Box::as_ref);
+        sorted.or(self.0.items.as_deref()).unwrap_or_default()
+    }
+
+    /// Sorts a list of strings for all of its holders.
+    pub(crate) fn sort_strings(&self) {
+        let mut items = self.items().to_vec();
+        items.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
+        self.0.sorted.get_or_init(|| items.into());
+    }
+}
+
+impl PartialEq for List {
+    fn eq(&self, other: &Self) -> bool {
+        (self.go_type(), self.is_nil(), self.items())
+            == (other.go_type(), other.is_nil(), other.items())
     }
 }
 

@@ -9,7 +9,7 @@ use crate::{
         ANY, Arguments, Function, Scope, builder, check_result_size, integer, list, selector, text,
     },
     print::format_value,
-    value::{ANY_LIST, Value},
+    value::{ANY_LIST, STRING_LIST, Value},
 };
 
 pub(super) static FUNCTIONS: &[Function] = &[
@@ -48,6 +48,11 @@ pub(super) static FUNCTIONS: &[Function] = &[
     selector("sprig_slice", 1, 3, slice),
     builder("sprig_sortAlpha", 1, 1, |scope, a| {
         let mut texts = match &a[0] {
+            // COMPAT: Go sorts a `[]string` in place.
+            Value::List(list) if list.go_type() == STRING_LIST => {
+                list.sort_strings();
+                return Ok(a[0].clone());
+            }
             Value::List(_) => to_strings(scope, &a[0])?,
             other => vec![format_value(other)],
         };
