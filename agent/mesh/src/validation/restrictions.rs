@@ -76,6 +76,18 @@ pub fn lost_proxy_restrictions(
     lost
 }
 
+/// Returns whether `entry` has an authorization check that only current sidecars enforce. Earlier
+/// ones cannot send a request body, and let requests pass unless the extension is required.
+pub fn needs_current_sidecars(entry: &ConfigEntry) -> bool {
+    let extensions = match entry {
+        ConfigEntry::ProxyDefaults(defaults) => &defaults.envoy_extensions,
+        ConfigEntry::ServiceDefaults(defaults) => &defaults.envoy_extensions,
+        _ => return false,
+    };
+    let optional = extensions.iter().filter(|it| it.name == EXT_AUTHZ && !it.required);
+    optional.filter_map(|it| ExtAuthz::parse(it).ok()).any(|it| it.settings.request_body.is_some())
+}
+
 /// Reports an authorization service that needs HTTP, if the entry's protocol is TCP.
 pub(super) fn http_authorization_fault(
     entries: &ConfigEntries,

@@ -72,6 +72,15 @@ fn entries_that_fail_closed_are_named_with_their_effect() {
 }
 
 #[test]
+fn optional_authorization_with_a_body_warns_about_earlier_sidecars() {
+    let config = json!({"GrpcService": local_target(), "WithRequestBody": {"MaxRequestBytes": 8}});
+    let defaults = web_entry("service-defaults", json!({"EnvoyExtensions": ext_authz(&config)}));
+    let (warnings, risks) = review(&[all_http(), defaults]);
+    assert!(warnings.contains("service-defaults/web (earlier ones skip"), "{warnings}");
+    assert_eq!(risks, "");
+}
+
+#[test]
 fn lost_restrictions_of_entries_weaken_security() {
     let unsupported = json!({"GrpcService": local_target(), "IncludePeerCertificate": true});
     let body = json!({"MaxRequestBytes": 2 << 20, "AllowPartialMessage": true});
