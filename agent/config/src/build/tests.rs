@@ -95,7 +95,7 @@ services = [{ name = "cache" }]
     assert_eq!(names, ["cache", "web", "db"]);
     let web = &config.services[1];
     assert_eq!((web.tags[1].as_str(), web.meta["owner"].as_str()), ("${tag}", "me"));
-    assert_eq!(web.check.as_ref().unwrap().args[2], "test -e /run/web\n");
+    assert_eq!(web.checks[0].args[2], "test -e /run/web\n");
     let sidecar = web.connect.as_ref().unwrap().sidecar_service.as_ref().unwrap();
     assert_eq!(sidecar.proxy.as_ref().unwrap().upstreams[0].local_bind_port, 9191);
 }

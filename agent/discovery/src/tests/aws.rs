@@ -174,7 +174,8 @@ async fn lists_tagged_ecs_tasks_despite_throttling() {
             "ListClusters" => json!({"clusterArns": ["main"]}),
             "ListTasks" if parameters["nextToken"] == "2" => json!({"taskArns": ["t2"]}),
             "ListTasks" => json!({"taskArns": ["t1"], "nextToken": "2"}),
-            _ => json!({"tasks": [task("a b", "10.0.0.1"), task("other", "10.0.0.2")]}),
+            _ if parameters["tasks"][0] == "t1" => json!({"tasks": [task("other", "10.0.0.2")]}),
+            _ => json!({"tasks": [task("a b", "10.0.0.1")]}),
         };
         reply(200, &body.to_string())
     })
@@ -182,7 +183,7 @@ async fn lists_tagged_ecs_tasks_despite_throttling() {
     let entry = format!("{ENTRY} {STATIC_ARGUMENTS} service=ecs");
     assert_eq!(mock.discover(&entry, &[]).await.unwrap(), "10.0.0.1");
     let described = mock.requests().pop().unwrap().body;
-    assert_eq!(described, r#"{"cluster":"main","tasks":["t1","t2"],"include":["TAGS"]}"#);
+    assert_eq!(described, r#"{"cluster":"main","tasks":["t2"],"include":["TAGS"]}"#);
 }
 
 #[tokio::test]
