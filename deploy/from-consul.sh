@@ -32,7 +32,8 @@ entries() { # KIND: of config entries, if the cluster's version knows it
     *$'\n'200) echo "${answer%$'\n'*}" ;;
     *"invalid config entry kind: service-intentions"*) # before 1.9 they were none
       request connect/intentions -f | jq 'group_by(.DestinationName) | map({Kind: "service-intentions",
-        Name: .[0].DestinationName, Sources: map({Name: .SourceName, Action, Description})})' ;;
+        Name: .[0].DestinationName,
+        Sources: map({Name: .SourceName, Action, Description, LegacyID: .ID, LegacyMeta: .Meta})})' ;;
     *"invalid config entry kind"*) ;;
     *) echo "not saved: config entries: ${answer%$'\n'*}" >&2; return 1 ;;
   esac

@@ -27,7 +27,7 @@ consul acl token create -role-name=reader -secret=$READER
 consul acl token update -id=00000000-0000-0000-0000-000000000002 -policy-name=app
 consul kv put -flags=42 app/key value
 echo '{"Kind": "service-defaults", "Name": "web", "Protocol": "http"}' | consul config write -
-consul intention create -deny a web
+consul intention create -deny -meta owner=shop a web
 curl -sf -H "X-Consul-Token: $CONSUL_HTTP_TOKEN" "$CONSUL_HTTP_ADDR/v1/query" \
   -d '{"Name": "nearby", "Service": {"Service": "web"}}'
 "$DEPLOY/from-consul.sh" save saved
@@ -36,7 +36,7 @@ curl -sf -H "X-Consul-Token: $CONSUL_HTTP_TOKEN" "$CONSUL_HTTP_ADDR/v1/query" \
 const IMPORT_AND_READ_SCRIPT: &str = r#"
 "$DEPLOY/from-consul.sh" load saved
 consul config read -kind=service-defaults -name=web | jq -r .Protocol
-consul config read -kind=service-intentions -name=web | jq -r '.Sources[].Action'
+consul config read -kind=service-intentions -name=web | jq -r '.Sources[] | .Action + " " + .LegacyMeta.owner'
 curl -sf -H "X-Consul-Token: $CONSUL_HTTP_TOKEN" "$CONSUL_HTTP_ADDR/v1/query" | jq -r '.[].Name'
 consul kv get -token=$READER -detailed app/key | grep Flags
 CONSUL_HTTP_TOKEN= consul kv get app/key
@@ -156,7 +156,7 @@ fn migrates_consul_data_and_rejects_consul_files() {
         dir,
     };
     // The four tokens are the anonymous token, both management tokens and the reader's token.
-    let carried = "http\ndeny\nnearby\nFlags            42\nvalue\n4\n";
+    let carried = "http\ndeny shop\nnearby\nFlags            42\nvalue\n4\n";
     assert_eq!(new.run(IMPORT_AND_READ_SCRIPT), (true, carried.to_owned()));
 
     for (command, refusal) in [

@@ -8,6 +8,7 @@ use std::{
 };
 
 use harness::{Agent, Process, binary::binary, tools, within};
+use nix::sys::signal::Signal;
 use serde_json::json;
 
 /// Allows for the delay before a pending input is reported, on a busy host.
@@ -177,5 +178,30 @@ fn http_address_does_not_read_the_system_roots() {
     let mut command = template_command(dir.path(), "text");
     command.arg("-once").env("SSL_CERT_FILE", &roots);
     let mut renderer = Renderer::start(&mut command, dir.path());
+    assert!(renderer.process.wait(LIMIT).success());
+}
+
+#[test]
+fn reload_with_a_failing_template_restarts_the_supervised_process() {
+    let agent = Agent::dev(json!({}));
+    agent.put("/v1/kv/flag", "true");
+    let exec = "-exec=/bin/cat out >> starts; exec /bin/sleep 100";
+    let mut command = template_command(agent.dir(), "{{key `flag` | parseBool}};");
+    command.arg(format!("-consul-addr=127.0.0.1:{}", agent.ports.http)).arg(exec);
+    let mut renderer = Renderer::start(command.env("PATH", "/usr/bin:/bin"), agent.dir());
+    let wait_for_starts = |expected: &str| {
+        within(LIMIT, &format!("the starts {expected:?}"), || {
+            (fs::read_to_string(agent.dir().join("starts")).ok()? == expected).then_some(())
+        });
+    };
+    wait_for_starts("true;");
+    agent.put("/v1/kv/flag", "maybe");
+    renderer.wait_for_log("is not a boolean");
+    renderer.process.signal(Signal::SIGHUP);
+    wait_for_starts("true;true;");
+    agent.put("/v1/kv/flag", "false");
+    wait_for_starts("true;true;false;");
+    // A killed renderer would leave its child behind.
+    renderer.process.signal(Signal::SIGTERM);
     assert!(renderer.process.wait(LIMIT).success());
 }

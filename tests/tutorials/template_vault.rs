@@ -13,7 +13,7 @@ use aws_lc_rs::{
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use harness::{Process, binary::binary, eventually, ports, tools, within};
-use rcgen::KeyPair;
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use serde_json::{Value, json};
 
 use crate::template_inputs::Renderer;
@@ -76,7 +76,7 @@ impl DevVault {
     /// Mounts an auth method at `kubernetes/` with the role `app`, and returns a JWT for that role.
     /// The JWT method accepts the same login request as the Kubernetes method.
     fn enable_login(&self, role_settings: &str) -> String {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         fs::write(self.dir.join("issuer.pem"), key.public_key_pem()).unwrap();
         self.cli("auth enable -path=kubernetes jwt");
         let config = "jwt_validation_pubkeys=@issuer.pem jwt_supported_algs=ES256";
@@ -214,4 +214,19 @@ fn leased_secret_is_replaced_before_its_login_expires() {
     vault.cli(&format!("token lookup {second}"));
     let log = renderer.process.log();
     assert!(!log.contains("permission denied") && !log.contains(&jwt), "{log}");
+}
+
+#[test]
+#[ignore = "needs micromamba and a download of Vault"]
+fn secret_in_the_name_of_another_input_is_hidden() {
+    let dir = tempfile::tempdir().unwrap();
+    let vault = DevVault::start(dir.path());
+    vault.cli("kv put secret/shop word=plum");
+    let text = "{{with secret `secret/shop`}}{{file (print `users/` .Data.data.word)}}{{end}}";
+    let renderer =
+        Renderer::start(&mut vault.template_command(ROOT_TOKEN, "out", text), dir.path());
+    renderer.wait_for_log("file users/[hidden]: failed");
+    renderer.wait_for_log("waiting for file users/[hidden]");
+    let log = renderer.process.log();
+    assert!(!log.contains("plum"), "{log}");
 }

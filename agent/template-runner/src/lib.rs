@@ -130,9 +130,9 @@ impl TemplateCommand {
                 match self.prepare_reload() {
                     // The new signal listeners already exist. A signal that arrives while the old
                     // runner stops is therefore handled after the reload.
-                    Ok((next_signals, next)) => {
+                    Ok((next_signals, mut next)) => {
                         runner.end().await;
-                        next.inherit_vault_login(&runner).await;
+                        next.inherit(&runner).await;
                         log.reload(&next.settings.log);
                         (signals, runner) = (next_signals, next);
                     }

@@ -4,6 +4,7 @@
 //! while a server is unreachable, and after the key of `key`, a file or a secret is deleted.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
@@ -28,6 +29,9 @@ use super::{
 /// Capacity of the channel that carries results from the query tasks.
 const MAX_PENDING_UPDATES: usize = 64;
 
+/// Shorter values of secrets are not hidden in the names of inputs, because they match by chance.
+const MIN_HIDDEN_BYTES: usize = 4;
+
 /// A new result of a query, or the error after which it has no retry left.
 type QueryUpdate = (Query, Result<Value, String>);
 
@@ -48,6 +52,8 @@ pub(super) struct QueryCache {
 struct WatchedQuery {
     result: Option<Value>,
     changed_at: Option<Instant>,
+    /// The name for logs.
+    name: String,
     task: Tasks,
 }
 
@@ -91,8 +97,27 @@ impl QueryCache {
         queries.iter().max_by_key(|query| changed_at(query))
     }
 
+    /// Returns the name of an input for logs.
+    pub(super) fn name_of(&self, query: &Query) -> String {
+        match self.watched.get(query) {
+            Some(watched) => watched.name.clone(),
+            None => hide_secrets(query, &self.secret_texts()),
+        }
+    }
+
+    /// Returns the values of all current secrets, longest first.
+    fn secret_texts(&self) -> Vec<String> {
+        let secrets = self.watched.iter().filter(|(query, _)| query.kind == Kind::Vault);
+        let results = secrets.filter_map(|(_, watched)| watched.result.as_ref());
+        let mut texts: Vec<String> = results.flat_map(Value::secret_texts).collect();
+        texts.retain(|text| text.len() >= MIN_HIDDEN_BYTES);
+        texts.sort_by_key(|text| Reverse(text.len()));
+        texts
+    }
+
     /// Starts watching `queries` and stops watching all others.
     pub(super) fn watch(&mut self, queries: &BTreeSet<&Query>) {
+        let mut secrets = None;
         self.watched.retain(|query, _| queries.contains(query));
         let mut uses_vault = self.vault.settings.has_address;
         for &query in queries {
@@ -100,8 +125,10 @@ impl QueryCache {
                 continue;
             }
             uses_vault |= query.kind == Kind::Vault;
+            let name = hide_secrets(query, secrets.get_or_insert_with(|| self.secret_texts()));
             let query_task = QueryTask {
                 query: query.clone(),
+                name: name.clone(),
                 agent: Arc::clone(&self.agent),
                 vault: Arc::clone(&self.vault),
                 retry: match query.kind {
@@ -114,7 +141,7 @@ impl QueryCache {
             let task = self.tasks.group();
             task.restart_until_shutdown("template.query", move || query_task.clone().run());
             self.watched
-                .insert(query.clone(), WatchedQuery { result: None, changed_at: None, task });
+                .insert(query.clone(), WatchedQuery { result: None, changed_at: None, name, task });
         }
         if uses_vault && !self.is_maintaining_vault_token {
             self.is_maintaining_vault_token = true;
@@ -140,13 +167,26 @@ impl QueryCache {
         let mut next = self.updates.recv().await;
         while let Some((query, result)) = next {
             if let Some(watched) = self.watched.get_mut(&query) {
-                watched.result = Some(result.map_err(|problem| format!("{query}: {problem}"))?);
+                let name = &watched.name;
+                watched.result = Some(result.map_err(|problem| format!("{name}: {problem}"))?);
                 watched.changed_at = Some(Instant::now());
             }
             next = self.updates.try_recv().ok();
         }
         Ok(())
     }
+}
+
+/// Returns the name of a query without `secrets`, from which a template may have built it. The path
+/// of a secret stays readable.
+fn hide_secrets(query: &Query, secrets: &[String]) -> String {
+    let mut shown = query.clone();
+    for secret in secrets.iter().filter(|_| query.kind != Kind::Vault) {
+        if shown.name.contains(secret.as_str()) {
+            shown.name = shown.name.replace(secret.as_str(), "[hidden]");
+        }
+    }
+    shown.to_string()
 }
 
 /// Fetches successive results of one query.
@@ -169,6 +209,8 @@ impl Fetcher {
 #[derive(Clone)]
 struct QueryTask {
     query: Query,
+    /// The name for logs.
+    name: String,
     agent: Arc<AgentConnection>,
     vault: Arc<VaultSession>,
     retry: RetryPolicy,
@@ -178,13 +220,13 @@ struct QueryTask {
 impl QueryTask {
     /// Sends each changed result to the channel. Stops when the receiver is dropped.
     async fn run(self) {
-        let Self { query, agent, vault, retry, sender } = self;
+        let Self { query, name, agent, vault, retry, sender } = self;
         let mut fetcher = match &query.vault {
             Some(request) => Fetcher::Vault(VaultFetcher::new(vault, request.clone())),
             None => Fetcher::Agent(AgentFetcher::new(agent)),
         };
         let (mut known, mut retries): (Option<Value>, u32) = (None, 0);
-        let mut log = QueryLog { query: &query, last_failure: None, is_deleted: false };
+        let mut log = QueryLog { query: &name, last_failure: None, is_deleted: false };
         loop {
             let has_value = known.as_ref().is_some_and(|known| !is_absent_key(&query, known));
             let update = match fetcher.next_result(&query).await {
@@ -198,7 +240,11 @@ impl QueryTask {
                     known = Some(result.clone());
                     Ok(result)
                 }
-                Err(FetchFailure { problem, is_rejection }) => {
+                Err(FetchFailure { mut problem, is_rejection }) => {
+                    if name != query.to_string() {
+                        "failed (details are hidden, as they may contain a secret)"
+                            .clone_into(&mut problem);
+                    }
                     let may_retry = retry.retries_rejections || !is_rejection;
                     if let Some(delay) = retry.delay(retries).filter(|_| may_retry) {
                         retries = retries.saturating_add(1);
@@ -232,7 +278,7 @@ fn is_absent_key(query: &Query, result: &Value) -> bool {
 
 /// Logs the problems of one query at a bounded rate, and its recoveries.
 struct QueryLog<'a> {
-    query: &'a Query,
+    query: &'a str,
     /// When a failure was last logged as a warning. `None` while requests succeed.
     last_failure: Option<Instant>,
     is_deleted: bool,

@@ -46,7 +46,7 @@ impl TemplateRunner {
         loop {
             self.render()?;
             self.processes.run_commands(once).await?;
-            if self.templates.iter().all(|template| template.is_written) {
+            if self.templates.iter().all(TemplateState::is_ready) {
                 self.processes.supervise().await?;
                 if !mem::replace(&mut self.has_notified_systemd, true) {
                     notify(&NotifyState::Ready);
@@ -77,8 +77,14 @@ impl TemplateRunner {
         self.processes.forward_signal(signal)
     }
 
-    /// Reuses the Vault token of the runner that this one replaces.
-    pub(super) async fn inherit_vault_login(&self, previous: &Self) {
+    /// Takes over the Vault token and the written files of the runner that this one replaces.
+    pub(super) async fn inherit(&mut self, previous: &Self) {
+        // `-once` must not succeed with a file that it could not render.
+        let written = previous.templates.iter().filter(|it| it.has_output() && !self.settings.once);
+        let destinations: BTreeSet<_> = written.map(|it| &it.entry.destination).collect();
+        for template in &mut self.templates {
+            template.was_written_before_reload = destinations.contains(&template.entry.destination);
+        }
         self.queries.vault.inherit_login(&previous.queries.vault).await;
     }
 

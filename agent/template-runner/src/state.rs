@@ -37,6 +37,8 @@ pub(super) struct TemplateState {
     /// The most recently rendered text, which may not have been written yet.
     text: String,
     pub(super) is_written: bool,
+    /// Whether this process wrote the file before its configuration was reloaded.
+    pub(super) was_written_before_reload: bool,
     /// Whether the latest attempt to render or write the file failed.
     pub(super) has_failed: bool,
     pub(super) status: TemplateStatus,
@@ -72,6 +74,7 @@ impl TemplateState {
             template: None,
             text: String::new(),
             is_written: false,
+            was_written_before_reload: false,
             has_failed: false,
             status: TemplateStatus::default(),
             due: None,
@@ -89,6 +92,17 @@ impl TemplateState {
     /// Returns the queries that must be watched for this template.
     pub(super) fn queries(&self) -> impl Iterator<Item = &Query> {
         self.used.union(&self.used_by_output)
+    }
+
+    /// Returns whether this process has ever written the file.
+    pub(super) fn has_output(&self) -> bool {
+        self.is_written || self.was_written_before_reload
+    }
+
+    /// Returns whether the supervised process may start. After a reload, it uses the earlier file
+    /// of a template that cannot be rendered.
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_written || self.was_written_before_reload && self.status.is_stuck()
     }
 
     pub(super) fn write_due_at(&self) -> Option<Instant> {
@@ -129,7 +143,9 @@ impl TemplateState {
                     hide_function_error_details(&mut error.message);
                 }
                 let error = match queries.last_changed(&self.used).filter(|_| self.is_written) {
-                    Some(query) => anyhow!("{entry}: {error} (last changed input: {query})"),
+                    Some(query) => {
+                        anyhow!("{entry}: {error} (last changed input: {})", queries.name_of(query))
+                    }
                     None => anyhow!("{entry}: {error}"),
                 };
                 self.cancel_delayed_write();
@@ -154,6 +170,7 @@ impl TemplateState {
         if settings.err_on_failed_lookup
             && let Some(query) = absent.iter().find(|query| query.kind == Kind::Key)
         {
+            let query = queries.name_of(query);
             bail!("{entry}: {query} has no data, and err_on_failed_lookup is set");
         }
         // While a response is pending, the name of an absent input may contain a placeholder.
@@ -162,7 +179,7 @@ impl TemplateState {
         } else {
             (ProblemKind::Pending, "no result yet", pending)
         };
-        let names = list_inputs(&inputs);
+        let names = list_inputs(&inputs, queries);
         let message =
             format!("{entry}: waiting for {names} ({reason}); leaving the file unchanged");
         tracing::debug!(target: "template", template = %entry, inputs = %names, "waiting for data");
@@ -183,7 +200,7 @@ impl TemplateState {
     /// Returns the error if it ends the process, and logs it otherwise. Unless `error_fatal` is
     /// set, an error ends the process only before the first write.
     fn handle_failure(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
-        if self.entry.error_fatal.unwrap_or(!self.is_written) {
+        if self.entry.error_fatal.unwrap_or(!self.has_output()) {
             return Err(error);
         }
         self.has_failed = true;
@@ -246,9 +263,9 @@ impl TemplateState {
     }
 }
 
-fn list_inputs(inputs: &[&Query]) -> String {
+fn list_inputs(inputs: &[&Query], queries: &QueryCache) -> String {
     let names: Vec<String> =
-        inputs.iter().take(MAX_NAMED_INPUTS).map(ToString::to_string).collect();
+        inputs.iter().take(MAX_NAMED_INPUTS).map(|query| queries.name_of(query)).collect();
     match inputs.len() - names.len() {
         0 => names.join(", "),
         more => format!("{} and {more} more", names.join(", ")),

@@ -56,6 +56,11 @@ impl TemplateStatus {
         }
     }
 
+    /// Returns whether the template fails, or waits for an input that is known to be absent.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.current.as_ref().is_some_and(|problem| problem.kind != ProblemKind::Pending)
+    }
+
     pub(super) fn report_due_at(&self) -> Option<Instant> {
         let problem = self.current.as_ref()?;
         let delay =

@@ -52,14 +52,17 @@ pub fn review_stored_entry(entries: &ConfigEntries, entry: &ConfigEntry) -> Opti
 }
 
 fn check_fields(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
+    let mut document = None;
     if let ConfigEntry::ServiceIntentions(intentions) = entry {
+        // The stored form has fields that a request may not have.
+        document = Some(ConfigEntry::ServiceIntentions(intentions.to_written_form()).to_value());
         for source in &intentions.sources {
             intention::convert_permissions(&source.permissions).map_err(|error| {
                 InvalidEntry::Rule(format!("the source {:?} is denied: {error}", source.name))
             })?;
         }
     }
-    match ConfigEntry::read(entry.to_value()) {
+    match ConfigEntry::read(document.unwrap_or_else(|| entry.to_value())) {
         Ok(_) | Err(InvalidEntry::Controlled) => {}
         Err(error) => return Err(error),
     }

@@ -289,6 +289,15 @@ fn invalid_stored_entry_is_reported_with_its_error() {
 }
 
 #[test]
+fn written_order_and_case_of_intentions_are_no_fault() {
+    let sources = json!([{"Name": "Shop", "Action": "allow"}, {"Name": "api", "Action": "deny"}]);
+    let mut stored = entry("service-intentions", json!({"Sources": sources}));
+    let ConfigEntry::ServiceIntentions(intentions) = &mut stored else { panic!() };
+    intentions.record_written_form();
+    assert_eq!(review_stored_entry(&ConfigEntries::default(), &stored), None);
+}
+
+#[test]
 fn stored_entries_are_checked_against_each_other() {
     let mut state = State::default();
     let mut store = |kind: &str, fields: Value| {

@@ -26,9 +26,10 @@ pub fn unapplied_settings(entries: &ConfigEntries, entry: &ConfigEntry) -> Optio
     Some(append_warning(entry, unapplied, warning))
 }
 
-/// Shortens an error, and makes it printable ASCII.
+/// Shortens an error, and makes it one line of printable ASCII.
 pub(super) fn printable(error: &str) -> String {
-    prefix(error, MAX_ERROR_BYTES).replace(|character: char| !(' '..='~').contains(&character), "?")
+    let words: Vec<&str> = prefix(error, MAX_ERROR_BYTES).split_whitespace().collect();
+    words.join(" ").replace(|character: char| !(' '..='~').contains(&character), "?")
 }
 
 pub(super) fn append_warning(

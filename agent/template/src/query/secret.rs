@@ -33,6 +33,17 @@ impl Value {
         Ok(Self::record("*dependency.Secret", fields))
     }
 
+    /// Returns the strings in the `.Data` of a secret, so that logs can hide them.
+    pub fn secret_texts(&self) -> Vec<String> {
+        let (mut texts, mut pending) = (Vec::new(), vec![self.field("Data")]);
+        while let Some(value) = pending.pop() {
+            texts.extend(value.as_text().map(str::to_owned));
+            pending.extend_from_slice(value.items());
+            pending.extend(value.members().into_iter().map(|(_, member)| member));
+        }
+        texts
+    }
+
     /// Builds the result of `pkiCert`. The issuing CA comes first in `ca_chain`.
     ///
     /// COMPAT: `.Data` repeats the fields, so that a template written for `secret` needs fewer
