@@ -74,6 +74,7 @@ targets! {
     hcl: hcl::check_hcl_syntax_tree, ["{", "}", "[", "]", "=", ",", "\"", "${", "\\303", "<<E\n", "<<-E\n", "\n E\n", "\r\n", "/*/", "#", "\u{a0}"];
     address_template: template::check_address_template, ["{{", "}}", " | ", "GetAllInterfaces", "include `network` ", "exclude `flags` ", "sort `size,-address`", "math `network` `-1`", "math `mask` ", "offset ", "attr ", "join `hex` "];
     template: template::check_template_rendering, ["{{", "}}", "{{- ", " -}}", "{{end}}", "{{else}}", "{{if .}}", "{{with ", "{{range $i, $x := ", "service \"web\"", "$x := ", ".Port", " | ", "(", ")", "\"\\u00e9\"", "`", "/*", "printf \"%05.1f\" ", "index ", "{{break}}"];
+    secret: template::check_secret_decoding, ["{", "}", "[", "]", ",", ":", "\"", "\\", "\\\"", "-0", "1.10", "e+5", "null"];
     sprig: sprig::check_sprig_parsers, ["\n", ".", "-", "+", "x", " || ", "%", "2006", "Z07:00", ".999", "e-9", "é"];
     filter: http::check_filter_expression, ["(", ")", " and ", " or ", "not ", "==", " in ", "`", "\"", "Service.Tags", "Node.Meta.os"];
     dns: dns::check_dns_response, ["\u{3}web\u{7}service\u{6}consul\0", "\0\u{1}\0\u{1}", "\u{3}foo\u{4}node\u{6}consul\0", "\u{7}connect", "\u{5}query", "\u{7}virtual", "\u{7}ingress", "\u{4}peer", "\u{4}prod\u{2}ns", "\u{2}ns", "\u{3}dc1\u{2}dc", "\u{8}0a000001\u{4}addr", "\u{7}in-addr\u{4}arpa\0", "\u{3}ip6\u{4}arpa\0", "\0\0\u{29}"];

@@ -58,6 +58,40 @@ pub(crate) fn check_template_rendering(input: &[u8]) {
     assert_eq!((inside.used, inside.missing), (alone.used, alone.missing));
 }
 
+/// A source that returns the same result for every query.
+struct OneResult(Value);
+
+impl Source for OneResult {
+    fn query_result(&self, _: &Query) -> Option<&Value> {
+        Some(&self.0)
+    }
+
+    fn variable(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    fn now(&self) -> i64 {
+        0
+    }
+}
+
+/// Checks that the data of a secret keeps its values, with each number in its place.
+pub(crate) fn check_secret_decoding(input: &[u8]) {
+    let secret = Value::secret(input, true);
+    let Ok(expected) = serde_json::from_slice::<serde_json::Map<_, _>>(input) else { return };
+    // The last code points stand for raw bytes in templates.
+    let has_reserved_text =
+        serde_json::to_string(&expected).is_ok_and(|it| it.bytes().any(|b| b == 0xF4));
+    if expected.is_empty() || has_reserved_text {
+        return;
+    }
+    let template = Template::parse("{{(secret `a`).Data | toJSON}}", ("{{", "}}"));
+    let source = OneResult(secret.expect("the input is JSON"));
+    let text = template.expect("the template is valid").render(&source, false).text;
+    let printed = serde_json::from_str(&text.expect("the data can be encoded"));
+    assert_eq!(printed.ok(), Some(expected));
+}
+
 /// Checks that text in front of an address template does not change its output or its error.
 pub(crate) fn check_address_template(input: &[u8]) {
     let networks = [("127.0.0.1", 8), ("10.1.2.3", 32), ("0.0.0.0", 0), ("fd00::5", 64), ("::", 0)];

@@ -162,3 +162,45 @@ fn vault_keeps_every_secret_after_a_migration_by_snapshot() {
     unseal_vault(&new);
     assert_eq!(new.try_with_functions(READ_SECRETS_SCRIPT).unwrap(), "100\näöü\n");
 }
+
+/// lictor ignores this listener, and with it any filter that restricts access.
+const SAVE_LISTENER_OVERRIDE_SCRIPT: &str = r#"
+echo '{"Kind": "proxy-defaults", "Name": "global",
+  "Config": {"envoy_public_listener_json": "{}"}}' | consul config write -
+consul snapshot save consul.snap
+"$DEPLOY/from-consul.sh" save saved
+"#;
+
+#[test]
+#[ignore = "needs curl, jq, micromamba and a download of Consul"]
+fn import_that_weakens_security_needs_the_flag() {
+    let mut consul = ConsulServer::start();
+    consul.environment().try_with_functions(SAVE_LISTENER_OVERRIDE_SCRIPT).unwrap();
+    consul.process.kill();
+
+    let put = "curl -sS --fail-with-body -XPUT -H \"X-Consul-Token: $CONSUL_HTTP_TOKEN\" \
+               --data-binary @consul.snap $CONSUL_HTTP_ADDR/v1/snapshot";
+    let load = "\"$DEPLOY/from-consul.sh\" load saved";
+    for (refused, accepted) in [
+        (
+            "consul snapshot restore consul.snap",
+            "consul snapshot restore -accept-weaker-security consul.snap",
+        ),
+        (&format!("{put}?accept-weaker-security=false"), &format!("{put}?accept-weaker-security")),
+        (load, &format!("{load} -accept-weaker-security")),
+    ] {
+        let agent = start_lictor();
+        let (http, programs, dir) = (agent.ports.http, agent.dir(), consul.dir.path());
+        let new = ScriptEnvironment { http, token: NEW_CLUSTER_TOKEN, programs, dir };
+        for command in ["consul snapshot inspect consul.snap", refused] {
+            let (is_done, printed) = new.run(command);
+            assert!(!is_done && printed.contains("envoy_public_listener_json"), "{printed}");
+        }
+        let (is_imported, printed) = new.run("consul kv get ready");
+        assert!(!is_imported && printed.contains("No key exists"), "{printed}");
+
+        let (is_done, printed) = new.run(accepted);
+        assert!(is_done && printed.contains("envoy_public_listener_json"), "{printed}");
+        new.try_with_functions("consul kv get -token=$OLD ready").unwrap();
+    }
+}
