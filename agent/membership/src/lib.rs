@@ -46,6 +46,7 @@ mod gate;
 pub mod join;
 mod keyring;
 mod keys;
+mod leaving;
 mod member;
 mod message;
 mod peers;
@@ -144,6 +145,8 @@ impl Pool {
         tags.insert(member::STARTED_TAG.into(), started.to_string());
         engine::encode_tags(&tags).map_err(StartError::Tags)?;
         let is_server = tags.get(TAG_ROLE).is_some_and(|role| role == ROLE_SERVER);
+        // By default, this is longer than a leave can take.
+        let repair_interval = settings.timing.push_pull_interval / 3;
         let datacenter = tags.get("dc").cloned().unwrap_or_default();
         let (name, profile) = (&settings.name, settings.profile);
         let local = Arc::new(LocalMember::new(name, address, profile, &datacenter, started));
@@ -192,6 +195,12 @@ impl Pool {
         // This task is safe to restart, because it rereads serf's whole member list.
         let watched = pool.clone();
         pool.0.tasks.restart("gossip.members", move || watched.clone().watch());
+        // Only servers do this, because all clients of a large pool would send the same message.
+        if is_server {
+            let server = pool.clone();
+            let repair = move || server.clone().repair_leaving_members(repair_interval);
+            pool.0.tasks.restart("gossip.leaving", repair);
+        }
         if pool.profile() == Profile::Lan && is_server {
             let server = pool.clone();
             pool.0.tasks.restart("gossip.servers", move || server.clone().sync_with_servers());

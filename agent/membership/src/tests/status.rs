@@ -93,3 +93,20 @@ fn default_reap_timeouts_are_24_and_72_hours() {
         assert_eq!((hours(timing.tombstone_timeout), hours(timing.reconnect_timeout)), (24, 72));
     }
 }
+
+#[tokio::test]
+async fn restarted_member_does_not_stay_leaving() {
+    let pools = start_joined_pools(&["a", "b"]).await;
+    pools[1].leave().await;
+    pools[1].shutdown().await;
+    wait_for_status(&pools[0], "b", MemberStatus::Left).await;
+    // The observer hears that `b` has left, without ever having it as a member.
+    let observer = start("observer").await;
+    observer.join(&[pools[0].local_address()]).await.unwrap();
+    pools[0].shutdown().await;
+    // The new `b` is joined by another member, so it announces no join of its own.
+    let again = start("b").await;
+    observer.join(&[again.local_address()]).await.unwrap();
+    wait_for_status(&observer, "b", MemberStatus::Alive).await;
+    stop([observer, again]).await;
+}
