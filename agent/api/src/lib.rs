@@ -34,6 +34,7 @@ pub mod spiffe;
 pub mod text_file;
 #[cfg(feature = "tls")]
 pub mod tls;
+pub mod traffic;
 pub mod types;
 pub mod upstream;
 pub mod watch;

@@ -22,9 +22,11 @@ pub mod health;
 pub mod intention;
 pub mod kubernetes;
 pub mod kv;
+pub mod observed;
 pub mod operator;
 pub mod prepared_query;
 pub mod session;
+pub mod traffic;
 pub mod txn;
 pub mod vault_ca;
 

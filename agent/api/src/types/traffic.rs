@@ -1,0 +1,195 @@
+//! Live traffic, for `lictor top`, `lictor explain`, `lictor doctor` and the web UI.
+//!
+//! A "request" of a TCP service is one connection.
+
+use serde::{Deserialize, Serialize};
+
+/// Path of the endpoint that returns a [`TrafficSummary`].
+///
+/// `?service=NAME` keeps the rows whose source, upstream or destination is this service.
+/// `?history` adds [`TrafficRow::history`].
+pub const TRAFFIC_PATH: &str = "/v1/internal/traffic";
+
+/// Path of the endpoint that returns a list of [`EmptyTarget`].
+pub const EMPTY_TARGETS_PATH: &str = "/v1/internal/empty-targets";
+
+/// The name that stands for all services beyond the limit on rows. No service can have it.
+pub const OVERFLOW_NAME: &str = "(other)";
+
+/// The traffic of the last 15 minutes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TrafficSummary {
+    /// The start of the period, in RFC 3339 format. A new leader starts a new period.
+    pub since: String,
+    /// The length of the period.
+    pub seconds: u64,
+    /// Sorted by source, destination, subset and route.
+    pub rows: Vec<TrafficRow>,
+    pub coverage: Coverage,
+}
+
+/// The calls from one service to one subset of another service, over one route.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TrafficRow {
+    pub source: String,
+    /// The service that received the calls, after routes, redirects and failover.
+    pub destination: String,
+    /// The service that the caller dialed. Its `service-router` entry defines `route`.
+    pub upstream: String,
+    pub subset: String,
+    /// The position in the `service-router` entry, counted from 1, or `default`. Empty for TCP, and
+    /// if the destination has counted the calls.
+    pub route: String,
+    pub protocol: TrafficProtocol,
+    pub counted_by: CountedBy,
+    pub status: TrafficStatus,
+    /// The totals of the whole period.
+    #[serde(flatten)]
+    pub total: TrafficCounts,
+    /// The totals of the last minute.
+    pub recent: TrafficCounts,
+    pub open_connections: u64,
+    /// `None` if no call of the period has succeeded.
+    pub seconds_since_success: Option<u64>,
+    /// `None` if no call of the period has failed.
+    pub seconds_since_failure: Option<u64>,
+    /// Whether the most recent call has failed.
+    pub has_last_call_failed: bool,
+    /// One point per minute of the period, oldest first. The last minute is incomplete.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<TrafficPoint>,
+}
+
+/// Whether a row counts HTTP requests or TCP connections.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TrafficProtocol {
+    #[default]
+    Tcp,
+    /// Includes HTTP/2 and gRPC.
+    Http,
+}
+
+/// The side whose sidecars have counted a row.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CountedBy {
+    /// A request counts once, however often it was retried.
+    #[default]
+    Source,
+    /// The caller's proxy does not report. Each attempt that arrives counts as a request.
+    Destination,
+}
+
+/// The state of a row in the last minute. The later variants are the more severe ones.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TrafficStatus {
+    /// There was no call, and no connection is open.
+    #[default]
+    Idle,
+    /// Less than 1% of the calls have failed.
+    Ok,
+    /// Calls have failed, but enough successful calls have followed.
+    Recovered,
+    /// Like `Failing`, but the destination has denied all of the failed calls.
+    Denied,
+    /// At least 1% of the calls fail.
+    Failing,
+}
+
+/// Totals over a period.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TrafficCounts {
+    pub requests: u64,
+    /// The requests that the mesh failed or denied, or that got a server error from the application.
+    pub errors: u64,
+    /// The errors that were denials.
+    pub denied: u64,
+    /// Requests per second.
+    pub rate: f64,
+    /// The median latency, estimated from buckets. `None` for TCP and without requests.
+    pub p50_ms: Option<f64>,
+    pub p99_ms: Option<f64>,
+    /// The errors by reason, most common first.
+    pub failures: Vec<FailureCount>,
+}
+
+/// The number of errors with one reason.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct FailureCount {
+    /// The access log's `result`, such as `denied`, or the application's status: `http_500`,
+    /// `grpc_14`.
+    pub reason: String,
+    pub count: u64,
+}
+
+/// The totals of one minute.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TrafficPoint {
+    pub requests: u64,
+    pub errors: u64,
+    pub p99_ms: Option<f64>,
+}
+
+/// The registered proxies that do and do not report. It has only proxies that the caller may read.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Coverage {
+    pub reporting_proxies: usize,
+    /// Sorted by service, node and ID.
+    pub silent_proxies: Vec<SilentProxy>,
+}
+
+/// A registered proxy that does not report: it is stopped, unreachable, older or not lictor's.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SilentProxy {
+    /// The service that the proxy represents.
+    pub service: String,
+    pub node: String,
+    #[serde(rename = "ProxyID")]
+    pub proxy_id: String,
+}
+
+/// A target of a route that gets traffic, although neither it nor a failover target has a healthy
+/// instance.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct EmptyTarget {
+    /// The service that callers dial.
+    pub upstream: String,
+    /// The position in the `service-router` entry, counted from 1, or `default`.
+    pub route: String,
+    /// The target's share of the route's traffic.
+    pub percent: f64,
+    pub service: String,
+    pub subset: String,
+    /// The filter of the subset.
+    pub filter: String,
+    /// The mesh instances of the target, whatever their health.
+    pub matching_instances: usize,
+    /// The mesh instances of `service` in all subsets, whatever their health.
+    pub service_instances: usize,
+}
+
+impl TrafficCounts {
+    /// Returns the share of errors, from 0 to 1.
+    pub fn error_share(&self) -> f64 {
+        self.errors as f64 / self.requests.max(1) as f64
+    }
+}
+
+impl TrafficRow {
+    /// Returns whether `service` is the source, the upstream or the destination. Ignores case.
+    pub fn involves(&self, service: &str) -> bool {
+        [&self.source, &self.upstream, &self.destination]
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(service))
+    }
+}
