@@ -24,6 +24,9 @@ pub mod v1 {
     tonic::include_proto!("lictor.traffic.v1");
 }
 
+/// The HTTP/2 path of `Traffic.Report`.
+pub const REPORT_PATH: &str = "/lictor.traffic.v1.Traffic/Report";
+
 /// Interval at which a sidecar reports new calls without being asked.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -20,7 +20,7 @@ use lictor_server::{
     ca::{prune, publish::publish_roots_to_config_map},
     consistency_check, coordinates, leader, no_leader, reconcile,
     replication::{self, AclReplicationTask},
-    sessions, snapshots, tokens, ttl_checks,
+    sessions, snapshots, tokens, traffic, ttl_checks,
 };
 use lictor_transport::{
     dial::guard::Own,
@@ -162,6 +162,11 @@ impl BackgroundTasks {
                 }
             });
         }
+        let forwarding = server.clone();
+        // Safe to restart after a panic: only the reports of one batch are lost.
+        self.spawn_restartable("traffic", move |until| {
+            traffic::forward_traffic_reports(forwarding.clone(), until)
+        });
         let leader_tasks = LeaderTasks { server: server.clone(), agent: agent.clone() };
         let leading = leader::supervise_leader_tasks(
             server.clone(),

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod admission;
 pub mod auto_encrypt;
 mod forward;
 mod identity;
@@ -14,6 +15,7 @@ mod registration;
 mod relay;
 mod report;
 mod subject;
+mod traffic;
 mod unnamed_pod;
 
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use lictor_api::{
     mesh::v1::mesh_server::MeshServer,
     server::v1::{auto_encrypt_server::AutoEncryptServer, forward_server::ForwardServer},
+    traffic::{MAX_REPORT_BYTES, v1::traffic_server::TrafficServer},
 };
 use lictor_http::{Api, HttpError};
 use lictor_node::Agent;
@@ -57,6 +60,8 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
     let auto_encrypt = AutoEncryptServer::new(auto_encrypt::AutoEncrypt::new(agent.clone()))
         .max_decoding_message_size(MAX_CONFIGURATION_BYTES);
     let mesh = mesh.max_decoding_message_size(MAX_CONFIGURATION_BYTES);
+    let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()))
+        .max_decoding_message_size(MAX_REPORT_BYTES);
     let within_cluster = |code| {
         let server = server.clone();
         move |request| check_cluster_id_header(&server, &request, code).map(|()| request)
@@ -66,6 +71,7 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
         // The mesh service reports a cluster ID mismatch as UNAVAILABLE, which makes a sidecar
         // retry. FAILED_PRECONDITION would make the sidecar exit.
         .add_service(InterceptedService::new(mesh, within_cluster(Code::Unavailable)))
+        .add_service(InterceptedService::new(traffic, within_cluster(Code::Unavailable)))
         .add_service(InterceptedService::new(
             auto_encrypt,
             within_cluster(Code::FailedPrecondition),
@@ -75,11 +81,15 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
 /// Returns the services for this agent's local clients. Streams end when `shutdown` is cancelled.
 pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
     if agent.server().is_none() {
-        let relay = MeshServer::new(relay::Relay::new(agent));
-        return Routes::new(relay.max_decoding_message_size(MAX_CONFIGURATION_BYTES));
+        let relay = relay::Relay::new(agent, shutdown);
+        let traffic = TrafficServer::new(relay.clone()).max_decoding_message_size(MAX_REPORT_BYTES);
+        let mesh = MeshServer::new(relay).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
+        return Routes::new(mesh).add_service(traffic);
     }
+    let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()));
     let mesh = MeshServer::new(mesh::Mesh::new(agent, shutdown));
     Routes::new(mesh.max_decoding_message_size(MAX_CONFIGURATION_BYTES))
+        .add_service(traffic.max_decoding_message_size(MAX_REPORT_BYTES))
 }
 
 /// Counts a call against the same rate limits as HTTP requests.

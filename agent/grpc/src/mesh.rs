@@ -10,7 +10,7 @@
 //! default-consistency read. A stream ends when its caller loses permission or its server loses
 //! contact with the leader.
 
-use std::{hash::RandomState, net::Ipv4Addr, sync::Arc, time::Duration};
+use std::{hash::RandomState, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
@@ -19,7 +19,6 @@ use lictor_api::{
         WatchResponse, mesh_server,
     },
     pod::PodId,
-    query::Consistency,
     upstream::PREPARED_QUERY,
 };
 use lictor_cluster::{
@@ -28,13 +27,12 @@ use lictor_cluster::{
 };
 use lictor_config::RuntimeConfig;
 use lictor_core::state::{State, WatchSet};
-use lictor_http::Peer;
 use lictor_mesh::{
     proxy::{self, CompileOptions, FoundQuery, TrustBundle},
     stream::{DeltaEncoder, roots},
 };
 use lictor_node::Agent;
-use lictor_runtime::accept::{ConnectionLimiter, Slot};
+use lictor_runtime::accept::Slot;
 use lictor_server::{
     Server,
     ca::{
@@ -42,25 +40,20 @@ use lictor_server::{
         sign::{CertificateRequestError, check_service_name},
     },
 };
-use lictor_transport::listener;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status};
 
 use super::{
-    ResponseFuture, ResponseStream, check_request_limits,
+    ResponseFuture, ResponseStream,
+    admission::{Admission, not_a_server},
+    check_request_limits,
     identity::{self, Requester},
     report::authorize_report,
     subject::{self, Target},
     unnamed_pod,
 };
 
-/// Maximum number of concurrent `Watch` streams that a server serves to sidecars.
-const MAX_STREAMS: usize = 16_384;
-/// Multiplier that turns the per-address connection limit into the per-address limit on `Watch`
-/// streams. A sidecar needs one stream, and a second stream while it switches servers. The limit
-/// prevents one pod from using all of the server's streams.
-const MAX_STREAMS_PER_CONNECTION: usize = 4;
 /// Maximum number of upstreams in one request.
 const MAX_UPSTREAMS: usize = 1024;
 /// Minimum time between two updates on a stream. Changes within this time are sent as one update.
@@ -71,48 +64,18 @@ const COALESCE_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct Mesh {
     agent: Arc<Agent>,
     shutdown: CancellationToken,
-    streams: Arc<ConnectionLimiter>,
+    admission: Admission,
 }
 
 impl Mesh {
     pub(super) fn new(agent: Arc<Agent>, shutdown: CancellationToken) -> Self {
-        Self { agent, shutdown, streams: ConnectionLimiter::with_connection_limits(MAX_STREAMS, 0) }
-    }
-
-    /// Authenticates the caller. First waits until this server's state is current, because a
-    /// lagging server may not have applied recent token changes.
-    async fn identify<T>(&self, request: &Request<T>) -> Result<Requester, Status> {
-        let fresh = self.server()?.barrier(Consistency::Default).await;
-        fresh.map_err(|error| Status::unavailable(error.to_string()))?;
-        let peer = request.extensions().get::<Peer>().copied();
-        identity::identify(&self.agent, request.metadata(), peer).await
-    }
-
-    /// Reserves capacity for one more `Watch` stream. Fails with `RESOURCE_EXHAUSTED` if the
-    /// server's total limit or the limit for the client's address is reached.
-    fn admit<T>(&self, request: &Request<T>) -> Result<Slot, Status> {
-        let address = match request.extensions().get::<Peer>() {
-            Some(Peer::Tcp(address)) => address.ip(),
-            Some(_) => Ipv4Addr::LOCALHOST.into(),
-            // Another agent forwarded the request for one of its local sidecars.
-            None => listener::Caller::of(request)?.address.ip(),
-        };
-        // For both the connection limit and the stream limit, 0 means unlimited. Unlimited
-        // connections therefore result in unlimited streams.
-        let connections = self.agent.config.load().limits.http_max_conns_per_client;
-        self.streams.set_max_per_address(connections.saturating_mul(MAX_STREAMS_PER_CONNECTION));
-        let full = || Status::resource_exhausted("too many streams, try again later");
-        self.streams.try_take_connection_slot(address).ok_or_else(full)
-    }
-
-    fn server(&self) -> Result<&Arc<Server>, Status> {
-        self.agent.server().ok_or_else(not_a_server)
+        Self { admission: Admission::new(agent.clone()), agent, shutdown }
     }
 
     fn handle_sign(&self, request: Request<SignRequest>) -> ResponseFuture<'_, SignResponse> {
         Box::pin(async move {
             check_request_limits(&self.agent, false)?;
-            let requester = self.identify(&request).await?;
+            let requester = self.admission.identify(&request).await?;
             let request = request.into_inner();
             let service =
                 identity::authorized_service(&self.agent, &requester, &request.service).await?;
@@ -139,8 +102,8 @@ impl Mesh {
         request: Request<WatchRequest>,
     ) -> ResponseFuture<'_, ResponseStream<WatchResponse>> {
         Box::pin(async move {
-            let slot = self.admit(&request)?;
-            let requester = self.identify(&request).await?;
+            let slot = self.admission.admit_stream(&request)?;
+            let requester = self.admission.identify(&request).await?;
             let request = request.into_inner();
             check_upstreams(&request.upstreams)?;
             let found =
@@ -158,7 +121,7 @@ impl Mesh {
             };
             let watch = Watch {
                 agent: self.agent.clone(),
-                server: self.server()?.clone(),
+                server: self.admission.server()?.clone(),
                 requester,
                 shutdown: self.shutdown.clone(),
                 target,
@@ -180,9 +143,9 @@ impl Mesh {
         Box::pin(async move {
             // Count a report as a read, so that reports cannot use up the write limit of `Sign`.
             check_request_limits(&self.agent, true)?;
-            let requester = self.identify(&request).await?;
+            let requester = self.admission.identify(&request).await?;
             let report = authorize_report(&self.agent, &requester, request.into_inner()).await?;
-            self.server()?.submit_sidecar_report(report).await?;
+            self.admission.server()?.submit_sidecar_report(report).await?;
             Ok(Response::new(ReportResponse {}))
         })
     }
@@ -384,10 +347,6 @@ fn check_upstreams(upstreams: &[UpstreamRequest]) -> Result<(), Status> {
     Ok(())
 }
 
-fn not_a_server() -> Status {
-    Status::unavailable("this agent is not a server")
-}
-
 /// Maps a CA error to a status. `UNAVAILABLE` and `RESOURCE_EXHAUSTED` are retryable.
 fn status(error: CaError) -> Status {
     match &error {
@@ -410,6 +369,8 @@ fn status(error: CaError) -> Status {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use futures_util::FutureExt;
     use lictor_api::types::{
         acl::{ServiceIdentity, Token},
@@ -419,6 +380,8 @@ mod tests {
         fsm::{self, AclCommand, Command, ConfigEntryCommand},
         state::{acl::StoredToken, watch::ChangedTopics},
     };
+    use lictor_http::Peer;
+    use lictor_runtime::accept::ConnectionLimiter;
 
     use super::*;
     use crate::tests::TestAgent;

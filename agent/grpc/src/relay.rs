@@ -1,12 +1,12 @@
-//! `lictor.mesh.v1` on a client agent: forwards the calls of local sidecars to a server.
+//! The services for sidecars on a client agent, which forward each call to a server.
 //!
 //! The client agent resolves the requested proxy, because it holds the registration. The server
 //! does everything else. When the server's stream breaks, the sidecar's stream ends too. The
 //! sidecar then reconnects and may reach another server.
 
-use std::sync::Arc;
+use std::{future::ready, sync::Arc};
 
-use futures_util::StreamExt as _;
+use futures_util::{FutureExt as _, StreamExt as _};
 use lictor_api::{
     Secret,
     mesh::{
@@ -16,33 +16,35 @@ use lictor_api::{
             mesh_client::MeshClient, mesh_server, watch_request::Subject,
         },
     },
+    traffic::v1::{Instruction, Reporter, TrafficReport, traffic_client::TrafficClient, traffic_server},
     types::acl::ANONYMOUS_SECRET,
 };
 use lictor_node::Agent;
 use lictor_transport::{MAX_REQUEST_BYTES, connections::Connection};
-use tonic::{Request, Response, Status, metadata::MetadataMap};
+use tokio_util::sync::{CancellationToken};
+use tonic::{Request, Response, Status, Streaming, metadata::MetadataMap};
 
 use super::{ResponseFuture, ResponseStream, subject};
 
-/// The mesh gRPC service of a client agent, which forwards each call to a server.
+#[derive(Clone)]
 pub(super) struct Relay {
     agent: Arc<Agent>,
+    shutdown: CancellationToken,
 }
 
 impl Relay {
-    pub(super) fn new(agent: Arc<Agent>) -> Self {
-        Self { agent }
+    pub(super) fn new(agent: Arc<Agent>, shutdown: CancellationToken) -> Self {
+        Self { agent, shutdown }
+    }
+
+    async fn connect(&self) -> Result<Connection, Status> {
+        let datacenter = self.agent.config.load().datacenter.clone();
+        let connected = self.agent.forwarder.connect(&datacenter).await;
+        Ok(connected.map_err(|error| Status::unavailable(error.to_string()))?.1)
     }
 
     async fn client(&self) -> Result<MeshClient<Connection>, Status> {
-        let datacenter = self.agent.config.load().datacenter.clone();
-        let (_, connection) = self
-            .agent
-            .forwarder
-            .connect(&datacenter)
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(MeshClient::new(connection).max_decoding_message_size(MAX_REQUEST_BYTES))
+        Ok(MeshClient::new(self.connect().await?).max_decoding_message_size(MAX_REQUEST_BYTES))
     }
 
     /// Builds the request to forward, with the caller's credentials and no other metadata.
@@ -101,6 +103,27 @@ impl Relay {
             client.report(request).await
         })
     }
+
+    fn handle_traffic(
+        &self,
+        request: Request<Streaming<TrafficReport>>,
+    ) -> ResponseFuture<'_, ResponseStream<Instruction>> {
+        Box::pin(async move {
+            let node = self.agent.config.load().node_name.clone();
+            let reporter = Reporter { node, ..Reporter::read_from(request.metadata())? };
+            // Read no report until the server has authorized the sidecar.
+            let authorized = CancellationToken::new();
+            let mut request = self.prepare_forwarded_request(request).map(|reports| {
+                let reports = reports.scan((), |(), report| ready(report.ok()));
+                authorized.clone().cancelled_owned().map(|()| reports).flatten_stream()
+            });
+            reporter.write_to(request.metadata_mut());
+            let response = TrafficClient::new(self.connect().await?).report(request).await?;
+            authorized.cancel();
+            let shutdown = self.shutdown.clone().cancelled_owned();
+            Ok(Response::new(response.into_inner().take_until(shutdown).boxed()))
+        })
+    }
 }
 
 impl mesh_server::Mesh for Relay {
@@ -125,5 +148,16 @@ impl mesh_server::Mesh for Relay {
         request: Request<ReportRequest>,
     ) -> ResponseFuture<'b, ReportResponse> {
         self.handle_report(request)
+    }
+}
+
+impl traffic_server::Traffic for Relay {
+    type ReportStream = ResponseStream<Instruction>;
+
+    fn report<'a: 'b, 'b>(
+        &'a self,
+        request: Request<Streaming<TrafficReport>>,
+    ) -> ResponseFuture<'b, Self::ReportStream> {
+        self.handle_traffic(request)
     }
 }

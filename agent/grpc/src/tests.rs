@@ -3,6 +3,7 @@
 mod access;
 mod policy;
 mod rights;
+mod traffic;
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -46,6 +47,7 @@ use super::*;
 
 pub(super) struct TestAgent {
     pub(super) running: Running,
+    channel: Channel,
     client: MeshClient<Channel>,
     shutdown: CancellationToken,
     serving: JoinHandle<()>,
@@ -83,12 +85,13 @@ impl TestAgent {
             limits,
             lictor_runtime::Tasks::until(shutdown.clone()),
         ));
-        let client = MeshClient::connect(format!("http://{address}")).await.unwrap();
-        Self { running, client, shutdown, serving }
+        let channel = Channel::from_shared(format!("http://{address}")).unwrap();
+        let channel = channel.connect().await.unwrap();
+        Self { running, client: MeshClient::new(channel.clone()), channel, shutdown, serving }
     }
 
     pub(super) async fn stop(self) {
-        drop(self.client);
+        drop((self.client, self.channel));
         self.shutdown.cancel();
         self.serving.await.unwrap();
         self.running.shutdown().await;

@@ -109,11 +109,58 @@ impl BodyBudget {
         Ok((body.freeze(), share))
     }
 
+    /// Returns the next messages of a gRPC stream, or `None` at its end. The stream may be idle for
+    /// any time, but a message that has begun is subject to the budget and the time limits.
+    ///
+    /// # Errors
+    /// Those of [`Self::receive`].
+    pub(super) async fn receive_grpc_messages<B: Body<Data = Bytes> + Unpin>(
+        &self,
+        address: Option<IpAddr>,
+        mut incoming: B,
+        limit: usize,
+    ) -> Result<Option<Bytes>, HttpError> {
+        let Some(frame) = incoming.frame().await else { return Ok(None) };
+        let Ok(first) = frame.map_err(|_| HttpError::Body)?.into_data() else { return Ok(None) };
+        let mut end = skip_grpc_messages(&first, 0);
+        if end == first.len() {
+            return Ok(Some(first));
+        }
+        // Boxed, so that the future of an idle stream stays small.
+        Box::pin(async move {
+            let mut chunks = ChunkReader::new(incoming, SizeLimits { limit, tolerated: limit as u64 })?;
+            let address = address.map(|address| address.to_canonical());
+            let mut share = Reservation { bodies: self, address, bytes: 0 };
+            share.grow(first.len(), limit)?;
+            let mut messages = BytesMut::from(first);
+            while end < messages.len() {
+                let chunk = chunks.next().await?.ok_or(HttpError::Body)?;
+                share.grow(chunk.len(), limit)?;
+                messages.extend_from_slice(&chunk);
+                end = skip_grpc_messages(&messages, end);
+            }
+            Ok(Some(messages.freeze()))
+        })
+        .await
+    }
+
     fn lock_usage(&self) -> MutexGuard<'_, BudgetUsage> {
         // The total and per-address byte counts are updated together, so a poisoned lock is safe to
         // use.
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the end of the complete gRPC messages that begin at `start`. A message has a flag byte,
+/// a length of four bytes, and its content.
+fn skip_grpc_messages(bytes: &[u8], mut start: usize) -> usize {
+    while let Some(([_, length @ ..], content)) = bytes[start..].split_first_chunk::<5>()
+        && let length = u32::from_be_bytes(*length) as usize
+        && length <= content.len()
+    {
+        start += 5 + length;
+    }
+    start
 }
 
 impl Reservation<'_> {
@@ -271,6 +318,26 @@ mod tests {
         assert_eq!(receive("1234567890").await.unwrap().0.len(), 10);
         assert!(receive("12345678901").await.is_err());
         assert_eq!(bodies.lock_usage().bytes, 0, "a rejected body releases its reservation");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn grpc_stream_may_pause_only_between_messages() {
+        let (bodies, hour) = (BodyBudget::new(10), Duration::from_secs(3600));
+        let receive = async |chunks: Vec<(Duration, &'static [u8])>| {
+            let chunks = stream::iter(chunks).then(|(pause, chunk)| async move {
+                tokio::time::sleep(pause).await;
+                Ok::<_, Infallible>(Frame::data(Bytes::from(chunk)))
+            });
+            let received = bodies.receive_grpc_messages(None, StreamBody::new(Box::pin(chunks)), 99);
+            received.await.map_err(|error| error.status().as_u16())
+        };
+        let split = receive(vec![(hour, b"\0\0"), (Duration::ZERO, b"\0\0\x02ab")]).await;
+        assert_eq!(split.unwrap().unwrap(), "\0\0\0\0\x02ab");
+        assert_eq!(receive(vec![]).await, Ok(None));
+        assert_eq!(receive(vec![(hour, b"\0\0\0\0\x02a"), (hour, b"b")]).await, Err(400));
+        let large = vec![(hour, &b"\0\0\0\0\x40"[..]), (Duration::ZERO, b"123456")];
+        assert_eq!(receive(large).await, Err(429));
+        assert_eq!(bodies.lock_usage().bytes, 0);
     }
 
     #[tokio::test]

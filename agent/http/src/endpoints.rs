@@ -26,6 +26,7 @@ mod snapshot;
 mod status;
 #[cfg(test)]
 mod test_caller;
+mod traffic;
 mod txn;
 mod ui;
 

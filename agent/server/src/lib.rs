@@ -32,6 +32,7 @@ pub mod snapshots;
 #[doc(hidden)]
 pub mod testing;
 pub mod tokens;
+pub mod traffic;
 pub mod ttl_checks;
 
 use std::{
@@ -142,6 +143,7 @@ pub struct Server {
     session_timers: Mutex<sessions::SessionTimers>,
     autopilot: autopilot::LatestAutopilotReport,
     sidecar_reports: Mutex<sidecar_reports::SidecarReportStore>,
+    traffic: traffic::Traffic,
     /// Limits the number of concurrent snapshot downloads.
     snapshot_download_permits: Arc<Semaphore>,
     /// Allows one snapshot restore at a time. The lock is held until the restore ends, even if the
@@ -167,6 +169,7 @@ impl Server {
             session_timers: Mutex::default(),
             autopilot: autopilot::LatestAutopilotReport::empty(),
             sidecar_reports: Mutex::default(),
+            traffic: traffic::Traffic::default(),
             snapshot_download_permits: Arc::new(Semaphore::new(
                 snapshots::MAX_CONCURRENT_DOWNLOADS as usize,
             )),
@@ -548,6 +551,7 @@ fn command_latency_metric(command: &Command) -> Option<&'static Sample> {
         | Command::Restore(_)
         | Command::Autopilot(_)
         | Command::Coordinate(_)
+        | Command::ObservedCalls(_)
         | Command::VirtualAddress(_)
         | Command::ServiceRoutes(_) => None,
     }

@@ -155,6 +155,36 @@ impl peer_server::Peer for PeerService {
         Ok(Response::new(v1::StoreSidecarReportResponse {}))
     }
 
+    async fn store_traffic(
+        &self,
+        request: Request<v1::StoreTrafficRequest>,
+    ) -> Result<Response<v1::StoreTrafficResponse>, Status> {
+        self.authorize_peer_request(&request)?;
+        let stored = self.server.traffic.totals.store(&self.server, request.into_inner().reports);
+        stored.await.map_err(|e| to_grpc_status(&e))?;
+        Ok(Response::new(v1::StoreTrafficResponse {}))
+    }
+
+    async fn collect_traffic(
+        &self,
+        request: Request<v1::CollectTrafficRequest>,
+    ) -> Result<Response<v1::CollectTrafficResponse>, Status> {
+        self.authorize_peer_request(&request)?;
+        self.server.traffic.rounds.collect(request.into_inner().round).await;
+        Ok(Response::new(v1::CollectTrafficResponse {}))
+    }
+
+    async fn summarize_traffic(
+        &self,
+        request: Request<v1::SummarizeTrafficRequest>,
+    ) -> Result<Response<v1::SummarizeTrafficResponse>, Status> {
+        self.authorize_peer_request(&request)?;
+        let read = self.server.traffic.totals.read(&self.server, request.get_ref());
+        let (summary, reporting) = read.await.map_err(|e| to_grpc_status(&e))?;
+        let summary = serde_json::to_vec(&summary).map_err(|e| Status::internal(e.to_string()))?;
+        Ok(Response::new(v1::SummarizeTrafficResponse { summary: summary.into(), reporting }))
+    }
+
     async fn checksum(
         &self,
         request: Request<v1::ChecksumRequest>,

@@ -15,6 +15,7 @@ use lictor_api::{
         PROTOCOL_VERSION,
         v1::{self, peer_client::PeerClient},
     },
+    types::traffic::TrafficSummary,
 };
 use lictor_consensus::{Committed, ConsensusError, Leader, PeerDirectory, read_batch::ReadBatcher};
 use lictor_core::msgpack;
@@ -168,6 +169,50 @@ impl LeaderForwarder {
             }
             Ok(Err(status)) => Err(Status::unavailable(status.message())),
             Err(_) => Err(Status::unavailable("the leader did not respond in time")),
+        }
+    }
+
+    /// Sends a batch of traffic reports to the leader. Like a status report, a failed batch keeps
+    /// the connection open.
+    pub(super) async fn store_traffic(
+        &self,
+        leader: &Leader,
+        reports: Vec<v1::AuthorizedTrafficReport>,
+    ) -> Result<(), ConsensusError> {
+        let mut client = self.connect_peer_client(leader.address).await?;
+        let request = v1::StoreTrafficRequest { protocol_version: PROTOCOL_VERSION, reports };
+        self.await_traffic_response(leader, client.store_traffic(request)).await.map(drop)
+    }
+
+    /// Returns the leader's traffic totals, and the proxies that report.
+    pub(super) async fn summarize_traffic(
+        &self,
+        leader: &Leader,
+        request: v1::SummarizeTrafficRequest,
+    ) -> Result<(TrafficSummary, Vec<v1::ReportingProxy>), ConsensusError> {
+        let mut client = self.connect_peer_client(leader.address).await?;
+        let response = self.await_traffic_response(leader, client.summarize_traffic(request)).await?;
+        let summary = serde_json::from_slice(&response.summary).map_err(|error| {
+            ConsensusError::Refused(format!("the leader's traffic summary is invalid: {error}"))
+        })?;
+        Ok((summary, response.reporting))
+    }
+
+    async fn await_traffic_response<T>(
+        &self,
+        leader: &Leader,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, ConsensusError> {
+        let result = tokio::select! {
+            result = timeout(SIDECAR_REPORT_TIMEOUT, call) => result,
+            () = self.wait_for_newer_leader(leader) => return Err(ConsensusError::NoLeader),
+        };
+        match result {
+            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ConsensusError::Refused(
+                "the leader does not support live traffic: upgrade all servers".to_owned(),
+            )),
+            Ok(Err(_)) | Err(_) => Err(ConsensusError::NoLeader),
         }
     }
 

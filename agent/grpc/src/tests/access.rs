@@ -9,6 +9,7 @@ use http::Request as HttpRequest;
 use http_body_util::{BodyExt, Full};
 use lictor_api::{
     mesh::{ACL_TOKEN, AUTHORIZATION},
+    traffic::{REPORT_PATH, v1::Reporter},
     types::acl::{GLOBAL_MANAGEMENT_ID, GLOBAL_READ_ONLY_ID, Link, ServiceIdentity, Token},
 };
 use lictor_cluster::acl;
@@ -24,7 +25,7 @@ use lictor_testing::{
     tls::{Ca, DAY},
 };
 use lictor_transport::{connections::Connections, tls::InternalRpc};
-use tonic::{body::Body, codegen::Service};
+use tonic::{body::Body, codegen::Service, metadata::MetadataMap};
 
 use super::*;
 use crate::{
@@ -89,6 +90,11 @@ where
     let mut request = HttpRequest::post(method).header("content-type", "application/grpc");
     if let Some((name, value)) = credentials.header {
         request = request.header(name, value);
+    }
+    if method == REPORT_PATH {
+        let mut metadata = MetadataMap::new();
+        Reporter { service: "web".to_owned(), ..Reporter::default() }.write_to(&mut metadata);
+        request.headers_mut().unwrap().extend(metadata.into_headers());
     }
     let mut request = request.body(Body::new(Full::from(frame))).unwrap();
     if let Some(peer) = credentials.peer {

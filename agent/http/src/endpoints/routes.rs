@@ -12,7 +12,7 @@ use lictor_runtime::metrics::Sample;
 
 use super::{
     acl, agent, catalog, claim, config_entry, connect, coordinate, discovery_chain, event, health,
-    keyring, kv, operator, pprof, prepared_query, service_route, session, snapshot, status, txn,
+    keyring, kv, operator, pprof, prepared_query, service_route, session, snapshot, status, traffic, txn,
     ui,
 };
 use crate::routes::{Action, Route};
@@ -139,6 +139,7 @@ pub static ROUTES: &[Route] = routes! {
         GET service_route::list_routes, PUT service_route::update_routes
     }
     "/v1/internal/service-virtual-ip" { PUT catalog::assign_addresses }
+    "/v1/internal/traffic" { GET traffic::live_traffic }
     "/v1/internal/ui/metrics-proxy/" [agent_local] { GET ui::metrics }
     "/v1/internal/ui/parse-config-entry" [agent_local, takes_bytes] { POST config_entry::parse }
     "/v1/internal/ui/services" { GET ui::services }

@@ -1,12 +1,13 @@
 //! Receives request bodies within the shared budget, then dispatches the requests.
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
+use futures_util::stream;
 use http::{Method, header::EXPECT, request::Parts};
-use http_body_util::{Either, Full};
-use hyper::body::{Body as _, Incoming};
-use lictor_api::types::kv::MAX_VALUE_BYTES;
+use http_body_util::{Either, Full, StreamBody};
+use hyper::body::{Body as _, Frame, Incoming};
+use lictor_api::{traffic::{MAX_REPORT_BYTES, REPORT_PATH}, types::kv::MAX_VALUE_BYTES};
 use lictor_core::acl::Access;
 use tokio::sync::SemaphorePermit;
 use tonic::{Status, codegen::Service, service::Routes};
@@ -22,6 +23,14 @@ use crate::{
 /// The resource that a request holds until it has been handled: either the permit to upload a
 /// snapshot archive, or the memory reserved for its body.
 type BodyReservation<'a> = (Option<SemaphorePermit<'a>>, Option<Reservation<'a>>);
+
+/// Returns the address under which a client's bodies count against the budget.
+fn budget_address(peer: Peer) -> Option<IpAddr> {
+    match peer {
+        Peer::Tcp(address) => Some(address.ip()),
+        Peer::Unix | Peer::Forwarded { .. } => None,
+    }
+}
 
 impl Server {
     /// Drains an unneeded request body in the background.
@@ -84,32 +93,45 @@ impl Server {
     ) -> Result<(Bytes, Reservation<'_>), HttpError> {
         let limit = self.agent.config.load().limits.txn_max_bytes.max(MAX_VALUE_BYTES);
         let size = SizeLimits { limit, tolerated: (limit as u64).saturating_mul(4) };
-        let address = match peer {
-            Peer::Tcp(address) => Some(address.ip()),
-            Peer::Unix | Peer::Forwarded { .. } => None,
-        };
-        self.bodies.receive(address, incoming, size).await
+        self.bodies.receive(budget_address(peer), incoming, size).await
     }
 
-    /// Passes a request to a gRPC service. Every gRPC call sends a single message, which is
-    /// buffered here with the same size, time and memory limits as HTTP bodies. The gRPC service
-    /// itself would accept unlimited concurrent uploads without a timeout.
+    /// Returns the body of a stream of traffic reports. It is read only when the service polls it.
+    fn report_stream_body(self: Arc<Self>, incoming: Incoming, peer: Peer) -> tonic::body::Body {
+        let address = budget_address(peer);
+        let frames = stream::try_unfold((self, incoming), move |(server, mut incoming)| async move {
+            let received = server.bodies.receive_grpc_messages(address, &mut incoming, MAX_REPORT_BYTES);
+            match received.await {
+                Ok(messages) => Ok(messages.map(|it| (Frame::data(it), (server, incoming)))),
+                Err(error) => Err(Status::resource_exhausted(error.to_string())),
+            }
+        });
+        tonic::body::Body::new(StreamBody::new(frames))
+    }
+
+    /// Passes a request to a gRPC service. Its messages are buffered here with the same time and
+    /// memory limits as HTTP bodies. The gRPC service itself would accept unlimited concurrent
+    /// uploads without a timeout.
     pub(super) async fn call_grpc(
-        &self,
+        self: Arc<Self>,
         mut services: Routes,
         request: http::Request<Incoming>,
         peer: Peer,
     ) -> http::Response<Body> {
         let (mut head, mut incoming) = request.into_parts();
         head.extensions.insert(peer);
-        let (message, _share) = match self.receive_body(&mut incoming, peer).await {
-            Ok(received) => received,
-            Err(error) => {
-                let refusal = Status::resource_exhausted(error.to_string());
-                return refusal.into_http::<tonic::body::Body>().map(Either::Right);
+        let (body, _share) = if head.uri.path() == REPORT_PATH {
+            (self.clone().report_stream_body(incoming, peer), None)
+        } else {
+            match self.receive_body(&mut incoming, peer).await {
+                Ok((message, share)) => (tonic::body::Body::new(Full::new(message)), Some(share)),
+                Err(error) => {
+                    let refusal = Status::resource_exhausted(error.to_string());
+                    return refusal.into_http::<tonic::body::Body>().map(Either::Right);
+                }
             }
         };
-        match services.call(http::Request::from_parts(head, Full::new(message))).await {
+        match services.call(http::Request::from_parts(head, body)).await {
             Ok(response) => response.map(Either::Right),
             Err(never) => match never {},
         }

@@ -1,0 +1,146 @@
+//! `lictor.traffic.v1` on a server: the streams on which sidecars report their traffic.
+//!
+//! INVARIANT: no report is read before its sender is authorized. The node, proxy ID and service of
+//! a report come from the registration that the caller was authorized for, and never directly from
+//! the request. A stream ends at the first report after its caller has lost permission.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, stream};
+use lictor_api::{
+    mesh::v1::watch_request::Subject,
+    traffic::v1::{Instruction, Reporter, TrafficReport, traffic_server},
+    types::catalog::ServiceKind,
+};
+use lictor_core::state::WatchSet;
+use lictor_node::Agent;
+use lictor_runtime::accept::Slot;
+use lictor_server::{Server, traffic::RoundParticipant};
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{
+    ResponseFuture, ResponseStream,
+    admission::Admission,
+    identity::{self, Requester},
+    subject::{self, Target},
+};
+
+/// The server's implementation of the gRPC service that receives traffic reports.
+pub(super) struct Traffic {
+    agent: Arc<Agent>,
+    shutdown: CancellationToken,
+    admission: Admission,
+}
+
+impl Traffic {
+    pub(super) fn new(agent: Arc<Agent>, shutdown: CancellationToken) -> Self {
+        Self { admission: Admission::new(agent.clone()), agent, shutdown }
+    }
+
+    fn handle_report(
+        &self,
+        request: Request<Streaming<TrafficReport>>,
+    ) -> ResponseFuture<'_, ResponseStream<Instruction>> {
+        Box::pin(async move {
+            let slot = self.admission.admit_stream(&request)?;
+            let (metadata, extensions, incoming) = request.into_parts();
+            let head = Request::from_parts(metadata, extensions, ());
+            let requester = self.admission.identify(&head).await?;
+            let claimed = Reporter::read_from(head.metadata())?;
+            // Reject unauthorized callers before the lookup, which may wait for a registration.
+            identity::authorize(&self.agent, &requester, &claimed.service)?;
+            let requested = match &requester {
+                Requester::Pod { .. } => Subject::SidecarFor(claimed.service),
+                Requester::Other(..) if claimed.proxy_id.is_empty() => {
+                    Subject::Service(claimed.service)
+                }
+                Requester::Other(..) => Subject::ProxyId(claimed.proxy_id),
+            };
+            let target =
+                subject::find(&self.agent, &requester, Some(requested), &claimed.node).await?;
+            let server = self.admission.server()?.clone();
+            let reports = Box::new(ReportStream {
+                agent: self.agent.clone(),
+                rounds: server.join_traffic_rounds(),
+                server,
+                shutdown: self.shutdown.clone(),
+                requester,
+                target,
+                sequence_id: claimed.sequence_id,
+                incoming,
+                _slot: slot,
+            });
+            let instructions = stream::try_unfold(reports, async |mut reports| {
+                Ok(reports.next_instruction().await?.map(|instruction| (instruction, reports)))
+            });
+            Ok(Response::new(instructions.boxed()))
+        })
+    }
+}
+
+impl traffic_server::Traffic for Traffic {
+    type ReportStream = ResponseStream<Instruction>;
+
+    fn report<'a: 'b, 'b>(
+        &'a self,
+        request: Request<Streaming<TrafficReport>>,
+    ) -> ResponseFuture<'b, Self::ReportStream> {
+        self.handle_report(request)
+    }
+}
+
+/// The state of one sidecar's stream of reports.
+struct ReportStream {
+    agent: Arc<Agent>,
+    server: Arc<Server>,
+    shutdown: CancellationToken,
+    requester: Requester,
+    target: Target,
+    sequence_id: u64,
+    incoming: Streaming<TrafficReport>,
+    rounds: RoundParticipant,
+    _slot: Slot,
+}
+
+impl ReportStream {
+    /// Waits for a round, or for a report and its delivery to the leader. Returns `None` once the
+    /// sidecar has ended its stream.
+    async fn next_instruction(&mut self) -> Result<Option<Instruction>, Status> {
+        let stopping = || Status::unavailable("the server is stopping");
+        let report = tokio::select! {
+            biased;
+            () = self.shutdown.cancelled() => return Err(stopping()),
+            round = self.rounds.next_round() => {
+                return Ok(Some(Instruction { round, ..Instruction::default() }));
+            }
+            report = self.incoming.message() => report?,
+        };
+        let Some(report) = report else { return Ok(None) };
+        let (reporter, acknowledged, round) = (self.authorize()?, report.sequence, report.round);
+        // Boxed, so that the future of an idle stream stays small.
+        let submitted = Box::pin(self.server.submit_traffic_report(reporter, report));
+        self.shutdown.run_until_cancelled(submitted).await.ok_or_else(stopping)?;
+        if round != 0 {
+            self.rounds.record_answer(round);
+        }
+        Ok(Some(Instruction { acknowledged, ..Instruction::default() }))
+    }
+
+    /// Returns the proxy that the caller may report for now.
+    fn authorize(&mut self) -> Result<Reporter, Status> {
+        self.target = self.target.follow(&self.agent.store.snapshot(), &mut WatchSet::default())?;
+        let service = self.target.subject().service().to_owned();
+        identity::authorize(&self.agent, &self.requester, &service)?;
+        let (node, proxy_id) = match &self.target {
+            Target::Service(_) => Default::default(),
+            Target::Proxy { node, registration } | Target::Pod { node, registration, .. } => {
+                if registration.kind != ServiceKind::ConnectProxy {
+                    return Err(Status::failed_precondition("only a proxy can report traffic"));
+                }
+                (node.to_string(), registration.id.to_string())
+            }
+        };
+        Ok(Reporter { proxy_id, service, node, sequence_id: self.sequence_id })
+    }
+}

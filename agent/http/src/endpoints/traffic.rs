@@ -1,0 +1,87 @@
+//! Serves the live traffic of the mesh.
+
+use std::collections::HashSet;
+
+use lictor_api::{
+    names::fold,
+    server::v1::ReportingProxy,
+    types::{
+        catalog::ServiceKind,
+        traffic::{Coverage, OVERFLOW_NAME, SilentProxy, TrafficRow},
+    },
+};
+use lictor_core::{
+    acl::{Access, Caller, Resource},
+    state::State,
+};
+use lictor_server::traffic::{RowSelection, TrafficReading};
+
+use crate::{
+    ResponseExt,
+    endpoints::{Context, HttpError, Request, Response},
+};
+
+/// `GET /v1/internal/traffic?service=&history`.
+pub(crate) async fn live_traffic(cx: Context, request: Request) -> Result<Response, HttpError> {
+    let service = request.param("service").filter(|service| !service.is_empty());
+    let selection = RowSelection { service, with_history: request.has("history") };
+    let Some(mut reading) = read_traffic(&cx, Some(selection)).await? else {
+        return Ok(Response::json(&TrafficReading::default().summary)?.filtered(true));
+    };
+    let filtered = cx.retain_visible(&mut reading.summary.rows, may_see_row)?;
+    Ok(Response::json(&reading.summary)?.filtered(filtered))
+}
+
+/// Asks the sidecars for their latest calls, and returns the proxies that do and do not report.
+pub(crate) async fn current_coverage(cx: &Context) -> Result<Coverage, HttpError> {
+    Ok(read_traffic(cx, None).await?.unwrap_or_default().summary.coverage)
+}
+
+/// Returns the traffic with the caller's coverage. Returns `None` if the caller may read no
+/// service, because such a caller must not make every sidecar report.
+async fn read_traffic(
+    cx: &Context,
+    rows: Option<RowSelection<'_>>,
+) -> Result<Option<TrafficReading>, HttpError> {
+    let (state, caller) = (cx.current().await?, cx.caller()?);
+    let may_read = |name| caller.may(&Access::read_service(name));
+    if !caller.may_read_all(Resource::Service) && !state.catalog.service_names().any(may_read) {
+        return Ok(None);
+    }
+    let mut reading = cx.server()?.read_traffic(rows).await?;
+    reading.summary.coverage = coverage(&state, &caller, &reading.reporting);
+    Ok(Some(reading))
+}
+
+fn coverage(state: &State, caller: &Caller, reporting: &[ReportingProxy]) -> Coverage {
+    let reporting: HashSet<(&str, &str)> =
+        reporting.iter().map(|proxy| (proxy.node.as_str(), proxy.proxy_id.as_str())).collect();
+    let mut coverage = Coverage::default();
+    for proxy in state.catalog.instances().filter(|it| it.service.kind == ServiceKind::ConnectProxy) {
+        let (node, id) = (&proxy.node.name, proxy.service.id.as_str());
+        let service = proxy.service.proxy.destination_service_name.as_str();
+        if !caller.may(&Access::read_node(node)) || !may_read_service(caller, service) {
+            continue;
+        }
+        if reporting.contains(&(&*fold(node), id)) {
+            coverage.reporting_proxies += 1;
+        } else {
+            let (service, node, proxy_id) = (service.to_owned(), node.to_string(), id.to_owned());
+            coverage.silent_proxies.push(SilentProxy { service, node, proxy_id });
+        }
+    }
+    coverage.silent_proxies.sort();
+    coverage
+}
+
+fn may_see_row(caller: &Caller, row: &TrafficRow) -> bool {
+    [&row.source, &row.upstream, &row.destination].iter().all(|name| may_read_service(caller, name))
+}
+
+fn may_read_service(caller: &Caller, name: &str) -> bool {
+    match name {
+        // The overflow can have calls of any service.
+        OVERFLOW_NAME => caller.may_read_all(Resource::Service),
+        _ => caller.may(&Access::read_service(&name.into())),
+    }
+}

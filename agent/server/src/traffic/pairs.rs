@@ -1,0 +1,87 @@
+//! Commits the pairs of services that reports show, for `lictor intention suggest`.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use lictor_api::{
+    server::v1::AuthorizedTrafficReport,
+    spiffe::is_service_name,
+    traffic::{DENIAL_REASONS, MAX_SERIES_PER_REPORT, v1::Series},
+};
+use lictor_consensus::ConsensusError;
+use lictor_core::{
+    feature_level::OBSERVED_CALLS_LEVEL,
+    fsm::{Command, ObservedCallsCommand},
+    state::{State, observed_calls::Sighting},
+};
+use tokio::time::timeout;
+
+use crate::{Server, ServerError};
+
+/// Maximum time that a slow log delays the acknowledgment of reports.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the command that records the news in `reports`, if there are any.
+pub(super) fn command_for_news(
+    state: &State,
+    reports: &[AuthorizedTrafficReport],
+    time: i64,
+) -> Option<Command> {
+    if state.cluster.feature_level < OBSERVED_CALLS_LEVEL {
+        return None;
+    }
+    let (mut news, mut has_overflow) = (BTreeSet::new(), false);
+    for AuthorizedTrafficReport { reporter, report, .. } in reports {
+        let Some((reporter, report)) = reporter.as_ref().zip(report.as_ref()) else { continue };
+        for series in report.series.iter().take(MAX_SERIES_PER_REPORT) {
+            has_overflow |= series.peer.is_empty();
+            news.extend(sighting(&reporter.service, series).filter(|sighting| {
+                state.observed_calls.is_news(sighting, time) && has_destination(state, series)
+            }));
+        }
+    }
+    has_overflow &= state.observed_calls.is_overflow_news(time);
+    let sightings: Vec<Sighting> = news.into_iter().collect();
+    (has_overflow || !sightings.is_empty())
+        .then(|| Command::ObservedCalls(ObservedCallsCommand::Record { time, sightings, has_overflow }))
+}
+
+fn sighting(service: &str, series: &Series) -> Option<Sighting> {
+    if !is_service_name(&series.peer) || series.calls == 0 && series.open_connections == 0 {
+        return None;
+    }
+    let denials = series.failures.iter().filter(|it| DENIAL_REASONS.contains(&it.reason.as_str()));
+    let denied: u64 = denials.map(|failure| u64::from(failure.calls)).sum();
+    let (own, peer) = (service.to_owned(), series.peer.clone());
+    let (source, destination) = if series.is_inbound { (peer, own) } else { (own, peer) };
+    Some(Sighting {
+        source,
+        destination,
+        has_undenied: u64::from(series.calls) > denied || series.open_connections > 0,
+        has_denied: denied > 0,
+        has_unmatched: series.is_inbound && series.unmatched > 0,
+        is_from_destination: series.is_inbound,
+    })
+}
+
+/// Returns false for calls to a name that is not in the mesh, such as a misspelled upstream.
+fn has_destination(state: &State, series: &Series) -> bool {
+    series.is_inbound
+        || state.catalog.connect_instances(&series.peer.as_str().into()).next().is_some()
+}
+
+/// Commits `command`.
+///
+/// # Errors
+/// This server has lost its leadership. Other failures, such as a full disk, are ignored, so that
+/// live traffic keeps working. The next call of a pair then records it.
+pub(super) async fn commit(server: &Server, command: Command) -> Result<(), ConsensusError> {
+    match timeout(COMMIT_TIMEOUT, Box::pin(server.propose(command))).await {
+        Ok(Ok(_)) => {}
+        Ok(Err(ServerError::NoLeader | ServerError::LeadershipLost | ServerError::ShuttingDown)) => {
+            return Err(ConsensusError::NoLeader);
+        }
+        Ok(Err(error)) => tracing::debug!(%error, "failed to record observed calls"),
+        Err(_) => tracing::debug!("recording observed calls takes long"),
+    }
+    Ok(())
+}

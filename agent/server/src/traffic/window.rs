@@ -1,0 +1,214 @@
+//! The series of all services for the last 15 minutes, with limits on their number.
+//!
+//! INVARIANT: one end of every series is the service that its reporter was authorized for.
+
+use std::{
+    collections::{BTreeMap, HashMap, hash_map::Entry},
+    mem,
+};
+
+use lictor_api::{
+    names::fold,
+    server::v1::ReportingProxy,
+    spiffe::is_service_name,
+    traffic::{MAX_SERIES_PER_REPORT, v1},
+    types::traffic::{CountedBy, OVERFLOW_NAME, TrafficProtocol, TrafficRow},
+};
+
+use super::series::{Millis, PERIOD, Series};
+
+/// Maximum number of series. The caller and the destination of a call have one each.
+const MAX_SERIES: usize = 20_000;
+const MAX_SERIES_PER_SERVICE: usize = 2_000;
+/// Room for the overflow series of single services. Beyond it, all services share them.
+const MAX_OVERFLOW_SERIES: usize = 1_000;
+/// Maximum number of sidecars whose repeated reports are recognized.
+const MAX_REPORTERS: usize = 65_536;
+/// A caller has stopped reporting if its destination has seen a call this much later.
+const MAX_CALLER_LAG: Millis = 90_000;
+
+#[derive(Default)]
+pub(super) struct Window {
+    /// By the reporting service.
+    services: HashMap<String, HashMap<Labels, Box<Series>>>,
+    series_count: usize,
+    /// By service and sequence ID.
+    reporters: HashMap<(String, u64), KnownReporter>,
+    /// The time of the earliest call, if it is before the election.
+    earliest: Millis,
+}
+
+/// Tells the series of one reporting service apart.
+#[derive(Default, PartialEq, Eq, Hash)]
+struct Labels {
+    is_inbound: bool,
+    is_http: bool,
+    /// Empty in an overflow series.
+    peer: String,
+    upstream: String,
+    subset: String,
+    route: String,
+}
+
+struct KnownReporter {
+    proxy: ReportingProxy,
+    sequence: u64,
+    last_heard: Millis,
+}
+
+impl Labels {
+    /// Moves the labels out of `series`. Invalid names select the overflow series.
+    fn take_from(series: &mut v1::Series) -> Self {
+        let v1::Series { is_inbound, is_http, peer, upstream, subset, route, .. } = series;
+        let names = [peer, upstream, subset, route].map(mem::take);
+        let is_valid = names.iter().all(|name| name.is_empty() || is_service_name(name));
+        let [peer, upstream, subset, route] = names;
+        let overflow = Self { is_inbound: *is_inbound, is_http: *is_http, ..Self::default() };
+        match (is_valid && !peer.is_empty(), is_inbound) {
+            (false, _) => overflow,
+            (true, true) => Self { peer, ..overflow },
+            (true, false) => Self { peer, upstream, subset, route, ..overflow },
+        }
+    }
+
+    fn overflow(&self) -> Self {
+        Self { is_inbound: self.is_inbound, is_http: self.is_http, ..Self::default() }
+    }
+
+    /// Returns the source and the destination.
+    fn ends<'a>(&'a self, service: &'a str) -> (&'a str, &'a str) {
+        let peer = if self.peer.is_empty() { OVERFLOW_NAME } else { &self.peer };
+        if self.is_inbound { (peer, service) } else { (service, peer) }
+    }
+
+    fn apply_to(&self, row: TrafficRow, service: &str) -> TrafficRow {
+        let (source, destination) = self.ends(service);
+        TrafficRow {
+            source: source.to_owned(),
+            destination: destination.to_owned(),
+            upstream: if self.upstream.is_empty() { destination } else { &self.upstream }.to_owned(),
+            subset: self.subset.clone(),
+            route: self.route.clone(),
+            protocol: if self.is_http { TrafficProtocol::Http } else { TrafficProtocol::Tcp },
+            counted_by: if self.is_inbound { CountedBy::Destination } else { CountedBy::Source },
+            ..row
+        }
+    }
+}
+
+impl Window {
+    /// Counts a report that was sent at `sent`, unless it has been counted before.
+    pub(super) fn add(
+        &mut self,
+        reporter: v1::Reporter,
+        report: v1::TrafficReport,
+        sent: Millis,
+        now: Millis,
+    ) {
+        if !self.record_sequence(&reporter, report.sequence, now) {
+            return;
+        }
+        for mut reported in report.series.into_iter().take(MAX_SERIES_PER_REPORT) {
+            if reported.calls > 0 || reported.open_connections > 0 {
+                let series = self.series_for(&reporter.service, Labels::take_from(&mut reported));
+                series.add(&reported, report.round, sent, now);
+                let first_call = series.first_call();
+                self.earliest = self.earliest.min(first_call.unwrap_or(0));
+            }
+        }
+    }
+
+    /// Records that a sidecar has reported. Returns whether its report is new.
+    fn record_sequence(&mut self, reporter: &v1::Reporter, sequence: u64, now: Millis) -> bool {
+        let is_full = self.reporters.len() >= MAX_REPORTERS;
+        let proxy = ReportingProxy {
+            node: fold(&reporter.node).into_owned(),
+            proxy_id: reporter.proxy_id.clone(),
+        };
+        let mut current = KnownReporter { proxy, sequence, last_heard: now };
+        match self.reporters.entry((reporter.service.clone(), reporter.sequence_id)) {
+            Entry::Occupied(mut known) => {
+                current.sequence = sequence.max(known.get().sequence);
+                return known.insert(current).sequence < sequence;
+            }
+            Entry::Vacant(unknown) if !is_full => drop(unknown.insert(current)),
+            Entry::Vacant(_) => {}
+        }
+        true
+    }
+
+    /// Returns the series with these labels, or an overflow series if a limit is reached.
+    fn series_for(&mut self, mut service: &str, mut labels: Labels) -> &mut Series {
+        let own = self.services.get(service);
+        let exists = |labels: &Labels| own.is_some_and(|own| own.contains_key(labels));
+        let has_room =
+            self.series_count < MAX_SERIES && own.map_or(0, HashMap::len) < MAX_SERIES_PER_SERVICE;
+        if !has_room && !exists(&labels) {
+            labels = labels.overflow();
+            if self.series_count >= MAX_SERIES + MAX_OVERFLOW_SERIES && !exists(&labels) {
+                service = OVERFLOW_NAME;
+            }
+        }
+        self.services.entry(service.to_owned()).or_default().entry(labels).or_insert_with(|| {
+            self.series_count += 1;
+            Box::default()
+        })
+    }
+
+    /// Removes the series and the sidecars that were inactive for the whole period.
+    pub(super) fn expire(&mut self, now: Millis) {
+        self.services.retain(|_, own| {
+            own.retain(|_, series| series.last_activity(now).is_some());
+            own.shrink_to_fit();
+            !own.is_empty()
+        });
+        self.series_count = self.services.values().map(HashMap::len).sum();
+        self.reporters.retain(|_, reporter| reporter.last_heard >= PERIOD.start(now));
+    }
+
+    /// Returns the start of the period.
+    pub(super) fn start(&self, now: Millis) -> Millis {
+        self.earliest.max(PERIOD.start(now))
+    }
+
+    pub(super) fn proxies_heard_since(&self, time: Millis) -> Vec<ReportingProxy> {
+        let heard = self.reporters.values().filter(|reporter| reporter.last_heard >= time);
+        heard.filter(|it| !it.proxy.proxy_id.is_empty()).map(|it| it.proxy.clone()).collect()
+    }
+
+    /// Returns the rows after the round `round`. Each pair of services has the rows of one side.
+    pub(super) fn rows(&self, round: u64, now: Millis) -> Vec<TrafficRow> {
+        let mut pairs = BTreeMap::<_, [Side<'_>; 2]>::new();
+        for (service, own) in &self.services {
+            for (labels, series) in own {
+                let Some(active) = series.last_activity(now) else { continue };
+                let (source, destination) = labels.ends(service);
+                let sides = pairs.entry((fold(source), fold(destination))).or_default();
+                let side = &mut sides[usize::from(labels.is_inbound)];
+                side.last_activity = side.last_activity.max(Some(active));
+                side.series.push((service, labels, series));
+            }
+        }
+        let (start, mut rows) = (self.start(now), Vec::new());
+        for [caller, destination] in pairs.into_values() {
+            let caller_reports_until = caller.last_activity.map(|time| time + MAX_CALLER_LAG);
+            let mut side =
+                if destination.last_activity > caller_reports_until { destination } else { caller };
+            side.series.sort_by_key(|(_, it, _)| (&it.subset, &it.route, &it.upstream, it.is_http));
+            rows.extend(side.series.into_iter().map(|(service, labels, series)| {
+                labels.apply_to(series.to_row(round, start, now), service)
+            }));
+        }
+        rows
+    }
+}
+
+/// The series that the callers or the destinations have reported for one pair of services.
+#[derive(Default)]
+struct Side<'a> {
+    last_activity: Option<Millis>,
+    series: Vec<(&'a str, &'a Labels, &'a Series)>,
+}
+
+#[cfg(test)]
+mod tests;
