@@ -14,7 +14,7 @@
 //! [`Command::feature_level`]: crate::fsm::Command::feature_level
 
 /// The highest feature level that this version of lictor supports.
-pub const FEATURE_LEVEL: u32 = QUALIFIED_NAMES_LEVEL;
+pub const FEATURE_LEVEL: u32 = OBSERVED_CALLS_LEVEL;
 
 /// Feature level 1, which adds:
 ///
@@ -79,6 +79,8 @@ pub const QUALIFIED_NAMES_LEVEL: u32 = 10;
 /// The feature level that stores the written order and spelling of intentions and CA settings. They
 /// affect only responses, so a lower level drops them, as older servers do, and accepts the write.
 pub const WRITTEN_FORM_LEVEL: u32 = 10;
+/// The feature level that stores which services call each other.
+pub const OBSERVED_CALLS_LEVEL: u32 = 11;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

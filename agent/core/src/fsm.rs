@@ -17,6 +17,7 @@ pub mod config_entry;
 pub mod coordinate;
 mod disk_usage;
 pub mod kv;
+pub mod observed_calls;
 pub mod prepared_query;
 pub mod restore;
 pub mod service_route;
@@ -35,7 +36,9 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
-    feature_level::{ACL_AND_CLUSTER_ID_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL},
+    feature_level::{
+        ACL_AND_CLUSTER_ID_LEVEL, OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL,
+    },
     msgpack::{self, DecodeError},
     state::{
         State,
@@ -52,6 +55,7 @@ pub use config_entry::{ConfigEntryCommand, IntentionCommand};
 pub use coordinate::CoordinateCommand;
 pub use disk_usage::DiskUsageClass;
 pub use kv::KvCommand;
+pub use observed_calls::ObservedCallsCommand;
 pub use prepared_query::PreparedQueryCommand;
 pub use restore::RestoreCommand;
 pub use session::{Expired, SessionCommand};
@@ -93,6 +97,8 @@ pub enum Command {
     VirtualAddress(VirtualAddressCommand),
     /// Update and remove the routes of Kubernetes Services.
     ServiceRoutes(Box<RouteChanges>),
+    /// Record which services call each other.
+    ObservedCalls(ObservedCallsCommand),
 }
 
 /// Result of a command.
@@ -227,6 +233,7 @@ impl Command {
             Self::Claim(command) => command.feature_level(),
             Self::PreparedQuery(_) => PREPARED_QUERY_LEVEL,
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
+            Self::ObservedCalls(_) => OBSERVED_CALLS_LEVEL,
             Self::ConfigEntry(command) => command.feature_level(),
             Self::Intention(command) => command.feature_level(),
             Self::VirtualAddress(command) => command.feature_level(),
@@ -299,6 +306,7 @@ pub fn apply(
         Command::PreparedQuery(command) => prepared_query::apply(state, change, command),
         Command::VirtualAddress(command) => virtual_address::apply(state, change, command),
         Command::ServiceRoutes(changes) => service_route::apply(state, change, *changes),
+        Command::ObservedCalls(command) => observed_calls::apply(state, &command),
     };
     state.catalog.propagate_node_changes(change);
     response

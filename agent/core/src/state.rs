@@ -18,6 +18,7 @@ pub mod config_entry;
 pub mod coordinate;
 mod folded;
 pub mod kv;
+pub mod observed_calls;
 pub mod prepared_query;
 pub mod restore;
 pub mod service_route;
@@ -37,6 +38,7 @@ pub use config_entry::ConfigEntries;
 pub use coordinate::Coordinates;
 pub use folded::Folded;
 pub use kv::Kv;
+pub use observed_calls::ObservedCalls;
 pub use prepared_query::PreparedQueries;
 pub use restore::RestoreBuffer;
 pub use service_route::ServiceRoutes;
@@ -81,6 +83,8 @@ pub struct State {
     pub claims: Claims,
     /// The routes of Kubernetes Services.
     pub service_routes: ServiceRoutes,
+    /// The pairs of services that have called each other.
+    pub observed_calls: ObservedCalls,
     /// The cluster ID and feature level. Restoring a snapshot does not replace them.
     pub cluster: Cluster,
 }

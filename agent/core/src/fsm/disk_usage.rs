@@ -86,6 +86,7 @@ impl Command {
             | Self::ConfigEntry(_)
             | Self::Intention(_)
             | Self::Session(_)
+            | Self::ObservedCalls(_)
             | Self::VirtualAddress(_) => Adds,
         };
         if effect == Updates && bytes > MAX_UPDATE_BYTES { Adds } else { effect }

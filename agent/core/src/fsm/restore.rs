@@ -24,11 +24,11 @@ use serde::{Deserialize, Serialize};
 use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
-        CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL,
-        SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL,
+        QUALIFIED_NAMES_LEVEL, SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
-        PreparedQueries, RestoreBuffer, ServiceRoutes, State,
+        ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
         config_entry::feature_level::entry_feature_level,
         snapshot::SnapshotError,
         watch::{Change, ChangedTopics},
@@ -176,6 +176,9 @@ fn commit_restore(
     }
     if state.cluster.feature_level < SERVICE_ROUTES_LEVEL {
         saved.service_routes = ServiceRoutes::default();
+    }
+    if state.cluster.feature_level < OBSERVED_CALLS_LEVEL {
+        saved.observed_calls = ObservedCalls::default();
     }
     if state.cluster.feature_level < WRITTEN_FORM_LEVEL
         && let Some(ca) = &mut saved.ca

@@ -43,10 +43,11 @@ pub use self::{
 };
 use super::{
     Acl, Catalog, CertificateAuthority, Claims, Cluster, ConfigEntries, Coordinates, Folded, Kv,
-    PreparedQueries, RestoreBuffer, ServiceRoutes, Sessions, State,
+    ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, Sessions, State,
     acl::StoredToken,
     catalog::{ModificationIndexes, fold, revoked::RevokedPods, virtual_address::VirtualAddress},
     kv::LockDelay,
+    observed_calls::ObservedCallsRecord,
     service_route::RouteRecord,
 };
 use crate::{
@@ -145,6 +146,9 @@ struct SnapshotBody {
     /// during an upgrade.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     service_routes: Vec<RouteRecord>,
+    /// Omitted before the first record, like `service_routes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    observed_calls: Option<ObservedCallsRecord>,
 }
 
 impl State {
@@ -201,6 +205,7 @@ impl State {
             prepared_query_index: self.prepared_queries.index,
             virtual_addresses: self.catalog.virtual_addresses.clone(),
             service_routes: self.service_routes.to_records(),
+            observed_calls: self.observed_calls.to_record(),
         }
     }
 
@@ -404,6 +409,7 @@ impl SnapshotBody {
             acl,
             claims: Claims::from_records(self.claims, self.claims_index),
             service_routes: ServiceRoutes::from_records(self.service_routes),
+            observed_calls: self.observed_calls.map(ObservedCalls::from_record).unwrap_or_default(),
             cluster: self.cluster,
             prepared_queries: PreparedQueries::from_records(
                 self.prepared_queries,

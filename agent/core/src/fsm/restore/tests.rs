@@ -17,8 +17,11 @@ use crate::{
         NAMED_PORTS_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL, TRANSPARENT_PROXY_LEVEL,
         UNIX_SOCKETS_LEVEL,
     },
-    fsm::{CaCommand, ClaimCommand, Command, ConfigEntryCommand, KvCommand, apply},
-    state::{Topic, certificate_authority::PrivateKeyPem},
+    fsm::{
+        CaCommand, ClaimCommand, Command, ConfigEntryCommand, KvCommand, ObservedCallsCommand,
+        apply,
+    },
+    state::{Topic, certificate_authority::PrivateKeyPem, observed_calls::Sighting},
 };
 
 /// A simulated server, consisting of its state and the index of its last Raft log entry.
@@ -384,6 +387,24 @@ fn service_routes_require_feature_level() {
         replica.state.cluster.feature_level = feature_level;
         assert_eq!(replica.restore("r", &bytes), Response::Done);
         assert_eq!(replica.state.service_routes.of_cluster("east").count(), kept);
+    }
+}
+
+#[test]
+fn observed_calls_require_feature_level() {
+    let (source, destination) = ("web".to_owned(), "db".to_owned());
+    let sightings = vec![Sighting { source, destination, has_denied: true, ..Sighting::default() }];
+    let record = ObservedCallsCommand::Record { time: 1, sightings, has_overflow: false };
+    let command = Command::ObservedCalls(record);
+    assert_eq!(command.feature_level(), OBSERVED_CALLS_LEVEL);
+    let mut newer = TestServer::default();
+    assert_eq!(newer.apply(command), Response::Done);
+    let bytes = newer.state.to_snapshot().unwrap();
+    for (feature_level, kept) in [(OBSERVED_CALLS_LEVEL - 1, 0), (OBSERVED_CALLS_LEVEL, 1)] {
+        let mut replica = TestServer::default();
+        replica.state.cluster.feature_level = feature_level;
+        assert_eq!(replica.restore("r", &bytes), Response::Done);
+        assert_eq!(replica.state.observed_calls.pairs(1).count(), kept);
     }
 }
 

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::SnapshotBody;
-use crate::state::State;
+use crate::state::{State, observed_calls::PairRecord};
 
 /// A record as JSON, with the name of its type. Types that Consul has use Consul's name.
 pub type NamedRecord = (&'static str, Value);
@@ -46,6 +46,7 @@ impl State {
             revoked_pods,
             virtual_addresses,
             service_routes,
+            observed_calls,
             index: _,
             index_offset: _,
             index_floor: _,
@@ -63,6 +64,7 @@ impl State {
             cluster: _,
         } = self.to_snapshot_body();
         let roots = ca.as_ref().map(|ca| ca.roots.clone()).unwrap_or_default();
+        let observed_pairs = observed_calls.map(|record| record.pairs).unwrap_or_default();
         let tables = [
             table("Register", nodes, to_json),
             self.instance_table(),
@@ -86,6 +88,7 @@ impl State {
             table("ServiceClaim", claims, to_json),
             table("RevokedPods", revoked_pods, service_record),
             table("ServiceRoute", service_routes, to_json),
+            table("ObservedCall", observed_pairs, observed_pair_record),
         ];
         tables.into_iter().flatten()
     }
@@ -112,6 +115,10 @@ fn to_json<T: Serialize>(value: T) -> Value {
 
 fn service_record<S: Serialize, T: Serialize>((service, record): (S, T)) -> Value {
     json!({ "Service": to_json(service), "Record": to_json(record) })
+}
+
+fn observed_pair_record((source, destination, history): PairRecord) -> Value {
+    json!({ "Source": source, "Destination": destination, "Record": history })
 }
 
 fn ca_config_without_credentials(config: &BuiltinCaConfig) -> Value {

@@ -12,8 +12,8 @@ use super::{
 use crate::{
     fsm::{
         self, AclCommand, CaCommand, ClaimCommand, Command, ConfigEntryCommand, CoordinateCommand,
-        IntentionCommand, KvCommand, Operation, PreparedQueryCommand, RestoreCommand,
-        SessionCommand,
+        IntentionCommand, KvCommand, ObservedCallsCommand, Operation, PreparedQueryCommand,
+        RestoreCommand, SessionCommand,
         txn::{CatalogVerb, KvVerb},
     },
     state::{State, watch::ChangedTopics},
@@ -53,6 +53,10 @@ variants! { command, COMMANDS, Command:
     Command::PreparedQuery(_) => "PreparedQuery",
     Command::VirtualAddress(_) => "VirtualAddress",
     Command::ServiceRoutes(_) => "ServiceRoutes",
+    Command::ObservedCalls(_) => "ObservedCalls",
+}
+variants! { observed_calls, OBSERVED_CALLS, ObservedCallsCommand:
+    ObservedCallsCommand::Record { .. } => "ObservedCalls.Record",
 }
 variants! { kv, KV, KvCommand:
     KvCommand::Set { .. } => "Kv.Set",
@@ -163,6 +167,7 @@ fn variant_names(whole: &Command) -> Vec<&'static str> {
         Command::Session(part) => names.push(session(part)),
         Command::Restore(part) => names.push(restore(part)),
         Command::Coordinate(part) => names.push(coordinate(part)),
+        Command::ObservedCalls(part) => names.push(observed_calls(part)),
         Command::Acl(part) => names.push(acl(part)),
         Command::Claim(part) => names.push(claim(part)),
         Command::PreparedQuery(part) => names.push(prepared_query(part)),
@@ -280,6 +285,7 @@ fn golden_file_covers_every_command_variant() {
         ACL,
         CLAIM,
         PREPARED_QUERY,
+        OBSERVED_CALLS,
         OPERATIONS,
         KV_VERBS,
         CATALOG_VERBS,

@@ -21,11 +21,15 @@ use crate::{
     feature_level::VIRTUAL_ADDRESS_LEVEL,
     fsm::{
         self, AclCommand, AutopilotCommand, CaCommand, ClaimCommand, ClusterCommand, Command,
-        ConfigEntryCommand, CoordinateCommand, Expired, IntentionCommand, KvCommand, Operation,
-        PreparedQueryCommand, RestoreCommand, SessionCommand, VirtualAddressCommand,
+        ConfigEntryCommand, CoordinateCommand, Expired, IntentionCommand, KvCommand,
+        ObservedCallsCommand, Operation, PreparedQueryCommand, RestoreCommand, SessionCommand,
+        VirtualAddressCommand,
         txn::{CatalogVerb, KvOperation, KvVerb},
     },
-    state::{State, acl::StoredToken, certificate_authority::PrivateKeyPem, watch::ChangedTopics},
+    state::{
+        State, acl::StoredToken, certificate_authority::PrivateKeyPem, observed_calls::Sighting,
+        watch::ChangedTopics,
+    },
 };
 
 /// Collects sample commands and applies each one, so that later samples can read indexes from the
@@ -78,7 +82,22 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_dual_stack_sample(&mut script);
     push_service_route_samples(&mut script);
     push_vault_ca_samples(&mut script);
+    push_observed_calls_sample(&mut script);
     script.commands
+}
+
+fn push_observed_calls_sample(script: &mut SampleCommandList) {
+    let sightings = vec![Sighting {
+        source: "Web".to_owned(),
+        destination: "db".to_owned(),
+        has_undenied: true,
+        has_denied: true,
+        has_unmatched: true,
+        is_from_destination: true,
+    }];
+    let time = 1_767_225_600;
+    let record = ObservedCallsCommand::Record { time, sightings, has_overflow: true };
+    script.push(Command::ObservedCalls(record));
 }
 
 fn push_vault_ca_samples(script: &mut SampleCommandList) {
