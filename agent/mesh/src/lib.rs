@@ -13,6 +13,7 @@ pub mod gateway;
 pub mod intention;
 pub mod locality;
 mod normalization;
+pub mod observed;
 mod permissive;
 pub mod proxy;
 pub mod qualification;
