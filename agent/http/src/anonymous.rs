@@ -29,6 +29,7 @@ pub(super) fn may_be_filtered(caller: &Caller, route: &Route, request: &Request)
         }
         "/v1/config/" if !request.tail().contains('/') => &[Service, Intention],
         "/v1/connect/intentions" => &[Intention],
+        "/v1/internal/intentions/suggest" => &[Service, Intention],
         "/v1/event/list" => &[Event],
         "/v1/kv/" if request.has("keys") || request.has("recurse") => &[Key],
         "/v1/query" => &[Query],

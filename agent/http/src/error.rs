@@ -346,6 +346,18 @@ errors! {
     RoutesUnsupported { wanted: u32, level: u32 } = NOT_IMPLEMENTED(
         "Service routes need feature level {wanted} and the cluster has {level}: run the newest version on every server"
     );
+    /// At least one server is too old to store observed calls.
+    ObservedCallsUnsupported { wanted: u32, level: u32 } = NOT_IMPLEMENTED(
+        "observed calls need feature level {wanted} and the cluster has {level}: run the newest version on every server"
+    );
+    /// The validation of a plan's entries has reached its time limit.
+    PlanTooSlow { validated: usize } = BAD_REQUEST(
+        "validation reached its time limit after {validated} entries: plan fewer entries at once"
+    );
+    /// A planned entry is invalid, and the reason could name entries that the caller may not read.
+    HiddenPlanError { kind: String, name: String } = BAD_REQUEST(
+        "the {kind} entry {name:?} would be rejected: to see the reason, use a token that may write it, or read all services and intentions"
+    );
     /// `?sg=` names a sameness group, which Consul CE does not have.
     SamenessGroup = INTERNAL_SERVER_ERROR("sameness groups are not supported in consul CE");
 

@@ -17,6 +17,7 @@ mod limits;
 mod login;
 mod metrics;
 mod monitor;
+mod observed;
 mod operator;
 mod pprof;
 mod prepared_query;

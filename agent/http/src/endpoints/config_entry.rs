@@ -45,7 +45,11 @@ fn config_kind_fields(kind: &str) -> Result<&'static [Field], HttpError> {
 }
 
 /// Returns the permission required to read or write an entry, or `None` if any caller may.
-fn required_permission<'a>(kind: &str, name: &'a ServiceName, write: bool) -> Option<Access<'a>> {
+pub(super) fn required_permission<'a>(
+    kind: &str,
+    name: &'a ServiceName,
+    write: bool,
+) -> Option<Access<'a>> {
     Some(match kind {
         SERVICE_INTENTIONS => Access::Intention { destination: name, write },
         SERVICE_DEFAULTS | SERVICE_RESOLVER | SERVICE_ROUTER | SERVICE_SPLITTER => {
@@ -62,8 +66,26 @@ fn required_permission<'a>(kind: &str, name: &'a ServiceName, write: bool) -> Op
     })
 }
 
-fn authorize(cx: &Context, kind: &str, name: &str, write: bool) -> Result<(), HttpError> {
+pub(super) fn authorize(
+    cx: &Context,
+    kind: &str,
+    name: &str,
+    write: bool,
+) -> Result<(), HttpError> {
     required_permission(kind, &name.into(), write).map_or(Ok(()), |access| cx.authorize(&access))
+}
+
+/// Checks that the caller may read the services to which a router, splitter or resolver leads.
+pub(super) fn authorize_routing_targets(
+    cx: &Context,
+    entry: &ConfigEntry,
+) -> Result<(), HttpError> {
+    if matches!(entry.kind(), SERVICE_RESOLVER | SERVICE_ROUTER | SERVICE_SPLITTER) {
+        for destination in entry.destinations() {
+            cx.authorize(&Access::read_service(&destination.into()))?;
+        }
+    }
+    Ok(())
 }
 
 /// `PUT /v1/config`: writes an entry, optionally with `?cas`. Returns whether it was written.
@@ -81,11 +103,7 @@ pub(super) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
                 .map_err(|error| InvalidEntry::Rule(error.to_string()))?;
         }
     }
-    if matches!(entry.kind(), SERVICE_RESOLVER | SERVICE_ROUTER | SERVICE_SPLITTER) {
-        for destination in entry.destinations() {
-            cx.authorize(&Access::read_service(&destination.into()))?;
-        }
-    }
+    authorize_routing_targets(&cx, &entry)?;
     let unapplied = if entry.kind() == SERVICE_RESOLVER {
         validation::unapplied_settings(&cx.current().await?.config_entries, &entry)
     } else {

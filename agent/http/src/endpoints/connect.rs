@@ -5,6 +5,7 @@ pub(super) mod agent;
 pub(super) mod ca;
 pub(super) mod explain;
 pub(super) mod intentions;
+pub(super) mod observed;
 mod sample_request;
 
 use std::sync::Arc;

@@ -134,6 +134,8 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/claims" { GET claim::list, PUT claim::update }
     "/v1/internal/claims/" { PUT claim::set, DELETE claim::release }
     "/v1/internal/explain" { GET connect::explain::explain_traffic }
+    "/v1/internal/intentions/plan" { POST connect::observed::plan }
+    "/v1/internal/intentions/suggest" { GET connect::observed::suggest }
     "/v1/internal/qualified-namespaces/" { PUT claim::qualify, DELETE claim::unqualify }
     "/v1/internal/service-routes" {
         GET service_route::list_routes, PUT service_route::update_routes

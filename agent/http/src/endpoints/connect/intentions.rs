@@ -365,7 +365,11 @@ fn required_parameter<'a>(
 
 /// Returns the catalog name for `name`, `namespace/name`, `default/namespace/name` or
 /// `name.svc.namespace.ns`.
-fn service_name(cx: &Context, parameter: &'static str, text: &str) -> Result<String, HttpError> {
+pub(super) fn service_name(
+    cx: &Context,
+    parameter: &'static str,
+    text: &str,
+) -> Result<String, HttpError> {
     let labeled = split_namespace_label(text).map(|(name, namespace)| vec![namespace, name]);
     let found = match labeled.unwrap_or_else(|| text.split('/').collect())[..] {
         [name] => Some(name.to_owned()),
