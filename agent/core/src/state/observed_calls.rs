@@ -178,8 +178,8 @@ impl ObservedCalls {
         }
     }
 
-    /// Commands from around midnight may arrive out of order, so the previous day starts no scan. An
-    /// earlier day does, because a clock that was far ahead must not stop the expiry.
+    /// Commands from around midnight may arrive out of order, so the previous day starts no scan.
+    /// An earlier day does, because a clock that was far ahead must not stop the expiry.
     fn needs_scan(&self, today: Day) -> bool {
         today > self.scan_day || today < self.scan_day.saturating_sub(1)
     }

@@ -1,7 +1,8 @@
 //! Derives the intentions that the observed calls need under default deny.
 //!
-//! INVARIANT: a suggestion changes the decision of observed pairs only. It removes no permission and
-//! no JWT requirement. It overrides a deny only on request, and only a wildcard without permissions.
+//! INVARIANT: a suggestion changes the decision of observed pairs only. It removes no permission
+//! and no JWT requirement. It overrides a deny only on request, and only a wildcard without
+//! permissions.
 
 use std::collections::BTreeMap;
 

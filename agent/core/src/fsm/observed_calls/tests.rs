@@ -131,7 +131,8 @@ proptest! {
         ),
     ) {
         let (mut state, mut time) = (State::default(), NOON);
-        for (days, source, [has_undenied, has_denied, has_unmatched, is_from_destination]) in steps {
+        for (days, source, flags) in steps {
+            let [has_undenied, has_denied, has_unmatched, is_from_destination] = flags;
             time += DAY * days;
             let sighting = Sighting {
                 has_undenied,
