@@ -15,8 +15,10 @@
 //! - A system resolver that does not forward to the agent.
 //! - Config entries that are stored but not applied.
 //!
-//! The commands' two-second limit is not tested here, because the result would depend on the host's
-//! load. A compile-time assertion on the sum of their timeouts enforces it.
+//! `routing/diagnosis.rs` has the faults that need HTTP traffic.
+//!
+//! The commands' two-second limit without a leader is not tested here, because the result would
+//! depend on the host's load. A compile-time assertion on the sum of their timeouts enforces it.
 
 use std::{
     fs,
@@ -179,7 +181,7 @@ fn explain_reports_why_connection_fails() {
     });
     let asked = format!("explain -sidecar {} web good", local(admin));
     let failed = format!("failed: dial_failed: dialing {}: Connection refused\n", local(closed));
-    expect_output(&at, &asked, 0, &failed);
+    expect_output(&at, &asked, 1, &failed);
 }
 
 #[test]
@@ -375,7 +377,7 @@ fn doctor_reports_lost_servers() {
     within(Duration::from_secs(30), "the last one to be without a leader", || {
         (get("/v1/status/leader") == "\"\"").then_some(())
     });
-    expect_output(&at, "doctor", 1, "the cluster has no leader, so writes fail");
+    expect_output(&at, "doctor", 1, "Broken: the cluster has no leader, so writes fail");
     expect_output(&at, "explain web db", 2, "the cluster has no leader; sidecars");
 }
 

@@ -7,6 +7,7 @@ mod access;
 mod application;
 mod bad_input;
 mod client;
+mod diagnosis;
 mod differential;
 mod external_authorization;
 mod grpc;

@@ -10,6 +10,7 @@ pub(crate) mod mtls;
 pub(crate) mod owners;
 pub(crate) mod probe;
 pub(crate) mod reach;
+pub(crate) mod traffic;
 
 use std::{
     borrow::Cow,
@@ -49,8 +50,8 @@ pub(crate) use format_help;
 
 /// Timeout of each request to the agent.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-// `explain` and `doctor` must finish within two seconds. Port probes start only after the agent has
-// responded, so the request timeout and the probe timeouts add up.
+// Without a leader, `explain` and `doctor` must finish within two seconds. Port probes start only
+// after the agent has responded, so the request timeout and the probe timeouts add up.
 const _: () = assert!(RESPONSE_TIMEOUT.as_millis() + 2 * probe::PROBE_TIMEOUT.as_millis() < 2000);
 /// Prefix of the error message for a request that timed out.
 const TIMEOUT_PREFIX: &str = "no response within";
@@ -211,12 +212,21 @@ impl fmt::Display for FetchError {
 /// Sends a GET request and returns the response, whatever its status. `path` must already be
 /// escaped.
 pub(crate) async fn send(client: &Client, path: &str, query: &[(&str, &str)]) -> Fetched<Answer> {
-    let sent = tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(client.get(path, query))).await;
+    send_within(RESPONSE_TIMEOUT, client, path, query).await
+}
+
+async fn send_within(
+    limit: Duration,
+    client: &Client,
+    path: &str,
+    query: &[(&str, &str)],
+) -> Fetched<Answer> {
+    let sent = tokio::time::timeout(limit, Box::pin(client.get(path, query))).await;
     match sent {
         Ok(Ok(response)) => Ok(response),
         Ok(Err(ClientError::Transport { reason, .. })) => Err(FetchError::NoResponse(reason)),
         Ok(Err(error)) => Err(FetchError::Rejected(chain(&error))),
-        Err(_) => Err(FetchError::NoResponse(format!("{TIMEOUT_PREFIX} {RESPONSE_TIMEOUT:?}"))),
+        Err(_) => Err(FetchError::NoResponse(format!("{TIMEOUT_PREFIX} {limit:?}"))),
     }
 }
 

@@ -4,6 +4,7 @@ mod bypass;
 mod entries;
 mod facts;
 mod judge;
+mod traffic;
 mod wildcards;
 
 use std::{
@@ -16,7 +17,10 @@ use std::{
 use lictor_api::{
     client::{Answer, Client},
     contract::CONSUL_SERVICE,
-    types::config_entry::unapplied::REPORT_PATH,
+    types::{
+        config_entry::unapplied::REPORT_PATH,
+        traffic::{EMPTY_TARGETS_PATH, TRAFFIC_PATH},
+    },
 };
 use tokio::{task::JoinSet, time::timeout};
 
@@ -28,6 +32,7 @@ use super::{
         fetch, fetch_unfiltered, format_help, now,
         probe::{self, PortState, is_local},
         reach, send,
+        traffic::{fetch_evidence, no_leader},
     },
     resolve::{DnsResult, probe_name},
 };
@@ -59,6 +64,9 @@ servers and members. Also reports join errors, critical services, expiring certi
 settings, stored config entries that are invalid or not applied, and pods whose traffic can bypass
 the mesh. It warns about intentions for '*.NAMESPACE' if that namespace has plain names or no
 services. In a server pod, it checks the operator too.
+
+Failing calls in the mesh and subsets that match no instance count as broken. Denied calls cause a
+warning.
 
 Examples:
   lictor doctor
@@ -93,7 +101,7 @@ Exit codes: 0 if nothing is broken, 1 if something is broken, 2 if a check could
 }
 
 /// Collects the data for the diagnosis. Queries the agent's endpoints concurrently, then probes the
-/// ports named in the responses.
+/// ports named in the responses and reads the traffic.
 ///
 /// # Errors
 /// Returns the reason if the agent does not respond.
@@ -127,6 +135,8 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         mesh_bypass_services: mesh.0,
         namespace_wildcards: mesh.1,
         critical_checks: critical.unwrap_or_default(),
+        traffic: no_leader(),
+        empty_targets: no_leader(),
         ports: BTreeMap::new(),
         dns: None,
         webhook: None,
@@ -135,7 +145,12 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
     (facts.ports, facts.dns, facts.webhook) =
         tokio::join!(probe_ports(&facts), probe_dns(&facts), probe_webhook(&facts));
     if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
-        entries::retry_if_slow(client, &mut facts.unapplied).await;
+        let (calls, empty_targets, ()) = tokio::join!(
+            fetch_evidence(client, TRAFFIC_PATH, &[]),
+            fetch_evidence(client, EMPTY_TARGETS_PATH, &[]),
+            entries::retry_if_slow(client, &mut facts.unapplied),
+        );
+        (facts.traffic, facts.empty_targets) = (calls, empty_targets);
     }
     Ok(facts)
 }

@@ -1,16 +1,19 @@
 //! `lictor explain`: checks step by step whether one service can reach another in the mesh.
 //!
 //! The servers evaluate the same compiled routes and intentions that sidecars receive.
-//! Certificates are fetched from the sidecars themselves.
+//! Certificates are fetched from the sidecars themselves, and live traffic from the leader.
 
 mod authorization;
 mod catalog;
 mod connection;
+mod evidence;
 mod facts;
 mod judge;
 mod naming;
 mod pods;
 mod routing;
+mod rows;
+mod traffic;
 
 use std::{collections::BTreeMap, process::ExitCode, sync::Arc};
 
@@ -21,6 +24,7 @@ use lictor_api::{
     types::{
         connect::CaRoot,
         explain::{EXPLAIN_PATH, RouteExplanation},
+        health::CheckServiceNode,
     },
 };
 use tokio::task::JoinSet;
@@ -35,13 +39,15 @@ use super::{
         now,
         owners::NameOwners,
         probe::{self, SidecarProbe, is_local, is_loopback},
-        reach, send, unapplied_entries,
+        reach, send,
+        traffic::no_leader,
+        unapplied_entries,
     },
     intention::request_flags::RequestFlags,
 };
 use facts::{CatalogEntries, ExplainFacts, SidecarFailures, address, host, is_healthy};
 
-/// Maximum number of destination sidecars to probe for their certificate.
+/// Maximum number of sidecars to probe, per service.
 const MAX_PROBED_SIDECARS: usize = 8;
 
 #[derive(Debug, clap::Args)]
@@ -81,9 +87,13 @@ Examples:
   lictor explain '*.staging' db.prod
       Checks only the intentions, because the source is a wildcard.
 
-Exit codes: 0 if the destination is reachable, 1 if it is not, 2 if the result is unknown. A
-source pod without a transparent proxy causes a warning, because the catalog does not show its
-upstreams. Warnings do not change the exit code.",
+The traffic step shows the calls that the sidecars have counted. With a request, it shows only the
+calls of that request's route.
+
+Exit codes: 0 if the destination is reachable, 1 if it is not, 2 if the result is unknown. The code
+is also 1 if at least 1% of the calls to a target fail, a route is shadowed, or an intention denies
+a failover target. A source pod without a transparent proxy causes a warning, because the catalog
+does not show its upstreams. Warnings do not change the exit code.",
         format_help!()
     );
 
@@ -114,8 +124,8 @@ upstreams. Warnings do not change the exit code.",
 
 impl ExplainCommand {
     /// Collects the data for the diagnosis. Queries the agent's endpoints concurrently, then probes
-    /// the sidecars of the destination service. `request` holds the parameters that describe an
-    /// HTTP request.
+    /// the sidecars and reads the traffic. `request` holds the parameters that describe an HTTP
+    /// request.
     ///
     /// # Errors
     /// Returns the reason if the agent does not respond.
@@ -138,6 +148,9 @@ impl ExplainCommand {
         }
         facts.owners = owners;
         facts.shown = probe_sidecars(&facts, is_local(client.base())).await;
+        if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
+            Box::pin(evidence::gather(client, &mut facts)).await;
+        }
         Ok(facts)
     }
 
@@ -148,7 +161,7 @@ impl ExplainCommand {
         (source, destination)
     }
 
-    /// Fetches the facts for two catalog names, except the claims and the probe results.
+    /// Fetches the facts for two catalog names, except the claims, the probes and the traffic.
     async fn query_agent(
         &self,
         client: &Client,
@@ -196,6 +209,10 @@ impl ExplainCommand {
             mtls,
             shown: BTreeMap::new(),
             failures,
+            are_sidecars_given: !self.sidecar.is_empty(),
+            traffic: no_leader(),
+            earlier_rows: None,
+            reported: Vec::new(),
             now: now(),
         })
     }
@@ -251,7 +268,7 @@ async fn catalog_entries(client: &Client, name: &str) -> CatalogEntries {
     CatalogEntries { name: name.to_owned(), instances, endpoints }
 }
 
-/// Probes the destination's healthy sidecars for their certificates, and returns the results by
+/// Probes the source's sidecars and the destination's healthy sidecars, and returns the results by
 /// address. Loopback addresses refer to the agent's machine, so they are probed only if the agent
 /// is local.
 async fn probe_sidecars(
@@ -260,11 +277,13 @@ async fn probe_sidecars(
 ) -> BTreeMap<String, SidecarProbe> {
     let Ok(roots) = &facts.roots else { return BTreeMap::new() };
     let roots: Arc<[CaRoot]> = roots.roots.clone().into();
-    let endpoints = facts.destination.endpoints.iter().flatten();
-    let endpoints = endpoints.filter(|row| is_healthy(row));
-    let reached = endpoints.filter(|row| is_agent_local || !is_loopback(host(row)));
+    let is_reached = |row: &&CheckServiceNode| is_agent_local || !is_loopback(host(row));
+    let callers = facts.source.endpoints.iter().flatten().filter(is_reached);
+    let callers = callers.filter(|row| row.service.port != 0).take(MAX_PROBED_SIDECARS);
+    let endpoints = facts.destination.endpoints.iter().flatten().filter(is_reached);
+    let endpoints = endpoints.filter(|row| is_healthy(row)).take(MAX_PROBED_SIDECARS);
     let mut probes = JoinSet::new();
-    for endpoint in reached.take(MAX_PROBED_SIDECARS) {
+    for endpoint in callers.chain(endpoints) {
         let (address, host) = (address(endpoint), host(endpoint).to_owned());
         let (port, roots) = (endpoint.service.port, Arc::clone(&roots));
         probes.spawn(async move {

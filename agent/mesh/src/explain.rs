@@ -13,14 +13,18 @@ use lictor_api::{
     mesh::v1,
     types::{
         config_entry::{ChainOverrides, InvalidEntry},
-        explain::{ExplainedRoute, ExplainedSplit, ExplainedTarget, RouteExplanation},
+        explain::{
+            ExplainedRoute, ExplainedSplit, ExplainedTarget, IntentionDecision, RouteExplanation,
+        },
     },
 };
 use lictor_core::{
     acl::{Access, Caller, Resource},
     state::{State, WatchSet},
 };
-use lictor_rules::{HeaderEditor, InvalidRule, MatchList, PrefixRewrite, Variables};
+use lictor_rules::{
+    HeaderEditor, InvalidRule, MatchList, PrefixRewrite, Variables, shadowing_route,
+};
 
 use self::conditions::describe_conditions;
 pub use self::decision::{Traffic, explain_decision};
@@ -69,6 +73,7 @@ pub fn explain_routes(
         chain: &chain,
         targets_left: MAX_LISTED_TARGETS,
         is_truncated: false,
+        shadowed_route: String::new(),
     };
     let routes =
         explainer.explain_selected(&routes).map_err(|error| InvalidEntry::Rule(error.0))?;
@@ -77,6 +82,7 @@ pub fn explain_routes(
         is_default_chain: chain.default,
         routes,
         is_truncated: explainer.is_truncated,
+        shadowed_route: explainer.shadowed_route,
     })
 }
 
@@ -92,6 +98,7 @@ struct RouteExplainer<'a> {
     chain: &'a CompiledChain,
     targets_left: usize,
     is_truncated: bool,
+    shadowed_route: String,
 }
 
 impl RouteExplainer<'_> {
@@ -100,20 +107,23 @@ impl RouteExplainer<'_> {
         &mut self,
         routes: &[v1::Route],
     ) -> Result<Vec<ExplainedRoute>, InvalidRule> {
-        let selected = match self.query.request {
-            Some(request) => {
-                let matches = MatchList::compile(routes.iter().map(|it| it.r#match.as_ref()))?;
-                let index = matches.first_match(request);
-                index.and_then(|index| routes.get(index..=index)).unwrap_or_default()
+        let matches = Vec::from_iter(routes.iter().map(|route| route.r#match.as_ref()));
+        if let Some(request) = self.query.request {
+            let taken = MatchList::compile(matches.iter().copied())?.first_match(request);
+            let Some(taken) = taken else { return Ok(Vec::new()) };
+            if let Some(shadowed) = first_shadowed_match(&matches, taken, request)? {
+                self.shadowed_route.clone_from(&routes[shadowed].name);
             }
-            None => routes,
-        };
+            return Ok(vec![self.explain_route(&routes[taken])?]);
+        }
         let mut explained = Vec::new();
-        for route in selected {
+        for (index, route) in routes.iter().enumerate() {
             if self.has_reached_limit() {
                 break;
             }
-            explained.push(self.explain_route(route)?);
+            let earlier = shadowing_route(&matches[..index], matches[index]);
+            let shadowed_by = earlier.map(|at| routes[at].name.clone()).unwrap_or_default();
+            explained.push(ExplainedRoute { shadowed_by, ..self.explain_route(route)? });
         }
         Ok(explained)
     }
@@ -131,7 +141,7 @@ impl RouteExplainer<'_> {
                 break;
             }
             let request = self.query.request.map(|request| forwarded(request, route, split));
-            let mut explained = self.explain_split(split, request.transpose()?);
+            let mut explained = self.explain_split(split, request.transpose()?.as_ref());
             explained.percent = (f64::from(split.weight) / total * 1e4).round() / 100.0;
             self.targets_left = self.targets_left.saturating_sub(explained.targets.len().max(1));
             splits.push(explained);
@@ -141,6 +151,7 @@ impl RouteExplainer<'_> {
         Ok(ExplainedRoute {
             name: route.name.clone(),
             conditions: describe_conditions(route.r#match.as_ref()),
+            shadowed_by: String::new(),
             prefix_rewrite: route.prefix_rewrite.clone(),
             request_timeout_ms: route.request_timeout_ms,
             idle_timeout_ms: route.idle_timeout_ms,
@@ -150,25 +161,23 @@ impl RouteExplainer<'_> {
         })
     }
 
-    fn explain_split(&self, split: &v1::Split, mut request: Option<Parts>) -> ExplainedSplit {
+    fn explain_split(&self, split: &v1::Split, request: Option<&Parts>) -> ExplainedSplit {
         let (state, query) = (self.state, self.query);
         let resolved = resolve_targets(state, self.chain, &split.cluster, query.datacenter);
-        let targets: Vec<_> = resolved.into_iter().map(|it| self.explain_target(it)).collect();
+        let mut targets: Vec<_> = resolved.into_iter().map(|it| self.explain_target(it)).collect();
         // A target with hidden health counts as healthy, so that the choice reveals nothing.
         let active_target = targets.iter().position(|it| it.healthy != Some(0)).unwrap_or(0);
+        for (index, target) in targets.iter_mut().enumerate().take(self.targets_left) {
+            if index != active_target && target.datacenter.is_empty() && target.peer.is_empty() {
+                let is_readable = self.may_read_service(&target.service);
+                let is_http = self.inbound_http(&target.service, is_readable).is_some();
+                target.decision = self.decide(&target.service, is_http, request);
+            }
+        }
         let service = targets.get(active_target).map(|it| it.service.clone()).unwrap_or_default();
         let is_readable = self.may_read_service(&service);
         let inbound = self.inbound_http(&service, is_readable);
-        let traffic = match &mut request {
-            _ if inbound.is_none() => Traffic::Connection,
-            Some(request) => Traffic::Request(request),
-            None => Traffic::AnyRequest,
-        };
-        let intentions = Access::Intention { destination: &service, write: false };
-        let decision = query
-            .viewer
-            .is_none_or(|viewer| viewer.may(&intentions))
-            .then(|| explain_decision(state, query.source, &service, query.default_allow, traffic));
+        let decision = self.decide(&service, inbound.is_some(), request);
         let has_extension = ext_authz_extensions(&state.config_entries, &service).next().is_some();
         ExplainedSplit {
             targets,
@@ -183,6 +192,27 @@ impl RouteExplainer<'_> {
         }
     }
 
+    /// Returns `None` if the viewer may not read the intentions of `service`.
+    fn decide(
+        &self,
+        service: &str,
+        is_http: bool,
+        request: Option<&Parts>,
+    ) -> Option<IntentionDecision> {
+        let query = self.query;
+        // Authorization normalizes the request in place.
+        let mut request = request.cloned();
+        let traffic = match &mut request {
+            _ if !is_http => Traffic::Connection,
+            Some(request) => Traffic::Request(request),
+            None => Traffic::AnyRequest,
+        };
+        let intentions = Access::Intention { destination: service, write: false };
+        query.viewer.is_none_or(|viewer| viewer.may(&intentions)).then(|| {
+            explain_decision(self.state, query.source, service, query.default_allow, traffic)
+        })
+    }
+
     fn explain_target(&self, resolved: ResolvedTarget) -> ExplainedTarget {
         let ResolvedTarget { target, healthy } = resolved;
         let is_visible = self.may_read_service(&target.service)
@@ -194,6 +224,7 @@ impl RouteExplainer<'_> {
             datacenter: target.datacenter.filter(is_remote).unwrap_or_default(),
             peer: target.peer,
             healthy: is_visible.then_some(healthy),
+            decision: None,
         }
     }
 
@@ -210,6 +241,24 @@ impl RouteExplainer<'_> {
         let (entries, mut topics) = (&self.state.config_entries, WatchSet::default());
         RequestHandling::compile(entries, &mut topics, service, registration, &[]).inbound_http
     }
+}
+
+/// Returns the first configured route after `taken` that matches `request` but is unreachable.
+fn first_shadowed_match(
+    matches: &[Option<&v1::HttpMatch>],
+    taken: usize,
+    request: &Parts,
+) -> Result<Option<usize>, InvalidRule> {
+    // The last route is the default route, which a catch-all route may replace on purpose.
+    let configured = matches.iter().copied().enumerate().take(matches.len().saturating_sub(1));
+    for (index, route) in configured.skip(taken + 1).take(MAX_LISTED_TARGETS) {
+        if shadowing_route(&matches[..index], route).is_some()
+            && MatchList::compile(std::iter::once(route))?.first_match(request).is_some()
+        {
+            return Ok(Some(index));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the request as the calling sidecar forwards it to the target of `split`.

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::{
     chain,
-    kubectl::{Cluster, DEMO, SYSTEM},
+    kubectl::{Cluster, DEMO, SYSTEM, eventually},
     stream::Stream,
     workloads,
 };
@@ -57,10 +57,12 @@ pub(crate) fn bypass_is_reported(cluster: &Cluster) {
         let exec = ["-n", SYSTEM, "exec", "lictor-server-0", "--", "/lictor"];
         cluster.try_kubectl(&[&exec[..], command].concat())
     };
-    let doctor = lictor(&["doctor"]).unwrap_or_else(|error| panic!("{error}"));
+    // Calls that failed while the pods started can make both commands exit with 1.
+    let doctor = lictor(&["doctor"]).unwrap_or_else(|report| report);
     let bypass = doctor.lines().find(|line| line.contains("can bypass the mesh"));
     assert!(bypass.is_some_and(|line| line.contains("corp-app")), "{doctor}");
-    let explain = lictor(&["explain", "corp-app", "japan-app"]).expect("a warning exits with 0");
+    let explain =
+        eventually("a warning exits with 0", 90, || lictor(&["explain", "corp-app", "japan-app"]));
     assert!(explain.contains("The mesh allows corp-app to call japan-app, but"), "{explain}");
     assert!(explain.contains("the catalog does not show their upstreams"), "{explain}");
     assert!(!explain.contains("corp-app reaches japan-app"), "{explain}");

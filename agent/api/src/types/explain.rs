@@ -25,6 +25,9 @@ pub struct RouteExplanation {
     pub routes: Vec<ExplainedRoute>,
     /// Whether routes or splits were omitted to limit the size of the response.
     pub is_truncated: bool,
+    /// If a request was given: the name of a later route that matches it too, but gets no requests
+    /// at all. Empty if there is none. It is never the default route.
+    pub shadowed_route: String,
 }
 
 /// A route, with the settings that the calling sidecar applies.
@@ -35,6 +38,8 @@ pub struct ExplainedRoute {
     pub name: String,
     /// The conditions in words. Empty if the route matches every request.
     pub conditions: String,
+    /// The name of an earlier route that takes all requests of this one. Empty if there is none.
+    pub shadowed_by: String,
     pub prefix_rewrite: String,
     /// 0 means no timeout.
     pub request_timeout_ms: u64,
@@ -79,6 +84,9 @@ pub struct ExplainedTarget {
     /// The number of healthy instances. `None` if the caller may not read the service and all
     /// nodes.
     pub healthy: Option<usize>,
+    /// The decision if this standby target became active. `None` for the active target, for a
+    /// remote target, and if the caller may not read the target's intentions.
+    pub decision: Option<IntentionDecision>,
 }
 
 /// The result of checking intentions for a connection, for one request or for any request.

@@ -7,12 +7,13 @@ use lictor_api::types::{
     config_entry::unapplied::Report,
     connect::CaRootList,
     operator::{OperatorHealth, ServerHealth},
+    traffic::{EmptyTarget, TrafficSummary},
 };
 use serde::Deserialize;
 
 use super::{bypass::MeshBypassServices, wildcards::NamespaceWildcards};
 use crate::{
-    diagnosis::{Fetched, probe::PortState},
+    diagnosis::{Fetched, probe::PortState, traffic::Evidence},
     resolve::DnsResult,
 };
 
@@ -41,6 +42,8 @@ pub(super) struct DoctorFacts {
     pub(super) namespace_wildcards: NamespaceWildcards,
     /// The critical health checks that the token may read. Empty if the request failed.
     pub(super) critical_checks: Vec<CriticalCheck>,
+    pub(super) traffic: Evidence<TrafficSummary>,
+    pub(super) empty_targets: Evidence<Vec<EmptyTarget>>,
     /// Port probe results by address.
     pub(super) ports: BTreeMap<String, PortState>,
     pub(super) dns: Option<DnsProbe>,

@@ -11,6 +11,7 @@ use lictor_api::{
 use super::{
     entries,
     facts::{AgentSelf, DnsProbe, DoctorFacts, gossip_address},
+    traffic,
 };
 use crate::{
     diagnosis::{
@@ -43,9 +44,9 @@ const CHECK_LOG_ADVICE: &str = "check the agent's log (journalctl -u consul) for
 const RAISE_REPLICAS_ADVICE: &str = "if the chart value server.replicas was lowered, for example \
                                      by helm rollback, raise it to its previous value again; \
                                      otherwise find out why the other servers are not running";
-/// Advice to show when the agent fails to join a cluster. Each element pairs a substring of the
-/// join error with the advice for that error. The last element matches any error.
-const JOIN_ERROR_ADVICE: [(&str, &str); 6] = [
+/// Advice for join errors that the agent's own configuration causes. Each element pairs a substring
+/// of the error with its advice.
+const JOIN_ERROR_ADVICE: [(&str, &str); 5] = [
     (
         "does not speak encrypted",
         "check that retry_join uses the gossip port (8301, or 8302 for the WAN) and that all \
@@ -63,12 +64,14 @@ const JOIN_ERROR_ADVICE: [(&str, &str); 6] = [
         "check the provider= entry, the agent's cloud credentials and its access to the cloud \
          API; see docs/vms/auto-join.md",
     ),
-    (
-        "",
-        "list running agents with their gossip port in retry_join (8301) or retry_join_wan \
-         (8302); HashiCorp Consul agents cannot be joined",
-    ),
 ];
+/// Advice for all other join errors.
+const JOIN_ADDRESS_ADVICE: &str = "list running agents with their gossip port in retry_join (8301) \
+                                   or retry_join_wan (8302); HashiCorp Consul agents cannot be \
+                                   joined";
+/// Advice for the join errors of an agent that has lost its servers.
+const REJOIN_ADVICE: &str = "the agent rejoins when the servers return; if they are running, check \
+                             the network path to them";
 
 /// Returns the results of all checks of `lictor doctor`, starting with the checks of the agent.
 pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
@@ -86,14 +89,21 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         Ok(own) => agent_identity_finding(facts, own),
         Err(missing) => Finding::unknown("agent", missing),
     }];
-    // Report the cause (a failed join) before its effect (no leader).
-    findings.extend(own.iter().flat_map(|own| join_error_findings(own, has_leader)));
-    findings.push(leader);
+    // The cause comes first: lost servers cause join errors, and a failed join hides the leader.
+    if !has_leader && has_lost_servers(facts) {
+        findings.push(leader);
+        findings.extend(join_error_findings(facts, Verdict::Warning, REJOIN_ADVICE));
+    } else {
+        let verdict = if has_leader { Verdict::Warning } else { Verdict::Broken };
+        findings.extend(join_error_findings(facts, verdict, JOIN_ADDRESS_ADVICE));
+        findings.push(leader);
+    }
     if has_leader {
         findings.extend(readiness_finding(facts));
         findings.extend(server_health_findings(facts));
     }
     findings.extend(failed_member_findings(facts));
+    findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
     findings.extend(critical_services_finding(facts));
     findings.extend(advertised_address_finding(facts));
     findings.extend(clock_skew_findings(facts));
@@ -151,19 +161,39 @@ fn agent_identity_finding(facts: &DoctorFacts, own: &AgentSelf) -> Finding {
     Finding::ok("agent", format!("{node}, a {kind} of {datacenter}, responds at {}", facts.address))
 }
 
-/// Reports failed attempts to join the cluster. If the cluster has a leader, they are warnings.
-fn join_error_findings(own: &AgentSelf, has_leader: bool) -> Vec<Finding> {
-    let verdict = if has_leader { Verdict::Warning } else { Verdict::Broken };
-    let alone = own.diagnosis.joining.iter().map(|(pool, reason)| {
-        let mend = JOIN_ERROR_ADVICE
-            .iter()
-            .find(|(words, _)| reason.contains(words))
-            .map_or("", |it| it.1);
+/// Reports failed attempts to join the cluster. `fallback` is the advice for unreachable addresses.
+fn join_error_findings(facts: &DoctorFacts, verdict: Verdict, fallback: &str) -> Vec<Finding> {
+    let errors = facts.own.iter().flat_map(|own| &own.diagnosis.joining);
+    let findings = errors.map(|(pool, reason)| {
         let text =
             format!("the agent failed to join another server ({pool}): {}", one_line(reason));
-        Finding::new(verdict, "joining", text, mend)
+        Finding::new(verdict, "joining", text, join_error_advice(reason).unwrap_or(fallback))
     });
-    alone.collect()
+    findings.collect()
+}
+
+fn join_error_advice(reason: &str) -> Option<&'static str> {
+    JOIN_ERROR_ADVICE.iter().find(|(words, _)| reason.contains(words)).map(|it| it.1)
+}
+
+/// Returns whether the agent has known other servers, and its configuration does not prevent it
+/// from joining them. Meaningful only without a leader.
+fn has_lost_servers(facts: &DoctorFacts) -> bool {
+    let join_error = facts.own.as_ref().ok().and_then(|own| own.diagnosis.joining.get("LAN"));
+    let is_misconfigured = join_error.is_some_and(|reason| join_error_advice(reason).is_some());
+    let has_known_servers = voter_count(facts) > 1 || !failed_servers(facts).is_empty();
+    has_known_servers && !is_misconfigured && pending_bootstrap_finding(facts).is_none()
+}
+
+/// Returns the number of Raft voters, or 0 on a client agent.
+fn voter_count(facts: &DoctorFacts) -> usize {
+    let servers =
+        facts.own.as_ref().ok().and_then(|own| own.stats.raft.get("latest_configuration"));
+    servers.map_or(0, |servers| servers.matches("Suffrage:Voter").count())
+}
+
+fn failed_servers(facts: &DoctorFacts) -> Vec<&str> {
+    facts.failed().filter(|it| is_server(it)).map(|it| it.name.as_str()).collect()
 }
 
 /// Reports a server that is still waiting to bootstrap or join its first cluster.
@@ -197,23 +227,32 @@ fn leader_finding(facts: &DoctorFacts) -> Finding {
     if let Some(awaiting_bootstrap) = pending_bootstrap_finding(facts) {
         return awaiting_bootstrap;
     }
+    let gone = failed_servers(facts);
+    let restart = "start the missing servers, or restore the network to them; only if they are \
+                   permanently lost, list the remaining servers in raft/peers.json (see \
+                   docs/operations/recovery.md)";
     let (text, mend) = match &facts.leader {
         Ok(address) if !address.is_empty() => {
             return Finding::ok("leader", format!("the leader is {address}"));
         }
         Ok(_) => {
-            let gone: Vec<&str> =
-                facts.failed().filter(|it| is_server(it)).map(|it| it.name.as_str()).collect();
-            let gone = match gone[..] {
-                [] => "; a quorum of servers must be running and connected".to_owned(),
-                _ => format!("; failed servers: {}", gone.join(", ")),
+            let (voters, names) = (voter_count(facts), gone.join(", "));
+            let cause = match gone.len() {
+                0 => "a quorum of servers must be running and connected".to_owned(),
+                count if (1..=2 * count).contains(&voters) => {
+                    format!("the quorum is lost; failed servers: {names}")
+                }
+                _ => format!("failed servers: {names}"),
             };
-            (
-                format!("the cluster has no leader, so writes fail{gone}"),
-                "start the missing servers; only if they are permanently lost, list the remaining \
-                 servers in raft/peers.json (see docs/operations/recovery.md)",
-            )
+            (format!("the cluster has no leader, so writes fail; {cause}"), restart)
         }
+        Err(missing) if !gone.is_empty() => (
+            format!(
+                "this agent cannot reach a server: {missing}; failed servers: {}",
+                gone.join(", ")
+            ),
+            restart,
+        ),
         Err(missing) => (
             format!("this agent cannot reach a server: {missing}"),
             "start a server, or join one with lictor join ADDRESS and add it to retry_join",
@@ -223,7 +262,7 @@ fn leader_finding(facts: &DoctorFacts) -> Finding {
         Ok(own) if own.diagnosis.operator.is_some() => RAISE_REPLICAS_ADVICE,
         // The cluster may be running without this server. Do not suggest `peers.json`, which would
         // create a second cluster.
-        Ok(own) if !own.diagnosis.joining.is_empty() => {
+        Ok(own) if !own.diagnosis.joining.is_empty() && !has_lost_servers(facts) => {
             "fix the join error first; if the other servers are permanently lost, see \
              docs/operations/recovery.md"
         }

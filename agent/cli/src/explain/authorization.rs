@@ -2,7 +2,7 @@
 
 use lictor_api::{
     namespace::Pattern,
-    types::explain::{BAD_REQUEST_REASON, DecidingIntention, IntentionDecision},
+    types::explain::{BAD_REQUEST_REASON, DecidingIntention, ExplainedSplit, IntentionDecision},
 };
 
 use super::{
@@ -24,7 +24,7 @@ pub(super) fn authorization_findings(facts: &ExplainFacts) -> Vec<Finding> {
         let intention = match &split.decision {
             Some(decision) => decision_finding(facts, service, decision, on_denial),
             // A denied connection says nothing about the requests to an HTTP service.
-            None if is_own && (!split.is_http || is_connection_allowed(facts) == Ok(true)) => {
+            None if is_own && (!split.is_http || facts.is_connection_allowed() == Ok(true)) => {
                 connection_finding(facts)
             }
             None => {
@@ -39,7 +39,8 @@ pub(super) fn authorization_findings(facts: &ExplainFacts) -> Vec<Finding> {
             );
             Finding::ok("ext-authz", text)
         });
-        for finding in [intention].into_iter().chain(external) {
+        for finding in [intention].into_iter().chain(external).chain(standby_findings(facts, split))
+        {
             if !findings.contains(&finding) {
                 findings.push(finding);
             }
@@ -48,15 +49,31 @@ pub(super) fn authorization_findings(facts: &ExplainFacts) -> Vec<Finding> {
     findings
 }
 
-fn is_connection_allowed(facts: &ExplainFacts) -> Result<bool, &FetchError> {
-    facts.allowed.as_ref().map(|response| response.get("Allowed") == Some(&true))
+/// Reports the standby targets that would deny the traffic after a failover.
+fn standby_findings(facts: &ExplainFacts, split: &ExplainedSplit) -> Vec<Finding> {
+    let active = split.active().map_or("", |target| target.service.as_str());
+    let local = split.targets.iter().filter(|it| it.datacenter.is_empty() && it.peer.is_empty());
+    let standby = local.filter(|target| !target.service.eq_ignore_ascii_case(active));
+    let findings = standby.filter_map(|target| {
+        let service = &target.service;
+        let Some(decision) = &target.decision else {
+            let text = format!("the intentions of the standby target {service} are not checked");
+            let mend =
+                format!("pass a token with 'intention:read' on {service}, or upgrade the servers");
+            return Some(Finding::new(Verdict::Warning, "failover", text, mend));
+        };
+        let denial = decision_finding(facts, service, decision, Verdict::Broken);
+        let text = format!("calls will fail when {service} takes over: {}", denial.text);
+        (!decision.allowed).then(|| Finding::new(Verdict::Broken, "failover", text, denial.mend))
+    });
+    findings.collect()
 }
 
 /// Reports the decision for TCP connections from Consul's endpoints. They are available with fewer
 /// ACL permissions and on older agents.
 fn connection_finding(facts: &ExplainFacts) -> Finding {
     let destination = &facts.destination.name;
-    let allowed = match is_connection_allowed(facts) {
+    let allowed = match facts.is_connection_allowed() {
         Ok(allowed) => allowed,
         Err(missing) => return Finding::unknown("intention", missing),
     };

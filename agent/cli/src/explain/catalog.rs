@@ -19,7 +19,11 @@ use super::{
     facts::{CatalogEntries, ExplainFacts, address, host, is_healthy},
     naming::{most_similar_name, other_namespace_advice, unregistered_service_message},
 };
-use crate::diagnosis::{Finding, Verdict, one_line, probe::is_loopback, shell_quote};
+use crate::diagnosis::{
+    Finding, Verdict, one_line,
+    probe::{PortState, SidecarProbe, is_loopback},
+    shell_quote,
+};
 
 /// Advice for Kubernetes users. It is appended to suggested fixes that otherwise apply only to
 /// services on VMs.
@@ -49,6 +53,39 @@ pub(super) fn source_service_finding(facts: &ExplainFacts) -> Finding {
         }
         Ok(rows) => Finding::ok("source", describe_instances(name, rows)),
     }
+}
+
+/// Reports the source's stopped and critical sidecars. A critical sidecar that reports its traffic
+/// still forwards calls, so it causes only a warning.
+pub(super) fn source_sidecar_finding(facts: &ExplainFacts) -> Option<Finding> {
+    let rows = facts.source.endpoints.as_ref().ok()?;
+    let causes = Vec::from_iter(rows.iter().filter_map(|row| source_sidecar_problem(facts, row)));
+    let healthy = rows.len() - causes.len();
+    let (why, mend) = causes.into_iter().next()?;
+    let is_running = healthy > 0 || rows.iter().any(|row| facts.is_reporting(row));
+    let verdict = if is_running { Verdict::Warning } else { Verdict::Broken };
+    let name = &facts.source.name;
+    let text = format!("{healthy} of {} sidecars of {name} are healthy: {why}", rows.len());
+    Some(Finding::new(verdict, "caller", text, mend))
+}
+
+fn source_sidecar_problem(
+    facts: &ExplainFacts,
+    row: &CheckServiceNode,
+) -> Option<(String, String)> {
+    // The check of an identity-only proxy is always critical.
+    if is_identity_only(&row.service) {
+        return None;
+    }
+    let at = address(row);
+    // A check notices a stopped sidecar only after its interval.
+    let is_closed = facts.shown.get(&at) == Some(&SidecarProbe::NoResponse(PortState::Closed));
+    if is_closed && !facts.is_reporting(row) {
+        let (id, node) = (&row.service.id, &row.node.name);
+        let why = format!("{id} on {node} is stopped; nothing listens at {at}");
+        return Some((why, stopped_sidecar_advice(row)));
+    }
+    unhealthy_cause(&facts.source, row)
 }
 
 /// Reports the local address on which the source service's sidecar accepts connections for the
@@ -199,7 +236,7 @@ pub(super) fn sidecar_health_finding(facts: &ExplainFacts) -> Finding {
         return Finding::new(Verdict::Unknown, "sidecars", text, mend);
     }
     let causes: Vec<(String, String)> =
-        rows.iter().filter_map(|row| unhealthy_cause(facts, row)).collect();
+        rows.iter().filter_map(|row| unhealthy_cause(&facts.destination, row)).collect();
     let healthy = rows.len() - causes.len();
     let verdict = if healthy == 0 { Verdict::Broken } else { Verdict::Warning };
     let count = format!("{healthy} of {} sidecars of {name} are healthy", rows.len());
@@ -272,7 +309,7 @@ fn describe_instances(name: &str, rows: &[CheckServiceNode]) -> String {
 }
 
 /// Returns why a sidecar is unhealthy and a suggested fix, or `None` if it is healthy.
-fn unhealthy_cause(facts: &ExplainFacts, row: &CheckServiceNode) -> Option<(String, String)> {
+fn unhealthy_cause(service: &CatalogEntries, row: &CheckServiceNode) -> Option<(String, String)> {
     if is_healthy(row) {
         return None;
     }
@@ -281,7 +318,7 @@ fn unhealthy_cause(facts: &ExplainFacts, row: &CheckServiceNode) -> Option<(Stri
     let is_application = |other: &&CheckServiceNode| {
         other.node.name == *node && *other.service.id == *proxy.destination_service_id
     };
-    let behind = facts.destination.instances.iter().flatten().filter(is_application);
+    let behind = service.instances.iter().flatten().filter(is_application);
     let checks = behind.chain([row]).flat_map(|row| &row.checks);
     let critical: Vec<&Arc<HealthCheck>> =
         checks.filter(|check| check.status == CheckStatus::Critical).collect();

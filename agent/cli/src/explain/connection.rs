@@ -13,6 +13,7 @@ use crate::diagnosis::{
     Finding, Verdict, format_duration, one_line,
     probe::{Certificate, PortState, SidecarProbe},
     root_expiry,
+    traffic::dialed_service,
 };
 
 /// Age in seconds up to which a sidecar's connection failure causes a warning.
@@ -114,7 +115,7 @@ fn certificate_problem(
     (!shown.is_trusted).then(|| ("is not signed by any of the cluster's roots".to_owned(), ""))
 }
 
-/// Reports recent failures between source and destination, as recorded by the queried sidecars.
+/// Reports recent failures between source and destination, as recorded by the sidecars.
 pub(super) fn connection_failure_findings(facts: &ExplainFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (address, response) in &facts.failures {
@@ -129,47 +130,85 @@ pub(super) fn connection_failure_findings(facts: &ExplainFacts) -> Vec<Finding> 
             }
             Ok(failures) => failures,
         };
-        findings.extend(
-            failures.iter().filter(|it| involves_source_and_destination(it, facts)).map(
-                |failure| {
-                    let ConnectionFailure { side, peer, result, error, .. } = failure;
-                    let seconds = facts.now - failure.timestamp_seconds;
-                    let is_recent = seconds < RECENT_FAILURE_SECONDS;
-                    let verdict = if is_recent { Verdict::Warning } else { Verdict::Ok };
-                    let peer = match peer.as_str() {
-                        "" => String::new(),
-                        peer if side == "inbound" => format!(" from {peer}"),
-                        peer => format!(" to {peer}"),
-                    };
-                    let (ago, error) = (format_duration(seconds), one_line(error));
-                    // A sidecar reports unsupported upstreams before any connection is attempted.
-                    let what = if result == "unsupported" { "an upstream" } else { "a connection" };
-                    let text = format!("{ago} ago {what}{peer} failed: {result}: {error}");
-                    let mend = match result.as_str() {
-                        "dial_failed" => "start the application there, or correct its port",
-                        "unsupported" => {
-                            "correct that upstream, or the permissions of the sidecar's token"
-                        }
-                        _ => "check that sidecar's log",
-                    };
-                    Finding::new(verdict, "last failure", text, mend)
-                },
-            ),
-        );
+        for failure in failures.iter().filter(|it| is_call_to_destination(it, facts)) {
+            if failure.is_inbound() {
+                // A caller that fails the handshake has no identity.
+                let is_own = failure.identity.is_empty() || failure.is_from(&facts.source.name);
+                findings.extend(is_own.then(|| failure_finding(failure, facts.now)));
+            } else if is_confirmed_by_source(failure, facts) {
+                findings.push(failure_finding(failure, facts.now));
+            } else if facts.are_sidecars_given {
+                findings.push(unconfirmed_failure_finding(address, facts));
+            }
+        }
+    }
+    if findings.is_empty() {
+        findings.extend(uncounted_failure(facts).map(|it| failure_finding(it, facts.now)));
     }
     findings
 }
 
-/// Returns whether a failure could involve both the source and the destination.
-fn involves_source_and_destination(failure: &ConnectionFailure, facts: &ExplainFacts) -> bool {
-    let identity: Option<SpiffeId> = failure.identity.parse().ok();
-    let source = identity.as_ref().and_then(SpiffeId::service_name);
-    let is_destination = |name: &str| name.eq_ignore_ascii_case(&facts.destination.name);
-    if failure.side == "outbound" {
-        // A sidecar may report an upstream by its written name.
-        return is_destination(&failure.service)
-            || is_destination(&facts.resolve_upstream(&failure.service));
+fn is_call_to_destination(failure: &ConnectionFailure, facts: &ExplainFacts) -> bool {
+    // A sidecar may report an upstream by its written name.
+    facts.is_destination(&failure.service)
+        || (!failure.is_inbound()
+            && facts.is_destination(&facts.resolve_upstream(&failure.service)))
+}
+
+/// Returns whether the source has reported such an outbound failure to the leader, which verifies
+/// the identity of each reporter. An admin port does not say which service its sidecar represents.
+fn is_confirmed_by_source(failure: &ConnectionFailure, facts: &ExplainFacts) -> bool {
+    let is_reported = facts.reported.iter().any(|own| {
+        !own.is_inbound() && own.service == failure.service && own.result == failure.result
+    });
+    let rows = facts.traffic_rows().iter().filter(|row| facts.is_source(&row.source));
+    is_reported || rows.flat_map(|row| &row.total.failures).any(|it| it.reason == failure.result)
+}
+
+fn unconfirmed_failure_finding(address: &str, facts: &ExplainFacts) -> Finding {
+    let (source, destination) = (&facts.source.name, &facts.destination.name);
+    let text = format!(
+        "the sidecar at {address} may belong to another service: it has a failed call to \
+         {destination} that {source} has not reported"
+    );
+    let mend = format!(
+        "pass a sidecar of {source} or {destination} to -sidecar; GET /failures on that address \
+         shows the error"
+    );
+    Finding::new(Verdict::Warning, "admin port", text, mend)
+}
+
+/// Returns the newest reported failure of the pair, if the traffic step has no calls to show. This
+/// covers older sidecars and agents, and upstreams that cannot be used.
+fn uncounted_failure(facts: &ExplainFacts) -> Option<&ConnectionFailure> {
+    if facts.traffic_rows().iter().any(|row| {
+        facts.is_source(&row.source)
+            && (facts.is_destination(dialed_service(row)) || facts.is_destination(&row.destination))
+    }) {
+        return None;
     }
-    is_destination(&failure.service)
-        && source.is_none_or(|name| name.eq_ignore_ascii_case(&facts.source.name))
+    let failures = facts.reported.iter().filter(|it| is_call_to_destination(it, facts));
+    let own = failures.filter(|it| !it.is_inbound() || it.is_from(&facts.source.name));
+    own.max_by_key(|it| (it.timestamp_seconds, it.is_inbound()))
+}
+
+fn failure_finding(failure: &ConnectionFailure, now: i64) -> Finding {
+    let ConnectionFailure { peer, result, error, .. } = failure;
+    let seconds = now - failure.timestamp_seconds;
+    let verdict = if seconds < RECENT_FAILURE_SECONDS { Verdict::Warning } else { Verdict::Ok };
+    let peer = match peer.as_str() {
+        "" => String::new(),
+        peer if failure.is_inbound() => format!(" from {peer}"),
+        peer => format!(" to {peer}"),
+    };
+    let (ago, error) = (format_duration(seconds), one_line(error));
+    // A sidecar reports unsupported upstreams before any connection is attempted.
+    let what = if result == "unsupported" { "an upstream" } else { "a connection" };
+    let text = format!("{ago} ago {what}{peer} failed: {result}: {error}");
+    let mend = match result.as_str() {
+        "dial_failed" => "start the application there, or correct its port",
+        "unsupported" => "correct that upstream, or the permissions of the sidecar's token",
+        _ => "check that sidecar's log",
+    };
+    Finding::new(verdict, "last failure", text, mend)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use lictor_api::{
+    SpiffeId,
     names::join_host_port,
     types::{
         config_entry::unapplied::UnappliedEntry,
@@ -10,11 +11,18 @@ use lictor_api::{
         explain::RouteExplanation,
         health::{CheckServiceNode, CheckStatus},
         intention::Intention,
+        traffic::{TrafficRow, TrafficSummary},
     },
 };
 use serde::Deserialize;
 
-use crate::diagnosis::{Fetched, mtls::MtlsModeSettings, owners::NameOwners, probe::SidecarProbe};
+use crate::diagnosis::{
+    FetchError, Fetched,
+    mtls::MtlsModeSettings,
+    owners::NameOwners,
+    probe::SidecarProbe,
+    traffic::{Evidence, visible},
+};
 
 /// The agent responses and probe results from which `lictor explain` derives its findings.
 #[derive(Debug)]
@@ -44,6 +52,15 @@ pub(super) struct ExplainFacts {
     /// Sidecar probe results by address.
     pub(super) shown: BTreeMap<String, SidecarProbe>,
     pub(super) failures: Vec<SidecarFailures>,
+    /// Whether the user has chosen the admin addresses in `failures`.
+    pub(super) are_sidecars_given: bool,
+    /// The traffic that involves the destination.
+    pub(super) traffic: Evidence<TrafficSummary>,
+    /// The rows of the first read, if `traffic` is the result of a second one.
+    pub(super) earlier_rows: Option<Vec<TrafficRow>>,
+    /// Failures from the status reports that the leader has authenticated. All outbound failures
+    /// are those of the source.
+    pub(super) reported: Vec<ConnectionFailure>,
     /// The current time in Unix seconds.
     pub(super) now: i64,
 }
@@ -51,6 +68,32 @@ pub(super) struct ExplainFacts {
 impl ExplainFacts {
     pub(super) fn explanation(&self) -> Option<&RouteExplanation> {
         self.routing.as_ref().ok()?.as_ref()
+    }
+
+    pub(super) fn is_source(&self, service: &str) -> bool {
+        service.eq_ignore_ascii_case(&self.source.name)
+    }
+
+    pub(super) fn is_destination(&self, service: &str) -> bool {
+        service.eq_ignore_ascii_case(&self.destination.name)
+    }
+
+    pub(super) fn is_connection_allowed(&self) -> Result<bool, &FetchError> {
+        self.allowed.as_ref().map(|response| response.get("Allowed") == Some(&true))
+    }
+
+    pub(super) fn traffic_rows(&self) -> &[TrafficRow] {
+        visible(&self.traffic).map(|summary| summary.rows.as_slice()).unwrap_or_default()
+    }
+
+    /// Returns whether a proxy reports its traffic, which proves that it runs.
+    pub(super) fn is_reporting(&self, proxy: &CheckServiceNode) -> bool {
+        visible(&self.traffic).is_some_and(|summary| {
+            !summary.coverage.silent_proxies.iter().any(|silent| {
+                silent.node.eq_ignore_ascii_case(proxy.node.name.as_str())
+                    && silent.proxy_id == proxy.service.id.as_str()
+            })
+        })
     }
 
     /// Returns how the source writes `service` in an upstream.
@@ -92,6 +135,19 @@ pub(super) struct ConnectionFailure {
     pub(super) identity: String,
     pub(super) result: String,
     pub(super) error: String,
+}
+
+impl ConnectionFailure {
+    pub(super) fn is_inbound(&self) -> bool {
+        self.side == "inbound"
+    }
+
+    /// Returns whether the other sidecar has the identity of `service`.
+    pub(super) fn is_from(&self, service: &str) -> bool {
+        let identity: Option<SpiffeId> = self.identity.parse().ok();
+        let name = identity.as_ref().and_then(SpiffeId::service_name);
+        name.is_some_and(|name| name.eq_ignore_ascii_case(service))
+    }
 }
 
 /// Returns whether an instance has no critical check.

@@ -14,8 +14,16 @@ use super::{
     facts::ExplainFacts,
     naming, pods,
     routing::{self, DestinationShare},
+    traffic,
 };
-use crate::diagnosis::{DiagnosisReport, FetchError, Finding, Verdict, unapplied_findings};
+use crate::diagnosis::{
+    DiagnosisReport, FetchError, Finding, Verdict, traffic::TRAFFIC, unapplied_findings,
+};
+
+/// A failure of these steps can leave other calls working.
+const PARTIAL_FAILURE_SUBJECTS: [&str; 3] = [TRAFFIC, "route", "failover"];
+/// After a warning of these steps, the summary does not claim that calls succeed.
+const DOUBT_SUBJECTS: [&str; 4] = [TRAFFIC, "last failure", "caller", "failover"];
 
 /// Returns a finding for each step from source to destination. Stops early if a failure makes the
 /// later steps meaningless.
@@ -34,6 +42,28 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     // inferred from the configuration.
     findings.extend(connection::connection_failure_findings(facts));
     findings.push(catalog::source_service_finding(facts));
+    findings.extend(catalog::source_sidecar_finding(facts));
+    findings.extend(path_findings(facts));
+    findings.extend(traffic::traffic_findings(facts));
+    // These steps only repeat the configuration, which must not look like a working path.
+    if has_failed(&findings, "caller") {
+        findings.retain(|it| {
+            it.verdict != Verdict::Ok || !matches!(it.subject, "upstream" | "way" | TRAFFIC)
+        });
+    }
+    if has_failed(&findings, TRAFFIC) {
+        findings.retain(|it| !matches!(it.subject, "ext-authz" | "way"));
+    }
+    findings
+}
+
+fn has_failed(findings: &[Finding], subject: &str) -> bool {
+    findings.iter().any(|it| it.subject == subject && it.verdict == Verdict::Broken)
+}
+
+/// Returns the findings from the source's upstream to the destination's sidecars.
+fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
+    let mut findings = Vec::new();
     let upstream = pods::unknown_upstream_finding(facts);
     findings.extend(upstream.or_else(|| catalog::upstream_finding(facts)));
     let share = DestinationShare::from_facts(facts);
@@ -71,7 +101,7 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
 
 /// Builds the `lictor explain` report from the findings and adds a one-line summary. The summary
 /// says that `source` reaches `destination` only if the catalog shows how the source's connections
-/// enter the mesh.
+/// enter the mesh, and no evidence raises doubt.
 pub(super) fn build_explain_report(
     findings: Vec<Finding>,
     source: &str,
@@ -79,9 +109,24 @@ pub(super) fn build_explain_report(
 ) -> DiagnosisReport {
     let has_upstream =
         findings.iter().any(|it| it.subject == "upstream" && it.verdict == Verdict::Ok);
+    let has_doubt =
+        findings.iter().any(|it| it.verdict != Verdict::Ok && DOUBT_SUBJECTS.contains(&it.subject));
+    // The summary quotes the cause of a total failure, or else the failing calls.
+    let broken = findings.iter().filter(|it| it.verdict == Verdict::Broken);
+    let rank = |subject: &str| PARTIAL_FAILURE_SUBJECTS.iter().position(|it| *it == subject);
+    let failure = broken.min_by_key(|it| rank(it.subject)).map(|it| {
+        let text = &it.text;
+        match it.subject {
+            TRAFFIC => format!("Calls to {destination} fail: {text}"),
+            "route" | "failover" => {
+                format!("{source} cannot use every route and target of {destination}: {text}")
+            }
+            _ => format!("{source} does not reach {destination}: {text}"),
+        }
+    });
     DiagnosisReport::new(findings, |verdict, text| match verdict {
         Verdict::Ok => format!("{source} reaches {destination}"),
-        Verdict::Warning if has_upstream => {
+        Verdict::Warning if has_upstream && !has_doubt => {
             format!("{source} reaches {destination}, but check this first: {text}")
         }
         Verdict::Warning => {
@@ -90,7 +135,7 @@ pub(super) fn build_explain_report(
         Verdict::Unknown => {
             format!("Cannot determine whether {source} can call {destination}: {text}")
         }
-        Verdict::Broken => format!("{source} does not reach {destination}: {text}"),
+        Verdict::Broken => failure.unwrap_or_default(),
     })
 }
 

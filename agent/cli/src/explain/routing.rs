@@ -9,7 +9,10 @@ use lictor_api::{
 };
 
 use super::facts::ExplainFacts;
-use crate::diagnosis::{FetchError, Finding, Verdict, shell_quote};
+use crate::diagnosis::{
+    FetchError, Finding, Verdict, shell_quote,
+    traffic::{describe_route, describe_subset},
+};
 
 /// How much of the explained traffic goes to the instances of the destination name itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,13 +47,18 @@ impl DestinationShare {
 }
 
 fn is_destination(target: &ExplainedTarget, facts: &ExplainFacts) -> bool {
-    target.service.eq_ignore_ascii_case(&facts.destination.name)
-        && target.datacenter.is_empty()
-        && target.peer.is_empty()
+    facts.is_destination(&target.service) && target.datacenter.is_empty() && target.peer.is_empty()
 }
 
+pub(super) fn reachable_routes(
+    explanation: &RouteExplanation,
+) -> impl Iterator<Item = &ExplainedRoute> {
+    explanation.routes.iter().filter(|route| route.shadowed_by.is_empty())
+}
+
+/// Returns the splits of the routes that can get requests.
 pub(super) fn all_splits(explanation: &RouteExplanation) -> impl Iterator<Item = &ExplainedSplit> {
-    explanation.routes.iter().flat_map(|route| &route.splits)
+    reachable_routes(explanation).flat_map(|route| &route.splits)
 }
 
 /// Returns the verdict for a split that fails. The destination is unreachable only if all fail.
@@ -85,11 +93,28 @@ pub(super) fn route_findings(facts: &ExplainFacts) -> Vec<Finding> {
     }
     let on_failure = failure_verdict(explanation);
     for route in &explanation.routes {
+        if !route.shadowed_by.is_empty() {
+            findings.push(shadowed_route_finding(facts, route));
+            continue;
+        }
         findings.extend(is_routed.then(|| route_finding(route, facts.has_request)));
         let targets = route.splits.iter();
         findings.extend(targets.map(|split| target_finding(facts, split, is_routed, on_failure)));
         findings.extend(is_routed.then(|| timeout_finding(route)));
         findings.extend(is_routed.then(|| retry_finding(route)));
+    }
+    if !explanation.shadowed_route.is_empty() {
+        let shadowed = describe_route(&explanation.shadowed_route);
+        let text = format!(
+            "{shadowed} matches this request too, but it is shadowed: an earlier route takes all \
+             of its requests"
+        );
+        findings.push(Finding::new(
+            Verdict::Broken,
+            "route",
+            text,
+            reorder_advice(facts, &shadowed),
+        ));
     }
     if explanation.is_truncated {
         let text = format!("{name} has more routes or splits than can be listed");
@@ -99,11 +124,26 @@ pub(super) fn route_findings(facts: &ExplainFacts) -> Vec<Finding> {
     findings
 }
 
+fn shadowed_route_finding(facts: &ExplainFacts, route: &ExplainedRoute) -> Finding {
+    let (name, earlier) = (describe_route(&route.name), describe_route(&route.shadowed_by));
+    // A catch-all route is the only way to change the settings of the remaining requests.
+    if route.name == "default" {
+        return Finding::ok("route", format!("{earlier} replaces {name}"));
+    }
+    let text = format!("{name} is shadowed: {earlier} comes first and takes all of its requests");
+    Finding::new(Verdict::Broken, "route", text, reorder_advice(facts, &name))
+}
+
+fn reorder_advice(facts: &ExplainFacts, route: &str) -> String {
+    format!(
+        "move {route} before the broader route, or remove it: lictor config read -kind \
+         service-router -name {}",
+        shell_quote(&facts.destination.name)
+    )
+}
+
 fn route_finding(route: &ExplainedRoute, has_request: bool) -> Finding {
-    let name = match route.name.as_str() {
-        "default" => "the default route".to_owned(),
-        position => format!("route {position}"),
-    };
+    let name = describe_route(&route.name);
     let selection = match (route.conditions.as_str(), has_request) {
         ("", true) => "applies".to_owned(),
         ("", false) => "takes all remaining requests".to_owned(),
@@ -167,11 +207,8 @@ fn target_finding(
 }
 
 fn describe_target(target: &ExplainedTarget) -> String {
-    let ExplainedTarget { service, subset, datacenter, peer, healthy } = target;
-    let name = match subset.as_str() {
-        "" => service.clone(),
-        subset => format!("subset {subset} of {service}"),
-    };
+    let ExplainedTarget { service, subset, datacenter, peer, healthy, .. } = target;
+    let name = describe_subset(service, subset);
     match healthy {
         _ if !peer.is_empty() => format!("{name} in peer {peer} (not supported)"),
         _ if !datacenter.is_empty() => format!("{name} in datacenter {datacenter} (not supported)"),

@@ -168,3 +168,32 @@ fn decision_names_jwt_providers_and_the_reason_for_a_refusal() {
     let rejected = decide(&state, "GET", "/a%2Fb");
     assert_eq!((rejected.allowed, &*rejected.reason), (false, "bad_request"));
 }
+
+#[test]
+fn standby_targets_have_their_own_decision() {
+    let mut state = routed_state();
+    let sources = json!([{"Name": "web", "Action": "deny"}]);
+    write_entry(
+        &mut state,
+        json!({"Kind": "service-intentions", "Name": "old", "Sources": sources}),
+    );
+    let split = explain_routes(&state, QUERY).unwrap().routes.remove(0).splits.remove(0);
+    let allowed = split.targets.iter().map(|it| it.decision.as_ref().map(|it| it.allowed));
+    assert_eq!(Vec::from_iter(allowed), [Some(false), None]);
+    assert!(split.decision.unwrap().allowed);
+}
+
+#[test]
+fn shadowed_routes_are_marked() {
+    let mut state = routed_state();
+    let routes =
+        ["/a", "/a/b", "/c"].map(|prefix| json!({"Match": {"HTTP": {"PathPrefix": prefix}}}));
+    write_entry(&mut state, json!({"Kind": "service-router", "Name": "api", "Routes": routes}));
+    let routes = explain_routes(&state, QUERY).unwrap().routes;
+    assert_eq!(Vec::from_iter(routes.iter().map(|it| &*it.shadowed_by)), ["", "1", "", ""]);
+    for (path, shadowed) in [("/a/b", "2"), ("/a/x", ""), ("/c", ""), ("/d", "")] {
+        let request = request("GET", path);
+        let query = RouteQuery { request: Some(&request), ..QUERY };
+        assert_eq!(explain_routes(&state, query).unwrap().shadowed_route, shadowed, "{path}");
+    }
+}

@@ -1,11 +1,16 @@
 //! Each test adds a fault to the data of a healthy cluster and checks what `lictor doctor` reports.
 
+mod calls;
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
 use super::*;
-use crate::doctor::{bypass::MeshBypassServices, wildcards::NamespaceWildcards};
+use crate::{
+    diagnosis::traffic::Visible,
+    doctor::{bypass::MeshBypassServices, wildcards::NamespaceWildcards},
+};
 
 const NOW: i64 = 1_800_000_000;
 
@@ -52,6 +57,8 @@ fn healthy_facts() -> DoctorFacts {
         mesh_bypass_services: MeshBypassServices::default(),
         namespace_wildcards: NamespaceWildcards::default(),
         critical_checks: Vec::new(),
+        traffic: Ok(Some(Visible::default())),
+        empty_targets: Ok(Some(Visible::default())),
         ports: BTreeMap::from([("10.0.0.1:8301".to_owned(), PortState::Open)]),
         dns: Some(DnsProbe {
             address: "10.0.0.1:8600".parse().unwrap(),
@@ -89,6 +96,7 @@ fn healthy_server_has_only_ok_findings() {
             "the leader is 10.0.0.1:8300",
             "2 of 2 are healthy; 0 can fail without an outage",
             "0 of 2 members have failed",
+            "no mesh calls were counted in the last minute",
             "the agent is reachable at 10.0.0.1:8301",
             "the clocks are in sync",
             "responds at 10.0.0.1:8600",
@@ -279,6 +287,28 @@ fn does_not_suggest_peers_json_after_failed_join() {
     let findings = evaluate_facts(&facts);
     let leader = findings.iter().find(|finding| finding.subject == "leader").unwrap();
     assert!(leader.mend.starts_with("fix the join error first"), "{leader:?}");
+}
+
+#[test]
+fn lost_quorum_comes_before_its_consequences() {
+    let mut facts = healthy_facts();
+    facts.leader = Ok(String::new());
+    let members = [("s1", 1), ("s2", 4), ("s3", 4)];
+    let members = members.map(|(name, status)| member_json(name, "10.0.0.2", status));
+    facts.members = Ok(from_json(json!(members)));
+    let own = facts.own.as_mut().unwrap();
+    let voters = format!("[{}]", ["{Suffrage:Voter ID:x Address:y}"; 3].join(" "));
+    own.stats.raft.insert("latest_configuration".to_owned(), voters);
+    own.diagnosis.joining.insert("LAN".to_owned(), "Connection refused".to_owned());
+    let findings = evaluate_facts(&facts);
+    let first = findings.iter().find(|finding| finding.verdict != Verdict::Ok).unwrap();
+    assert!(first.text.ends_with("the quorum is lost; failed servers: s2, s3"), "{first:?}");
+    assert!(first.mend.starts_with("start the missing servers"), "{first:?}");
+    assert!(findings.iter().all(|finding| !finding.mend.contains("retry_join")), "{findings:?}");
+
+    let joining = &mut facts.own.as_mut().unwrap().diagnosis.joining;
+    joining.insert("LAN".to_owned(), "gossip is encrypted with another key".to_owned());
+    assert_eq!(evaluate_facts(&facts)[1].subject, "joining");
 }
 
 /// Without a leader, a token error is misleading. A client agent needs a server to resolve tokens,

@@ -1,6 +1,7 @@
 //! Each test adds a fault to the data of a healthy cluster and checks what `lictor explain`
 //! reports.
 
+mod calls;
 mod namespaces;
 mod routing;
 
@@ -18,6 +19,7 @@ use crate::{
         mtls::MtlsModeSettings,
         owners::NameOwners,
         probe::{Certificate, PortState, SidecarProbe},
+        traffic::Visible,
     },
     explain::facts::CatalogEntries,
 };
@@ -81,6 +83,13 @@ fn healthy_facts() -> ExplainFacts {
         mtls: MtlsModeSettings::default(),
         shown: BTreeMap::from([(DB.to_owned(), SidecarProbe::Certificate(certificate))]),
         failures: Vec::new(),
+        are_sidecars_given: false,
+        traffic: Ok(Some(Visible {
+            value: from_json(json!({"Seconds": 900})),
+            is_filtered: false,
+        })),
+        earlier_rows: None,
+        reported: Vec::new(),
         now: NOW,
     }
 }
@@ -120,6 +129,7 @@ fn reachable_service_has_only_ok_findings() {
             "the sidecar at 10.0.0.2:21000 belongs to db; its certificate expires in 3 days",
             "the mesh's root certificate expires in 3272 days",
             "web -> 127.0.0.1:5000 -> 10.0.0.2:21000 -> 127.0.0.1:5432",
+            "no calls from web were counted in the last 15 min",
         ]
     );
     assert!(findings.iter().all(|finding| finding.verdict == Verdict::Ok));

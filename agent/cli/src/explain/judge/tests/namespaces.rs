@@ -81,7 +81,7 @@ fn outbound_failure_matches_by_written_or_resolved_name() {
     for (service, is_shown) in [("db", true), ("db.prod", true), ("db.staging", false)] {
         let mut facts = facts_for("web.prod", "db");
         let list = json!([{"TimestampSeconds": NOW, "Side": "outbound", "Service": service}]);
-        facts.failures = vec![("127.0.0.1:19000".to_owned(), Ok(from_json(list)))];
+        facts.reported = from_json(list);
         assert_eq!(find(&facts, "last failure").is_some(), is_shown, "{service}");
     }
 }

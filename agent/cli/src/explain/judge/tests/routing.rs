@@ -8,11 +8,11 @@ use crate::{
     explain::{facts::ExplainFacts, judge::evaluate_facts},
 };
 
-fn allowed_split(percent: u32, targets: &Value) -> Value {
+pub(super) fn allowed_split(percent: u32, targets: &Value) -> Value {
     json!({"Percent": percent, "Targets": targets, "IsHttp": true, "Decision": {"Allowed": true}})
 }
 
-fn route_to(facts: &mut ExplainFacts, splits: &Value) {
+pub(super) fn route_to(facts: &mut ExplainFacts, splits: &Value) {
     let routes = json!([{"Name": "default", "Splits": splits}]);
     facts.routing = Ok(Some(from_json(json!({"Protocol": "http", "Routes": routes}))));
 }
@@ -97,4 +97,40 @@ fn request_flags_are_never_ignored_silently() {
         facts.has_request = true;
         facts.routing = Ok(from_json(json!({"Protocol": "tcp", "Routes": [{"Splits": [split]}]})));
     });
+}
+
+#[test]
+fn denied_standby_target_is_broken() {
+    let with_standby = |decision: Value| {
+        move |facts: &mut ExplainFacts| {
+            let standby = json!({"Service": "pg", "Healthy": 1, "Decision": decision});
+            let targets = json!([{"Service": "db", "Healthy": 1}, standby]);
+            route_to(facts, &json!([allowed_split(100, &targets)]));
+        }
+    };
+    let denied = "when pg takes over: no intention matches, and the default denies calls to pg";
+    assert_fault_is_reported(Verdict::Broken, denied, with_standby(json!({"Allowed": false})));
+    assert_fault_is_reported(Verdict::Warning, "pg are not checked", with_standby(Value::Null));
+    assert_fault_is_reported(Verdict::Ok, "", with_standby(json!({"Allowed": true})));
+}
+
+#[test]
+fn shadowed_route_is_broken_unless_it_is_the_default() {
+    let route = |name: &str, shadowed_by: &str, healthy: u32| {
+        let split = allowed_split(100, &json!([{"Service": "db", "Healthy": healthy}]));
+        json!({"Name": name, "ShadowedBy": shadowed_by, "Splits": [split]})
+    };
+    let summary = |routes: Value, shadowed: &str| {
+        let mut facts = healthy_facts();
+        let explanation = json!({"Protocol": "http", "Routes": routes, "ShadowedRoute": shadowed});
+        facts.routing = Ok(from_json(explanation));
+        explain_summary(&facts)
+    };
+    assert_eq!(summary(json!([route("1", "", 1), route("default", "1", 0)]), ""), "web reaches db");
+    assert_eq!(
+        summary(json!([route("1", "", 1), route("2", "1", 1)]), ""),
+        "web cannot use every route and target of db: route 2 is shadowed: route 1 comes first and \
+         takes all of its requests"
+    );
+    assert!(summary(json!([route("1", "", 1)]), "2").contains("route 2 matches this request too"));
 }

@@ -1,0 +1,145 @@
+//! Reads live traffic for `lictor explain` and `lictor doctor`, and describes it in words.
+
+use std::time::Duration;
+
+use http::StatusCode;
+use lictor_api::{
+    client::Client,
+    types::traffic::{FailureCount, TrafficRow},
+};
+use serde::de::DeserializeOwned;
+
+use super::{
+    FetchError, Fetched, Finding, Verdict, check_status, decode, format_duration, is_filtered,
+    send_within,
+};
+
+/// The subject of all findings about live traffic.
+pub(crate) const TRAFFIC: &str = "traffic";
+
+/// The leader waits up to two seconds for the reports of the sidecars.
+const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The part of a response that the token may read.
+#[derive(Debug, Default)]
+pub(crate) struct Visible<T> {
+    pub(crate) value: T,
+    pub(crate) is_filtered: bool,
+}
+
+/// `Ok(None)` means that the agent is too old to have the endpoint.
+pub(crate) type Evidence<T> = Fetched<Option<Visible<T>>>;
+
+/// Returns the evidence of a cluster without a leader.
+pub(crate) fn no_leader<T>() -> Evidence<T> {
+    Err(FetchError::Rejected("the cluster has no leader".to_owned()))
+}
+
+/// Reads an endpoint that needs a leader. Without one, the request would wait until its timeout.
+pub(crate) async fn fetch_evidence<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    query: &[(&str, &str)],
+) -> Evidence<T> {
+    let response = send_within(EVIDENCE_TIMEOUT, client, path, query).await?;
+    if response.status == StatusCode::NOT_FOUND {
+        return Ok(None);
+    }
+    let is_filtered = is_filtered(&response);
+    let value = decode(check_status(response, "'service:read'"))?;
+    Ok(Some(Visible { value, is_filtered }))
+}
+
+pub(crate) fn visible<T>(evidence: &Evidence<T>) -> Option<&T> {
+    Some(&evidence.as_ref().ok()?.as_ref()?.value)
+}
+
+/// Reports why evidence is missing. An older agent causes only a warning, so that exit codes do not
+/// change during an upgrade.
+pub(crate) fn unchecked_finding<T>(evidence: &Evidence<T>) -> Option<Finding> {
+    match evidence {
+        Ok(Some(_)) => None,
+        Ok(None) => {
+            let text = "live traffic is not checked, because the agent does not count it";
+            Some(Finding::new(Verdict::Warning, TRAFFIC, text, "upgrade the agents and sidecars"))
+        }
+        Err(missing) => {
+            let text = format!("live traffic is not checked: {missing}");
+            let mend = Finding::unknown(TRAFFIC, missing).mend;
+            let mend = if mend.is_empty() { "try again when the leader responds" } else { &mend };
+            Some(Finding::new(Verdict::Unknown, TRAFFIC, text, mend))
+        }
+    }
+}
+
+/// Returns the service that the caller dialed.
+pub(crate) fn dialed_service(row: &TrafficRow) -> &str {
+    if row.upstream.is_empty() { &row.destination } else { &row.upstream }
+}
+
+pub(crate) fn describe_subset(service: &str, subset: &str) -> String {
+    if subset.is_empty() { service.to_owned() } else { format!("subset {subset} of {service}") }
+}
+
+pub(crate) fn describe_route(name: &str) -> String {
+    if name == "default" { "the default route".to_owned() } else { format!("route {name}") }
+}
+
+/// Returns a phrase such as `from web to subset v2 of api over route 1`.
+pub(crate) fn describe_path(row: &TrafficRow) -> String {
+    let dialed = dialed_service(row);
+    let way = match (row.route.as_str(), dialed.eq_ignore_ascii_case(&row.destination)) {
+        ("", true) => String::new(),
+        ("", false) => format!(" over the upstream {dialed}"),
+        (route, true) => format!(" over {}", describe_route(route)),
+        (route, false) => format!(" over {} of {dialed}", describe_route(route)),
+    };
+    format!("from {} to {}{way}", row.source, describe_subset(&row.destination, &row.subset))
+}
+
+/// Describes the errors of the last minute, and the calls among them that had one reason.
+pub(crate) fn describe_errors(row: &TrafficRow, failure: Option<&FailureCount>) -> String {
+    let (errors, requests, path) = (row.recent.errors, row.recent.requests, describe_path(row));
+    let reason =
+        failure.map(|it| format!(", {} of them with {}", it.count, describe_reason(&it.reason)));
+    format!(
+        "{errors} of {requests} calls {path} failed in the last minute{}",
+        reason.unwrap_or_default()
+    )
+}
+
+/// Describes a row without calls in the last minute, whose last call failed.
+pub(crate) fn describe_idle_failure(row: &TrafficRow) -> String {
+    let reason = row.total.failures.first();
+    let reason = reason.map(|it| format!("; most common reason: {}", describe_reason(&it.reason)));
+    let (path, age) = (describe_path(row), last_failure_age(row));
+    format!("the last call {path} failed {age} ago{}", reason.unwrap_or_default())
+}
+
+pub(crate) fn last_failure_age(row: &TrafficRow) -> String {
+    format_seconds(row.seconds_since_failure.unwrap_or_default())
+}
+
+pub(crate) fn format_seconds(seconds: u64) -> String {
+    format_duration(i64::try_from(seconds).unwrap_or(i64::MAX))
+}
+
+/// Returns whether `reason` is a status of the application instead of a failure of the mesh.
+pub(crate) fn is_application_error(reason: &str) -> bool {
+    reason.starts_with("http_") || reason.starts_with("grpc_")
+}
+
+fn describe_reason(reason: &str) -> String {
+    let meaning = match reason {
+        "jwt_refused" => "a required JWT is missing or invalid",
+        "external_denied" => "the ext-authz service denied the call or failed",
+        "no_endpoints" => "no healthy instance",
+        "connect_failed" => "the destination's sidecar is unreachable",
+        "handshake_failed" | "identity_refused" => "mTLS failed",
+        "dial_failed" => "the destination's sidecar cannot reach its application",
+        "upstream_reset" => "the destination sent no valid response",
+        _ if is_application_error(reason) => "an error response of the application",
+        _ => return reason.to_owned(),
+    };
+    format!("{reason} ({meaning})")
+}

@@ -1,0 +1,160 @@
+//! Selects the traffic rows for `lictor explain`, and compares their failures with the current
+//! configuration.
+
+use lictor_api::types::{
+    explain::{ExplainedSplit, ExplainedTarget},
+    traffic::{CountedBy, TrafficRow, TrafficStatus},
+};
+
+use super::{
+    facts::{ExplainFacts, is_healthy},
+    routing::reachable_routes,
+};
+use crate::diagnosis::traffic::dialed_service;
+
+/// Time between two reads of the traffic. The leader shares one round of reports for at most this
+/// long.
+pub(super) const SECOND_READ_DELAY_SECONDS: u64 = 2;
+
+/// What failed calls mean under the current configuration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Relevance {
+    /// Nothing shows that the next call would succeed.
+    Current,
+    /// The configuration no longer causes the failure, or no longer uses the target.
+    Outdated,
+    /// L7 permissions deny some requests and allow others.
+    SomeRequests,
+}
+
+/// Returns the rows of all callers of the destination. With a request, only those of its route.
+pub(super) fn destination_rows(facts: &ExplainFacts) -> impl Iterator<Item = &TrafficRow> {
+    let explanation = facts.explanation().filter(|_| facts.has_request);
+    let requested = explanation.and_then(|explanation| explanation.routes.first());
+    facts.traffic_rows().iter().filter(move |row| match requested {
+        None => is_dialed(facts, row) || facts.is_destination(&row.destination),
+        Some(_) if row.route.is_empty() => serving_split(facts, row).is_some(),
+        Some(route) => is_dialed(facts, row) && row.route == route.name,
+    })
+}
+
+pub(super) fn source_rows(facts: &ExplainFacts) -> impl Iterator<Item = &TrafficRow> {
+    destination_rows(facts).filter(move |row| facts.is_source(&row.source))
+}
+
+fn is_dialed(facts: &ExplainFacts, row: &TrafficRow) -> bool {
+    facts.is_destination(dialed_service(row))
+}
+
+/// Returns the split that sends traffic to the target of `row` now.
+fn serving_split<'a>(facts: &'a ExplainFacts, row: &TrafficRow) -> Option<&'a ExplainedSplit> {
+    let explanation = facts.explanation().filter(|_| is_dialed(facts, row))?;
+    let is_target = |target: &ExplainedTarget| {
+        target.service.eq_ignore_ascii_case(&row.destination)
+            && (row.subset.is_empty() || target.subset == row.subset)
+    };
+    reachable_routes(explanation)
+        .filter(|route| row.route.is_empty() || route.name == row.route)
+        .flat_map(|route| &route.splits)
+        .find(|split| split.percent > 0.0 && split.active().is_some_and(is_target))
+}
+
+/// Returns whether the target of `row` no longer gets traffic, as after the rollback of a canary.
+pub(super) fn is_retired(facts: &ExplainFacts, row: &TrafficRow) -> bool {
+    row.counted_by == CountedBy::Source
+        && is_dialed(facts, row)
+        && facts.explanation().is_some_and(|explanation| !explanation.is_truncated)
+        && serving_split(facts, row).is_none()
+}
+
+pub(super) fn relevance(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Relevance {
+    if is_retired(facts, row) {
+        return Relevance::Outdated;
+    }
+    let split = serving_split(facts, row);
+    let allowed = split.and_then(|split| split.decision.as_ref()).filter(|it| it.allowed);
+    match reason {
+        "no_endpoints" if has_healthy_instance(facts, row, split) => Relevance::Outdated,
+        "denied" => denial_relevance(facts, row, split),
+        "jwt_refused"
+            if facts.has_request && allowed.is_some_and(|it| it.jwt_providers.is_empty()) =>
+        {
+            Relevance::SomeRequests
+        }
+        _ => Relevance::Current,
+    }
+}
+
+fn has_healthy_instance(
+    facts: &ExplainFacts,
+    row: &TrafficRow,
+    split: Option<&ExplainedSplit>,
+) -> bool {
+    match split.and_then(|split| split.active()?.healthy) {
+        Some(healthy) => healthy > 0,
+        None => {
+            row.subset.is_empty()
+                && facts.is_destination(&row.destination)
+                && facts.destination.endpoints.iter().flatten().any(is_healthy)
+        }
+    }
+}
+
+fn denial_relevance(
+    facts: &ExplainFacts,
+    row: &TrafficRow,
+    split: Option<&ExplainedSplit>,
+) -> Relevance {
+    // A TCP caller cannot tell a denial by ext-authz from a denial by an intention.
+    if split.is_some_and(|split| split.has_external_authorization && !split.is_http) {
+        return Relevance::Current;
+    }
+    match split.and_then(|split| split.decision.as_ref()) {
+        Some(decision) if !decision.allowed => Relevance::Current,
+        Some(decision) if decision.depends_on_request => Relevance::SomeRequests,
+        Some(decision) if facts.has_request && !decision.detail.is_empty() => {
+            Relevance::SomeRequests
+        }
+        Some(_) => Relevance::Outdated,
+        None if facts.is_destination(&row.destination)
+            && facts.is_connection_allowed() == Ok(true) =>
+        {
+            Relevance::Outdated
+        }
+        None => Relevance::Current,
+    }
+}
+
+/// Returns whether failures with `reason` count as an outage only if they continue.
+pub(super) fn needs_confirmation(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> bool {
+    match relevance(facts, row, reason) {
+        Relevance::Current => false,
+        Relevance::Outdated => true,
+        Relevance::SomeRequests => !facts.has_request && row.recent.errors == row.recent.requests,
+    }
+}
+
+pub(super) fn needs_second_read(facts: &ExplainFacts) -> bool {
+    source_rows(facts).filter(|row| row.status >= TrafficStatus::Denied).any(|row| {
+        row.recent.failures.iter().any(|failure| needs_confirmation(facts, row, &failure.reason))
+    })
+}
+
+/// Returns whether the second read shows new failures with `reason`.
+pub(super) fn is_continuing(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> bool {
+    let Some(earlier_rows) = &facts.earlier_rows else { return false };
+    let count = |row: &TrafficRow| {
+        row.total.failures.iter().find(|it| it.reason == reason).map_or(0, |it| it.count)
+    };
+    let earlier = earlier_rows.iter().find(|earlier| row_key(earlier) == row_key(row));
+    // A change needs a moment to reach the sidecars, so failures before a run of successes do not
+    // count.
+    let max_age = if row.has_last_call_failed { SECOND_READ_DELAY_SECONDS } else { 0 };
+    // A count can fall despite new failures, because old minutes leave the period.
+    earlier.map_or(0, count) != count(row)
+        && row.seconds_since_failure.is_some_and(|age| age <= max_age)
+}
+
+fn row_key(row: &TrafficRow) -> [&str; 5] {
+    [&row.source, &row.destination, &row.upstream, &row.subset, &row.route].map(String::as_str)
+}

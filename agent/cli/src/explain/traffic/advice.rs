@@ -1,0 +1,122 @@
+//! Adds a sidecar's error message and a next step to failed calls.
+
+use lictor_api::types::traffic::{FailureCount, TrafficRow};
+
+use crate::{
+    diagnosis::{
+        Finding, Verdict, one_line, shell_quote,
+        traffic::{
+            TRAFFIC, describe_errors, describe_subset, dialed_service, is_application_error,
+            last_failure_age,
+        },
+    },
+    explain::facts::{ConnectionFailure, ExplainFacts},
+};
+
+/// Older entries of a sidecar's report are not about the calls of the last minute. The margin
+/// allows for delayed reports and clock skew.
+const MAX_ERROR_AGE_SECONDS: i64 = 120;
+
+/// Reports the failed calls of `row`. The text starts with `context`.
+pub(super) fn failure_finding(
+    facts: &ExplainFacts,
+    row: &TrafficRow,
+    failure: Option<&FailureCount>,
+    verdict: Verdict,
+    context: &str,
+) -> Finding {
+    let reason = failure.map_or("", |failure| failure.reason.as_str());
+    let (errors, age) = (describe_errors(row, failure), last_failure_age(row));
+    let mut text = format!("{context}{errors}; the last failure was {age} ago");
+    let reported = reported_error(facts, row, reason);
+    if let Some(reported) = reported {
+        let reporter = if reported.is_inbound() { &row.destination } else { &row.source };
+        text = format!("{text}; a sidecar of {reporter} reports: {}", one_line(&reported.error));
+    }
+    let (reason, error) =
+        reported.map_or((reason, ""), |it| (it.result.as_str(), it.error.as_str()));
+    Finding::new(verdict, TRAFFIC, text, next_step(facts, row, reason, error))
+}
+
+/// Returns whether the denials of `row` come from a failure of the ext-authz service, and not from
+/// its decision.
+pub(super) fn is_authorizer_down(facts: &ExplainFacts, row: &TrafficRow) -> bool {
+    let reported = reported_error(facts, row, "external_denied");
+    reported.is_some_and(|it| it.is_inbound() && !it.error.starts_with("denied by"))
+}
+
+/// Returns the best report for a reason. The destination's sidecar knows more than the caller's.
+fn reported_error<'a>(
+    facts: &'a ExplainFacts,
+    row: &TrafficRow,
+    reason: &str,
+) -> Option<&'a ConnectionFailure> {
+    let is_about_row = |failure: &ConnectionFailure| {
+        if failure.is_inbound() {
+            return failure.service.eq_ignore_ascii_case(&row.destination)
+                && failure.is_from(&row.source);
+        }
+        let service = facts.resolve_upstream(&failure.service);
+        let is_named = |name: &str| {
+            name.eq_ignore_ascii_case(&failure.service) || name.eq_ignore_ascii_case(&service)
+        };
+        facts.is_source(&row.source)
+            && (is_named(&row.destination) || is_named(dialed_service(row)))
+    };
+    // A TCP caller counts a denial by ext-authz as `denied`.
+    let has_reason =
+        |result: &str| result == reason || (reason == "denied" && result == "external_denied");
+    facts
+        .reported
+        .iter()
+        .filter(|it| facts.now - it.timestamp_seconds < MAX_ERROR_AGE_SECONDS)
+        .filter(|it| !it.error.is_empty() && has_reason(&it.result) && is_about_row(it))
+        .max_by_key(|it| (it.is_inbound(), it.timestamp_seconds))
+}
+
+fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, error: &str) -> String {
+    let (service, target) = (&row.destination, describe_subset(&row.destination, &row.subset));
+    let protocol = facts.explanation().map_or("", |explanation| explanation.protocol.as_str());
+    // The protocol cannot be the cause if the sidecar fails to connect.
+    let needs_http2 = matches!(protocol, "grpc" | "http2") && !error.starts_with("dialing");
+    match reason {
+        "dial_failed" | "upstream_reset" if needs_http2 => format!(
+            "check that the application of {target} runs and speaks HTTP/2, which the protocol \
+             {protocol} requires; for HTTP/1.1, set Protocol = \"http\" in its service-defaults"
+        ),
+        "dial_failed" => format!("start the application of {target}, or correct its port"),
+        "upstream_reset" => {
+            format!("check the application log of {target}, and its Protocol in service-defaults")
+        }
+        "external_denied" => format!(
+            "start the ext-authz service or check its log; lictor config read -kind \
+             service-defaults -name {} shows its address, unless proxy-defaults has it",
+            shell_quote(service)
+        ),
+        "denied" => format!(
+            "allow the calls with an intention; if one allows them, check the sidecar log of \
+             {target} for the cause and for a lost connection to the servers"
+        ),
+        "jwt_refused" => {
+            format!("send a valid JWT; the sidecar log of {target} says why one was refused")
+        }
+        "no_endpoints" => format!(
+            "start a healthy instance of {target}; if there is one, check the sidecar log of {} \
+             for a lost connection to the servers",
+            row.source
+        ),
+        "connect_failed" => {
+            format!("check that the sidecars of {target} run and that no firewall blocks them")
+        }
+        "request_timeout" => format!("find out why {target} is slow, or raise the timeout"),
+        _ if is_application_error(reason) => format!(
+            "check the application log of {target}; lictor top {} compares subsets and routes",
+            shell_quote(service)
+        ),
+        _ => format!(
+            "look up the reason in docs/traffic/errors.md, and check the sidecar logs of {} and \
+             {service}",
+            row.source
+        ),
+    }
+}
