@@ -10,6 +10,7 @@ mod http_steps;
 mod print;
 mod stage;
 mod steps;
+mod traffic;
 
 use std::process::ExitCode;
 
@@ -33,7 +34,8 @@ impl Subcommand for DemoCommand {
     const ABOUT: &'static str = "Run a local demo of the service mesh";
     const DETAILS: &'static str = "\
 Starts a dev agent and four applications with sidecars. Demonstrates a request through the mesh,
-certificates, DNS, a deny intention, a canary and an L7 intention, then keeps running until Ctrl-C.
+certificates, DNS, a deny intention, a canary and an L7 intention. Then sends a few requests per
+second until Ctrl-C, so that `lictor top` and the web UI show traffic.
 The demo uses free loopback ports, so it can run beside another agent.
 
 Examples:
@@ -45,13 +47,16 @@ Examples:
         let _log = log::start(&Log { level, ..Log::default() })?;
         let mut stop = ShutdownSignals::new()?;
         let mut stage = stage::DemoMesh::default();
-        let (result, is_interrupted) = tokio::select! {
+        let (mut result, is_interrupted) = tokio::select! {
             result = steps::run_all(&mut stage) => (result, false),
             () = stop.wait() => (Ok(()), true),
         };
         if result.is_ok() && !self.once && !is_interrupted {
             steps::print_suggestions(&stage);
-            stop.wait().await;
+            tokio::select! {
+                failed = traffic::send_requests(&stage) => result = failed.map(drop),
+                () = stop.wait() => {}
+            }
         }
         stage.end().await;
         result?;

@@ -209,7 +209,10 @@ pub(super) fn print_suggestions(stage: &DemoMesh) {
         return;
     };
     step(8, "Try it");
+    line("The demo now sends a few requests per second through all services and the canary.");
+    line("At first, top, explain, doctor and the web UI also show the denials of steps 5 and 7.");
     line(&format!("Open the web UI at http://{http}/"));
+    command(&format!("lictor top -http-addr {http}"));
     command(&format!("curl http://{}/", chain.app));
     command(&format!("dig @{} -p {} corp-app.service.consul SRV", dns.ip(), dns.port()));
     command(&format!("lictor members -http-addr {http}"));
