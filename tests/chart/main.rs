@@ -16,6 +16,7 @@ mod objects;
 mod platforms;
 mod pod_security;
 mod released;
+mod request_alert;
 mod rights;
 mod schema;
 mod schema_file;

@@ -112,3 +112,24 @@
       labels: {severity: warning}
       annotations:
         summary: "More than 5% of the connections to {{ $labels.service }} fail."
+    # Only the caller's sidecar counts a retried request once. Grouping by target reveals a small canary.
+    # A gRPC request that the mesh fails is in both metrics, so they are compared separately and never added.
+    # The target `none` has only failures, so its share says nothing.
+    - alert: LictorRequestsFail
+      expr: >-
+        sum by (service, target) (
+        increase(lictor_sidecar_requests_total{side="outbound", target!="none", code="5xx"}[5m])
+        or increase(lictor_sidecar_requests_total{side="outbound", target!="none",
+        result!~"ok|reset|probe|idle_timeout|drained"}[5m]))
+        > clamp_min(0.01 * sum by (service, target) (increase(lictor_sidecar_requests_total{side="outbound"}[5m])), 5)
+        or
+        sum by (service, target) (
+        increase(lictor_sidecar_grpc_responses_total{side="outbound", target!="none", grpc_status=~"2|4|12|13|14|15"}[5m]))
+        > clamp_min(0.01 * sum by (service, target) (increase(lictor_sidecar_requests_total{side="outbound"}[5m])), 5)
+      for: 5m
+      labels: {severity: warning}
+      annotations:
+        summary: "More than 1% of the requests to {{ $labels.target }} fail."
+        description: >-
+          Run `lictor top {{ $labels.service }}` in a server pod to see the callers, routes and reasons. See
+          docs/operations/find-errors.md.

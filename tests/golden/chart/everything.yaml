@@ -1835,6 +1835,22 @@ spec:
         for: 5m
         labels:
           severity: warning
+      - alert: LictorRequestsFail
+        annotations:
+          description: Run `lictor top {{ $labels.service }}` in a server pod to see the
+            callers, routes and reasons. See docs/operations/find-errors.md.
+          summary: More than 1% of the requests to {{ $labels.target }} fail.
+        expr: sum by (service, target) ( increase(lictor_sidecar_requests_total{side="outbound",
+          target!="none", code="5xx"}[5m]) or increase(lictor_sidecar_requests_total{side="outbound",
+          target!="none", result!~"ok|reset|probe|idle_timeout|drained"}[5m])) > clamp_min(0.01
+          * sum by (service, target) (increase(lictor_sidecar_requests_total{side="outbound"}[5m])),
+          5) or sum by (service, target) ( increase(lictor_sidecar_grpc_responses_total{side="outbound",
+          target!="none", grpc_status=~"2|4|12|13|14|15"}[5m])) > clamp_min(0.01 * sum
+          by (service, target) (increase(lictor_sidecar_requests_total{side="outbound"}[5m])),
+          5)
+        for: 5m
+        labels:
+          severity: warning
 ---
 # Source: lictor/templates/monitoring.yaml
 apiVersion: monitoring.coreos.com/v1
