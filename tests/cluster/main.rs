@@ -20,6 +20,7 @@ mod manual;
 mod moved;
 mod nemesis;
 mod nomad;
+mod observed_traffic;
 mod operator;
 mod oversized;
 mod partitioned_clients;

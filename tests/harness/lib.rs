@@ -18,6 +18,7 @@ pub mod process;
 mod sandbox;
 pub mod systemd;
 pub mod tools;
+pub mod traffic;
 pub mod vault;
 pub mod wait;
 

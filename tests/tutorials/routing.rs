@@ -22,4 +22,5 @@ mod resolvers;
 mod retries;
 mod routers;
 mod timeouts;
+mod traffic;
 mod unusual_messages;

@@ -207,6 +207,10 @@ const PHASES: &[Phase] = &[
         sequence![
             routing::canary_intention_and_failover_fail_no_request =>
                 "no request fails during a canary, an L7 intention and a failover",
+            routing::observed::top_shows_exact_counts => "top shows exactly the sent requests",
+            routing::observed::suggestion_is_a_valid_resource =>
+                "the API server accepts a suggested intention",
+            routing::delete_namespace => "the namespace of the routing tests is deleted",
             protection::probes_and_hooks_open_no_port => "probes and hooks open no port",
             protection::invalid_annotation_is_a_warning_on_the_deployment =>
                 "a Deployment with an invalid annotation causes a warning",

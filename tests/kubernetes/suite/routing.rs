@@ -1,5 +1,7 @@
 //! Tests a canary release, an L7 intention and a failover under continuous traffic.
 
+pub(crate) mod observed;
+
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
@@ -173,5 +175,8 @@ pub(crate) fn canary_intention_and_failover_fail_no_request(cluster: &Cluster) {
 
     drop(traffic);
     check_virtual_service(cluster);
+}
+
+pub(crate) fn delete_namespace(cluster: &Cluster) {
     cluster.kubectl(&["delete", "namespace", ROUTING_NAMESPACE, "--wait=false"]);
 }

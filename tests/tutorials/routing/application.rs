@@ -60,7 +60,12 @@ impl Application {
     /// Responds to the next `count` requests with `status`, and then with 200. Also clears the
     /// recorded requests.
     pub(super) fn fail_next_requests(&self, count: usize, status: u16) {
-        *self.state.next_statuses.lock().unwrap() = iter::repeat_n(status, count).collect();
+        self.set_next_statuses(iter::repeat_n(status, count));
+    }
+
+    /// Like [`Self::fail_next_requests`], with one status for each request.
+    pub(super) fn set_next_statuses(&self, statuses: impl IntoIterator<Item = u16>) {
+        *self.state.next_statuses.lock().unwrap() = statuses.into_iter().collect();
         self.take_requests();
     }
 

@@ -39,7 +39,10 @@ impl Mesh {
     }
 
     pub(super) fn start_without_entries() -> Self {
-        let agent = Agent::dev(json!({}));
+        Self::with_agent(Agent::dev(json!({})))
+    }
+
+    pub(super) fn with_agent(agent: Agent) -> Self {
         Self { sidecars: Vec::new(), metrics_port: ports::free(), agent }
     }
 
