@@ -16,15 +16,17 @@
 #   idle      memory of 500 idle HTTP/1.1 connections, each after a response of 300 kB
 # One round of a row takes about twice SECONDS_EACH.
 #
+# BEFORE=DIRECTORY replaces Envoy with another build of lictor, which gets its own agent.
 # PAIRS=lictor runs without Envoy. PROFILE_DIR=/absolute/path records the proxies with perf, and
 # keeps the last round of each series.
 
 HTTP_BODY_BYTES=1024
-HTTP_AGENT_PORT=28500
+# An agent also uses the two ports after its HTTP port. Envoy gets its certificates from lictor's agent.
+declare -A HTTP_AGENT_PORT=([lictor]=28500 [before]=28600)
 HTTP_APP_PORT=28040
 # A pair's destination listens on its base port, and its caller on the next one. The caller's
 # upstreams start at the base port plus 10.
-declare -A HTTP_BASE_PORT=([lictor]=28100 [Envoy]=28200)
+declare -A HTTP_BASE_PORT=([lictor]=28100 [Envoy]=28200 [before]=28300)
 
 http_fail() {
   printf '%s\n' "$@" "The last lines of the log:" "$(tail -n 10 "$work/log")" >&2
@@ -67,27 +69,36 @@ http_start_nghttpd() { # OPTION...
     "$HTTP_APP_PORT"
 }
 
-# Starts the agent, registers the services and writes Envoy's configuration files.
-http_start_agent() { # HTTP-CONFIG-OPTION...
-  spawn "$BIN/lictor" agent -dev -bind 127.0.0.1 -log-level error -http-port "$HTTP_AGENT_PORT" \
+http_binaries() { if [ "$1" = before ]; then echo "$BEFORE"; else echo "$BIN"; fi; } # PAIR
+
+# Starts the agent of a lictor pair, registers the services and writes Envoy's configuration files.
+http_start_agent() { # PAIR HTTP-CONFIG-OPTION...
+  local agent_port=${HTTP_AGENT_PORT[$1]}
+  spawn "$(http_binaries "$1")/lictor" agent -dev -bind 127.0.0.1 -log-level error \
+    -http-port "$agent_port" -server-port $((agent_port + 1)) -serf-lan-port $((agent_port + 2)) \
     -dns-port -1 -grpc-port -1 -grpc-tls-port -1 -serf-wan-port -1
-  wait_for curl -sf "127.0.0.1:$HTTP_AGENT_PORT/v1/agent/ready"
-  python3 "$here/http_config.py" --agent-port "$HTTP_AGENT_PORT" --app-port "$HTTP_APP_PORT" \
-    --lictor-port "${HTTP_BASE_PORT[lictor]}" --envoy-port "${HTTP_BASE_PORT[Envoy]}" "$@"
+  wait_for curl -sf "127.0.0.1:$agent_port/v1/agent/ready"
+  python3 "$here/http_config.py" --agent-port "$agent_port" --app-port "$HTTP_APP_PORT" \
+    --lictor-port "${HTTP_BASE_PORT[$1]}" --envoy-port "${HTTP_BASE_PORT[Envoy]}" "${@:2}"
+}
+
+http_start_agents() { # HTTP-CONFIG-OPTION...
+  http_start_agent lictor "$@"
+  [ "${pairs[-1]}" != before ] || http_start_agent before "$@"
 }
 
 http_start_proxy() { # PAIR SERVICE
   if [ "$1" = Envoy ]; then
     spawn "$ENVOY" --concurrency 1 -c "envoy-$2.json" -l error --disable-hot-restart
   else
-    spawn "$BIN/lictor-sidecar" --threads 1 --server "http://127.0.0.1:$HTTP_AGENT_PORT" \
-      --sidecar-for "$2" --log-level error --drain 0s
+    spawn "$(http_binaries "$1")/lictor-sidecar" --threads 1 \
+      --server "http://127.0.0.1:${HTTP_AGENT_PORT[$1]}" --sidecar-for "$2" --log-level error --drain 0s
   fi
 }
 
 http_start_pairs() { # HTTP-CONFIG-OPTION...
   local pair
-  http_start_agent "$@"
+  http_start_agents "$@"
   wait_for listening "$HTTP_APP_PORT"
   for pair in "${pairs[@]}"; do
     http_start_proxy "$pair" api
@@ -143,16 +154,18 @@ http_measure() { # SERIES PAIR PORT SECONDS
 
 # Adds a table row from the files PREFIX-PAIR.SUFFIX, which hold one number per round.
 http_add_row() { # LABEL PREFIX SUFFIX DECIMALS
-  local pair middle lowest highest medians=() row="| $1 |"
+  local pair middle lowest highest medians=() row="| $1 |" ratio_format=' %.2f |'
   for pair in "${pairs[@]}"; do
     middle=$(median < "$2-$pair.$3")
     read -r lowest _ highest <<< "$(spread < "$2-$pair.$3")"
     row+=$(printf ' %.*f (%.*f to %.*f) |' "$4" "$middle" "$4" "$lowest" "$4" "$highest")
     medians+=("$middle")
   done
+  # Two builds differ by a few percent at most.
+  [ "${pairs[-1]}" != before ] || ratio_format=' %.3f |'
   # Noise can make an added latency zero or negative.
-  [ ${#medians[@]} -eq 1 ] || row+=$(awk -v ours="${medians[0]}" -v peer="${medians[1]}" \
-    'BEGIN { if (ours > 0 && peer > 0) printf " %.2f |", ours / peer; else printf " n/a |" }')
+  [ ${#medians[@]} -eq 1 ] || row+=$(awk -v ours="${medians[0]}" -v peer="${medians[1]}" -v format="$ratio_format" \
+    'BEGIN { if (ours > 0 && peer > 0) printf format, ours / peer; else printf " n/a |" }')
   echo "$row" >> rows
 }
 
@@ -251,7 +264,7 @@ http_mode_routes() {
 http_mode_memory() {
   local pair index field
   for _ in $(seq "$ROUNDS"); do
-    http_start_agent --protocol http --idle-upstreams 10
+    http_start_agents --protocol http --idle-upstreams 10
     for pair in "${pairs[@]}"; do
       http_start_proxy "$pair" web
       pids[$pair]=${started[-1]}
@@ -290,7 +303,7 @@ http_check_settings() { # MODE...
     declare -F "http_mode_$name" > /dev/null ||
       { echo "Unknown mode '$name'. Use http1, http2, grpc, latency, routes, memory or idle." >&2; exit 2; }
   done
-  [[ ${pairs[*]} =~ ^(lictor|Envoy|lictor Envoy)$ ]] ||
+  [[ -n ${BEFORE:-} || ${pairs[*]} =~ ^(lictor|Envoy|lictor Envoy)$ ]] ||
     { echo "Invalid PAIRS '${pairs[*]}'. Use 'lictor', 'Envoy' or 'lictor Envoy'." >&2; exit 2; }
   for name in h2load nghttpd nginx ${PROFILE_DIR:+perf}; do
     command -v "$name" > /dev/null ||
@@ -302,6 +315,7 @@ bench_http() {
   local pairs modes mode
   local -A pids=() last_rate=()
   read -ra pairs <<< "${PAIRS:-lictor Envoy}"
+  [ -z "${BEFORE:-}" ] || pairs=(lictor before)
   read -ra modes <<< "${MODES:-http1 http2 grpc latency routes memory idle}"
   http_check_settings "${modes[@]}"
   [ -z "${PROFILE_DIR:-}" ] || mkdir -p "$PROFILE_DIR"
@@ -315,7 +329,7 @@ bench_http() {
   if [ ${#pairs[@]} -eq 1 ]; then
     printf '\n| Measurement | %s |\n|---|---|\n' "${pairs[0]}"
   else
-    printf '\n| Measurement | lictor | Envoy | lictor / Envoy |\n|---|---|---|---|\n'
+    printf '\n| Measurement | lictor | %s | lictor / %s |\n|---|---|---|---|\n' "${pairs[1]}" "${pairs[1]}"
   fi
   cat rows
   echo

@@ -1,9 +1,9 @@
 #!/bin/bash
 # Figures beside other servers: one go, runs alternated, medians and ratios printed. Loopback only.
 #
-# usage: tests/bench/run.sh [dns|kv|memory|sidecar|http|cluster|pool|acl|login|register|restore|scale|recovery|views|template|surface]...
+# usage: tests/bench/run.sh [dns|kv|memory|sidecar|http|cluster|pool|acl|login|register|restore|scale|recovery|views|template|surface|traffic]...
 #        ROUNDS=5 SECONDS_EACH=5 BIN=directory of built binaries (or LICTOR_BIN_DIR)
-#        BEFORE=directory of other binaries tests/bench/run.sh builds trios sidecar register      two builds of lictor side by side
+#        BEFORE=directory of other binaries tests/bench/run.sh builds trios sidecar register http      two builds of lictor side by side
 #        MODES="cps rr" tests/bench/run.sh sidecar      some of its figures, of those in bench-sidecar.sh and bench-pump.sh; all of them
 #        take about 2.5 minutes with ROUNDS=3 SECONDS_EACH=2
 #        MODES="http1 grpc" tests/bench/run.sh http      HTTP beside Envoy, 3 rounds by default; bench-http.sh lists the settings
@@ -29,7 +29,7 @@ for file in "$here"/bench-*.sh; do . "$file"; done
 if [ -z "${IN_NETWORK:-}" ]; then
   [ -z "${BEFORE:-}" ] || BEFORE=$(realpath "$BEFORE")
   [[ " $* " != *" sidecar "* || -n "${BEFORE:-}" ]] || find_envoy
-  [[ " $* " != *" http "* || ${PAIRS:-} = lictor ]] || find_envoy
+  [[ " $* " != *" http "* || ${PAIRS:-} = lictor || -n "${BEFORE:-}" ]] || find_envoy
   [[ " $* " != *" template "* ]] || find_consul_template
   export IN_NETWORK=yes BIN BEFORE ENVOY ROUNDS SECONDS_EACH PYTHONDONTWRITEBYTECODE=yes
   exec unshare --net "$BASH" "$here/run.sh" "$@"
