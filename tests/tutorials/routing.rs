@@ -23,4 +23,5 @@ mod resolvers;
 mod retries;
 mod routers;
 mod timeouts;
+mod traffic;
 mod unusual_messages;
