@@ -180,7 +180,7 @@ fn request_errors_end_with_next_step() {
     let http_to_https = format!("members -http-addr 127.0.0.1:{https}");
     let https_to_http = format!("members -http-addr https://127.0.0.1:{}", agent.ports.http);
     for (arguments, error, hint) in [
-        ("intention create web db", "500 (duplicate intention found", "-replace"),
+        ("intention create web db", "500 (duplicate intention found", "deletes its L7 permissions"),
         ("acl token list", "401 (ACL support disabled", "acl.enabled"),
         ("kv get -datacenter dc9 a", "No path to datacenter", "lictor catalog datacenters"),
         (no_agent.as_str(), "connection refused", "lictor agent -dev"),

@@ -25,6 +25,7 @@ mod sidecar_status;
 mod template;
 mod template_inputs;
 mod template_vault;
+mod traffic_commands;
 mod vault_ca;
 mod watch;
 

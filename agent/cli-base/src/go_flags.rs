@@ -7,6 +7,10 @@
 //! - If a flag is repeated, the last value wins.
 //! - Flag parsing stops at the first positional argument.
 //!
+//! One of the command's flags after that argument is an error, unless `--` precedes the arguments.
+//! An argument that may look like a flag, such as a child's command line, declares
+//! `allow_hyphen_values`. Commands that Consul does not have can use [`FlagOrder::Anywhere`].
+//!
 //! INVARIANT: a command declares a boolean flag as a `bool` or `Option<bool>` with only
 //! `#[arg(long)]`. The command is built by [`command`] and parsed by [`read`], which together give
 //! such flags Go's semantics.
@@ -28,6 +32,13 @@ use lictor_api::error::refusal;
 
 use super::output;
 
+/// The position of a command's flags, relative to its positional arguments.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FlagOrder {
+    First,
+    Anywhere,
+}
+
 /// A failure to parse a command's flags. Messages match Go's `flag` package where it has an
 /// equivalent.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +46,9 @@ pub enum FlagError {
     /// An undefined flag.
     #[error("flag provided but not defined: -{0}")]
     Unknown(String),
+    /// A flag follows a positional argument. The message omits its value, which may be a token.
+    #[error("unexpected argument \"-{0}\": flags come before the arguments")]
+    Misplaced(String),
     /// A flag that needs a value is the last argument.
     #[error("flag needs an argument: -{0}")]
     MissingValue(String),
@@ -150,7 +164,16 @@ pub fn with_go_semantics(command: Command) -> Command {
 /// # Errors
 /// Fails at the first argument that Go would reject or that the command does not accept.
 pub fn read(command: &Command, words: &[String]) -> Result<ArgMatches, FlagError> {
-    let matches = command.clone().try_get_matches_from(rewrite_for_clap(command, words)?);
+    read_with_order(command, words, FlagOrder::First)
+}
+
+/// Like [`read`], for a command that may accept flags after its positional arguments.
+pub fn read_with_order(
+    command: &Command,
+    words: &[String],
+    order: FlagOrder,
+) -> Result<ArgMatches, FlagError> {
+    let matches = command.clone().try_get_matches_from(rewrite_for_clap(command, words, order)?);
     matches.map_err(|error| number_error(command, &error).unwrap_or(FlagError::Clap(error)))
 }
 
@@ -187,49 +210,75 @@ fn number_error(command: &Command, error: &clap::Error) -> Option<FlagError> {
 
 /// Rewrites Go-style arguments for clap: `--name=value` flags, then `--`, then positional
 /// arguments.
-fn rewrite_for_clap(command: &Command, words: &[String]) -> Result<Vec<String>, FlagError> {
+fn rewrite_for_clap(
+    command: &Command,
+    words: &[String],
+    order: FlagOrder,
+) -> Result<Vec<String>, FlagError> {
     let mut normalized = vec![command.get_name().to_owned()];
+    let mut positionals = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
         if word == "--" {
             break;
         }
-        let Some(flag) = word
-            .strip_prefix("--")
-            .or_else(|| word.strip_prefix('-'))
-            .filter(|flag| !flag.is_empty())
-        else {
-            normalized.push("--".to_owned());
-            normalized.push(word.clone());
-            normalized.extend(words.cloned());
-            return Ok(normalized);
-        };
-        let (name, value) = match flag.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
-            None => (flag, None),
+        let Some((name, value)) = split_flag(word) else {
+            positionals.push(word.clone());
+            if order == FlagOrder::Anywhere {
+                continue;
+            }
+            reject_misplaced_flags(command, words.as_slice())?;
+            break;
         };
         if matches!(name, "h" | "help") {
             normalized.push("--help".to_owned());
             continue;
         }
-        let arg = command
-            .get_arguments()
-            .find(|arg| arg.get_long() == Some(name))
-            .ok_or_else(|| FlagError::Unknown(name.to_owned()))?;
+        let arg = find_flag(command, name).ok_or_else(|| FlagError::Unknown(name.to_owned()))?;
         let value = if is_boolean(arg) {
-            parse_boolean_flag(name, value.as_deref().unwrap_or("true"))?.to_string()
+            parse_boolean_flag(name, value.unwrap_or("true"))?.to_string()
         } else {
             value
+                .map(str::to_owned)
                 .or_else(|| words.next().cloned())
                 .ok_or_else(|| FlagError::MissingValue(name.to_owned()))?
         };
         normalized.push(format!("--{name}={value}"));
     }
-    if words.len() > 0 {
+    positionals.extend(words.cloned());
+    if !positionals.is_empty() {
         normalized.push("--".to_owned());
-        normalized.extend(words.cloned());
+        normalized.append(&mut positionals);
     }
     Ok(normalized)
+}
+
+/// Returns the name and the attached value of a flag, or `None` for a positional argument.
+fn split_flag(word: &str) -> Option<(&str, Option<&str>)> {
+    let flag = word.strip_prefix("--").or_else(|| word.strip_prefix('-'));
+    let flag = flag.filter(|flag| !flag.is_empty())?;
+    Some(flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value))))
+}
+
+fn find_flag<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+    command.get_arguments().find(|arg| arg.get_long() == Some(name))
+}
+
+/// Fails if a flag of the command would become a positional argument. `rest` holds the words after
+/// the first positional argument.
+fn reject_misplaced_flags(command: &Command, rest: &[String]) -> Result<(), FlagError> {
+    let positionals: Vec<&Arg> = command.get_positionals().collect();
+    for (index, word) in rest.iter().enumerate() {
+        // Only the last positional argument can have several values.
+        let receiver = positionals.get(index + 1).or(positionals.last());
+        if receiver.is_some_and(|arg| !arg.is_allow_hyphen_values_set())
+            && let Some((name, _)) = split_flag(word)
+            && (matches!(name, "h" | "help") || find_flag(command, name).is_some())
+        {
+            return Err(FlagError::Misplaced(name.to_owned()));
+        }
+    }
+    Ok(())
 }
 
 fn is_boolean(arg: &Arg) -> bool {
@@ -336,6 +385,37 @@ mod tests {
         assert_eq!(flags(&["-dev", "ls", "-l"]).words, ["ls", "-l"]);
         assert_eq!(flags(&["-dev", "--", "-l"]).words, ["-l"]);
         assert_eq!(flags(&["-"]).words, ["-"]);
+    }
+
+    #[test]
+    fn known_flag_after_an_argument_is_rejected_without_its_value() {
+        let expected = r#"unexpected argument "-expect": flags come before the arguments"#;
+        assert_eq!(error_message(&["a", "b", "--expect=7"]), expected);
+        assert_eq!(flags(&["--", "a", "-dev"]).words, ["a", "-dev"]);
+    }
+
+    #[test]
+    fn argument_with_hyphen_values_may_look_like_a_flag() {
+        #[derive(Debug, Args)]
+        struct ChildFlags {
+            #[arg(long)]
+            verbose: bool,
+            key: String,
+            #[arg(allow_hyphen_values = true)]
+            child: Vec<String>,
+        }
+        let parsed: ChildFlags = parse(&["key", "ls", "-verbose"]).unwrap();
+        assert_eq!((parsed.verbose, parsed.key.as_str()), (false, "key"));
+        assert_eq!(parsed.child, ["ls", "-verbose"]);
+    }
+
+    #[test]
+    fn flags_may_follow_arguments_if_the_command_allows_it() {
+        let words = ["a", "-expect", "3", "-", "-dev", "--", "-shell"].map(str::to_owned);
+        let matches = read_with_order(&command::<Flags>("x"), &words, FlagOrder::Anywhere).unwrap();
+        let flags = <Flags as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
+        assert_eq!((flags.dev, flags.expect), (true, Some(3)));
+        assert_eq!(flags.words, ["a", "-", "-shell"]);
     }
 
     #[test]

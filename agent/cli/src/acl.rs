@@ -32,7 +32,14 @@ type AclObject = Map<String, Value>;
 
 /// Returns the command table entry for `acl KIND ACTION`.
 pub(super) const fn command_entry(path: &'static str, about: &'static str) -> CommandEntry {
-    CommandEntry { path, about, error_code: 1, command, run }
+    CommandEntry {
+        path,
+        about,
+        error_code: 1,
+        flag_order: go_flags::FlagOrder::First,
+        command,
+        run,
+    }
 }
 
 /// Splits a command path such as `acl token read` into its kind and action.

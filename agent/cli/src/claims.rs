@@ -70,7 +70,7 @@ pub struct QualifyCommand {
     /// Kubernetes namespace to convert
     namespace: String,
     /// -force may also follow the namespace
-    #[arg(value_name = "FLAG")]
+    #[arg(value_name = "FLAG", allow_hyphen_values = true)]
     trailing: Vec<String>,
     #[command(flatten)]
     api: ApiFlags,

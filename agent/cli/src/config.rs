@@ -1,5 +1,6 @@
 //! `lictor config ...`: reads and writes config entries, compatibly with Consul's CLI.
 
+pub(crate) mod entry_file;
 mod removed_fields;
 
 use std::process::ExitCode;
@@ -11,14 +12,15 @@ use lictor_api::{
     client::{Answer, Client, ClientError, escape},
     types::config_entry::ConfigEntry,
 };
-use lictor_config::files;
 use serde_json::Value;
 
-use self::removed_fields::removed_fields;
+use self::{entry_file::EntryFile, removed_fields::removed_fields};
 use super::{Subcommand, api_flags::ApiFlags, output};
 
 /// Maximum number of removed fields that `config write` lists.
 const MAX_LISTED_FIELDS: usize = 20;
+/// Maximum number of entries that the summary of a failed write lists.
+const MAX_LISTED_ENTRIES: usize = 20;
 
 #[derive(Debug, clap::Args)]
 pub struct WriteCommand {
@@ -28,7 +30,7 @@ pub struct WriteCommand {
     /// Expected ModifyIndex for -cas; 0 means the entry must not exist
     #[arg(long, default_value_t = 0)]
     modify_index: u64,
-    /// HCL or JSON file with the entry, or - for stdin
+    /// HCL or JSON file with one or more entries, or - for stdin
     files: Vec<String>,
     #[command(flatten)]
     api: ApiFlags,
@@ -42,6 +44,10 @@ The file replaces the whole entry with the same kind and name, so it must contai
 you want to keep. The command lists the removed fields on standard error, if the token may read the
 entry.
 
+A file with several entries is a JSON list, or has the form config_entries { bootstrap = [...] }.
+The command checks the fields of all entries, and then writes them in order. It stops at the first
+failed write, and does not undo the earlier ones.
+
 Examples:
   lictor config write web.hcl
   lictor config write - < proxy-defaults.json";
@@ -53,14 +59,35 @@ Examples:
                  write"
             );
         };
-        let entry = read_config_entry(file)?;
+        let entries = read_config_entries(file)?;
+        ensure!(
+            !self.cas || entries.len() == 1,
+            "-cas needs a file with one config entry, but this file has {}",
+            entries.len()
+        );
+        if entries.is_empty() {
+            output::print_error_line("The list of config entries is empty. Nothing was written.");
+        }
+        let client = self.api.client()?;
+        for (position, entry) in entries.iter().enumerate() {
+            let written = self.write(&client, entry).await;
+            if written.is_err() && entries.len() > 1 {
+                output::print_error_line(describe_partial_write(&entries, position));
+            }
+            written?;
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl WriteCommand {
+    async fn write(&self, client: &Client, entry: &ConfigEntry) -> anyhow::Result<()> {
         let (kind, name) = (entry.kind(), entry.name());
         let index = self.modify_index.to_string();
         let query = [("cas", index.as_str())];
-        let client = self.api.client()?;
-        let previous = read_stored_entry(&client, kind, name).await;
+        let previous = read_stored_entry(client, kind, name).await;
         let answer = client
-            .put_json("/v1/config", if self.cas { &query } else { &[] }, &entry)
+            .put_json("/v1/config", if self.cas { &query } else { &[] }, entry)
             .await
             .with_context(|| format!("Error writing config entry {kind}/{name}"))?;
         ensure!(answer.text().trim() == "true", "Config entry not updated: {kind}/{name}");
@@ -72,8 +99,28 @@ Examples:
                 "Warning: cannot read the previous entry to list removed fields: {error}"
             )),
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
+}
+
+/// Lists the entries before and after the failed one, which has the index `failed`.
+fn describe_partial_write(entries: &[ConfigEntry], failed: usize) -> String {
+    let list = |entries: &[ConfigEntry]| {
+        let names = entries.iter().map(|entry| format!("{}/{}", entry.kind(), entry.name()));
+        let names = output::escape_cell(&Vec::from_iter(names.take(MAX_LISTED_ENTRIES)).join(", "));
+        match entries.len().saturating_sub(MAX_LISTED_ENTRIES) {
+            _ if entries.is_empty() => "none".to_owned(),
+            0 => names,
+            more => format!("{names} and {more} more"),
+        }
+    };
+    format!(
+        "Stopped at entry {} of {}.\n  Written: {}\n  Not attempted: {}",
+        failed + 1,
+        entries.len(),
+        list(&entries[..failed]),
+        list(&entries[failed + 1..])
+    )
 }
 
 /// Returns the stored entry, or null if there is none.
@@ -99,17 +146,27 @@ fn print_removed_fields(paths: &[String]) {
     }
 }
 
-/// Reads and validates a config entry from an HCL or JSON file, or from stdin for `-`.
+/// Reads and validates the config entries of an HCL or JSON file, or of stdin for `-`.
+fn read_config_entries(file: &str) -> anyhow::Result<Vec<ConfigEntry>> {
+    match entry_file::read(file)? {
+        EntryFile::Entries(entries) => Ok(entries),
+        // A failed command in a pipeline also produces blank input, so it must not succeed.
+        EntryFile::Blank => bail!(
+            "Failed to decode config entry input: Payload does not contain a kind/Kind key at the \
+             top level: the input is empty"
+        ),
+        EntryFile::Resources(_) => bail!(
+            "Failed to decode config entry input: this is a Kubernetes resource. Pass it to \
+             kubectl, as in 'kubectl apply -f FILE', or write a config entry in HCL or JSON."
+        ),
+    }
+}
+
+/// Like [`read_config_entries`], for a file with exactly one entry.
 fn read_config_entry(file: &str) -> anyhow::Result<ConfigEntry> {
-    let text = match file {
-        "-" => output::read_text_argument(file),
-        file => output::read_text_argument(&format!("@{file}")),
-    };
-    let text = text.context("Failed to load data")?;
-    let document = files::to_json(&text).map_err(anyhow::Error::msg);
-    document
-        .and_then(|document| Ok(ConfigEntry::read(document)?))
-        .context("Failed to decode config entry input")
+    let mut entries = read_config_entries(file)?;
+    ensure!(entries.len() == 1, "The file must have one config entry, but has {}", entries.len());
+    Ok(entries.remove(0))
 }
 
 /// Flags that select a config entry.
@@ -272,6 +329,9 @@ mod tests {
         for (text, problem) in [
             ("Kind = ", "Failed to decode config entry input: expected a value"),
             ("Name = \"web\"", "Failed to decode config entry input: Payload does not contain"),
+            ("\n", "Failed to decode config entry input: Payload does not contain"),
+            ("[]", "The file must have one config entry, but has 0"),
+            ("apiVersion: v1\n", "Failed to decode config entry input: this is a Kubernetes"),
         ] {
             let error = read(text).unwrap_err();
             assert!(error.starts_with(problem), "{error}");

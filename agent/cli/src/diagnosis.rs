@@ -296,7 +296,7 @@ pub(crate) fn check_status(response: Answer, needs: &str) -> Fetched<Answer> {
 }
 
 /// Returns whether ACLs filtered out results, or may have done so for an anonymous caller.
-fn is_filtered(response: &Answer) -> bool {
+pub(crate) fn is_filtered(response: &Answer) -> bool {
     [FILTERED_HEADER, MAY_BE_FILTERED_HEADER]
         .iter()
         .any(|name| response.headers.contains_key(*name))

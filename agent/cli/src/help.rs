@@ -16,7 +16,7 @@ pub(super) const EXIT_UNKNOWN_COMMAND: u8 = 127;
 
 /// The sections of `lictor -h`. Each element holds a heading and the top-level commands under it.
 const COMMAND_SECTIONS: [(&str, &[&str]); 6] = [
-    ("Get started", &["demo", "init", "agent", "doctor", "explain"]),
+    ("Get started", &["demo", "init", "agent", "doctor", "explain", "top"]),
     (
         "Services and mesh",
         &["services", "catalog", "connect", "intention", "config", "maint", "resolve", "claims"],

@@ -73,7 +73,12 @@ const ERROR_RESPONSE_HINTS: &[(&str, &str)] = &[
          why joining fails.",
     ),
     ("No path to datacenter", "Run 'lictor catalog datacenters' to list the known datacenters."),
-    ("duplicate intention found", "To overwrite the existing intention, add -replace."),
+    (
+        "duplicate intention found",
+        "To overwrite the existing intention, add -replace. That also deletes its L7 permissions. \
+         To keep them, edit the output of 'lictor config read -kind service-intentions -name \
+         DESTINATION' and pass it to 'lictor config write'.",
+    ),
     (
         "HTTP request to an HTTPS server",
         "This port serves HTTPS. Start the address with https://, and pass the agent's CA with \

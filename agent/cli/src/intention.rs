@@ -2,7 +2,12 @@
 
 pub mod create;
 pub mod inspect;
+mod observation;
+pub mod plan;
 pub(crate) mod request_flags;
+mod resources;
+pub mod suggest;
+mod syntax;
 
 use lictor_api::types::intention::{Intention, IntentionAction};
 

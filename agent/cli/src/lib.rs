@@ -43,6 +43,8 @@ pub mod services;
 mod session;
 pub mod template;
 pub mod tls;
+pub mod top;
+mod traffic_api;
 pub mod version;
 
 use std::{future::Future, pin::Pin, process::ExitCode};
@@ -50,6 +52,7 @@ use std::{future::Future, pin::Pin, process::ExitCode};
 use anyhow::Context as _;
 use clap::{ArgMatches, Command};
 use lictor_api::error::chain;
+use lictor_cli_base::go_flags::FlagOrder;
 pub use lictor_cli_base::{child, go_flags, interfaces, log_level, output};
 use lictor_runtime::random::seed_thread;
 
@@ -69,6 +72,9 @@ pub trait Subcommand: clap::Args + 'static {
     /// this if exit code 1 reports a normal outcome, such as "denied" in `intention check`.
     const ERROR_CODE: u8 = 1;
 
+    /// COMPAT: in Consul's commands, flags end at the first positional argument.
+    const FLAG_ORDER: FlagOrder = FlagOrder::First;
+
     /// Runs the command. On error, the caller prints the error chain to stderr and exits with
     /// [`Subcommand::ERROR_CODE`].
     fn run(self) -> impl Future<Output = anyhow::Result<ExitCode>>;
@@ -85,6 +91,7 @@ pub struct CommandEntry {
     path: &'static str,
     about: &'static str,
     error_code: u8,
+    flag_order: FlagOrder,
     command: fn(&CommandEntry) -> Command,
     run: StartCommandFn,
 }
@@ -107,6 +114,7 @@ pub const fn command_entry<V: Subcommand>() -> CommandEntry {
         path: V::PATH,
         about: V::ABOUT,
         error_code: V::ERROR_CODE,
+        flag_order: V::FLAG_ORDER,
         command: |_| help::layout::with_help(go_flags::command::<V>(V::PATH), V::ABOUT, V::DETAILS),
         run: |_, matches| {
             let subcommand = V::from_arg_matches(matches)?;
@@ -176,6 +184,8 @@ pub static COMMANDS: &[CommandEntry] = &[
     command_entry::<intention::inspect::GetCommand>(),
     command_entry::<intention::inspect::ListCommand>(),
     command_entry::<intention::inspect::MatchCommand>(),
+    command_entry::<intention::plan::PlanCommand>(),
+    command_entry::<intention::suggest::SuggestCommand>(),
     command_entry::<requests::JoinCommand>(),
     command_entry::<keyring::KeyringCommand>(),
     command_entry::<keygen::KeygenCommand>(),
@@ -206,6 +216,7 @@ pub static COMMANDS: &[CommandEntry] = &[
     command_entry::<template::TemplateCommand>(),
     command_entry::<tls::ca::CreateCommand>(),
     command_entry::<tls::cert::CreateCommand>(),
+    command_entry::<top::TopCommand>(),
     command_entry::<version::VersionCommand>(),
 ];
 
@@ -245,8 +256,8 @@ pub async fn dispatch(args: &[String], commands: &[&'static CommandEntry]) -> Ex
         return help::report_unknown_command(commands, words);
     };
     let command = (entry.command)(entry);
-    let started =
-        go_flags::read(&command, rest).and_then(|matches| Ok((entry.run)(entry, &matches)?));
+    let started = go_flags::read_with_order(&command, rest, entry.flag_order)
+        .and_then(|matches| Ok((entry.run)(entry, &matches)?));
     let error_code = ExitCode::from(entry.error_code);
     match started {
         Ok(running) => report_result(running.await, error_code),
@@ -383,6 +394,34 @@ mod tests {
     fn commands_have_no_conflicting_arguments() {
         for entry in COMMANDS {
             (entry.command)(entry).debug_assert();
+        }
+    }
+
+    #[test]
+    fn flags_after_arguments_are_parsed_forwarded_or_rejected() {
+        for (line, is_accepted) in [
+            ("top api -once -format json", true),
+            ("intention suggest api -format yaml", true),
+            ("intention plan - -default-deny", true),
+            ("explain web api -path /admin", true),
+            ("claims qualify shop -force", true),
+            ("kv put key -cas", true),
+            ("lock jobs backup -verbose", true),
+            ("intention create web api -deny", false),
+            ("intention delete web -stale", false),
+            ("config write web.hcl -cas", false),
+            ("join 10.0.0.1 -wan", false),
+        ] {
+            let words = Vec::from_iter(line.split(' ').map(str::to_owned));
+            let commands = Vec::from_iter(COMMANDS);
+            let (entry, rest) = select_command(&commands, &words).unwrap();
+            match go_flags::read_with_order(&entry.command(), rest, entry.flag_order) {
+                Ok(_) => assert!(is_accepted, "{line}"),
+                Err(error) => {
+                    let is_misplaced = matches!(error, go_flags::FlagError::Misplaced(_));
+                    assert!(!is_accepted && is_misplaced, "{line}: {error}");
+                }
+            }
         }
     }
 

@@ -55,6 +55,7 @@ pub struct WatchCommand {
     #[arg(long, default_value_t = true)]
     shell: bool,
     /// Command to run, with its arguments; if omitted, the current data is printed once
+    #[arg(allow_hyphen_values = true)]
     command: Vec<String>,
     #[command(flatten)]
     api: ApiFlags,

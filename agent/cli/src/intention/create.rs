@@ -35,7 +35,7 @@ pub struct CreateCommand {
     /// Treat the arguments as JSON files with intentions
     #[arg(long)]
     file: bool,
-    /// Replace an intention with the same source and destination
+    /// Replace an intention with the same source and destination, and delete its L7 permissions
     #[arg(long)]
     replace: bool,
     /// Metadata as key=value; repeatable
@@ -86,7 +86,10 @@ impl CreateCommand {
             return self.arguments.iter().map(|path| read(Path::new(path))).collect();
         }
         let [source, destination] = &self.arguments[..] else {
-            anyhow::bail!("Must specify two arguments: source and destination");
+            anyhow::bail!(
+                "Must specify two arguments: source and destination. Flags come before the \
+                 arguments, as in: lictor intention create -deny web db"
+            );
         };
         Ok(vec![Intention {
             source_name: source.clone(),

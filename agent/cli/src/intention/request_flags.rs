@@ -10,7 +10,7 @@ pub(crate) struct RequestFlags {
     #[command(flatten)]
     leading: RequestParts,
     /// -path, -method and -header may also follow the service names
-    #[arg(value_name = "REQUEST_FLAG")]
+    #[arg(value_name = "REQUEST_FLAG", allow_hyphen_values = true)]
     trailing: Vec<String>,
 }
 

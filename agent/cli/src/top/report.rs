@@ -1,0 +1,196 @@
+//! One output of `lictor top`: a title, sorted rows and notes.
+
+use std::cmp::Reverse;
+
+use jiff::Timestamp;
+use lictor_api::{
+    contract::SIDECAR_PROXY_SUFFIX,
+    namespace,
+    types::traffic::{CountedBy, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary},
+};
+use lictor_config::files::nearest;
+
+use super::table::{self, Period, UNKNOWN_ROUTE};
+use crate::{diagnosis::format_duration, output, traffic_api::describe_silent_proxies};
+
+/// Maximum number of services suggested for an unknown name.
+const MAX_SUGGESTIONS: usize = 5;
+
+/// The title and the notes are not escaped.
+#[derive(Debug)]
+pub(super) struct Report {
+    pub(super) title: String,
+    pub(super) period: Period,
+    pub(super) rows: Vec<TrafficRow>,
+    pub(super) notes: Vec<String>,
+}
+
+impl Report {
+    /// `is_partial` says whether ACLs may have hidden rows.
+    pub(super) fn new(
+        summary: TrafficSummary,
+        service: Option<&str>,
+        period: Period,
+        is_partial: bool,
+    ) -> Self {
+        let subject = service.map(|service| format!(" of {service}")).unwrap_or_default();
+        let length = format_duration(i64::try_from(summary.seconds).unwrap_or(i64::MAX));
+        let shown = match period {
+            Period::LastMinute => "last minute".to_owned(),
+            Period::Total => format!("totals of the last {length}"),
+        };
+        let time = Timestamp::now().strftime("%H:%M:%S").to_string();
+        let title = format!("Traffic{subject} at {time} UTC: {shown}");
+        let mut notes = Vec::new();
+        if summary.rows.is_empty() {
+            let hint = match summary.coverage.reporting_proxies {
+                0 => "No registered proxy reports. Only calls through lictor's sidecars count.",
+                _ => "Only calls between mesh services count.",
+            };
+            notes.push(format!("No traffic{subject} in the last {length}. {hint}"));
+        }
+        notes.extend(coverage_notes(&summary, is_partial));
+        let mut rows = summary.rows;
+        // The sort is stable and ignores rates, so rows keep their places between refreshes.
+        rows.sort_by_key(|row| {
+            let severity = Some(row.status).filter(|status| *status >= TrafficStatus::Denied);
+            let has_errors = period.counts(row).errors > 0;
+            Reverse((severity, has_errors, row.status != TrafficStatus::Idle))
+        });
+        Self { title, period, rows, notes }
+    }
+
+    /// Renders all rows at their full width.
+    pub(super) fn render(&self) -> String {
+        let mut text = format!("{}\n\n", output::escape_cell(&self.title));
+        if !self.rows.is_empty() {
+            text += &output::render_table(&table::cells(&self.rows, self.period));
+            if !self.notes.is_empty() {
+                text.push('\n');
+            }
+        }
+        for note in &self.notes {
+            text += &output::escape_cell(note);
+            text.push('\n');
+        }
+        text
+    }
+}
+
+/// Describes the gaps in the data.
+fn coverage_notes(summary: &TrafficSummary, is_partial: bool) -> Vec<String> {
+    let mut notes = Vec::new();
+    if summary.rows.iter().any(|row| row.counted_by == CountedBy::Destination) {
+        notes.push(format!(
+            "{UNKNOWN_ROUTE}: counted by the destination. Each retry counts as a request."
+        ));
+    }
+    if summary.rows.iter().any(|row| row.involves(OVERFLOW_NAME)) {
+        notes.push(format!("{OVERFLOW_NAME}: all calls beyond the limit on rows."));
+    }
+    notes.extend(describe_silent_proxies(&summary.coverage));
+    if is_partial {
+        notes.push(
+            "ACLs may hide rows. The token needs service:read on all services of a row.".into(),
+        );
+    }
+    notes
+}
+
+/// Returns a note with suggestions, unless `name` is one of the registered `services`.
+pub(super) fn describe_unknown_service(name: &str, services: &[&str]) -> Option<String> {
+    if services.iter().any(|service| service.eq_ignore_ascii_case(name)) {
+        return None;
+    }
+    let services = services.iter().copied().filter(|it| !it.ends_with(SIDECAR_PROXY_SUFFIX));
+    let services = Vec::from_iter(services);
+    let namesakes =
+        services.iter().copied().filter(|it| short_name(it).eq_ignore_ascii_case(short_name(name)));
+    let mut suggestions = Vec::from_iter(namesakes.take(MAX_SUGGESTIONS));
+    if suggestions.is_empty() {
+        suggestions.extend(nearest(name, &services));
+    }
+    let advice = if suggestions.is_empty() {
+        "'lictor catalog services' lists the services.".to_owned()
+    } else {
+        format!("Did you mean {}?", suggestions.join(" or "))
+    };
+    Some(format!("No service {name} was found in the catalog. {advice}"))
+}
+
+fn short_name(name: &str) -> &str {
+    namespace::split(name).map_or(name, |(short, _)| short)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns the rendered lines, with single spaces between the columns.
+    fn lines(report: &Report) -> Vec<String> {
+        let text = report.render();
+        text.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")).collect()
+    }
+
+    fn canary_report(period: Period) -> Report {
+        let failures = json!([{"Reason": "http_500", "Count": 25}]);
+        let summary = json!({"Seconds": 900, "Rows": [
+            {"Source": "a\u{1b}[2J", "Destination": "api", "CountedBy": "destination",
+             "Requests": 9, "Rate": 0.01},
+            {"Source": "batch", "Destination": "api", "Status": "ok", "OpenConnections": 3},
+            {"Source": "web", "Destination": "api", "Upstream": "api", "Subset": "v2", "Route": "2",
+             "Protocol": "http", "Status": "failing", "Requests": 500, "Errors": 25, "Rate": 0.6,
+             "P50Ms": 2.0, "P99Ms": 120.0, "Failures": failures,
+             "Recent": {"Requests": 60, "Errors": 6, "Rate": 1.0, "Failures": failures}},
+        ]});
+        Report::new(serde_json::from_value(summary).unwrap(), Some("api"), period, false)
+    }
+
+    #[test]
+    fn totals_start_with_the_failing_caller_subset_and_route() {
+        let lines = lines(&canary_report(Period::Total));
+        assert!(lines[0].ends_with("UTC: totals of the last 15 min"), "{lines:?}");
+        let expected = [
+            "SOURCE DESTINATION SUBSET ROUTE REQUESTS ERRORS RATE ERROR% P50 P99 OPEN \
+             STATUS FAILURE",
+            "web api v2 2 500 25 0.6/s 5.0% 2.0ms 120ms - failing http_500",
+            "batch api - - 0 0 0/s - - - 3 ok -",
+            r"a\u{1b}[2J api - unknown* 9 0 <0.1/s 0% - - 0 idle -",
+            "",
+            "unknown*: counted by the destination. Each retry counts as a request.",
+        ];
+        assert_eq!(lines[2..], expected);
+    }
+
+    #[test]
+    fn live_table_shows_the_last_minute_and_keeps_idle_rows() {
+        let lines = lines(&canary_report(Period::LastMinute));
+        assert!(lines[0].ends_with("UTC: last minute"), "{lines:?}");
+        assert_eq!(lines[3], "web api v2 2 1.0/s 10.0% - - - failing http_500");
+        assert!(lines[5].ends_with("unknown* 0/s - - - 0 idle -"), "{lines:?}");
+    }
+
+    #[test]
+    fn empty_report_gives_the_possible_causes() {
+        let summary = TrafficSummary { seconds: 40, ..TrafficSummary::default() };
+        let lines = lines(&Report::new(summary, None, Period::Total, true));
+        assert!(lines[2].starts_with("No traffic in the last 40 s. No registered"), "{lines:?}");
+        assert!(lines[3].starts_with("ACLs may hide rows."), "{lines:?}");
+    }
+
+    #[test]
+    fn unknown_service_gets_qualified_or_similar_names() {
+        let services = ["api.prod", "api.prod-sidecar-proxy", "api.staging", "billing"];
+        assert_eq!(describe_unknown_service("Billing", &services), None);
+        for (name, advice) in [
+            ("api", "Did you mean api.prod or api.staging?"),
+            ("biling", "Did you mean billing?"),
+            ("mailer", "lists the services."),
+        ] {
+            let note = describe_unknown_service(name, &services).unwrap();
+            assert!(note.ends_with(advice), "{note}");
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Response handling that `lictor top`, `intention suggest` and `intention plan` share.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, ensure};
+use http::StatusCode;
+use lictor_api::{client::Answer, types::traffic::Coverage};
+use serde::de::DeserializeOwned;
+
+/// Maximum number of silent proxies or their services in a note.
+const MAX_LISTED_PROXIES: usize = 5;
+
+/// Decodes a successful response of a traffic endpoint.
+pub(crate) fn decode_response<T: DeserializeOwned>(response: Answer) -> anyhow::Result<T> {
+    ensure!(
+        response.status != StatusCode::NOT_FOUND,
+        "the agent or its servers do not record traffic (status 404). Upgrade the servers, the \
+         agents and the sidecars."
+    );
+    // `Answer::json` does not support the flattened totals of a `TrafficRow`.
+    serde_json::from_slice(&response.success()?.body).context("failed to decode the response")
+}
+
+/// Names the proxies that do not report, or their services if there are many.
+pub(crate) fn describe_silent_proxies(coverage: &Coverage) -> Option<String> {
+    let silent = &coverage.silent_proxies;
+    let list = match silent.len() {
+        0 => return None,
+        1..=MAX_LISTED_PROXIES => {
+            let proxies = silent.iter().map(|it| format!("{} on {}", it.proxy_id, it.node));
+            Vec::from_iter(proxies).join(", ")
+        }
+        _ => {
+            let services = BTreeSet::from_iter(silent.iter().map(|it| it.service.as_str()));
+            let listed = Vec::from_iter(services.iter().copied().take(MAX_LISTED_PROXIES));
+            match services.len() - listed.len() {
+                0 => format!("proxies of {}", listed.join(", ")),
+                more => format!("proxies of {} and {more} more", listed.join(", ")),
+            }
+        }
+    };
+    let total = silent.len() + coverage.reporting_proxies;
+    Some(format!("Proxies that do not report ({} of {total}): {list}.", silent.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderMap;
+    use lictor_api::types::traffic::{SilentProxy, TrafficSummary};
+
+    use super::*;
+
+    fn decode(status: StatusCode, body: &'static str) -> anyhow::Result<TrafficSummary> {
+        decode_response(Answer::new(String::new(), status, HeaderMap::new(), body.into()))
+    }
+
+    #[test]
+    fn decodes_totals_and_recognizes_an_older_agent() {
+        let summary = decode(StatusCode::OK, r#"{"Rows": [{"Source": "web", "Requests": 7}]}"#);
+        assert_eq!(summary.unwrap().rows[0].total.requests, 7);
+        let error = decode(StatusCode::NOT_FOUND, "Invalid URL path").unwrap_err().to_string();
+        assert!(error.contains("Upgrade the servers"), "{error}");
+    }
+
+    #[test]
+    fn many_silent_proxies_are_grouped_by_service() {
+        let describe = |count: usize| {
+            let proxy = |number: usize| SilentProxy {
+                service: format!("s{}", number / 2),
+                node: "vm".to_owned(),
+                proxy_id: format!("p{number}"),
+            };
+            let silent_proxies = (0..count).map(proxy).collect();
+            describe_silent_proxies(&Coverage { reporting_proxies: 1, silent_proxies })
+        };
+        assert_eq!(describe(0), None);
+        assert_eq!(describe(1).unwrap(), "Proxies that do not report (1 of 2): p0 on vm.");
+        assert!(describe(14).unwrap().ends_with("proxies of s0, s1, s2, s3, s4 and 2 more."));
+    }
+}
