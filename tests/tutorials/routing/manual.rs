@@ -78,8 +78,13 @@ fn write_entry(shop: &Shop, block: &Block, place: &str) {
     assert!(output.status.success() && output.stderr.is_empty(), "{place}: {}", text(&output));
 
     // The servers also accept entries that cause an outage, such as an empty default subset.
-    let output = agent.cli(&["explain", "web", "api", "-path", "/v1/items"]);
-    assert!(output.status.success(), "{place} cuts off the service api: {}", text(&output));
+    // The traffic step is ignored, because earlier checks cause failures on purpose.
+    let output = agent.cli(&["explain", "-format=json", "web", "api", "-path", "/v1/items"]);
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let is_reachable = report["Findings"].as_array().unwrap().iter().all(|it| {
+        it["Subject"] == "traffic" || it["Verdict"] == "ok" || it["Verdict"] == "warning"
+    });
+    assert!(is_reachable, "{place} cuts off the service api: {report:#}");
 }
 
 /// Commands must print their sample output. Without a sample, they must succeed.
