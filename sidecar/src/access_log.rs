@@ -24,6 +24,7 @@ use self::failures::Failures;
 use crate::{
     metrics,
     outcome::{Class, Outcome, Side},
+    traffic::{Labels, OpenConnection, Traffic},
 };
 
 /// Interval at which the byte counts of an open connection are added to the metrics.
@@ -43,6 +44,10 @@ pub(crate) struct Record {
     pub(crate) bytes: Bytes,
     /// The part of `bytes` already added to the metrics.
     counted: Bytes,
+    /// Whether the traffic counters have yet to count this connection. False for a connection that
+    /// carries HTTP or leaves the mesh.
+    pub(crate) is_pending_call: bool,
+    _open_connection: Option<OpenConnection>,
 }
 
 impl Record {
@@ -57,6 +62,17 @@ impl Record {
             dst_addr: None,
             bytes: Bytes::default(),
             counted: Bytes::default(),
+            is_pending_call: true,
+            _open_connection: None,
+        }
+    }
+
+    /// Adds the connection to the traffic counters. Only the first result counts, so the end of an
+    /// established connection adds nothing.
+    pub(crate) fn count_call(&mut self, traffic: &Traffic, labels: &Labels<&str>, result: Class) {
+        if self.is_pending_call {
+            self.is_pending_call = false;
+            self._open_connection = traffic.count_connection(labels, result);
         }
     }
 

@@ -3,8 +3,8 @@
 //! Discovery, identity, the supervisor, the annotations watcher and the admin server run as futures
 //! of one task. If any of them fails, the sidecar exits with that error. Accept loops and
 //! connections are tracked tasks, and the drain waits for them. The other components keep running
-//! during the drain. When a new process takes over the ports, the components that open ports stop
-//! immediately.
+//! during the drain and the last traffic report. When a new process takes over the ports, the
+//! components that open ports stop immediately.
 //!
 //! An application with several services has one set of components per service. They share the admin
 //! server and the drain, because a request to one service may need the upstreams of another.
@@ -21,7 +21,7 @@ use std::{
 };
 
 use lictor_api::{error::chain, mesh::v1};
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::supervisor::Supervisor;
@@ -139,7 +139,13 @@ impl Sidecar {
         });
         if result.is_ok() {
             tokio::select! {
-                () = &mut drained => return result,
+                () = &mut drained => {
+                    tokio::select! {
+                        () = Box::pin(report::flush(&state)) => {}
+                        _ = &mut running => {}
+                    }
+                    return result;
+                }
                 Err(failed) = &mut running => {
                     tracing::warn!(error = %chain(&failed), "a component failed during the drain");
                 }
@@ -197,11 +203,14 @@ async fn follow_annotations(upstreams: &Upstreams, state: &State) -> Infallible 
 
 async fn follow_source(source: Source, state: &State) -> Result<Infallible, Error> {
     match source {
-        Source::Servers(servers) => tokio::select! {
-            ended = discovery::run(&servers, state) => ended,
-            ended = identity::run(&servers, state) => ended,
-            never = report::run(&servers, state) => match never {},
-        },
+        Source::Servers(servers) => {
+            let connection = watch::Sender::new(None);
+            tokio::select! {
+                ended = discovery::run(&servers, state, &connection) => ended,
+                ended = identity::run(&servers, state) => ended,
+                never = report::run(&servers, state, &connection) => match never {},
+            }
+        }
         Source::Static(fixed) => {
             let Static { leaf, roots, policy, targets } = *fixed;
             let service = leaf.summary().spiffe_id.service_name().unwrap_or_default().to_owned();

@@ -38,7 +38,7 @@ use crate::{
     control::state::State,
     net::drain::Drain,
     outcome::{Class, Outcome},
-    policy::{Denied, Policy},
+    policy::{Allowed, Denied, Policy},
 };
 
 /// Interval at which prefetched key sets are checked for expiry.
@@ -52,6 +52,15 @@ pub(crate) struct Caller {
     pub(crate) address: SocketAddr,
     pub(crate) local_address: SocketAddr,
     pub(crate) local_id: SpiffeId,
+}
+
+/// The result for a request that may reach the application.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    /// The headers to add to the response.
+    pub(crate) response_headers: Option<Box<HeaderMap>>,
+    /// Whether the intention has L7 permissions and none of them matches.
+    pub(crate) is_unmatched: bool,
 }
 
 /// The result for a request that may not reach the application.
@@ -100,19 +109,19 @@ impl Authorizer {
     }
 
     /// Normalizes and authorizes a request. The JWT providers and external services may change its
-    /// headers and query string. Returns the headers to add to the response, if any.
+    /// headers and query string.
     pub(crate) async fn authorize_request(
         &self,
         caller: &Caller,
         request: &mut Parts,
         body: &impl BodySource,
-    ) -> Result<Option<Box<HeaderMap>>, Box<Refusal>> {
+    ) -> Result<Admission, Box<Refusal>> {
         let checks = self.current_checks().ok_or_else(|| Refusal::standard(not_ready()))?;
         normalize_request(request, &checks.normalization).map_err(normalization_refusal)?;
         // A permission can match a payload header, so a forged one must be gone by then.
         checks.jwt_providers.remove_payload_headers(&mut request.headers);
         let source = caller.id.service_name().unwrap_or_default();
-        let verdict = checks
+        let Allowed { verdict, is_unmatched } = checks
             .policy
             .decide_request(source, caller.pod, request, &checks.normalization)
             .map_err(|denied| {
@@ -126,9 +135,11 @@ impl Authorizer {
         }
         checks.rate_limits.charge(request, &checks.normalization).map_err(Refusal::standard)?;
         if checks.external_services.is_empty() {
-            return Ok(None);
+            return Ok(Admission { response_headers: None, is_unmatched });
         }
-        Box::pin(checks.external_services.check_request(caller, request, body)).await
+        let response_headers =
+            Box::pin(checks.external_services.check_request(caller, request, body)).await?;
+        Ok(Admission { response_headers, is_unmatched })
     }
 
     /// Asks the external authorization services about a TCP connection that the intentions allow.

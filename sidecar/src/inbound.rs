@@ -73,6 +73,7 @@ use crate::{
         peer::Peer,
         spiffe::spiffe_id,
     },
+    traffic::Labels,
 };
 
 /// Default idle timeout. Envoy uses the same value for TCP.
@@ -258,6 +259,7 @@ impl Inbound {
             self.proxy_tcp(client, record, has_external_authorization).await
         };
         let Err(failed) = proxied.await else { return Outcome::new(Class::Ok) };
+        self.count_connection(record, &client.id, failed.class);
         let refusal = match failed.class {
             Class::Denied | Class::ExternalDenied => Some(Answer::Denied),
             Class::DialFailed | Class::NotReady | Class::TooMany | Class::MemoryPressure => {
@@ -270,6 +272,11 @@ impl Inbound {
             drop(send_response_frame(&mut client.stream, refusal).await);
         }
         failed
+    }
+
+    fn count_connection(&self, record: &mut Record, caller: &SpiffeId, result: Class) {
+        let labels = Labels::inbound(caller.service_name().unwrap_or_default());
+        record.count_call(&self.state.traffic, &labels, result);
     }
 
     /// Authorizes a client's stream and copies until both directions have ended.
@@ -295,6 +302,7 @@ impl Inbound {
             let sent = send_response_frame(stream, Answer::Ok).await;
             sent.map_err(|error| Outcome::because(Class::Reset, error))?;
         }
+        self.count_connection(record, &client.id, Class::Ok);
         tokio::select! {
             // Poll the authorization branches first, so that a client that was denied while the
             // application was being dialed cannot send any data.

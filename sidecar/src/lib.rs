@@ -45,6 +45,7 @@ mod protocol;
 pub mod metrics;
 
 mod net;
+mod traffic;
 
 // Lowest layer: modules that import no other module of this crate.
 pub mod bootstrap;
@@ -66,7 +67,8 @@ pub use pod::{annotations, token};
 pub use policy::Policy;
 pub use protocol::frame;
 pub use target::{
-    Balancing, Bind, Ejection, Endpoint, PodEndpoint, ServerErrorEjection, ServicePort, Target,
+    Balancing, Bind, Ejection, Endpoint, PodEndpoint, ServerErrorEjection, ServicePort,
+    ServiceSubset, Target,
 };
 pub use telemetry::trace_context;
 pub use tls::material::{CertificateError, Leaf, LeafSummary, Roots};

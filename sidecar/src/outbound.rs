@@ -44,7 +44,12 @@ use crate::{
     },
     outcome::{Class, Outcome, Side},
     target::Target,
-    upstream::{self, ClusterHandle, EstablishedStream, cluster::Selection, connection},
+    traffic::Labels,
+    upstream::{
+        self, ClusterHandle, EstablishedStream,
+        cluster::{Instance, Selection},
+        connection,
+    },
 };
 
 /// The proxy for one upstream.
@@ -115,6 +120,8 @@ impl Outbound {
     ) {
         let Accepted { mut stream, peer, slot } = accepted;
         let mut record = Record::open(Side::Outbound, self.cluster.service(), peer);
+        record.is_pending_call =
+            !matches!(destination, Destination::Outside(_) | Destination::NotRedirected);
         let outcome = if slot.is_some() {
             let proxied = self.proxy(&mut stream, &mut record, destination, find_router);
             tokio::select! {
@@ -127,7 +134,25 @@ impl Outbound {
         if outcome.class != Class::Ok {
             reset(stream);
         }
+        self.count_connection(&mut record, None, outcome.class);
         record.close(&outcome, &self.cluster.state.failures);
+    }
+
+    /// Adds a TCP connection to the traffic counters. Does nothing before the servers have sent the
+    /// upstream, because its catalog name is unknown.
+    fn count_connection(
+        &self,
+        record: &mut Record,
+        instance: Option<&Arc<Instance>>,
+        result: Class,
+    ) {
+        let Some(cluster) = self.cluster.current() else { return };
+        let (target, peer) = (&cluster.target, cluster.peer(instance));
+        // A Kubernetes Service with the pods of several services is named after any one of them.
+        let is_shared = target.service_port.is_some() && target.active_target.is_none();
+        let dialed = if is_shared { &peer.service } else { &target.service };
+        let labels = Labels::outbound(dialed, &peer.service, &peer.subset);
+        record.count_call(&self.cluster.state.traffic, &labels, result);
     }
 
     /// Admits a connection, and proxies it as HTTP or as TCP.
@@ -171,6 +196,7 @@ impl Outbound {
         let Some(router) = router else {
             return self.proxy_tcp(application, record, destination).await;
         };
+        record.is_pending_call = false;
         if let Err(failed) =
             Box::pin(self.proxy_http(application, record, router, find_router())).await
         {
@@ -270,14 +296,20 @@ impl Outbound {
         };
         let selection = Selection { only, ..Selection::default() };
         let mut replay = ReplayBuffer::new(application, pod_port);
-        let found = upstream::connect(&self.cluster, selection, &mut replay, record).await;
+        let mut instance = None;
+        let found =
+            upstream::connect(&self.cluster, selection, &mut replay, record, &mut instance).await;
         let established = found.map_err(|outcome| match replay.unsupported_target {
             // After any other failure, the early data may have reached an application.
             Some(to) if outcome.class == Class::Unsupported => {
                 NotEstablished::NoTargetPorts(to, replay.early_data().to_vec())
             }
-            _ => NotEstablished::Failed(outcome),
+            _ => {
+                self.count_connection(record, instance.as_ref(), outcome.class);
+                NotEstablished::Failed(outcome)
+            }
         })?;
+        self.count_connection(record, instance.as_ref(), Class::Ok);
         *record.bytes.sent.get_mut() += replay.early_data().len() as u64;
         Ok(established)
     }

@@ -71,7 +71,14 @@ struct RuleTable(Vec<(String, Rule)>);
 enum Rule {
     Allow,
     Deny(Denied),
-    Http { permissions: Box<Permissions>, allows_some_requests: bool },
+    Http { permissions: Box<Permissions>, allows_some_requests: bool, has_permissions: bool },
+}
+
+/// The decision that allows a request.
+pub(crate) struct Allowed<'a> {
+    pub(crate) verdict: Verdict<'a>,
+    /// Whether the intention has L7 permissions and none of them matches.
+    pub(crate) is_unmatched: bool,
 }
 
 impl Policy {
@@ -113,16 +120,19 @@ impl Policy {
         pod: Option<PodId>,
         request: &Parts,
         settings: &v1::RequestNormalization,
-    ) -> Result<Verdict<'_>, Denied> {
-        let verdict = match self.intentions.rule_for(source) {
+    ) -> Result<Allowed<'_>, Denied> {
+        let rule = self.intentions.rule_for(source);
+        let verdict = match rule {
             Rule::Allow => Verdict { allow: true, permission: None, jwt: [None, None] },
             Rule::Deny(reason) => return Err(*reason),
             Rule::Http { permissions, .. } => {
                 permissions.decide(request, settings).map_err(Denied::Ambiguous)?
             }
         };
+        let is_unmatched = verdict.permission.is_none()
+            && matches!(rule, Rule::Http { has_permissions: true, .. });
         match (verdict.allow, verdict.permission) {
-            (true, _) => self.check_pod(source, pod).map(|()| verdict),
+            (true, _) => self.check_pod(source, pod).map(|()| Allowed { verdict, is_unmatched }),
             (false, Some(index)) => Err(Denied::Permission(index + 1)),
             (false, None) => Err(Denied::NoPermission),
         }
@@ -234,6 +244,7 @@ impl Rule {
                 permissions: Box::new(permissions),
                 allows_some_requests: http.otherwise_allow
                     || http.permissions.iter().any(|permission| permission.allow),
+                has_permissions: !http.permissions.is_empty(),
             },
             Err(error) => {
                 tracing::warn!(

@@ -70,6 +70,19 @@ pub struct Target {
     pub endpoints: Vec<Endpoint>,
     /// Healthy instances of the next failover target. They are tried after `endpoints`.
     pub backup_endpoints: Vec<Endpoint>,
+    /// The service and subset of `endpoints`, after redirects and failover. `None` if only their
+    /// identities name the service.
+    pub active_target: Option<Arc<ServiceSubset>>,
+    /// The same for `backup_endpoints`, if it differs from `active_target`.
+    pub backup_target: Option<Arc<ServiceSubset>>,
+}
+
+/// A service, or one of its subsets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceSubset {
+    pub service: String,
+    /// Empty for all instances of the service.
+    pub subset: String,
 }
 
 /// A load balancing policy. Every policy honors the weights of the endpoints.
@@ -230,6 +243,8 @@ impl Target {
             unsupported: None,
             endpoints,
             backup_endpoints: Vec::new(),
+            active_target: None,
+            backup_target: None,
         }
     }
 

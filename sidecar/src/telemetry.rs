@@ -1,4 +1,4 @@
-//! Metrics, access log lines and trace spans of HTTP requests.
+//! Metrics, traffic counters, access log lines and trace spans of HTTP requests.
 //!
 //! The data path fills in a [`RequestRecord`], which reports the request when it is dropped. A
 //! successful request that is neither logged nor traced allocates only its `x-request-id`.

@@ -22,13 +22,13 @@ use std::{
 
 use lictor_api::{
     error::chain,
-    mesh::{
-        PROTOCOL_VERSION,
-        v1::{self, mesh_client::MeshClient},
-    },
+    mesh::{PROTOCOL_VERSION, v1},
 };
 use lictor_runtime::{Backoff, backoff::jittered_delay};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 use tonic::{Streaming, transport::Channel};
 
 use crate::{
@@ -77,18 +77,24 @@ const MAX_STREAM_AGE: Duration = Duration::from_secs(20 * 60);
 /// Timeout for opening a replacement stream. The old stream is not read during this time.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Updates `state` from the stream; returns only on error.
+/// Updates `state` from the stream; returns only on error. `connection` holds the connection of the
+/// current stream, once a server has accepted it.
 ///
 /// # Errors
 /// A server sent a final status before any message was received. Later failures are retried.
-pub(crate) async fn run(config: &Servers, state: &State) -> Result<Infallible, error::Error> {
+pub(crate) async fn run(
+    config: &Servers,
+    state: &State,
+    connection: &watch::Sender<Option<Channel>>,
+) -> Result<Infallible, error::Error> {
     let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
     let mut served = false;
     let mut order = StaleFilter::default();
     let mut outage = OutageLogger::default();
     loop {
         let mut received = false;
-        let ended = read_stream(config, state, &mut order, &mut received).await;
+        let ended = read_stream(config, state, connection, &mut order, &mut received).await;
+        connection.send_replace(None);
         metrics::server_connected(false);
         if received {
             served = true;
@@ -146,6 +152,7 @@ impl OutageLogger {
 async fn read_stream(
     config: &Servers,
     state: &State,
+    connection: &watch::Sender<Option<Channel>>,
     order: &mut StaleFilter,
     received: &mut bool,
 ) -> Result<ControlFlow<()>, Error> {
@@ -163,7 +170,10 @@ async fn read_stream(
                 // The old stream is not read meanwhile, so the new snapshot cannot be older than
                 // the applied one.
                 match timeout(REOPEN_TIMEOUT, ConfigStream::open(config, wanted.clone())).await {
-                    Ok(Ok(next)) => stream = next,
+                    Ok(Ok(next)) => {
+                        stream = next;
+                        connection.send_replace(Some(stream.channel.clone()));
+                    }
                     Ok(Err(error)) => {
                         let error = chain(&error);
                         tracing::debug!(%error, "failed to replace the configuration stream");
@@ -189,6 +199,7 @@ async fn read_stream(
             *received = true;
             metrics::server_connected(true);
             state.server_failure.send_replace(None);
+            connection.send_replace(Some(stream.channel.clone()));
             tracing::info!(index = message.index, "configuration stream open");
         }
         for rejected in snapshot.apply(message) {
@@ -218,16 +229,17 @@ fn report_unsupported(now: &Snapshot, state: &State) {
     }
 }
 
-/// An open stream, and the client that keeps its connection alive.
+/// An open stream, and the channel that keeps its connection alive.
 struct ConfigStream {
     messages: Streaming<v1::WatchResponse>,
-    _client: MeshClient<Channel>,
+    channel: Channel,
 }
 
 impl ConfigStream {
     /// Requests a stream from one of the servers, over a new connection.
     async fn open(config: &Servers, message: v1::WatchRequest) -> Result<Self, Error> {
-        let mut client = servers::connect(config).await?;
+        let channel = servers::connect(config).await?;
+        let mut client = servers::mesh_client(channel.clone());
         let request = servers::request(&config.credential, message).await?;
         let messages = timeout(OPEN_TIMEOUT, client.watch(request))
             .await
@@ -237,7 +249,7 @@ impl ConfigStream {
             })?
             .map_err(Box::new)?
             .into_inner();
-        Ok(Self { messages, _client: client })
+        Ok(Self { messages, channel })
     }
 }
 

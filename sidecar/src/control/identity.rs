@@ -163,7 +163,7 @@ async fn sign(config: &Servers, service: &str) -> Result<(Leaf, Option<Arc<Roots
         service: service.to_owned(),
         source: Box::new(source),
     };
-    let mut client = servers::connect(config).await?;
+    let mut client = servers::mesh_client(servers::connect(config).await?);
     let request = servers::request(&config.credential, message).await?;
     let response = tokio::time::timeout(SIGN_TIMEOUT, client.sign(request))
         .await

@@ -63,11 +63,15 @@ pub(crate) enum Error {
     Token,
 }
 
-/// Tries the servers in turn, and returns a client for the first that accepts.
+pub(crate) fn mesh_client(channel: Channel) -> MeshClient<Channel> {
+    MeshClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+/// Tries the servers in turn, and returns a connection to the first that accepts.
 ///
 /// # Errors
 /// The error of the last server tried, or [`Error::NoServer`] if none is configured.
-pub(crate) async fn connect(servers: &Servers) -> Result<MeshClient<Channel>, Error> {
+pub(crate) async fn connect(servers: &Servers) -> Result<Channel, Error> {
     let mut last = Error::NoServer;
     for address in connection_order(&servers.addresses) {
         let dialer = Dialer { target: Arc::new((address.clone(), servers.tls.clone())) };
@@ -84,10 +88,7 @@ pub(crate) async fn connect(servers: &Servers) -> Result<MeshClient<Channel>, Er
             .keep_alive_while_idle(true)
             .buffer_size(8);
         match endpoint.connect_with_connector(dialer).await {
-            Ok(channel) => {
-                let client = MeshClient::new(channel);
-                return Ok(client.max_decoding_message_size(MAX_MESSAGE_BYTES));
-            }
+            Ok(channel) => return Ok(channel),
             Err(source) => last = Error::Connect { server: address.to_string(), source },
         }
     }

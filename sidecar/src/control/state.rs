@@ -24,6 +24,7 @@ use crate::{
     target::{Bind, UpstreamKey},
     telemetry::Telemetry,
     tls::certs::Certs,
+    traffic::Traffic,
 };
 
 #[derive(Debug)]
@@ -38,6 +39,8 @@ pub(crate) struct State {
     /// Recent connection failures, shared by all proxies in this sidecar.
     pub(crate) failures: Arc<Failures>,
     pub(crate) telemetry: Arc<Telemetry>,
+    pub(crate) traffic: Arc<Traffic>,
+    pub(crate) delivery: watch::Sender<Delivery>,
     /// The reason why the latest upstream annotation was rejected, if it was.
     pub(crate) upstreams_error: watch::Sender<Option<String>>,
     /// The error of the last request to the servers, if it failed.
@@ -46,10 +49,21 @@ pub(crate) struct State {
     pub(crate) was_ready: AtomicBool,
     /// Whether shutdown has begun.
     pub(crate) is_shutting_down: AtomicBool,
+    /// Canceled when the drain has ended.
+    pub(crate) drained: CancellationToken,
     /// Canceled when a new process has taken over the ports. Shared by the proxies of all services.
     pub(crate) replaced: CancellationToken,
     /// The proxies of the application's other services.
     pub(crate) others: Vec<Arc<Self>>,
+}
+
+/// The progress of the traffic reports, which a shutdown waits for.
+#[derive(Debug, Default)]
+pub(crate) struct Delivery {
+    /// Whether a report stream is open or opening.
+    pub(crate) has_stream: bool,
+    /// Whether an unacknowledged report has calls.
+    pub(crate) has_calls_in_flight: bool,
 }
 
 /// The bound address or bind error of each configured listener.
@@ -76,10 +90,13 @@ impl State {
             listeners: watch::Sender::default(),
             failures: Arc::default(),
             telemetry: Arc::default(),
+            traffic: Arc::default(),
+            delivery: watch::Sender::default(),
             upstreams_error: watch::Sender::default(),
             server_failure: watch::Sender::default(),
             was_ready: AtomicBool::default(),
             is_shutting_down: AtomicBool::default(),
+            drained: CancellationToken::new(),
             replaced: CancellationToken::new(),
             others: Vec::new(),
         }

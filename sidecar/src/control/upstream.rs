@@ -12,7 +12,8 @@ use lictor_api::mesh::v1::{self, load_balancer::Policy};
 
 use crate::{
     target::{
-        Balancing, Bind, Ejection, Endpoint, PodEndpoint, ServerErrorEjection, ServicePort, Target,
+        Balancing, Bind, Ejection, Endpoint, PodEndpoint, ServerErrorEjection, ServicePort,
+        ServiceSubset, Target,
     },
     tls::material::CertificateError,
 };
@@ -105,8 +106,14 @@ pub(super) fn parse_cluster(
         server_error_ejection: parse_server_error_ejection(check),
         unsupported: Some(upstream.unsupported).filter(|reason| !reason.is_empty()),
         backup_endpoints,
+        active_target: upstream.active_target.map(parse_subset),
+        backup_target: upstream.backup_target.map(parse_subset),
         ..Target::new(service, None, endpoints)
     }
+}
+
+fn parse_subset(wire: v1::ServiceSubset) -> Arc<ServiceSubset> {
+    Arc::new(ServiceSubset { service: wire.service, subset: wire.subset })
 }
 
 fn parse_endpoints(

@@ -27,6 +27,7 @@ use crate::{
     protocol::frame::{Answer, Stream},
     telemetry::RequestSource,
     tls::{Alpn, certs::Identity, peer::Peer},
+    traffic::SeriesHint,
 };
 
 /// How long the requests of a client may keep running after the client has been denied entirely.
@@ -42,7 +43,7 @@ impl Inbound {
     pub(super) async fn proxy_http(
         self: &Arc<Self>,
         client: &mut AuthenticatedClient,
-        record: &Record,
+        record: &mut Record,
     ) -> Result<(), Outcome> {
         let caller = client.describe(record);
         let counted = self.admit_connection();
@@ -53,6 +54,8 @@ impl Inbound {
             identity: Some(client.id.clone()),
             telemetry: Arc::clone(&self.state.telemetry),
             failures: Arc::clone(&self.state.failures),
+            traffic: Arc::clone(&self.state.traffic),
+            series_hint: SeriesHint::default(),
         };
         let requests = Arc::new(InboundRequests {
             source: Arc::new(source),
@@ -70,6 +73,7 @@ impl Inbound {
             let sent = send_response_frame(&mut client.stream, Answer::Ok).await;
             sent.map_err(|error| Outcome::because(Class::Reset, error))?;
         }
+        record.is_pending_call = false;
         let session = Session::new(Side::Inbound, requests.caller.local_address, self.group);
         if requests.is_over_limit {
             session.close();
@@ -77,7 +81,7 @@ impl Inbound {
         let server = HttpServer {
             session: &session,
             handler: Arc::clone(&requests) as _,
-            record,
+            record: &*record,
             drain: &self.drain,
             closes_on: &self.drain.begun,
             max_header_bytes: self.state.max_header_bytes(),

@@ -26,7 +26,7 @@ use tokio::time::timeout;
 
 use super::Inbound;
 use crate::{
-    authorization::{Caller, Refusal},
+    authorization::{Admission, Caller, Refusal},
     l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest},
     outcome::{Class, Outcome},
     telemetry::{RequestRecord, RequestSource},
@@ -108,14 +108,17 @@ impl InboundRequests {
             return self.reject(exchange, outcome);
         }
         let authorizer = &self.inbound.authorizer;
-        let added =
+        let Admission { response_headers: added, is_unmatched } =
             match authorizer.authorize_request(&self.caller, &mut head, &exchange.upload).await {
-                Ok(added) => added,
+                Ok(admission) => admission,
                 Err(refusal) => {
                     let Refusal { outcome, response } = *refusal;
                     return exchange.reject(outcome, response);
                 }
             };
+        if is_unmatched {
+            exchange.record.telemetry.mark_unmatched();
+        }
         let mut response = match self.forward(&mut head, &mut exchange, &proxy).await {
             Ok(response) => response,
             Err(outcome) => return self.reject(exchange, outcome),

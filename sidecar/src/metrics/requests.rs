@@ -17,7 +17,10 @@ use std::{
 use http::StatusCode;
 
 use super::{NAMESPACE_LABEL, service_namespace};
-use crate::outcome::{Class, Side};
+use crate::{
+    outcome::{Class, Side},
+    traffic::SeriesHint,
+};
 
 const REQUESTS: &str = "lictor_sidecar_requests_total";
 const GRPC_RESPONSES: &str = "lictor_sidecar_grpc_responses_total";
@@ -49,6 +52,8 @@ pub(crate) struct RouteMetrics {
     pub(crate) service: Box<str>,
     pub(crate) route: Box<str>,
     pub(crate) target: Box<str>,
+    /// Locates the traffic counters of an outbound route.
+    pub(crate) series_hint: SeriesHint,
     counters: OnceLock<Arc<Counters>>,
 }
 
@@ -65,7 +70,8 @@ pub(crate) struct RequestSample {
 impl RouteMetrics {
     pub(crate) fn new(side: Side, service: &str, route: &str, target: &str) -> Arc<Self> {
         let (service, route, target) = (service.into(), route.into(), target.into());
-        Arc::new(Self { side, service, route, target, counters: OnceLock::new() })
+        let (series_hint, counters) = (SeriesHint::default(), OnceLock::new());
+        Arc::new(Self { side, service, route, target, series_hint, counters })
     }
 
     pub(crate) fn record(&self, sample: RequestSample) {

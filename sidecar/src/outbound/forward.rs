@@ -106,6 +106,7 @@ impl Forwarding<'_> {
             let request = build_request(self.head, self.is_http2, body)?;
             let is_reused = lease.is_reused;
             self.record.set_destination(lease.address());
+            self.record.set_peer(handle.peer(Some(&attempt.instance)));
             *self.attempt = Some(attempt);
             let sent = lease.send(request).await;
             let Some(attempt) = self.attempt.take() else { break };
@@ -146,6 +147,7 @@ impl Forwarding<'_> {
                 break;
             }
         }
+        self.record.set_peer(handle.peer(failover.last_instance()));
         Err(self.upload.take_failure().unwrap_or_else(|| failover.into_failure()))
     }
 

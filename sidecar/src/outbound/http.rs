@@ -30,6 +30,7 @@ use crate::{
     outcome::{Class, Outcome, Side},
     routes::{Route, Split},
     telemetry::RequestSource,
+    traffic::SeriesHint,
     upstream::cluster::Selection,
 };
 
@@ -68,6 +69,8 @@ impl Outbound {
             identity: None,
             telemetry: Arc::clone(&state.telemetry),
             failures: Arc::clone(&state.failures),
+            traffic: Arc::clone(&state.traffic),
+            series_hint: SeriesHint::default(),
         };
         // A Unix socket has no IP address.
         let local_address = application.local_addr().unwrap_or(record.src_addr);
@@ -110,6 +113,7 @@ impl Handler<TrackedRequest> for OutboundRequests {
             let split = route.draw_split(&mut rand::rng());
             exchange.record.telemetry.set_route(&split.metrics);
             let cluster = &router.clusters[split.cluster];
+            exchange.record.telemetry.set_peer(cluster.handle.peer(None));
             let (remote, local) = (self.source.address, exchange.session().local_address);
             let variables =
                 Variables { remote, local, version: head.version, request_headers: None };

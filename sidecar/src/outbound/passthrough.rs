@@ -29,6 +29,7 @@ impl Outbound {
         record: &mut Record,
     ) -> Outcome {
         record.dst_addr = Some(to);
+        record.is_pending_call = false;
         let is_forbidden = {
             let snapshot = self.cluster.state.snapshot.borrow();
             snapshot.proxy.as_ref().is_some_and(|proxy| proxy.mesh_destinations_only)

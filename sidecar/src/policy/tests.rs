@@ -37,6 +37,19 @@ fn denial(policy: &Policy, pod: Option<PodId>, path: &str) -> Option<Denied> {
 }
 
 #[test]
+fn request_is_unmatched_only_if_its_intention_has_permissions() {
+    let is_unmatched = |patterns: &[(&str, bool)], source: &str, path: &str| {
+        let (request, ()) = Request::get(path).body(()).unwrap().into_parts();
+        let policy = policy_with_permissions(patterns, true);
+        policy.decide_request(source, None, &request, &Default::default()).unwrap().is_unmatched
+    };
+    assert!(is_unmatched(&[("/cart", true)], "web", "/other"));
+    assert!(!is_unmatched(&[("/cart", true)], "web", "/cart"));
+    assert!(!is_unmatched(&[("/cart", true)], "api", "/other"));
+    assert!(!is_unmatched(&[], "web", "/other"));
+}
+
+#[test]
 fn highest_precedence_wins_in_any_order() {
     for list in [[("web", true, 9), ("*", false, 8)], [("*", false, 8), ("web", true, 9)]] {
         let policy = policy(true, &list);

@@ -15,6 +15,8 @@ use super::{
 use crate::{
     metrics::requests::{MAX_GRPC_STATUS, RequestSample, RouteMetrics},
     outcome::{Class, Outcome, Side},
+    target::ServiceSubset,
+    traffic::{Call, FailureReason, Labels},
 };
 
 static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -23,6 +25,8 @@ static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// The gRPC status that stands for every undefined status.
 const GRPC_UNKNOWN: u8 = 2;
+/// The gRPC statuses that correspond to an HTTP server error.
+const GRPC_SERVER_ERRORS: [u8; 6] = [2, 4, 12, 13, 14, 15];
 /// The results that the destination's sidecar can report. Any other reason is ignored, so that a
 /// peer cannot create label values.
 const REPORTED_RESULTS: [Class; 18] = [
@@ -46,8 +50,8 @@ const REPORTED_RESULTS: [Class; 18] = [
     Class::Unsupported,
 ];
 
-/// A request in progress. Dropping the record updates the metrics, writes the log line, stores a
-/// failure and queues the span.
+/// A request in progress. Dropping the record updates the metrics and the traffic counters, writes
+/// the log line, stores a failure and queues the span.
 ///
 /// Without a call of [`Self::complete`] or [`Self::fail`], the client went away, and the result is
 /// [`Class::Reset`].
@@ -65,6 +69,11 @@ pub(crate) struct RequestRecord {
     /// The failure that the destination's sidecar has reported in its response.
     reported_failure: Option<Class>,
     is_complete: bool,
+    /// The destination of an outbound request, after redirects and failover.
+    peer: Option<Arc<ServiceSubset>>,
+    /// Whether the status is a 5xx. False for a sidecar's response to an aborted upload.
+    is_server_error: bool,
+    is_unmatched: bool,
 }
 
 impl RequestRecord {
@@ -90,6 +99,9 @@ impl RequestRecord {
             failure: None,
             reported_failure: None,
             is_complete: false,
+            peer: None,
+            is_server_error: false,
+            is_unmatched: false,
         }
     }
 
@@ -102,6 +114,15 @@ impl RequestRecord {
         self.details.destination = Some(address);
     }
 
+    pub(crate) fn set_peer(&mut self, peer: Option<Arc<ServiceSubset>>) {
+        self.peer = peer;
+    }
+
+    /// Records that the request was allowed although no permission of its intention matched.
+    pub(crate) fn mark_unmatched(&mut self) {
+        self.is_unmatched = true;
+    }
+
     pub(crate) fn count_retry(&mut self) {
         self.retries = self.retries.saturating_add(1);
     }
@@ -110,6 +131,8 @@ impl RequestRecord {
     pub(crate) fn set_response(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.status = Some(status);
         self.grpc_status = parse_grpc_status(headers);
+        self.is_server_error = status.as_u16() >= 500
+            && headers.get(&REASON).is_none_or(|reason| reason != Class::Reset.as_str());
         // An inbound response comes from the application, and not from a sidecar.
         if self.source.side == Side::Outbound {
             self.reported_failure = headers.get(&REASON).and_then(|reason| {
@@ -143,6 +166,42 @@ impl RequestRecord {
             (None, None) => Outcome::new(if self.is_complete { Class::Ok } else { Class::Reset }),
         }
     }
+
+    /// Returns why the request counts as an error. A client that goes away is no error, although
+    /// the sidecar may then generate an error status.
+    fn failure_reason(&self, result: Class) -> Option<FailureReason> {
+        if result.is_failure() {
+            return Some(FailureReason::Mesh(result));
+        }
+        if self.is_server_error {
+            return self.status.map(|status| FailureReason::HttpStatus(status.as_u16()));
+        }
+        let is_error = |status: &u8| result == Class::Ok && GRPC_SERVER_ERRORS.contains(status);
+        self.grpc_status.filter(is_error).map(FailureReason::GrpcStatus)
+    }
+
+    fn count_call(&self, sample: RequestSample, time: Instant) {
+        let source = &*self.source;
+        let (labels, route) = match source.side {
+            Side::Inbound => {
+                let caller = source.identity.as_ref().and_then(|id| id.service_name());
+                (Labels::inbound(caller.unwrap_or_default()), None)
+            }
+            Side::Outbound => {
+                let dialed = self.details.service_name(&source.service);
+                let labels = match &self.peer {
+                    Some(peer) => Labels::outbound(dialed, &peer.service, &peer.subset),
+                    None => Labels::outbound(dialed, dialed, ""),
+                };
+                (labels, self.details.route.as_deref())
+            }
+        };
+        let labels = labels.with_http_route(route.map_or("", |route| &*route.route));
+        let hint = route.map_or(&source.series_hint, |route| &route.series_hint);
+        let (failure, latency) = (self.failure_reason(sample.result), Some(sample.duration));
+        let call = Call { time, failure, latency, is_unmatched: self.is_unmatched };
+        source.traffic.count_call(&labels, hint, call);
+    }
 }
 
 impl Drop for RequestRecord {
@@ -161,6 +220,7 @@ impl Drop for RequestRecord {
             Some(route) => route.record(sample),
             None => RouteMetrics::new(side, service, NO_ROUTE, NO_ROUTE).record(sample),
         }
+        self.count_call(sample, now);
         let peer = match side {
             Side::Inbound => Some(source.address),
             Side::Outbound => details.destination,

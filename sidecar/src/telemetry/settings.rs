@@ -16,7 +16,13 @@ use super::{
     span::{Sampler, SpanStart},
     span_export::{Collector, ExportLog, SpanQueue},
 };
-use crate::{access_log::failures::Failures, metrics, net::dial::DnsCache, outcome::Side};
+use crate::{
+    access_log::failures::Failures,
+    metrics,
+    net::dial::DnsCache,
+    outcome::Side,
+    traffic::{SeriesHint, Traffic},
+};
 
 /// The connection on which requests arrive.
 #[derive(Debug)]
@@ -29,6 +35,9 @@ pub(crate) struct RequestSource {
     pub(crate) identity: Option<SpiffeId>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) failures: Arc<Failures>,
+    pub(crate) traffic: Arc<Traffic>,
+    /// Locates the traffic counters of inbound requests, and of requests without a route.
+    pub(crate) series_hint: SeriesHint,
 }
 
 /// The current settings of one proxy, and its spans that wait for export.

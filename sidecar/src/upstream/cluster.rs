@@ -34,7 +34,7 @@ use self::{
     group::{Group, PickContext},
     instance::{endpoint_key, is_listed},
 };
-use crate::target::{Endpoint, Target};
+use crate::target::{Endpoint, ServiceSubset, Target};
 
 /// An upstream with its instances.
 #[derive(Debug)]
@@ -42,6 +42,8 @@ pub(crate) struct Cluster {
     pub(crate) target: Arc<Target>,
     primary: Group,
     backup: Group,
+    /// The service and subset of the primary group.
+    primary_peer: Arc<ServiceSubset>,
     /// Held while an instance is ejected for server errors, so that concurrent ejections cannot
     /// exceed the maximum percentage.
     ejection_lock: Mutex<()>,
@@ -71,7 +73,25 @@ impl Cluster {
             let was_vacant = before.primary.is_vacant() && before.backup.is_vacant();
             if was_vacant { before.vacant_since } else { Some(now) }
         });
-        Self { target, primary, backup, ejection_lock: Mutex::default(), vacant_since }
+        let primary_peer = target.active_target.clone().unwrap_or_else(|| {
+            let first = target.endpoints.first().and_then(|it| it.spiffe_id.service_name());
+            whole_service(first.unwrap_or(&target.service))
+        });
+        let ejection_lock = Mutex::default();
+        Self { target, primary, backup, primary_peer, ejection_lock, vacant_since }
+    }
+
+    /// Returns the service and subset for the traffic counters. `instance` is the one that the call
+    /// has tried last, if any.
+    pub(crate) fn peer(&self, instance: Option<&Arc<Instance>>) -> Arc<ServiceSubset> {
+        let Some(instance) = instance else { return Arc::clone(&self.primary_peer) };
+        let backup = self.target.backup_target.as_ref().filter(|_| self.backup.contains(instance));
+        let peer = backup.unwrap_or(&self.primary_peer);
+        match instance.spiffe_id.service_name() {
+            // A Kubernetes Service can select the pods of several services.
+            Some(service) if !service.eq_ignore_ascii_case(&peer.service) => whole_service(service),
+            _ => Arc::clone(peer),
+        }
     }
 
     /// Chooses an instance that is not in `tried`, and starts an attempt. Returns `None` if both
@@ -164,6 +184,10 @@ impl Cluster {
     fn instances(&self) -> impl Iterator<Item = &Arc<Instance>> {
         self.primary.instances.iter().chain(&self.backup.instances)
     }
+}
+
+fn whole_service(service: &str) -> Arc<ServiceSubset> {
+    Arc::new(ServiceSubset { service: service.to_owned(), subset: String::new() })
 }
 
 /// Returns the backup endpoints that are not also primary endpoints. Failover targets can overlap.

@@ -65,12 +65,13 @@ pub(crate) enum OpenError {
 }
 
 /// Picks an instance of `cluster` and opens a stream to it, failing over to other instances. The
-/// address and identity of the last instance tried are stored in the access log `record`.
+/// last instance tried is stored in `last_instance`, and its address and identity in `record`.
 pub(crate) async fn connect(
     cluster: &ClusterHandle,
     selection: Selection,
     opener: &mut impl StreamOpener,
     record: &mut Record,
+    last_instance: &mut Option<Arc<Instance>>,
 ) -> Result<EstablishedStream, Outcome> {
     let mut failover = Failover::begin(cluster, selection).await?;
     let (identity, timeouts) = (Arc::clone(&failover.identity), failover.timeouts);
@@ -83,8 +84,10 @@ pub(crate) async fn connect(
         });
         let Some((mut connected, attempt)) = connecting.await else {
             record.dst_addr = failover.last_address();
+            *last_instance = failover.last_instance().cloned();
             return Err(failover.into_failure());
         };
+        *last_instance = Some(Arc::clone(&attempt.instance));
         record.dst_addr = Some(connected.address);
         record.identity = Some(attempt.instance.spiffe_id.clone());
         let opened = timeout_at(failover.deadline, opener.open(&mut connected, &attempt.instance));

@@ -184,9 +184,13 @@ impl<'a> Failover<'a> {
         metrics::endpoint_failed(&service);
     }
 
+    pub(crate) fn last_instance(&self) -> Option<&Arc<Instance>> {
+        self.tried.last()
+    }
+
     /// Returns the address of the instance that was tried last.
     pub(super) fn last_address(&self) -> Option<SocketAddr> {
-        let instance = self.tried.last()?;
+        let instance = self.last_instance()?;
         Some((instance.host.parse::<IpAddr>().ok()?, instance.port).into())
     }
 

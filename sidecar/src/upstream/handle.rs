@@ -12,7 +12,7 @@ use crate::{
     config::Limits,
     control::state::{State, wait_until_set},
     metrics,
-    target::Target,
+    target::{ServiceSubset, Target},
 };
 
 /// The current [`Cluster`] of an upstream, with the settings needed to connect to it.
@@ -59,6 +59,11 @@ impl ClusterHandle {
 
     pub(crate) fn target(&self) -> Option<Arc<Target>> {
         self.current.borrow().as_ref().map(|cluster| Arc::clone(&cluster.target))
+    }
+
+    /// Returns [`Cluster::peer`], or `None` until the servers have sent the cluster.
+    pub(crate) fn peer(&self, instance: Option<&Arc<Instance>>) -> Option<Arc<ServiceSubset>> {
+        self.current.borrow().as_ref().map(|cluster| cluster.peer(instance))
     }
 
     /// Returns how long a connection that arrives at `now` may wait for an upstream without

@@ -25,5 +25,6 @@ mod renewal;
 mod reuse;
 mod settings;
 mod target_ports;
+mod traffic;
 mod transfer;
 mod unix_agent;

@@ -10,6 +10,7 @@ mod pages;
 mod pair;
 mod program;
 mod relay;
+mod reports;
 mod server;
 mod sidecar;
 

@@ -107,6 +107,11 @@ pub struct Cluster {
     pub endpoints: Vec<Endpoint>,
     /// The next locality tier or failover target, for connections that `endpoints` fail to accept.
     pub backup_endpoints: Vec<Endpoint>,
+    /// The target that provides `endpoints`, or the primary target if there are none. `None` for
+    /// endpoints that do not come from a discovery chain.
+    pub active_target: Option<v1::ServiceSubset>,
+    /// The target that provides `backup_endpoints`, if it differs from `active_target`.
+    pub backup_target: Option<v1::ServiceSubset>,
     /// If set, the proxy rejects the cluster's traffic and logs this reason. The cluster then has
     /// no endpoints.
     pub rejection: Option<String>,

@@ -42,6 +42,8 @@ struct EndpointGroup {
     load_balancer: Option<v1::LoadBalancer>,
     endpoints: Vec<Endpoint>,
     backup_endpoints: Vec<Endpoint>,
+    active_target: Option<v1::ServiceSubset>,
+    backup_target: Option<v1::ServiceSubset>,
     rejection: Option<String>,
 }
 
@@ -109,6 +111,8 @@ impl ResolvedUpstream {
             load_balancer: group.load_balancer,
             endpoints: group.endpoints,
             backup_endpoints: group.backup_endpoints,
+            active_target: group.active_target,
+            backup_target: group.backup_target,
             rejection: group.rejection,
         };
         let cluster_id = |target: &str| format!("{id}/{target}");
@@ -158,9 +162,9 @@ impl EndpointSearch<'_> {
                     self.examined += examined;
                     for tier in tiers.into_iter().filter(|tier| !tier.is_empty()) {
                         if !are_terminating && tier.iter().any(|endpoint| endpoint.weight > 0) {
-                            preferred.push(tier);
+                            preferred.push((target, tier));
                         } else {
-                            last_resort.push(tier);
+                            last_resort.push((target, tier));
                         }
                     }
                 }
@@ -168,14 +172,21 @@ impl EndpointSearch<'_> {
             }
         }
         let mut tiers = preferred.into_iter().chain(last_resort);
-        let endpoints = tiers.next().unwrap_or_default();
+        let (active, endpoints) = tiers.next().unzip();
+        let (backup, backup_endpoints) = tiers.next().unzip();
+        let endpoints = endpoints.unwrap_or_default();
+        let active_target = active.or(resolver.targets.first()).map(service_subset);
+        let backup_target =
+            backup.map(service_subset).filter(|it| Some(it) != active_target.as_ref());
         EndpointGroup {
             service: resolver.targets.first().map(|it| it.service.clone()).unwrap_or_default(),
             connect_timeout: resolver.connect_timeout,
             load_balancer: resolver.load_balancer,
             rejection: rejection.filter(|_| endpoints.is_empty()),
             endpoints,
-            backup_endpoints: tiers.next().unwrap_or_default(),
+            backup_endpoints: backup_endpoints.unwrap_or_default(),
+            active_target,
+            backup_target,
         }
     }
 
@@ -191,4 +202,8 @@ impl EndpointSearch<'_> {
         let origin = self.origin.filter(|_| prioritizes_locality);
         (self.find_candidates)(&TargetSelector { service, subset, origin })
     }
+}
+
+fn service_subset(target: &UpstreamTarget) -> v1::ServiceSubset {
+    v1::ServiceSubset { service: target.service.clone(), subset: target.subset_name.clone() }
 }

@@ -98,6 +98,8 @@ fn cluster_message(id: String, cluster: Cluster) -> v1::Upstream {
         load_balancer: cluster.load_balancer,
         endpoints: cluster.endpoints.into_iter().map(endpoint_message).collect(),
         backup_endpoints: cluster.backup_endpoints.into_iter().map(endpoint_message).collect(),
+        active_target: cluster.active_target,
+        backup_target: cluster.backup_target,
         ..v1::Upstream::default()
     }
 }

@@ -81,8 +81,12 @@ async fn http_service_receives_selected_headers_and_changes_the_request() {
     ];
     let mut request = request("/a?b=c", &headers);
     request.method = Method::POST;
-    let added =
-        authorizer.authorize_request(&caller(), &mut request, &NO_BODY).await.unwrap().unwrap();
+    let added = authorizer
+        .authorize_request(&caller(), &mut request, &NO_BODY)
+        .await
+        .unwrap()
+        .response_headers
+        .unwrap();
 
     let check = server.requests().remove(0);
     assert_eq!(check.method(), Method::POST);
@@ -189,8 +193,12 @@ async fn grpc_service_receives_attributes_and_changes_the_request() {
     let headers =
         [("x-user", "forged"), ("x-role", "forged"), ("x-list", "1"), ("authorization", "secret")];
     let mut request = request("/p?a=1&b=2", &headers);
-    let added =
-        authorizer.authorize_request(&caller(), &mut request, &NO_BODY).await.unwrap().unwrap();
+    let added = authorizer
+        .authorize_request(&caller(), &mut request, &NO_BODY)
+        .await
+        .unwrap()
+        .response_headers
+        .unwrap();
 
     let attributes = first_attributes(&server);
     assert_eq!(attributes.source.unwrap().principal, caller().id.to_string());

@@ -25,6 +25,8 @@ fn request_source(side: Side, service: &str) -> Arc<RequestSource> {
         identity: None,
         telemetry: Arc::default(),
         failures: Arc::default(),
+        traffic: Arc::default(),
+        series_hint: <_>::default(),
     })
 }
 
@@ -61,6 +63,36 @@ fn request_id_is_added_only_if_absent() {
     drop(RequestRecord::begin(&source, &mut request));
     assert_eq!(request.headers, added);
     assert_ne!(new_request_id(), new_request_id());
+}
+
+#[test]
+fn traffic_counters_treat_only_server_and_mesh_failures_as_errors() {
+    let source = request_source(Side::Outbound, "judged");
+    let (none, grpc) = (HeaderMap::new(), |status: &'static str| one_header("grpc-status", status));
+    let from_sidecar = |reason: &'static str| one_header("x-lictor-reason", reason);
+    for (status, headers, result, expected) in [
+        (404, none.clone(), Class::Ok, ""),
+        (502, none.clone(), Class::Ok, "http_502"),
+        (200, grpc("5"), Class::Ok, ""),
+        (200, grpc("14"), Class::Ok, "grpc_14"),
+        (403, from_sidecar("denied"), Class::Ok, "denied"),
+        (200, none.clone(), Class::UpstreamReset, "upstream_reset"),
+        (200, none.clone(), Class::Reset, ""),
+        (500, none.clone(), Class::Reset, "http_500"),
+        (503, from_sidecar("reset"), Class::Reset, ""),
+        (200, grpc("14"), Class::Reset, ""),
+    ] {
+        let mut record = RequestRecord::begin(&source, &mut request_head());
+        record.set_response(StatusCode::from_u16(status).unwrap(), &headers);
+        match result {
+            Class::Ok => record.complete(),
+            class => record.fail(Outcome::new(class)),
+        }
+        drop(record);
+        let series = source.traffic.take_series(false, Instant::now()).remove(0);
+        let reason = series.failures.first().map_or("", |it| it.reason.as_str());
+        assert_eq!((series.calls, reason), (1, expected), "{status} {headers:?} {result:?}");
+    }
 }
 
 #[test]

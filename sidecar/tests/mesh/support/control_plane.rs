@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     net::SocketAddr,
     sync::{
-        Mutex, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio_stream::{StreamExt as _, wrappers::WatchStream};
 use tonic::{Request, Response, Status};
 
-use super::{TRUST_DOMAIN, ca::Ca, eventually};
+use super::{TRUST_DOMAIN, ca::Ca, eventually, reports::Reports};
 
 /// The state of the control plane, shared with its gRPC service.
 pub(crate) struct Mesh {
@@ -38,6 +38,11 @@ pub(crate) struct Mesh {
     pub(crate) holds_streams: watch::Sender<bool>,
     /// Number of `Watch` requests received.
     pub(crate) watched: AtomicUsize,
+    /// The client addresses of the `Watch` requests.
+    pub(crate) watch_clients: Mutex<Vec<SocketAddr>>,
+    pub(crate) reports: Arc<Reports>,
+    /// The requests of `Mesh.Report`.
+    pub(crate) unary_reports: Mutex<Vec<v1::ReportRequest>>,
     services: Mutex<BTreeMap<String, watch::Sender<v1::WatchResponse>>>,
     signed: watch::Sender<usize>,
 }
@@ -54,6 +59,9 @@ impl Mesh {
             refuses: AtomicBool::default(),
             holds_streams: watch::Sender::default(),
             watched: AtomicUsize::default(),
+            watch_clients: Mutex::default(),
+            reports: Arc::default(),
+            unary_reports: Mutex::default(),
             services: Mutex::default(),
             signed: watch::Sender::default(),
         }
@@ -236,6 +244,7 @@ impl mesh_server::Mesh for Mesh {
         request: Request<v1::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         self.watched.fetch_add(1, Ordering::Relaxed);
+        self.watch_clients.lock().unwrap().extend(request.remote_addr());
         self.authenticate(&request)?;
         self.holds_streams.subscribe().wait_for(|holds| !holds).await.unwrap();
         let name = match request.into_inner().subject {
@@ -250,8 +259,9 @@ impl mesh_server::Mesh for Mesh {
 
     async fn report(
         &self,
-        _: Request<v1::ReportRequest>,
+        request: Request<v1::ReportRequest>,
     ) -> Result<Response<v1::ReportResponse>, Status> {
-        Err(Status::unimplemented("the fake control plane has no registered proxies"))
+        self.unary_reports.lock().unwrap().push(request.into_inner());
+        Ok(Response::new(v1::ReportResponse {}))
     }
 }

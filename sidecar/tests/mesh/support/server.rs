@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use lictor_api::mesh::v1::mesh_server;
+use lictor_api::{mesh::v1::mesh_server, traffic::v1::traffic_server::TrafficServer};
 use tokio::runtime::Runtime;
 use tonic::transport::{Identity, ServerTlsConfig};
 
@@ -61,13 +61,19 @@ impl Server {
         let listener = listen(address);
         let address = listener.local_addr().unwrap();
         let service = mesh_server::MeshServer::from_arc(Arc::clone(&mesh));
+        let traffic = TrafficServer::from_arc(Arc::clone(&mesh.reports));
         let mut server = tonic::transport::Server::builder();
         if let Some(tls) = tls {
             server = server.tls_config(tls).unwrap();
         }
         runtime.spawn(async move {
             let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
-            server.add_service(service).serve_with_incoming(incoming).await.unwrap();
+            server
+                .add_service(service)
+                .add_service(traffic)
+                .serve_with_incoming(incoming)
+                .await
+                .unwrap();
         });
         drop(entered);
         Self { mesh, address, runtime: Some(runtime) }

@@ -103,6 +103,28 @@ fn failover_uses_the_first_two_targets_with_healthy_instances() {
 }
 
 #[test]
+fn upstream_names_the_targets_of_its_endpoints() {
+    let mut state = state_with_ca();
+    let failover = json!({"*": {"Targets": [{"ServiceSubset": "v2"}, {"Service": "other"}]}});
+    let resolver =
+        json!({"DefaultSubset": "v1", "Subsets": version_subsets(), "Failover": failover});
+    write_resolver(&mut state, "db", resolver);
+    for (service, version, status, expected) in [
+        ("db", "v1", Critical, ["db/v1", ""]),
+        ("other", "v1", Passing, ["other/", ""]),
+        ("db", "v2", Passing, ["db/v2", "other/"]),
+        ("db", "v1", Passing, ["db/v1", "db/v2"]),
+    ] {
+        register_version(&mut state, service, version, status);
+        let upstream = db_upstream(&state);
+        let names = [upstream.active_target, upstream.backup_target].map(|target| {
+            target.map(|it| format!("{}/{}", it.service, it.subset)).unwrap_or_default()
+        });
+        assert_eq!(names, expected);
+    }
+}
+
+#[test]
 fn unusable_resolver_gives_a_reason() {
     let mut state = state_with_ca();
     register_version(&mut state, "db", "v1", Passing);

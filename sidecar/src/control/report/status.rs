@@ -1,0 +1,219 @@
+//! The sidecar's status: its version, certificate expiry and recent failures.
+
+use std::{
+    collections::VecDeque,
+    convert::Infallible,
+    future::pending,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use lictor_api::{
+    mesh::{MAX_REPORTED_FAILURES, MAX_REPORTED_TEXT_BYTES, REPORT_PERIOD, v1},
+    names::prefix,
+    traffic::v1::Reporter,
+};
+use lictor_runtime::{Backoff, backoff::extended};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::client::ReportClient;
+use crate::{
+    access_log::failures::Failure,
+    control::{servers, state::State},
+    outcome::Side,
+    tls::certs::Identity,
+};
+
+/// Minimum time between two reports that are triggered by connection failures.
+const MIN_FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// First delay before a failed `Mesh.Report` is retried. Jitter shortens the delay by up to half.
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(20);
+
+/// Builds the status, and decides when it is due again.
+pub(super) struct StatusTracker {
+    identities: watch::Receiver<Option<Arc<Identity>>>,
+    failures: watch::Receiver<VecDeque<Failure>>,
+    replaced: CancellationToken,
+    /// The certificate expiry in the latest status.
+    reported_expiry: Option<SystemTime>,
+    has_new_failure: bool,
+    /// The earliest time at which a connection failure may trigger a report.
+    next_failure_report: Instant,
+    next_periodic_report: Instant,
+}
+
+impl StatusTracker {
+    pub(super) fn new(state: &State) -> Self {
+        Self {
+            identities: state.certs.current().subscribe(),
+            failures: state.failures.subscribe(),
+            replaced: state.replaced.clone(),
+            reported_expiry: None,
+            has_new_failure: false,
+            next_failure_report: Instant::now(),
+            next_periodic_report: Instant::now(),
+        }
+    }
+
+    /// Only a registered proxy has a status. After a hot restart, the old process must not overwrite
+    /// the status of the new one.
+    pub(super) fn is_enabled(&self, reporter: &Reporter) -> bool {
+        !reporter.proxy_id.is_empty() && !self.replaced.is_cancelled()
+    }
+
+    /// Returns the current status, and treats it as reported. Returns `None` if the sidecar has no
+    /// certificate yet, or if the status is not enabled.
+    pub(super) fn take(&mut self, reporter: &Reporter) -> Option<v1::SidecarStatus> {
+        self.reported_expiry = certificate_expiry(self.identities.borrow_and_update().as_deref());
+        let failures = newest_failures(&self.failures.borrow_and_update(), &reporter.service);
+        self.has_new_failure = false;
+        self.next_periodic_report = Instant::now() + extended(REPORT_PERIOD);
+        let expiry = self.reported_expiry?.duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.is_enabled(reporter).then(|| v1::SidecarStatus {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            certificate_expires_at: i64::try_from(expiry.as_secs()).unwrap_or(i64::MAX),
+            failures,
+        })
+    }
+
+    /// Waits for a certificate renewal, a new connection failure or the end of the report period.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(super) async fn wait_until_due(&mut self) {
+        let period_end = self.next_periodic_report;
+        let Self {
+            identities,
+            failures,
+            reported_expiry,
+            has_new_failure,
+            next_failure_report,
+            ..
+        } = self;
+        let renewed = async {
+            let is_renewed = |now: &Option<Arc<Identity>>| {
+                certificate_expiry(now.as_deref()) != *reported_expiry
+            };
+            drop(identities.wait_for(is_renewed).await);
+        };
+        let failed = async {
+            if !*has_new_failure && failures.changed().await.is_err() {
+                pending::<()>().await;
+            }
+            *has_new_failure = true;
+            sleep_until(*next_failure_report).await;
+            *next_failure_report = Instant::now() + MIN_FAILURE_REPORT_INTERVAL;
+        };
+        tokio::select! {
+            () = renewed => {}
+            () = failed => {}
+            () = sleep_until(period_end) => {}
+        }
+    }
+
+    /// Sends the status through `Mesh.Report`, now and whenever it is due.
+    pub(super) async fn send_unary_reports(&mut self, client: &ReportClient<'_>) -> Infallible {
+        let mut backoff = Backoff::new(FIRST_RETRY_DELAY, REPORT_PERIOD);
+        while self.is_enabled(&client.reporter) {
+            if let Some(status) = self.take(&client.reporter)
+                && let Err(error) = Box::pin(client.send_status(status)).await
+            {
+                tracing::debug!(code = ?error.code(), error = error.message(),
+                    "failed to report the sidecar's status");
+                // An early retry cannot help after a rejection.
+                let is_final = servers::is_final(error.code());
+                sleep(if is_final { extended(REPORT_PERIOD) } else { backoff.next_pause() }).await;
+                continue;
+            }
+            backoff.reset_delay();
+            self.wait_until_due().await;
+        }
+        pending().await
+    }
+}
+
+fn certificate_expiry(identity: Option<&Identity>) -> Option<SystemTime> {
+    identity.map(|identity| identity.leaf().not_after)
+}
+
+/// Returns the failures to report for the proxy of `service`, newest first.
+///
+/// The proxies of an application with several services share one list of failures. Each proxy
+/// reports all outbound failures, but only its own inbound failures.
+fn newest_failures(failures: &VecDeque<Failure>, service: &str) -> Vec<v1::ConnectionFailure> {
+    let truncate = |text: &str| prefix(text, MAX_REPORTED_TEXT_BYTES).to_owned();
+    failures
+        .iter()
+        .rev()
+        .filter(|failure| failure.side == Side::Outbound || failure.service == service)
+        .take(MAX_REPORTED_FAILURES)
+        .map(|failure| v1::ConnectionFailure {
+            time: i64::try_from(failure.unix_seconds).unwrap_or(i64::MAX),
+            is_inbound: failure.side == Side::Inbound,
+            service: truncate(&failure.service),
+            identity: truncate(&failure.identity),
+            result: failure.class.as_str().to_owned(),
+            error: truncate(&failure.error),
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::outcome::{Class, Outcome};
+
+    fn record_outcome(state: &State, side: Side, service: &str, class: Class) {
+        state.failures.record_failure(side, service, None, None, &Outcome::new(class));
+    }
+
+    #[test]
+    fn reports_newest_failures_except_inbound_failures_of_other_services() {
+        let state = State::new(Vec::new(), false);
+        for number in 0..10 {
+            record_outcome(&state, Side::Outbound, &number.to_string(), Class::NoEndpoints);
+        }
+        record_outcome(&state, Side::Inbound, "web", Class::Denied);
+        record_outcome(&state, Side::Inbound, "web-admin", Class::Denied);
+        let failures = newest_failures(&state.failures.subscribe().borrow(), "web");
+        let services: Vec<&str> = failures.iter().map(|failure| &*failure.service).collect();
+        assert_eq!(services, ["web", "9", "8", "7", "6", "5", "4", "3"]);
+    }
+
+    #[test]
+    fn only_the_current_process_of_a_registered_proxy_has_a_status() {
+        let state = State::new(Vec::new(), false);
+        let tracker = StatusTracker::new(&state);
+        let registered = Reporter { proxy_id: "web-proxy".to_owned(), ..Reporter::default() };
+        assert!(tracker.is_enabled(&registered) && !tracker.is_enabled(&Reporter::default()));
+        state.replaced.cancel();
+        assert!(!tracker.is_enabled(&registered));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn first_failure_is_reported_at_once_and_later_failures_are_throttled() {
+        let state = State::new(Vec::new(), false);
+        let mut tracker = StatusTracker::new(&state);
+        for (class, expected_delay) in [
+            (Class::Denied, Duration::ZERO),
+            (Class::Denied, MIN_FAILURE_REPORT_INTERVAL),
+            (Class::Ok, REPORT_PERIOD),
+            (Class::Denied, Duration::ZERO),
+        ] {
+            drop(tracker.take(&Reporter::default()));
+            let start = Instant::now();
+            record_outcome(&state, Side::Inbound, "web", class);
+            // Other events on the stream cancel the wait.
+            while timeout(Duration::from_secs(3), tracker.wait_until_due()).await.is_err() {}
+            let longest = expected_delay.mul_f64(1.1) + Duration::from_millis(10);
+            let delay = start.elapsed();
+            assert!((expected_delay..longest).contains(&delay), "{class:?}: {delay:?}");
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Counts the calls between this proxy's service and its peers, for the traffic reports. A call is
+//! an HTTP request or a TCP connection. This module does no I/O.
+//!
+//! INVARIANT: a report holds the lock of the counters only to replace them with an empty table. It
+//! therefore never delays a request, and every report starts with room for new series.
+
+mod counts;
+mod labels;
+mod table;
+
+use std::{
+    collections::BTreeSet,
+    mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Instant,
+};
+
+use lictor_api::traffic::{MAX_SERIES_PER_REPORT, v1};
+use tokio::sync::Notify;
+
+pub(crate) use self::{
+    counts::{Call, FailureReason},
+    labels::Labels,
+    table::SeriesHint,
+};
+use self::{labels::SeriesKey, table::SeriesTable};
+use crate::outcome::Class;
+
+/// The unreported calls and the open TCP connections of one proxy.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    calls: Mutex<SeriesTable>,
+    first_call: Notify,
+    /// Each open connection holds a reference to its key. A report removes the unused keys.
+    open: Mutex<BTreeSet<Arc<SeriesKey>>>,
+}
+
+/// Counts a TCP connection as open until it is dropped.
+#[derive(Debug)]
+pub(crate) struct OpenConnection {
+    _key: Arc<SeriesKey>,
+}
+
+impl Traffic {
+    /// Counts a call, unless its peer is not a valid service name.
+    pub(crate) fn count_call(&self, labels: &Labels<&str>, hint: &SeriesHint, call: Call) {
+        let mut table = lock(&self.calls);
+        let is_first = table.is_empty();
+        let Some(counts) = table.find_or_insert(labels, hint) else { return };
+        counts.add(call);
+        drop(table);
+        if is_first {
+            self.first_call.notify_one();
+        }
+    }
+
+    /// Counts a TCP connection that was established ([`Class::Ok`]) or has failed. Any other result
+    /// means that the connection was abandoned, which is not a call.
+    pub(crate) fn count_connection(
+        &self,
+        labels: &Labels<&str>,
+        result: Class,
+    ) -> Option<OpenConnection> {
+        let failure = result.is_failure().then_some(FailureReason::Mesh(result));
+        if result != Class::Ok && failure.is_none() {
+            return None;
+        }
+        let call = Call { time: Instant::now(), failure, latency: None, is_unmatched: false };
+        self.count_call(labels, &SeriesHint::default(), call);
+        if failure.is_some() {
+            return None;
+        }
+        let mut key = labels.to_key()?;
+        let mut open = lock(&self.open);
+        if open.len() >= MAX_SERIES_PER_REPORT && !open.contains(&key) {
+            key = key.overflow();
+        }
+        let key = open.get(&key).cloned().unwrap_or_else(|| Arc::new(key));
+        open.insert(Arc::clone(&key));
+        Some(OpenConnection { _key: key })
+    }
+
+    pub(crate) fn has_calls(&self) -> bool {
+        !lock(&self.calls).is_empty()
+    }
+
+    /// Waits until there are unreported calls. Supports one waiter.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(crate) async fn wait_for_calls(&self) {
+        while !self.has_calls() {
+            self.first_call.notified().await;
+        }
+    }
+
+    pub(crate) fn has_open_connections(&self) -> bool {
+        lock(&self.open).iter().any(|key| Arc::strong_count(key) > 1)
+    }
+
+    /// Removes and returns the series that have calls. With `includes_open`, also returns those
+    /// that have only open connections.
+    pub(crate) fn take_series(&self, includes_open: bool, now: Instant) -> Vec<v1::Series> {
+        let mut table = mem::take(&mut *lock(&self.calls));
+        for (connections, key) in self.open_connections() {
+            if includes_open || table.contains(&key) {
+                table.add_open_connections(SeriesKey::clone(&key), connections);
+            }
+        }
+        table.into_messages(now)
+    }
+
+    fn open_connections(&self) -> Vec<(usize, Arc<SeriesKey>)> {
+        let mut open = lock(&self.open);
+        open.retain(|key| Arc::strong_count(key) > 1);
+        open.iter().map(|key| (Arc::strong_count(key) - 1, Arc::clone(key))).collect()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,73 @@
+//! The labels that identify a series of calls.
+
+use lictor_api::{names::prefix, spiffe::is_service_name, traffic::v1};
+
+/// Maximum length of a subset or route name. Service names have the same limit, so a full report
+/// stays below the maximum message size.
+const MAX_NAME_BYTES: usize = 128;
+
+/// The identifying fields of a [`v1::Series`]. The data path borrows the strings.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Labels<S> {
+    is_inbound: bool,
+    is_http: bool,
+    peer: S,
+    upstream: S,
+    subset: S,
+    route: S,
+}
+
+/// Owned labels, with service names in lower case.
+pub(super) type SeriesKey = Labels<String>;
+
+impl<'a> Labels<&'a str> {
+    /// Returns the labels of a TCP connection from the service `caller`.
+    pub(crate) fn inbound(caller: &'a str) -> Self {
+        Self { is_inbound: true, peer: caller, ..Self::default() }
+    }
+
+    /// Returns the labels of a TCP connection to the upstream `dialed` that went to `peer`.
+    pub(crate) fn outbound(dialed: &'a str, peer: &'a str, subset: &'a str) -> Self {
+        // The name of a prepared query is not a service name.
+        let is_redirected = !dialed.eq_ignore_ascii_case(peer) && is_service_name(dialed);
+        let upstream = if is_redirected { dialed } else { "" };
+        Self { peer, upstream, subset, ..Self::default() }
+    }
+
+    /// Returns these labels for an HTTP request. `route` is empty if the request has no route.
+    pub(crate) fn with_http_route(self, route: &'a str) -> Self {
+        Self { is_http: true, route, ..self }
+    }
+
+    pub(super) fn matches(&self, key: &SeriesKey) -> bool {
+        (self.is_inbound, self.is_http) == (key.is_inbound, key.is_http)
+            && self.peer.eq_ignore_ascii_case(&key.peer)
+            && self.upstream.eq_ignore_ascii_case(&key.upstream)
+            && self.subset == key.subset.as_str()
+            && self.route == key.route.as_str()
+    }
+
+    /// Returns `None` if the peer is not a valid service name, which the leader would reject.
+    pub(super) fn to_key(&self) -> Option<SeriesKey> {
+        is_service_name(self.peer).then(|| SeriesKey {
+            is_inbound: self.is_inbound,
+            is_http: self.is_http,
+            peer: self.peer.to_ascii_lowercase(),
+            upstream: self.upstream.to_ascii_lowercase(),
+            subset: prefix(self.subset, MAX_NAME_BYTES).to_owned(),
+            route: prefix(self.route, MAX_NAME_BYTES).to_owned(),
+        })
+    }
+}
+
+impl Labels<String> {
+    /// Returns the key that replaces this one beyond the limit on series.
+    pub(super) fn overflow(&self) -> Self {
+        Self { is_inbound: self.is_inbound, is_http: self.is_http, ..Self::default() }
+    }
+
+    pub(super) fn into_message(self, counts: v1::Series) -> v1::Series {
+        let Self { is_inbound, is_http, peer, upstream, subset, route } = self;
+        v1::Series { is_inbound, is_http, peer, upstream, subset, route, ..counts }
+    }
+}
