@@ -4,6 +4,8 @@
 //! [`lictor_copy::StalledConnectionGuard`]).
 
 use std::{
+    error::Error as _,
+    io,
     pin::Pin,
     task::{Context, Poll, ready},
     time::Instant,
@@ -34,6 +36,8 @@ pub(crate) struct BodyFailure {
     pub(crate) text: String,
     /// The error code, if the peer has reset an HTTP/2 stream.
     pub(crate) reset: Option<Reason>,
+    /// Whether the peer has canceled or disconnected, as opposed to sending a malformed body.
+    pub(crate) is_abandoned: bool,
 }
 
 pub(crate) type NextFrame = Option<Result<Frame<Bytes>, BodyFailure>>;
@@ -77,15 +81,26 @@ impl IncomingBody {
             Self::Ended => return Poll::Ready(None),
             Self::Failed => {
                 let text = "the body broke off".to_owned();
-                return Poll::Ready(Some(Err(BodyFailure { text, reset: None })));
+                return Poll::Ready(Some(Err(BodyFailure {
+                    text,
+                    reset: None,
+                    is_abandoned: false,
+                })));
             }
             Self::Http1(body) => {
-                let failure = |error| BodyFailure { text: chain(&error), reset: None };
+                let failure = |error: hyper::Error| BodyFailure {
+                    text: chain(&error),
+                    reset: None,
+                    is_abandoned: is_disconnect(&error),
+                };
                 (ready!(Pin::new(&mut *body).poll_frame(cx).map_err(failure)), body.is_end_stream())
             }
             Self::Http2(body) => {
-                let failure =
-                    |error| BodyFailure { text: chain(&error), reset: peer_reset(&error) };
+                let failure = |error: h2::Error| BodyFailure {
+                    text: chain(&error),
+                    reset: peer_reset(&error),
+                    is_abandoned: error.is_remote() || error.is_io(),
+                };
                 (ready!(body.poll_frame(cx).map_err(failure)), body.is_end_stream())
             }
         };
@@ -113,6 +128,12 @@ impl IncomingBody {
             Self::Ended | Self::Failed => 0,
         }
     }
+}
+
+fn is_disconnect(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    let kind = cause.map(io::Error::kind);
+    matches!(kind, Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset))
 }
 
 /// Returns the error code if the peer has reset the stream.

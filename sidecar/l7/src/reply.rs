@@ -8,7 +8,7 @@ use lictor_sidecar_base::outcome::{Class, Outcome, Side};
 
 fn status_for(class: Class) -> StatusCode {
     match class {
-        Class::BadRequest => StatusCode::BAD_REQUEST,
+        Class::BadRequest | Class::Reset => StatusCode::BAD_REQUEST,
         Class::Denied | Class::JwtRefused | Class::ExternalDenied | Class::Unsupported => {
             StatusCode::FORBIDDEN
         }

@@ -244,7 +244,10 @@ impl Upload {
         if let Some(trailers) = frame.as_mut().and_then(|it| it.as_mut().ok()?.trailers_mut()) {
             remove_reserved_trailers(trailers);
         }
-        Poll::Ready(frame).map_err(|failure| Outcome::because(Class::BadRequest, failure.text))
+        Poll::Ready(frame).map_err(|failure| {
+            let class = if failure.is_abandoned { Class::Reset } else { Class::BadRequest };
+            Outcome::because(class, failure.text)
+        })
     }
 
     fn poll_prefix(

@@ -71,8 +71,6 @@ pub(crate) struct RequestRecord {
     is_complete: bool,
     /// The destination of an outbound request, after redirects and failover.
     peer: Option<Arc<ServiceSubset>>,
-    /// Whether the status is a 5xx. False for a sidecar's response to an aborted upload.
-    is_server_error: bool,
     is_unmatched: bool,
 }
 
@@ -100,7 +98,6 @@ impl RequestRecord {
             reported_failure: None,
             is_complete: false,
             peer: None,
-            is_server_error: false,
             is_unmatched: false,
         }
     }
@@ -131,8 +128,6 @@ impl RequestRecord {
     pub(crate) fn set_response(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.status = Some(status);
         self.grpc_status = parse_grpc_status(headers);
-        self.is_server_error = status.as_u16() >= 500
-            && headers.get(&REASON).is_none_or(|reason| reason != Class::Reset.as_str());
         // An inbound response comes from the application, and not from a sidecar.
         if self.source.side == Side::Outbound {
             self.reported_failure = headers.get(&REASON).and_then(|reason| {
@@ -168,13 +163,13 @@ impl RequestRecord {
     }
 
     /// Returns why the request counts as an error. A client that goes away is no error, although
-    /// the sidecar may then generate an error status.
+    /// the sidecar may then generate a gRPC error status.
     fn failure_reason(&self, result: Class) -> Option<FailureReason> {
         if result.is_failure() {
             return Some(FailureReason::Mesh(result));
         }
-        if self.is_server_error {
-            return self.status.map(|status| FailureReason::HttpStatus(status.as_u16()));
+        if let Some(status) = self.status.filter(|status| status.as_u16() >= 500) {
+            return Some(FailureReason::HttpStatus(status.as_u16()));
         }
         let is_error = |status: &u8| result == Class::Ok && GRPC_SERVER_ERRORS.contains(status);
         self.grpc_status.filter(is_error).map(FailureReason::GrpcStatus)

@@ -10,7 +10,11 @@ use lictor_api::{
     mesh::v1::{self, text_match::Comparison},
     traffic::MAX_SERIES_PER_REPORT,
 };
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{
+    io::AsyncWriteExt as _,
+    net::{TcpListener, TcpStream},
+    time::timeout,
+};
 
 use crate::support::{
     HOUR, HttpApplication, Server, SidecarPair, TEST_TIMEOUT, client_config, eventually, request,
@@ -156,6 +160,20 @@ async fn requests_count_once_for_their_final_destination() {
         statuses.any(|status| status.is_some_and(|it| !it.failures.is_empty()))
     })
     .await;
+}
+
+#[tokio::test]
+async fn abandoned_upload_is_no_error() {
+    let app = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let pair = SidecarPair::start_with_app("web", "uploads", app.local_addr().unwrap()).await;
+    let mesh = &pair.server.mesh;
+    mesh.update_sidecar_config("web", |config| set_routes(config, vec![route("1", "/", "")]));
+    register(&pair.server, "web", "web-proxy").await;
+    let mut client = pair.connect().await;
+    client.write_all(b"PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\npart").await.unwrap();
+    let _forwarded = timeout(TEST_TIMEOUT, app.accept()).await.unwrap().unwrap();
+    drop(client);
+    mesh.reports.expect_totals("web", &["http to uploads route=1: calls=1"]).await;
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use crate::control::state::State;
 const OPEN_CONNECTIONS_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Schedule {
-    /// The first tick. It is random, so that sidecars that start together report at different times.
+    /// Random, so that sidecars that start together report at different times.
     first_tick: Instant,
     open_connections_due: Instant,
 }

@@ -59,8 +59,8 @@ impl StatusTracker {
         }
     }
 
-    /// Only a registered proxy has a status. After a hot restart, the old process must not overwrite
-    /// the status of the new one.
+    /// Only a registered proxy has a status. After a hot restart, the old process must not
+    /// overwrite the status of the new one.
     pub(super) fn is_enabled(&self, reporter: &Reporter) -> bool {
         !reporter.proxy_id.is_empty() && !self.replaced.is_cancelled()
     }

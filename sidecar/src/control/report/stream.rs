@@ -1,7 +1,7 @@
 //! Sends the sequence of reports.
 //!
-//! INVARIANT: at most one report is unacknowledged. It is repeated with the same sequence number and
-//! counts on the next stream, so the leader counts each call once.
+//! INVARIANT: at most one report is unacknowledged. It is repeated with the same sequence number
+//! and counts on the next stream, so the leader counts each call once.
 
 use std::{convert::Infallible, mem, time::Duration};
 

@@ -79,7 +79,6 @@ fn traffic_counters_treat_only_server_and_mesh_failures_as_errors() {
         (200, none.clone(), Class::UpstreamReset, "upstream_reset"),
         (200, none.clone(), Class::Reset, ""),
         (500, none.clone(), Class::Reset, "http_500"),
-        (503, from_sidecar("reset"), Class::Reset, ""),
         (200, grpc("14"), Class::Reset, ""),
     ] {
         let mut record = RequestRecord::begin(&source, &mut request_head());
