@@ -6,7 +6,8 @@
 //! matches each key against the struct's field names, so structs need no aliases. [`from_document`]
 //! adds the rules for configuration files.
 //!
-//! `#[serde(flatten)]` is not supported, because it hides a struct's field names.
+//! `#[serde(flatten)]` hides a struct's field names, so its keys must match exactly. Only responses
+//! may use it.
 //!
 //! COMPAT: Go's `encoding/json`, and Consul's key translation.
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use http::StatusCode;
 use lictor_api::{client::Answer, types::traffic::Coverage};
 use serde::de::DeserializeOwned;
@@ -17,8 +17,7 @@ pub(crate) fn decode_response<T: DeserializeOwned>(response: Answer) -> anyhow::
         "the agent or its servers do not record traffic (status 404). Upgrade the servers, the \
          agents and the sidecars."
     );
-    // `Answer::json` does not support the flattened totals of a `TrafficRow`.
-    serde_json::from_slice(&response.success()?.body).context("failed to decode the response")
+    Ok(response.success()?.json()?)
 }
 
 /// Names the proxies that do not report, or their services if there are many.

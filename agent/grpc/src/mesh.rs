@@ -308,7 +308,11 @@ impl Watch {
         {
             inbound.agent_address = Some(self.target.node_address(state));
         }
-        self.encoder.encode(compiled, state.index).map(Ok)
+        let mut response = self.encoder.encode(compiled, state.index)?;
+        if let Some(proxy) = &mut response.proxy {
+            proxy.accepts_traffic_reports = true;
+        }
+        Some(Ok(response))
     }
 }
 

@@ -14,6 +14,7 @@ mod stream;
 use std::{
     convert::Infallible,
     future::pending,
+    mem,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -50,14 +51,24 @@ pub(crate) async fn run(
 ) -> Infallible {
     let (mut connections, mut snapshots) = (connection.subscribe(), state.snapshot.subscribe());
     let (mut sender, sequence_id) = (ReportSender::new(state), rand::random::<u64>());
+    let mut has_old_calls = false;
     loop {
         let channel = connections.borrow_and_update().clone();
         let reporter = describe_reporter(&snapshots.borrow_and_update(), sequence_id);
         let reporting = async {
-            let (Some(channel), Some(reporter)) = (channel, reporter.clone()) else {
+            let (Some(channel), Some((reporter, accepts_traffic))) = (channel, reporter.clone()) else {
                 return pending::<Infallible>().await;
             };
             let client = ReportClient { channel, credential: &config.credential, reporter };
+            if !accepts_traffic {
+                // COMPAT: an older agent accepts only the status, through `Mesh.Report`.
+                has_old_calls = true;
+                return Box::pin(sender.status.send_unary_reports(&client)).await;
+            }
+            if mem::take(&mut has_old_calls) {
+                // After an upgrade, the calls of many days would otherwise count as recent.
+                drop(state.traffic.take_series(false, Instant::now()));
+            }
             Box::pin(report_with_retries(&mut sender, &client, state)).await
         };
         let renamed = async {
@@ -97,11 +108,13 @@ pub(crate) async fn flush(state: &State) {
     }
 }
 
-/// Returns `None` before the first configuration, and for a pod without an identity.
-fn describe_reporter(snapshot: &Snapshot, sequence_id: u64) -> Option<Reporter> {
+/// Returns the reporter, and whether its agent accepts traffic reports. Returns `None` before the
+/// first configuration, and for a pod without an identity.
+fn describe_reporter(snapshot: &Snapshot, sequence_id: u64) -> Option<(Reporter, bool)> {
     let proxy = snapshot.proxy.as_ref().filter(|proxy| !proxy.has_no_identity)?;
     let (proxy_id, service) = (proxy.proxy_id.clone(), proxy.service.clone());
-    Some(Reporter { proxy_id, service, node: String::new(), sequence_id })
+    let reporter = Reporter { proxy_id, service, node: String::new(), sequence_id };
+    Some((reporter, proxy.accepts_traffic_reports))
 }
 
 async fn report_with_retries(
@@ -117,12 +130,6 @@ async fn report_with_retries(
         tracing::debug!(code = ?status.code(), error = status.message(),
             "the report stream failed");
         match status.code() {
-            // COMPAT: an older agent accepts only the status, through `Mesh.Report`.
-            Code::Unimplemented => {
-                // After an upgrade, the calls of many days would otherwise count as recent.
-                drop(state.traffic.take_series(false, Instant::now()));
-                let _ = timeout(REPORT_PERIOD, sender.status.send_unary_reports(client)).await;
-            }
             code if servers::is_final(code) => {
                 // A rejected report would block all later ones.
                 if code == Code::InvalidArgument {

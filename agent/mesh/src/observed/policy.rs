@@ -90,11 +90,10 @@ impl Rules {
     /// Judges the undenied calls of `pair`, if these rules have permissions and use the default.
     pub(super) fn unmatched_requests(&self, pair: &ObservedPair<'_>) -> Unmatched {
         match (pair.has_unmatched, pair.is_from_destination, self.has_allow_permission()) {
-            (true, _, _) | (false, false, false) => Unmatched::Seen,
+            // Without an allow permission, only the default policy can allow a call.
+            (true, _, _) | (false, _, false) => Unmatched::Seen,
             (false, true, true) => Unmatched::Absent,
-            // With a report and only deny permissions, the undenied calls either did not arrive or
-            // are older than the permissions.
-            (false, true, false) | (false, false, true) => Unmatched::Unknown,
+            (false, false, true) => Unmatched::Unknown,
         }
     }
 

@@ -254,7 +254,11 @@ impl mesh_server::Mesh for Mesh {
         };
         let name = self.catalog_name(&name);
         let changes = WatchStream::new(self.config_channel(&name).subscribe());
-        Ok(Response::new(Box::pin(changes.map(Ok))))
+        let accepts_traffic_reports = !self.reports.is_unimplemented.load(Ordering::SeqCst);
+        Ok(Response::new(Box::pin(changes.map(move |mut config| {
+            config.proxy = config.proxy.map(|proxy| v1::Proxy { accepts_traffic_reports, ..proxy });
+            Ok(config)
+        }))))
     }
 
     async fn report(

@@ -20,7 +20,7 @@ use super::{TEST_TIMEOUT, eventually};
 
 #[derive(Default)]
 pub(crate) struct Reports {
-    /// Whether the service responds like an agent that lacks it.
+    /// Whether the control plane acts like an agent without this service.
     pub(crate) is_unimplemented: AtomicBool,
     pub(crate) omits_acknowledgments: Arc<AtomicBool>,
     received: Arc<Mutex<Vec<Received>>>,
@@ -103,9 +103,7 @@ impl traffic_server::Traffic for Reports {
         &self,
         request: Request<Streaming<TrafficReport>>,
     ) -> Result<Response<Self::ReportStream>, Status> {
-        if self.is_unimplemented.load(SeqCst) {
-            return Err(Status::unimplemented("unknown service"));
-        }
+        assert!(!self.is_unimplemented.load(SeqCst), "an older agent would never respond");
         let reporter = Reporter::read_from(request.metadata())?;
         let client = request.remote_addr().unwrap();
         let (received, omits) =
