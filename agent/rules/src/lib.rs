@@ -26,6 +26,7 @@ mod prefix_index;
 mod reading;
 mod retry;
 mod rewrite;
+mod shadowing;
 mod text;
 
 pub use self::{
@@ -43,5 +44,6 @@ pub use self::{
     permissions::{AmbiguousRequest, Permissions, Verdict},
     retry::{RetryConditions, RetryFailure},
     rewrite::PrefixRewrite,
+    shadowing::shadowing_route,
     text::TextMatcher,
 };

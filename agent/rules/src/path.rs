@@ -179,7 +179,8 @@ fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')
 }
 
-fn plain_length(text: &[u8]) -> usize {
+/// Returns the length of the start of `text` that has only one spelling.
+pub(crate) fn plain_length(text: &[u8]) -> usize {
     let is_single_slash = |at: usize| text[at] == b'/' && !text[..at].ends_with(b"/");
     (0..text.len()).find(|at| !is_plain(text[*at]) && !is_single_slash(*at)).unwrap_or(text.len())
 }
