@@ -1,4 +1,4 @@
-//! Tests that `lictor config write` reports the fields that it removes.
+//! Tests that `lictor config write` reports removed fields and likely mistakes.
 
 use std::fs;
 
@@ -27,6 +27,21 @@ fn lists_a_limited_number_of_removed_fields_without_values() {
     assert!(stderr.starts_with(start), "{stderr}");
     assert!(stderr.ends_with("  Meta.key30\n  and 4 more\n"), "{stderr}");
     assert!(!stderr.contains("HUSH"), "{stderr}");
+}
+
+#[test]
+fn likely_mistake_is_written_with_a_warning() {
+    let agent = Agent::dev(json!({}));
+    let defaults = json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"});
+    agent.put("/v1/config", &defaults.to_string());
+    let permissions = json!([{"Action": "deny", "HTTP": {"PathPrefix": "/admin/*"}}]);
+    let entry = json!({"Kind": "service-intentions", "Name": "api",
+        "Sources": [{"Name": "web", "Permissions": permissions}]});
+    let file = agent.dir().join("entry.json");
+    fs::write(&file, entry.to_string()).unwrap();
+    let output = agent.cli(&["config", "write", file.to_str().unwrap()]);
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success() && stderr.contains(r#"leaves "/admin/x" open"#), "{stderr}");
 }
 
 #[test]

@@ -28,6 +28,23 @@ fn assert_plain_error_message(request: &str, printed: &str) {
 }
 
 #[test]
+fn connect_proxy_suggests_the_service_id_and_the_flag() {
+    let agent = Agent::dev(json!({}));
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80}"#);
+    agent.put("/v1/agent/service/register", r#"{"Name": "api", "ID": "api-1", "Port": 81}"#);
+    for (flag, value, expected) in [
+        ("-sidecar-for", "wbe", r#"did you mean "web"?"#),
+        ("-sidecar-for", "api", r#"did you mean "api-1"?"#),
+        ("-sidecar-for", "web", "Add connect { sidecar_service {} }"),
+        ("-sidecar-for", "batch", "Register the service"),
+        ("-metrics", "127.0.0.1:0", "did you mean -metrics-bind?"),
+    ] {
+        let output = agent.cli(&["connect", "proxy", flag, value]);
+        assert!(!output.status.success() && text(&output).contains(expected), "{}", text(&output));
+    }
+}
+
+#[test]
 fn errors_contain_no_library_jargon() {
     let agent = Agent::dev(json!({}));
     let (port, none) = (agent.dir().join("port.json"), agent.dir().join("none"));

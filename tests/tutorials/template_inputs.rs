@@ -119,6 +119,7 @@ fn once_names_the_absent_key() {
     let agent = Agent::dev(json!({}));
     let mut renderer = render(&agent, "{{key `late`}}", &["-once"]);
     renderer.wait_for_log("late (absent or empty)");
+    renderer.wait_for_log("write the key with 'lictor kv put'");
     agent.put("/v1/kv/late", "here");
     assert!(renderer.process.wait(LIMIT).success());
     assert_eq!(renderer.output(), "here");

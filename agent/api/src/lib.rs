@@ -30,6 +30,7 @@ pub mod query;
 pub mod resolve;
 mod secret;
 pub mod server;
+pub mod similar;
 pub mod spiffe;
 pub mod text_file;
 #[cfg(feature = "tls")]

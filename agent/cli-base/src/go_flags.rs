@@ -24,17 +24,24 @@ use clap::{
     Arg, ArgMatches, Args, Command,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use lictor_api::error::refusal;
+use lictor_api::{error::refusal, similar::most_similar};
 
 use super::output;
+
+/// Maximum number of flags that are suggested for an unknown one.
+const MAX_SUGGESTIONS: usize = 3;
 
 /// A failure to parse a command's flags. Messages match Go's `flag` package where it has an
 /// equivalent.
 #[derive(Debug, thiserror::Error)]
 pub enum FlagError {
     /// An undefined flag.
-    #[error("flag provided but not defined: -{0}")]
-    Unknown(String),
+    #[error("flag provided but not defined: -{name}{suggestion}")]
+    Unknown {
+        name: String,
+        /// A message suffix that names similar flags. Empty if there are none.
+        suggestion: String,
+    },
     /// A flag that needs a value is the last argument.
     #[error("flag needs an argument: -{0}")]
     MissingValue(String),
@@ -215,7 +222,7 @@ fn rewrite_for_clap(command: &Command, words: &[String]) -> Result<Vec<String>, 
         let arg = command
             .get_arguments()
             .find(|arg| arg.get_long() == Some(name))
-            .ok_or_else(|| FlagError::Unknown(name.to_owned()))?;
+            .ok_or_else(|| unknown_flag(command, name))?;
         let value = if is_boolean(arg) {
             parse_boolean_flag(name, value.as_deref().unwrap_or("true"))?.to_string()
         } else {
@@ -230,6 +237,24 @@ fn rewrite_for_clap(command: &Command, words: &[String]) -> Result<Vec<String>, 
         normalized.extend(words.cloned());
     }
     Ok(normalized)
+}
+
+/// Suggests the flag that `name` misspells, and the flags that it abbreviates or extends.
+fn unknown_flag(command: &Command, name: &str) -> FlagError {
+    let visible = command.get_arguments().filter(|arg| !arg.is_hide_set());
+    let known: Vec<&str> = visible.filter_map(Arg::get_long).collect();
+    let similar = most_similar(name, known.iter().copied());
+    let is_related = |flag: &&str| {
+        flag.starts_with(name) || flag.ends_with(&format!("-{name}")) || name.starts_with(*flag)
+    };
+    let related = known.iter().copied().filter(is_related).filter(|flag| Some(*flag) != similar);
+    let meant: Vec<&str> = similar.into_iter().chain(related).take(MAX_SUGGESTIONS).collect();
+    let suggestion = if meant.is_empty() || name.is_empty() {
+        String::new()
+    } else {
+        format!("; did you mean -{}?", meant.join(" or -"))
+    };
+    FlagError::Unknown { name: name.to_owned(), suggestion }
 }
 
 fn is_boolean(arg: &Arg) -> bool {
@@ -342,6 +367,21 @@ mod tests {
     fn unknown_flag_and_missing_value_errors_match_go() {
         assert_eq!(error_message(&["-nope"]), "flag provided but not defined: -nope");
         assert_eq!(error_message(&["-expect"]), "flag needs an argument: -expect");
+    }
+
+    #[test]
+    fn unknown_flag_suggests_similar_flags() {
+        for (given, meant) in [
+            ("-config", "-config-dir"),
+            ("-dir", "-config-dir"),
+            ("-config-directory", "-config-dir"),
+            ("-config_dir", "-config-dir"),
+            ("-sevrer", "-server"),
+            ("-s", "-server or -shell"),
+        ] {
+            let text = format!("flag provided but not defined: {given}; did you mean {meant}?");
+            assert_eq!(error_message(&[given]), text);
+        }
     }
 
     #[test]

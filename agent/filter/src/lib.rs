@@ -25,7 +25,7 @@ use lictor_api::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use evaluate::CompiledExpression;
-use parse::Expression;
+use parse::{Expression, Operator};
 use shape::Shape;
 
 /// Total memory limit for the regular expressions of one filter, which are compiled for each
@@ -43,6 +43,36 @@ const MAX_INLINE_EXPRESSION_BYTES: usize = 256;
 /// Such a filter must run in a thread pool instead of on the async runtime.
 pub fn is_costly(text: &str) -> bool {
     text.len() > MAX_INLINE_EXPRESSION_BYTES || text.contains("matches")
+}
+
+/// A value that a filter looks for with `==`, `in` or `contains`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Comparison {
+    /// The names in the selector, such as `Service`, `Meta` and `version`.
+    pub path: Vec<String>,
+    pub value: String,
+}
+
+/// Returns the comparisons of a filter that are not negated, to explain an empty result. An invalid
+/// filter has none.
+pub fn wanted_values(text: &str) -> Vec<Comparison> {
+    let mut pending = Vec::from_iter(Expression::parse(text).ok());
+    let mut comparisons = Vec::new();
+    while let Some(expression) = pending.pop() {
+        match expression {
+            Expression::All(parts) | Expression::Any(parts) => {
+                pending.extend(parts.into_iter().rev());
+            }
+            Expression::Match {
+                selector,
+                operator: Operator::Equal | Operator::In,
+                negated: false,
+                value,
+            } => comparisons.push(Comparison { path: selector.path, value }),
+            Expression::Match { .. } | Expression::Not(_) => {}
+        }
+    }
+    comparisons
 }
 
 /// Error returned when parsing or type-checking a filter.

@@ -13,10 +13,14 @@ use std::sync::Arc;
 use lictor_api::{
     NodeName,
     mesh::v1::watch_request::Subject as Requested,
+    similar::most_similar,
     types::catalog::{NodeService, ServiceKind},
 };
 use lictor_auth::kubernetes::{Identity, Pod};
-use lictor_core::state::{State, Topic, WatchSet, catalog::fold};
+use lictor_core::{
+    acl::{Access, Caller},
+    state::{State, Topic, WatchSet, catalog::fold},
+};
 use lictor_mesh::proxy::Subject;
 use lictor_node::Agent;
 use lictor_server::ca::sign::check_service_name;
@@ -112,6 +116,8 @@ enum SubjectError {
     NotAProxy(String),
     #[error("No sidecar proxy registered for {0}")]
     NoSidecar(String),
+    #[error("No sidecar proxy registered for {id}; did you mean {meant:?}?")]
+    MisspelledService { id: String, meant: String },
     #[error(
         "More than one sidecar proxy registered for {id}. \
          Start proxy with -proxy-id and one of the following IDs: {proxies}"
@@ -126,7 +132,9 @@ impl From<SubjectError> for Status {
     fn from(error: SubjectError) -> Self {
         let code = match error {
             SubjectError::Missing => Code::InvalidArgument,
-            SubjectError::UnknownId(_) | SubjectError::NoSidecar(_) => Code::NotFound,
+            SubjectError::UnknownId(_)
+            | SubjectError::NoSidecar(_)
+            | SubjectError::MisspelledService { .. } => Code::NotFound,
             SubjectError::NotAProxy(_) | SubjectError::MultipleSidecars { .. } => {
                 Code::FailedPrecondition
             }
@@ -153,7 +161,7 @@ pub(super) async fn find(
         Requester::Pod { identity, pod } => {
             return find_pod(agent, identity, pod, &requested).await;
         }
-        Requester::Other(..) => match requested {
+        Requester::Other(_, caller) => match requested {
             Requested::Service(service) => {
                 check_service_name(&service)
                     .map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -163,7 +171,7 @@ pub(super) async fn find(
                 find_remote_proxy(agent, node, &id).await?
             }
             Requested::ProxyId(id) => find_proxy(agent, &id)?,
-            Requested::SidecarFor(id) => find_sidecar(agent, &id)?,
+            Requested::SidecarFor(id) => find_sidecar(agent, &id, Some(caller))?,
         },
     };
     identity::authorize(agent, requester, target.subject().service())?;
@@ -199,7 +207,7 @@ pub(super) fn local_proxy(
 ) -> Result<Option<String>, Status> {
     let target = match requested {
         Some(Requested::ProxyId(id)) => find_proxy(agent, id)?,
-        Some(Requested::SidecarFor(id)) => find_sidecar(agent, id)?,
+        Some(Requested::SidecarFor(id)) => find_sidecar(agent, id, None)?,
         Some(Requested::Service(_)) | None => return Ok(None),
     };
     match target {
@@ -230,7 +238,8 @@ fn find_proxy(agent: &Agent, id: &str) -> Result<Target, SubjectError> {
     Ok(local_proxy_target(agent, &found.service))
 }
 
-fn find_sidecar(agent: &Agent, id: &str) -> Result<Target, SubjectError> {
+/// `caller` is `None` on a client agent, which leaves authentication to the servers.
+fn find_sidecar(agent: &Agent, id: &str, caller: Option<&Caller>) -> Result<Target, SubjectError> {
     let table = agent.local.snapshot();
     let service = table.service(id).map(|local| &local.service.service);
     let sidecars: Vec<&NodeService> = table
@@ -241,13 +250,34 @@ fn find_sidecar(agent: &Agent, id: &str) -> Result<Target, SubjectError> {
         })
         .collect();
     match sidecars[..] {
-        [] => Err(SubjectError::NoSidecar(id.to_owned())),
+        [] => Err(match similar_service_id(agent, id, caller) {
+            Some(meant) => SubjectError::MisspelledService { id: id.to_owned(), meant },
+            None => SubjectError::NoSidecar(id.to_owned()),
+        }),
         [one] => Ok(local_proxy_target(agent, one)),
         _ => {
             let ids = sidecars.iter().map(|service| service.id.as_str()).collect::<Vec<_>>();
             Err(SubjectError::MultipleSidecars { id: id.to_owned(), proxies: ids.join(", ") })
         }
     }
+}
+
+/// Returns the ID of a readable local service that has the name `id`, or an ID similar to `id`.
+fn similar_service_id(agent: &Agent, id: &str, caller: Option<&Caller>) -> Option<String> {
+    let may_read = |service: &NodeService| match caller {
+        Some(caller) => caller.may(&Access::read_service(&service.service)),
+        None => !agent.acl.is_enabled(),
+    };
+    let table = agent.local.snapshot();
+    let services = table.services().map(|local| &local.service);
+    let readable: Vec<&NodeService> =
+        services.filter(|it| it.kind == ServiceKind::Typical && may_read(it)).collect();
+    if readable.iter().any(|it| it.id.as_str() == id) {
+        return None;
+    }
+    let by_name = readable.iter().find(|it| it.service.eq_ignore_ascii_case(id));
+    let similar = most_similar(id, readable.iter().map(|it| it.id.as_str()));
+    by_name.map(|it| it.id.as_str()).or(similar).map(str::to_owned)
 }
 
 /// Wraps a proxy from this agent's local service table in a `Target`, the value that tells a

@@ -332,6 +332,8 @@ async fn reports_unknown_and_ambiguous_sidecars() {
         (Code::NotFound, "No sidecar proxy registered for web")
     );
     agent.register_web();
+    let error = agent.watch(Subject::SidecarFor("wbe".to_owned())).await.unwrap_err();
+    assert_eq!(error.message(), "No sidecar proxy registered for wbe; did you mean \"web\"?");
     // A proxy of another service must not count as a sidecar of `web`. Otherwise write access to
     // any service could keep every sidecar from starting.
     agent.register(

@@ -11,6 +11,7 @@ mod config_entry;
 mod connect;
 mod coordinate;
 mod discovery_chain;
+mod empty_targets;
 mod event;
 mod health;
 mod keyring;
@@ -28,6 +29,7 @@ mod status;
 mod test_caller;
 mod txn;
 mod ui;
+mod write_warning;
 
 use crate::{Context, HttpError, Request, Response};
 

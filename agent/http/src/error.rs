@@ -28,7 +28,12 @@ use lictor_api::{
     duration::InvalidDuration,
     error::{NO_DATACENTER, NO_SERVERS, plain},
     limits::LimitExceeded,
-    types::{config_entry::InvalidEntry, kv::MAX_KEY_BYTES, session::MAX_TTL, txn::MAX_OPERATIONS},
+    types::{
+        config_entry::{InvalidEntry, kinds::valid_kinds},
+        kv::MAX_KEY_BYTES,
+        session::MAX_TTL,
+        txn::MAX_OPERATIONS,
+    },
     wire::DecodeError,
 };
 use lictor_auth::{kubernetes::KubernetesError, login::LoginError};
@@ -394,7 +399,9 @@ errors! {
     );
 
     /// The config entry kind is unknown.
-    UnknownKind(String) = BAD_REQUEST("invalid config entry kind: {0}");
+    UnknownKind(String) = BAD_REQUEST(
+        "invalid config entry kind: {0}; {valid}", valid = valid_kinds()
+    );
     /// The body is not a valid config entry.
     ConfigEntry(#[from] InvalidEntry) = INTERNAL_SERVER_ERROR(fmt = wrapped::fmt_config_entry_error);
     /// An intention is invalid. The message uses the field names of the legacy endpoints.

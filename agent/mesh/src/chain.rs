@@ -71,6 +71,7 @@ pub fn compile(
         allows_l7: overrides.protocol.is_empty() || is_http(&overrides.protocol),
         applied_overrides: ChainOverrides::default(),
         protocol: None,
+        first_service: service.to_owned(),
         is_tcp_in_consul: true,
         uses_l7: false,
         bytes: 0,
@@ -111,6 +112,11 @@ fn reject<T>(problem: String) -> Result<T, InvalidEntry> {
     Err(InvalidEntry::Rule(problem))
 }
 
+/// Returns the next step after an error about a TCP service that needs an HTTP protocol.
+fn http_advice(service: &str) -> String {
+    format!("set Protocol = \"http\" in a service-defaults entry named {service:?}")
+}
+
 /// Returns the name of a service's router or splitter node.
 fn node_name(service: &str) -> String {
     format!("{service}.{DEFAULT_TENANCY}.{DEFAULT_TENANCY}")
@@ -129,6 +135,8 @@ struct ChainCompiler<'a> {
     /// The protocol of the first service in the discovery chain. All other services in the chain
     /// must use the same protocol, except that HTTP-based protocols can be mixed.
     protocol: Option<String>,
+    /// The service that has set `protocol`.
+    first_service: String,
     /// Whether the chain has only resolvers so far, and [`is_tcp_in_consul`] holds for all of them.
     is_tcp_in_consul: bool,
     /// Whether the chain has a router or a splitter.
@@ -212,16 +220,21 @@ impl ChainCompiler<'_> {
     /// Checks that a service has a protocol that is compatible with the rest of the chain.
     fn check_protocol(&mut self, service: &str) -> Result<(), InvalidEntry> {
         let actual = protocol(self.entries, service);
+        if self.protocol.is_none() {
+            service.clone_into(&mut self.first_service);
+        }
         let expected = self.protocol.get_or_insert_with(|| actual.clone());
         // COMPAT: a resolver that is valid in Consul stays valid.
         self.is_tcp_in_consul &= !self.uses_l7 && is_tcp_in_consul(self.entries, service);
         if *expected == actual || is_http(expected) && is_http(&actual) || self.is_tcp_in_consul {
             return Ok(());
         }
+        let tcp_service = if is_http(&actual) { self.first_service.as_str() } else { service };
         reject(format!(
             "discovery chain {:?} uses inconsistent protocols; service {service:?} has {actual:?} \
-             which is not {expected:?}",
-            self.service
+             which is not {expected:?}; {}",
+            self.service,
+            http_advice(tcp_service)
         ))
     }
 
@@ -230,8 +243,9 @@ impl ChainCompiler<'_> {
         if self.uses_l7 && !is_http(&protocol) {
             return reject(format!(
                 "discovery chain {:?} uses a protocol {protocol:?} that does not permit advanced \
-                 routing or splitting behavior",
-                self.service
+                 routing or splitting behavior; {}",
+                self.service,
+                http_advice(&self.first_service)
             ));
         }
         if self.uses_l7 && expansion::expanded_size(&self.nodes, &start_node) > MAX_EXPANDED_BYTES {

@@ -8,8 +8,12 @@
 
 pub mod central;
 pub mod chain;
+pub mod empty_targets;
 pub mod explain;
+#[cfg(test)]
+mod fixtures;
 pub mod gateway;
+pub mod inspection;
 pub mod intention;
 pub mod locality;
 mod normalization;

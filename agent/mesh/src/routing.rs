@@ -52,6 +52,13 @@ pub fn compile_routes(entries: &ConfigEntries, chain: &CompiledChain) -> Option<
     Some(CompiledRoutes { routes })
 }
 
+/// Returns a route that stands for all connections to a TCP service, whose chain is one resolver.
+pub(crate) fn tcp_route(chain: &CompiledChain) -> v1::Route {
+    let cluster = chain.start_node.clone();
+    let split = v1::Split { cluster, weight: FULL_WEIGHT, ..v1::Split::default() };
+    v1::Route { name: DEFAULT_ROUTE.to_owned(), splits: vec![split], ..v1::Route::default() }
+}
+
 /// Returns the primary target of a resolver node, followed by its failover targets. A target in
 /// another datacenter or peer has no healthy instances.
 pub fn resolve_targets(

@@ -7,7 +7,12 @@
 //!    other entries, so it can run before authorization.
 //! 3. [`check_change`] checks that sidecars can use the entry, and checks the write or delete
 //!    against the other entries. It compiles regular expressions, so it runs after authorization.
+//!
+//! After a successful write, [`write_warning`] reports unapplied settings and likely mistakes.
 
+mod empty_subsets;
+mod misspelled_names;
+mod mistakes;
 mod restrictions;
 mod stored;
 mod warnings;
@@ -20,6 +25,7 @@ use lictor_core::{
 use lictor_validation::{check_sidecar_settings, check_source};
 
 pub use self::{
+    mistakes::write_warning,
     restrictions::{lost_proxy_restrictions, lost_restrictions, needs_current_sidecars},
     stored::{EntryFault, check_stored_entry, review_stored_entry},
     warnings::unapplied_settings,

@@ -3,6 +3,7 @@
 mod registration;
 
 use std::{
+    collections::BTreeMap,
     convert::Infallible,
     future::pending,
     net::{AddrParseError, IpAddr, SocketAddr},
@@ -13,6 +14,7 @@ use std::{
 use anyhow::{Context, bail};
 use lictor_api::{
     client::{self, Client, Token},
+    similar::most_similar,
     types::{agent::AgentService, catalog::ServiceKind},
     upstream::{self, Upstream},
 };
@@ -282,7 +284,7 @@ fn normalize_upstream(text: &str) -> String {
 /// # Errors
 /// Fails with Consul's message if there is no sidecar or more than one.
 pub(super) async fn find_sidecar_id(client: &Client, service: &str) -> anyhow::Result<String> {
-    let services: std::collections::BTreeMap<String, AgentService> = client
+    let services: BTreeMap<String, AgentService> = client
         .get_json("/v1/agent/services", &[])
         .await
         .context("Failed looking up sidecar proxy info")?;
@@ -295,13 +297,34 @@ pub(super) async fn find_sidecar_id(client: &Client, service: &str) -> anyhow::R
     match (sidecars.next(), sidecars.next()) {
         (Some(one), None) => Ok(one.id.to_string()),
         (None, _) => bail!(
-            "No sidecar proxy registered for {service}\n\n\
-             Add connect {{ sidecar_service {{}} }} to the service's definition on this agent. If the \
-             sidecar is already registered, your token cannot read it: pass the service's token \
-             using -token or CONSUL_HTTP_TOKEN."
+            "No sidecar proxy registered for {service}\n\n{}",
+            missing_sidecar_advice(&services, service)
         ),
         (Some(_), Some(_)) => bail!(
             "More than one sidecar proxy registered for {service}.\nStart proxy with -proxy-id and one of the IDs that 'lictor catalog services' shows."
+        ),
+    }
+}
+
+/// Returns the next step if the service `id` has no sidecar. `services` holds only the services
+/// that the token may read.
+fn missing_sidecar_advice(services: &BTreeMap<String, AgentService>, id: &str) -> String {
+    const TOKEN_ADVICE: &str = "pass the service's token using -token or CONSUL_HTTP_TOKEN";
+    if services.contains_key(id) {
+        return format!(
+            "Add connect {{ sidecar_service {{}} }} to the service's definition on this agent. If \
+             the sidecar is already registered, your token cannot read it: {TOKEN_ADVICE}."
+        );
+    }
+    let applications = services.iter().filter(|(_, it)| it.kind == ServiceKind::Typical);
+    let by_name = applications.clone().find(|(_, it)| it.service.eq_ignore_ascii_case(id));
+    let similar = most_similar(id, applications.map(|(known, _)| known.as_str()));
+    match by_name.map(|(known, _)| known.as_str()).or(similar) {
+        Some(meant) => format!("This agent has no service with this ID; did you mean {meant:?}?"),
+        None => format!(
+            "This agent has no service with this ID. Register the service with connect {{ \
+             sidecar_service {{}} }}. If it is already registered, your token cannot read it: \
+             {TOKEN_ADVICE}."
         ),
     }
 }

@@ -180,8 +180,19 @@ impl TemplateState {
             (ProblemKind::Pending, "no result yet", pending)
         };
         let names = list_inputs(&inputs, queries);
-        let message =
-            format!("{entry}: waiting for {names} ({reason}); leaving the file unchanged");
+        let advice = match (kind, inputs.first().map(|query| &query.kind)) {
+            (ProblemKind::Absent, Some(Kind::Key)) => {
+                "write the key with 'lictor kv put', use keyOrDefault, or set err_on_failed_lookup \
+                 to exit instead"
+            }
+            (ProblemKind::Absent, Some(Kind::Keys)) => {
+                "write a key below the prefix with 'lictor kv put', or use ls or tree"
+            }
+            _ => "check that each input exists and is readable",
+        };
+        let message = format!(
+            "{entry}: waiting for {names} ({reason}); leaving the file unchanged; {advice}"
+        );
         tracing::debug!(target: "template", template = %entry, inputs = %names, "waiting for data");
         self.status.set_problem(kind, message);
         self.has_failed = false;

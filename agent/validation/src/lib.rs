@@ -1,17 +1,21 @@
-//! Checks that sidecars can use the settings of a config entry. The checks need no server state, so
-//! servers and the operator's webhook share them.
+//! Checks that sidecars can use the settings of a config entry, and warns about likely mistakes.
+//! The checks need no server state, so servers and the operator's webhook share them.
 //!
 //! INVARIANT: this crate uses no clock, randomness or I/O.
 
 #![forbid(unsafe_code)]
 
 mod jwt_provider;
+mod mistakes;
 mod proxy_settings;
 mod request_rules;
 
 use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry};
 
-pub use self::request_rules::check_source;
+pub use self::{
+    mistakes::{MAX_WARNINGS, likely_mistakes, quote},
+    request_rules::check_source,
+};
 
 /// Checks that an entry has no unknown keyword and that sidecars can use every setting. Compiles
 /// the entry's regular expressions and filters, so it must not run on the async runtime.

@@ -1,5 +1,5 @@
 //! Admission of custom resources. Rejects settings that sidecars cannot use, and warns the user of
-//! `kubectl apply` about objects and fields that will have no effect.
+//! `kubectl apply` about objects and fields that will have no effect, and about likely mistakes.
 //!
 //! The webhook is advisory, and the API server skips it while no operator responds. The controller
 //! and the servers make the same checks, and the object's status reports the result.
@@ -15,7 +15,7 @@ use lictor_api::{
     namespace::wildcard,
     types::config_entry::{InvalidEntry, list, text},
 };
-use lictor_validation::check_sidecar_settings;
+use lictor_validation::{check_sidecar_settings, likely_mistakes};
 use serde_json::{Map, Value};
 
 use crate::{
@@ -50,6 +50,7 @@ pub(super) fn admit(
         ));
     }
     let entry = kind.config_entry(&name, spec, Map::new());
+    let mistakes = entry.as_ref().map(likely_mistakes).unwrap_or_default();
     // The CRD's schema checks the rest, and its messages use the resource's field names.
     let checked = entry.map(|entry| {
         entry
@@ -76,7 +77,9 @@ pub(super) fn admit(
             }
             warnings.push(error.to_string());
         }
-        Ok(Ok(())) | Err(_) => warnings.extend(kind.warning(&name, spec)),
+        Ok(Ok(())) | Err(_) => {
+            warnings.extend(kind.warning(&name, spec).into_iter().chain(mistakes))
+        }
     }
     let named = warnings.iter().map(|text| format!("lictor: {} {name}: {text}", kind.name));
     response.warnings = (!warnings.is_empty()).then(|| named.collect());
@@ -141,6 +144,7 @@ mod tests {
             ),
             ("ServiceDefaults", json!({"mutualTLSMode": "permissive"}), None),
             ("ServiceDefaults", json!({"mode": "transparent"}), Some("set the annotation")),
+            ("ServiceRouter", json!({"routes": [{}, {}]}), Some("Routes[1] never applies")),
             ("ServiceResolver", json!({}), None),
             (
                 "ServiceResolver",

@@ -36,6 +36,7 @@ pub use self::{
     document::hundredths,
     gateways::*,
     jwt::*,
+    keywords::check_service_protocol,
     mesh::*,
     permissions::{
         HttpHeaderPermission, HttpPermission, IntentionPermission, JwtClaim,

@@ -12,7 +12,7 @@ use lictor_api::{
         ConfigEntry, InvalidEntry, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
         SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
         kinds::{self, Field},
-        unapplied::{self, Report, UnappliedEntry, WARNING_HEADER},
+        unapplied::{self, Report},
     },
 };
 use lictor_config::files;
@@ -26,7 +26,7 @@ use lictor_mesh::{intention, validation};
 use lictor_runtime::pool;
 use tokio::task;
 
-use super::{Context, HttpError, Request, Response};
+use super::{Context, HttpError, Request, Response, write_warning::with_warning};
 use crate::{RequestExt, ResponseExt};
 
 /// Maximum size of the text that [`parse`] accepts. It is small, because any caller may send one.
@@ -86,14 +86,12 @@ pub(super) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
             cx.authorize(&Access::read_service(&destination.into()))?;
         }
     }
-    let unapplied = if entry.kind() == SERVICE_RESOLVER {
-        validation::unapplied_settings(&cx.current().await?.config_entries, &entry)
-    } else {
-        entry.unapplied()
-    };
-    let command = ConfigEntryCommand::Upsert { entry, expected: request.number("cas")? };
-    let is_written = propose(&cx, command).await?;
-    Ok(with_warning(Response::json(&is_written)?, unapplied.filter(|_| is_written)))
+    let expected = request.number("cas")?;
+    if !propose(&cx, ConfigEntryCommand::Upsert { entry: entry.clone(), expected }).await? {
+        return Response::json(&false);
+    }
+    let response = Response::json(&true)?;
+    Ok(with_warning(&cx, response, entry).await)
 }
 
 /// `POST /v1/internal/ui/parse-config-entry`: converts an entry from HCL or JSON text to the JSON
@@ -113,14 +111,6 @@ pub(super) async fn parse(_cx: Context, request: Request) -> Result<Response, Ht
         ConfigEntry::read(document.map_err(InvalidEntry::Document)?)
     });
     Response::json(&entry.await?)
-}
-
-/// Warns, in the log and in a response header, about settings that were stored but have no effect.
-/// The body is unchanged, because clients parse it.
-fn with_warning(response: Response, unapplied: Option<UnappliedEntry>) -> Response {
-    let Some(UnappliedEntry { kind, name, warning, .. }) = unapplied else { return response };
-    tracing::warn!(kind, name, "{warning}");
-    response.with_header(WARNING_HEADER, &warning)
 }
 
 /// `GET /v1/internal/unapplied-config`: lists the config entry kinds and stored entries with

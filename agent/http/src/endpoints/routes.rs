@@ -11,9 +11,9 @@ use http::Method;
 use lictor_runtime::metrics::Sample;
 
 use super::{
-    acl, agent, catalog, claim, config_entry, connect, coordinate, discovery_chain, event, health,
-    keyring, kv, operator, pprof, prepared_query, service_route, session, snapshot, status, txn,
-    ui,
+    acl, agent, catalog, claim, config_entry, connect, coordinate, discovery_chain, empty_targets,
+    event, health, keyring, kv, operator, pprof, prepared_query, service_route, session, snapshot,
+    status, txn, ui,
 };
 use crate::routes::{Action, Route};
 
@@ -133,6 +133,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/acl/authorize" { POST acl::permissions::check_permissions }
     "/v1/internal/claims" { GET claim::list, PUT claim::update }
     "/v1/internal/claims/" { PUT claim::set, DELETE claim::release }
+    "/v1/internal/empty-targets" { GET empty_targets::list }
     "/v1/internal/explain" { GET connect::explain::explain_traffic }
     "/v1/internal/qualified-namespaces/" { PUT claim::qualify, DELETE claim::unqualify }
     "/v1/internal/service-routes" {

@@ -11,6 +11,7 @@ use lictor_api::{
     types::{
         agent::ServiceDefinition,
         catalog::{ConnectProxyConfig, ExposePath, ServiceKind, Upstream},
+        config_entry::check_service_protocol,
     },
 };
 
@@ -214,7 +215,13 @@ pub(super) fn warn_of_unsupported_settings(service: &str, proxy: &ConnectProxyCo
 }
 
 fn invalid_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
-    proxy.config.iter().filter_map(|(key, value)| check_proxy_setting(key, value).err()).collect()
+    let settings = proxy.config.iter().map(|(key, value)| check_proxy_setting(key, value));
+    let of_upstreams = proxy.upstreams.iter().map(|it| ("Upstreams.Config.protocol", &it.config));
+    let configs = [("Config.protocol", &proxy.config)].into_iter().chain(of_upstreams);
+    let protocols = configs.filter_map(|(path, config)| {
+        Some(check_service_protocol(path, config.get("protocol")?.as_str()?))
+    });
+    settings.chain(protocols).filter_map(Result::err).collect()
 }
 
 fn unsupported_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
@@ -242,12 +249,13 @@ mod tests {
     fn http_and_tracing_keys_are_supported_and_their_values_are_checked() {
         let config = json!({"local_request_timeout_ms": "5s", "max_request_headers_kb": 96,
             "tracing_otlp_url": "http://user:secret@collector", "tracing_propagation": "b3",
-            "tracing_sample_percent": 5, "unknown": 1});
+            "tracing_sample_percent": 5, "unknown": 1, "protocol": "https"});
         let config = serde_json::from_value(config).unwrap();
         let proxy = ConnectProxyConfig { config, ..ConnectProxyConfig::default() };
         assert_eq!(unsupported_settings(&proxy), ["config.unknown"]);
         let errors = invalid_settings(&proxy);
-        let [timeout, url] = &errors[..] else { panic!("{errors:?}") };
+        let [timeout, url, protocol] = &errors[..] else { panic!("{errors:?}") };
+        assert!(protocol.contains("\"https\" for Config.protocol"), "{protocol}");
         assert!(timeout.contains("\"5s\""), "{timeout}");
         assert!(url.contains("tracing_otlp_url") && !url.contains("secret"), "{url}");
     }

@@ -18,7 +18,7 @@ use lictor_core::{
     state::{ConfigEntries, State, watch::ChangedTopics},
 };
 
-use super::{CompiledChain, Location, Node, TCP, compile, is_http, protocol, reject};
+use super::{CompiledChain, Location, Node, TCP, compile, http_advice, is_http, protocol, reject};
 
 /// The config entry kinds that become nodes of a discovery chain.
 static NODE_KINDS: [&str; 3] = [SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER];
@@ -109,7 +109,9 @@ impl EntryChange<'_> {
         {
             return error;
         }
-        InvalidEntry::Rule(format!("{error}; first change or delete the {kind} entry {name:?}"))
+        InvalidEntry::Rule(format!(
+            "{error}; to make this change anyway, first change or delete the {kind} entry {name:?}"
+        ))
     }
 
     fn check_intention_protocol(&self, entry: &ServiceIntentions) -> Result<(), InvalidEntry> {
@@ -257,7 +259,8 @@ fn require_http(service: &str, protocol: &str, feature: &str) -> Result<(), Inva
         return Ok(());
     }
     reject(format!(
-        "service {service:?} has protocol {protocol:?}, which is incompatible with {feature}"
+        "service {service:?} has protocol {protocol:?}, which is incompatible with {feature}; {}",
+        http_advice(service)
     ))
 }
 

@@ -136,7 +136,10 @@ impl<'a> ChainCompiler<'a> {
         };
         let TargetKey { service, subset, peer, .. } = &target;
         if !subset.is_empty() && peer.is_empty() && !resolver.subsets.contains_key(subset) {
-            return reject(format!("service {service:?} does not have a subset named {subset:?}"));
+            return reject(format!(
+                "service {service:?} does not have a subset named {subset:?}; add it to Subsets in \
+                 a service-resolver entry named {service:?}, or remove the references to it"
+            ));
         }
         self.check_external(service, resolver)?;
         let id = target.id();

@@ -158,12 +158,18 @@ fn rejects_conflicting_entries() {
         (
             vec![splitter("a", all_of("a"))],
             "discovery chain \"a\" uses a protocol \"tcp\" that does not permit advanced routing \
-             or splitting behavior",
+             or splitting behavior; set Protocol = \"http\" in a service-defaults entry named \
+             \"a\"",
         ),
         (
             vec![http("a"), splitter("a", json!([{"Weight": 50}, {"Weight": 50, "Service": "b"}]))],
             "discovery chain \"a\" uses inconsistent protocols; service \"b\" has \"tcp\" which is \
-             not \"http\"",
+             not \"http\"; set Protocol = \"http\" in a service-defaults entry named \"b\"",
+        ),
+        (
+            vec![http("b"), redirect("a", "b")],
+            "discovery chain \"a\" uses inconsistent protocols; service \"b\" has \"http\" which \
+             is not \"tcp\"; set Protocol = \"http\" in a service-defaults entry named \"a\"",
         ),
         (
             vec![http("a"), http("b"), splitter("a", all_of("b")), splitter("b", all_of("a"))],
@@ -178,7 +184,8 @@ fn rejects_conflicting_entries() {
         (
             vec![json!({"Kind": "service-resolver", "Name": "a",
                 "Redirect": {"Service": "b", "ServiceSubset": "v1"}})],
-            "service \"b\" does not have a subset named \"v1\"",
+            "service \"b\" does not have a subset named \"v1\"; add it to Subsets in a \
+             service-resolver entry named \"b\", or remove the references to it",
         ),
         (
             vec![
@@ -200,12 +207,13 @@ fn rejects_conflicting_entries() {
         (
             vec![intentions.clone()],
             "service \"a\" has protocol \"tcp\", which is incompatible with L7 intentions \
-             permissions",
+             permissions; set Protocol = \"http\" in a service-defaults entry named \"a\"",
         ),
         (
             vec![http("a"), intentions, json!({"Kind": "service-defaults", "Name": "A"})],
             "service \"a\" has protocol \"tcp\", which is incompatible with L7 intentions \
-             permissions; first change or delete the service-intentions entry \"a\"",
+             permissions; set Protocol = \"http\" in a service-defaults entry named \"a\"; to \
+             make this change anyway, first change or delete the service-intentions entry \"a\"",
         ),
         (
             vec![http("a"), ingress, json!({"Kind": "terminating-gateway", "Name": "in"})],

@@ -29,14 +29,24 @@ impl SubsetFilter {
 
     /// Like [`Self::includes_healthy`], for callers that track readiness themselves.
     pub(crate) fn includes(&self, instance: &Instance<'_>) -> bool {
-        if self.only_passing && instance.status == CheckStatus::Warning {
-            return false;
-        }
+        !self.excludes_warning(instance) && self.matches(instance)
+    }
+
+    pub(crate) fn includes_healthy(&self, instance: &Instance<'_>) -> bool {
+        self.is_healthy(instance) && self.matches(instance)
+    }
+
+    /// Returns whether the instance passes the filter, whatever its health.
+    pub(crate) fn matches(&self, instance: &Instance<'_>) -> bool {
         self.filter.is_empty()
             || self.filter.passes(&instance.to_check_service_node()).unwrap_or(false)
     }
 
-    pub(crate) fn includes_healthy(&self, instance: &Instance<'_>) -> bool {
-        instance.status != CheckStatus::Critical && self.includes(instance)
+    pub(crate) fn is_healthy(&self, instance: &Instance<'_>) -> bool {
+        instance.status != CheckStatus::Critical && !self.excludes_warning(instance)
+    }
+
+    fn excludes_warning(&self, instance: &Instance<'_>) -> bool {
+        self.only_passing && instance.status == CheckStatus::Warning
     }
 }

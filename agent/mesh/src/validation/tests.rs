@@ -310,7 +310,7 @@ fn stored_entries_are_checked_against_each_other() {
     };
     let router = json!({"Routes": [{"Destination": {"Service": "db"}}]});
     let warning = store("service-router", router.clone());
-    assert!(warning.ends_with("behavior; connections to the service fail"), "{warning}");
+    assert!(warning.ends_with("named \"web\"; connections to the service fail"), "{warning}");
     // Anybody may read `proxy-defaults`, so its review must not name the router.
     assert_eq!(store("proxy-defaults", json!({"Config": {"protocol": "tcp"}})), "");
     assert_eq!(store("proxy-defaults", json!({"Config": {"protocol": "http"}})), "");

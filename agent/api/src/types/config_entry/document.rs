@@ -39,7 +39,7 @@ pub(super) fn normalize(document: Value) -> Result<Value, InvalidEntry> {
         return Err(InvalidEntry::Rule(message.to_owned()));
     }
     let Some(kind) = kinds::find(&kind) else {
-        return reject(&format!("invalid config entry kind: {kind}"));
+        return reject(&format!("invalid config entry kind: {kind}; {}", kinds::valid_kinds()));
     };
     if kind.name == BOUND_API_GATEWAY {
         return Err(InvalidEntry::Controlled);

@@ -57,7 +57,7 @@ impl ConfigEntry {
             Self::IngressGateway(entry) => check_ingress_gateway(entry),
             Self::MeshConfig(entry) => entry.tls.as_ref().map_or(Ok(()), check_mesh_tls),
             Self::ProxyDefaults(entry) => check_proxy_defaults(entry),
-            Self::ServiceDefaults(entry) => check_protocol("Protocol", &entry.protocol, PROTOCOLS)
+            Self::ServiceDefaults(entry) => check_service_protocol("Protocol", &entry.protocol)
                 .and_then(|()| check_extensions(&entry.envoy_extensions)),
             _ => Ok(()),
         };
@@ -92,6 +92,16 @@ fn check_protocol(path: &str, value: &str, known: &[&str]) -> Checked {
     if value.is_empty() { Ok(()) } else { check(path, &value.to_ascii_lowercase(), known) }
 }
 
+/// Checks the protocol of a service or an upstream.
+///
+/// # Errors
+/// The message names `path` and the valid protocols.
+pub fn check_service_protocol(path: &str, value: &str) -> Result<(), String> {
+    let is_https = value.eq_ignore_ascii_case("https");
+    let advice = if is_https { " (an application that serves TLS itself needs tcp)" } else { "" };
+    check_protocol(path, value, PROTOCOLS).map_err(|problem| format!("{problem}{advice}"))
+}
+
 /// Returns the values of `Config.protocol`, whose key is case-insensitive.
 fn default_protocols(entry: &ProxyDefaults) -> impl Iterator<Item = &Value> {
     let settings = entry.config.iter().filter(|(key, _)| key.eq_ignore_ascii_case("protocol"));
@@ -108,18 +118,18 @@ fn check_proxy_defaults(entry: &ProxyDefaults) -> Checked {
 fn check_default_protocol(entry: &ProxyDefaults) -> Checked {
     default_protocols(entry).try_for_each(|value| {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        check_protocol("Config.protocol", &text, PROTOCOLS)
+        check_service_protocol("Config.protocol", &text)
     })
 }
 
 fn check_upstream_protocols(entry: &ServiceDefaults) -> Checked {
     let Some(upstreams) = &entry.upstream_config else { return Ok(()) };
     if let Some(defaults) = &upstreams.defaults {
-        check_protocol("UpstreamConfig.Defaults.Protocol", &defaults.protocol, PROTOCOLS)?;
+        check_service_protocol("UpstreamConfig.Defaults.Protocol", &defaults.protocol)?;
     }
     upstreams.overrides.iter().enumerate().try_for_each(|(index, upstream)| {
         let path = format!("UpstreamConfig.Overrides[{index}].Protocol");
-        check_protocol(&path, &upstream.protocol, PROTOCOLS)
+        check_service_protocol(&path, &upstream.protocol)
     })
 }
 
@@ -190,7 +200,7 @@ mod tests {
             "TLS": {"Certificates": [{"Kind": "secret", "Name": "a"}]}});
         let extensions = json!({"EnvoyExtensions": [{"Name": "builtin/ext_authz"}]});
         for (kind, fields, valid) in [
-            ("service-defaults", json!({"Protocol": "https"}), "tcp, http, http2, grpc"),
+            ("service-defaults", json!({"Protocol": "https"}), "serves TLS itself needs tcp"),
             ("service-defaults", json!({"Protocol": "h2"}), "tcp, http, http2, grpc"),
             ("service-defaults", json!({"Protocol": " http "}), "tcp, http, http2, grpc"),
             ("proxy-defaults", json!({"Config": {"protocol": ["http"]}}), "tcp, http, http2, grpc"),

@@ -96,6 +96,14 @@ pub fn all() -> &'static [Kind] {
     &KINDS
 }
 
+/// Lists the kinds that users can write, for an error message.
+pub fn valid_kinds() -> String {
+    let names = KINDS.iter().map(|kind| kind.name);
+    let mut names: Vec<&str> = names.filter(|name| *name != super::BOUND_API_GATEWAY).collect();
+    names.sort_unstable();
+    format!("the valid kinds are {}", names.join(", "))
+}
+
 /// Lists the values of a keyword field for an error message.
 pub(super) fn valid_values(known: &[&str]) -> String {
     format!("the valid values are {}", known.join(", "))

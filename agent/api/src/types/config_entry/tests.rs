@@ -112,7 +112,6 @@ fn rejects_invalid_entries_with_consuls_messages() {
     for (document, text) in [
         (json!({"Name": "web"}), "Payload does not contain a kind/Kind key at the top level"),
         (json!({"Kind": 1}), "Kind value in payload is not a string"),
-        (of("bogus", json!({})), "invalid config entry kind: bogus"),
         (of("sameness-group", json!({})), "sameness-groups are an enterprise-only feature"),
         (
             of("service-splitter", json!({"Splits": [{"Bogus": 1}], "Namespace": "x"})),
@@ -131,11 +130,12 @@ fn rejects_invalid_entries_with_consuls_messages() {
         ),
         (
             of("service-resolver", json!({"DefaultSubset": "v1"})),
-            "DefaultSubset \"v1\" is not a valid subset",
+            "DefaultSubset \"v1\" is not a valid subset; add it to Subsets in this entry",
         ),
         (
             of("service-resolver", json!({"Failover": {"v9": {"Service": "x"}}})),
-            "Bad Failover[\"v9\"]: not a valid subset subset",
+            "Bad Failover[\"v9\"]: not a valid subset subset; add it to Subsets in this entry, or \
+             use \"*\"",
         ),
         (
             of("service-router", json!({"Routes": [{"Match": {"HTTP": {"PathPrefix": "a"}}}]})),
@@ -182,6 +182,16 @@ fn rejects_invalid_entries_with_consuls_messages() {
         let error = ConfigEntry::read(document.clone()).unwrap_err();
         assert_eq!(error.to_string(), text, "{document}");
     }
+}
+
+#[test]
+fn unknown_kind_is_rejected_with_the_valid_kinds() {
+    let error = ConfigEntry::read(json!({"Kind": "router"})).unwrap_err().to_string();
+    assert!(
+        error.starts_with("invalid config entry kind: router; the valid kinds are "),
+        "{error}"
+    );
+    assert!(error.contains(SERVICE_ROUTER) && !error.contains(BOUND_API_GATEWAY), "{error}");
 }
 
 #[test]

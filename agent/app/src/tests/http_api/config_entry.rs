@@ -213,6 +213,32 @@ async fn unapplied_entries_are_written_with_a_warning_and_listed() {
 }
 
 #[tokio::test]
+async fn mistakes_against_the_catalog_get_a_warning_and_empty_targets_are_listed() {
+    let agent = TestAgent::start().await;
+    for service in [
+        json!({"Service": "web"}),
+        json!({"Kind": "connect-proxy", "Service": "web-sidecar-proxy", "Port": 21000,
+            "Meta": {"version": "v1"}, "Proxy": {"DestinationServiceName": "web"}}),
+    ] {
+        let registration = json!({"Node": "n", "Address": "192.0.2.1", "Service": service});
+        agent.check("PUT /v1/catalog/register", &registration.to_string(), 200, &[], "true").await;
+    }
+    for (filter, count) in [("Service.Meta.Version == v1", 1), ("Service.Meta.version == v1", 0)] {
+        let resolver = json!({"Kind": "service-resolver", "Name": "web", "DefaultSubset": "v1",
+            "Subsets": {"v1": {"Filter": filter}}});
+        let written = agent.send("PUT /v1/config", resolver.to_string()).await;
+        let warning = written.header("x-lictor-warning").unwrap_or_default();
+        assert_eq!(warning.matches(r#"write "Service.Meta.version""#).count(), count, "{warning}");
+        let listed = agent.get("/v1/internal/empty-targets").await.json();
+        assert_eq!(listed.as_array().map(Vec::len), Some(count), "{listed}");
+    }
+    let request = "PUT /v1/connect/intentions/exact?source=wbe&destination=db";
+    let written = agent.send(request, r#"{"Action":"deny"}"#).await;
+    assert!(written.header("x-lictor-warning").unwrap().ends_with(r#"did you mean "web"?"#));
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn intention_endpoints_show_and_keep_the_jwt_requirement() {
     let agent = TestAgent::start().await;
     let jwt = json!({"Providers": [{"Name": "okta"}]});
@@ -295,7 +321,7 @@ async fn discovery_chain_reflects_entries() {
             "PUT /v1/config",
             r#"{"Kind":"service-splitter","Name":"web","Splits":[{"Weight":100}]}"#,
             500,
-            "discovery chain \"web\" uses a protocol \"tcp\" that does not permit advanced routing or splitting behavior",
+            "discovery chain \"web\" uses a protocol \"tcp\" that does not permit advanced routing or splitting behavior; set Protocol = \"http\" in a service-defaults entry named \"web\"",
         ),
     ] {
         agent.check(request, body, status, &[TEXT], text).await;

@@ -281,7 +281,7 @@ async fn rejects_invalid_intentions() {
             "PUT ?source=web&destination=db",
             r#"{"Permissions":[{"Action":"allow","HTTP":{"PathExact":"/"}}]}"#,
             500,
-            "service \"db\" has protocol \"tcp\", which is incompatible with L7 intentions permissions",
+            "service \"db\" has protocol \"tcp\", which is incompatible with L7 intentions permissions; set Protocol = \"http\" in a service-defaults entry named \"db\"",
         ),
         (
             "PUT ?source=web&destination=db",

@@ -281,7 +281,8 @@ async fn rejects_unknown_config_entry_kind() {
     for request in ["GET /v1/config/bogus", "GET /v1/config/bogus/x", "DELETE /v1/config/bogus/x"] {
         let response = agent.send(request, "").await;
         assert_eq!(response.status, 400, "{request}");
-        assert_eq!(response.text(), "invalid config entry kind: bogus");
+        let text = response.text();
+        assert!(text.starts_with("invalid config entry kind: bogus; the valid kinds"), "{text}");
     }
     assert_eq!(agent.send("GET /v1/config/mesh", "").await.text(), "[]");
     agent.stop().await;

@@ -18,8 +18,8 @@ use lictor_api::{
     query::QueryMeta,
     types::{
         config_entry::{
-            InvalidEntry, JWT_PROVIDER, JwtRequirement, MESH, SERVICE_INTENTIONS, WrittenForm,
-            read_permissions,
+            ConfigEntry, InvalidEntry, JWT_PROVIDER, JwtRequirement, MESH, SERVICE_INTENTIONS,
+            WrittenForm, read_permissions,
         },
         intention::{Intention, ServiceIntentions, SourceIntention},
     },
@@ -38,7 +38,10 @@ use lictor_mesh::{
 use lictor_runtime::pool;
 use serde_json::json;
 
-use super::super::{Context, HttpError, Request, Response, config_entry::validate_change};
+use super::super::{
+    Context, HttpError, Request, Response, config_entry::validate_change,
+    write_warning::with_warning,
+};
 use super::sample_request::sample_request;
 use crate::{RequestExt, ResponseExt};
 
@@ -80,8 +83,8 @@ pub(crate) async fn create(cx: Context, request: Request) -> Result<Response, Ht
         return Err(HttpError::DuplicateIntention(intention::describe(&old)));
     }
     let id = uuid::Uuid::new_v4().to_string();
-    upsert(&cx, Intention { id: id.clone(), ..wanted }).await?;
-    Response::json(&json!({ "ID": id }))
+    let response = Response::json(&json!({ "ID": id }))?;
+    upsert(&cx, Intention { id, ..wanted }, response).await
 }
 
 /// `GET /v1/connect/intentions/exact?source=&destination=`.
@@ -102,8 +105,8 @@ pub(crate) async fn put_exact(cx: Context, request: Request) -> Result<Response,
         return Err(HttpError::IntentionMeta);
     }
     let wanted = Intention { source_name: source, destination_name: destination, ..wanted };
-    upsert(&cx, wanted).await?;
-    Response::json(&true)
+    let response = Response::json(&true)?;
+    upsert(&cx, wanted, response).await
 }
 
 /// `DELETE /v1/connect/intentions/exact?source=&destination=`.
@@ -210,8 +213,8 @@ pub(crate) async fn put_by_id(cx: Context, request: Request) -> Result<Response,
         return Err(HttpError::IntentionDestination);
     }
     // The upsert also removes the previous intention with this ID.
-    upsert(&cx, Intention { id: id.to_owned(), ..wanted }).await?;
-    Response::json(&json!({ "ID": id }))
+    let response = Response::json(&json!({ "ID": id }))?;
+    upsert(&cx, Intention { id: id.to_owned(), ..wanted }, response).await
 }
 
 /// `DELETE /v1/connect/intentions/:id`.
@@ -268,8 +271,12 @@ fn decode(cx: &Context, request: &Request) -> Result<Intention, HttpError> {
     })
 }
 
-/// Validates and writes one intention.
-async fn upsert(cx: &Context, wanted: Intention) -> Result<(), HttpError> {
+/// Validates and writes one intention. Returns `response`, with a warning about likely mistakes.
+async fn upsert(
+    cx: &Context,
+    wanted: Intention,
+    response: Response,
+) -> Result<Response, HttpError> {
     let source = SourceIntention {
         name: fold(&wanted.source_name).into_owned(),
         action: wanted.action,
@@ -304,7 +311,7 @@ async fn upsert(cx: &Context, wanted: Intention) -> Result<(), HttpError> {
         command = validate_change(cx, command).await?;
     }
     cx.propose(command).await?;
-    Ok(())
+    Ok(with_warning(cx, response, ConfigEntry::ServiceIntentions(entry)).await)
 }
 
 /// Rejects a JWT requirement that differs from the stored one, because it applies to all sources of

@@ -10,6 +10,7 @@ use crate::types::config_entry::{
 
 /// Maximum length of a subset name, which must fit in a DNS label.
 const MAX_SUBSET_BYTES: usize = 63;
+const SUBSET_ADVICE: &str = "add it to Subsets in this entry";
 const HASH_FIELDS: [&str; 3] = ["header", "cookie", "query_parameter"];
 const RETRY_CONDITIONS: [&str; 12] = [
     "5xx",
@@ -78,7 +79,7 @@ pub(super) fn check_resolver(resolver: &ServiceResolver) -> Checked {
     resolver.subsets.keys().try_for_each(|name| check_subset_name(name))?;
     let default = &resolver.default_subset;
     if !default.is_empty() && !resolver.subsets.contains_key(default) {
-        return Err(format!("DefaultSubset {default:?} is not a valid subset"));
+        return Err(format!("DefaultSubset {default:?} is not a valid subset; {SUBSET_ADVICE}"));
     }
     if let Some(redirect) = &resolver.redirect {
         check_redirect(resolver, redirect)?;
@@ -129,7 +130,7 @@ fn check_failover(
     failover: &ResolverFailover,
 ) -> Checked {
     let is_known = subset == "*" || resolver.subsets.contains_key(subset);
-    reject_if(!is_known, ": not a valid subset subset")?;
+    reject_if(!is_known, &format!(": not a valid subset subset; {SUBSET_ADVICE}, or use \"*\""))?;
     reject_if(
         *failover == ResolverFailover::default(),
         ": one of Service, ServiceSubset, Namespace, Targets, or Datacenters is required",
@@ -170,7 +171,9 @@ fn check_own_subset(resolver: &ServiceResolver, service: &str, subset: &str) -> 
     let name = &resolver.name;
     let is_own = service.is_empty() || service == name;
     if is_own && !subset.is_empty() && !resolver.subsets.contains_key(subset) {
-        return Err(format!("ServiceSubset {subset:?} is not a valid subset of {name:?}"));
+        return Err(format!(
+            "ServiceSubset {subset:?} is not a valid subset of {name:?}; {SUBSET_ADVICE}"
+        ));
     }
     Ok(())
 }

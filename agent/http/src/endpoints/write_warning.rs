@@ -1,0 +1,36 @@
+//! The warning that follows a successful write of a config entry or an intention.
+
+use std::time::{Duration, Instant};
+
+use lictor_api::types::config_entry::{ConfigEntry, unapplied::WARNING_HEADER};
+use lictor_mesh::{inspection::Inspection, validation};
+use tokio::task;
+
+use crate::{Context, Response};
+
+/// Time after which the entry is compared with no further instance or service name.
+const MAX_INSPECTION_TIME: Duration = Duration::from_secs(2);
+
+/// Warns about the unapplied settings and likely mistakes of a written `entry`, in the log and in a
+/// response header. The body is unchanged, because clients parse it.
+///
+/// The write is already committed, so a failure here only omits the warning.
+pub(super) async fn with_warning(cx: &Context, response: Response, entry: ConfigEntry) -> Response {
+    let Ok(viewer) = cx.viewer() else { return response };
+    let state = cx.agent.store.snapshot();
+    let datacenter = cx.agent.config.load().datacenter.clone();
+    let (kind, name) = (entry.kind().to_owned(), entry.name().to_owned());
+    let inspected = task::spawn_blocking(move || {
+        let started = Instant::now();
+        let inspection = Inspection {
+            state: &state,
+            datacenter: &datacenter,
+            viewer: viewer.as_ref(),
+            is_expired: &|| started.elapsed() >= MAX_INSPECTION_TIME,
+        };
+        validation::write_warning(inspection, &entry)
+    });
+    let Ok(Some(warning)) = inspected.await else { return response };
+    tracing::warn!(kind = kind.as_str(), name = name.as_str(), "{warning}");
+    response.with_header(WARNING_HEADER, &warning)
+}

@@ -1,0 +1,72 @@
+//! A small mesh for the tests of inspections.
+
+use std::sync::Arc;
+
+use lictor_api::{types::config_entry::ConfigEntry, wire};
+use lictor_core::{
+    acl::{Caller, DefaultPolicy, Permissions, Principal, Rules},
+    fsm::{self, Command, ConfigEntryCommand},
+    state::{State, watch::ChangedTopics},
+};
+use serde_json::{Value, json};
+
+use crate::inspection::Inspection;
+
+/// Returns an HTTP mesh in which `api` has a passing instance `v1` and a critical instance `v2`.
+pub(crate) fn mesh_with_api() -> State {
+    let mut state = State::default();
+    store(&mut state, entry("proxy-defaults", "global", json!({"Config": {"protocol": "http"}})));
+    register(&mut state, "api", "v1", "passing");
+    register(&mut state, "api", "v2", "critical");
+    state
+}
+
+pub(crate) fn entry(kind: &str, name: &str, mut fields: Value) -> ConfigEntry {
+    fields["Kind"] = kind.into();
+    fields["Name"] = name.into();
+    ConfigEntry::read(fields).unwrap()
+}
+
+/// Adds the subsets `v1`, `v2` and `v3` to `fields`, and returns them as the resolver of `api`.
+pub(crate) fn api_resolver(mut fields: Value) -> ConfigEntry {
+    for version in ["v1", "v2", "v3"] {
+        fields["Subsets"][version] =
+            json!({"Filter": format!("Service.Meta.version == {version}")});
+    }
+    entry("service-resolver", "api", fields)
+}
+
+pub(crate) fn store(state: &mut State, entry: ConfigEntry) {
+    let command = ConfigEntryCommand::Upsert { entry, expected: None };
+    apply(state, Command::ConfigEntry(Box::new(command)));
+}
+
+/// Registers an application and its sidecar on a node of their own.
+pub(crate) fn register(state: &mut State, service: &str, version: &str, status: &str) {
+    let proxy = format!("{service}-sidecar-proxy");
+    for registration in [
+        json!({"ID": service, "Service": service, "Port": 80}),
+        json!({"Kind": "connect-proxy", "ID": proxy, "Service": proxy, "Port": 21000,
+            "Tags": ["stable"], "Meta": {"version": version},
+            "Proxy": {"DestinationServiceName": service}}),
+    ] {
+        let request = json!({"Node": format!("{service}-{version}"), "Address": "192.0.2.1",
+            "Datacenter": "dc1", "Service": registration,
+            "Check": {"CheckID": "node", "Name": "node", "Status": status}});
+        apply(state, Command::Register(Box::new(wire::from_value(request).unwrap())));
+    }
+}
+
+fn apply(state: &mut State, command: Command) {
+    let index = state.index + 1;
+    fsm::apply(state, index, command, &mut ChangedTopics::default());
+}
+
+pub(crate) fn caller(rules: &str) -> Caller {
+    let permissions = Permissions::new([&Rules::parse(rules).unwrap()], DefaultPolicy::Deny);
+    Caller::new(Principal::Anonymous, Arc::new(permissions))
+}
+
+pub(crate) fn inspect<'a>(state: &'a State, viewer: Option<&'a Caller>) -> Inspection<'a> {
+    Inspection { state, datacenter: "dc1", viewer, is_expired: &|| false }
+}

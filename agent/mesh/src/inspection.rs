@@ -1,0 +1,109 @@
+//! Compares config entries with the catalog, within a caller's permissions and a time limit.
+
+use lictor_api::{
+    ServiceName,
+    mesh::v1,
+    types::config_entry::{ChainOverrides, ResolverSubset},
+};
+use lictor_core::{
+    acl::{Access, Caller, ListedAs, Resource},
+    state::{Instance, State},
+};
+use lictor_rules::shadowing_route;
+
+use crate::{
+    chain::{self, CompiledChain, Location, Target},
+    routing::{SubsetFilter, compile_routes, tcp_route, unsupported_location},
+};
+
+/// The state to inspect, and who asks.
+#[derive(Clone, Copy)]
+pub struct Inspection<'a> {
+    pub state: &'a State,
+    /// The agent's datacenter.
+    pub datacenter: &'a str,
+    /// The caller whose ACL permissions limit the result. `None` may read everything.
+    pub viewer: Option<&'a Caller>,
+    /// Returns true once the time limit is reached. The remaining checks are then skipped.
+    pub is_expired: &'a dyn Fn() -> bool,
+}
+
+/// The instances of a service or subset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Availability {
+    /// At least one instance is healthy.
+    Healthy,
+    /// No instance is healthy. `matching` of the service's `total` instances pass the filter.
+    Unavailable { matching: usize, total: usize },
+    /// The viewer may not see all instances.
+    Hidden,
+    /// The instances are not in this catalog, or the time limit was reached.
+    Unknown,
+}
+
+impl Inspection<'_> {
+    pub(crate) fn may_read_service(&self, service: &str) -> bool {
+        self.viewer
+            .is_none_or(|viewer| viewer.may(&Access::read_service(&ServiceName::from(service))))
+    }
+
+    /// Returns the discovery chain of `service` and its routes, or `None` if the chain is invalid.
+    /// A TCP service has one route for all connections.
+    pub(crate) fn compile_chain(&self, service: &str) -> Option<(CompiledChain, Vec<v1::Route>)> {
+        let entries = &self.state.config_entries;
+        // The trust domain appears only in server names.
+        let location = Location { datacenter: self.datacenter, trust_domain: "" };
+        let chain = chain::compile(entries, service, location, &ChainOverrides::default()).ok()?;
+        let routes = compile_routes(entries, &chain)
+            .map_or_else(|| vec![tcp_route(&chain)], |compiled| compiled.routes);
+        Some((chain, routes))
+    }
+
+    /// Returns whether this catalog holds the instances of `target`.
+    pub(crate) fn is_local(&self, target: &Target) -> bool {
+        !target.external && unsupported_location(target, self.datacenter).is_none()
+    }
+
+    pub(crate) fn availability(&self, service: &str, subset: &ResolverSubset) -> Availability {
+        if (self.is_expired)() {
+            return Availability::Unknown;
+        }
+        if !self.may_see_all_instances(service) {
+            return Availability::Hidden;
+        }
+        // Sidecars get no instances for an invalid filter.
+        let filter = SubsetFilter::compile(subset).ok();
+        let (mut matching, mut total) = (0, 0);
+        for instance in self.state.catalog.connect_instances(service) {
+            total += 1;
+            if let Some(filter) = filter.as_ref().filter(|filter| filter.matches(&instance)) {
+                if filter.is_healthy(&instance) {
+                    return Availability::Healthy;
+                }
+                matching += 1;
+            }
+            if (self.is_expired)() {
+                return Availability::Unknown;
+            }
+        }
+        Availability::Unavailable { matching, total }
+    }
+
+    /// A partial view would make a target look empty, and counting hidden instances would reveal
+    /// them.
+    fn may_see_all_instances(&self, service: &str) -> bool {
+        let Some(viewer) = self.viewer else { return true };
+        let is_visible = |it: Instance<'_>| {
+            viewer.may_see_instance(&it.node.name, it.service, ListedAs::MeshEndpoint)
+        };
+        self.may_read_service(service)
+            && viewer.may_read_all(Resource::Node)
+            && self.state.catalog.connect_instances(service).all(is_visible)
+    }
+}
+
+/// Returns whether one of the `earlier` routes takes all requests of `route`.
+pub(crate) fn is_shadowed(earlier: &[v1::Route], route: &v1::Route) -> bool {
+    let matches: Vec<_> = earlier.iter().map(|it| it.r#match.as_ref()).collect();
+    shadowing_route(&matches, route.r#match.as_ref()).is_some()
+}

@@ -1,0 +1,45 @@
+//! Warnings about a valid write that probably does not do what its author meant.
+
+use lictor_api::types::config_entry::{
+    ConfigEntry, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
+};
+use lictor_core::{
+    fsm::{self, Command, ConfigEntryCommand},
+    state::{State, watch::ChangedTopics},
+};
+use lictor_validation::{MAX_WARNINGS, likely_mistakes};
+
+use super::{
+    empty_subsets::empty_subsets, misspelled_names::misspelled_names, warnings::unapplied_settings,
+};
+use crate::inspection::Inspection;
+
+/// Returns the warning for a write of `entry` that has passed validation, as one line of printable
+/// ASCII. It covers unapplied settings and likely mistakes. The state may or may not include the
+/// write. Evaluates filters, so it must not run on the async runtime.
+pub fn write_warning(inspection: Inspection<'_>, entry: &ConfigEntry) -> Option<String> {
+    let mut mistakes = likely_mistakes(entry);
+    if let ConfigEntry::ServiceIntentions(intentions) = entry {
+        mistakes.extend(misspelled_names(inspection, intentions));
+    }
+    if matches!(entry.kind(), SERVICE_RESOLVER | SERVICE_ROUTER | SERVICE_SPLITTER) {
+        let state = state_with_entry(inspection.state, entry);
+        mistakes.extend(empty_subsets(Inspection { state: &state, ..inspection }, entry));
+    }
+    mistakes.truncate(MAX_WARNINGS);
+    let unapplied = unapplied_settings(&inspection.state.config_entries, entry);
+    let warnings: Vec<String> =
+        unapplied.map(|it| it.warning).into_iter().chain(mistakes).collect();
+    (!warnings.is_empty()).then(|| warnings.join("; "))
+}
+
+fn state_with_entry(state: &State, entry: &ConfigEntry) -> State {
+    let upsert = ConfigEntryCommand::Upsert { entry: entry.clone(), expected: None };
+    let command = Command::ConfigEntry(Box::new(upsert));
+    let mut next = state.clone();
+    fsm::apply(&mut next, state.raft_index() + 1, command, &mut ChangedTopics::default());
+    next
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,153 @@
+use serde_json::{Value, json};
+
+use super::*;
+use crate::fixtures::{api_resolver, caller, entry, inspect, mesh_with_api, register, store};
+
+fn warning(state: &State, entry: &ConfigEntry) -> String {
+    write_warning(inspect(state, None), entry).unwrap_or_default()
+}
+
+#[track_caller]
+fn assert_warns(state: &State, entry: &ConfigEntry, expected: &str) {
+    let warning = warning(state, entry);
+    assert!(warning.contains(expected), "{warning:?} lacks {expected:?}");
+}
+
+fn router(routes: Value) -> ConfigEntry {
+    entry("service-router", "api", json!({"Routes": routes}))
+}
+
+fn permissions(permissions: Value) -> ConfigEntry {
+    let sources = json!([{"Name": "web", "Permissions": permissions}]);
+    entry("service-intentions", "api", json!({"Sources": sources}))
+}
+
+fn deny(sources: &[&str], destination: &str) -> ConfigEntry {
+    let sources: Value = sources.iter().map(|it| json!({"Name": it, "Action": "deny"})).collect();
+    entry("service-intentions", destination, json!({"Sources": sources}))
+}
+
+fn resolver_with_filter(filter: &str) -> ConfigEntry {
+    entry("service-resolver", "api", json!({"Subsets": {"new": {"Filter": filter}}}))
+}
+
+#[test]
+fn glob_gets_an_example_and_a_fix() {
+    let state = &State::default();
+    for field in ["PathExact", "PathPrefix", "PathRegex"] {
+        let http = json!({field: "/admin/*"});
+        let denied = permissions(json!([{"Action": "deny", "HTTP": http}]));
+        assert_warns(state, &denied, r#"leaves "/admin/x" open: write PathPrefix = "/admin/""#);
+        let routed = router(json!([{"Match": {"HTTP": http}}]));
+        assert_warns(state, &routed, &format!("Routes[0].Match.HTTP.{field}"));
+    }
+    let routes = json!([{"PathExact": "/users/*/edit", "RequestsPerSecond": 1}]);
+    let limits = json!({"RateLimits": {"InstanceLevel": {"Routes": routes}}});
+    assert_warns(state, &entry("service-defaults", "api", limits), "write a PathRegex with .*");
+    for regex in ["/admin/.*", "/admin/[^/]*", r"/id/\d*", "/admin(/.*)?"] {
+        let routed = router(json!([{"Match": {"HTTP": {"PathRegex": regex}}}]));
+        assert_eq!(warning(state, &routed), "", "{regex}");
+    }
+}
+
+#[test]
+fn retries_need_a_condition() {
+    let state = &State::default();
+    assert_warns(state, &router(json!([{"Destination": {"NumRetries": 3}}])), "add RetryOn");
+    let destination = json!({"NumRetries": 3, "RetryOnStatusCodes": [503]});
+    assert_eq!(warning(state, &router(json!([{"Destination": destination}]))), "");
+}
+
+#[test]
+fn shadowed_route_or_permission_names_the_earlier_rule() {
+    let state = &State::default();
+    let route = |prefix: &str| json!({"Match": {"HTTP": {"PathPrefix": prefix}}});
+    let shadowed = router(json!([route("/"), route("/new")]));
+    assert_warns(state, &shadowed, "Routes[1] never applies, because Routes[0]");
+    assert_eq!(warning(state, &router(json!([route("/new"), route("/")]))), "");
+    let rule = |action: &str, path: &str| json!({"Action": action, "HTTP": {"PathPrefix": path}});
+    let shadowed = permissions(json!([rule("allow", "/"), rule("deny", "/admin")]));
+    assert_warns(state, &shadowed, "Sources[0].Permissions[1] never applies");
+}
+
+#[test]
+fn warning_is_short_and_printable() {
+    let path = format!("/\u{1b}[2J\u{e9}{}*", "a".repeat(2_000));
+    let routes: Value = (0..50).map(|_| json!({"Match": {"HTTP": {"PathExact": path}}})).collect();
+    let warning = warning(&State::default(), &router(routes));
+    assert_eq!(warning.matches("Routes[").count(), MAX_WARNINGS);
+    assert!(warning.len() < 4_096 && warning.bytes().all(|it| matches!(it, b' '..=b'~')));
+}
+
+#[test]
+fn empty_subset_suggests_an_existing_key_value_or_tag() {
+    let state = &mesh_with_api();
+    for (filter, fix) in [
+        (
+            "Service.Meta.Version == v1",
+            r#""Service.Meta.version" instead of "Service.Meta.Version""#,
+        ),
+        ("Service.Meta.version == V1", r#"write "v1" instead of "V1""#),
+        ("stabel in Service.Tags", r#"write "stable" instead of "stabel""#),
+        ("Service.Meta.version == v3", r#"(the instances have "v1", "v2")"#),
+        ("Service.Port == 1", "register a matching instance"),
+    ] {
+        assert_warns(state, &resolver_with_filter(filter), fix);
+        assert_eq!(warning(&State::default(), &resolver_with_filter(filter)), "", "{filter}");
+    }
+    let unhealthy = resolver_with_filter("Service.Meta.version == v2");
+    assert_eq!(warning(state, &unhealthy), "");
+}
+
+#[test]
+fn canary_with_a_failover_may_be_empty_until_it_gets_traffic() {
+    let mut state = mesh_with_api();
+    let resolver = |default: &str| {
+        api_resolver(json!({"DefaultSubset": default, "Failover": {"v3": {"ServiceSubset": "v1"}}}))
+    };
+    assert_eq!(warning(&state, &resolver("v1")), "");
+    store(&mut state, resolver("v1"));
+    let splitter = |percent: u32| {
+        let splits = json!([{"Weight": 100 - percent}, {"Weight": percent, "ServiceSubset": "v3"}]);
+        entry("service-splitter", "api", json!({"Splits": splits}))
+    };
+    assert_eq!(warning(&state, &splitter(0)), "");
+    let routed = router(json!([{"Destination": {"ServiceSubset": "v3"}}]));
+    for entry in [resolver("v3"), splitter(10), routed] {
+        assert_warns(&state, &entry, r#"the subset "v3" matches no mesh instance of "api""#);
+    }
+}
+
+#[test]
+fn only_a_near_name_makes_an_unknown_service_suspicious() {
+    let mut state = mesh_with_api();
+    register(&mut state, "web", "v1", "passing");
+    register(&mut state, "db.prod", "v1", "passing");
+    let expected = r#"source "wbe" is not in the catalog, so its deny blocks no traffic: did you"#;
+    assert_warns(&state, &deny(&["wbe"], "api"), expected);
+    assert_warns(&state, &deny(&["web"], "aip"), r#"did you mean "api"?"#);
+    assert_warns(&state, &deny(&["*"], "db"), r#"did you mean "db.prod"?"#);
+    for sources in [&["WEB"][..], &["web2", "batch", "*", "*.prod"], &["web", "webs"]] {
+        assert_eq!(warning(&state, &deny(sources, "api")), "", "{sources:?}");
+    }
+}
+
+#[test]
+fn warnings_reveal_nothing_that_the_writer_may_not_read() {
+    let mut state = mesh_with_api();
+    register(&mut state, "web", "v1", "passing");
+    let everything = r#"service_prefix "" { policy = "read" }
+        node_prefix "" { policy = "read" }"#;
+    let subset = resolver_with_filter("Service.Meta.Version == v1");
+    for (entry, hidden) in [
+        (deny(&["wbe"], "api"), r#"service "web""#),
+        (deny(&["wbe"], "api"), r#"service "wbe""#),
+        (subset.clone(), r#"service "api-sidecar-proxy""#),
+        (subset, r#"node "api-v2""#),
+    ] {
+        let is_warned =
+            |rules: &str| write_warning(inspect(&state, Some(&caller(rules))), &entry).is_some();
+        assert!(is_warned(everything), "{hidden}");
+        assert!(!is_warned(&format!("{everything}\n{hidden} {{ policy = \"deny\" }}")), "{hidden}");
+    }
+}
