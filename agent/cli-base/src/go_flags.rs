@@ -28,9 +28,12 @@ use clap::{
     Arg, ArgMatches, Args, Command,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use lictor_api::error::refusal;
+use lictor_api::{error::refusal, similar::most_similar};
 
 use super::output;
+
+/// Maximum number of flags that are suggested for an unknown one.
+const MAX_SUGGESTIONS: usize = 3;
 
 /// The position of a command's flags, relative to its positional arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,8 +47,12 @@ pub enum FlagOrder {
 #[derive(Debug, thiserror::Error)]
 pub enum FlagError {
     /// An undefined flag.
-    #[error("flag provided but not defined: -{0}")]
-    Unknown(String),
+    #[error("flag provided but not defined: -{name}{suggestion}")]
+    Unknown {
+        name: String,
+        /// A message suffix that names similar flags. Empty if there are none.
+        suggestion: String,
+    },
     /// A flag follows a positional argument. The message omits its value, which may be a token.
     #[error("unexpected argument \"-{0}\": flags come before the arguments")]
     Misplaced(String),
@@ -234,7 +241,7 @@ fn rewrite_for_clap(
             normalized.push("--help".to_owned());
             continue;
         }
-        let arg = find_flag(command, name).ok_or_else(|| FlagError::Unknown(name.to_owned()))?;
+        let arg = find_flag(command, name).ok_or_else(|| unknown_flag(command, name))?;
         let value = if is_boolean(arg) {
             parse_boolean_flag(name, value.unwrap_or("true"))?.to_string()
         } else {
@@ -279,6 +286,24 @@ fn reject_misplaced_flags(command: &Command, rest: &[String]) -> Result<(), Flag
         }
     }
     Ok(())
+}
+
+/// Suggests the flag that `name` misspells, and the flags that it abbreviates or extends.
+fn unknown_flag(command: &Command, name: &str) -> FlagError {
+    let visible = command.get_arguments().filter(|arg| !arg.is_hide_set());
+    let known: Vec<&str> = visible.filter_map(Arg::get_long).collect();
+    let similar = most_similar(name, known.iter().copied());
+    let is_related = |flag: &&str| {
+        flag.starts_with(name) || flag.ends_with(&format!("-{name}")) || name.starts_with(*flag)
+    };
+    let related = known.iter().copied().filter(is_related).filter(|flag| Some(*flag) != similar);
+    let meant: Vec<&str> = similar.into_iter().chain(related).take(MAX_SUGGESTIONS).collect();
+    let suggestion = if meant.is_empty() || name.is_empty() {
+        String::new()
+    } else {
+        format!("; did you mean -{}?", meant.join(" or -"))
+    };
+    FlagError::Unknown { name: name.to_owned(), suggestion }
 }
 
 fn is_boolean(arg: &Arg) -> bool {
@@ -422,6 +447,21 @@ mod tests {
     fn unknown_flag_and_missing_value_errors_match_go() {
         assert_eq!(error_message(&["-nope"]), "flag provided but not defined: -nope");
         assert_eq!(error_message(&["-expect"]), "flag needs an argument: -expect");
+    }
+
+    #[test]
+    fn unknown_flag_suggests_similar_flags() {
+        for (given, meant) in [
+            ("-config", "-config-dir"),
+            ("-dir", "-config-dir"),
+            ("-config-directory", "-config-dir"),
+            ("-config_dir", "-config-dir"),
+            ("-sevrer", "-server"),
+            ("-s", "-server or -shell"),
+        ] {
+            let text = format!("flag provided but not defined: {given}; did you mean {meant}?");
+            assert_eq!(error_message(&[given]), text);
+        }
     }
 
     #[test]

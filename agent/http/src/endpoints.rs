@@ -11,6 +11,7 @@ mod config_entry;
 mod connect;
 mod coordinate;
 mod discovery_chain;
+mod empty_targets;
 mod event;
 mod health;
 mod keyring;
@@ -29,6 +30,7 @@ mod test_caller;
 mod traffic;
 mod txn;
 mod ui;
+mod write_warning;
 
 use crate::{Context, HttpError, Request, Response};
 

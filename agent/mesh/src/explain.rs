@@ -31,7 +31,7 @@ pub use self::decision::{Traffic, explain_decision};
 use crate::{
     chain::{self, CompiledChain, Location},
     proxy::{RequestHandling, ext_authz_extensions},
-    routing::{ResolvedTarget, compile_routes, resolve_targets},
+    routing::{ResolvedTarget, compile_routes, resolve_targets, tcp_route},
 };
 
 /// No further split is explained once this many targets are listed.
@@ -84,12 +84,6 @@ pub fn explain_routes(
         is_truncated: explainer.is_truncated,
         shadowed_route: explainer.shadowed_route,
     })
-}
-
-/// Returns a route that stands for all connections to a TCP service, whose chain is one resolver.
-fn tcp_route(chain: &CompiledChain) -> v1::Route {
-    let split = v1::Split { cluster: chain.start_node.clone(), weight: 1, ..v1::Split::default() };
-    v1::Route { name: "default".to_owned(), splits: vec![split], ..v1::Route::default() }
 }
 
 struct RouteExplainer<'a> {

@@ -108,13 +108,13 @@ impl CreateCommand {
     async fn create(&self, client: &Client, intention: &Intention) -> anyhow::Result<()> {
         let existing =
             if self.replace { find_stored_intention(client, intention).await? } else { None };
-        match existing {
+        let answer = match existing {
             None => {
                 let body = serde_json::to_vec(intention)?;
                 client
                     .send(Method::POST, "/v1/connect/intentions", &[], body.into())
                     .await
-                    .and_then(Answer::success)?;
+                    .and_then(Answer::success)?
             }
             Some(existing) if existing.id.is_empty() => {
                 client
@@ -123,13 +123,14 @@ impl CreateCommand {
                         &source_and_destination_query(intention),
                         intention,
                     )
-                    .await?;
+                    .await?
             }
             Some(existing) => {
                 let path = format!("/v1/connect/intentions/{}", existing.id);
-                client.put_json(&path, &[], intention).await?;
+                client.put_json(&path, &[], intention).await?
             }
-        }
+        };
+        output::print_response_warning(&answer);
         Ok(())
     }
 }
