@@ -16,12 +16,14 @@ use lictor_api::{
             mesh_client::MeshClient, mesh_server, watch_request::Subject,
         },
     },
-    traffic::v1::{Instruction, Reporter, TrafficReport, traffic_client::TrafficClient, traffic_server},
+    traffic::v1::{
+        Instruction, Reporter, TrafficReport, traffic_client::TrafficClient, traffic_server,
+    },
     types::acl::ANONYMOUS_SECRET,
 };
 use lictor_node::Agent;
 use lictor_transport::{MAX_REQUEST_BYTES, connections::Connection};
-use tokio_util::sync::{CancellationToken};
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming, metadata::MetadataMap};
 
 use super::{ResponseFuture, ResponseStream, subject};

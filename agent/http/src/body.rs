@@ -128,7 +128,8 @@ impl BodyBudget {
         }
         // Boxed, so that the future of an idle stream stays small.
         Box::pin(async move {
-            let mut chunks = ChunkReader::new(incoming, SizeLimits { limit, tolerated: limit as u64 })?;
+            let mut chunks =
+                ChunkReader::new(incoming, SizeLimits { limit, tolerated: limit as u64 })?;
             let address = address.map(|address| address.to_canonical());
             let mut share = Reservation { bodies: self, address, bytes: 0 };
             share.grow(first.len(), limit)?;
@@ -328,7 +329,8 @@ mod tests {
                 tokio::time::sleep(pause).await;
                 Ok::<_, Infallible>(Frame::data(Bytes::from(chunk)))
             });
-            let received = bodies.receive_grpc_messages(None, StreamBody::new(Box::pin(chunks)), 99);
+            let received =
+                bodies.receive_grpc_messages(None, StreamBody::new(Box::pin(chunks)), 99);
             received.await.map_err(|error| error.status().as_u16())
         };
         let split = receive(vec![(hour, b"\0\0"), (Duration::ZERO, b"\0\0\x02ab")]).await;

@@ -191,7 +191,8 @@ impl LeaderForwarder {
         request: v1::SummarizeTrafficRequest,
     ) -> Result<(TrafficSummary, Vec<v1::ReportingProxy>), ConsensusError> {
         let mut client = self.connect_peer_client(leader.address).await?;
-        let response = self.await_traffic_response(leader, client.summarize_traffic(request)).await?;
+        let response =
+            self.await_traffic_response(leader, client.summarize_traffic(request)).await?;
         let summary = serde_json::from_slice(&response.summary).map_err(|error| {
             ConsensusError::Refused(format!("the leader's traffic summary is invalid: {error}"))
         })?;
@@ -209,9 +210,11 @@ impl LeaderForwarder {
         };
         match result {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ConsensusError::Refused(
-                "the leader does not support live traffic: upgrade all servers".to_owned(),
-            )),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                Err(ConsensusError::Refused(
+                    "the leader does not support live traffic: upgrade all servers".to_owned(),
+                ))
+            }
             Ok(Err(_)) | Err(_) => Err(ConsensusError::NoLeader),
         }
     }

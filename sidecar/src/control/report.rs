@@ -56,7 +56,8 @@ pub(crate) async fn run(
         let channel = connections.borrow_and_update().clone();
         let reporter = describe_reporter(&snapshots.borrow_and_update(), sequence_id);
         let reporting = async {
-            let (Some(channel), Some((reporter, accepts_traffic))) = (channel, reporter.clone()) else {
+            let (Some(channel), Some((reporter, accepts_traffic))) = (channel, reporter.clone())
+            else {
                 return pending::<Infallible>().await;
             };
             let client = ReportClient { channel, credential: &config.credential, reporter };

@@ -57,7 +57,8 @@ fn coverage(state: &State, caller: &Caller, reporting: &[ReportingProxy]) -> Cov
     let reporting: HashSet<(&str, &str)> =
         reporting.iter().map(|proxy| (proxy.node.as_str(), proxy.proxy_id.as_str())).collect();
     let mut coverage = Coverage::default();
-    for proxy in state.catalog.instances().filter(|it| it.service.kind == ServiceKind::ConnectProxy) {
+    for proxy in state.catalog.instances().filter(|it| it.service.kind == ServiceKind::ConnectProxy)
+    {
         let (node, id) = (&proxy.node.name, proxy.service.id.as_str());
         let service = proxy.service.proxy.destination_service_name.as_str();
         if !caller.may(&Access::read_node(node)) || !may_read_service(caller, service) {

@@ -7,7 +7,10 @@ use futures_util::stream;
 use http::{Method, header::EXPECT, request::Parts};
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
-use lictor_api::{traffic::{MAX_REPORT_BYTES, REPORT_PATH}, types::kv::MAX_VALUE_BYTES};
+use lictor_api::{
+    traffic::{MAX_REPORT_BYTES, REPORT_PATH},
+    types::kv::MAX_VALUE_BYTES,
+};
 use lictor_core::acl::Access;
 use tokio::sync::SemaphorePermit;
 use tonic::{Status, codegen::Service, service::Routes};
@@ -99,13 +102,15 @@ impl Server {
     /// Returns the body of a stream of traffic reports. It is read only when the service polls it.
     fn report_stream_body(self: Arc<Self>, incoming: Incoming, peer: Peer) -> tonic::body::Body {
         let address = budget_address(peer);
-        let frames = stream::try_unfold((self, incoming), move |(server, mut incoming)| async move {
-            let received = server.bodies.receive_grpc_messages(address, &mut incoming, MAX_REPORT_BYTES);
-            match received.await {
-                Ok(messages) => Ok(messages.map(|it| (Frame::data(it), (server, incoming)))),
-                Err(error) => Err(Status::resource_exhausted(error.to_string())),
-            }
-        });
+        let frames =
+            stream::try_unfold((self, incoming), move |(server, mut incoming)| async move {
+                let received =
+                    server.bodies.receive_grpc_messages(address, &mut incoming, MAX_REPORT_BYTES);
+                match received.await {
+                    Ok(messages) => Ok(messages.map(|it| (Frame::data(it), (server, incoming)))),
+                    Err(error) => Err(Status::resource_exhausted(error.to_string())),
+                }
+            });
         tonic::body::Body::new(StreamBody::new(frames))
     }
 

@@ -41,8 +41,9 @@ pub(super) fn command_for_news(
     }
     has_overflow &= state.observed_calls.is_overflow_news(time);
     let sightings: Vec<Sighting> = news.into_iter().collect();
-    (has_overflow || !sightings.is_empty())
-        .then(|| Command::ObservedCalls(ObservedCallsCommand::Record { time, sightings, has_overflow }))
+    (has_overflow || !sightings.is_empty()).then(|| {
+        Command::ObservedCalls(ObservedCallsCommand::Record { time, sightings, has_overflow })
+    })
 }
 
 fn sighting(service: &str, series: &Series) -> Option<Sighting> {
@@ -77,7 +78,9 @@ fn has_destination(state: &State, series: &Series) -> bool {
 pub(super) async fn commit(server: &Server, command: Command) -> Result<(), ConsensusError> {
     match timeout(COMMIT_TIMEOUT, Box::pin(server.propose(command))).await {
         Ok(Ok(_)) => {}
-        Ok(Err(ServerError::NoLeader | ServerError::LeadershipLost | ServerError::ShuttingDown)) => {
+        Ok(Err(
+            ServerError::NoLeader | ServerError::LeadershipLost | ServerError::ShuttingDown,
+        )) => {
             return Err(ConsensusError::NoLeader);
         }
         Ok(Err(error)) => tracing::debug!(%error, "failed to record observed calls"),

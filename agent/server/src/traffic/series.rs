@@ -167,7 +167,8 @@ impl Series {
             return known;
         }
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-        let is_valid = (1..=MAX_REASON_BYTES).contains(&reason.len()) && reason.bytes().all(is_plain);
+        let is_valid =
+            (1..=MAX_REASON_BYTES).contains(&reason.len()) && reason.bytes().all(is_plain);
         if !is_valid || reason == OTHER_REASON {
             return OTHER_POSITION;
         }

@@ -86,7 +86,8 @@ impl Labels {
         TrafficRow {
             source: source.to_owned(),
             destination: destination.to_owned(),
-            upstream: if self.upstream.is_empty() { destination } else { &self.upstream }.to_owned(),
+            upstream: if self.upstream.is_empty() { destination } else { &self.upstream }
+                .to_owned(),
             subset: self.subset.clone(),
             route: self.route.clone(),
             protocol: if self.is_http { TrafficProtocol::Http } else { TrafficProtocol::Tcp },

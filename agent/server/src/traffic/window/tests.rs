@@ -25,7 +25,8 @@ impl Leader {
 
     fn pairs(&self, now: Millis) -> Vec<(String, u64)> {
         let rows = self.window.rows(1, now).into_iter();
-        rows.map(|row| (format!("{}>{}", row.source, row.destination), row.total.requests)).collect()
+        rows.map(|row| (format!("{}>{}", row.source, row.destination), row.total.requests))
+            .collect()
     }
 }
 
