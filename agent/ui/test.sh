@@ -7,6 +7,7 @@
 #
 # Skips, with a word, where Node.js, Chromium or the program is missing; in CI that fails. Screenshots go to
 # $UI_SCREENSHOTS, which is agent/ui/build/screenshots. `agent/ui/test.sh build` only makes the bundle, to commit it.
+# `agent/ui/test.sh screenshots [LICTOR]` only retakes the images in screenshots/.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -19,15 +20,20 @@ if [ "${1:-}" = build ]; then
   exit
 fi
 
-npx eslint --max-warnings 0 .
-npx svelte-check --fail-on-warnings --output human --threshold warning
-npx vite build --logLevel=error --outDir build/dist --emptyOutDir
-if ! diff -rq build/dist dist; then
-  echo "dist/ is not what src/ makes: run agent/ui/test.sh build, and commit it" >&2
-  exit 1
+if [ "${1:-}" = screenshots ]; then
+  shift
+  export UI_README=1 UI_SCREENSHOTS=screenshots
+else
+  npx eslint --max-warnings 0 .
+  npx svelte-check --fail-on-warnings --output human --threshold warning
+  npx vite build --logLevel=error --outDir build/dist --emptyOutDir
+  if ! diff -rq build/dist dist; then
+    echo "dist/ is not what src/ makes: run agent/ui/test.sh build, and commit it" >&2
+    exit 1
+  fi
+  for file in app.js app.css; do echo "$file: $(gzip -9c "dist/$file" | wc -c) bytes compressed"; done
+  npx vitest run
 fi
-for file in app.js app.css; do echo "$file: $(gzip -9c "dist/$file" | wc -c) bytes compressed"; done
-npx vitest run
 
 CHROMIUM=$(command -v chromium || command -v google-chrome || true)
 [ -n "$CHROMIUM" ] || skip "Chromium"

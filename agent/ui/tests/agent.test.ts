@@ -50,6 +50,7 @@ test('figures come from a Prometheus through the agent, and the pages from anoth
   await page.locator('svg').getByText('15.5/s, 3/s denied').waitFor();
   expect(page.url()).toContain('/mesh-ui/dc1/topology');
   expect(decodeURIComponent(asked[0]!)).toMatch(/^\/api\/v1\/query\?query=sum by \(service, result\)/);
+  for (const part of ['lictor_sidecar_requests_total', 'probe']) expect(decodeURIComponent(asked[0]!)).toContain(part);
   await shoot(page, 'topology-figures');
   await page.goto(`${it.url}/mesh-ui/dc1/services/db/instances`);
   expect(await page.getByRole('link', { name: 'Dashboard' }).getAttribute('href')).toBe('https://grafana.example/db');

@@ -233,6 +233,7 @@ test('a service has its instances, connections, names and routes', async () => {
   await page.getByRole('link', { name: 'DNS and routing' }).click();
   await page.getByText('corp-app.service.consul', { exact: true }).waitFor();
   await page.getByRole('region', { name: 'Default route' }).getByText('1 healthy instance').waitFor();
+  expect(await page.getByRole('main').getByRole('heading', { level: 2 }).allInnerTexts()).toEqual(['Routing', 'DNS names']);
   await close(page);
 });
 
@@ -277,6 +278,7 @@ const PAGES: [string, string][] = [
   ['services/corp-app/topology', 'Explain'],
   ['services/corp-app/routing', 'corp-app.service.consul'],
   ['services/hashi-app/routing', 'subset v2 of hashi-app'],
+  ['services/hashi-app/traffic', 'Errors per minute'],
   ['topology', 'Decided by'],
   ['nodes', 'server'],
   ['intentions', 'are allowed by default'],

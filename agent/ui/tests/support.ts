@@ -97,6 +97,12 @@ export async function demo(): Promise<Agent & { front: string }> {
   return { ...agent(http, child, output), front: `http://${front}/` };
 }
 
+/** Starts `lictor connect proxy` against an agent. `end` stops it. */
+export function proxy({ url }: Agent, flags: string[]) {
+  const { child, output } = run(['connect', 'proxy', `-http-addr=${url}`, '-log-level=error', ...flags]);
+  agent(url, child, output);
+}
+
 let browser: Browser | undefined;
 
 /** Opens a page. Whatever it logs as an error, and whatever it asks others for, fails the test. */

@@ -8,6 +8,8 @@ import { fold, type Decision } from './mesh';
 import { splitName, upstreamReference } from './namespace';
 import { authorizationFindings, destinationShare, routeFindings } from './route-findings';
 import type { IntentionDecision, RouteExplanation } from './routes';
+import { sourceFinding, TRAFFIC_SUBJECT, trafficFindings } from './traffic-findings';
+import type { TrafficState } from './traffic-poll';
 import type { Instance, Roots, Upstream } from './types';
 import type { UnappliedEntry } from './unapplied';
 
@@ -24,6 +26,7 @@ export type Facts = {
   decision: Decision;
   /** Absent if the servers are too old to explain routes. */
   routing?: RouteExplanation;
+  traffic?: TrafficState;
   roots: Roots | undefined;
   /** Config entries that are not fully applied, of all services. */
   unapplied: UnappliedEntry[];
@@ -47,7 +50,7 @@ export function explain(facts: Facts): Finding[] {
   else if (!callers.length) {
     add('broken', 'source', `${source} has no sidecar`, 'register it with connect { sidecar_service {} }');
   } else {
-    add('ok', 'source', `${source} has ${plural(callers.length, 'sidecar')}`);
+    steps.push(sourceFinding(source, callers));
     const upstreams = callers.flatMap((one) => one.Service.Proxy?.Upstreams ?? []);
     const port = upstreams.find((one) => fold(one.DestinationName) === fold(destination));
     const pods = callers.filter((one) => isPod(one.Service));
@@ -79,6 +82,8 @@ export function explain(facts: Facts): Finding[] {
   if (root && Date.parse(root.NotAfter) < facts.now) {
     add('broken', 'certificates', 'the root CA certificate has expired', 'lictor connect ca set-config');
   }
+  // Traffic comes last, so that the summary prefers a cause to its symptom.
+  steps.push(...trafficFindings(facts.traffic, source, destination));
   return steps;
 }
 
@@ -137,7 +142,8 @@ export const local = ({ LocalBindSocketPath: path, LocalBindAddress: host, Local
 
 /** What the steps come to: the first of the worst says it. */
 export function summary(steps: Finding[], source: string, destination: string) {
-  const { verdict, text } = [...steps].sort(byVerdict)[0]!;
+  const { verdict, subject, text } = [...steps].sort(byVerdict)[0]!;
+  if (verdict === 'broken' && subject === TRAFFIC_SUBJECT) return { verdict, text: `Calls from ${source} to ${destination} are failing: ${text}.` };
   const words = {
     ok: `${source} reaches ${destination}.`,
     warning: `${source} reaches ${destination}, but check this first: ${text}.`,

@@ -18,35 +18,44 @@ export type Size = { width: number; height: number; across: number; down: number
 
 const SWEEPS = 8;
 
-export function layout(names: string[], calls: Call[], size: Size): Layout {
+/** `extraHeight` extends a service's box downward. Its place stays at the middle of the regular box. */
+export function layout(names: string[], calls: Call[], size: Size, extraHeight = (_name: string) => 0): Layout {
   const known = new Set(names);
   const inside = calls.filter(({ from, to }) => from !== to && known.has(from) && known.has(to));
   const columns = order(names, levels(names, inside), inside).flatMap((column) => fold(column, size.most));
-  const tallest = Math.max(1, ...columns.map((column) => column.length));
-  const step = { x: size.width + size.across, y: size.height + size.down };
+  const step = (name: string) => size.height + extraHeight(name) + size.down;
+  const heights = columns.map((column) => column.reduce((sum, name) => sum + step(name), -size.down));
+  const height = Math.max(size.height, ...heights);
   const places = new Map<string, { x: number; y: number }>();
-  columns.forEach((column, x) => {
-    const top = ((tallest - column.length) * step.y) / 2;
-    column.forEach((name, y) => {
-      places.set(name, { x: x * step.x, y: top + y * step.y + size.height / 2 });
-    });
+  columns.forEach((column, index) => {
+    let top = (height - heights[index]!) / 2;
+    for (const name of column) {
+      places.set(name, { x: index * (size.width + size.across), y: top + size.height / 2 });
+      top += step(name);
+    }
   });
-  return {
-    places,
-    width: Math.max(1, columns.length) * step.x - size.across,
-    height: tallest * step.y - size.down,
-  };
+  return { places, width: Math.max(1, columns.length) * (size.width + size.across) - size.across, height };
+}
+
+/** Moves the columns apart to fill `available` pixels, up to a gap of `maxGap`. */
+export function widen(plan: Layout, size: Size, available: number, maxGap: number): Layout {
+  const step = size.width + size.across;
+  const gaps = (plan.width - size.width) / step;
+  if (!gaps || available <= plan.width) return plan;
+  const extra = Math.min(maxGap - size.across, Math.floor((available - plan.width) / gaps));
+  const places = new Map([...plan.places].map(([name, { x, y }]) => [name, { x: x + (x / step) * extra, y }]));
+  return { places, width: plan.width + gaps * extra, height: plan.height };
 }
 
 /** Rearranges a layout into a single column for narrow screens. Callers stay above the services they call. */
-export function singleColumn({ places }: Layout, size: Size): Layout {
-  const names = [...places].sort(([, a], [, b]) => a.x - b.x || a.y - b.y).map(([name]) => name);
-  const step = size.height + size.down;
-  return {
-    places: new Map(names.map((name, row) => [name, { x: 0, y: row * step + size.height / 2 }])),
-    width: size.width + size.across,
-    height: Math.max(1, names.length) * step - size.down,
-  };
+export function singleColumn(wide: Layout, size: Size, extraHeight = (_name: string) => 0): Layout {
+  const places = new Map<string, { x: number; y: number }>();
+  let top = 0;
+  for (const [name] of [...wide.places].sort(([, a], [, b]) => a.x - b.x || a.y - b.y)) {
+    places.set(name, { x: 0, y: top + size.height / 2 });
+    top += size.height + extraHeight(name) + size.down;
+  }
+  return { places, width: size.width + size.across, height: Math.max(size.height, top - size.down) };
 }
 
 /** Deals a column that is too tall into several, each from top to bottom. */

@@ -85,6 +85,12 @@ export function sentence(one: Intention) {
   return `${describePattern(one.SourceName)} → ${describePattern(one.DestinationName)}: ${verdict(one)}`;
 }
 
+/** Whether a name stands for all services beyond the limit on traffic rows. */
+export const isOverflow = (name: string) => name === '(other)';
+
+/** Two services with traffic between them. `upstream` is the name that `from` has dialed. */
+export type ObservedPair = { from: string; to: string; upstream: string };
+
 /** Either end can be a namespace wildcard such as `*.prod`. */
 export type Edge = {
   from: string;
@@ -96,7 +102,7 @@ export type Edge = {
   decision: Decision;
 };
 
-/** Returns the connections to the targets of each upstream, and one for each allow intention without `*`.
+/** Returns the connections to the targets of each upstream, the observed ones, and one for each allow intention without `*`.
     A namespace wildcard stays one node, because an edge for each pair of its services would be quadratic.
     Only the service `focus` gets its own edges for the wildcards that include it. */
 export function edges(
@@ -105,6 +111,7 @@ export function edges(
   defaultAllow: boolean | undefined,
   findTargets: (upstream: string) => string[],
   focus = '',
+  observed: ObservedPair[] = [],
 ): Edge[] {
   const found = new Map<string, Edge>();
   // Of thousands of intentions a few are about one destination.
@@ -113,19 +120,22 @@ export function edges(
     const name = fold(one.DestinationName);
     about.set(name, about.get(name) ?? []).get(name)!.push(one);
   }
-  const add = (from: string, to: string, isDeclared: boolean, upstream = to) => {
+  const add = (from: string, to: string, isDeclared: boolean, upstream = to, isObserved = false) => {
     const key = keyOf(fold(from), fold(to));
     if (found.has(key)) return;
     const matching = patternsMatching(fold(to)).flatMap((pattern) => about.get(pattern) ?? []);
-    const decision = decide(matching, from, to, defaultAllow);
+    const decision: Decision = [from, to].some(isOverflow) ? { isPart: false } : decide(matching, from, to, defaultAllow);
     // A narrower intention can deny a connection that a wildcard allows.
-    if (isDeclared || decision.allows !== false) found.set(key, { from, to, isDeclared, upstream, decision });
+    if (isDeclared || isObserved || decision.allows !== false) found.set(key, { from, to, isDeclared, upstream, decision });
   };
+  const declared = new Set<string>();
   for (const service of services) {
     for (const upstream of service.Upstreams) {
+      declared.add(keyOf(fold(service.Name), fold(upstream)));
       for (const target of findTargets(upstream)) add(service.Name, target, true, upstream);
     }
   }
+  for (const { from, to, upstream } of observed) add(from, to, declared.has(keyOf(fold(from), fold(upstream))), upstream, true);
   for (const one of intentions) {
     const { SourceName: from, DestinationName: to } = one;
     if (from === ANY || to === ANY || !decide([one], from, to, defaultAllow).allows) continue;

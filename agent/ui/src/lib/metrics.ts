@@ -4,11 +4,14 @@
 import { count } from './format';
 import { fold } from './mesh';
 
-/** Connections per second that came to a service, and those of them that an intention denied. */
+/** Inbound calls per second, and the denied ones among them. A call is an HTTP request or a TCP connection. */
 export type Traffic = { all: number; denied: number };
 
-export const QUERY =
-  'sum by (service, result) (rate(lictor_sidecar_connections_closed_total{side="inbound"}[1m]))';
+const REQUESTS = 'sum by (service, result) (rate(lictor_sidecar_requests_total{side="inbound"}[1m]))';
+const CONNECTIONS = 'sum by (service, result) (rate(lictor_sidecar_connections_closed_total{side="inbound",result!="probe"}[1m]))';
+
+/** Connections count only for services without requests, because one HTTP connection carries many requests. */
+export const QUERY = `${REQUESTS} or (${CONNECTIONS} unless on (service) ${REQUESTS})`;
 
 export type Vector = {
   data: { result: { metric: Record<string, string>; value: [number, string] }[] };

@@ -15,6 +15,7 @@ import {
   targetHealth,
   targetName,
   type IntentionDecision,
+  type Route,
   type RouteExplanation,
   type Split,
   type Target,
@@ -52,6 +53,7 @@ export function routeFindings(routing: RouteExplanation, call: Call): Finding[] 
     const targets = route.Splits.map((split) => targetFinding(split, call, isHttp, onFailure));
     if (!isHttp) return targets;
     const name = route.Name === 'default' ? 'the default route' : `route ${route.Name}`;
+    if (route.ShadowedBy) return [shadowFinding(route, name, call)];
     const selection = route.Conditions ? `requests whose ${route.Conditions}` : 'all remaining requests';
     const rewrite = route.PrefixRewrite && `; it rewrites the matched path to ${route.PrefixRewrite}`;
     return [
@@ -63,9 +65,26 @@ export function routeFindings(routing: RouteExplanation, call: Call): Finding[] 
   });
   if (routing.IsTruncated) {
     const text = `${call.destination} has more routes or splits than can be listed`;
-    findings.push(finding('warning', 'route', text, 'select one route with the flags -path, -method and -header of lictor explain'));
+    findings.push(finding('warning', 'route', text, 'enter a path or a method to select one route'));
   }
   return findings;
+}
+
+function shadowFinding(route: Route, name: string, { destination }: Call) {
+  const text = `${name} is unreachable, because route ${route.ShadowedBy} takes all of its requests`;
+  // A router with a catch-all route replaces the default route on purpose.
+  if (route.Name === 'default') return finding('ok', 'route', text);
+  return finding('warning', 'route', text, `move it above route ${route.ShadowedBy} in service-router/${destination}, or delete it`);
+}
+
+/** Reports the inactive targets that would deny the source after a failover or a recovery. */
+function standbyFindings(split: Split, { source }: Call) {
+  return split.Targets.flatMap((target, index) => {
+    const { Decision: decision, Service: service } = target;
+    if (!decision || decision.Allowed || index === split.ActiveTarget || service === activeTarget(split)?.Service) return [];
+    const text = `the ${index ? 'failover' : 'primary'} target ${targetName(target)} would deny ${source}`;
+    return [finding('warning', 'intention', text, denialAdvice(decision, source, service))];
+  });
 }
 
 function targetFinding(split: Split, call: Call, isHttp: boolean, onFailure: Verdict) {
@@ -102,7 +121,7 @@ export function authorizationFindings(routing: RouteExplanation | undefined, cal
     // A denied connection says nothing about the requests to an HTTP service.
     else if (service === fold(call.destination) && (!split.IsHttp || connection.Allowed)) intention = connectionFinding;
     const external = finding('ok', 'ext-authz', `the sidecars of ${service} also ask an external service, which may refuse`);
-    return split.HasExternalAuthorization ? [intention, external] : [intention];
+    return [intention, ...(split.HasExternalAuthorization ? [external] : []), ...standbyFindings(split, call)];
   });
   return [...new Map(findings.map((one) => [one.text, one])).values()];
 }

@@ -10,6 +10,8 @@ export type Target = {
   Peer: string;
   /** `null` if ACLs hide the instances. */
   Healthy: number | null;
+  /** `null` if ACLs hide the target's intentions. Older servers omit it. */
+  Decision?: IntentionDecision | null;
 };
 
 export type IntentionDecision = {
@@ -36,6 +38,8 @@ export type Route = {
   /** The position in the router, or `default`. */
   Name: string;
   Conditions: string;
+  /** The earlier route that takes all requests of this one. Empty or absent if this route is reachable. */
+  ShadowedBy?: string;
   PrefixRewrite: string;
   RequestTimeoutMs: number;
   IdleTimeoutMs: number;
@@ -50,7 +54,8 @@ export const explainPath = (source: string, destination: string) => path`/v1/int
 
 export const hasHttpRoutes = ({ Protocol }: RouteExplanation) => ['http', 'http2', 'grpc'].includes(Protocol);
 
-export const allSplits = ({ Routes }: RouteExplanation) => Routes.flatMap((route) => route.Splits);
+/** Returns the splits of all reachable routes. */
+export const allSplits = ({ Routes }: RouteExplanation) => Routes.flatMap((route) => (route.ShadowedBy ? [] : route.Splits));
 
 export const activeTarget = (split: Split): Target | undefined => split.Targets[split.ActiveTarget];
 

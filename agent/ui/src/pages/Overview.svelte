@@ -8,9 +8,12 @@
   import { link } from '../lib/link.svelte';
   import { live, type Live } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
-  import { edges, fold, isProxy, otherwise, sentence, worst } from '../lib/mesh';
+  import { followTraffic, traffic } from '../lib/live-traffic.svelte';
+  import { edges, fold, isOverflow, isProxy, otherwise, sentence, worst } from '../lib/mesh';
   import { router, to, toQuery, toTopology } from '../lib/router.svelte';
   import { needsLogin, session } from '../lib/session.svelte';
+  import { EMPTY_TARGETS_PATH, pairKey, rowKey, type EmptyTarget } from '../lib/traffic';
+  import { describeEmptyTarget } from '../lib/traffic-text';
   import type { Check, ClusterHealth, Intention, Node, Roots, Self, Summary } from '../lib/types';
   import { label, UNAPPLIED, type Unapplied } from '../lib/unapplied';
   import Bundle from '../parts/Bundle.svelte';
@@ -22,6 +25,8 @@
   import Picture from '../parts/Picture.svelte';
   import Problem from '../parts/Problem.svelte';
   import State from '../parts/State.svelte';
+  import TrafficNotes from '../parts/TrafficNotes.svelte';
+  import TrafficProblem from '../parts/TrafficProblem.svelte';
 
   /** Failing checks beyond these are on the pages of their services. */
   const MAX_CHECKS = 12;
@@ -31,6 +36,12 @@
 
   /** Further denied upstreams are listed on the topology page. */
   const MAX_DENIED = 5;
+
+  /** The limit for each of failing rows, denied rows and empty targets. */
+  const MAX_TRAFFIC_ITEMS = 5;
+
+  /** Each read makes all sidecars report, and the overview often stays open on a wall screen. */
+  const TRAFFIC_POLL_MS = 10_000;
 
   /** Of more connections the picture has a page of its own. */
   const MAX_LINES = 24;
@@ -44,6 +55,8 @@
   const roots = live<Roots>(() => '/v1/connect/ca/roots');
   const own = live<Self>(() => '/v1/agent/self?diagnosis');
   const report = live<Unapplied>(() => UNAPPLIED);
+  const targets = live<EmptyTarget[]>(() => ({ path: EMPTY_TARGETS_PATH, pollMs: TRAFFIC_POLL_MS }));
+  followTraffic(() => ({ intervalMs: TRAFFIC_POLL_MS }));
 
   const all = $derived(services.value?.filter((one) => !isProxy(one)) ?? []);
   const rank = (check: Check) => Number(check.Status !== 'critical');
@@ -65,8 +78,14 @@
   const root = $derived(roots.value?.Roots.find((root) => root.Active));
   const denies = $derived(intentions.value?.filter((one) => one.Action === 'deny').length ?? 0);
 
-  const mesh = $derived(edges(all, intentions.value ?? [], otherwise(intentions), findTargets));
+  const mesh = $derived(edges(all, intentions.value ?? [], otherwise(intentions), findTargets, '', traffic.pairs));
   const denied = $derived(mesh.filter((edge) => edge.isDeclared && edge.decision.allows === false));
+  const failingRows = $derived(traffic.rows.filter((row) => row.Status === 'failing').sort((a, b) => b.Errors - a.Errors));
+  const failingDestinations = $derived(new Set(failingRows.map((row) => fold(row.Destination))));
+  const deniedUpstreams = $derived(new Set(denied.map((edge) => pairKey(edge.from, edge.to))));
+  const deniedRows = $derived(traffic.rows.filter((row) => row.Status === 'denied' && !deniedUpstreams.has(pairKey(row.Source, row.Destination))));
+  const emptyTargets = $derived(targets.value ?? []);
+  const hasProblems = $derived([broken, found, denied, unapplied, failingRows, emptyTargets].some((list) => list.length));
   const failingSidecars = $derived(services.value?.filter((one) => isProxy(one) && worst(one) === 'critical').length ?? 0);
   const isLoginRequired = $derived(needsLogin(services) && !nodes.value?.length);
   const isFiltered = $derived([services, checks, nodes, intentions].some((list) => list.isPart) || servers.error?.status === 403);
@@ -83,10 +102,15 @@
     if (!all.length) return services.isPart ? 'ACLs hide all services' : 'No services are registered yet';
     const visible = plural(all.length, services.isPart ? 'visible service' : 'service');
     if (failing) return `${count(failing)} of ${visible} ${failing === 1 ? 'is' : 'are'} critical`;
+    if (failingRows.length) {
+      const destination = failingDestinations.size === 1 ? failingRows[0]!.Destination : plural(failingDestinations.size, 'service');
+      return `Traffic to ${destination} is failing`;
+    }
     if (warned) return `${count(warned)} of ${visible} ${warned === 1 ? 'has' : 'have'} warnings`;
     const passing = all.length === 1 ? `${visible} passes its checks` : `All ${visible} pass their checks`;
     if (failingSidecars) return `${passing}, but ${plural(failingSidecars, 'sidecar is', 'sidecars are')} critical`;
     if (denied.length) return `${passing}, but ${plural(denied.length, 'upstream is', 'upstreams are')} denied`;
+    if (emptyTargets.length) return `${passing}, but ${plural(emptyTargets.length, 'route target has', 'route targets have')} no healthy instance`;
     return passing;
   });
   let since = $state.raw<Map<string, Failure>>();
@@ -102,10 +126,26 @@
   $effect(() => () => changes.pause());
 </script>
 
+{#snippet noProblems()}
+  {#if services.value && !all.length && !services.isPart}
+    <Empty title="Register your first service" command="lictor services register -name web -port 8080">
+      Run <code>lictor demo</code> to start an example mesh, or register your own service:
+    </Empty>
+  {:else if checks.error}
+    <p class="warn">Health checks are unavailable.</p>
+  {:else if checks.value && isFiltered}
+    <p class="quiet">No problems are visible, but ACLs may hide some.</p>
+  {:else if checks.value && (intentions.value || intentions.error)}
+    <p class="quiet">
+      All health checks are passing. {security}
+    </p>
+  {/if}
+{/snippet}
+
 {#snippet dashboard()}
   {#if isFiltered}<LoginPrompt isPartial />{/if}
   {#if services.error}<Problem error={services.error} />{/if}
-  <Bundle services={all} />
+  <Bundle services={all} failingTraffic={failingDestinations} />
   <dl class="figures">
     <div>
       <dt><a href={to('servers')}>Servers</a></dt>
@@ -160,7 +200,7 @@
         </a>
       </div>
       {#if mesh.length <= MAX_LINES}
-        <div class="pane"><Picture services={new Map(all.map((one) => [fold(one.Name), one]))} edges={mesh} choose={(edge) => router.go(toTopology(edge.to))} /></div>
+        <div class="pane"><Picture services={new Map(all.map((one) => [fold(one.Name), one]))} edges={mesh} traffic={traffic.graph} choose={(edge) => router.go(isOverflow(edge.to) ? to('topology') : toTopology(edge.to))} /></div>
       {/if}
     </section>
   {/if}
@@ -168,8 +208,21 @@
   <div class="columns">
     <section>
       <h2>Needs attention</h2>
-      {#if broken.length || found.length || denied.length || unapplied.length}
+      <TrafficNotes services={[]} />
+      {#if hasProblems || deniedRows.length}
         <ul class="list">
+          {#each failingRows.slice(0, MAX_TRAFFIC_ITEMS) as row (rowKey(row))}
+            <li><TrafficProblem {row} /></li>
+          {/each}
+          {#each emptyTargets.slice(0, MAX_TRAFFIC_ITEMS) as target, at (at)}
+            <li>
+              <p class="line">
+                <State state="critical" word="no healthy instance" />
+                <a href={to('services', target.Upstream, 'routing')}>{target.Subset ? `subset ${target.Subset} of ` : ''}{target.Service}</a>
+              </p>
+              <p class="small">{describeEmptyTarget(target)}</p>
+            </li>
+          {/each}
           {#each found as one, at (at)}
             <li>
               <State state={one.verdict} word={one.subject} />
@@ -201,6 +254,9 @@
               <p class="small">{decision.by ? `Matching intention: ${sentence(decision.by)}` : 'No intention matches, and the default policy is deny.'}</p>
             </li>
           {/each}
+          {#each deniedRows.slice(0, MAX_TRAFFIC_ITEMS) as row (rowKey(row))}
+            <li><TrafficProblem {row} /></li>
+          {/each}
           {#each unapplied.slice(0, MAX_UNAPPLIED) as entry (keyOf(entry.Kind, entry.Name))}
             <li>
               <p class="line">
@@ -211,6 +267,15 @@
             </li>
           {/each}
         </ul>
+        {#if failingRows.length > MAX_TRAFFIC_ITEMS}
+          <p><a href={toQuery('topology', { failing: 'failing' })}>Show all failing traffic</a></p>
+        {/if}
+        {#if emptyTargets.length > MAX_TRAFFIC_ITEMS}
+          <p>{count(emptyTargets.length)} route targets have no healthy instance. To list them, run <code>lictor doctor</code>.</p>
+        {/if}
+        {#if deniedRows.length > MAX_TRAFFIC_ITEMS}
+          <p><a href={toQuery('topology', { denied: 'denied' })}>Show all denied traffic</a></p>
+        {/if}
         {#if denied.length > MAX_DENIED}
           <p><a href={toQuery('topology', { denied: 'denied' })}>{count(denied.length)} upstreams are denied</a></p>
         {/if}
@@ -220,19 +285,8 @@
         {#if broken.length > MAX_CHECKS}
           <p><a href={`${to('services')}?state=critical`}>{broken.length - MAX_CHECKS} more checks are failing</a></p>
         {/if}
-      {:else if services.value && !all.length && !services.isPart}
-        <Empty title="Register your first service" command="lictor services register -name web -port 8080">
-          Run <code>lictor demo</code> to start an example mesh, or register your own service:
-        </Empty>
-      {:else if checks.error}
-        <p class="warn">Health checks are unavailable.</p>
-      {:else if checks.value && isFiltered}
-        <p class="quiet">No problems are visible, but ACLs may hide some.</p>
-      {:else if checks.value && (intentions.value || intentions.error)}
-        <p class="quiet">
-          All health checks are passing. {security}
-        </p>
       {/if}
+      {#if !hasProblems}{@render noProblems()}{/if}
     </section>
     <section>
       <h2>Recent changes</h2>

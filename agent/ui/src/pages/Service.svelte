@@ -5,6 +5,7 @@
   import { addressOf, isIdentityOnly, withoutIdentityOnly, worstStatus } from '../lib/instance';
   import { live } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
+  import { followTraffic, traffic } from '../lib/live-traffic.svelte';
   import { covers, edges, fold, isProxy, otherwise, SIDECAR } from '../lib/mesh';
   import { dnsName, listNamespaces, splitName } from '../lib/namespace';
   import { router, to, toInstance, toQuery } from '../lib/router.svelte';
@@ -19,13 +20,16 @@
   import Page from '../parts/Page.svelte';
   import Picture, { MAX_SERVICES } from '../parts/Picture.svelte';
   import Search from '../parts/Search.svelte';
+  import ServiceTraffic from '../parts/ServiceTraffic.svelte';
   import State from '../parts/State.svelte';
+  import TrafficNotes from '../parts/TrafficNotes.svelte';
   import Wait from '../parts/Wait.svelte';
 
   let { name, tab }: { name: string; tab: string } = $props();
 
   const TABS = [
     ['instances', 'Instances'],
+    ['traffic', 'Traffic'],
     ['topology', 'Connections'],
     ['intentions', 'Intentions'],
     ['routing', 'DNS and routing'],
@@ -42,6 +46,8 @@
   const intentions = live<Intention[]>(() => (shown === 'topology' || shown === 'intentions' ? '/v1/connect/intentions' : undefined));
   const findTargets = liveUpstreamTargets(() => shown === 'topology');
   const own = live<Self>(() => (shown === 'routing' ? '/v1/agent/self' : undefined));
+  followTraffic(() => (shown === 'traffic' || shown === 'topology' ? { service: name, history: shown === 'traffic' } : undefined));
+  const tabs = $derived(TABS.filter(([id]) => id !== 'traffic' || id === shown || traffic.state.kind !== 'unsupported'));
   const board = $derived(dashboard(settings.dashboards.service, name, router.datacenter));
 
   let filter = $state('');
@@ -55,7 +61,7 @@
       .sort((a, b) => Number(isPassing(a)) - Number(isPassing(b))),
   );
   const around = $derived(
-    edges((services.value ?? []).filter((one) => !isProxy(one)), intentions.value ?? [], otherwise(intentions), findTargets, name).filter(
+    edges((services.value ?? []).filter((one) => !isProxy(one)), intentions.value ?? [], otherwise(intentions), findTargets, name, traffic.pairs).filter(
       (edge) => [edge.from, edge.to, edge.upstream].map(fold).includes(fold(name)),
     ),
   );
@@ -95,7 +101,7 @@
     {/if}
   {/snippet}
   <nav class="tabs" aria-label="About {name}">
-    {#each TABS as [id, title] (id)}
+    {#each tabs as [id, title] (id)}
       <a href={to('services', name, id)} aria-current={id === shown ? 'page' : undefined}>{title}</a>
     {/each}
   </nav>
@@ -143,6 +149,8 @@
         {/if}
       {/snippet}
     </Wait>
+  {:else if shown === 'traffic'}
+    <ServiceTraffic {name} />
   {:else if shown === 'topology'}
     <Wait answer={services}>
       {#snippet children(summaries)}
@@ -153,11 +161,13 @@
                 services={new Map(summaries.map((one) => [fold(one.Name), one]))}
                 edges={around}
                 focus={name}
+                traffic={traffic.graph}
                 choose={({ from, to: called }) => document.getElementById(keyOf(from, called))?.scrollIntoView({ block: 'center' })}
               />
             </div>
           {/if}
           <div class="stack">
+            <TrafficNotes services={around.flatMap((edge) => [fold(edge.from), fold(edge.to)])} />
             {#each around.slice(0, MAX_ROWS) as edge (keyOf(edge.from, edge.to))}
               <Connection source={edge.from} destination={edge.to} upstream={edge.upstream} decision={edge.decision} changed={() => intentions.refresh()} />
             {/each}
@@ -187,6 +197,10 @@
   {:else}
     <div class="stack routing">
       <section class="stack">
+        <h2>Routing</h2>
+        <Chain {name} />
+      </section>
+      <section class="stack">
         <h2>DNS names</h2>
         {#if namespace && proxyDestination}
           <p>Look up this proxy as a mesh endpoint of <a href={to('services', proxyDestination, 'routing')}>{proxyDestination}</a>.</p>
@@ -207,10 +221,6 @@
           </dl>
           {#if namespace}<p class="small quiet">These names resolve only if the Kubernetes namespace {namespace} has qualified names.</p>{/if}
         {/if}
-      </section>
-      <section class="stack">
-        <h2>Routing</h2>
-        <Chain {name} />
       </section>
     </div>
   {/if}

@@ -2,12 +2,15 @@
   import { keyOf, plural } from '../lib/format';
   import { live } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
+  import { followTraffic, traffic } from '../lib/live-traffic.svelte';
   import { edges, fold, isProxy, neighborhood, otherwise, outcome, SIDECAR, type Edge } from '../lib/mesh';
-  import { QUERY, rate, traffic, type Vector } from '../lib/metrics';
+  import { QUERY, rate, traffic as sumMetrics, type Vector } from '../lib/metrics';
   import { countNodes, describePattern, listNamespaces, namespaceOf } from '../lib/namespace';
   import { selectedNamespace } from '../lib/namespace-lists';
   import { router, to, toService, toTopology } from '../lib/router.svelte';
   import { settings } from '../lib/settings';
+  import { pairKey } from '../lib/traffic';
+  import { describeTotals, STATE_OF } from '../lib/traffic-text';
   import type { Intention, Summary } from '../lib/types';
   import Choice from '../parts/Choice.svelte';
   import Connection from '../parts/Connection.svelte';
@@ -16,13 +19,16 @@
   import Page from '../parts/Page.svelte';
   import Picture, { MAX_SERVICES, sample } from '../parts/Picture.svelte';
   import Search from '../parts/Search.svelte';
+  import ServiceLink from '../parts/ServiceLink.svelte';
   import State from '../parts/State.svelte';
   import Table from '../parts/Table.svelte';
+  import TrafficNotes from '../parts/TrafficNotes.svelte';
   import Wait from '../parts/Wait.svelte';
 
   const answer = live<Summary[]>(() => '/v1/internal/ui/services');
   const intentions = live<Intention[]>(() => '/v1/connect/intentions');
   const findTargets = liveUpstreamTargets();
+  followTraffic(() => ({}));
   // The Prometheus is that of the agent's own datacenter.
   const figures = live<Vector>(() =>
     settings.metrics && router.datacenter === settings.datacenter
@@ -33,26 +39,29 @@
   const query = $derived(router.route.query);
   const focus = $derived(query.get('service') ?? '');
   const steps = $derived(Number(query.get('steps') || 1));
-  const isDenied = $derived(query.has('denied'));
+  const only = $derived(query.has('failing') ? 'failing' : query.has('denied') ? 'denied' : '');
   let filter = $state('');
   let chosen = $state.raw<{ from: string; to: string }>();
 
   const services = $derived(new Map((answer.value ?? []).map((one) => [fold(one.Name), one])));
   const applications = $derived((answer.value ?? []).filter((one) => !isProxy(one)));
-  const all = $derived(edges(applications, intentions.value ?? [], otherwise(intentions), findTargets, focus));
+  const all = $derived(edges(applications, intentions.value ?? [], otherwise(intentions), findTargets, focus, traffic.pairs));
+  const totalsOf = (edge: Edge) => traffic.graph?.pairs.get(pairKey(edge.from, edge.to));
+  const isDenied = (edge: Edge) => edge.decision.allows === false || totalsOf(edge)?.status === 'denied';
+  const isFailing = (edge: Edge) => totalsOf(edge)?.status === 'failing';
   const namespaces = $derived(listNamespaces([...applications.map((one) => one.Name), ...all.flatMap((edge) => [edge.from, edge.to])]));
   const namespace = $derived(selectedNamespace(query, namespaces));
   const inNamespace = $derived(namespace ? all.filter(({ from, to }) => [from, to].map(namespaceOf).includes(namespace)) : all);
   const near = $derived(focus ? neighborhood(all, focus, steps) : undefined);
   const shown = $derived(
     inNamespace.filter(
-      ({ from, to, decision }) =>
-        (!near || (near.has(fold(from)) && near.has(fold(to)))) &&
-        (!isDenied || decision.allows === false) &&
-        (!filter || `${from} ${to}`.toLowerCase().includes(filter.toLowerCase())),
+      (edge) =>
+        (!near || (near.has(fold(edge.from)) && near.has(fold(edge.to)))) &&
+        (!only || (only === 'failing' ? isFailing(edge) : isDenied(edge))) &&
+        (!filter || `${edge.from} ${edge.to}`.toLowerCase().includes(filter.toLowerCase())),
     ),
   );
-  const flows = $derived(figures.value && traffic(figures.value));
+  const flows = $derived(figures.value && sumMetrics(figures.value));
   // The decision of what was chosen changes with the intentions.
   const current = $derived(chosen && all.find((edge) => edge.from === chosen!.from && edge.to === chosen!.to));
 
@@ -79,11 +88,12 @@
           <NamespaceFilter {namespaces} selected={namespace} />
           <Choice
             label="Connection filter"
-            value={isDenied ? 'denied' : ''}
-            choose={(denied) => router.filter({ denied })}
+            value={only}
+            choose={(value) => router.filter({ denied: '', failing: '', ...(value && { [value]: value }) })}
             options={[
               { value: '', title: 'All', count: inNamespace.length },
-              { value: 'denied', title: 'Denied', count: inNamespace.filter((edge) => edge.decision.allows === false).length, tone: 'bad' },
+              ...(traffic.graph ? [{ value: 'failing', title: 'Failing', count: inNamespace.filter(isFailing).length, tone: 'bad' as const }] : []),
+              { value: 'denied', title: 'Denied', count: inNamespace.filter(isDenied).length, tone: 'warn' },
             ]}
           />
           {#if focus}
@@ -100,7 +110,11 @@
           {/if}
           <span class="grow"></span>
           <ul class="legend line small quiet" aria-label="Legend">
-            <li>{@render sample('plain')}allowed upstream</li>
+            {#if traffic.state.kind !== 'unsupported'}
+              <li>{@render sample('active')}traffic</li>
+              <li>{@render sample('failing')}failing</li>
+            {/if}
+            <li>{@render sample('plain')}{traffic.graph ? 'idle' : 'allowed'} upstream</li>
             <li>{@render sample('may')}intention only, or unknown</li>
             <li>{@render sample('denied')}denied</li>
           </ul>
@@ -112,7 +126,7 @@
           {#if many <= MAX_SERVICES}
             <!-- svelte-ignore a11y_no_noninteractive_tabindex (it scrolls, which takes the keyboard) -->
             <div class="pane" role="region" aria-label="Service graph" tabindex="0">
-              <Picture {services} edges={shown} {focus} chosen={current} traffic={flows} {choose} />
+              <Picture {services} edges={shown} {focus} chosen={current} metrics={flows} traffic={traffic.graph} {choose} />
             </div>
           {/if}
           <p class="small quiet">
@@ -122,6 +136,7 @@
               : 'There are too many services to draw. Search for a service or select one below.'}
             {#if many > MAX_SERVICES && namespaces.length && !namespace}You can also select a namespace.{/if}
           </p>
+          <TrafficNotes services={nodes} />
           {#if figures.error}<p class="small warn">Metrics are unavailable: {figures.error.message}</p>{/if}
           <Table
             label="Connections"
@@ -131,15 +146,20 @@
               { title: 'Source' },
               { title: 'Destination' },
               { title: 'Action', width: shown.some((edge) => edge.decision.isPart) ? '8rem' : 'min(8rem, 19vw)' },
-              ...(flows ? [{ title: 'Inbound connections', width: '11rem', class: 'wide' }] : []),
-              { title: 'Decided by', width: '30%', class: 'wide' },
+              ...(traffic.graph ? [{ title: 'Traffic in the last minute', width: '24%', class: 'wide' }] : []),
+              ...(flows ? [{ title: 'All calls to the destination', width: '16%', class: 'wide' }] : []),
+              { title: 'Decided by', width: '18%', class: 'wide' },
               { title: '', width: '4rem', class: 'acts' },
             ]}
           >
             {#snippet row(edge)}
-              <td class="cut"><a href={toTopology(edge.from)}>{describePattern(edge.from)}</a></td>
-              <td class="cut"><a href={toTopology(edge.to)}>{describePattern(edge.to)}</a></td>
+              <td class="cut"><ServiceLink name={edge.from} href={toTopology(edge.from)} /></td>
+              <td class="cut"><ServiceLink name={edge.to} href={toTopology(edge.to)} /></td>
               <td><State state={outcome(edge.decision)} /></td>
+              {#if traffic.graph}
+                {const totals = $derived(totalsOf(edge))}
+                <td class="wide small"><State state={STATE_OF[totals?.status ?? 'idle']} word={totals ? describeTotals(totals) : 'idle'} /></td>
+              {/if}
               {#if flows}
                 {const flow = $derived(flows.get(fold(edge.to)))}
                 <td class="wide small">{flow ? rate(flow.all) : '–'}{#if flow?.denied}<span class="bad">, {rate(flow.denied)} denied</span>{/if}</td>
@@ -153,8 +173,9 @@
             {/snippet}
           </Table>
         {:else}
+          <TrafficNotes services={[]} />
           <Empty title="No matching connections">
-            <button type="button" class="link" onclick={() => ((filter = ''), router.filter({ denied: '', namespace: '' }))}>Show all {all.length}</button>
+            <button type="button" class="link" onclick={() => ((filter = ''), router.filter({ denied: '', failing: '', namespace: '' }))}>Show all {all.length}</button>
           </Empty>
         {/if}
       {/if}

@@ -1,7 +1,7 @@
 <!-- All services side by side, a rod for each: what is wrong is seen before it is read. Where there is
      room they have their names. -->
 <script lang="ts">
-  import { worst } from '../lib/mesh';
+  import { fold, worst } from '../lib/mesh';
   import { to } from '../lib/router.svelte';
   import type { Summary } from '../lib/types';
 
@@ -9,12 +9,16 @@
   const MAX = 150;
   const NAMED = 9;
 
-  let { services }: { services: Summary[] } = $props();
+  /** `failingTraffic` has the lowercase names of the services whose inbound calls fail. */
+  let { services, failingTraffic }: { services: Summary[]; failingTraffic: Set<string> } = $props();
+
+  const stateOf = (one: Summary) => (failingTraffic.has(fold(one.Name)) ? 'critical' : worst(one));
+  const label = (one: Summary) => `${one.Name}: ${stateOf(one) === worst(one) ? worst(one) : 'failing traffic'}`;
 
   const shown = $derived.by(() => {
     if (services.length <= MAX) return services;
-    const failing = services.filter((one) => worst(one) !== 'passing').slice(0, MAX / 2);
-    const passing = services.filter((one) => worst(one) === 'passing');
+    const failing = services.filter((one) => stateOf(one) !== 'passing').slice(0, MAX / 2);
+    const passing = services.filter((one) => stateOf(one) === 'passing');
     const step = passing.length / (MAX - failing.length);
     const some = passing.filter((_, at) => Math.floor(at / step) !== Math.floor((at - 1) / step));
     return [...failing, ...some];
@@ -26,7 +30,7 @@
   <ul class={{ isNamed }} aria-label="Service health">
     {#each shown as one (one.Name)}
       <li>
-        <a href={to('services', one.Name, 'instances')} title="{one.Name}: {worst(one)}" aria-label="{one.Name}: {worst(one)}" class={worst(one)}>
+        <a href={to('services', one.Name, 'instances')} title={label(one)} aria-label={label(one)} class={stateOf(one)}>
           {#if isNamed}{one.Name}{/if}
         </a>
       </li>

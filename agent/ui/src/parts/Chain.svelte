@@ -34,12 +34,12 @@
   }
 </script>
 
-{#snippet targets(split: Split)}
+{#snippet targets(split: Split, isShadowed: boolean)}
   <ul>
     {#each split.Targets as target, at (at)}
       {const timeout = $derived(isLocalTarget(target) && connectTimeouts.get(target.Service))}
       <li class="target">
-        <State {...targetState(split, target, at)} />
+        <State {...isShadowed ? { state: 'none', word: 'unused' } : targetState(split, target, at)} />
         {#if isLocalTarget(target)}
           <a href={to('services', target.Service, 'instances')}>{targetName(target)}</a>
         {:else}
@@ -69,9 +69,15 @@
         {:else}
           <h3>All connections</h3>
         {/if}
+        {#if route.ShadowedBy}
+          <p role="note">
+            <State state={route.Name === 'default' ? 'none' : 'warning'} word="Unreachable:" />
+            route {route.ShadowedBy} takes all requests of this route.
+          </p>
+        {/if}
         <ul>
           {#each route.Splits as split, at (at)}
-            <li class="split"><strong>{split.Percent}%</strong>{@render targets(split)}</li>
+            <li class="split"><strong>{split.Percent}%</strong>{@render targets(split, !!route.ShadowedBy)}</li>
           {/each}
         </ul>
         {#if hasHttpRoutes(routing)}

@@ -3,15 +3,19 @@
   import { path } from '../lib/api';
   import { keyOf } from '../lib/format';
   import { send } from '../lib/live.svelte';
-  import { fold, outcome, sentence, type Decision } from '../lib/mesh';
+  import { traffic } from '../lib/live-traffic.svelte';
+  import { fold, isOverflow, outcome, sentence, type Decision } from '../lib/mesh';
   import { describePattern, isWildcard } from '../lib/namespace';
   import { to, toService } from '../lib/router.svelte';
+  import { pairKey } from '../lib/traffic';
+  import { describeTotals, STATE_OF } from '../lib/traffic-text';
   import { ui } from '../lib/ui.svelte';
   import type { Action } from '../lib/types';
   import Explain from './Explain.svelte';
   import Form from './Form.svelte';
   import Problem from './Problem.svelte';
   import RequestRules from './RequestRules.svelte';
+  import ServiceLink from './ServiceLink.svelte';
   import State from './State.svelte';
 
   type Props = { source: string; destination: string; upstream?: string; decision: Decision; changed: () => void };
@@ -24,6 +28,10 @@
   const sourceText = $derived(describePattern(source));
   const destinationText = $derived(describePattern(destination));
   const hasWildcard = $derived([source, destination].some(isWildcard));
+  const hasOverflow = $derived([source, destination].some(isOverflow));
+  const totals = $derived(traffic.graph?.pairs.get(pairKey(source, destination)));
+  /** An intention keeps such a connection working after a switch to default deny. */
+  const isAllowedByDefault = $derived(decision.allows && !decision.by);
 
   /** The intention is between exactly these two. */
   const isExact = $derived(!!decision.by && fold(decision.by.SourceName) === fold(source) && fold(decision.by.DestinationName) === fold(destination));
@@ -46,25 +54,32 @@
 <section class="connection" id={keyOf(source, destination)} aria-label="{sourceText} to {destinationText}">
   <div class="line spread">
     <p>
-      <strong><a href={toService(source)}>{sourceText}</a> → <a href={toService(destination)}>{destinationText}</a></strong>
+      <strong><ServiceLink name={source} href={toService(source)} /> → <ServiceLink name={destination} href={toService(destination)} /></strong>
       <State state={outcome(decision)} />
       <span class="quiet small">
         {decision.by
           ? `Matching intention: ${sentence(decision.by)}`
-          : decision.allows === undefined
-            ? 'ACLs may hide a matching intention'
-            : 'Default policy (no intention matches)'}
+          : hasOverflow
+            ? 'Sum of the calls beyond the limit on traffic rows'
+            : decision.allows === undefined
+              ? 'ACLs may hide a matching intention'
+              : 'Default policy (no intention matches)'}
       </span>
     </p>
     <div class="line">
+      {#if totals}<span class="small totals"><State state={STATE_OF[totals.status]} word={describeTotals(totals)} /></span>{/if}
       {#if decision.by?.Permissions?.length && isExact}
         <!-- To allow or deny would delete its rules. -->
         <a class="button" href={to('config', 'service-intentions', destination)}>Edit L7 permissions</a>
-      {:else}
-        {#if !decision.allows && !decision.isPart}<button type="button" onclick={allow}>Allow</button>{/if}
+      {:else if !hasOverflow}
+        {#if isAllowedByDefault}
+          <button type="button" title="Create an intention, so that this connection also works under default deny" onclick={allow}>Allow</button>
+        {:else if !decision.allows && !decision.isPart}
+          <button type="button" onclick={allow}>Allow</button>
+        {/if}
         {#if decision.allows !== false}<button type="button" onclick={() => (isConfirmingDeny = true)}>Deny</button>{/if}
       {/if}
-      {#if !hasWildcard}<button type="button" onclick={() => (isExplained = true)}>Explain</button>{/if}
+      {#if !hasWildcard && !hasOverflow}<button type="button" onclick={() => (isExplained = true)}>Explain</button>{/if}
     </div>
   </div>
   {#if fold(upstream) !== fold(destination)}
@@ -89,6 +104,9 @@
     border: 1px solid var(--line);
     border-radius: var(--radius);
     background: var(--ground);
+  }
+  .totals {
+    margin-right: 8px;
   }
   strong {
     margin-right: 8px;

@@ -1,30 +1,58 @@
 <!-- Whether one service reaches another, step by step, and why not. -->
 <script lang="ts">
-  import { json, path } from '../lib/api';
+  import { untrack } from 'svelte';
+
+  import { json, path, target } from '../lib/api';
   import { modal } from '../lib/dialog';
   import { explain, summary } from '../lib/explain';
-  import { word } from '../lib/format';
+  import { keyOf, word } from '../lib/format';
   import { send } from '../lib/live.svelte';
   import { decide } from '../lib/mesh';
-  import type { ApiError } from '../lib/errors';
-  import { explainPath, type RouteExplanation } from '../lib/routes';
+  import { words, type ApiError } from '../lib/errors';
+  import { explainPath, hasHttpRoutes, type RouteExplanation } from '../lib/routes';
+  import { TRAFFIC_PATH, type TrafficSummary } from '../lib/traffic';
+  import { isUnsupported, TRAFFIC_TIMEOUT_MS, type TrafficState } from '../lib/traffic-poll';
   import type { Instance, Intention, Roots } from '../lib/types';
   import { UNAPPLIED, type Unapplied } from '../lib/unapplied';
   import Copy from './Copy.svelte';
+  import Field from './Field.svelte';
   import Problem from './Problem.svelte';
   import State from './State.svelte';
 
   type Props = { source: string; destination: string; close: () => void };
   let { source, destination, close }: Props = $props();
 
-  async function gather() {
+  type SampleRequest = { method?: string; path?: string };
+
+  let isHttp = $state(false);
+  let methodInput = $state('');
+  let pathInput = $state('');
+  let request = $state.raw<SampleRequest>({});
+
+  const flags = $derived(Object.entries(request).map(([name, value]) => (value ? `-${name} ${word(value)} ` : '')).join(''));
+
+  function submit(event: SubmitEvent) {
+    event.preventDefault();
+    request = { method: methodInput.trim() || undefined, path: pathInput.trim() || undefined };
+  }
+
+  async function readTraffic(): Promise<TrafficState> {
+    try {
+      const response = await send(TRAFFIC_PATH, { params: { service: source }, signal: AbortSignal.timeout(TRAFFIC_TIMEOUT_MS) });
+      return { kind: 'current', summary: json<TrafficSummary>(response) };
+    } catch (error) {
+      return isUnsupported(error) ? { kind: 'unsupported' } : { kind: 'failed', reason: words(error) };
+    }
+  }
+
+  async function gather(request: SampleRequest) {
     const get = async <T,>(path: string) => json<T>(await send(path));
     const rows = async (path: string) => {
       const answer = await send(path, { params: { 'merge-central-config': true } });
       const rows = json<Instance[]>(answer);
       return rows.length || !answer.isPart ? rows : undefined;
     };
-    const [callers, endpoints, instances, matches, { Allowed }, roots, report, routing] = await Promise.all([
+    const [callers, endpoints, instances, matches, { Allowed }, roots, report, routing, traffic] = await Promise.all([
       rows(path`/v1/health/connect/${source}`),
       rows(path`/v1/health/connect/${destination}`),
       rows(path`/v1/health/service/${destination}`),
@@ -33,23 +61,39 @@
       get<Roots>('/v1/connect/ca/roots'),
       // Servers of older versions lack this endpoint.
       get<Unapplied>(UNAPPLIED).catch(() => undefined),
-      get<RouteExplanation>(explainPath(source, destination)).catch((error: ApiError) => {
+      get<RouteExplanation>(target(explainPath(source, destination), request)).catch((error: ApiError) => {
         // Servers of older versions lack this endpoint, and apply no routes.
         if (error.status !== 404) throw error;
         return undefined;
       }),
+      readTraffic(),
     ]);
+    isHttp = !!routing && hasHttpRoutes(routing);
     // Where none matches, what the servers say is the default.
     const decision = decide(Object.values(matches).flat(), source, destination, Allowed);
     const unapplied = report?.Entries ?? [];
-    return explain({ source, destination, callers, endpoints, instances, decision, routing, roots, unapplied, now: Date.now() });
+    return explain({ source, destination, callers, endpoints, instances, decision, routing, traffic, roots, unapplied, now: Date.now() });
   }
+
+  // The parent recreates its edge objects when the graph changes. That must not reload an open dialog.
+  const pair = $derived(keyOf(source, destination));
+  const explanation = $derived.by(() => {
+    void [pair, request];
+    return untrack(() => gather(request));
+  });
 </script>
 
 <dialog {@attach modal} onclose={close} aria-label="Does {source} reach {destination}?">
   <div class="stack">
     <h2>Does {source} reach {destination}?</h2>
-    {#await gather()}
+    {#if isHttp}
+      <form onsubmit={submit}>
+        <Field label="Method"><input bind:value={methodInput} placeholder={pathInput ? 'GET' : 'any'} spellcheck="false" /></Field>
+        <Field label="Path"><input bind:value={pathInput} placeholder={methodInput ? '/' : 'any'} spellcheck="false" autocapitalize="off" /></Field>
+        <button type="submit">Check request</button>
+      </form>
+    {/if}
+    {#await explanation}
       <p class="quiet">Loading…</p>
     {:then steps}
       {const result = $derived(summary(steps, source, destination))}
@@ -66,7 +110,7 @@
         {/each}
       </ol>
       <p class="small quiet">To also check ports and certificates, run this command on the agent's host:</p>
-      <Copy text={`lictor explain ${word(source)} ${word(destination)}`} />
+      <Copy text={`lictor explain ${flags}${word(source)} ${word(destination)}`} />
     {:catch error}
       <Problem {error} />
     {/await}
@@ -78,12 +122,19 @@
   dialog {
     width: min(42rem, calc(100vw - 24px));
   }
+  form {
+    display: grid;
+    grid-template-columns: 5rem minmax(0, 1fr) auto;
+    align-items: end;
+    gap: 8px;
+  }
   .result {
     font-weight: 600;
   }
   .steps li {
     display: grid;
     grid-template-columns: 8rem 1fr;
+    align-items: baseline;
     gap: 8px;
     padding: 7px 0;
     border-bottom: 1px solid var(--line);

@@ -1,30 +1,40 @@
-<!-- Services and who calls whom, from left to right. A call that is denied is red and ends at a bar; one
-     that nobody has a port for, but may make, is dotted. -->
+<!-- Services and who calls whom, from left to right. A failing edge is thick, red and ends at a diamond.
+     A denied edge is dashed and ends at a bar. An edge with only an intention is dotted. -->
 <script module lang="ts">
   export { sample };
+
+  const KINDS = ['may', 'plain', 'active', 'denied', 'failing'] as const;
+  type Kind = (typeof KINDS)[number];
 
   /** A picture of more services is neither read nor drawn in time. */
   export const MAX_SERVICES = 400;
 </script>
 
 <script lang="ts">
+  import { curvePath, LABEL_SIZE, placeLabels, type Curve } from '../lib/edge-labels';
   import { keyOf, plural } from '../lib/format';
-  import { layout, singleColumn } from '../lib/layout';
-  import { fold, outcome, worst, type Edge } from '../lib/mesh';
+  import { layout, singleColumn, widen } from '../lib/layout';
+  import { fold, isOverflow, outcome, worst, type Edge } from '../lib/mesh';
   import { rate, type Traffic } from '../lib/metrics';
   import { countNodes, describePattern, isWildcard } from '../lib/namespace';
   import { toTopology } from '../lib/router.svelte';
+  import { pairKey, type GraphTraffic } from '../lib/traffic';
+  import { describeTotals, errorLabel, percent } from '../lib/traffic-text';
   import type { Summary } from '../lib/types';
+  import EdgeLabel from './EdgeLabel.svelte';
+  import SubsetLines, { subsetsHeight } from './SubsetLines.svelte';
 
   type Props = {
     services: Map<string, Summary>;
     edges: Edge[];
     focus?: string;
     chosen?: Edge;
-    traffic?: Map<string, Traffic>;
+    /** Inbound rates from Prometheus. */
+    metrics?: Map<string, Traffic>;
+    traffic?: GraphTraffic;
     choose: (edge: Edge) => void;
   };
-  let { services, edges, focus = '', chosen, traffic, choose }: Props = $props();
+  let { services, edges, focus = '', chosen, metrics, traffic, choose }: Props = $props();
 
   const MARGIN = 8;
   /** Of more services each is smaller, and lines are faint until one looks at a service. */
@@ -35,8 +45,13 @@
   /** Width in pixels of the space beside a single column, which holds the edges. */
   const GUTTER = 96;
 
-  /** Width in pixels of the loop for connections within a namespace. */
+  /** Width in pixels of the loop for connections within a namespace or a service. */
   const LOOP = 28;
+
+  /** Columns use spare width for their labels, up to this gap in pixels. */
+  const MAX_GAP = 200;
+  /** Placing labels takes quadratic time, and more of them would hide the graph. */
+  const MAX_LABELS = 150;
 
   let near = $state('');
   let availableWidth = $state(0);
@@ -51,20 +66,26 @@
   const isMany = $derived(names.size > MANY);
   const wideSize = $derived(
     isMany
-      ? { width: 132, height: traffic ? 34 : 19, across: 52, down: 5, most: 28 }
-      : { width: 184, height: traffic ? 44 : 30, across: 76, down: 12 },
+      ? { width: 132, height: metrics ? 34 : 19, across: 52, down: 5, most: 28 }
+      : { width: 168, height: metrics ? 44 : 30, across: 104, down: 30 },
   );
   const inset = $derived(isMany ? 5 : 7);
   const calls = $derived(edges.map((edge) => ({ from: fold(edge.from), to: fold(edge.to) })));
-  const widePlan = $derived(layout([...names.keys()].sort(), calls, wideSize));
+  const subsetsOf = (name: string) => (isMany ? undefined : traffic?.subsets.get(name)) ?? [];
+  // A string compares by value, so a poll that changes only figures does not recompute the layout.
+  const subsetCounts = $derived(JSON.stringify([...names.keys()].map((name) => [name, subsetsOf(name).length])));
+  const subsetCountOf = $derived(new Map<string, number>(JSON.parse(subsetCounts)));
+  const extraHeight = (name: string) => subsetsHeight(subsetCountOf.get(name) ?? 0);
+  const widePlan = $derived(layout([...names.keys()].sort(), calls, wideSize, extraHeight));
   const isColumn = $derived(availableWidth > 0 && availableWidth < Math.min(NARROW, widePlan.width + 2 * MARGIN));
   const size = $derived(
     isColumn ? { width: Math.min(260, availableWidth - GUTTER - 2 * MARGIN), height: 44, across: GUTTER, down: 12 } : wideSize,
   );
-  const plan = $derived(isColumn ? singleColumn(widePlan, size) : widePlan);
-  const isLoop = ({ from, to }: Edge) => from === to && isWildcard(from);
-  const width = $derived(plan.width + 2 * MARGIN + (!isColumn && edges.some(isLoop) ? LOOP : 0));
-  const letters = $derived(isColumn ? Math.floor(size.width / 8) : isMany ? 18 : 23);
+  const isLoop = ({ from, to }: Edge) => fold(from) === fold(to);
+  const padding = $derived(2 * MARGIN + (!isColumn && edges.some(isLoop) ? LOOP + LABEL_SIZE.width : 0));
+  const plan = $derived(isColumn ? singleColumn(widePlan, size, extraHeight) : widen(widePlan, size, availableWidth - padding, MAX_GAP));
+  const width = $derived(plan.width + padding);
+  const letters = $derived(isColumn ? Math.floor(size.width / 8) : isMany ? 18 : 21);
 
   // In a graph that is larger than its scrolling parent, center the selected service.
   $effect(() => {
@@ -79,20 +100,58 @@
   const short = (name: string) => (name.length > letters ? `${name.slice(0, letters - 1)}…` : name);
   const touches = (edge: Edge, name: string) => fold(edge.from) === name || fold(edge.to) === name;
 
-  function curve(edge: Edge) {
+  const edgesByService = $derived.by(() => {
+    const index = new Map([...names.keys()].map((name) => [name, [] as Edge[]]));
+    for (const edge of edges) for (const name of new Set([fold(edge.from), fold(edge.to)])) index.get(name)!.push(edge);
+    return index;
+  });
+  const neighbors = $derived(new Set([near, ...(edgesByService.get(near) ?? []).flatMap((edge) => [fold(edge.from), fold(edge.to)])]));
+  const totalsOf = (edge: Edge) => traffic?.pairs.get(pairKey(edge.from, edge.to));
+  const isActive = (edge: Edge) => (totalsOf(edge)?.status ?? 'idle') !== 'idle';
+
+  function curve(edge: Edge): Curve {
     const [from, to] = [plan.places.get(fold(edge.from))!, plan.places.get(fold(edge.to))!];
+    const points = (x: number[], start: number, end: number) => x.map((x, at) => ({ x, y: at < 2 ? start : end })) as Curve;
     if (isColumn) {
       // Edges leave below the middle of a service and arrive above it, so the two directions do not overlap.
       const [start, end] = [from.y + 9, to.y - 9];
       const apex = size.width + GUTTER * 1.3 * (1 - 60 / (60 + Math.abs(end - start)));
-      return `M${size.width} ${start}C${apex} ${start} ${apex} ${end} ${size.width + 5} ${end}`;
+      return points([size.width, apex, apex, size.width + 5], start, end);
     }
-    if (isLoop(edge)) return `M${from.x + size.width} ${from.y - 7}c${LOOP} -8 ${LOOP} 22 5 14`;
+    const right = from.x + size.width;
+    if (isLoop(edge)) return points([right, right + LOOP, right + LOOP, right + 5], from.y - 8, from.y + 8);
     const isBack = to.x <= from.x;
-    const [x1, x2] = isBack ? [from.x, to.x + size.width + 5] : [from.x + size.width, to.x - 5];
+    const [x1, x2] = isBack ? [from.x, to.x + size.width + 5] : [right, to.x - 5];
     const bend = isBack ? -Math.max(40, (x1 - x2) / 2) : Math.max(28, (x2 - x1) / 2);
-    return `M${x1} ${from.y}C${x1 + bend} ${from.y} ${x2 - bend} ${to.y} ${x2} ${to.y}`;
+    return points([x1, x1 + bend, x2 - bend, x2], from.y, to.y);
   }
+
+  /** A loop is too small to carry its label, so the label goes beside it. */
+  const labelCurve = (edge: Edge) =>
+    curve(edge).map(({ x, y }) => ({ x: x + (isLoop(edge) && !isColumn ? LABEL_SIZE.width / 2 + 4 : 0), y })) as Curve;
+
+  /** Later edges are drawn on top, so failing ones come last. */
+  const stackedEdges = $derived(KINDS.flatMap((kind) => edges.filter((edge) => kindOf(edge) === kind)));
+
+  const labels = $derived.by(() => {
+    const isFailing = (edge: Edge) => kindOf(edge) === 'failing';
+    // A large graph has no room between its services. It labels only failing edges and those of the hovered service.
+    const labeled = stackedEdges
+      .filter((edge) => isActive(edge) && (!isMany || isFailing(edge) || touches(edge, near)))
+      .reverse()
+      .slice(0, MAX_LABELS);
+    const boxes = (isMany ? [] : [...plan.places]).map(([name, { x, y }]) => {
+      const extra = extraHeight(name);
+      return { x: x + size.width / 2, y: y + extra / 2, width: size.width, height: size.height + extra };
+    });
+    const requests = labeled.map((edge) => ({ key: pairKey(edge.from, edge.to), curve: labelCurve(edge), isRequired: isFailing(edge) }));
+    const gutter = { minX: size.width + LABEL_SIZE.width / 2 + 12, maxX: size.width + GUTTER - LABEL_SIZE.width / 2 };
+    const centers = placeLabels(requests, boxes, isColumn ? gutter : {});
+    return labeled.flatMap((edge) => {
+      const center = centers.get(pairKey(edge.from, edge.to));
+      return center ? [{ edge, center, totals: totalsOf(edge)! }] : [];
+    });
+  });
 
   function how({ decision, isDeclared }: Edge) {
     if (decision.isPart) return isDeclared ? 'decided per request' : 'decided per request, but not an upstream';
@@ -101,20 +160,27 @@
     return word === 'deny' ? 'denied' : word;
   }
 
-  function kindOf(edge: Edge) {
-    if (edge.decision.allows === false) return 'denied';
+  function kindOf(edge: Edge): Kind {
+    const status = totalsOf(edge)?.status;
+    if (status === 'failing') return 'failing';
+    if (status === 'denied' || edge.decision.allows === false) return 'denied';
+    if (isActive(edge)) return 'active';
     return edge.isDeclared && edge.decision.allows ? 'plain' : 'may';
   }
 
   function about(name: string, title: string) {
     const service = services.get(name);
-    const to = edges.filter((edge) => fold(edge.from) === name).map((edge) => `${describePattern(edge.to)} (${how(edge)})`);
-    const from = edges.filter((edge) => fold(edge.to) === name).map((edge) => `${describePattern(edge.from)} (${how(edge)})`);
+    const own = edgesByService.get(name) ?? [];
+    const to = own.filter((edge) => fold(edge.from) === name).map((edge) => `${describePattern(edge.to)} (${how(edge)})`);
+    const from = own.filter((edge) => fold(edge.to) === name).map((edge) => `${describePattern(edge.from)} (${how(edge)})`);
     return [
       describePattern(title),
-      service ? `${plural(service.InstanceCount, 'instance')}, ${worst(service)}` : !isWildcard(name) && 'not registered',
+      service ? `${plural(service.InstanceCount, 'instance')}, ${worst(service)}` : !isWildcard(name) && !isOverflow(name) && 'not registered',
       to.length && `connects to ${to.join(', ')}`,
       from.length && `receives connections from ${from.join(', ')}`,
+      ...subsetsOf(name).map((subset) =>
+        [`subset ${subset.name}: ${percent(subset.share)} of the requests`, errorLabel(subset)].filter(Boolean).join(', '),
+      ),
     ]
       .filter(Boolean)
       .join('; ');
@@ -122,7 +188,7 @@
 </script>
 
 <!-- A line as the picture has it, for a legend beside one. -->
-{#snippet sample(kind: 'plain' | 'may' | 'denied')}
+{#snippet sample(kind: Kind)}
   <svg class={kind} width="30" height="12" aria-hidden="true"><path class="line" d="M0 6h23" marker-end="url(#end-{kind})" /></svg>
 {/snippet}
 
@@ -136,49 +202,62 @@
   height={plan.height + 2 * MARGIN}
 >
   <defs>
-    {#each ['plain', 'may', 'denied'] as kind (kind)}
-      <marker id="end-{kind}" class={kind} viewBox="0 0 8 8" refX="3" refY="4" markerWidth="7" markerHeight="8" orient="auto">
-        {#if kind === 'denied'}<path d="M2 0h2.5v8H2z" />{:else}<path d="M0 .8 7 4 0 7.2z" />{/if}
+    {#each KINDS as kind (kind)}
+      <marker id="end-{kind}" class={kind} viewBox="0 0 8 8" refX="3" refY="4" markerWidth={isMany && kind !== 'failing' ? 7 : 11} markerHeight="12" markerUnits="userSpaceOnUse" orient="auto">
+        {#if kind === 'denied'}<path d="M2 0h2.5v8H2z" />{:else if kind === 'failing'}<path d="M3.8 0 7.6 4 3.8 8 0 4z" />{:else}<path d="M0 .8 7 4 0 7.2z" />{/if}
       </marker>
     {/each}
   </defs>
-  {#each edges as edge (keyOf(edge.from, edge.to))}
+  {#each stackedEdges as edge (keyOf(edge.from, edge.to))}
     {const kind = $derived(kindOf(edge))}
+    {const totals = $derived(totalsOf(edge))}
+    {const path = $derived(curvePath(curve(edge)))}
     <g
-      class={[`edge ${kind}`, { isChosen: chosen && chosen.from === edge.from && chosen.to === edge.to, isOfNear: near && touches(edge, near) }]}
+      class={[`edge ${kind}`, { isIdle: traffic && !isActive(edge) && kind !== 'denied', isChosen: chosen && chosen.from === edge.from && chosen.to === edge.to, isOfNear: near && touches(edge, near) }]}
       role="button"
       tabindex="-1"
-      aria-label="{describePattern(edge.from)} to {describePattern(edge.to)}: {how(edge)}"
+      aria-label="{describePattern(edge.from)} to {describePattern(edge.to)}: {how(edge)}{totals ? `; traffic: ${describeTotals(totals)}` : ''}"
       onclick={() => choose(edge)}
       onkeydown={(event) => event.key === 'Enter' && choose(edge)}
     >
-      <path class="reach" d={curve(edge)} />
-      <path class="line" d={curve(edge)} marker-end="url(#end-{kind})" />
+      <path class="reach" d={path} />
+      <path class="line" d={path} marker-end="url(#end-{kind})" />
     </g>
   {/each}
   {#each names as [name, title] (name)}
     {const place = $derived(plan.places.get(name)!)}
     {const service = $derived(services.get(name))}
-    {const figures = $derived(traffic?.get(name))}
+    {const figures = $derived(metrics?.get(name))}
+    {const height = $derived(size.height + extraHeight(name))}
     <a
-      href={toTopology(title)}
+      href={isOverflow(name) ? undefined : toTopology(title)}
+      role={isOverflow(name) ? 'img' : undefined}
       aria-label={about(name, title)}
-      class={[`node ${service ? worst(service) : 'none'}`, { isNamespace: isWildcard(name), isFocus: name === fold(focus), isOfNear: near === name || edges.some((edge) => touches(edge, name) && touches(edge, near)) }]}
+      class={[`node ${service ? worst(service) : 'none'}`, { isNamespace: isWildcard(name), isFocus: name === fold(focus), isOfNear: neighbors.has(name) }]}
       onmouseenter={() => (near = name)}
       onmouseleave={() => (near = '')}
       onfocus={() => (near = name)}
       onblur={() => (near = '')}
     >
       <title>{describePattern(title)}</title>
-      <rect x={place.x} y={place.y - size.height / 2} width={size.width} height={size.height} rx="4" />
-      <path class="rod" d="M{place.x + 9} {place.y - size.height / 2 + inset}v{size.height - 2 * inset}" />
-      <text x={place.x + 18} y={place.y + (traffic ? -3 : 4.5)}>{short(title)}</text>
-      {#if traffic && !isWildcard(name)}
+      <rect x={place.x} y={place.y - size.height / 2} width={size.width} {height} rx="4" />
+      <path class="rod" d="M{place.x + 9} {place.y - size.height / 2 + inset}v{height - 2 * inset}" />
+      <text x={place.x + 18} y={place.y + (metrics ? -3 : 4.5)}>{short(title)}</text>
+      {#if metrics && !isWildcard(name) && !isOverflow(name)}
         <text class="figures" x={place.x + 18} y={place.y + 13}>
-          {figures ? rate(figures.all) : 'no connections'}{#if figures?.denied}<tspan class="refused">, {rate(figures.denied)} denied</tspan>{/if}
+          {figures ? rate(figures.all) : 'no traffic'}{#if figures?.denied}<tspan class="refused">, {rate(figures.denied)} denied</tspan>{/if}
         </text>
       {/if}
     </a>
+    {#if subsetsOf(name).length}
+      <!-- The link's accessible name describes the subsets in words. -->
+      <g class={['subsets', { isOfNear: neighbors.has(name) }]} aria-hidden="true">
+        <SubsetLines subsets={subsetsOf(name)} x={place.x + 18} y={place.y + size.height / 2} width={size.width - 25} />
+      </g>
+    {/if}
+  {/each}
+  {#each labels as { edge, center, totals } (keyOf(edge.from, edge.to))}
+    <EdgeLabel {center} {totals} isDimmed={!!near && !touches(edge, near)} />
   {/each}
 </svg>
 
@@ -202,22 +281,40 @@
     stroke: transparent;
     stroke-width: 12;
   }
+  .isIdle:not(:hover, .isChosen) {
+    opacity: 0.6;
+  }
+  .active .line {
+    stroke: var(--good);
+    stroke-width: 2;
+  }
+  .failing .line {
+    stroke: var(--bad);
+    stroke-width: 3.5;
+  }
   .edge:hover .line,
   .isChosen .line,
   .edge:focus-visible .line {
-    stroke-width: 3;
+    stroke-width: 4;
   }
   .may .line {
     stroke-dasharray: 2 4;
   }
   .denied .line {
-    stroke: var(--bad);
+    stroke: var(--warn);
+    stroke-width: 2;
     stroke-dasharray: 6 3;
   }
   marker {
     fill: var(--edge);
   }
+  marker.active {
+    fill: var(--good);
+  }
   marker.denied {
+    fill: var(--warn);
+  }
+  marker.failing {
     fill: var(--bad);
   }
   .node {
@@ -276,12 +373,19 @@
   .isMany {
     font-size: 11.5px;
   }
-  .isMany .line {
+  .isMany .edge:not(.failing) .line {
     stroke-width: 1;
   }
-  .isMany .edge:not(.denied, .isOfNear, .isChosen) {
+  .isMany .edge:not(.denied, .failing, .isOfNear, .isChosen) {
     opacity: 0.35;
   }
+  .isMany .edge.isIdle:not(.isOfNear, .isChosen) {
+    opacity: 0.2;
+  }
+  .subsets {
+    pointer-events: none;
+  }
+  .isNear .subsets:not(.isOfNear),
   .isNear .edge:not(.isOfNear),
   .isNear .node:not(.isOfNear) {
     opacity: 0.3;

@@ -1,0 +1,159 @@
+// Live traffic as the servers report it (agent/api/src/types/traffic.rs), and its totals per connection and subset.
+
+import { keyOf } from './format';
+import { fold, isOverflow, type ObservedPair } from './mesh';
+
+export const TRAFFIC_PATH = '/v1/internal/traffic';
+export const EMPTY_TARGETS_PATH = '/v1/internal/empty-targets';
+
+/** Ordered by severity. */
+const STATUSES = ['idle', 'ok', 'recovered', 'denied', 'failing'] as const;
+export type TrafficStatus = (typeof STATUSES)[number];
+
+export type TrafficCounts = {
+  Requests: number;
+  /** Includes `Denied`. */
+  Errors: number;
+  Denied: number;
+  Rate: number;
+  P50Ms: number | null;
+  P99Ms: number | null;
+  /** Most common first. */
+  Failures: { Reason: string; Count: number }[];
+};
+
+export type TrafficPoint = { Requests: number; Errors: number; P99Ms: number | null };
+
+/** The top-level counts cover the whole period. `Recent` and `Status` cover the last minute. */
+export type TrafficRow = TrafficCounts & {
+  Source: string;
+  Destination: string;
+  Upstream: string;
+  Subset: string;
+  Route: string;
+  Protocol: 'tcp' | 'http';
+  CountedBy: 'source' | 'destination';
+  Status: TrafficStatus;
+  Recent: TrafficCounts;
+  OpenConnections: number;
+  History?: TrafficPoint[];
+};
+
+export type SilentProxy = { Service: string; Node: string; ProxyID: string };
+
+export type TrafficSummary = { Seconds: number; Rows: TrafficRow[]; Coverage: { SilentProxies: SilentProxy[] } };
+
+export type EmptyTarget = {
+  Upstream: string;
+  Route: string;
+  Percent: number;
+  Service: string;
+  Subset: string;
+  Filter: string;
+  MatchingInstances: number;
+  ServiceInstances: number;
+};
+
+/** The sum of several rows in the last minute, with the most severe status among them. */
+export type Totals = { status: TrafficStatus; requests: number; errors: number; denied: number; rate: number; openConnections: number };
+
+/** `share` is the subset's part of the service's requests, from 0 to 1. The total includes calls without a subset. */
+export type SubsetTotals = Totals & { name: string; share: number };
+
+export type GraphTraffic = {
+  /** Keyed by `pairKey`. */
+  pairs: Map<string, Totals>;
+  /** Keyed by the lowercase service name. Has only services with a named subset. */
+  subsets: Map<string, SubsetTotals[]>;
+};
+
+const severity = (status: TrafficStatus) => STATUSES.indexOf(status);
+
+export const pairKey = (source: string, destination: string) => keyOf(fold(source), fold(destination));
+
+export const rowKey = (row: TrafficRow) => keyOf(row.Source, row.Destination, row.Upstream, row.Subset, row.Route, row.Protocol, row.CountedBy);
+
+/** Sorts the most severe rows first. It ignores counts, so that rows keep their order between polls. */
+export const bySeverity = (a: TrafficRow, b: TrafficRow) => severity(b.Status) - severity(a.Status);
+
+export function sumRows(rows: TrafficRow[]): Totals {
+  const totals: Totals = { status: 'idle', requests: 0, errors: 0, denied: 0, rate: 0, openConnections: 0 };
+  for (const { Status, Recent, OpenConnections } of rows) {
+    if (severity(Status) > severity(totals.status)) totals.status = Status;
+    totals.requests += Recent.Requests;
+    totals.errors += Recent.Errors;
+    totals.denied += Recent.Denied;
+    totals.rate += Recent.Rate;
+    totals.openConnections += OpenConnections;
+  }
+  return totals;
+}
+
+function groupRows(rows: TrafficRow[], key: (row: TrafficRow) => string) {
+  const groups = new Map<string, TrafficRow[]>();
+  for (const row of rows) {
+    const name = key(row);
+    const group = groups.get(name);
+    if (group) group.push(row);
+    else groups.set(name, [row]);
+  }
+  return [...groups];
+}
+
+function sumSubsets(rows: TrafficRow[]): SubsetTotals[] {
+  const { requests } = sumRows(rows);
+  return groupRows(rows, (row) => row.Subset)
+    .filter(([name]) => name)
+    .map(([name, group]) => ({ name, ...sumRows(group) }))
+    .map((subset) => ({ ...subset, share: subset.requests / Math.max(1, requests) }))
+    .sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
+}
+
+export function graphTraffic(rows: TrafficRow[]): GraphTraffic {
+  const pairs = groupRows(rows, (row) => pairKey(row.Source, row.Destination));
+  // Only the caller's sidecar knows the subset.
+  const withKnownSubset = rows.filter((row) => row.CountedBy === 'source');
+  const services = groupRows(withKnownSubset, (row) => fold(row.Destination)).filter(([, group]) => group.some((row) => row.Subset));
+  return {
+    pairs: new Map(pairs.map(([key, group]) => [key, sumRows(group)])),
+    subsets: new Map(services.map(([name, group]) => [name, sumSubsets(group)])),
+  };
+}
+
+/** Returns at most `limit` subsets in their original order. Severe ones are omitted last. */
+export function limitSubsets(subsets: SubsetTotals[], limit: number) {
+  const rank = (subset: SubsetTotals) => (subset.status === 'recovered' ? severity('ok') : severity(subset.status));
+  const kept = new Set([...subsets].sort((a, b) => rank(b) - rank(a)).slice(0, limit));
+  return subsets.filter((subset) => kept.has(subset));
+}
+
+/** Lists each pair of the period once. Idle pairs are included, so that a pause does not change the graph. */
+export function observedPairs(rows: TrafficRow[]): ObservedPair[] {
+  return groupRows(rows, (row) => pairKey(row.Source, row.Destination)).map(([, group]) => {
+    const row = group.find((row) => fold(row.Upstream) === fold(row.Destination)) ?? group[0]!;
+    return { from: row.Source, to: row.Destination, upstream: row.Upstream || row.Destination };
+  });
+}
+
+/** Whether the caller has dialed `service`, or `service` has received the calls. */
+export const isInbound = (row: TrafficRow, service: string) => [row.Destination, row.Upstream].map(fold).includes(fold(service));
+
+export const isOutbound = (row: TrafficRow, service: string) => fold(row.Source) === fold(service);
+
+/** Returns the service whose page lists a row, or `undefined` if both ends are the overflow name. */
+export const owningService = (row: TrafficRow) => [row.Destination, row.Source].find((name) => !isOverflow(name));
+
+/** Adds up the histories, aligned at the current minute. Percentiles cannot be added, so `P99Ms` is the maximum. */
+export function sumHistory(rows: TrafficRow[]): TrafficPoint[] {
+  const length = rows.reduce((longest, row) => Math.max(longest, row.History?.length ?? 0), 0);
+  const points = Array.from({ length }, (): TrafficPoint => ({ Requests: 0, Errors: 0, P99Ms: null }));
+  for (const { History: history = [] } of rows) {
+    history.forEach((point, index) => {
+      const sum = points[length - history.length + index]!;
+      sum.Requests += point.Requests;
+      sum.Errors += point.Errors;
+      if (point.P99Ms !== null) sum.P99Ms = Math.max(sum.P99Ms ?? 0, point.P99Ms);
+    });
+  }
+  return points;
+}

@@ -1,0 +1,76 @@
+<!-- The inbound or outbound traffic rows of one service, most severe first. -->
+<script lang="ts">
+  import { count, word } from '../lib/format';
+  import { fold } from '../lib/mesh';
+  import { to } from '../lib/router.svelte';
+  import { bySeverity, rowKey, type TrafficRow } from '../lib/traffic';
+  import { latency, percent, STATE_OF, volume } from '../lib/traffic-text';
+  import ServiceLink from './ServiceLink.svelte';
+  import State from './State.svelte';
+
+  type Props = { service: string; direction: 'Inbound' | 'Outbound'; rows: TrafficRow[]; isWholePeriod: boolean };
+  let { service, direction, rows, isWholePeriod }: Props = $props();
+
+  const MAX_ROWS = 100;
+
+  const shown = $derived([...rows].sort(bySeverity).slice(0, MAX_ROWS));
+
+  function routingNote({ Upstream, Destination }: TrafficRow) {
+    if (!Upstream || fold(Upstream) === fold(Destination)) return '';
+    return direction === 'Inbound' && fold(Destination) !== fold(service) ? `routed to ${Destination}` : `via ${Upstream}`;
+  }
+</script>
+
+<!-- svelte-ignore a11y_no_noninteractive_tabindex -->
+<div class="scroller" role="region" aria-label="{direction} traffic table" tabindex="0">
+  <table aria-label="{direction} traffic">
+    <thead>
+      <tr>
+        <th scope="col">{direction === 'Inbound' ? 'Source' : 'Destination'}</th>
+        <th scope="col" style:width="6rem">Subset</th>
+        <th scope="col" style:width="5rem">Route</th>
+        <th scope="col" style:width="7rem">Status</th>
+        {#each ['Rate', 'Errors', 'p50', 'p99'] as title (title)}<th scope="col" class="number" style:width="5.25rem">{title}</th>{/each}
+        <th scope="col" class="failure" style:width="13rem">Most common failure</th>
+      </tr>
+    </thead>
+    <tbody>
+      {#each shown as row (rowKey(row))}
+        {const counts = $derived(isWholePeriod ? row : row.Recent)}
+        {const peer = $derived(direction === 'Inbound' ? row.Source : row.Destination)}
+        {const failure = $derived(counts.Failures[0])}
+        <tr>
+          <td class="cut">
+            <ServiceLink name={peer} href={to('services', peer, 'traffic')} />
+            <span class="quiet small">{routingNote(row)}</span>
+          </td>
+          <td class="cut">{row.Subset || (row.CountedBy === 'destination' ? 'unknown' : '–')}</td>
+          <td class="cut">{row.Protocol === 'tcp' ? 'TCP' : row.Route || 'unknown'}</td>
+          <td><State state={STATE_OF[row.Status]} word={row.Status} /></td>
+          <td class="number cut">{volume({ rate: counts.Rate, openConnections: row.OpenConnections })}</td>
+          <td class={['number', { bad: row.Status === 'failing' }]}>{counts.Requests ? percent(counts.Errors, counts.Requests) : '–'}</td>
+          <td class="number">{latency(counts.P50Ms)}</td>
+          <td class="number">{latency(counts.P99Ms)}</td>
+          <td class="cut failure">
+            {#if failure}<code>{failure.Reason}</code> <span class="quiet small">× {count(failure.Count)}</span>{:else}–{/if}
+          </td>
+        </tr>
+      {/each}
+    </tbody>
+  </table>
+</div>
+{#if rows.length > MAX_ROWS}
+  <p class="quiet small">{count(rows.length - MAX_ROWS)} more rows are not shown. To list all, run <code>lictor top -once {word(service)}</code>.</p>
+{/if}
+
+<style>
+  .scroller {
+    overflow-x: auto;
+  }
+  table {
+    min-width: 62rem;
+  }
+  .failure {
+    padding-left: 12px;
+  }
+</style>
