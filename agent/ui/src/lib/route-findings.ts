@@ -63,6 +63,10 @@ export function routeFindings(routing: RouteExplanation, call: Call): Finding[] 
       finding('ok', 'retries', describeRetries(route)),
     ];
   });
+  if (routing.ShadowedRoute) {
+    const text = `route ${routing.ShadowedRoute} also matches this request, but it is unreachable`;
+    findings.push(finding('warning', 'route', text, `reorder the routes in service-router/${call.destination}`));
+  }
   if (routing.IsTruncated) {
     const text = `${call.destination} has more routes or splits than can be listed`;
     findings.push(finding('warning', 'route', text, 'enter a path or a method to select one route'));

@@ -48,7 +48,14 @@ export type Route = {
   Splits: Split[];
 };
 
-export type RouteExplanation = { Protocol: string; IsDefaultChain: boolean; Routes: Route[]; IsTruncated: boolean };
+export type RouteExplanation = {
+  Protocol: string;
+  IsDefaultChain: boolean;
+  Routes: Route[];
+  IsTruncated: boolean;
+  /** With a sample request: a later route that matches it too, but is unreachable. */
+  ShadowedRoute?: string;
+};
 
 export const explainPath = (source: string, destination: string) => path`/v1/internal/explain?source=${source}&destination=${destination}`;
 

@@ -126,5 +126,7 @@ test('explain warns about shadowed routes and about failover targets that deny t
   const text = (...Routes: Route[]) => explainWith({ routing: { Protocol: 'http', IsDefaultChain: false, IsTruncated: false, Routes } }).text;
   expect(text(route('1', '', target('api')), route('2', '1', target('next')))).toContain('route 2 is unreachable, because route 1 takes');
   expect(text(route('1', '', target('api')), route('default', '1', target('old', false)))).toBe('web reaches api.');
+  const sampled = { Protocol: 'http', IsDefaultChain: false, IsTruncated: false, Routes: [route('1', '', target('api'))], ShadowedRoute: '2' };
+  expect(explainWith({ routing: sampled }).text).toContain('route 2 also matches this request');
   expect(text(route('default', '', target('api'), target('spare', false)))).toContain('the failover target spare would deny web');
 });
