@@ -43,7 +43,7 @@ fn count_typos(given: &str, known: &str) -> Option<usize> {
     let edits = osa_distance(a, b);
     let is_typo = match a.len().max(b.len()) {
         // Swapped letters count as one edit only in `osa_distance`.
-        0..=3 if a.len() == b.len() => edits == 1 && levenshtein(a, b) == 2,
+        length if length <= 3 && a.len() == b.len() => edits == 1 && levenshtein(a, b) == 2,
         0..=2 => false,
         3..=7 => edits == 1,
         _ => edits <= MAX_EDITS,

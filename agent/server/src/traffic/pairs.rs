@@ -66,8 +66,7 @@ fn sighting(service: &str, series: &Series) -> Option<Sighting> {
 
 /// Returns false for calls to a name that is not in the mesh, such as a misspelled upstream.
 fn has_destination(state: &State, series: &Series) -> bool {
-    series.is_inbound
-        || state.catalog.connect_instances(&series.peer.as_str().into()).next().is_some()
+    series.is_inbound || state.catalog.connect_instances(&series.peer).next().is_some()
 }
 
 /// Commits `command`.
