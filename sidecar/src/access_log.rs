@@ -167,7 +167,7 @@ mod tests {
             let mut record = Record::open(Side::Inbound, "web", ([127, 0, 0, 1], 1).into());
             record.identity = identity.cloned();
             record.close(&Outcome::because(class, reason), &failures);
-            failures.to_json().contains(reason)
+            failures.to_json("web").contains(reason)
         };
         assert!(fail(None, Class::HandshakeFailed, "first"));
         assert!(!fail(None, Class::HandshakeFailed, "second"));

@@ -101,7 +101,10 @@ fn admin_page(request: &Parts, handle: &Handle) -> ResponseFuture {
     match request.uri.path() {
         "/ready" | "/failures" if request.method != Method::GET => method_not_allowed("GET"),
         "/ready" => ready_page(handle),
-        "/failures" => text_response(StatusCode::OK, handle.0.failures.to_json()),
+        "/failures" => {
+            let proxy = handle.0.snapshot.borrow().proxy.clone().unwrap_or_default();
+            text_response(StatusCode::OK, handle.0.failures.to_json(&proxy.service))
+        }
         _ => not_found(),
     }
 }

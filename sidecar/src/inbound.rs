@@ -261,7 +261,7 @@ impl Inbound {
         let Err(failed) = proxied.await else { return Outcome::new(Class::Ok) };
         self.count_connection(record, &client.id, failed.class);
         let refusal = match failed.class {
-            Class::Denied | Class::ExternalDenied => Some(Answer::Denied),
+            Class::Denied | Class::ExternalDenied | Class::ExternalFailed => Some(Answer::Denied),
             Class::DialFailed | Class::NotReady | Class::TooMany | Class::MemoryPressure => {
                 Some(Answer::NoApplication)
             }

@@ -1,6 +1,6 @@
 //! Allocates loopback ports below the kernel's ephemeral range.
 //!
-//! Each test process reserves a block of ports by listening on the block's first port.
+//! Each test process reserves blocks of ports by listening on each block's first port.
 //!
 //! INVARIANT: the check of a port opens no socket that could block it. A child process that another
 //! thread starts holds a copy of every socket until it calls `exec`, even if the parent closes it.
@@ -9,10 +9,8 @@ use std::{
     fs::File,
     io::Read,
     net::{Ipv4Addr, TcpListener},
-    sync::{
-        OnceLock,
-        atomic::{AtomicU16, Ordering},
-    },
+    ops::Range,
+    sync::{Mutex, PoisonError},
 };
 
 use tokio::net::TcpSocket;
@@ -28,21 +26,21 @@ pub fn free() -> u16 {
 
 /// Like [`free`], but reserves `count` consecutive ports and returns the first.
 pub fn consecutive(count: u16) -> u16 {
-    static RESERVED_BLOCK: OnceLock<(TcpListener, u16)> = OnceLock::new();
-    static NEXT_PORT_OFFSET: AtomicU16 = AtomicU16::new(1);
-    let (_, base) = RESERVED_BLOCK.get_or_init(|| {
-        (FIRST_PORT..LAST_PORT)
-            .step_by(usize::from(PORTS_PER_BLOCK))
-            .find_map(|base| Some((TcpListener::bind(("127.0.0.1", base)).ok()?, base)))
-            .expect("no block of ports is free")
-    });
+    /// The reserved blocks, and the unused ports of the last one.
+    static RESERVED: Mutex<(Vec<TcpListener>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
+    let (blocks, unused) = &mut *RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
-        let offset = NEXT_PORT_OFFSET.fetch_add(count, Ordering::Relaxed);
-        assert!(
-            offset + count <= PORTS_PER_BLOCK,
-            "this test process has used up its {PORTS_PER_BLOCK} ports"
-        );
-        let first = base + offset;
+        if unused.len() < usize::from(count) {
+            let (block, base) = (FIRST_PORT..LAST_PORT)
+                .step_by(usize::from(PORTS_PER_BLOCK))
+                .find_map(|base| Some((TcpListener::bind(("127.0.0.1", base)).ok()?, base)))
+                .expect("no block of ports is free");
+            blocks.push(block);
+            *unused = base + 1..base + PORTS_PER_BLOCK;
+            continue;
+        }
+        let first = unused.start;
+        unused.start += count;
         if (first..first + count).all(is_free) {
             return first;
         }

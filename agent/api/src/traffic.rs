@@ -45,6 +45,10 @@ pub const OTHER_REASON: &str = "other";
 /// The failure reasons of calls that the destination did not authorize.
 pub const DENIAL_REASONS: [&str; 3] = ["denied", "jwt_refused", "external_denied"];
 
+/// The destination's failure reason for a call that is denied because ext-authz gave no decision.
+/// The caller sees only a denial.
+pub const EXTERNAL_FAILED_REASON: &str = "external_failed";
+
 /// The upper bounds of the latency buckets, in microseconds. One more bucket has no upper bound.
 pub const LATENCY_BOUNDS_MICROS: [u64; 16] = [
     250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,

@@ -62,8 +62,11 @@ pub enum Class {
     BadRequest,
     /// An HTTP request lacks a valid JWT that an intention requires.
     JwtRefused,
-    /// The external authorization service denied the request or connection, or failed.
+    /// The external authorization service denied the request or connection.
     ExternalDenied,
+    /// The external authorization service gave no decision. Only live traffic tells this from a
+    /// denial; logs, metrics and responses use the same name for both.
+    ExternalFailed,
     /// An HTTP request exceeded the service's rate limit.
     RateLimited,
     /// The limit on concurrent or pending HTTP requests was reached.
@@ -107,7 +110,7 @@ impl Class {
             Self::Drained => "drained",
             Self::BadRequest => "bad_request",
             Self::JwtRefused => "jwt_refused",
-            Self::ExternalDenied => "external_denied",
+            Self::ExternalDenied | Self::ExternalFailed => "external_denied",
             Self::RateLimited => "rate_limited",
             Self::TooManyRequests => "too_many_requests",
             Self::RequestTimeout => "request_timeout",

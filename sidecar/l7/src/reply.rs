@@ -9,9 +9,11 @@ use lictor_sidecar_base::outcome::{Class, Outcome, Side};
 fn status_for(class: Class) -> StatusCode {
     match class {
         Class::BadRequest | Class::Reset => StatusCode::BAD_REQUEST,
-        Class::Denied | Class::JwtRefused | Class::ExternalDenied | Class::Unsupported => {
-            StatusCode::FORBIDDEN
-        }
+        Class::Denied
+        | Class::JwtRefused
+        | Class::ExternalDenied
+        | Class::ExternalFailed
+        | Class::Unsupported => StatusCode::FORBIDDEN,
         Class::RateLimited => StatusCode::TOO_MANY_REQUESTS,
         Class::RequestTimeout => StatusCode::GATEWAY_TIMEOUT,
         _ => StatusCode::SERVICE_UNAVAILABLE,

@@ -45,8 +45,9 @@ impl Failure {
         (self.side, &self.service, &self.identity)
     }
 
-    fn to_json(&self) -> Value {
+    fn to_json(&self, reporter: &str) -> Value {
         json!({
+            "Reporter": reporter,
             "TimestampSeconds": self.unix_seconds,
             "Side": self.side.as_str(),
             "Service": self.service,
@@ -105,9 +106,9 @@ impl Failures {
         self.last.subscribe()
     }
 
-    /// Returns the failures as a JSON array.
-    pub(crate) fn to_json(&self) -> String {
-        let failures = Value::from_iter(self.last.borrow().iter().map(Failure::to_json));
+    /// Returns the failures as a JSON array. `reporter` is the sidecar's own service.
+    pub(crate) fn to_json(&self, reporter: &str) -> String {
+        let failures = Value::from_iter(self.last.borrow().iter().map(|it| it.to_json(reporter)));
         failures.to_string()
     }
 }
@@ -119,7 +120,7 @@ mod tests {
     #[test]
     fn keeps_last_failure_per_service_and_ignores_successes() {
         let failures = Failures::default();
-        assert_eq!(failures.to_json(), "[]");
+        assert_eq!(failures.to_json("web"), "[]");
         let (db, web) = ("10.0.0.1:20000".parse().ok(), SpiffeId::service("t", "dc1", "web"));
         let refused = |reason: &str| Outcome::because(Class::ConnectFailed, reason);
         failures.record_failure(Side::Outbound, "db", db, None, &refused("first"));
@@ -134,7 +135,7 @@ mod tests {
             Some(&web),
             &Outcome::new(Class::Denied),
         );
-        let last: Vec<Value> = serde_json::from_str(&failures.to_json()).unwrap();
+        let last: Vec<Value> = serde_json::from_str(&failures.to_json("web")).unwrap();
         let values = |key: &str| last.iter().map(|last| last[key].clone()).collect::<Vec<_>>();
         assert_eq!(values("Result"), ["connect_failed", "connect_failed", "denied"]);
         assert_eq!(values("Error"), ["second", "other", ""]);
@@ -156,7 +157,7 @@ mod tests {
             let failed = Outcome::new(Class::HandshakeFailed);
             failures.record_failure(Side::Inbound, "db", scanner, None, &failed);
         }
-        let last: Vec<Value> = serde_json::from_str(&failures.to_json()).unwrap();
+        let last: Vec<Value> = serde_json::from_str(&failures.to_json("web")).unwrap();
         let results: Vec<&Value> = last.iter().map(|last| &last["Result"]).collect();
         assert_eq!(results, ["denied", "handshake_failed"]);
     }

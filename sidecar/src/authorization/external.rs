@@ -176,13 +176,13 @@ impl ExternalService {
             (ServiceProtocol::Http(_), None) => {
                 let reason = "an HTTP ext-authz service cannot authorize a TCP connection; use a \
                               GrpcService, or give this service an HTTP protocol";
-                return Err(external_refusal(reason, None));
+                return Err(failure_refusal(reason, None));
             }
             (ServiceProtocol::Unusable(reason), _) if self.settings.allow_on_error => {
                 return self.handle_failure(reason).map(|()| HeaderMap::new());
             }
             (ServiceProtocol::Unusable(reason), _) => {
-                return Err(external_refusal(&format!("ext-authz is unusable: {reason}"), None));
+                return Err(failure_refusal(&format!("ext-authz is unusable: {reason}"), None));
             }
         };
         match decision {
@@ -190,7 +190,8 @@ impl ExternalService {
             Ok(Decision::Deny(response)) => {
                 let (address, status) = (&self.settings.address, response.status().as_u16());
                 let reason = format!("denied by the ext-authz service at {address} with {status}");
-                Err(external_refusal(&reason, Some(response)))
+                let outcome = Outcome::because(Class::ExternalDenied, reason);
+                Err(Box::new(Refusal { outcome, response: Some(response) }))
             }
             Err(CheckError::Service(error)) => {
                 self.handle_failure(&chain(&*error)).map(|()| HeaderMap::new())
@@ -216,12 +217,12 @@ impl ExternalService {
     }
 
     fn error_refusal(&self, reason: &str) -> Box<Refusal> {
-        external_refusal(reason, final_status(self.settings.status_on_error).map(empty_response))
+        failure_refusal(reason, final_status(self.settings.status_on_error).map(empty_response))
     }
 }
 
-fn external_refusal(reason: &str, response: Option<Response<Bytes>>) -> Box<Refusal> {
-    Box::new(Refusal { outcome: Outcome::because(Class::ExternalDenied, reason), response })
+fn failure_refusal(reason: &str, response: Option<Response<Bytes>>) -> Box<Refusal> {
+    Box::new(Refusal { outcome: Outcome::because(Class::ExternalFailed, reason), response })
 }
 
 /// Returns `code` as a status, if a final response can have it.

@@ -248,7 +248,7 @@ mod tests {
         assert_eq!(after(&clashing, 3), ["web"]);
         let reason = format!("upstream \"db\": 127.0.0.1:{port} is already in use");
         assert!(state.upstreams_error.borrow().as_ref().unwrap().ends_with(&reason));
-        assert!(state.failures.to_json().contains("already in use"));
+        assert!(state.failures.to_json("web").contains("already in use"));
         drop(taken);
         assert_eq!(after(&clashing, 3), ["db"]);
         assert_eq!(*state.upstreams_error.borrow(), None);

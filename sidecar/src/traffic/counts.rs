@@ -5,7 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use lictor_api::traffic::{LATENCY_BOUNDS_MICROS, LATENCY_BUCKETS, MAX_REASONS, OTHER_REASON, v1};
+use lictor_api::traffic::{
+    EXTERNAL_FAILED_REASON, LATENCY_BOUNDS_MICROS, LATENCY_BUCKETS, MAX_REASONS, OTHER_REASON, v1,
+};
 
 use crate::outcome::Class;
 
@@ -102,6 +104,7 @@ impl Counts {
 impl fmt::Display for FailureReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Mesh(Class::ExternalFailed) => f.write_str(EXTERNAL_FAILED_REASON),
             Self::Mesh(class) => f.write_str(class.as_str()),
             Self::HttpStatus(status) => write!(f, "http_{status}"),
             Self::GrpcStatus(status) => write!(f, "grpc_{status}"),

@@ -90,6 +90,7 @@ fn ext_authz_service_is_down(faults: &mut Faults) {
     faults.guarded.count_outcomes(10, "GET /");
     let expected = ["external_denied", "reports: the ext-authz service at", "start the ext-authz"];
     faults.expect_output("explain web guarded", 1, &expected);
+    faults.expect_output("doctor", 1, &["run lictor top guarded"]);
 }
 
 fn http1_application_is_declared_grpc(faults: &mut Faults) {

@@ -155,9 +155,12 @@ fn is_call_to_destination(failure: &ConnectionFailure, facts: &ExplainFacts) -> 
             && facts.is_destination(&facts.resolve_upstream(&failure.service)))
 }
 
-/// Returns whether the source has reported such an outbound failure to the leader, which verifies
-/// the identity of each reporter. An admin port does not say which service its sidecar represents.
+/// Returns whether an outbound failure is the source's. An older sidecar does not name its service,
+/// so the source must have reported such a failure to the leader.
 fn is_confirmed_by_source(failure: &ConnectionFailure, facts: &ExplainFacts) -> bool {
+    if !failure.reporter.is_empty() {
+        return facts.is_source(&failure.reporter);
+    }
     let is_reported = facts.reported.iter().any(|own| {
         !own.is_inbound() && own.service == failure.service && own.result == failure.result
     });

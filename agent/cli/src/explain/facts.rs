@@ -124,6 +124,8 @@ pub(super) type SidecarFailures = (String, Fetched<Vec<ConnectionFailure>>);
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct ConnectionFailure {
+    /// The service of the sidecar. Empty in status reports, and on an older sidecar's admin port.
+    pub(super) reporter: String,
     pub(super) timestamp_seconds: i64,
     /// Direction of the failed connection as seen by the sidecar: `inbound` or `outbound`.
     pub(super) side: String,

@@ -47,9 +47,7 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     findings.extend(traffic::traffic_findings(facts));
     // These steps only repeat the configuration, which must not look like a working path.
     if has_failed(&findings, "caller") {
-        findings.retain(|it| {
-            it.verdict != Verdict::Ok || !matches!(it.subject, "upstream" | "way" | TRAFFIC)
-        });
+        findings.retain(|it| it.verdict != Verdict::Ok || !matches!(it.subject, "way" | TRAFFIC));
     }
     if has_failed(&findings, TRAFFIC) {
         findings.retain(|it| !matches!(it.subject, "ext-authz" | "way"));

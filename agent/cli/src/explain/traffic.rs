@@ -154,7 +154,7 @@ fn other_callers_finding(facts: &ExplainFacts) -> Option<Finding> {
 /// a warning if the caller's network or request could be the cause.
 fn shared_failure_verdict(facts: &ExplainFacts, row: &TrafficRow) -> Option<Verdict> {
     match row.recent.failures.first()?.reason.as_str() {
-        "dial_failed" | "upstream_reset" => Some(Verdict::Broken),
+        "dial_failed" | "upstream_reset" | "external_failed" => Some(Verdict::Broken),
         "denied" | "external_denied" if is_authorizer_down(facts, row) => Some(Verdict::Broken),
         "external_denied" | "connect_failed" | "handshake_failed" | "request_timeout" => {
             Some(Verdict::Warning)

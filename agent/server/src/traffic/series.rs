@@ -181,6 +181,13 @@ impl Series {
         unused.inspect(|at| self.reasons[*at] = reason.into()).unwrap_or(OTHER_POSITION)
     }
 
+    /// Returns whether a call of the last minute has failed for `reason`.
+    pub(super) fn has_recent_failure(&self, reason: &str, now: Millis) -> bool {
+        let position = self.reasons.iter().position(|known| **known == *reason);
+        position
+            .is_some_and(|at| self.recent.current(RECENT, now).any(|slot| slot.failures[at] > 0))
+    }
+
     pub(super) fn first_call(&self) -> Option<Millis> {
         self.first_call
     }

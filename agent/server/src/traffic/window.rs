@@ -11,8 +11,8 @@ use lictor_api::{
     names::fold,
     server::v1::ReportingProxy,
     spiffe::is_service_name,
-    traffic::{MAX_SERIES_PER_REPORT, v1},
-    types::traffic::{CountedBy, OVERFLOW_NAME, TrafficProtocol, TrafficRow},
+    traffic::{EXTERNAL_FAILED_REASON, MAX_SERIES_PER_REPORT, v1},
+    types::traffic::{CountedBy, OVERFLOW_NAME, TrafficProtocol, TrafficRow, TrafficStatus},
 };
 
 use super::series::{Millis, PERIOD, Series};
@@ -192,12 +192,20 @@ impl Window {
         }
         let (start, mut rows) = (self.start(now), Vec::new());
         for [caller, destination] in pairs.into_values() {
+            let is_authorizer_down = destination
+                .series
+                .iter()
+                .any(|(_, _, series)| series.has_recent_failure(EXTERNAL_FAILED_REASON, now));
             let caller_reports_until = caller.last_activity.map(|time| time + MAX_CALLER_LAG);
             let mut side =
                 if destination.last_activity > caller_reports_until { destination } else { caller };
             side.series.sort_by_key(|(_, it, _)| (&it.subset, &it.route, &it.upstream, it.is_http));
             rows.extend(side.series.into_iter().map(|(service, labels, series)| {
-                labels.apply_to(series.to_row(round, start, now), service)
+                let mut row = labels.apply_to(series.to_row(round, start, now), service);
+                if is_authorizer_down && row.status == TrafficStatus::Denied {
+                    row.status = TrafficStatus::Failing;
+                }
+                row
             }));
         }
         rows

@@ -306,7 +306,7 @@ async fn limits_and_unusable_responses_deny_even_if_errors_are_allowed() {
         let authorizer = authorizer_for(optional_service(server.address, grpc));
         let result = authorize(&authorizer, request("/", &[])).await;
         let class = result.err().map(|refusal| refusal.outcome.class);
-        assert_eq!(class, Some(Class::ExternalDenied), "case {index}");
+        assert_eq!(class, Some(Class::ExternalFailed), "case {index}");
     }
 }
 

@@ -107,7 +107,7 @@ fn counts_continue_after_a_route_change() {
     }
     assert_metric("counted", r#"route="1",target="v2.counted",code="2xx",result="ok"} 2"#);
     assert_metric("counted", r#"grpc_status="2"} 2"#);
-    assert_eq!(source.failures.to_json(), "[]");
+    assert_eq!(source.failures.to_json("web"), "[]");
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn request_on_an_old_connection_reports_the_new_service_name() {
     record.set_route(&RouteMetrics::new(Side::Outbound, "renamed.prod", "1", "other"));
     record.fail(Outcome::new(Class::RequestTimeout));
     drop(record);
-    let failures = source.failures.to_json();
+    let failures = source.failures.to_json("web");
     assert!(failures.contains("renamed.prod"), "{failures}");
 }
 
@@ -126,7 +126,7 @@ fn canceled_request_is_a_reset_and_not_a_failure() {
     let source = request_source(Side::Inbound, "canceled");
     drop(RequestRecord::begin(&source, &mut request_head()));
     assert_metric("canceled", r#"route="none",target="none",code="none",result="reset"} 1"#);
-    assert_eq!(source.failures.to_json(), "[]");
+    assert_eq!(source.failures.to_json("web"), "[]");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn only_known_reasons_of_another_sidecar_become_the_result() {
         record.complete();
         drop(record);
         assert_metric(service, &format!(r#"code="4xx",result="{result}"}} 1"#));
-        assert_eq!(source.failures.to_json().contains("denied"), result == "denied");
+        assert_eq!(source.failures.to_json("web").contains("denied"), result == "denied");
     }
 }
 
@@ -156,7 +156,7 @@ fn first_local_failure_is_the_result() {
     record.complete();
     drop(record);
     assert_metric("failed", r#"result="request_timeout"} 1"#);
-    let failures = source.failures.to_json();
+    let failures = source.failures.to_json("web");
     assert!(failures.contains("too slow") && failures.contains("127.0.0.1:20000"), "{failures}");
 }
 

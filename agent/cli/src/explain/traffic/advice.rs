@@ -88,7 +88,7 @@ fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, error: &str) 
         "upstream_reset" => {
             format!("check the application log of {target}, and its Protocol in service-defaults")
         }
-        "external_denied" => format!(
+        "external_denied" | "external_failed" => format!(
             "start the ext-authz service or check its log; lictor config read -kind \
              service-defaults -name {} shows its address, unless proxy-defaults has it",
             shell_quote(service)

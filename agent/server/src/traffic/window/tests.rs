@@ -1,4 +1,4 @@
-use lictor_api::{traffic::MAX_REASONS, types::traffic::TrafficStatus};
+use lictor_api::traffic::MAX_REASONS;
 
 use super::*;
 
