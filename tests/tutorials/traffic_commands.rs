@@ -26,8 +26,10 @@ fn empty_results_are_explained_outside_the_data() {
         assert_eq!((code, stdout.as_str()), (Some(0), data), "{line}: {stderr}");
         assert!(stderr.contains(note), "{line}: {stderr}");
     }
-    let plan = agent.cli_stdout(&["intention", "plan", "-default-deny", "-detailed-exitcode"]);
+    let plan = agent.cli_stdout(&["intention", "plan", "-default-deny"]);
     assert!(plan.contains("Without observed calls"), "{plan}");
+    let gate = agent.cli(&["intention", "plan", "-default-deny", "-detailed-exitcode"]);
+    assert_eq!(gate.status.code(), Some(2));
 }
 
 #[test]

@@ -12,6 +12,7 @@
 mod leader;
 mod pairs;
 mod queue;
+mod recovery;
 mod rounds;
 mod series;
 mod window;

@@ -1,7 +1,7 @@
 //! The counters of one series.
 
 use std::{
-    fmt,
+    fmt, mem,
     time::{Duration, Instant},
 };
 
@@ -38,6 +38,7 @@ pub(super) struct Counts {
     other_failures: u32,
     latency: [u32; LATENCY_BUCKETS],
     trailing_successes: u32,
+    last_failure_run: u32,
     unmatched: u32,
     first_call: Option<Instant>,
     last_success: Option<Instant>,
@@ -61,7 +62,8 @@ impl Counts {
                 self.last_success = Some(call.time);
             }
             Some(reason) => {
-                self.trailing_successes = 0;
+                let continues_run = mem::take(&mut self.trailing_successes) == 0;
+                self.last_failure_run = if continues_run { self.last_failure_run + 1 } else { 1 };
                 self.last_failure = Some(call.time);
                 self.add_failure(reason);
             }
@@ -91,6 +93,7 @@ impl Counts {
             failures: failures.collect(),
             latency: self.latency[..buckets].to_vec(),
             trailing_successes: self.trailing_successes,
+            last_failure_run: self.last_failure_run,
             unmatched: self.unmatched,
             open_connections: u32::try_from(self.open_connections).unwrap_or(u32::MAX),
             first_call_age_ms: self.first_call.map_or(0, age),

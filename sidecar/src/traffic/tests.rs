@@ -28,6 +28,7 @@ fn series_has_the_results_latencies_and_ages_of_its_calls() {
         failures: vec![v1::FailureCount { reason: "http_500".to_owned(), calls: 1 }],
         latency: vec![1, 1, 0, 1],
         trailing_successes: 1,
+        last_failure_run: 1,
         first_call_age_ms: 5_000,
         last_failure_age_ms: Some(4_000),
         last_success_age_ms: Some(3_000),

@@ -105,6 +105,10 @@ fn application_without_checks_is_dead(faults: &mut Faults) {
     faults.expect_output("explain web dead", 1, &["dial_failed", "start the application of dead"]);
     faults.expect_output("explain batch dead", 1, &["the calls of other services fail"]);
     faults.expect_output("doctor", 1, &["run lictor top dead, and lictor explain web dead"]);
+    // A new route to the same application has no calls yet.
+    let route = json!({ "Match": { "HTTP": { "PathPrefix": "/new" } } });
+    faults.mesh.write_entry("service-router", "dead", json!({ "Routes": [route] }));
+    faults.expect_output("explain -path /new web dead", 1, &["start the application of dead"]);
 }
 
 /// Also checks that old denials are no failure after the intention has changed.

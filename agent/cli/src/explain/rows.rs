@@ -16,6 +16,10 @@ use crate::diagnosis::traffic::dialed_service;
 /// long.
 pub(super) const SECOND_READ_DELAY_SECONDS: u64 = 2;
 
+/// The failures that concern a whole target, whatever the route of the call.
+const TARGET_FAILURES: [&str; 5] =
+    ["dial_failed", "connect_failed", "handshake_failed", "identity_refused", "external_failed"];
+
 /// What failed calls mean under the current configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Relevance {
@@ -27,13 +31,15 @@ pub(super) enum Relevance {
     SomeRequests,
 }
 
-/// Returns the rows of all callers of the destination. With a request, only those of its route.
+/// Returns the rows of all callers of the destination. With a request, only those of its route, and
+/// those that show an outage of its targets.
 pub(super) fn destination_rows(facts: &ExplainFacts) -> impl Iterator<Item = &TrafficRow> {
     let explanation = facts.explanation().filter(|_| facts.has_request);
     let requested = explanation.and_then(|explanation| explanation.routes.first());
     facts.traffic_rows().iter().filter(move |row| match requested {
         None => is_dialed(facts, row) || facts.is_destination(&row.destination),
         Some(_) if row.route.is_empty() => serving_split(facts, row).is_some(),
+        Some(_) if is_target_down(facts, row) => serving_split(facts, row).is_some(),
         Some(route) => is_dialed(facts, row) && row.route == route.name,
     })
 }
@@ -46,6 +52,18 @@ fn is_dialed(facts: &ExplainFacts, row: &TrafficRow) -> bool {
     facts.is_destination(dialed_service(row))
 }
 
+/// Returns whether the last call of `row` failed to reach its target, and no later call did.
+fn is_target_down(facts: &ExplainFacts, row: &TrafficRow) -> bool {
+    let failure = row.recent.failures.first().or(row.total.failures.first());
+    let has_later_success = |other: &TrafficRow| {
+        (&other.destination, &other.subset) == (&row.destination, &row.subset)
+            && other.seconds_since_success.is_some_and(|age| Some(age) < row.seconds_since_failure)
+    };
+    row.has_last_call_failed
+        && failure.is_some_and(|failure| TARGET_FAILURES.contains(&failure.reason.as_str()))
+        && !facts.traffic_rows().iter().any(has_later_success)
+}
+
 /// Returns the split that sends traffic to the target of `row` now.
 fn serving_split<'a>(facts: &'a ExplainFacts, row: &TrafficRow) -> Option<&'a ExplainedSplit> {
     let explanation = facts.explanation().filter(|_| is_dialed(facts, row))?;
@@ -53,8 +71,9 @@ fn serving_split<'a>(facts: &'a ExplainFacts, row: &TrafficRow) -> Option<&'a Ex
         target.service.eq_ignore_ascii_case(&row.destination)
             && (row.subset.is_empty() || target.subset == row.subset)
     };
+    let concerns_all_routes = row.route.is_empty() || is_target_down(facts, row);
     reachable_routes(explanation)
-        .filter(|route| row.route.is_empty() || route.name == row.route)
+        .filter(|route| concerns_all_routes || route.name == row.route)
         .flat_map(|route| &route.splits)
         .find(|split| split.percent > 0.0 && split.active().is_some_and(is_target))
 }

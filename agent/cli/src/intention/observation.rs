@@ -8,6 +8,7 @@ use crate::{output, traffic_api::describe_silent_proxies};
 pub(super) fn describe_observation(observation: &Observation) -> Vec<String> {
     let Observation { since, until, pairs, coverage, .. } = observation;
     let mut lines = vec![match pairs {
+        0 if observation.is_filtered => "No observed calls are visible.".to_owned(),
         0 => "No calls were observed. Send traffic through the sidecars, and check 'lictor top'."
             .to_owned(),
         1 => format!("Observed 1 pair of services from {since} to {until}."),
@@ -15,6 +16,7 @@ pub(super) fn describe_observation(observation: &Observation) -> Vec<String> {
     }];
     lines.push(match (describe_silent_proxies(coverage), coverage.reporting_proxies) {
         (Some(silent), _) => format!("Warning: calls may be missing. {silent}"),
+        (None, 0) if observation.is_filtered => "No proxies are visible.".to_owned(),
         (None, 0) => "No registered proxy reports.".to_owned(),
         (None, count) => format!("All registered proxies report ({count})."),
     });

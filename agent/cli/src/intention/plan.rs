@@ -8,7 +8,7 @@ use lictor_api::{
     client::Client,
     types::{
         config_entry::{ConfigEntry, text},
-        observed::{PLAN_PATH, PairDecision, Plan, PlanRequest, PlannedChange},
+        observed::{Observation, PLAN_PATH, PairDecision, Plan, PlanRequest, PlannedChange},
     },
 };
 
@@ -31,7 +31,7 @@ pub struct PlanCommand {
     /// Also change the default intention policy to deny
     #[arg(long)]
     default_deny: bool,
-    /// Exit with 2 if a pair would lose access, or if its result is unknown
+    /// Exit with 2 if a pair would lose access, if its result is unknown, or if pairs are missing
     #[arg(long)]
     detailed_exitcode: bool,
     /// Output format: pretty or json
@@ -81,7 +81,9 @@ Exit codes: 0 if the plan was computed, 1 for an error. See also -detailed-exitc
         } else {
             output::print_text(&format!("{observation}\n\n{}", describe_changes(&plan)));
         }
-        if self.detailed_exitcode && plan.changes.iter().any(is_access_at_risk) {
+        let Observation { pairs, has_overflow, is_filtered, .. } = plan.observation;
+        let is_incomplete = pairs == 0 || has_overflow || is_filtered;
+        if self.detailed_exitcode && (is_incomplete || plan.changes.iter().any(is_access_at_risk)) {
             return Ok(ExitCode::from(EXIT_ACCESS_AT_RISK));
         }
         Ok(ExitCode::SUCCESS)

@@ -42,7 +42,9 @@ impl Report {
         let time = Timestamp::now().strftime("%H:%M:%S").to_string();
         let title = format!("Traffic{subject} at {time} UTC: {shown}");
         let mut notes = Vec::new();
-        if summary.rows.is_empty() {
+        if summary.rows.is_empty() && is_partial {
+            notes.push(format!("No traffic{subject} is visible."));
+        } else if summary.rows.is_empty() {
             let hint = match summary.coverage.reporting_proxies {
                 0 => "No registered proxy reports. Only calls through lictor's sidecars count.",
                 _ => "Only calls between mesh services count.",
@@ -175,9 +177,11 @@ mod tests {
     #[test]
     fn empty_report_gives_the_possible_causes() {
         let summary = TrafficSummary { seconds: 40, ..TrafficSummary::default() };
-        let lines = lines(&Report::new(summary, None, Period::Total, true));
-        assert!(lines[2].starts_with("No traffic in the last 40 s. No registered"), "{lines:?}");
-        assert!(lines[3].starts_with("ACLs may hide rows."), "{lines:?}");
+        let [whole, partial] =
+            [false, true].map(|it| lines(&Report::new(summary.clone(), None, Period::Total, it)));
+        assert!(whole[2].starts_with("No traffic in the last 40 s. No registered"), "{whole:?}");
+        assert_eq!(partial[2], "No traffic is visible.");
+        assert!(partial[3].starts_with("ACLs may hide rows."), "{partial:?}");
     }
 
     #[test]

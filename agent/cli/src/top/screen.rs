@@ -16,7 +16,7 @@ const CLEAR_BELOW: &str = "\x1b[J";
 /// The size of a terminal that reports none.
 const DEFAULT_SIZE: (Width, Height) = (Width(80), Height(24));
 /// The columns that a narrow terminal omits, in this order. Columns without values go first.
-const OPTIONAL_COLUMNS: [&str; 4] = ["STATUS", "OPEN", "P50", "P99"];
+const OPTIONAL_COLUMNS: [&str; 4] = ["P50", "OPEN", "P99", "STATUS"];
 /// Cells are not shortened below this width.
 const MIN_COLUMN_WIDTH: usize = 8;
 /// The space between the columns of [`output::render_table`].

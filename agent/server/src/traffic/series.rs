@@ -9,6 +9,8 @@ use lictor_api::{
     types::traffic::{FailureCount, TrafficCounts, TrafficPoint, TrafficRow, TrafficStatus},
 };
 
+use super::recovery::Recovery;
+
 /// A time on the leader's clock. It is negative for calls before the leader's election.
 pub(super) type Millis = i64;
 
@@ -20,8 +22,6 @@ const RECENT: Resolution = Resolution { step: 10_000, slots: 7 };
 const MIN_RATE_PERIOD: Millis = 5_000;
 /// A series fails from this share of errors.
 const FAILING_SHARE: f64 = 0.01;
-/// A series has recovered if its latest successes would be less likely than this while it fails.
-const RECOVERY_PROBABILITY: f64 = 0.001;
 const MAX_REASON_BYTES: usize = 32;
 /// The position of [`OTHER_REASON`] in the failure counts.
 const OTHER_POSITION: usize = MAX_REASONS - 1;
@@ -46,6 +46,16 @@ impl Resolution {
     pub(super) fn start(self, now: Millis) -> Millis {
         Millis::from(self.first_index(now)) * self.step
     }
+}
+
+/// The report that a series has arrived in.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    /// The sequence ID of the sidecar.
+    pub(super) sidecar: u64,
+    /// The round that the report answers, or 0.
+    pub(super) round: u64,
+    pub(super) sent: Millis,
 }
 
 /// The calls of one slot.
@@ -103,8 +113,7 @@ pub(super) struct Series {
     resumed: Millis,
     last_success: Option<Millis>,
     last_failure: Option<Millis>,
-    /// The successful calls that are known to follow `last_failure`.
-    successes_in_a_row: u64,
+    recovery: Recovery,
     /// The last call, or the last report of an open connection.
     last_activity: Option<Millis>,
     /// The ID of a round, and the open connections in its answers.
@@ -112,8 +121,8 @@ pub(super) struct Series {
 }
 
 impl Series {
-    /// Adds the calls of a report that was sent at `sent`, in answer to `round` or to none (0).
-    pub(super) fn add(&mut self, reported: &v1::Series, round: u64, sent: Millis, now: Millis) {
+    pub(super) fn add(&mut self, reported: &v1::Series, origin: Origin, now: Millis) {
+        let Origin { sidecar, round, sent } = origin;
         if reported.open_connections > 0 {
             self.last_activity = self.last_activity.max(Some(sent));
             if round != 0 {
@@ -139,9 +148,9 @@ impl Series {
         self.resumed = if has_paused { first } else { self.resumed.min(first) };
         self.first_call = Some(self.first_call.map_or(first, |known| known.min(first)));
         if failure.is_some() && failure >= self.last_failure {
-            self.successes_in_a_row = reported.trailing_successes.into();
+            self.recovery.add_last_failure(sidecar, reported);
         } else if Some(first) >= self.last_failure {
-            self.successes_in_a_row += u64::from(reported.calls);
+            self.recovery.add_successes(sidecar, reported.calls);
         }
         self.last_success = self.last_success.max(success);
         self.last_failure = self.last_failure.max(failure);
@@ -210,7 +219,7 @@ impl Series {
         TrafficRow {
             status: self.status(&recent, open_connections),
             has_last_call_failed: total.errors > 0
-                && self.successes_in_a_row == 0
+                && !self.recovery.has_successes()
                 && self.last_failure >= self.last_success,
             seconds_since_success: seconds_since(self.last_success),
             seconds_since_failure: seconds_since(self.last_failure),
@@ -229,9 +238,7 @@ impl Series {
         if recent.error_share() < FAILING_SHARE {
             return TrafficStatus::Ok;
         }
-        let successes = self.successes_in_a_row.min(recent.requests.saturating_sub(recent.errors));
-        let earlier_share = recent.errors as f64 / (recent.requests - successes) as f64;
-        if (1.0 - earlier_share).powf(successes as f64) < RECOVERY_PROBABILITY {
+        if self.recovery.is_complete(recent.requests, recent.errors) {
             TrafficStatus::Recovered
         } else if recent.denied == recent.errors {
             TrafficStatus::Denied

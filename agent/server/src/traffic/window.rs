@@ -15,7 +15,7 @@ use lictor_api::{
     types::traffic::{CountedBy, OVERFLOW_NAME, TrafficProtocol, TrafficRow, TrafficStatus},
 };
 
-use super::series::{Millis, PERIOD, Series};
+use super::series::{Millis, Origin, PERIOD, Series};
 
 /// Maximum number of series. The caller and the destination of a call have one each.
 const MAX_SERIES: usize = 20_000;
@@ -109,10 +109,11 @@ impl Window {
         if !self.record_sequence(&reporter, report.sequence, now) {
             return;
         }
+        let origin = Origin { sidecar: reporter.sequence_id, round: report.round, sent };
         for mut reported in report.series.into_iter().take(MAX_SERIES_PER_REPORT) {
             if reported.calls > 0 || reported.open_connections > 0 {
                 let series = self.series_for(&reporter.service, Labels::take_from(&mut reported));
-                series.add(&reported, report.round, sent, now);
+                series.add(&reported, origin, now);
                 let first_call = series.first_call();
                 self.earliest = self.earliest.min(first_call.unwrap_or(0));
             }

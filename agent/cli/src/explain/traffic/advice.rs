@@ -71,6 +71,8 @@ fn reported_error<'a>(
         .iter()
         .filter(|it| facts.now - it.timestamp_seconds < MAX_ERROR_AGE_SECONDS)
         .filter(|it| !it.error.is_empty() && has_reason(&it.result) && is_about_row(it))
+        // This message adds nothing to the reason.
+        .filter(|it| !it.error.starts_with("reported by the destination"))
         .max_by_key(|it| (it.is_inbound(), it.timestamp_seconds))
 }
 

@@ -140,6 +140,22 @@ fn status_needs_more_successes_after_rare_failures_than_after_an_outage() {
 }
 
 #[test]
+fn outage_ends_after_three_successes_of_the_same_sidecar() {
+    for (sidecar, expected) in [(1, TrafficStatus::Recovered), (2, TrafficStatus::Failing)] {
+        let mut leader = Leader::default();
+        leader.report("web", vec![successes("api", 200)], 0);
+        for now in [1000, 2000] {
+            let run = v1::Series { last_failure_run: 3, ..failures(3, 3, "no_endpoints") };
+            leader.report("web", vec![run], now);
+        }
+        let series = vec![successes("api", 3)];
+        let report = v1::TrafficReport { sequence: 9, series, ..<_>::default() };
+        leader.window.add(reporter("web", sidecar), report, 3000, 3000);
+        assert_eq!(leader.only_row(3000).status, expected);
+    }
+}
+
+#[test]
 fn concurrent_successes_of_another_sidecar_are_no_recovery() {
     let mut leader = Leader::default();
     leader.report("web", vec![failures(100, 100, "connect_failed")], 10_000);

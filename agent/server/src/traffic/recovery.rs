@@ -1,0 +1,59 @@
+//! Decides whether the successful calls after the last failure show that a series has recovered.
+
+use lictor_api::traffic::v1;
+
+/// Scattered failures have ended if the successes after them would be less likely than this.
+const MAX_CHANCE: f64 = 0.001;
+/// This many consecutive failures of one sidecar are an outage.
+const MIN_OUTAGE_FAILURES: u64 = 5;
+/// This many successes of the same sidecar end an outage.
+const SUCCESSES_AFTER_OUTAGE: u64 = 3;
+
+/// The calls around the last failure of a series.
+#[derive(Default)]
+pub(super) struct Recovery {
+    /// The sequence ID of the sidecar that has reported the last failure.
+    sidecar: u64,
+    /// That sidecar's consecutive failures up to the last one.
+    own_failures: u64,
+    /// That sidecar's successes since.
+    own_successes: u64,
+    /// The successes of all sidecars that are known to follow the last failure.
+    successes: u64,
+}
+
+impl Recovery {
+    /// Adds calls that include the newest failure of the series.
+    pub(super) fn add_last_failure(&mut self, sidecar: u64, reported: &v1::Series) {
+        let (run, successes) =
+            (reported.last_failure_run.into(), reported.trailing_successes.into());
+        let continues_run = sidecar == self.sidecar
+            && self.own_successes == 0
+            && run + successes == u64::from(reported.calls);
+        let own_failures = if continues_run { self.own_failures + run } else { run };
+        *self = Self { sidecar, own_failures, own_successes: successes, successes };
+    }
+
+    /// Adds calls that all follow the last failure.
+    pub(super) fn add_successes(&mut self, sidecar: u64, calls: u32) {
+        self.successes += u64::from(calls);
+        if sidecar == self.sidecar {
+            self.own_successes += u64::from(calls);
+        }
+    }
+
+    pub(super) fn has_successes(&self) -> bool {
+        self.successes > 0
+    }
+
+    /// Returns whether the failures have ended, given the totals of the last minute.
+    pub(super) fn is_complete(&self, calls: u64, errors: u64) -> bool {
+        if self.own_failures >= MIN_OUTAGE_FAILURES && self.own_successes >= SUCCESSES_AFTER_OUTAGE
+        {
+            return true;
+        }
+        let successes = self.successes.min(calls.saturating_sub(errors));
+        let earlier_share = errors as f64 / (calls - successes) as f64;
+        (1.0 - earlier_share).powf(successes as f64) < MAX_CHANCE
+    }
+}
