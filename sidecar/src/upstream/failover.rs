@@ -113,7 +113,12 @@ impl<'a> Failover<'a> {
                 pending.push(dial(Arc::clone(&attempt.instance)));
                 attempts.push(attempt);
             } else if pending.is_empty() {
-                return None;
+                // The upstream may have lost its last instance since this connection began.
+                if self.cluster.grace_period_left(Instant::now()).is_zero() {
+                    return None;
+                }
+                Box::pin(self.cluster.wait_for_instance()).await;
+                continue;
             }
             let Ok((at, result)) =
                 timeout(PARALLEL_ATTEMPT_DELAY, first_completed(&mut pending)).await

@@ -1,12 +1,16 @@
 //! Load balancing as instances are added, removed and fail.
 
 use std::{
+    cell::Cell,
     collections::BTreeSet,
     fs,
     time::{Duration, Instant},
 };
 
-use tokio::time::{sleep, timeout};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    time::{sleep, timeout},
+};
 
 use crate::support::{
     Ca, RunningProgram, SidecarPair, TEST_TIMEOUT, TRUST_DOMAIN, TlsProxyCommand, eventually,
@@ -72,6 +76,38 @@ async fn survives_brief_removal_of_all_instances() {
         let (echoes, ()) = tokio::join!(pair.echoes(), back);
         assert!(echoes);
     }
+}
+
+#[tokio::test]
+async fn survives_removal_of_all_instances_during_an_attempt() {
+    let pair = SidecarPair::start_echo("web", "interrupted").await;
+    let stalling = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = pair.server.mesh.endpoint("interrupted", stalling.local_addr().unwrap());
+    pair.publish_endpoints(&[endpoint]);
+    let is_back = Cell::new(false);
+    let interrupt = async {
+        let attempt = stalling.accept().await.unwrap();
+        pair.publish_endpoints(&[]);
+        // The sidecar applies the removal no later than it opens this listener.
+        let marker = unused_address();
+        pair.server.mesh.set_upstream("web", "marker", marker, &[]);
+        eventually("the instance is removed", || async {
+            TcpStream::connect(marker).await.is_ok()
+        })
+        .await;
+        drop(attempt);
+        let failures = r#"lictor_sidecar_endpoint_failures_total{service="interrupted""#;
+        eventually("the attempt has failed", || async { pair.metric_sum(failures).await > 0.0 })
+            .await;
+        pair.publish_endpoints(&[pair.endpoint()]);
+        is_back.set(true);
+    };
+    let echo = async {
+        while !is_back.get() {
+            assert!(pair.echoes().await);
+        }
+    };
+    timeout(TEST_TIMEOUT, async { tokio::join!(interrupt, echo) }).await.unwrap();
 }
 
 /// Sets a process's soft limit on open files.
