@@ -179,6 +179,10 @@ http_compare_throughput() { # PREFIX LABEL
   done
   http_add_row "$2 requests/s" "$1" rate 0
   http_add_row "$2 CPU per request, both proxies, µs" "$1" cpu 1
+  [ "${pairs[-1]}" = before ] || return 0
+  # The machine's speed drifts between rounds by more than two builds differ.
+  paste "$1-lictor.cpu" "$1-before.cpu" | awk '{ print $1 / $2 }' > "$1.ratio"
+  echo "| $2 CPU per request, median ratio within a round | | | $(median < "$1.ratio") |" >> rows
 }
 
 http_mode_http1() {
