@@ -25,6 +25,7 @@ pub mod kv;
 pub mod observed;
 pub mod operator;
 pub mod prepared_query;
+pub mod replication;
 pub mod session;
 pub mod traffic;
 pub mod txn;
