@@ -3,7 +3,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use lictor_api::{query::Consistency, types::config_entry::ConfigEntry};
+use lictor_api::{query::Consistency, types::{config_entry::ConfigEntry, replication::DatacenterRole}};
+use lictor_config::RuntimeConfig;
 use lictor_core::fsm::{Command, ConfigEntryCommand};
 use lictor_mesh::validation::{check_change, check_entry};
 use lictor_server::{Server, ServerError};
@@ -13,19 +14,19 @@ use tokio_util::sync::CancellationToken;
 /// Delay before a failed write of a config entry is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Writes each config entry in `entries` that does not exist yet. Invalid entries are logged and
+/// Writes each config entry of `config_entries.bootstrap` that does not exist yet. Invalid entries are logged and
 /// skipped.
 pub(super) async fn write_missing_entries(
     server: Arc<Server>,
-    entries: Vec<ConfigEntry>,
+    config: Arc<RuntimeConfig>,
     until: CancellationToken,
 ) {
-    for mut entry in entries {
+    for mut entry in config.connect.bootstrap_entries.clone() {
         if let ConfigEntry::ServiceIntentions(entry) = &mut entry {
             entry.record_written_form();
         }
         let write = async {
-            while let Err(error) = write_entry_if_missing(&server, &entry).await {
+            while let Err(error) = write_entry_if_missing(&server, &config, &entry).await {
                 let (kind, name) = (entry.kind(), entry.name());
                 tracing::warn!(target: "agent.server", kind, name, %error, "an entry of config_entries.bootstrap is not written yet");
                 sleep(RETRY_INTERVAL).await;
@@ -38,9 +39,14 @@ pub(super) async fn write_missing_entries(
     until.cancelled().await;
 }
 
-async fn write_entry_if_missing(server: &Server, entry: &ConfigEntry) -> Result<(), ServerError> {
+async fn write_entry_if_missing(server: &Server, config: &RuntimeConfig, entry: &ConfigEntry) -> Result<(), ServerError> {
     server.barrier(Consistency::Default).await?;
     let (state, kind, name) = (server.store().snapshot(), entry.kind(), entry.name());
+    let is_waiting = state.datacenter_role(config.is_secondary_server()) == DatacenterRole::Waiting;
+    if is_waiting || state.replication.followed_datacenter().is_some() {
+        tracing::warn!(target: "agent.server", kind, name, "an entry of config_entries.bootstrap has no effect in a secondary datacenter; write it in the primary");
+        return Ok(());
+    }
     if state.config_entries.get(kind, name).is_some() {
         return Ok(());
     }

@@ -19,8 +19,9 @@ use lictor_auth::{
     login::Logins,
 };
 use lictor_cluster::{
-    acl::{self, Acl},
+    acl::{self, Acl, GlobalTokens},
     forward::Forwarder,
+    primary::Primary,
     views::{MAX_STREAM_AGE, Stream, ViewToken, Views},
 };
 use lictor_config::RuntimeConfig;
@@ -44,7 +45,7 @@ use lictor_server::{
         install_crypto_provider,
         server_tls::ListenerTls,
     },
-    replication,
+    replication::{Progress, Secondary},
     tokens::InitialTokens,
 };
 use lictor_store::Store;
@@ -194,9 +195,13 @@ impl Running {
         let forwarder = Arc::new(build_forwarder(&config, &peers));
         let tasks = Tasks::new().on(&Handle::current());
         let store = Arc::new(Store::default());
-        let acl = Arc::new(build_acl_resolver(&config, &store, &forwarder, &tasks));
+        let primary = Primary::new(&config, forwarder.clone(), store.clone()).map(Arc::new);
+        let acl = Arc::new(build_acl_resolver(&config, &store, &forwarder, primary.clone(), &tasks));
         let (role, views) = match config.server {
-            true => (Some(start_server(&config, &node_id, &store, &peers, &cluster).await?), None),
+            true => {
+                let role = start_server(&config, &node_id, &store, &peers, &cluster).await?;
+                (Some(with_secondary(role, &config, primary, &acl)), None)
+            }
             false => {
                 let own = View::node(&local.node().name);
                 (None, Some(start_catalog_views(&config, own, &store, &forwarder, &acl, &tasks)))
@@ -282,13 +287,33 @@ fn build_acl_resolver(
     config: &RuntimeConfig,
     store: &Arc<Store>,
     forwarder: &Arc<Forwarder>,
+    primary: Option<Arc<Primary>>,
     tasks: &Tasks,
 ) -> Acl {
     let source = match config.server {
         true => acl::Source::State(store.clone()),
         false => acl::Source::Servers(acl::Servers::new(config, forwarder.clone(), tasks.clone())),
     };
-    Acl::new(config, source)
+    let acl = Acl::new(config, source);
+    let Some(primary) = primary else { return acl };
+    acl.with_global_tokens(GlobalTokens::new(config, primary, store.clone(), tasks.clone()))
+}
+
+/// Adds the components of a server in a secondary datacenter, if `primary` is set.
+fn with_secondary(
+    role: ServerRole,
+    config: &RuntimeConfig,
+    primary: Option<Arc<Primary>>,
+    acl: &Arc<Acl>,
+) -> ServerRole {
+    let secondary = primary.map(|primary| Secondary {
+        server: role.server.clone(),
+        primary,
+        acl: acl.clone(),
+        progress: role.replication.clone(),
+        replicates_tokens: config.acl.replicates_tokens,
+    });
+    ServerRole { secondary: secondary.map(Arc::new), ..role }
 }
 
 /// Loads the key that encrypts the CA's private key, if configured.
@@ -309,12 +334,11 @@ async fn start_server(
     cluster: &DedicatedRuntime,
 ) -> Result<ServerRole, StartError> {
     let encryption = load_ca_key_encryption(config)?;
-    let source = replication::AclReplicationSource::from_config(config);
-    let initial_tokens = match &source {
+    let initial_tokens = match config.is_secondary_server() && config.acl.replicates_tokens {
         // Create no initial tokens, because this datacenter replicates its tokens from the primary
         // datacenter.
-        Some(source) if source.with_tokens => InitialTokens::default(),
-        _ => InitialTokens::new(&config.acl, acl::hash)?,
+        true => InitialTokens::default(),
+        false => InitialTokens::new(&config.acl, acl::hash)?,
     };
     let settings = lictor_consensus::RaftSettings {
         node_id: node_id.to_owned(),
@@ -338,9 +362,9 @@ async fn start_server(
     let authority = MeshCa::new(server.clone(), config.datacenter.clone())
         .with_configured_vault(config.connect.ca.vault.clone());
     let authority = Arc::new(authority.with_key_encryption(encryption));
-    let replication = Arc::new(replication::AclReplicationProgress::new(source.as_ref()));
+    let replication = Arc::new(Progress::default());
     let (reads, writes) = Default::default();
-    Ok(ServerRole { server, authority, initial_tokens, replication, reads, writes })
+    Ok(ServerRole { server, authority, initial_tokens, replication, secondary: None, reads, writes })
 }
 
 fn build_peer_directory(config: &RuntimeConfig, tls: &ListenerTls) -> PeerDirectory {

@@ -19,7 +19,7 @@ use lictor_server::{
     Server, autopilot, bootstrap,
     ca::{prune, publish::publish_roots_to_config_map},
     consistency_check, coordinates, leader, no_leader, reconcile,
-    replication::{self, AclReplicationTask},
+    replication::federation,
     sessions, snapshots, tokens, traffic, ttl_checks,
 };
 use lictor_transport::{
@@ -160,6 +160,14 @@ impl BackgroundTasks {
                         .await;
                     until.cancelled().await;
                 }
+            });
+        }
+        if role.secondary.is_some() {
+            let acl = agent.acl.clone();
+            // Safe to restart after a panic: the task refreshes all cached tokens again.
+            tasks.restart_until_shutdown("acl.global_tokens", move || {
+                let acl = acl.clone();
+                async move { acl.maintain_global_tokens().await }
             });
         }
         let forwarding = server.clone();
@@ -374,6 +382,7 @@ impl LeaderTasks {
             snapshots::discard_stalled_restores(leading.clone(), ending.clone())
         });
         self.start_acl_tasks(term);
+        self.start_replication_tasks(term);
         agent.start_kubernetes_acl_tasks(term);
         if let Some(authority) = agent.authority().filter(|_| config.connect.enabled).cloned() {
             let ending = until.clone();
@@ -381,10 +390,9 @@ impl LeaderTasks {
                 prune::prune_old_roots_periodically(authority.clone(), ending.clone())
             });
         }
-        let (leading, ending) = (server.clone(), until.clone());
-        let entries = config.connect.bootstrap_entries.clone();
+        let (leading, ending, settings) = (server.clone(), until.clone(), config.clone());
         term.restart("leader.config_entries", move || {
-            config_entries::write_missing_entries(leading.clone(), entries.clone(), ending.clone())
+            config_entries::write_missing_entries(leading.clone(), settings.clone(), ending.clone())
         });
         if let Some(settings) = config.snapshots.clone() {
             let leading = server.clone();
@@ -398,28 +406,36 @@ impl LeaderTasks {
         }
     }
 
-    /// Starts the tasks that maintain ACL tokens and replicate ACL data, if ACLs are enabled.
+    /// Starts the task that maintains ACL tokens, if ACLs are enabled.
     fn start_acl_tasks(&self, term: &Tasks) {
         let Self { server, agent } = self;
         let Some(role) = agent.role.as_ref().filter(|_| agent.acl.is_enabled()) else { return };
-        let (config, until) = (agent.config.load_full(), term.shutdown());
         let initial = role.initial_tokens.clone();
-        let (leading, ending) = (server.clone(), until.clone());
+        let (leading, ending) = (server.clone(), term.shutdown().clone());
         term.restart("leader.tokens", move || {
             tokens::maintain_acl_tokens(leading.clone(), initial.clone(), ending.clone())
         });
-        if let Some(source) = replication::AclReplicationSource::from_config(&config) {
-            let following = Arc::new(AclReplicationTask {
-                server: server.clone(),
-                forwarder: agent.forwarder.clone(),
-                acl: agent.acl.clone(),
-                source,
-                progress: role.replication.clone(),
-            });
-            let ending = until.clone();
-            term.restart("leader.replication", move || {
-                let (following, ending) = (following.clone(), ending.clone());
-                async move { following.replicate_until_cancelled(ending).await }
+    }
+
+    /// Starts the tasks that watch the other datacenters, and that copy data from the primary.
+    fn start_replication_tasks(&self, term: &Tasks) {
+        let agent = &self.agent;
+        let Some(role) = &agent.role else { return };
+        let (forwarder, progress) = (agent.forwarder.clone(), role.replication.clone());
+        let primary = agent.config.load().primary_datacenter.clone();
+        term.restart_until_shutdown("leader.federation", move || {
+            federation::watch_other_datacenters(forwarder.clone(), primary.clone(), progress.clone())
+        });
+        let Some(secondary) = role.secondary.clone() else { return };
+        let following = secondary.clone();
+        term.restart_until_shutdown("leader.entry_replication", move || {
+            let following = following.clone();
+            async move { following.replicate_entries().await }
+        });
+        if agent.acl.is_enabled() {
+            term.restart_until_shutdown("leader.replication", move || {
+                let following = secondary.clone();
+                async move { following.replicate_acls().await }
             });
         }
     }

@@ -10,8 +10,10 @@
 //!
 //! Each policy is compiled once ([`policies`]), and each token's list of compiled policies is
 //! cached. A server keeps the list until a token, policy or role changes. A client agent keeps it
-//! for a TTL ([`servers`]). [`tokens`] holds the agent's own tokens.
+//! for a TTL ([`servers`]). A server of a secondary datacenter asks the primary for the tokens that
+//! it lacks ([`global_tokens`]). [`tokens`] holds the agent's own tokens.
 
+mod global_tokens;
 mod policies;
 mod servers;
 pub mod tokens;
@@ -19,10 +21,11 @@ pub mod tokens;
 use std::{
     collections::HashMap,
     sync::{Arc, LazyLock, PoisonError, RwLock},
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use aws_lc_rs::digest;
+use bytes::Bytes;
 use lictor_api::types::acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, HIDDEN_SECRET};
 use lictor_config::runtime::RuntimeConfig;
 use lictor_core::{
@@ -38,12 +41,15 @@ use lictor_core::{
 };
 use lictor_store::Store;
 
+pub use global_tokens::GlobalTokens;
 use policies::PolicyCache;
 pub use servers::Servers;
 use tokens::Tokens;
 
 /// Maximum number of cached tokens. Additional tokens are resolved on every request.
 const MAX_CACHED_TOKENS: usize = 32_768;
+/// Interval at which a server of a secondary datacenter looks up a DNS token that it lacks.
+const DNS_TOKEN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A failure to resolve a credential. Messages match Consul's where Consul has the same error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -63,6 +69,11 @@ pub enum AclError {
     /// The token is not cached on this client agent, and no server is reachable.
     #[error("Permission denied: no server is available to resolve the token")]
     NoServers,
+    /// The token is not known in this secondary datacenter, and the primary is unreachable.
+    #[error(
+        "ACL not found: the token is unknown here, and the primary datacenter {0:?} is unreachable"
+    )]
+    NoPrimary(String),
 }
 
 /// Resolves the ACL token of a request to the caller's identity and permissions.
@@ -74,6 +85,8 @@ pub struct Acl {
     /// The identity and permissions of a request that presents this agent's recovery token.
     recovery: Caller,
     cache: RwLock<TokenCache>,
+    /// Set on a server of a secondary datacenter with ACLs.
+    global_tokens: Option<Arc<GlobalTokens>>,
 }
 
 /// The source of tokens, policies and roles.
@@ -197,7 +210,45 @@ impl Acl {
             tokens: Tokens::load(config),
             recovery: recovery_caller(&config.node_name),
             cache: RwLock::default(),
+            global_tokens: None,
         }
+    }
+
+    /// Also resolves the tokens of the primary datacenter. The caller must run
+    /// [`Self::maintain_global_tokens`].
+    #[must_use]
+    pub fn with_global_tokens(self, tokens: GlobalTokens) -> Self {
+        Self { global_tokens: self.is_enabled().then(|| Arc::new(tokens)), ..self }
+    }
+
+    /// Refreshes the tokens from the primary datacenter. Never returns.
+    pub async fn maintain_global_tokens(&self) {
+        let Some(global) = &self.global_tokens else { return std::future::pending().await };
+        // DNS workers cannot wait for the primary, so their token is loaded in advance.
+        let load_dns_token = async {
+            let mut changes = self.tokens.changes();
+            loop {
+                drop(global.load(&self.dns_token_hash()).await);
+                drop(tokio::time::timeout(DNS_TOKEN_INTERVAL, changes.changed()).await);
+            }
+        };
+        tokio::select! {
+            () = global.maintain() => {}
+            () = load_dns_token => {}
+        }
+    }
+
+    /// Fetches a token that this server lacks from the primary datacenter, so that
+    /// [`Self::by_hash`] finds it. Waits less than a second, and does nothing in the primary.
+    pub async fn load_global_token(&self, hash: &SecretHash) {
+        if let Some(global) = &self.global_tokens {
+            Box::pin(global.load_briefly(*hash)).await;
+        }
+    }
+
+    /// Returns a loaded token of the primary datacenter, as `Forward.ResolveToken` encodes it.
+    pub fn encoded_global_token(&self, hash: &SecretHash) -> Option<Bytes> {
+        self.global_tokens.as_ref()?.cached_encoding(hash)
     }
 
     /// Applies the tokens of a reloaded configuration.
@@ -224,8 +275,8 @@ impl Acl {
     }
 
     /// Resolves a token secret to the caller's identity and permissions. If `secret` is `None`, the
-    /// agent's default token is used. On a server, the call completes immediately. On a client
-    /// agent, the call may wait for a server.
+    /// agent's default token is used. On a client agent, the call may wait for a server. A
+    /// server waits only if it must ask the primary datacenter.
     pub async fn caller(&self, secret: Option<&str>) -> Result<(Credential, Caller), AclError> {
         let credential = match self.token_hash(secret) {
             _ if !self.is_enabled() => Credential::None,
@@ -238,7 +289,15 @@ impl Acl {
             // Box the future, so that it does not enlarge this function's future. Servers never
             // take this branch and should not pay for its size.
             Some(servers) => Box::pin(servers.caller(&hash)).await?,
-            None => self.by_hash(&hash)?,
+            None => match self.by_hash(&hash) {
+                Err(AclError::NotFound | AclError::NotBootstrapped) => {
+                    if let Some(global) = &self.global_tokens {
+                        Box::pin(global.load(&hash)).await?;
+                    }
+                    self.by_hash(&hash)?
+                }
+                known => known?,
+            },
         };
         Ok((credential, caller))
     }
@@ -317,12 +376,22 @@ impl Acl {
         }
     }
 
-    /// Resolves a token hash using this server's state.
+    /// Resolves a token hash using this server's state, and the loaded tokens of the primary.
     pub fn by_hash(&self, hash: &SecretHash) -> Result<Caller, AclError> {
         match (&self.compiler, &self.source) {
             (None, _) => Ok(Caller::new(Principal::Anonymous, FULL_PERMISSIONS.clone())),
             _ if self.is_recovery(hash) => Ok(self.recovery.clone()),
-            (Some(compiler), Source::State(store)) => self.cached_caller(hash, store, compiler),
+            (Some(compiler), Source::State(store)) => {
+                self.cached_caller(hash, store, compiler).or_else(|error| {
+                    let Some(global) = &self.global_tokens else { return Err(error) };
+                    match error {
+                        AclError::NotFound | AclError::NotBootstrapped => {
+                            global.cached(hash).unwrap_or(Err(error))?.caller()
+                        }
+                        error => Err(error),
+                    }
+                })
+            }
             (Some(_), Source::Servers(_)) => Err(AclError::NoServers),
         }
     }

@@ -115,6 +115,14 @@ impl Forwarder {
         &self.node_name
     }
 
+    pub(crate) fn connections(&self) -> &Connections {
+        &self.connections
+    }
+
+    pub(crate) fn hold_timeout(&self) -> Duration {
+        self.hold_timeout
+    }
+
     /// Returns whether the rate limit allows forwarding another request. `None` means unlimited.
     pub fn admits(&self, rate: Option<Rate>) -> bool {
         rate.is_none_or(|rate| self.rate.take(rate.per_second, rate.burst))
@@ -157,14 +165,24 @@ impl Forwarder {
         let connection = self.connections.connect(address, &self.datacenter).await;
         let connection =
             connection.map_err(|error| ForwardError::Unreachable(error.to_string()))?;
-        let mut client = ForwardClient::new(self.servers.within_cluster(connection))
+        let connection = self.servers.within_cluster(connection);
+        let response = self.http_on(connection, request, Duration::ZERO).await;
+        response.map_err(|status| ForwardError::Call(status.message().to_owned()))
+    }
+
+    /// Sends an HTTP API request once, on `connection`.
+    pub(crate) async fn http_on(
+        &self,
+        connection: Connection,
+        request: &Request,
+        longest_wait: Duration,
+    ) -> Result<Response, Status> {
+        let mut client = ForwardClient::new(connection)
             .max_decoding_message_size(MAX_REQUEST_BYTES)
             .max_encoding_message_size(MAX_REQUEST_BYTES);
-        match timeout(RESPONSE_TIMEOUT, client.http(self.message(request))).await {
-            Ok(Ok(reply)) => Ok(to_response(reply.into_inner())),
-            Ok(Err(status)) => Err(ForwardError::Call(status.message().to_owned())),
-            Err(_) => Err(ForwardError::Call("no response in time".to_owned())),
-        }
+        let reply = timeout(response_timeout(longest_wait), client.http(self.message(request)));
+        let reply = reply.await.map_err(|_| Status::deadline_exceeded("no response in time"))??;
+        Ok(to_response(reply.into_inner()))
     }
 
     /// Forwards a DNS message to a server in `datacenter` on behalf of this agent.
@@ -345,7 +363,7 @@ fn response_timeout(longest_wait: Duration) -> Duration {
 }
 
 /// Returns whether a status code indicates a broken connection rather than a server response.
-fn is_broken(code: Code) -> bool {
+pub(crate) fn is_broken(code: Code) -> bool {
     matches!(code, Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled)
 }
 

@@ -8,5 +8,6 @@ pub mod acl;
 pub mod forward;
 pub mod message;
 pub mod prepared_query;
+pub mod primary;
 pub mod rate;
 pub mod views;

@@ -169,6 +169,13 @@ pub struct RuntimeConfig {
     pub warnings: Vec<String>,
 }
 
+impl RuntimeConfig {
+    /// Returns whether this agent is a server outside the primary datacenter.
+    pub fn is_secondary_server(&self) -> bool {
+        self.server && self.primary_datacenter != self.datacenter
+    }
+}
+
 /// Web UI settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ui {

@@ -114,6 +114,15 @@ impl Caller {
         self.permissions.may_read_all_names(resource)
     }
 
+    /// Returns whether the caller may read every config entry. `acl:write` is sufficient, because
+    /// it can create a token with any permission.
+    pub fn may_read_all_config_entries(&self) -> bool {
+        self.may(&Access::Acl { write: true })
+            || self.may(&Access::Mesh { write: false })
+                && self.may_read_all(Resource::Service)
+                && self.may_read_all(Resource::Intention)
+    }
+
     /// Returns whether both callers have identical permissions.
     pub fn has_same_permissions(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.permissions, &other.permissions) || self.permissions == other.permissions

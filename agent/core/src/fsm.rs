@@ -19,6 +19,7 @@ mod disk_usage;
 pub mod kv;
 pub mod observed_calls;
 pub mod prepared_query;
+pub mod replication;
 pub mod restore;
 pub mod service_route;
 pub mod session;
@@ -30,6 +31,7 @@ use lictor_api::{
     types::{
         catalog::{DeregisterRequest, RegisterRequest},
         kubernetes::RouteChanges,
+        replication::DETACH_COMMAND,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -37,7 +39,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
     feature_level::{
-        ACL_AND_CLUSTER_ID_LEVEL, OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL,
+        ACL_AND_CLUSTER_ID_LEVEL, OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL,
     },
     msgpack::{self, DecodeError},
     state::{
@@ -57,6 +59,7 @@ pub use disk_usage::DiskUsageClass;
 pub use kv::KvCommand;
 pub use observed_calls::ObservedCallsCommand;
 pub use prepared_query::PreparedQueryCommand;
+pub use replication::ReplicationCommand;
 pub use restore::RestoreCommand;
 pub use session::{Expired, SessionCommand};
 pub use txn::{Operation, TxnOutcome};
@@ -99,6 +102,8 @@ pub enum Command {
     ServiceRoutes(Box<RouteChanges>),
     /// Record which services call each other.
     ObservedCalls(ObservedCallsCommand),
+    /// Copy the primary datacenter's config entries, or change the relation to it.
+    Replication(Box<ReplicationCommand>),
 }
 
 /// Result of a command.
@@ -207,6 +212,12 @@ pub enum Rejection {
     /// only one is allowed.
     #[error("a query template with an empty name already exists")]
     QueryWithoutName,
+    /// The config entries are a copy of those of the named datacenter.
+    #[error(
+        "the config entries here are a copy from datacenter {0:?}, so nothing was changed: write \
+         them there, or run `{DETACH_COMMAND}` first"
+    )]
+    ReplicatedEntries(String),
 }
 
 /// A failure to encode or decode a log entry. A server that cannot decode an entry must stop.
@@ -234,6 +245,7 @@ impl Command {
             Self::PreparedQuery(_) => PREPARED_QUERY_LEVEL,
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
             Self::ObservedCalls(_) => OBSERVED_CALLS_LEVEL,
+            Self::Replication(_) => REPLICATION_LEVEL,
             Self::ConfigEntry(command) => command.feature_level(),
             Self::Intention(command) => command.feature_level(),
             Self::VirtualAddress(command) => command.feature_level(),
@@ -292,8 +304,13 @@ pub fn apply(
         Command::Register(request) => catalog::register(state, change, *request),
         Command::Deregister(request) => catalog::deregister(state, change, &request),
         Command::Kv(command) => kv::apply(state, change, command),
-        Command::ConfigEntry(command) => config_entry::apply(state, change, *command),
-        Command::Intention(command) => config_entry::apply_intention(state, change, *command),
+        Command::ConfigEntry(command) => {
+            replication::apply_local_write(state, |state| config_entry::apply(state, change, *command))
+        }
+        Command::Intention(command) => {
+            replication::apply_local_write(state, |state| config_entry::apply_intention(state, change, *command))
+        }
+        Command::Replication(command) => replication::apply(state, change, *command),
         Command::Ca(command) => certificate_authority::apply(state, change, *command),
         Command::Session(command) => session::apply(state, change, *command),
         Command::Transaction(operations) => txn::apply(state, change, operations),

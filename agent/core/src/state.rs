@@ -20,6 +20,7 @@ mod folded;
 pub mod kv;
 pub mod observed_calls;
 pub mod prepared_query;
+pub mod replication;
 pub mod restore;
 pub mod service_route;
 pub mod session;
@@ -40,6 +41,7 @@ pub use folded::Folded;
 pub use kv::Kv;
 pub use observed_calls::ObservedCalls;
 pub use prepared_query::PreparedQueries;
+pub use replication::{Replication, ReplicationMode};
 pub use restore::RestoreBuffer;
 pub use service_route::ServiceRoutes;
 pub use session::Sessions;
@@ -49,7 +51,7 @@ pub use watch::{Topic, WatchSet};
 use std::sync::Arc;
 
 use imbl::{OrdMap, ordmap::DiffItem};
-use lictor_api::types::{config_entry::SERVICE_INTENTIONS, operator::AutopilotConfiguration};
+use lictor_api::types::{config_entry::SERVICE_INTENTIONS, operator::AutopilotConfiguration, replication::DatacenterRole};
 
 /// The replicated state at one Raft index.
 #[derive(Debug, Clone, Default)]
@@ -85,6 +87,7 @@ pub struct State {
     pub service_routes: ServiceRoutes,
     /// The pairs of services that have called each other.
     pub observed_calls: ObservedCalls,
+    pub replication: Arc<Replication>,
     /// The cluster ID and feature level. Restoring a snapshot does not replace them.
     pub cluster: Cluster,
 }
@@ -106,6 +109,39 @@ impl State {
     /// Returns the index at which a snapshot was last restored, or 0 if none was restored.
     pub fn restored_at(&self) -> u64 {
         self.index_floor
+    }
+
+    /// Returns the index of the last change to any config entry. It never decreases.
+    pub fn entries_index(&self) -> u64 {
+        self.config_entries.last_index().max(self.index_floor).max(1)
+    }
+
+    /// Returns a number that changes with the config entries and with their origin.
+    pub fn entries_revision(&self) -> u64 {
+        self.entries_index().max(self.replication.modify_index)
+    }
+
+    /// Returns the role of this datacenter. `is_secondary` comes from the server's configuration.
+    pub fn datacenter_role(&self, is_secondary: bool) -> DatacenterRole {
+        match self.replication.mode {
+            _ if !is_secondary => DatacenterRole::Primary,
+            ReplicationMode::Following => DatacenterRole::Following,
+            _ if self.is_new() => DatacenterRole::Waiting,
+            _ => DatacenterRole::Independent,
+        }
+    }
+
+    /// Returns whether a secondary accepts the primary's tokens even without token replication. It
+    /// does not if it has always been independent.
+    pub fn trusts_primary(&self) -> bool {
+        self.is_new() || self.replication.mode != ReplicationMode::Independent
+    }
+
+    /// Returns whether the cluster has never had a config entry, and no older version created it.
+    pub(crate) fn is_new(&self) -> bool {
+        // The mode is recorded with the cluster ID, shortly after the first election.
+        let is_starting = self.cluster.id.is_empty() && self.entries_index() == 1;
+        is_starting || self.replication.mode == ReplicationMode::New
     }
 
     /// Returns the ID of the restore in progress and the number of snapshot chunks received.
@@ -159,6 +195,7 @@ impl State {
             Topic::ConfigKind(kind) | Topic::ConfigEntry(kind, _) => {
                 self.config_entries.kind_index(kind)
             }
+            Topic::ConfigEntries => self.config_entries.last_index(),
             Topic::IntentionsFrom(_) => self.config_entries.kind_index(SERVICE_INTENTIONS),
             Topic::Sessions | Topic::NodeSessions(_) => self.sessions.index,
             Topic::Session(id) => self.sessions.session_index(id),
@@ -168,6 +205,7 @@ impl State {
                 self.acl.index
             }
             Topic::Claims | Topic::Claim(_) => self.claims.index,
+            Topic::Replication => self.replication.modify_index,
             Topic::Roots => self.ca.as_ref().map_or(0, |ca| ca.roots_index),
         };
         index.max(self.index_floor).max(1)

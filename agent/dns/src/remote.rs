@@ -18,6 +18,7 @@ use hickory_proto::{
 };
 use lictor_api::{Secret, namespace, server::v1};
 use lictor_cluster::{
+    acl,
     forward::{ForwardError, Forwarder},
     message::Origin,
     prepared_query::Executor,
@@ -258,13 +259,11 @@ impl Remote {
         }
     }
 
-    /// Returns the hash of the ACL token whose permissions apply to a forwarded query. A client
-    /// agent returns the hash of its DNS token. A server returns `None`, which makes the other
-    /// datacenter use its own DNS token, because datacenters do not share tokens.
-    fn token_hash(&self) -> Option<SecretHash> {
+    /// Returns the hash of this agent's DNS token.
+    fn token_hash(&self) -> SecretHash {
         match self {
-            Self::Server(_) => None,
-            Self::Client(views) => Some(views.dns_token_hash()),
+            Self::Server(executor) => executor.acl.dns_token_hash(),
+            Self::Client(views) => views.dns_token_hash(),
         }
     }
 }
@@ -319,7 +318,8 @@ async fn forward_to_server(
     let question = v1::DnsRequest {
         wan: zone.wan && matches!(source, AnswerSource::OtherDatacenter),
         token: token.map_or_else(String::new, |token| token.expose().to_owned()),
-        ..build_forward_request(packet, request, client, transport, Some(&token_hash), zone)
+        secret_hash: Some(Bytes::copy_from_slice(&token_hash)),
+        ..build_forward_request(packet, request, client, transport, zone)
     };
     let answer = views.forwarder().dns(views.datacenter(), question).await;
     if let Err(error) = &answer {
@@ -338,19 +338,23 @@ fn build_forward_request(
     request: &Message,
     client: Option<IpAddr>,
     transport: Transport,
-    token_hash: Option<&SecretHash>,
     zone: &Zone,
 ) -> v1::DnsRequest {
     let asked = request.queries.first().and_then(|query| zone.matching_domain(query.name()));
     v1::DnsRequest {
         message: packet,
         tcp: transport == Transport::Tcp,
-        secret_hash: token_hash.map(|hash| Bytes::copy_from_slice(hash)),
         client: client.map_or_else(String::new, |address| address.to_string()),
         domain: asked.unwrap_or(&zone.domain).to_ascii(),
         settings: Some(settings::to_wire(&zone.settings)),
         ..v1::DnsRequest::default()
     }
+}
+
+/// Encodes the token of a query for another datacenter. That datacenter uses its own DNS token if
+/// the sender has none, or has one that is unknown there.
+fn preferred_token(hash: &SecretHash) -> Bytes {
+    if *hash == acl::ANONYMOUS { Bytes::new() } else { Bytes::copy_from_slice(hash) }
 }
 
 /// Returns whether a response has the NXDOMAIN code (RFC 1035 section 4.1.1).
@@ -402,9 +406,12 @@ async fn complete_query_remotely(
     let Some(remote) = remote else {
         return unknown_datacenter_response(request, *otherwise, transport, zone);
     };
-    let (packet, token_hash) = (request.to_vec().ok()?.into(), remote.token_hash());
-    let question =
-        build_forward_request(packet, request, client, transport, token_hash.as_ref(), zone);
+    let token_hash = remote.token_hash();
+    let question = build_forward_request(request.to_vec().ok()?.into(), request, client, transport, zone);
+    let question = match remote {
+        Remote::Server(_) => v1::DnsRequest { preferred_secret_hash: preferred_token(&token_hash), ..question },
+        Remote::Client(_) => v1::DnsRequest { secret_hash: Some(Bytes::copy_from_slice(&token_hash)), ..question },
+    };
     let question = v1::DnsRequest { wan: zone.wan, ..question };
     let answer = remote.forwarder().dns(&datacenter, question).await;
     remote_datacenter_response(answer, request, *otherwise, transport, zone)
@@ -470,8 +477,9 @@ pub async fn answer_forwarded(
         Ok(NextStep::OtherDatacenter { datacenter, otherwise }) => {
             let request = query.into_message();
             let question =
-                build_forward_request(packet, &request, origin.client, transport, None, zone);
-            let question = v1::DnsRequest { wan, ..question };
+                build_forward_request(packet, &request, origin.client, transport, zone);
+            let preferred_secret_hash = preferred_token(&token_hash);
+            let question = v1::DnsRequest { wan, preferred_secret_hash, ..question };
             let answer = forwarder.dns(&datacenter, question).await;
             remote_datacenter_response(answer, &request, *otherwise, transport, zone)
         }

@@ -115,6 +115,7 @@ impl Forward {
             check_request_limits(&self.api.agent, true)?;
             let request = request.into_inner();
             let token_hash = secret_hash(&request.secret_hash)?;
+            self.api.agent.acl.load_global_token(&token_hash).await;
             let view = match request.view {
                 Some(Requested::Node(node)) => View::node(&node.into()),
                 Some(Requested::Service(service)) => View::service(&service.into()),
@@ -142,7 +143,7 @@ impl Forward {
             metrics::RPC_REQUEST.increment();
             check_request_limits(&self.api.agent, true)?;
             let request = request.into_inner();
-            let token_hash = request.secret_hash.as_deref().map(secret_hash).transpose()?;
+            let token_hash = dns_token_hash(&self.api.agent.acl, &request).await?;
             let (packet, wan) = (request.message, request.wan);
             let origin = Origin { agent: request.node, client: request.client.parse().ok() };
             let transport = match origin.client {
@@ -192,12 +193,15 @@ impl Forward {
             // leader would accept a deleted token forever.
             let fresh = server.barrier(Consistency::Default).await;
             fresh.map_err(|error| Status::failed_precondition(error.to_string()))?;
+            self.api.agent.acl.load_global_token(&hash).await;
+            // Read the cache first, because a token leaves it when it arrives in the state.
+            let global = self.api.agent.acl.encoded_global_token(&hash);
             let state = server.store().snapshot();
             let snapshot =
                 acl::stored(&state, &hash).map(|token| state.of_token(&token).to_snapshot());
             let snapshot =
                 snapshot.transpose().map_err(|error| Status::internal(error.to_string()))?;
-            Ok(Response::new(v1::ResolveTokenResponse { state: snapshot.map(Into::into) }))
+            Ok(Response::new(v1::ResolveTokenResponse { state: snapshot.map(Into::into).or(global) }))
         })
     }
 }
@@ -249,8 +253,22 @@ async fn buffer_body(mut response: lictor_http::Response) -> Result<lictor_http:
     Ok(response)
 }
 
+/// Returns the token that filters the answer to a forwarded DNS query. `None` selects this server's
+/// DNS token, for a query from a datacenter whose token is unknown here.
+async fn dns_token_hash(acl: &Acl, request: &v1::DnsRequest) -> Result<Option<SecretHash>, Status> {
+    let (hash, is_required) = match &request.secret_hash {
+        Some(hash) => (secret_hash(hash)?, true),
+        None if request.preferred_secret_hash.is_empty() => return Ok(None),
+        None => (secret_hash(&request.preferred_secret_hash)?, false),
+    };
+    acl.load_global_token(&hash).await;
+    let is_unknown =
+        || matches!(acl.by_hash(&hash), Err(AclError::NotFound | AclError::NotBootstrapped));
+    Ok((is_required || !is_unknown()).then_some(hash))
+}
+
 /// Parses the SHA-256 hash of a token secret. Empty bytes mean the anonymous token.
-fn secret_hash(bytes: &[u8]) -> Result<SecretHash, Status> {
+pub(super) fn secret_hash(bytes: &[u8]) -> Result<SecretHash, Status> {
     match bytes {
         [] => Ok(acl::ANONYMOUS),
         bytes => bytes.try_into().map_err(|_| Status::invalid_argument("hash must be 32 bytes")),

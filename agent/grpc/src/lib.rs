@@ -13,6 +13,7 @@ mod identity;
 mod mesh;
 mod registration;
 mod relay;
+mod replication;
 mod report;
 mod subject;
 mod traffic;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use lictor_api::{
     mesh::v1::mesh_server::MeshServer,
-    server::v1::{auto_encrypt_server::AutoEncryptServer, forward_server::ForwardServer},
+    server::v1::{auto_encrypt_server::AutoEncryptServer, forward_server::ForwardServer, replication_server::ReplicationServer},
     traffic::{MAX_REPORT_BYTES, v1::traffic_server::TrafficServer},
 };
 use lictor_http::{Api, HttpError};
@@ -32,7 +33,7 @@ use lictor_server::{
     Server,
     peer_service::{self, check_cluster_id_header},
 };
-use lictor_transport::MAX_REQUEST_BYTES;
+use lictor_transport::{MAX_COMMAND_BYTES, MAX_REQUEST_BYTES};
 use tokio_util::sync::CancellationToken;
 use tonic::{
     Code, Status,
@@ -62,11 +63,16 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
     let mesh = mesh.max_decoding_message_size(MAX_CONFIGURATION_BYTES);
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()))
         .max_decoding_message_size(MAX_REPORT_BYTES);
+    let replication = replication::Replication::new(agent.clone(), server.clone());
+    let replication = ReplicationServer::new(replication)
+        .max_decoding_message_size(MAX_CONFIGURATION_BYTES)
+        .max_encoding_message_size(MAX_COMMAND_BYTES);
     let within_cluster = |code| {
         let server = server.clone();
         move |request| check_cluster_id_header(&server, &request, code).map(|()| request)
     };
     peer_service::server_to_server_routes(server)
+        .add_service(replication)
         .add_service(InterceptedService::new(forward, within_cluster(Code::FailedPrecondition)))
         // The mesh service reports a cluster ID mismatch as UNAVAILABLE, which makes a sidecar
         // retry. FAILED_PRECONDITION would make the sidecar exit.

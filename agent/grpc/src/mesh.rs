@@ -264,6 +264,9 @@ impl Watch {
         {
             self.agent.acl.watch(state, &hash, topics);
         }
+        if let Err(missing) = self.agent.require_intentions(state) {
+            return Some(Err(Status::unavailable(missing.to_string())));
+        }
         match self.target.follow(state, topics) {
             Ok(target) => self.target = target,
             Err(ended) => return Some(Err(ended)),

@@ -21,21 +21,21 @@ use http::{HeaderName, HeaderValue, Method, StatusCode};
 use lictor_api::{
     NodeName, Secret,
     client::{Answer, ClientError},
-    types::acl::{ANONYMOUS_SECRET, Token},
+    types::acl::ANONYMOUS_SECRET,
     wire,
 };
 use lictor_node::Agent;
-use lictor_server::{archive::UploadedArchive, replication::AclReplicationSource};
+use lictor_server::archive::UploadedArchive;
 use lictor_telemetry::metrics;
 use lictor_transport::MAX_REQUEST_BYTES;
 use tokio::task;
 
 use super::{
-    Context, HttpError, Peer, Request, Response, cached,
+    Context, HttpError, Peer, Request, Response, cached, primary,
     routes::{self, Handler, Route, RouteMatch},
     translate,
 };
-use crate::{RequestExt, ResponseExt};
+use crate::ResponseExt;
 
 /// Header that reports the default ACL policy. Set on every response.
 const DEFAULT_ACL_POLICY_HEADER: HeaderName =
@@ -205,15 +205,18 @@ async fn handle_or_forward(
     if route.issues_token || route.returns_token && request.token().is_none_or(str::is_empty) {
         request.set_token(&ANONYMOUS_SECRET.into());
     }
-    if let Some(primary) = primary_datacenter_for_write(agent, route, &request) {
-        request.set_datacenter(&primary);
-    }
     if let Some(datacenter) = target_datacenter(agent, route, &request) {
         let forward_to_server = |request| forward(agent, route, datacenter, request);
         let response = cached::respond(agent, route, handler, request, forward_to_server);
         return Box::pin(response).await;
     }
     check_request_limits(agent, route, request.method())?;
+    if route.writes_to_primary
+        && agent.secondary().is_some()
+        && let Some(response) = Box::pin(primary::forward_write(agent, route, &request)).await?
+    {
+        return Ok(response);
+    }
     let context = match route.is_public {
         true => Context::unauthenticated(agent),
         false => Context::identify(agent, &request).await?,
@@ -314,31 +317,6 @@ fn fill_in_node(request: &mut Request, node: &NodeName) {
         members.insert("Node".to_owned(), node.to_string().into());
         request.body = body.to_string().into();
     }
-}
-
-/// Returns the primary datacenter if this write must be forwarded there. This applies to policies
-/// and roles, and to global tokens if token replication is enabled.
-fn primary_datacenter_for_write(agent: &Agent, route: &Route, request: &Request) -> Option<String> {
-    if !route.writes_to_primary || *request.method() == Method::GET {
-        return None;
-    }
-    let config = agent.config.load();
-    let source = AclReplicationSource::from_config(&config)?;
-    let is_here = request.datacenter().is_none_or(|named| named == config.datacenter);
-    if !is_here || agent.acl.tokens().replication_token().is_none() {
-        return None;
-    }
-    let is_local = || match request.tail().split('/').next().unwrap_or_default() {
-        // If the body cannot be decoded, treat the request as creating a global token. This is
-        // harmless, because the primary datacenter rejects the body just as this datacenter would.
-        "" => request.decode::<Token>().is_ok_and(|token| token.local),
-        accessor => {
-            agent.store.snapshot().acl.token(accessor).is_some_and(|stored| stored.token.local)
-        }
-    };
-    let is_token = route.path.starts_with("/v1/acl/token");
-    let stays = is_token && (!source.with_tokens || is_local());
-    (!stays).then_some(source.datacenter)
 }
 
 /// Returns the datacenter to forward the request to, or `None` to handle it here.

@@ -41,6 +41,7 @@ use lictor_cluster::{
     acl::{AclError, tokens::PersistError},
     forward::ForwardError,
     prepared_query::QueryError,
+    primary::PrimaryError,
 };
 use lictor_core::{
     acl::{PermissionDenied, RulesError, identity::InvalidIdentity},
@@ -50,8 +51,8 @@ use lictor_filter::FilterError;
 use lictor_local::RegistrationError;
 use lictor_membership::{KeyringError, SendError};
 use lictor_mesh::{intention::InvalidIntention, qualification::QualificationError};
-use lictor_node::events::FireError;
-use lictor_server::{ServerError, archive::ArchiveError, ca::CaError};
+use lictor_node::{MissingIntentions, events::FireError};
+use lictor_server::{ServerError, archive::ArchiveError, ca::CaError, replication::ReplicationError};
 use lictor_telemetry::log::FollowError;
 
 use super::{Response, quota::QuotaExceeded};
@@ -130,6 +131,32 @@ errors! {
     NoServers = INTERNAL_SERVER_ERROR("{NO_SERVERS}");
     /// Forwarding the request failed.
     Forward(#[from] ForwardError) = INTERNAL_SERVER_ERROR(fmt = wrapped::fmt_forward_error);
+    /// A write was not sent to the primary datacenter.
+    Primary(#[from] PrimaryError) = SERVICE_UNAVAILABLE(fmt = wrapped::fmt_primary_error);
+    /// The connection failed after a write was sent to the primary datacenter.
+    PrimaryWriteUnknown { primary: String, reason: String } = INTERNAL_SERVER_ERROR(
+        "the connection to the primary datacenter {primary:?} failed, so the write may have been applied: {reason}"
+    );
+    /// The primary datacenter does not know the token of a forwarded write.
+    LocalToken(String) = FORBIDDEN(
+        "Permission denied: config entries and intentions are written in the primary datacenter {0:?}, where a local token is not valid; use a global token of the primary"
+    );
+    /// The primary datacenter denied a write that was forwarded with the replication token.
+    ReplicationTokenDenied { primary: String, reason: String } = FORBIDDEN(
+        "{reason}; this write goes to the primary datacenter {primary:?} with the replication token, so give acl.tokens.replication that permission"
+    );
+    /// A new secondary datacenter cannot decide about traffic yet.
+    MissingIntentions(#[from] MissingIntentions) = SERVICE_UNAVAILABLE("{0}");
+    /// A review of the primary's config entries, or the switch to them, failed.
+    Replication(#[from] ReplicationError) = SERVICE_UNAVAILABLE(fmt = wrapped::fmt_replication_error);
+    /// The request needs a secondary datacenter.
+    NotSecondary(String) = CONFLICT(
+        "datacenter {0:?} is its own primary: send the request to a secondary, or set primary_datacenter on the servers and restart them"
+    );
+    /// A secondary datacenter gets its management token from the primary.
+    BootstrapInSecondary(String) = FORBIDDEN(
+        "Permission denied: ACL bootstrap is not allowed in a secondary datacenter; use a management token of the primary datacenter {0:?}"
+    );
     /// Forwarding would exceed `limits.rpc_rate`. The request was not sent.
     RateLimited = TOO_MANY_REQUESTS("RPC rate limit exceeded");
     /// The server's `limits.request_limits` is exceeded. The request had no effect.
@@ -500,6 +527,7 @@ impl HttpError {
             Self::Event(error) => wrapped::event_status(error),
             Self::Follow(error) => wrapped::log_stream_status(error),
             Self::Server(error) => wrapped::server_status(error),
+            Self::Replication(error) => wrapped::replication_status(error),
             Self::Archive(ArchiveError::DiskFull) => Some(StatusCode::INSUFFICIENT_STORAGE),
             Self::Login(LoginError::Refused(_)) => Some(StatusCode::FORBIDDEN),
             Self::ConfigEntry(InvalidEntry::Document(_)) => Some(StatusCode::BAD_REQUEST),

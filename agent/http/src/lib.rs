@@ -18,6 +18,7 @@ mod dispatch;
 pub mod endpoints;
 pub mod error;
 mod origin;
+mod primary;
 pub mod query;
 mod quota;
 pub mod request;

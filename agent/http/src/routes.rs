@@ -57,7 +57,7 @@ pub struct Route {
     pub returns_token: bool,
     /// The response is the same for all callers, so callers are not authenticated.
     pub is_public: bool,
-    /// With ACL replication, writes are forwarded to the primary datacenter.
+    /// A secondary datacenter that replicates the data forwards writes to the primary.
     pub writes_to_primary: bool,
     /// A `PUT` body is a snapshot archive.
     pub takes_archive: bool,

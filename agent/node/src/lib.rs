@@ -9,11 +9,13 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use lictor_api::types::replication::{DatacenterRole, ReplicationReport};
 use lictor_auth::{kubernetes::Kubernetes, login::Logins};
 use lictor_cluster::{
     acl::Acl, forward::Forwarder, prepared_query::Executor, rate::Bucket, views::Views,
 };
 use lictor_config::{ReloadPlan, RuntimeConfig, plan_reload};
+use lictor_core::state::State;
 use lictor_local::{LocalState, RegistrationError};
 use lictor_server::{
     Server,
@@ -21,7 +23,7 @@ use lictor_server::{
         MeshCa,
         server_tls::{ListenerFiles, ListenerTls},
     },
-    replication::AclReplicationProgress,
+    replication::{self, Progress, Secondary},
     tokens::InitialTokens,
 };
 use lictor_store::Store;
@@ -92,8 +94,10 @@ pub struct ServerRole {
     pub authority: Arc<MeshCa>,
     /// The ACL tokens to create in a new cluster.
     pub initial_tokens: InitialTokens,
-    /// The status of ACL replication from the primary datacenter.
-    pub replication: Arc<AclReplicationProgress>,
+    /// The progress of replication while this server is the leader.
+    pub replication: Arc<Progress>,
+    /// `None` in the primary datacenter.
+    pub secondary: Option<Arc<Secondary>>,
     /// Rate limiter for read requests (`limits.request_limits`).
     pub reads: Bucket,
     /// Rate limiter for all other requests.
@@ -125,6 +129,14 @@ pub enum ReloadError {
     Stopping,
 }
 
+/// A new secondary datacenter has not replicated the intentions of the named primary yet.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this datacenter has no copy of the intentions of the primary datacenter {0:?} yet; run `lictor \
+     operator replication status` to see why"
+)]
+pub struct MissingIntentions(String);
+
 impl Agent {
     /// Returns the server, or `None` on a client agent.
     pub fn server(&self) -> Option<&Arc<Server>> {
@@ -136,9 +148,31 @@ impl Agent {
         self.role.as_ref().map(|role| &role.authority)
     }
 
-    /// Returns the ACL replication status, or `None` on a client agent.
-    pub fn replication(&self) -> Option<&Arc<AclReplicationProgress>> {
+    /// Returns the progress of replication, or `None` on a client agent.
+    pub fn replication(&self) -> Option<&Arc<Progress>> {
         self.role.as_ref().map(|role| &role.replication)
+    }
+
+    /// Returns `None` unless this agent is a server of a secondary datacenter.
+    pub fn secondary(&self) -> Option<&Arc<Secondary>> {
+        self.role.as_ref()?.secondary.as_ref()
+    }
+
+    /// Returns the state of replication, or `None` unless this agent is the leader.
+    pub fn replication_report(&self) -> Option<ReplicationReport> {
+        let role = self.role.as_ref().filter(|role| role.server.is_leader())?;
+        Some(replication::report(&self.config.load(), &self.store.snapshot(), &role.replication))
+    }
+
+    /// Checks that `state` can decide about traffic. A new secondary datacenter cannot, because the
+    /// primary may deny what its default policy allows.
+    pub fn require_intentions(&self, state: &State) -> Result<(), MissingIntentions> {
+        match self.secondary() {
+            Some(secondary) if state.datacenter_role(true) == DatacenterRole::Waiting => {
+                Err(MissingIntentions(secondary.primary.datacenter().to_owned()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Counts an HTTP, gRPC or DNS request against `limits.request_limits`, and returns false if

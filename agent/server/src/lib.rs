@@ -552,6 +552,7 @@ fn command_latency_metric(command: &Command) -> Option<&'static Sample> {
         | Command::Autopilot(_)
         | Command::Coordinate(_)
         | Command::ObservedCalls(_)
+        | Command::Replication(_)
         | Command::VirtualAddress(_)
         | Command::ServiceRoutes(_) => None,
     }

@@ -15,7 +15,7 @@ use lictor_core::{
     fault_injection::{Bug, is_planted},
     state::{
         State,
-        watch::{ChangedTopics, WatchSet},
+        watch::{ChangedTopics, Topic, WatchSet},
     },
 };
 
@@ -52,6 +52,13 @@ impl Store {
     pub fn replace(&self, state: State) {
         self.current.store(Arc::new(state));
         self.registry.wake_all();
+    }
+
+    /// Wakes the waiters of `topic` although the state is unchanged.
+    pub fn wake(&self, topic: Topic) {
+        let mut touched = ChangedTopics::default();
+        touched.touch(topic);
+        self.registry.wake(&touched);
     }
 
     /// Registers a waiter. See [`Registry::register`] for the required order of calls.

@@ -298,6 +298,14 @@ impl ConfigEntry {
         }
     }
 
+    /// Converts a stored entry to a response. Only intentions are stored in another form.
+    pub fn to_written_form(&self) -> Self {
+        match self {
+            Self::ServiceIntentions(entry) => Self::ServiceIntentions(entry.to_written_form()),
+            other => other.clone(),
+        }
+    }
+
     /// Returns the Raft index of the creation, or 0 if the entry is not stored.
     pub fn create_index(&self) -> u64 {
         self.indexes()[0]

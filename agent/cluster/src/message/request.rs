@@ -270,7 +270,7 @@ impl Request {
     /// Overrides the datacenter that the client requested.
     pub fn set_datacenter(&mut self, name: &str) {
         let named = format!("dc={}", utf8_percent_encode(name, QUERY_ESCAPE_SET));
-        let mut pairs = self.query_pairs_excluding(["dc", "datacenter"]);
+        let mut pairs = self.query_pairs_excluding(&["dc", "datacenter"]);
         pairs.push(&named);
         let query = pairs.join("&");
         self.set_query(&query);
@@ -279,12 +279,12 @@ impl Request {
     /// Removes the `index` and `hash` query parameters, so that a blocking query returns
     /// immediately.
     pub fn unblock(&mut self) {
-        let query = self.query_pairs_excluding(["index", "hash"]).join("&");
+        let query = self.query_pairs_excluding(&["index", "hash"]).join("&");
         self.set_query(&query);
     }
 
     /// Returns the raw `name=value` pairs, except those in `names`.
-    fn query_pairs_excluding(&self, names: [&str; 2]) -> Vec<&str> {
+    fn query_pairs_excluding(&self, names: &[&str]) -> Vec<&str> {
         let is_other = |pair: &&str| {
             let decoded = Parameters::read(pair).unwrap_or_default();
             !pair.is_empty() && !decoded.pairs().any(|(key, _)| names.contains(&key))
@@ -351,6 +351,13 @@ impl Request {
         if HeaderValue::from_str(token.expose()).is_ok() {
             self.0.headers.token = Some(token.clone());
         }
+    }
+
+    /// Removes the client's token, from both the query and the headers.
+    pub fn remove_token(&mut self) {
+        let query = self.query_pairs_excluding(&["token"]).join("&");
+        self.set_query(&query);
+        self.0.headers.token = None;
     }
 
     /// Strips the route prefix `path` and stores the decoded remainder, which [`Self::tail`]

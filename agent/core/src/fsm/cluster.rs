@@ -1,11 +1,13 @@
 //! The command that sets the cluster ID and raises the feature level.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::Response;
 use crate::{
-    feature_level::SERVICE_ROUTES_LEVEL,
-    state::{State, watch::Change},
+    feature_level::{REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL},
+    state::{ReplicationMode, State, Topic, watch::Change},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +25,10 @@ pub(super) fn apply(
     command: &ClusterCommand,
 ) -> Response {
     let index = state.raft_index();
+    if state.is_new() && command.feature_level >= REPLICATION_LEVEL {
+        Arc::make_mut(&mut state.replication).mode = ReplicationMode::New;
+    }
+    change.touch(Topic::Replication);
     let cluster = &mut state.cluster;
     if cluster.id.is_empty() {
         cluster.id = command.id.as_str().into();

@@ -76,6 +76,7 @@ impl Command {
             | Self::Ca(_)
             | Self::Autopilot(_)
             | Self::Cluster(_)
+            | Self::Replication(_)
             | Self::Coordinate(_) => Updates,
             Self::Register(_)
             | Self::Kv(_)

@@ -25,7 +25,7 @@ use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
         CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL,
-        QUALIFIED_NAMES_LEVEL, SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        QUALIFIED_NAMES_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
         ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
@@ -179,6 +179,9 @@ fn commit_restore(
     }
     if state.cluster.feature_level < OBSERVED_CALLS_LEVEL {
         saved.observed_calls = ObservedCalls::default();
+    }
+    if state.cluster.feature_level < REPLICATION_LEVEL {
+        saved.replication = Arc::default();
     }
     if state.cluster.feature_level < WRITTEN_FORM_LEVEL
         && let Some(ca) = &mut saved.ca

@@ -4,6 +4,7 @@
 //! entry, under its lower-case name.
 
 pub(crate) mod canonical;
+pub mod difference;
 pub(crate) mod feature_level;
 mod references;
 
@@ -150,6 +151,11 @@ impl ConfigEntries {
         true
     }
 
+    /// Returns the index of the last change to an entry of any kind.
+    pub(super) fn last_index(&self) -> u64 {
+        self.indexes.values().copied().max().unwrap_or(0)
+    }
+
     pub(super) fn kind_index(&self, kind: &str) -> u64 {
         self.indexes.get(kind).copied().unwrap_or(0)
     }
@@ -181,6 +187,14 @@ impl ConfigEntries {
         self.indexes.insert(kind.clone(), change.index);
         change.touch(Topic::ConfigEntry(kind.clone(), name));
         change.touch(Topic::ConfigKind(kind));
+        change.touch(Topic::ConfigEntries);
+    }
+}
+
+/// Collects entries into a table that is only read or compared. It has no modification indexes.
+impl FromIterator<ConfigEntry> for ConfigEntries {
+    fn from_iter<T: IntoIterator<Item = ConfigEntry>>(entries: T) -> Self {
+        Self::from_records(entries.into_iter().map(Arc::new), OrdMap::new())
     }
 }
 

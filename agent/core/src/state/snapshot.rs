@@ -43,7 +43,7 @@ pub use self::{
 };
 use super::{
     Acl, Catalog, CertificateAuthority, Claims, Cluster, ConfigEntries, Coordinates, Folded, Kv,
-    ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, Sessions, State,
+    ObservedCalls, PreparedQueries, Replication, RestoreBuffer, ServiceRoutes, Sessions, State,
     acl::StoredToken,
     catalog::{ModificationIndexes, fold, revoked::RevokedPods, virtual_address::VirtualAddress},
     kv::LockDelay,
@@ -149,6 +149,9 @@ struct SnapshotBody {
     /// Omitted before the first record, like `service_routes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     observed_calls: Option<ObservedCallsRecord>,
+    /// Omitted while it has its default value, like `service_routes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replication: Option<Arc<Replication>>,
 }
 
 impl State {
@@ -206,6 +209,7 @@ impl State {
             virtual_addresses: self.catalog.virtual_addresses.clone(),
             service_routes: self.service_routes.to_records(),
             observed_calls: self.observed_calls.to_record(),
+            replication: Some(self.replication.clone()).filter(|it| **it != Replication::default()),
         }
     }
 
@@ -410,6 +414,7 @@ impl SnapshotBody {
             claims: Claims::from_records(self.claims, self.claims_index),
             service_routes: ServiceRoutes::from_records(self.service_routes),
             observed_calls: self.observed_calls.map(ObservedCalls::from_record).unwrap_or_default(),
+            replication: self.replication.unwrap_or_default(),
             cluster: self.cluster,
             prepared_queries: PreparedQueries::from_records(
                 self.prepared_queries,

@@ -37,6 +37,8 @@ pub enum Topic {
     KvKey(Arc<str>),
     /// All keys with this prefix.
     KvPrefix(Arc<str>),
+    /// All config entries.
+    ConfigEntries,
     /// All config entries of a kind.
     ConfigKind(Arc<str>),
     /// One config entry, by kind and name.
@@ -44,6 +46,8 @@ pub enum Topic {
     /// The intentions that have this source service, which may be `*`. Watchers are woken when such
     /// an intention is added or removed, or changes its allow/deny decision.
     IntentionsFrom(Folded<Arc<str>>),
+    /// The relation to the primary datacenter, and the progress of replication.
+    Replication,
     /// The CA roots.
     Roots,
     /// The list of sessions.

@@ -126,7 +126,7 @@ pub(super) async fn replication(cx: Context, request: Request) -> Result<Respons
     }
     let (meta, ()) = read(&cx, &request, |_| ()).await?;
     let progress = cx.agent.replication().ok_or(HttpError::NoServers)?;
-    Ok(Response::json(&progress.status())?.with_meta(&meta))
+    Ok(Response::json(&progress.acl_status(&cx.agent.config.load()))?.with_meta(&meta))
 }
 
 /// Returns the ID in the path. Fails if it is empty or differs from the ID in the body.

@@ -1,4 +1,4 @@
-//! `/v1/operator`: Raft peers, autopilot and usage (Consul "Operator HTTP API").
+//! `/v1/operator`: Raft peers, autopilot, replication and usage (Consul "Operator HTTP API").
 //!
 //! Followers forward requests that only the leader can handle. A forwarded request is marked and is
 //! never forwarded again, so it cannot loop between two servers that disagree about the leader. The
@@ -7,6 +7,7 @@
 
 pub(super) mod autopilot;
 pub(super) mod raft;
+pub(super) mod replication;
 pub(super) mod usage;
 
 use http::StatusCode;

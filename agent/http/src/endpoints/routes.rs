@@ -106,15 +106,15 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/catalog/register" [has_addresses, names_catalog_rows] { PUT catalog::register }
     "/v1/catalog/service/" [is_cached, uses_service_view, has_addresses] { GET catalog::list_service_instances }
     "/v1/catalog/services" [is_cached, has_addresses] { GET catalog::list_services }
-    "/v1/config" { PUT config_entry::put }
-    "/v1/config/" [has_secrets] { GET config_entry::get, DELETE config_entry::delete }
+    "/v1/config" [writes_to_primary] { PUT config_entry::put }
+    "/v1/config/" [has_secrets, writes_to_primary] { GET config_entry::get, DELETE config_entry::delete }
     "/v1/connect/ca/configuration" { GET connect::ca::get_ca_configuration, PUT connect::ca::configure }
     "/v1/connect/ca/roots" [is_public] { GET connect::ca::get_ca_roots }
     "/v1/connect/ca/roots/" { DELETE connect::ca::remove_root }
-    "/v1/connect/intentions" { GET connect::intentions::list, POST connect::intentions::create }
-    "/v1/connect/intentions/" { GET connect::intentions::get_by_id, PUT connect::intentions::put_by_id, DELETE connect::intentions::delete_by_id }
+    "/v1/connect/intentions" [writes_to_primary] { GET connect::intentions::list, POST connect::intentions::create }
+    "/v1/connect/intentions/" [writes_to_primary] { GET connect::intentions::get_by_id, PUT connect::intentions::put_by_id, DELETE connect::intentions::delete_by_id }
     "/v1/connect/intentions/check" { GET connect::intentions::check_connection_allowed }
-    "/v1/connect/intentions/exact" { GET connect::intentions::get_exact, PUT connect::intentions::put_exact, DELETE connect::intentions::delete_exact }
+    "/v1/connect/intentions/exact" [writes_to_primary] { GET connect::intentions::get_exact, PUT connect::intentions::put_exact, DELETE connect::intentions::delete_exact }
     "/v1/connect/intentions/match" [is_cached] { GET connect::intentions::list_matching_intentions }
     "/v1/coordinate/datacenters" [is_public] { GET coordinate::list_wan_coordinates }
     "/v1/coordinate/node/" { GET coordinate::get_node_coordinate }
@@ -156,6 +156,9 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/operator/raft/configuration" { GET operator::raft::get_raft_configuration }
     "/v1/operator/raft/peer" { DELETE operator::raft::remove_peer }
     "/v1/operator/raft/transfer-leader" { POST operator::raft::transfer_leadership }
+    "/v1/operator/replication" { GET operator::replication::get_report }
+    "/v1/operator/replication/detach" { PUT operator::replication::detach }
+    "/v1/operator/replication/follow" [has_secrets] { GET operator::replication::get_plan, PUT operator::replication::follow }
     "/v1/operator/usage" { GET operator::usage::get_usage }
     "/v1/query" { GET prepared_query::list, POST prepared_query::create }
     "/v1/query/" [has_addresses] { GET prepared_query::get, PUT prepared_query::update, DELETE prepared_query::delete }

@@ -11,6 +11,7 @@ use lictor_api::{
     wire::DecodeError,
 };
 use lictor_cluster::{acl::tokens::PersistError, forward::ForwardError, message::MalformedRequest};
+use lictor_cluster::primary::{PrimaryError, PrimaryProblem};
 use lictor_core::fsm::Rejection;
 use lictor_filter::EvaluateError;
 use lictor_local::{RegistrationError, persist};
@@ -18,7 +19,7 @@ use lictor_membership::SendError;
 use lictor_mesh::intention::InvalidIntention;
 use lictor_node::events::FireError;
 use lictor_runtime::files::is_disk_full;
-use lictor_server::{
+use lictor_server::{replication::ReplicationError, 
     ServerError, acl_validation::InvalidAclObject, archive::ArchiveError, ca::CaError,
     snapshots::SnapshotError,
 };
@@ -170,10 +171,44 @@ pub(super) fn fmt_server_error(error: &ServerError, f: &mut Formatter<'_>) -> fm
 pub(super) fn server_status(error: &ServerError) -> Option<StatusCode> {
     match error {
         ServerError::Rejected(Rejection::Bootstrapped(_)) => Some(StatusCode::FORBIDDEN),
+        ServerError::Rejected(Rejection::ReplicatedEntries(_)) => Some(StatusCode::CONFLICT),
         ServerError::Overloaded => Some(StatusCode::TOO_MANY_REQUESTS),
         ServerError::DiskFull(_) => Some(StatusCode::INSUFFICIENT_STORAGE),
         ServerError::TooLarge(_) => Some(StatusCode::PAYLOAD_TOO_LARGE),
         _ => None,
+    }
+}
+
+pub(super) fn replication_status(error: &ReplicationError) -> Option<StatusCode> {
+    match error {
+        ReplicationError::OutdatedReview(_) | ReplicationError::NotIndependent => {
+            Some(StatusCode::CONFLICT)
+        }
+        ReplicationError::Server(error) => server_status(error),
+        _ => None,
+    }
+}
+
+/// Omits the address and error of the last attempt, so that retries get the same text.
+pub(super) fn fmt_primary_error(error: &PrimaryError, f: &mut Formatter<'_>) -> fmt::Result {
+    match error.problem {
+        PrimaryProblem::Unreachable(_) => write!(
+            f,
+            "the primary datacenter {:?} is unreachable, so nothing was changed; run `lictor \
+             operator replication status`",
+            error.datacenter
+        ),
+        _ => write!(f, "{error}, so nothing was changed; {}", error.fix()),
+    }
+}
+
+pub(super) fn fmt_replication_error(error: &ReplicationError, f: &mut Formatter<'_>) -> fmt::Result {
+    match error {
+        ReplicationError::Primary(_)
+        | ReplicationError::Denied(_)
+        | ReplicationError::NoToken
+        | ReplicationError::TooLarge => write!(f, "{error}; {}", error.fix()),
+        other => f.write_str(&chain(other)),
     }
 }
 

@@ -47,6 +47,7 @@ impl State {
             virtual_addresses,
             service_routes,
             observed_calls,
+            replication,
             index: _,
             index_offset: _,
             index_floor: _,
@@ -89,6 +90,7 @@ impl State {
             table("RevokedPods", revoked_pods, service_record),
             table("ServiceRoute", service_routes, to_json),
             table("ObservedCall", observed_pairs, observed_pair_record),
+            table("Replication", replication.filter(|it| it.primary.is_some()), to_json),
         ];
         tables.into_iter().flatten()
     }

@@ -13,7 +13,7 @@ use crate::{
     fsm::{
         self, AclCommand, CaCommand, ClaimCommand, Command, ConfigEntryCommand, CoordinateCommand,
         IntentionCommand, KvCommand, ObservedCallsCommand, Operation, PreparedQueryCommand,
-        RestoreCommand, SessionCommand,
+        ReplicationCommand, RestoreCommand, SessionCommand,
         txn::{CatalogVerb, KvVerb},
     },
     state::{State, watch::ChangedTopics},
@@ -54,6 +54,15 @@ variants! { command, COMMANDS, Command:
     Command::VirtualAddress(_) => "VirtualAddress",
     Command::ServiceRoutes(_) => "ServiceRoutes",
     Command::ObservedCalls(_) => "ObservedCalls",
+    Command::Replication(_) => "Replication",
+}
+variants! { replication, REPLICATION, ReplicationCommand:
+    ReplicationCommand::Copy(_) => "Replication.Copy",
+    ReplicationCommand::Follow(_) => "Replication.Follow",
+    ReplicationCommand::FollowAcls { .. } => "Replication.FollowAcls",
+    ReplicationCommand::RecordAcls { .. } => "Replication.RecordAcls",
+    ReplicationCommand::Halt { .. } => "Replication.Halt",
+    ReplicationCommand::Detach => "Replication.Detach",
 }
 variants! { observed_calls, OBSERVED_CALLS, ObservedCallsCommand:
     ObservedCallsCommand::Record { .. } => "ObservedCalls.Record",
@@ -168,6 +177,7 @@ fn variant_names(whole: &Command) -> Vec<&'static str> {
         Command::Restore(part) => names.push(restore(part)),
         Command::Coordinate(part) => names.push(coordinate(part)),
         Command::ObservedCalls(part) => names.push(observed_calls(part)),
+        Command::Replication(part) => names.push(replication(part)),
         Command::Acl(part) => names.push(acl(part)),
         Command::Claim(part) => names.push(claim(part)),
         Command::PreparedQuery(part) => names.push(prepared_query(part)),
@@ -286,6 +296,7 @@ fn golden_file_covers_every_command_variant() {
         CLAIM,
         PREPARED_QUERY,
         OBSERVED_CALLS,
+        REPLICATION,
         OPERATIONS,
         KV_VERBS,
         CATALOG_VERBS,

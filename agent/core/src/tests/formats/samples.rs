@@ -22,12 +22,13 @@ use crate::{
     fsm::{
         self, AclCommand, AutopilotCommand, CaCommand, ClaimCommand, ClusterCommand, Command,
         ConfigEntryCommand, CoordinateCommand, Expired, IntentionCommand, KvCommand,
-        ObservedCallsCommand, Operation, PreparedQueryCommand, RestoreCommand, SessionCommand,
+        ObservedCallsCommand, Operation, PreparedQueryCommand, ReplicationCommand, RestoreCommand, SessionCommand,
         VirtualAddressCommand,
+        replication::EntryBatch,
         txn::{CatalogVerb, KvOperation, KvVerb},
     },
     state::{
-        State, acl::StoredToken, certificate_authority::PrivateKeyPem, observed_calls::Sighting,
+        State, acl::StoredToken, certificate_authority::PrivateKeyPem, config_entry::difference::EntryChange, observed_calls::Sighting, replication::PrimaryCluster,
         watch::ChangedTopics,
     },
 };
@@ -83,7 +84,38 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_service_route_samples(&mut script);
     push_vault_ca_samples(&mut script);
     push_observed_calls_sample(&mut script);
+    push_replication_samples(&mut script);
     script.commands
+}
+
+fn push_replication_samples(script: &mut SampleCommandList) {
+    let primary = PrimaryCluster { datacenter: "east".to_owned(), cluster_id: "first".to_owned() };
+    let mut push = |command: &dyn Fn(u64) -> ReplicationCommand| {
+        script.push(Command::Replication(Box::new(command(script.state.entries_revision()))));
+    };
+    let batch = |revision, changes| EntryBatch {
+        revision,
+        primary: primary.clone(),
+        entries_index: 900,
+        changes,
+        held_back: vec![from_json(json!({"Kind": "mesh", "Name": "mesh", "FeatureLevel": 99}))],
+    };
+    let ledger = |source: &str| {
+        let sources = json!([{"Name": source, "Action": "deny", "Precedence": 9, "Type": "consul"}]);
+        json!({"Kind": "service-intentions", "Name": "ledger", "Sources": sources, "ModifyIndex": 900})
+    };
+    push(&|revision| ReplicationCommand::FollowAcls { primary: primary.clone(), revision });
+    let put = EntryChange::Put(from_json(ledger("shop")));
+    push(&|revision| ReplicationCommand::Follow(batch(revision, vec![put.clone()])));
+    push(&|_| ReplicationCommand::Detach);
+    push(&|revision| ReplicationCommand::Follow(batch(revision, Vec::new())));
+    let changes = vec![
+        EntryChange::Sources { entry: from_json(ledger("cart")), removed: vec!["shop".to_owned()] },
+        EntryChange::Delete { kind: "service-defaults".to_owned(), name: "absent".to_owned() },
+    ];
+    push(&|revision| ReplicationCommand::Copy(batch(revision, changes.clone())));
+    push(&|_| ReplicationCommand::RecordAcls { primary: primary.clone(), index: 800, has_tokens: true });
+    push(&|revision| ReplicationCommand::Halt { revision });
 }
 
 fn push_observed_calls_sample(script: &mut SampleCommandList) {

@@ -26,9 +26,24 @@ use crate::{
 
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
+/// Rejects the first bootstrap of a secondary datacenter that uses the primary's tokens. Its
+/// administrators need no bootstrap, so anyone else could take the management token.
+fn require_own_tokens(cx: &Context) -> Result<(), HttpError> {
+    let (Some(secondary), state) = (cx.agent.secondary(), cx.agent.store.snapshot()) else {
+        return Ok(());
+    };
+    let replicates_policies = cx.agent.acl.tokens().replication_token().is_some();
+    let uses_primary = secondary.replicates_tokens || replicates_policies && state.trusts_primary();
+    if uses_primary && state.acl.bootstrap_index() == 0 {
+        return Err(HttpError::BootstrapInSecondary(secondary.primary.datacenter().to_owned()));
+    }
+    Ok(())
+}
+
 /// Creates the initial management token.
 pub(crate) async fn bootstrap(cx: Context, request: Request) -> Result<Response, HttpError> {
     require_acls_enabled(&cx)?;
+    require_own_tokens(&cx)?;
     let dir = cx.agent.config.load().data_dir.clone();
     let reset = dir.as_deref().map_or(0, reset_index);
     if cx.agent.config.load().acl.initial_management.is_some() {

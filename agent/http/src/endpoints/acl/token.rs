@@ -99,7 +99,16 @@ pub(crate) async fn get_own_token(cx: Context, request: Request) -> Result<Respo
     };
     let (meta, token) = read(&cx, &request, find).await?;
     cx.caller()?;
+    let token = token.or_else(|| unreplicated_token(&cx, request.token()?, accessor));
     Ok(Response::json(&token.ok_or(HttpError::AclNotFound(ACL_OBJECT_KIND))?)?.with_meta(&meta))
+}
+
+/// Returns the caller's token if this server has it from the primary datacenter.
+fn unreplicated_token(cx: &Context, secret: &str, accessor: &str) -> Option<Token> {
+    let encoded = cx.agent.acl.encoded_global_token(&acl::hash(secret))?;
+    let state = State::from_snapshot(&encoded).ok()?;
+    let token = with_link_names(&state, &state.acl.token(accessor)?.token);
+    Some(Token { secret_id: secret.into(), ..token })
 }
 
 /// `PUT /v1/acl/token`: creates a token.

@@ -55,6 +55,7 @@ pub(crate) async fn authorize(cx: Context, request: Request) -> Result<Response,
     }
     let default_allow = cx.agent.config.load().connect.default_allow;
     let state = cx.server()?.store().snapshot();
+    cx.agent.require_intentions(&state)?;
     let decision = intention::decide(&state, source, &asked.target, default_allow);
     Response::json(&AuthorizeResponse { authorized: decision.allow, reason: decision.reason })
 }

@@ -141,10 +141,13 @@ pub(crate) async fn list_matching_intentions(
         })
     };
     authorize()?;
-    let (meta, entries) = read(&cx, &request, |state| state.config_entries.clone()).await?;
+    let (meta, state) = read(&cx, &request, State::clone).await?;
     authorize()?;
+    // Proxies authorize connections with this list.
+    cx.agent.require_intentions(&state)?;
+    let entries = &state.config_entries;
     let found =
-        BTreeMap::from_iter(names.iter().map(|(given, name)| (*given, matching(&entries, name))));
+        BTreeMap::from_iter(names.iter().map(|(given, name)| (*given, matching(entries, name))));
     Ok(Response::json(&found)?.with_meta(&meta))
 }
 
@@ -163,11 +166,12 @@ pub(crate) async fn check_connection_allowed(
     }
     let default_allow = cx.agent.config.load().connect.default_allow;
     let (meta, allowed) = read(&cx, &request, |state| {
-        intention::decide(state, &source, &destination, default_allow).allow
+        let decide = |()| intention::decide(state, &source, &destination, default_allow).allow;
+        cx.agent.require_intentions(state).map(decide)
     })
     .await?;
     cx.authorize(&Access::read_service(&service))?;
-    Ok(Response::json(&json!({ "Allowed": allowed }))?.with_meta(&meta))
+    Ok(Response::json(&json!({ "Allowed": allowed? }))?.with_meta(&meta))
 }
 
 /// Needs read access to the intentions, because the response reveals their permissions.
@@ -186,6 +190,7 @@ async fn check_request_allowed(
     }
     let (meta, state) = cx.read(request, topics, State::clone).await?;
     cx.authorize(&access)?;
+    cx.agent.require_intentions(&state)?;
     let default_allow = cx.agent.config.load().connect.default_allow;
     let traffic = Traffic::Request(&mut sample);
     // Permissions can have many regular expressions, which are slow to compile.

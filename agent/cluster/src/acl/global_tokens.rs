@@ -1,0 +1,296 @@
+//! Token resolution through the primary datacenter, on a server of a secondary.
+//!
+//! A token that the local state lacks is fetched from the primary. A background task refreshes it
+//! until it is deleted, replicated or unused. While the primary is unreachable, a cached token
+//! stays valid unless `acl.down_policy` is `deny`. An unknown token is never allowed.
+//!
+//! INVARIANT: a replicated token leaves the cache, so that its deletion takes effect with
+//! replication.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use lictor_config::{RuntimeConfig, runtime::DownPolicy};
+use lictor_core::state::{State, Topic, WatchSet, acl::SecretHash};
+use lictor_runtime::Tasks;
+use lictor_store::Store;
+use tokio::{
+    sync::{Semaphore, oneshot},
+    time::{Instant, sleep, timeout},
+};
+
+use super::{AclError, PermissionCompiler, ResolvedToken};
+use crate::primary::{Primary, PrimaryProblem, ProbedServer};
+
+/// Maximum number of valid tokens, and of rejections, in the cache. A new token evicts the least
+/// recently used one.
+const MAX_ENTRIES: usize = 32_768;
+const REJECTION_TTL: Duration = Duration::from_secs(1);
+/// Interval between refreshes if tokens are replicated, and the minimum interval otherwise.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which an unused token leaves the cache.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(3600);
+/// Timeout for one token, including the wait for a permit.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
+/// Maximum wait for a token on behalf of another agent. After one second, a client agent assumes
+/// that the servers are down and keeps using a deleted token.
+const BRIEF_WAIT: Duration = Duration::from_millis(750);
+/// Maximum number of concurrent lookups for requests, and for refreshes. Any caller can cause a
+/// lookup with an invented token.
+const MAX_CONCURRENT_FETCHES: usize = 64;
+
+/// Resolves the primary datacenter's global tokens and caches the results.
+pub struct GlobalTokens {
+    primary: Arc<Primary>,
+    store: Arc<Store>,
+    compiler: PermissionCompiler,
+    replicates_tokens: bool,
+    refresh_interval: Duration,
+    down_policy: DownPolicy,
+    tasks: Tasks,
+    permits: Semaphore,
+    cache: Mutex<Cache>,
+}
+
+#[derive(Default)]
+struct Cache {
+    tokens: HashMap<SecretHash, CachedToken>,
+    rejected: HashMap<SecretHash, Rejection>,
+}
+
+/// A recent lookup that found no token.
+struct Rejection {
+    until: Instant,
+    is_unanswered: bool,
+}
+
+impl Cache {
+    fn reject(&mut self, hash: &SecretHash, is_unanswered: bool) {
+        if self.rejected.len() >= MAX_ENTRIES {
+            self.rejected.clear();
+        }
+        let until = Instant::now() + REJECTION_TTL;
+        self.rejected.insert(*hash, Rejection { until, is_unanswered });
+    }
+}
+
+struct CachedToken {
+    known: Result<ResolvedToken, AclError>,
+    /// The token with its roles and policies, for client agents.
+    encoded: Bytes,
+    used_at: Instant,
+}
+
+impl GlobalTokens {
+    pub fn new(config: &RuntimeConfig, primary: Arc<Primary>, store: Arc<Store>, tasks: Tasks) -> Self {
+        let acl = &config.acl;
+        let ttl = acl.token_ttl.min(acl.policy_ttl).min(acl.role_ttl).max(MIN_REFRESH_INTERVAL);
+        Self {
+            primary,
+            store,
+            compiler: PermissionCompiler::new(config),
+            replicates_tokens: acl.replicates_tokens,
+            refresh_interval: if acl.replicates_tokens { MIN_REFRESH_INTERVAL } else { ttl },
+            down_policy: acl.down_policy,
+            tasks,
+            permits: Semaphore::new(MAX_CONCURRENT_FETCHES),
+            cache: Mutex::default(),
+        }
+    }
+
+    fn is_enabled(&self, state: &State) -> bool {
+        self.replicates_tokens || state.trusts_primary()
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        // Each update is a single operation, so a poisoned lock is safe to use.
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn read_cached<T>(&self, hash: &SecretHash, read: fn(&CachedToken) -> T) -> Option<T> {
+        let mut cache = self.cache();
+        let token = cache.tokens.get_mut(hash)?;
+        token.used_at = Instant::now();
+        Some(read(token))
+    }
+
+    pub(super) fn cached(&self, hash: &SecretHash) -> Option<Result<ResolvedToken, AclError>> {
+        self.read_cached(hash, |token| token.known.clone())
+    }
+
+    pub(super) fn cached_encoding(&self, hash: &SecretHash) -> Option<Bytes> {
+        self.read_cached(hash, |token| token.encoded.clone())
+    }
+
+    /// Fetches a token into the cache, unless it is known or was just rejected.
+    ///
+    /// # Errors
+    /// Fails if the primary does not respond, and tokens are not replicated. With replication, a
+    /// token that the local state lacks almost certainly does not exist.
+    pub(super) async fn load(&self, hash: &SecretHash) -> Result<(), AclError> {
+        let fetch = async {
+            let _permit = self.permits.acquire().await.ok()?;
+            // Another request may have fetched the token in the meantime.
+            if let Some(is_answered) = self.is_answered(hash) {
+                return is_answered.then_some(());
+            }
+            match self.primary.connect().await {
+                Ok(server) => self.fetch(&server, hash).await,
+                Err(error) if matches!(error.problem, PrimaryProblem::Unreachable(_)) => None,
+                // The tokens of a replaced primary do not exist for this datacenter.
+                Err(_) => {
+                    self.cache().reject(hash, false);
+                    Some(())
+                }
+            }
+        };
+        let is_answered = match self.is_answered(hash) {
+            Some(is_answered) => is_answered,
+            None => {
+                let is_answered = timeout(FETCH_TIMEOUT, fetch).await == Ok(Some(()));
+                if !is_answered {
+                    self.cache().reject(hash, true);
+                }
+                is_answered
+            }
+        };
+        if is_answered || self.replicates_tokens {
+            return Ok(());
+        }
+        Err(AclError::NoPrimary(self.primary.datacenter().to_owned()))
+    }
+
+    /// Starts [`Self::load`] in the background, and waits for it at most [`BRIEF_WAIT`].
+    pub(super) async fn load_briefly(self: &Arc<Self>, hash: SecretHash) {
+        if self.is_answered(&hash).is_some() {
+            return;
+        }
+        let (tokens, (loading, loaded)) = (self.clone(), oneshot::channel::<()>());
+        self.tasks.spawn_transient("acl.global_token", async move {
+            drop(tokens.load(&hash).await);
+            drop(loading);
+        });
+        drop(timeout(BRIEF_WAIT, loaded).await);
+    }
+
+    /// Returns whether the last lookup of a token had an answer, or `None` if a lookup is needed.
+    fn is_answered(&self, hash: &SecretHash) -> Option<bool> {
+        let (state, cache) = (self.store.snapshot(), self.cache());
+        let is_stored = super::stored(&state, hash).is_some();
+        if is_stored || !self.is_enabled(&state) || cache.tokens.contains_key(hash) {
+            return Some(true);
+        }
+        let rejection = cache.rejected.get(hash).filter(|it| Instant::now() < it.until)?;
+        Some(!rejection.is_unanswered)
+    }
+
+    /// Caches the primary's answer for one token. Returns `None` if there is no answer.
+    async fn fetch(&self, server: &ProbedServer, hash: &SecretHash) -> Option<()> {
+        let encoded = match server.description {
+            Some(_) => timeout(FETCH_TIMEOUT, server.resolve_token(hash)).await.ok()?.ok()?,
+            None => None,
+        };
+        let token = match encoded {
+            Some(encoded) => {
+                let known = self.compiler.compile(&State::from_snapshot(&encoded).ok()?, hash);
+                Some(CachedToken { known, encoded, used_at: Instant::now() })
+            }
+            None => None,
+        };
+        self.replace(hash, token);
+        Some(())
+    }
+
+    /// Stores or removes a token, and wakes the streams that depend on a changed one.
+    fn replace(&self, hash: &SecretHash, token: Option<CachedToken>) {
+        let (mut cache, now) = (self.cache(), Instant::now());
+        let old = cache.tokens.remove(hash);
+        let is_changed = old.as_ref().is_some_and(|old| {
+            token.as_ref().is_none_or(|token| !has_same_permissions(&old.known, &token.known))
+        });
+        match token {
+            // Replication may have delivered the token during the lookup.
+            Some(_) if super::stored(&self.store.snapshot(), hash).is_some() => {}
+            Some(token) => {
+                if cache.tokens.len() >= MAX_ENTRIES {
+                    let oldest = cache.tokens.iter().min_by_key(|(_, token)| token.used_at);
+                    let oldest = oldest.map(|(hash, _)| *hash).unwrap_or_default();
+                    cache.tokens.remove(&oldest);
+                }
+                let used_at = old.map_or(now, |old| old.used_at);
+                cache.tokens.insert(*hash, CachedToken { used_at, ..token });
+            }
+            None => cache.reject(hash, false),
+        }
+        drop(cache);
+        if is_changed {
+            self.store.wake(Topic::Acl);
+        }
+    }
+
+    /// Keeps the cache current. Never returns.
+    pub(super) async fn maintain(&self) {
+        let refresh = async {
+            loop {
+                sleep(self.refresh_interval).await;
+                self.refresh().await;
+            }
+        };
+        let forget_replicated = async {
+            let topics = WatchSet::from(Topic::Acl);
+            loop {
+                let waiter = self.store.watch(&topics);
+                let state = self.store.snapshot();
+                let is_enabled = self.is_enabled(&state);
+                self.cache().tokens.retain(|hash, _| {
+                    is_enabled && state.acl.token_by_secret(hash).is_none()
+                });
+                drop(state);
+                waiter.changed().await;
+            }
+        };
+        tokio::select! {
+            () = refresh => {}
+            () = forget_replicated => {}
+        }
+    }
+
+    async fn refresh(&self) {
+        let hashes: Vec<SecretHash> = {
+            let (mut cache, now) = (self.cache(), Instant::now());
+            cache.rejected.retain(|_, rejection| now < rejection.until);
+            cache.tokens.retain(|_, token| now < token.used_at + MAX_IDLE_TIME);
+            cache.tokens.keys().copied().collect()
+        };
+        if hashes.is_empty() {
+            return;
+        }
+        let server = self.primary.connect().await.ok();
+        let refresh_token = async |hash: SecretHash| {
+            let fetched = match &server {
+                Some(server) => self.fetch(server, &hash).await,
+                None => None,
+            };
+            if fetched.is_none() && self.down_policy == DownPolicy::Deny {
+                self.replace(&hash, None);
+            }
+        };
+        stream::iter(hashes).for_each_concurrent(MAX_CONCURRENT_FETCHES, |hash| refresh_token(hash)).await;
+    }
+}
+
+fn has_same_permissions(
+    old: &Result<ResolvedToken, AclError>,
+    new: &Result<ResolvedToken, AclError>,
+) -> bool {
+    match (old, new) {
+        (Ok(old), Ok(new)) => old.caller.has_same_permissions(&new.caller),
+        (Err(old), Err(new)) => old == new,
+        _ => false,
+    }
+}

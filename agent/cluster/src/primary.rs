@@ -1,0 +1,265 @@
+//! The connection from a server of a secondary datacenter to the primary.
+//!
+//! INVARIANT: every exchange starts with a probe on the connection that it then uses. The probe
+//! shows that the server is reachable, has a leader, and belongs to the cluster that this
+//! datacenter replicates. A failed probe therefore means that nothing was changed.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use lictor_api::{
+    server::{
+        PROTOCOL_VERSION,
+        v1::{self, replication_client::ReplicationClient},
+    },
+    types::replication::{DETACH_COMMAND, FOLLOW_COMMAND},
+};
+use lictor_config::RuntimeConfig;
+use lictor_core::state::{Replication, acl::SecretHash, replication::PrimaryCluster};
+use lictor_runtime::backoff::Backoff;
+use lictor_store::Store;
+use lictor_telemetry::metrics;
+use lictor_transport::{MAX_REQUEST_BYTES, connections::Connection};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status, Streaming};
+
+use crate::{
+    forward::{Forwarder, is_broken},
+    message::{Request, Response},
+};
+
+/// Timeout of one probe. A server without a leader responds sooner.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A primary datacenter that cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the primary datacenter {datacenter:?} {problem}")]
+pub struct PrimaryError {
+    pub datacenter: String,
+    pub problem: PrimaryProblem,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PrimaryProblem {
+    #[error("is unreachable: {0}")]
+    Unreachable(String),
+    /// The datacenter is configured as a secondary of the named one, or still follows it.
+    #[error("is not a primary: it replicates from {0:?}")]
+    NotPrimary(String),
+    #[error(
+        "was wiped or replaced: it is cluster {found}, and this datacenter has the data of cluster \
+         {} in {:?}",
+        .expected.cluster_id,
+        .expected.datacenter
+    )]
+    Replaced { expected: PrimaryCluster, found: String },
+    #[error("has lost writes: its data was older than the copy in this datacenter")]
+    LostWrites,
+    #[error("runs a version that does not replicate config entries")]
+    OldVersion,
+}
+
+impl PrimaryError {
+    /// Returns the remedy, for an administrator of the secondary.
+    pub fn fix(&self) -> String {
+        let primary = &self.datacenter;
+        match self.problem {
+            PrimaryProblem::Unreachable(_) => format!(
+                "check that {primary} has a leader, and that `lictor members -wan` lists its \
+                 servers; if it is lost, run `{DETACH_COMMAND}`"
+            ),
+            PrimaryProblem::NotPrimary(_) => format!(
+                "set the same primary_datacenter on all servers; to promote {primary}, also run \
+                 `{DETACH_COMMAND}` there"
+            ),
+            PrimaryProblem::Replaced { .. } | PrimaryProblem::LostWrites => {
+                format!("restore the data of {primary}, and accept it with `{FOLLOW_COMMAND}`")
+            }
+            PrimaryProblem::OldVersion => {
+                format!("upgrade the servers of {primary}, or run `{DETACH_COMMAND}`")
+            }
+        }
+    }
+}
+
+/// The primary datacenter, as seen from a server of a secondary.
+pub struct Primary {
+    datacenter: String,
+    forwarder: Arc<Forwarder>,
+    store: Arc<Store>,
+}
+
+/// A connection to a server of another datacenter that has just responded.
+pub struct ProbedServer {
+    forwarder: Arc<Forwarder>,
+    address: SocketAddr,
+    connection: Connection,
+    /// `None` if the server's version has no replication service.
+    pub description: Option<v1::Description>,
+}
+
+impl Primary {
+    /// Returns `None` unless this agent is a server of a secondary datacenter.
+    pub fn new(
+        config: &RuntimeConfig,
+        forwarder: Arc<Forwarder>,
+        store: Arc<Store>,
+    ) -> Option<Self> {
+        let datacenter = config.primary_datacenter.clone();
+        config.is_secondary_server().then_some(Self { datacenter, forwarder, store })
+    }
+
+    pub fn datacenter(&self) -> &str {
+        &self.datacenter
+    }
+
+    pub fn error(&self, problem: PrimaryProblem) -> PrimaryError {
+        PrimaryError { datacenter: self.datacenter.clone(), problem }
+    }
+
+    /// Connects to the cluster that this datacenter replicates.
+    pub async fn connect(&self) -> Result<ProbedServer, PrimaryError> {
+        // Read this before the probe, so that the probe's indexes are at least as recent.
+        let replication = self.store.snapshot().replication.clone();
+        self.connect_if(|description| check_history(description, &replication)).await
+    }
+
+    /// Connects to any cluster that is the primary now, even if it replaced the known one.
+    pub async fn connect_for_review(&self) -> Result<ProbedServer, PrimaryError> {
+        self.connect_if(|_| Ok(())).await
+    }
+
+    /// Tries the primary's servers until the hold timeout, and returns one that passes `check`.
+    async fn connect_if(
+        &self,
+        check: impl Fn(&v1::Description) -> Result<(), PrimaryProblem>,
+    ) -> Result<ProbedServer, PrimaryError> {
+        let deadline = Instant::now() + self.forwarder.hold_timeout();
+        let mut backoff = Backoff::new(MIN_RETRY_INTERVAL, MAX_RETRY_INTERVAL);
+        let is_pinned = self.store.snapshot().replication.primary.is_some();
+        loop {
+            let servers = self.forwarder.servers().to_try(&self.datacenter);
+            let mut reason = "the WAN pool has no live server of it".to_owned();
+            let mut rejected = None;
+            for server in &servers {
+                match ProbedServer::probe(&self.forwarder, &self.datacenter, server.address).await {
+                    Ok(probed) => {
+                        let checked = match &probed.description {
+                            Some(it) => check_is_primary(it).and_then(|()| check(it)),
+                            // A version without the service cannot prove its identity.
+                            None if is_pinned => Err(PrimaryProblem::OldVersion),
+                            None => Ok(()),
+                        };
+                        match checked {
+                            Ok(()) => return Ok(probed),
+                            Err(problem) => rejected = Some(problem),
+                        }
+                    }
+                    Err(failure) => reason = failure,
+                }
+                if Instant::now() >= deadline {
+                    break;
+                }
+            }
+            if rejected.is_some() || servers.is_empty() || Instant::now() >= deadline {
+                return Err(self.error(rejected.unwrap_or(PrimaryProblem::Unreachable(reason))));
+            }
+            sleep(backoff.next_pause()).await;
+        }
+    }
+}
+
+fn check_is_primary(description: &v1::Description) -> Result<(), PrimaryProblem> {
+    let sources = [&description.primary_datacenter, &description.followed_datacenter];
+    match sources.into_iter().find(|name| !name.is_empty() && **name != description.datacenter) {
+        Some(source) => Err(PrimaryProblem::NotPrimary(source.clone())),
+        None => Ok(()),
+    }
+}
+
+/// Checks that a primary has everything that this datacenter has copied from it.
+pub fn check_history(
+    description: &v1::Description,
+    replication: &Replication,
+) -> Result<(), PrimaryProblem> {
+    let Some(expected) = &replication.primary else { return Ok(()) };
+    if *expected != identity(description) {
+        let (expected, found) = (expected.clone(), description.cluster_id.clone());
+        return Err(PrimaryProblem::Replaced { expected, found });
+    }
+    let is_behind = description.entries_index < replication.entries_index
+        || description.acl_index < replication.acl_index;
+    if is_behind || replication.is_halted { Err(PrimaryProblem::LostWrites) } else { Ok(()) }
+}
+
+pub fn identity(description: &v1::Description) -> PrimaryCluster {
+    let v1::Description { datacenter, cluster_id, .. } = description.clone();
+    PrimaryCluster { datacenter, cluster_id }
+}
+
+impl ProbedServer {
+    /// Probes the server at `address`. After a failure, later calls prefer another server.
+    pub async fn probe(
+        forwarder: &Arc<Forwarder>,
+        datacenter: &str,
+        address: SocketAddr,
+    ) -> Result<Self, String> {
+        let probed = async {
+            let connection = forwarder.connections().connect(address, datacenter).await;
+            let connection = connection.map_err(|error| error.to_string())?;
+            let forwarder = forwarder.clone();
+            let server = Self { forwarder, address, connection, description: None };
+            match server.describe().await {
+                Ok(it) if it.datacenter == datacenter => Ok(Self { description: Some(it), ..server }),
+                Ok(it) => Err(format!("{address} belongs to datacenter {:?}", it.datacenter)),
+                Err(status) if status.code() == Code::Unimplemented => Ok(server),
+                Err(status) => Err(format!("{address}: {}", status.message())),
+            }
+        };
+        probed.await.inspect_err(|_| forwarder.report_failure(datacenter, address))
+    }
+
+    /// Returns a new description, which includes every write that the datacenter has acknowledged.
+    pub async fn describe(&self) -> Result<v1::Description, Status> {
+        let (mut client, protocol_version) = (self.client(), PROTOCOL_VERSION);
+        let reply = timeout(PROBE_TIMEOUT, client.describe(v1::DescribeRequest { protocol_version }));
+        let reply = reply.await.unwrap_or_else(|_| Err(Status::unavailable("no response in time")));
+        reply.map(tonic::Response::into_inner).inspect_err(|status| {
+            if is_broken(status.code()) {
+                self.forwarder.connections().forget(self.address);
+            }
+        })
+    }
+
+    /// Sends an HTTP API request once. After FAILED_PRECONDITION, the request had no effect.
+    pub async fn http(&self, request: &Request, longest_wait: Duration) -> Result<Response, Status> {
+        if let Some(description) = &self.description {
+            metrics::RPC_CROSS_DC.with(&[&description.datacenter]).increment();
+        }
+        self.forwarder.http_on(self.connection.clone(), request, longest_wait).await
+    }
+
+    /// Opens the stream of config entries. `entries_index` identifies the caller's copy, or is 0.
+    pub async fn follow(
+        &self,
+        token: &SecretHash,
+        entries_index: u64,
+    ) -> Result<Streaming<v1::FollowResponse>, Status> {
+        let (protocol_version, secret_hash) = (PROTOCOL_VERSION, Bytes::copy_from_slice(token));
+        let request = v1::FollowRequest { protocol_version, secret_hash, entries_index };
+        Ok(self.client().follow(request).await?.into_inner())
+    }
+
+    /// Fetches a global token like [`Forwarder::resolve_token`].
+    pub(crate) async fn resolve_token(&self, token: &SecretHash) -> Result<Option<Bytes>, Status> {
+        let (protocol_version, secret_hash) = (PROTOCOL_VERSION, Bytes::copy_from_slice(token));
+        let request = v1::ResolveTokenRequest { protocol_version, secret_hash };
+        Ok(self.client().resolve_global_token(request).await?.into_inner().state)
+    }
+
+    fn client(&self) -> ReplicationClient<Connection> {
+        ReplicationClient::new(self.connection.clone()).max_decoding_message_size(MAX_REQUEST_BYTES)
+    }
+}

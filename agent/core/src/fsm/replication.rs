@@ -1,0 +1,138 @@
+//! Commands that copy the config entries of the primary datacenter, and that change the relation
+//! to it.
+//!
+//! INVARIANT: only [`ReplicationCommand::Follow`] replaces a cluster's own entries or accepts
+//! another primary. An administrator has reviewed that command.
+
+use std::sync::Arc;
+
+use lictor_api::types::replication::HeldBackEntry;
+use serde::{Deserialize, Serialize};
+
+use super::{Rejection, Response};
+use crate::state::{
+    Replication, ReplicationMode, State, Topic, config_entry::difference::EntryChange,
+    replication::PrimaryCluster, watch::Change,
+};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum ReplicationCommand {
+    /// Update the copy of a new or following secondary.
+    Copy(EntryBatch),
+    /// Start to follow the batch's primary, in any mode.
+    Follow(EntryBatch),
+    /// Accept another primary as the source of ACL data, in an independent secondary.
+    FollowAcls { primary: PrimaryCluster, revision: u64 },
+    /// Record that the ACL data is copied up to the primary's `index`.
+    RecordAcls { primary: PrimaryCluster, index: u64, has_tokens: bool },
+    /// Record that the primary has lost writes.
+    Halt { revision: u64 },
+    /// Keep the entries as this cluster's own.
+    Detach,
+}
+
+/// Changes that are applied together or not at all.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct EntryBatch {
+    /// The [`State::entries_revision`] that the changes apply to.
+    pub revision: u64,
+    pub primary: PrimaryCluster,
+    /// The primary's index after these changes.
+    pub entries_index: u64,
+    pub changes: Vec<EntryChange>,
+    /// All entries that are held back after these changes.
+    pub held_back: Vec<HeldBackEntry>,
+}
+
+pub(super) fn apply(
+    state: &mut State,
+    change: &mut Change<'_>,
+    command: ReplicationCommand,
+) -> Response {
+    if !is_applicable(state, &command) {
+        return Response::Applied(false);
+    }
+    change.touch(Topic::Replication);
+    let replication = Arc::make_mut(&mut state.replication);
+    let batch = match command {
+        ReplicationCommand::RecordAcls { primary, index, has_tokens } => {
+            // Otherwise anyone could bootstrap a management token after a promotion.
+            if has_tokens && state.acl.bootstrap_index() == 0 {
+                state.acl.record_bootstrap(change);
+            }
+            // The revision stays, so that ACL changes do not interrupt the stream of entries.
+            (replication.primary, replication.acl_index) = (Some(primary), index);
+            return Response::Applied(true);
+        }
+        ReplicationCommand::Copy(batch) => Some(batch),
+        ReplicationCommand::Follow(batch) => {
+            accept_primary(replication, &batch.primary);
+            Some(batch)
+        }
+        ReplicationCommand::FollowAcls { primary, .. } => {
+            accept_primary(replication, &primary);
+            None
+        }
+        ReplicationCommand::Halt { .. } => {
+            replication.is_halted = true;
+            None
+        }
+        ReplicationCommand::Detach => {
+            (replication.mode, replication.held_back) = (ReplicationMode::Detached, Vec::new());
+            None
+        }
+    };
+    replication.modify_index = change.index;
+    if let Some(EntryBatch { primary, entries_index, changes, held_back, .. }) = batch {
+        (replication.mode, replication.primary) = (ReplicationMode::Following, Some(primary));
+        (replication.entries_index, replication.held_back) = (entries_index, held_back);
+        for entry_change in changes {
+            state.config_entries.apply_change(change, entry_change);
+        }
+    }
+    Response::Applied(true)
+}
+
+fn is_applicable(state: &State, command: &ReplicationCommand) -> bool {
+    let replication = &state.replication;
+    let follows = matches!(replication.mode, ReplicationMode::New | ReplicationMode::Following);
+    let is_accepted = |primary: &PrimaryCluster| {
+        !replication.is_halted && replication.primary.as_ref().is_none_or(|known| known == primary)
+    };
+    let current = state.entries_revision();
+    match command {
+        ReplicationCommand::Copy(batch) => {
+            follows && batch.revision == current && is_accepted(&batch.primary)
+        }
+        ReplicationCommand::Follow(batch) => batch.revision == current,
+        ReplicationCommand::FollowAcls { revision, .. } => !follows && *revision == current,
+        ReplicationCommand::RecordAcls { primary, .. } => is_accepted(primary),
+        ReplicationCommand::Halt { revision } => *revision == current,
+        ReplicationCommand::Detach => follows,
+    }
+}
+
+/// Forgets the indexes of the previous primary.
+fn accept_primary(replication: &mut Replication, primary: &PrimaryCluster) {
+    replication.primary = Some(primary.clone());
+    (replication.entries_index, replication.acl_index, replication.is_halted) = (0, 0, false);
+}
+
+/// Runs a local write of a config entry, unless the entries are a copy. Replication would undo
+/// the write.
+pub(super) fn apply_local_write(
+    state: &mut State,
+    write: impl FnOnce(&mut State) -> Response,
+) -> Response {
+    if let Some(primary) = state.replication.followed_datacenter() {
+        return Response::Rejected(Rejection::ReplicatedEntries(primary.to_owned()));
+    }
+    let response = write(state);
+    if state.replication.mode == ReplicationMode::New && response == Response::Applied(true) {
+        Arc::make_mut(&mut state.replication).mode = ReplicationMode::Independent;
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,57 @@
+//! The failures of replication, with their remedies.
+
+use lictor_api::{types::replication::FOLLOW_COMMAND, wire};
+use lictor_cluster::primary::PrimaryError;
+use lictor_transport::MAX_COMMAND_BYTES;
+
+use crate::ServerError;
+
+/// A failed attempt to copy data from the primary datacenter.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplicationError {
+    #[error(transparent)]
+    Primary(#[from] PrimaryError),
+    #[error("the connection to the primary datacenter failed: {0}")]
+    Connection(String),
+    /// The primary rejected `acl.tokens.replication`.
+    #[error("the primary datacenter rejects the replication token: {0}")]
+    Denied(String),
+    #[error("the primary datacenter has ACLs, and acl.tokens.replication is not set")]
+    NoToken,
+    #[error("the config entries of the primary datacenter exceed {} MiB", MAX_COMMAND_BYTES.div_ceil(1 << 20))]
+    TooLarge,
+    #[error("{path}: {status}: {text}")]
+    Refused { path: String, status: u16, text: String },
+    #[error("reading {path}")]
+    UndecodableResponse { path: String, source: wire::DecodeError },
+    #[error(
+        "failed to request {0}: the path or acl.tokens.replication contains invalid characters"
+    )]
+    InvalidRequest(String),
+    #[error("token {accessor} expires at {time:?}, which is not a valid timestamp")]
+    InvalidExpirationTime { accessor: String, time: String },
+    /// The switch to the primary was not applied.
+    #[error("{0}, so nothing was changed: run `{FOLLOW_COMMAND}` again")]
+    OutdatedReview(&'static str),
+    #[error("this datacenter follows the primary's config entries: run `{FOLLOW_COMMAND}` without -acl-only")]
+    NotIndependent,
+    #[error(transparent)]
+    Server(#[from] ServerError),
+}
+
+impl ReplicationError {
+    /// Returns the remedy, for an administrator of the secondary.
+    pub fn fix(&self) -> String {
+        match self {
+            Self::Primary(error) => error.fix(),
+            Self::Denied(_) | Self::NoToken | Self::InvalidRequest(_) => {
+                "create a global token with acl = \"write\" in the primary, and run `lictor acl \
+                 set-agent-token replication TOKEN` on every server here"
+                    .to_owned()
+            }
+            Self::TooLarge => "delete unused config entries in the primary".to_owned(),
+            _ => "replication retries by itself; if the error stays, read the log of the leader"
+                .to_owned(),
+        }
+    }
+}

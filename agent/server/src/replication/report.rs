@@ -1,0 +1,130 @@
+//! Judges the state of replication, so that the CLI, the UI and the metrics agree.
+
+use lictor_api::types::replication::{
+    DETACH_COMMAND, DatacenterRole, FOLLOW_COMMAND, HeldBackEntry, OtherDatacenter,
+    ReplicationProblem, ReplicationProgress, ReplicationReport,
+};
+use lictor_config::RuntimeConfig;
+use lictor_core::state::State;
+
+use super::progress::{Progress, Tracker};
+
+/// Lag that is reported as a problem even without an error.
+const MAX_LAG_SECONDS: f64 = 5.0;
+/// Maximum number of held-back entries that a message names.
+const MAX_NAMED_ENTRIES: usize = 5;
+
+/// Returns the report of this leader's datacenter.
+pub fn report(config: &RuntimeConfig, state: &State, progress: &Progress) -> ReplicationReport {
+    let role = state.datacenter_role(config.is_secondary_server());
+    let (own, primary) = (&config.datacenter, &config.primary_datacenter);
+    let mut problems = Vec::new();
+    let follows = matches!(role, DatacenterRole::Waiting | DatacenterRole::Following);
+    let config_entries = follows.then(|| {
+        let progress = judge(&progress.entries, "config entries and intentions", &mut problems);
+        ReplicationProgress { index: state.replication.entries_index, ..progress.unwrap_or_default() }
+    });
+    let acls = judge(&progress.acls, "ACLs", &mut problems);
+    problems.extend(role_problem(role, config, state));
+    problems.extend(held_back_problem(&state.replication.held_back));
+    let other_datacenters = progress.other_datacenters().clone();
+    problems.extend(other_datacenters.iter().filter_map(|other| conflict(own, primary, other)));
+    problems.sort_by_key(|problem| !problem.is_error);
+    ReplicationReport {
+        datacenter: own.clone(),
+        primary_datacenter: primary.clone(),
+        // A follower that is configured as the primary still has a read-only copy.
+        role: state.replication.followed_datacenter().map_or(role, |_| DatacenterRole::Following),
+        config_entries,
+        acls,
+        held_back: state.replication.held_back.clone(),
+        other_datacenters,
+        problems,
+    }
+}
+
+fn judge(
+    tracker: &Tracker,
+    data: &str,
+    problems: &mut Vec<ReplicationProblem>,
+) -> Option<ReplicationProgress> {
+    let (progress, failure) = tracker.read()?;
+    if let Some(failure) = failure {
+        let message = format!("{data} are not replicated: {}", failure.message);
+        problems.push(ReplicationProblem { is_error: true, message, fix: failure.fix });
+    } else if progress.lag_seconds > MAX_LAG_SECONDS {
+        problems.push(ReplicationProblem {
+            is_error: false,
+            message: format!("{data} may be {:.0} seconds behind the primary", progress.lag_seconds),
+            fix: "check the network between the datacenters, and the load of their servers".into(),
+        });
+    }
+    Some(progress)
+}
+
+fn role_problem(
+    role: DatacenterRole,
+    config: &RuntimeConfig,
+    state: &State,
+) -> Option<ReplicationProblem> {
+    let (own, primary) = (&config.datacenter, &config.primary_datacenter);
+    let (is_error, message, fix) = match role {
+        DatacenterRole::Following => return None,
+        DatacenterRole::Waiting => (
+            true,
+            format!("{own} has no copy of the intentions of {primary} yet, so its sidecars get no configuration"),
+            format!("get replication running, or run `{DETACH_COMMAND}` to give {own} its own config entries"),
+        ),
+        DatacenterRole::Independent => (
+            false,
+            format!("{own} has its own config entries, so the intentions of {primary} do not apply there"),
+            format!("run `{FOLLOW_COMMAND}` in {own}: it shows the differences, saves the local entries and switches"),
+        ),
+        DatacenterRole::Primary => {
+            let followed = state.replication.followed_datacenter()?;
+            (
+                true,
+                format!("{own} is configured as the primary but has a copy of the config entries of {followed}, so it rejects writes and replicates nothing"),
+                format!("set primary_datacenter = {followed:?} on its servers, or run `{DETACH_COMMAND}` to promote it"),
+            )
+        }
+    };
+    Some(ReplicationProblem { is_error, message, fix })
+}
+
+fn held_back_problem(entries: &[HeldBackEntry]) -> Option<ReplicationProblem> {
+    let level = entries.iter().map(|entry| entry.feature_level).max()?;
+    let named = entries.iter().take(MAX_NAMED_ENTRIES);
+    let names: Vec<_> = named.map(|entry| format!("{}/{}", entry.kind, entry.name)).collect();
+    let others = match entries.len() - names.len() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    let names = names.join(", ");
+    Some(ReplicationProblem {
+        is_error: true,
+        message: format!("config entries of a newer version are not replicated: {names}{others}"),
+        fix: format!("upgrade the servers of this datacenter to feature level {level}"),
+    })
+}
+
+/// Returns a warning if `other` disagrees with the datacenter `own` about the `primary`.
+pub(super) fn conflict(
+    own: &str,
+    primary: &str,
+    other: &OtherDatacenter,
+) -> Option<ReplicationProblem> {
+    let OtherDatacenter { name, primary_datacenter: theirs } = other;
+    if theirs.is_empty() || theirs == primary {
+        return None;
+    }
+    let message = match own == primary && name == theirs {
+        true => format!("{own} and {name} both claim to be the primary, so each has its own intentions and ACLs"),
+        false => format!("the primary of {own} is {primary}, but the primary of {name} is {theirs}"),
+    };
+    let fix = format!(
+        "set the same primary_datacenter on the servers of both, restart them, and run \
+         `{FOLLOW_COMMAND}` in each new secondary"
+    );
+    Some(ReplicationProblem { is_error: false, message, fix })
+}

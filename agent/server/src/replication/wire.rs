@@ -1,0 +1,148 @@
+//! The messages of the stream of config entries.
+
+use std::collections::BTreeMap;
+
+use lictor_api::{
+    names::fold,
+    server::v1,
+    types::{config_entry::ConfigEntry, replication::HeldBackEntry},
+};
+use lictor_core::{
+    msgpack,
+    state::{ConfigEntries, State, config_entry::difference::EntryChange},
+};
+
+/// Builds the message that updates the copy `sent` to the entries of `state`. Without a copy, the
+/// message has all entries.
+pub fn encode(state: &State, sent: Option<&ConfigEntries>) -> v1::FollowResponse {
+    let (entries, empty) = (&state.config_entries, ConfigEntries::default());
+    let changes = entries.changes_since(sent.unwrap_or(&empty)).map(|change| {
+        let (kind, name) = change.kind_and_name();
+        v1::EntryChange {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+            feature_level: entries.feature_level_of(kind, name),
+            change: rmp_serde::to_vec_named(&change).expect("entries are text and numbers").into(),
+        }
+    });
+    v1::FollowResponse {
+        entries_index: state.entries_index(),
+        is_complete: sent.is_none(),
+        changes: changes.collect(),
+    }
+}
+
+/// The effect of one message on the local entries.
+#[derive(Debug, PartialEq)]
+pub(super) struct Update {
+    pub(super) changes: Vec<EntryChange>,
+    /// All entries that are held back afterwards.
+    pub(super) held_back: Vec<HeldBackEntry>,
+}
+
+/// The held-back entries by kind and lower-case name.
+type HeldBack = BTreeMap<(String, String), HeldBackEntry>;
+
+fn key(kind: &str, name: &str) -> (String, String) {
+    (kind.to_owned(), fold(name).into_owned())
+}
+
+/// Decodes a change, or records it as held back if the cluster at `level` cannot store it.
+fn decode(message: v1::EntryChange, level: u32, held_back: &mut HeldBack) -> Option<EntryChange> {
+    let v1::EntryChange { kind, name, feature_level, change } = message;
+    let decoded = (feature_level <= level).then(|| msgpack::from_slice(&change).ok()).flatten();
+    if decoded.is_none() {
+        let feature_level = feature_level.max(level + 1);
+        held_back.insert(key(&kind, &name), HeldBackEntry { kind, name, feature_level });
+    }
+    decoded
+}
+
+/// Returns the entries that `state` has after a complete message. A held-back entry keeps its local
+/// version.
+pub(super) fn decode_complete(
+    message: v1::FollowResponse,
+    state: &State,
+) -> (ConfigEntries, Vec<HeldBackEntry>) {
+    let (level, mut held_back) = (state.cluster.feature_level, HeldBack::new());
+    let mut entries = Vec::new();
+    for change in message.changes {
+        if let Some(EntryChange::Put(entry)) = decode(change, level, &mut held_back) {
+            entries.push(entry);
+        }
+    }
+    let kept = held_back.keys().filter_map(|(kind, name)| state.config_entries.get(kind, name));
+    entries.extend(kept.map(|entry| ConfigEntry::clone(entry)));
+    (entries.into_iter().collect(), held_back.into_values().collect())
+}
+
+/// Returns the effect of a message on `state`. Returns `None` if a complete message is needed,
+/// because this one changes part of an entry that was held back.
+pub(super) fn decode_update(message: v1::FollowResponse, state: &State) -> Option<Update> {
+    if message.is_complete {
+        let (entries, held_back) = decode_complete(message, state);
+        let changes = entries.changes_since(&state.config_entries).collect();
+        return Some(Update { changes, held_back });
+    }
+    let before = state.replication.held_back.iter();
+    let mut held_back: HeldBack = before.map(|it| (key(&it.kind, &it.name), it.clone())).collect();
+    let mut changes = Vec::new();
+    for change in message.changes {
+        let was_held_back = held_back.remove(&key(&change.kind, &change.name)).is_some();
+        match decode(change, state.cluster.feature_level, &mut held_back) {
+            Some(EntryChange::Sources { .. }) if was_held_back => return None,
+            change => changes.extend(change),
+        }
+    }
+    Some(Update { changes, held_back: held_back.into_values().collect() })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use lictor_core::fsm::FEATURE_LEVEL;
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns a state with one deny intention for each pair of source and destination.
+    fn state(denied: &[(&str, &str)]) -> State {
+        let entry = |(source, destination): &(&str, &str)| {
+            let sources = json!([{"Name": source, "Action": "deny"}]);
+            json!({"Kind": "service-intentions", "Name": destination, "Sources": sources})
+        };
+        let mut state = State::default();
+        state.cluster.feature_level = FEATURE_LEVEL;
+        state.config_entries = denied.iter().map(|it| ConfigEntry::read(entry(it)).unwrap()).collect();
+        state
+    }
+
+    fn names(update: &Update) -> (Vec<&str>, Vec<&str>) {
+        let changed = update.changes.iter().map(|change| change.kind_and_name().1);
+        (changed.collect(), update.held_back.iter().map(|it| it.name.as_str()).collect())
+    }
+
+    #[test]
+    fn newer_or_undecodable_entry_keeps_its_local_version() {
+        let local = state(&[("old", "a"), ("old", "b"), ("old", "deleted")]);
+        let mut message = encode(&state(&[("new", "a"), ("new", "b"), ("new", "c")]), None);
+        message.changes[0].feature_level = FEATURE_LEVEL + 1;
+        message.changes[1].change.truncate(5);
+        let update = decode_update(message, &local).unwrap();
+        assert_eq!(names(&update), (vec!["c", "deleted"], vec!["a", "b"]));
+    }
+
+    #[test]
+    fn held_back_entry_is_replaced_only_as_a_whole() {
+        let (sent, mut local) = (state(&[("newer", "db")]), state(&[("old", "db")]));
+        let (kind, name) = ("service-intentions".to_owned(), "db".to_owned());
+        let held_back = HeldBackEntry { kind, name, feature_level: FEATURE_LEVEL + 1 };
+        Arc::make_mut(&mut local.replication).held_back.push(held_back);
+        let update = |now: State| decode_update(encode(&now, Some(&sent.config_entries)), &local);
+        assert_eq!(update(state(&[("web", "db")])), None);
+        assert_eq!(names(&update(state(&[])).unwrap()), (vec!["db"], vec![]));
+        let unrelated = update(state(&[("newer", "db"), ("web", "kv")])).unwrap();
+        assert_eq!(names(&unrelated), (vec!["kv"], vec!["db"]));
+    }
+}
