@@ -188,9 +188,14 @@ async fn clear_servers(config: &Arc<Config>, mut mesh_roots: watch::Receiver<Opt
         drop(mesh_roots.wait_for(Option::is_some).await);
         // Continue after a failure. Another client's entry can depend on one of this cluster's,
         // such as a JWT provider, and the servers then reject that deletion.
-        let removed = config_entries::remove_all(&servers, config).await;
-        let cleared = pods::clear(&servers, config).await;
-        removed.and(cleared).and(routes::clear(&servers, config).await)
+        let clear_catalog = async {
+            let cleared = pods::clear(&servers, config).await;
+            cleared.and(routes::clear(&servers, config).await)
+        };
+        // Run concurrently, because entry deletions wait for an unreachable primary datacenter.
+        let (removed, cleared) =
+            tokio::join!(config_entries::remove_all(&servers, config), clear_catalog);
+        removed.and(cleared)
     };
     match timeout(SERVERS_TIMEOUT, work).await {
         Ok(Ok(())) => {}

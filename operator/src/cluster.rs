@@ -21,6 +21,10 @@ use crate::{config::Config, contract::LEASE_CLUSTER};
 const SYSTEM_NAMESPACE: &str = "kube-system";
 /// The cluster name that older releases used by default. Their leases do not record a name.
 const LEGACY_DEFAULT_NAME: &str = "kubernetes";
+/// The start of a name that [`derive_name`] returns.
+const DERIVED_NAME_PREFIX: &str = "k8s-";
+/// Number of characters of the UID in a derived name.
+const DERIVED_NAME_DIGITS: usize = 8;
 /// Delay after a failed request.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -33,7 +37,7 @@ pub async fn derive_name(client: &Client) -> String {
         match namespaces.list(&named).await {
             Ok(list) => {
                 if let Some(uid) = list.items.first().and_then(|namespace| namespace.uid()) {
-                    return format!("k8s-{}", prefix(&uid, 8));
+                    return format!("{DERIVED_NAME_PREFIX}{}", prefix(&uid, DERIVED_NAME_DIGITS));
                 }
                 tracing::warn!(
                     namespace = SYSTEM_NAMESPACE,
@@ -44,6 +48,13 @@ pub async fn derive_name(client: &Client) -> String {
         }
         sleep(RETRY_INTERVAL).await;
     }
+}
+
+/// Returns whether `name` has the form of a derived name, which is unique across datacenters.
+pub fn is_derived_name(name: &str) -> bool {
+    name.strip_prefix(DERIVED_NAME_PREFIX).is_some_and(|uid| {
+        uid.len() == DERIVED_NAME_DIGITS && uid.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
 }
 
 /// Returns the cluster's former name, or `None` if the name has not changed.

@@ -52,6 +52,12 @@ impl ServersError {
     pub fn is_unsupported(&self) -> bool {
         matches!(self, Self::Refused { status: 404 | 501, .. })
     }
+
+    /// Returns whether the servers may accept a write with other content. They do not after a 403
+    /// or 503, which a secondary datacenter returns if it cannot forward writes to the primary.
+    pub fn is_content_rejection(&self) -> bool {
+        matches!(self, Self::Refused { status, .. } if !matches!(*status, 403 | 503))
+    }
 }
 
 /// The result of a transaction: the new modify index of each operation (0 for a delete), or the

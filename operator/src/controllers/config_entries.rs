@@ -282,7 +282,7 @@ impl<S: Servers> Controller<S> {
                 log_failure(error, "write config entry");
             }
             let substitutes = match &object {
-                _ if !is_rejected => None,
+                _ if !result.as_ref().is_err_and(ServersError::is_content_rejection) => None,
                 Some(_) => Substitutes::for_rejected_write(&entry),
                 None => Substitutes::for_rejected_removal(&entry),
             };

@@ -42,6 +42,7 @@ use crate::{
 };
 
 const TXN_PATH: &str = "/v1/txn";
+const CONFIG_PATH: &str = "/v1/config";
 const CLAIMS_PATH: &str = "/v1/internal/claims";
 const VIRTUAL_IP_PATH: &str = "/v1/internal/service-virtual-ip";
 const ROUTES_PATH: &str = "/v1/internal/service-routes";
@@ -58,6 +59,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// transaction would be resent to another server and conflict with its own writes. A server waits
 /// equally long before it rejects an IP assignment because other servers are too old.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of config entry writes. A secondary waits up to 7 seconds for the primary datacenter,
+/// and then up to 5 seconds for replication. A shorter timeout would hide its error message.
+const CONFIG_WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A client for the HTTPS API of the lictor servers.
 pub struct HttpServers {
@@ -146,9 +150,7 @@ impl HttpServers {
         query: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Answer, ServersError> {
-        let is_held =
-            method == Method::PUT && matches!(path, TXN_PATH | VIRTUAL_IP_PATH | ROUTES_PATH);
-        let limit = if is_held { TRANSACTION_TIMEOUT } else { REQUEST_TIMEOUT };
+        let limit = request_timeout(&method, path);
         let what = format!("{method} {path}");
         let clients = self.clients(&what)?;
         let first = self.preferred.load(Ordering::Relaxed);
@@ -313,6 +315,16 @@ impl Servers for HttpServers {
 
     async fn delete_entry(&self, entry: &Entry) -> Result<(), ServersError> {
         entries::delete(self, entry).await
+    }
+}
+
+fn request_timeout(method: &Method, path: &str) -> Duration {
+    if *method != Method::GET && path.starts_with(CONFIG_PATH) {
+        CONFIG_WRITE_TIMEOUT
+    } else if *method == Method::PUT && matches!(path, TXN_PATH | VIRTUAL_IP_PATH | ROUTES_PATH) {
+        TRANSACTION_TIMEOUT
+    } else {
+        REQUEST_TIMEOUT
     }
 }
 

@@ -57,6 +57,9 @@ pub(crate) struct State {
     pub(crate) entries: BTreeMap<(String, String), Entry>,
     /// Maps an entry (`KIND/NAME`) to another entry that must exist before it can be written.
     pub(crate) needs: BTreeMap<String, (String, String)>,
+    /// The status and body with which all config entry writes fail, as in a secondary datacenter
+    /// that cannot forward them.
+    pub(crate) forwarding_error: Option<(u16, &'static str)>,
     /// Injected faults. `catalog`, `claim`, `txn`, an instance ID or an entry kind makes those
     /// requests fail. `panic` makes catalog reads panic. `ipv6` and `transparent` reject IPv6
     /// addresses and transparent proxies, as older servers do. `route response` applies route
@@ -151,6 +154,9 @@ impl State {
         let what = format!("{}/{}", key.0, key.1);
         self.writes.push(format!("entry {what}"));
         self.fail_if_broken(&key.0)?;
+        if let (Entry::Config(_), Some((status, body))) = (entry, self.forwarding_error) {
+            return Err(ServersError::Refused { what, status, body: body.to_owned() });
+        }
         let index = |entry: &Entry| match entry {
             Entry::Config(entry) => entry.modify_index(),
             Entry::Registration(_) => 0,

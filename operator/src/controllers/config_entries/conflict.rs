@@ -4,7 +4,7 @@
 //! Objects in the release namespace belong to the mesh administrators. They may also write entries
 //! for any other service, wildcard and mesh-wide entries, and may adopt entries created elsewhere.
 //! Cluster-scoped objects, and objects in the namespaces of the chart value `crds.adminNamespaces`,
-//! have the same rights.
+//! have the same rights. No object may write an entry that another datacenter's operator manages.
 
 use lictor_api::types::{
     claim::{ClaimError, check_owner},
@@ -37,6 +37,13 @@ pub enum Conflict {
         /// The release's namespace.
         release: String,
     },
+    /// The operator of another datacenter manages the entry.
+    #[error(
+        "config entry {name:?} is managed in datacenter {datacenter:?}: change it there, because \
+         all datacenters share it; if that cluster is gone, remove the key \
+         consul.hashicorp.com/source-datacenter from the entry's Meta"
+    )]
+    OtherDatacenter { name: String, datacenter: String },
     /// Another object already manages the entry.
     #[error("config entry {name:?} is already managed by object {owner}")]
     Duplicate {
@@ -110,7 +117,9 @@ impl Conflict {
     /// Returns the reason in the object's condition and in the Event.
     pub fn reason(&self) -> &'static str {
         match self {
-            Self::ExternallyManagedConfigError { .. } => "ExternallyManagedConfigError",
+            Self::ExternallyManagedConfigError { .. } | Self::OtherDatacenter { .. } => {
+                "ExternallyManagedConfigError"
+            }
             Self::Duplicate { .. } => "DuplicateDestination",
             Self::NotOwner { .. }
             | Self::NoOwner { .. }
@@ -151,7 +160,7 @@ pub fn may_write(
     let (owns_entry, is_foreign) = match owner {
         Some(Owner::Object(other)) => (*other == resource, false),
         Some(Owner::Former(other)) => (*other == resource, *other != resource),
-        Some(Owner::Elsewhere) => (false, true),
+        Some(Owner::OtherDatacenter(_) | Owner::Elsewhere) => (false, true),
         None => (false, false),
     };
     let unusable = object.resolved.as_ref().filter(|resolved| resolved.is_unusable);
@@ -162,6 +171,12 @@ pub fn may_write(
         return Err(unknown);
     }
     permitted?;
+    // `migrate-entry` does not apply. With the same manifest in two datacenters, their operators
+    // would overwrite each other forever.
+    if let Some(Owner::OtherDatacenter(datacenter)) = owner {
+        let (name, datacenter) = (name.to_owned(), (*datacenter).to_owned());
+        return Err(Conflict::OtherDatacenter { name, datacenter });
+    }
     if is_foreign && !may_adopt_entry(object, config) {
         let (name, release) = (name.to_owned(), config.namespace.clone());
         return Err(Conflict::ExternallyManagedConfigError { name, release });

@@ -3,8 +3,8 @@
 //!
 //! A converted entry has the same form as the entries that the servers return. The operator and the
 //! servers both normalize input with `ConfigEntry::read`, so no field needs its own conversion. The
-//! entry's metadata names the cluster and the source object. An entry without this metadata was
-//! created by another client, and the operator does not change it.
+//! entry's metadata names the datacenter, the cluster and the source object. An entry without this
+//! metadata was created by another client, and the operator does not change it.
 
 use lictor_api::{
     contract::{
@@ -19,6 +19,7 @@ use serde_json::{Map, Value};
 
 use super::{conflict::Conflict, objects::Object, owner::Owner};
 use crate::{
+    cluster::is_derived_name,
     config::Config,
     contract::{
         KUBERNETES, META_EXTERNAL_SOURCE, META_REVISION, META_SOURCE_DATACENTER, RESERVED_META,
@@ -136,7 +137,7 @@ fn meta(object: &Object, config: &Config) -> Map<String, Value> {
     let mut meta = Map::new();
     let mut say = |key: &str, value: &str| drop(meta.insert(key.to_owned(), value.into()));
     say(META_EXTERNAL_SOURCE, KUBERNETES);
-    say(&format!("{CONSUL_PREFIX}{META_SOURCE_DATACENTER}"), &config.datacenter);
+    say(&source_datacenter_key(), &config.datacenter);
     say(META_K8S_CLUSTER, &config.cluster);
     say(META_K8S_RESOURCE, &object.resource());
     let pinned = object.resolved.iter().flat_map(|resolved| &resolved.pinned_sources);
@@ -150,17 +151,40 @@ fn meta(object: &Object, config: &Config) -> Map<String, Value> {
     meta
 }
 
+fn source_datacenter_key() -> String {
+    format!("{CONSUL_PREFIX}{META_SOURCE_DATACENTER}")
+}
+
 /// Returns the creator of an entry, according to its metadata.
 pub fn owner<'a>(entry: &'a Entry, config: &Config) -> Owner<'a> {
-    let meta = |key| entry.meta(key);
-    let resource = meta(META_K8S_RESOURCE);
-    match meta(META_K8S_CLUSTER) {
-        _ if meta(META_EXTERNAL_SOURCE) != KUBERNETES || resource.is_empty() => Owner::Elsewhere,
-        "" => Owner::Elsewhere,
-        cluster if cluster == config.cluster => Owner::Object(resource),
-        cluster if config.former_cluster.as_deref() == Some(cluster) => Owner::Former(resource),
-        _ => Owner::Elsewhere,
+    let (cluster, resource) = (entry.meta(META_K8S_CLUSTER), entry.meta(META_K8S_RESOURCE));
+    if entry.meta(META_EXTERNAL_SOURCE) != KUBERNETES || cluster.is_empty() || resource.is_empty() {
+        return Owner::Elsewhere;
     }
+    let by_name = if cluster == config.cluster {
+        Owner::Object(resource)
+    } else if config.former_cluster.as_deref() == Some(cluster) {
+        Owner::Former(resource)
+    } else {
+        Owner::Elsewhere
+    };
+    // Clusters in two datacenters can have the same configured name. A derived name identifies this
+    // cluster even after it has moved to another datacenter.
+    if by_name != Owner::Elsewhere && is_derived_name(cluster) {
+        return by_name;
+    }
+    other_datacenter(entry, config).map_or(by_name, Owner::OtherDatacenter)
+}
+
+/// Returns the entry's source datacenter if an operator there may be managing the entry.
+///
+/// The servers' list of datacenters is not used, so that a WAN outage cannot change an owner.
+fn other_datacenter<'a>(entry: &'a Entry, config: &Config) -> Option<&'a str> {
+    // The chart's servers do not federate, and the catalog is not replicated.
+    let is_shared = config.servers.external && matches!(entry, Entry::Config(_));
+    let source = entry.meta(&source_datacenter_key());
+    let is_other = !source.is_empty() && !source.eq_ignore_ascii_case(&config.datacenter);
+    (is_shared && is_other).then_some(source)
 }
 
 /// Normalizes an entry for comparison: clears server-generated fields and sorts intention sources.

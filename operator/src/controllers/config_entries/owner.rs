@@ -8,6 +8,8 @@ pub enum Owner<'a> {
     Object(&'a str),
     /// A custom resource created the entry, in a cluster that had this cluster's former name.
     Former(&'a str),
+    /// The operator of another datacenter created the entry. Holds that datacenter's name.
+    OtherDatacenter(&'a str),
     /// Another cluster, or a client other than the operator, created the entry.
     Elsewhere,
 }
@@ -17,7 +19,7 @@ impl<'a> Owner<'a> {
     pub fn object(&self) -> Option<&'a str> {
         match self {
             Self::Object(resource) | Self::Former(resource) => Some(resource),
-            Self::Elsewhere => None,
+            Self::OtherDatacenter(_) | Self::Elsewhere => None,
         }
     }
 }

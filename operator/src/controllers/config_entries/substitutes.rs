@@ -80,7 +80,7 @@ impl Substitutes {
                 return Ok(());
             }
             result = servers.put_entry(&substitute).await;
-            if !matches!(result, Err(ServersError::Refused { .. })) {
+            if !result.as_ref().is_err_and(ServersError::is_content_rejection) {
                 break;
             }
         }

@@ -1,6 +1,7 @@
 //! Tests of the entries and statuses that the controller writes.
 
 mod chains;
+mod datacenters;
 mod jwt;
 mod namespaces;
 

@@ -28,18 +28,28 @@ pub(super) async fn read_entries(servers: &impl Servers) -> Result<StoredEntries
 ///
 /// Entries can depend on each other: a router needs its service's protocol to be set first.
 /// Rejected writes are therefore retried while other writes make progress.
+///
+/// After a 503 for a config entry, the remaining config entries get the same error without a
+/// request, because a secondary holds each write while its primary is unreachable. Registrations
+/// are local, so they are still written.
 pub(super) async fn apply_writes(
     servers: &impl Servers,
     mut writes: Vec<EntryWrite>,
 ) -> Vec<(EntryWrite, Result<(), ServersError>)> {
     let mut results = Vec::new();
+    let mut outage: Option<(String, String)> = None;
     loop {
         let (mut refused, before) = (Vec::new(), results.len());
         for (object, entry) in writes {
-            let result = match &object {
-                Some(_) => servers.put_entry(&entry).await,
+            let is_shared = matches!(entry, Entry::Config(_));
+            let result = match outage.clone().filter(|_| is_shared) {
+                Some((what, body)) => Err(ServersError::Refused { what, status: 503, body }),
+                None if object.is_some() => servers.put_entry(&entry).await,
                 None => servers.delete_entry(&entry).await,
             };
+            if is_shared && let Err(ServersError::Refused { what, status: 503, body }) = &result {
+                outage = Some((what.clone(), body.clone()));
+            }
             match result {
                 Err(error @ ServersError::Refused { .. }) => refused.push(((object, entry), error)),
                 Err(error @ ServersError::Unreachable { .. }) => {

@@ -19,7 +19,7 @@ use lictor_api::{
 };
 use serde_json::Value;
 
-use super::{HttpServers, require_success};
+use super::{CONFIG_PATH, HttpServers, require_success};
 use crate::{
     contract::META_REVISION,
     crds::REGISTRATION,
@@ -31,7 +31,7 @@ pub(super) async fn list(servers: &HttpServers, kind: &str) -> Result<Vec<Entry>
     if kind == REGISTRATION {
         return instances(servers).await;
     }
-    let path = format!("/v1/config/{kind}");
+    let path = format!("{CONFIG_PATH}/{kind}");
     let what = || format!("GET {path}");
     let answer = servers.send(Method::GET, &path, &[], Bytes::new()).await?;
     if answer.status == StatusCode::NOT_FOUND {
@@ -54,7 +54,7 @@ pub(super) async fn put(servers: &HttpServers, entry: &Entry) -> Result<(), Serv
         Entry::Registration(instance) => register(servers, instance).await,
         Entry::Config(entry) => {
             let body = entry.to_value().to_string().into();
-            send_check_and_set(servers, Method::PUT, "/v1/config", entry, body).await
+            send_check_and_set(servers, Method::PUT, CONFIG_PATH, entry, body).await
         }
     }
 }
@@ -68,7 +68,7 @@ pub(super) async fn delete(servers: &HttpServers, entry: &Entry) -> Result<(), S
             servers.put("/v1/catalog/deregister", &request).await
         }
         Entry::Config(entry) => {
-            let path = format!("/v1/config/{}/{}", entry.kind(), escape(entry.name()));
+            let path = format!("{CONFIG_PATH}/{}/{}", entry.kind(), escape(entry.name()));
             send_check_and_set(servers, Method::DELETE, &path, entry, Bytes::new()).await
         }
     }

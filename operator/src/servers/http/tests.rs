@@ -160,6 +160,14 @@ async fn entry_writes_use_check_and_set() {
     assert_eq!(requests[1].1, entry);
 }
 
+#[test]
+fn entry_writes_outlast_the_waits_of_a_secondary() {
+    let longest_wait = Duration::from_secs(7 + 5);
+    assert!(request_timeout(&Method::PUT, "/v1/config") > longest_wait);
+    assert!(request_timeout(&Method::DELETE, "/v1/config/mesh/mesh") > longest_wait);
+    assert_eq!(request_timeout(&Method::GET, "/v1/config/mesh"), REQUEST_TIMEOUT);
+}
+
 #[tokio::test]
 async fn assigning_addresses_fails_for_unknown_service() {
     let found = |found: bool| (200, json!({"Found": found, "UnassignedFrom": null}));
