@@ -61,7 +61,7 @@ pub struct RuntimeConfig {
     /// Number of servers that must join before the first election. With 1, the server elects itself
     /// immediately. With 0, it never bootstraps. `key: bootstrap_expect, bootstrap`
     pub bootstrap_expect: u32,
-    /// The authoritative datacenter for ACL policies, roles and tokens. `key: primary_datacenter`
+    /// The authoritative datacenter for config entries and ACL data. `key: primary_datacenter`
     pub primary_datacenter: String,
     /// Directory for state; `None` with `-dev`. `key: data_dir`
     pub data_dir: Option<PathBuf>,

@@ -78,8 +78,9 @@ section! {
                 default: "dc1", bounds: "letters, digits, `-` and `_`", reload: Restart,
                 example: r#""home""#
             },
-            /// Datacenter that owns the ACL policies, roles and tokens (see
-            /// `acl.tokens.replication`). Each datacenter has its own certificates and intentions.
+            /// Datacenter that owns the config entries, intentions and ACL policies, roles and
+            /// global tokens. Other datacenters replicate them (see `acl.tokens.replication`). Each
+            /// datacenter has its own mesh CA.
             primary_datacenter: Option<String> {
                 default: "`datacenter`", bounds: "letters, digits, `-` and `_`", reload: Restart,
                 example: r#""main""#

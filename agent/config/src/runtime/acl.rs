@@ -16,9 +16,10 @@ pub struct Acl {
     pub default_allow: bool,
     /// Whether listing KV keys requires a `list` rule. `key: acl.enable_key_list_policy`
     pub lists_keys: bool,
-    /// How a client agent authorizes requests while no server is reachable. `key: acl.down_policy`
+    /// How requests are authorized while the servers or the primary datacenter are unreachable.
+    /// `key: acl.down_policy`
     pub down_policy: DownPolicy,
-    /// How long a client agent caches a token. `key: acl.token_ttl`
+    /// How long a token from the servers or the primary datacenter is cached. `key: acl.token_ttl`
     pub token_ttl: Duration,
     /// How long a client agent caches a policy. `key: acl.policy_ttl`
     pub policy_ttl: Duration,
@@ -31,7 +32,7 @@ pub struct Acl {
     /// Whether agent tokens set through the API survive a restart.
     /// `key: acl.enable_token_persistence`
     pub persists_tokens: bool,
-    /// Whether a secondary datacenter replicates the primary's tokens.
+    /// Whether a secondary datacenter replicates the primary's global tokens.
     /// `key: acl.enable_token_replication`
     pub replicates_tokens: bool,
     /// The tokens that this agent uses. `key: acl.tokens`
@@ -80,7 +81,7 @@ pub struct AgentTokens {
     /// Used to register services from configuration files.
     /// `key: acl.tokens.config_file_service_registration`
     pub config_file_service_registration: Option<Secret>,
-    /// Used to replicate tokens, policies and roles from the primary datacenter.
+    /// Used to replicate config entries and ACL data from the primary datacenter.
     /// `key: acl.tokens.replication`
     pub replication: Option<Secret>,
 }

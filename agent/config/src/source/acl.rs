@@ -35,13 +35,16 @@ section! {
         /// How a client agent authorizes requests while no server responds. `extend-cache` and
         /// `async-cache` accept cached tokens and reject others. `allow` permits everything, and
         /// `deny` rejects everything. `async-cache` also refreshes cached tokens in the background.
+        /// On a server of a secondary datacenter, `deny` rejects cached tokens of an unreachable
+        /// primary, and unknown tokens are never allowed.
         down_policy: Option<String> {
             default: "extend-cache",
             bounds: "`allow`, `deny`, `extend-cache` or `async-cache`", reload: Restart,
             example: r#""async-cache""#
         },
         /// How long a client agent caches a token. The shortest of this key, `policy_ttl` and
-        /// `role_ttl` applies. Servers see changes immediately.
+        /// `role_ttl` applies. Servers see changes in their datacenter immediately. Without token
+        /// replication, a secondary's servers cache the primary's tokens for this time.
         token_ttl: Option<GoDuration> {
             default: "30s", bounds: "none", reload: Restart, example: r#""10s""#
         },
@@ -53,8 +56,9 @@ section! {
         role_ttl: Option<GoDuration> {
             default: "30s", bounds: "none", reload: Restart, example: r#""10s""#
         },
-        /// Makes a secondary datacenter replicate the primary's tokens, in addition to its policies
-        /// and roles. Requires `tokens.replication`.
+        /// Makes a secondary datacenter replicate the primary's global tokens, in addition to its
+        /// policies and roles. Tokens that are not replicated yet are looked up in the primary.
+        /// Requires `tokens.replication`.
         enable_token_replication: Option<bool> {
             default: "false", bounds: "none", reload: Restart, example: "true"
         },
@@ -117,11 +121,13 @@ section! {
         },
         /// A feature of Consul Enterprise.
         managed_service_provider: Option<Value> { ignored, example: r#"[{"accessor_id":"a"}]"# },
-        /// Token that servers in a secondary datacenter use to replicate policies and roles from
-        /// the primary. Replicating tokens requires `acl = "write"` in the primary.
+        /// Token that servers in a secondary datacenter use to replicate config entries and ACL
+        /// data from the primary. It needs `acl = "write"`. Config entry writes of the Kubernetes
+        /// operator and through the Unix socket are forwarded with it, and need write access to
+        /// `mesh` and to all services and intentions.
         replication: Option<Secret> {
-            default: "none: nothing is replicated", bounds: "any string", reload: Live,
-            example: r#""d8f0b2a3-4c5e-4f6a-9b7c-8d9e0f1a2b3c""#
+            default: "none: nothing is replicated if ACLs are enabled", bounds: "any string",
+            reload: Live, example: r#""d8f0b2a3-4c5e-4f6a-9b7c-8d9e0f1a2b3c""#
         },
     }
 }

@@ -178,7 +178,8 @@ section! {
 section! {
     /// Cluster-wide settings, which `lictor config` reads and writes.
     ConfigEntriesSource {
-        /// Config entries that a new leader writes if they do not exist.
+        /// Config entries that a new leader writes if they do not exist. A secondary datacenter
+        /// ignores them with a warning, unless it is independent.
         bootstrap: Vec<Map<String, Value>> {
             default: "none", bounds: "config entries, as for `lictor config write`",
             reload: Restart, example: r#"[{"kind":"mesh"}]"#

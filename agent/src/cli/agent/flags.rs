@@ -55,7 +55,7 @@ pub(super) struct Flags {
     /// Datacenter; dc1 by default
     #[arg(long, help_heading = "Node and datacenter")]
     datacenter: Option<String>,
-    /// Datacenter that is authoritative for ACL policies, roles and tokens; -datacenter by default
+    /// Datacenter that owns the config entries, intentions and ACL data; -datacenter by default
     #[arg(long, help_heading = "Node and datacenter")]
     primary_datacenter: Option<String>,
     /// Bind address for server RPC and gossip
