@@ -12,6 +12,7 @@ mod chain;
 mod command_line;
 mod config_write;
 mod connect;
+mod datacenters;
 mod diagnosis;
 mod docker;
 mod error_messages;

@@ -64,6 +64,11 @@ fn agent_config(name: &str, edit: impl FnOnce(&mut RuntimeConfig)) -> RuntimeCon
     config
 }
 
+/// Moves an agent to dc2. That datacenter is its own primary, so it needs no route back to dc1.
+fn in_dc2(config: &mut RuntimeConfig) {
+    (config.datacenter, config.primary_datacenter) = ("dc2".to_owned(), "dc2".to_owned());
+}
+
 /// Serves the server's RPC port until `shutdown` is cancelled. Returns the server's address and
 /// identity, which tests add to the server lists of other agents.
 async fn serve_rpc(
@@ -309,11 +314,10 @@ async fn rpc_rate_setting_limits_requests_forwarded_by_client_agent() {
 
 #[tokio::test]
 async fn translates_remote_datacenter_addresses_to_wan() {
-    let dc2 = |config: &mut RuntimeConfig| config.datacenter = "dc2".to_owned();
     // Send the requests to a server in dc1, because client agents never connect to another
     // datacenter directly.
     for translates in [true, false] {
-        let far = Running::start(agent_config("far-one", dc2), ROUTES).await.unwrap();
+        let far = Running::start(agent_config("far-one", in_dc2), ROUTES).await.unwrap();
         let register = r#"{"Node":"n1","Address":"10.0.0.1","TaggedAddresses":{"wan":"1.2.3.4"},
             "Service":{"Service":"web","Address":"10.0.0.9","Port":80,
                        "TaggedAddresses":{"wan":{"Address":"1.2.3.9","Port":8080}}}}"#;

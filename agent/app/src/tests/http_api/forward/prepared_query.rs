@@ -43,8 +43,7 @@ async fn resolve(server: &Running, name: &str, qtype: RecordType) -> Message {
 
 #[tokio::test]
 async fn query_fails_over_without_local_match() {
-    let dc2 = |config: &mut RuntimeConfig| config.datacenter = "dc2".to_owned();
-    let far = Running::start(agent_config("far-one", dc2), ROUTES).await.unwrap();
+    let far = Running::start(agent_config("far-one", in_dc2), ROUTES).await.unwrap();
     let near = Running::start(agent_config("near-one", |_| {}), ROUTES).await.unwrap();
     for (server, tag) in [(&far, "v1"), (&near, "old")] {
         let register = json!({"Node": "n1", "Address": "10.0.0.1",
