@@ -20,6 +20,11 @@ export class ApiError extends Error {
     return isDown || /no cluster leader|no known (consul )?servers|shutting down/i.test(this.message);
   }
 
+  /** Whether a failed write may have taken effect. A secondary that cannot reach the primary rules that out. */
+  get mayHaveApplied() {
+    return this.isOutage && !this.message.includes('nothing was changed');
+  }
+
   /** The agent does not know the token: it was deleted, or has ended. */
   get isUnknownToken() {
     return this.status === 403 && this.message.includes('ACL not found');

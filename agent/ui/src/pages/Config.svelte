@@ -6,6 +6,7 @@
   import { jsonError } from '../lib/highlight';
   import { BLANKS, editable, KINDS } from '../lib/kinds';
   import { live, send } from '../lib/live.svelte';
+  import { liveReplication } from '../lib/live-replication.svelte';
   import { fold } from '../lib/mesh';
   import { router, to } from '../lib/router.svelte';
   import { session } from '../lib/session.svelte';
@@ -18,6 +19,7 @@
   import LoginPrompt from '../parts/LoginPrompt.svelte';
   import Page from '../parts/Page.svelte';
   import Problem from '../parts/Problem.svelte';
+  import ReplicationNotice from '../parts/ReplicationNotice.svelte';
   import State from '../parts/State.svelte';
   import Table from '../parts/Table.svelte';
 
@@ -43,6 +45,7 @@
   const blanks = $derived(template.match(BLANKS) ?? []);
   const isExample = $derived(isNew && (text === template || blanks.some((blank) => text.includes(blank))));
 
+  const replication = liveReplication();
   const unapplied = live<Unapplied>(() => UNAPPLIED);
   const warnings = $derived(new Map(unapplied.value?.Entries.map((one) => [keyOf(one.Kind, fold(one.Name)), one])));
   const warningOf = (kind: string, name: string) => warnings.get(keyOf(kind, fold(name)));
@@ -121,6 +124,7 @@
   <Page title={isNew ? 'New config entry' : name} above={[[to('config'), 'Config entries']]}>
     {#snippet acts()}{#if open}<button type="button" onclick={() => (isDoomed = true)}>Delete</button>{/if}{/snippet}
     {#snippet about()}{kind}: {example.about}{/snippet}
+    <ReplicationNotice report={replication.report} />
     <div class="stack">
       {#if isNew}
         <Field label="Kind">
@@ -158,6 +162,7 @@
   <Page title="Config entries">
     {#snippet acts()}<a class="button main" href={to('config', kind || 'service-defaults', 'new')}>New entry</a>{/snippet}
     {#snippet about()}Cluster-wide settings for services. Entries that sidecars do not apply are marked.{/snippet}
+    <ReplicationNotice report={replication.report} />
     {#if failure}
       <Problem error={failure} />
     {:else if entries?.length}

@@ -1,5 +1,6 @@
 <script lang="ts">
   import { live } from '../lib/live.svelte';
+  import { liveReplication } from '../lib/live-replication.svelte';
   import { decide, fold, isProxy, otherwise } from '../lib/mesh';
   import { isNamespaceReference, listNamespaces } from '../lib/namespace';
   import { concernsNamespace, selectedNamespace } from '../lib/namespace-lists';
@@ -9,11 +10,13 @@
   import IntentionTable from '../parts/IntentionTable.svelte';
   import NamespaceFilter from '../parts/NamespaceFilter.svelte';
   import Page from '../parts/Page.svelte';
+  import ReplicationNotice from '../parts/ReplicationNotice.svelte';
   import Search from '../parts/Search.svelte';
   import Wait from '../parts/Wait.svelte';
 
   const answer = live<Intention[]>(() => '/v1/connect/intentions');
   const services = live<Summary[]>(() => '/v1/internal/ui/services');
+  const replication = liveReplication();
 
   let table = $state<{ create: () => void }>();
   let source = $state('');
@@ -44,6 +47,7 @@
       </span>
     {/if}
   {/snippet}
+  <ReplicationNotice report={replication.report} />
   <div class="stack">
     <form class="ask" onsubmit={(event) => event.preventDefault()} aria-label="Check a connection">
       <label for="source">Can</label>

@@ -7,6 +7,7 @@
   import { withoutPodProxyChecks } from '../lib/instance';
   import { link } from '../lib/link.svelte';
   import { live, type Live } from '../lib/live.svelte';
+  import { liveReplication } from '../lib/live-replication.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { followTraffic, traffic } from '../lib/live-traffic.svelte';
   import { edges, fold, isOverflow, isProxy, otherwise, sentence, worst } from '../lib/mesh';
@@ -24,6 +25,7 @@
   import Page from '../parts/Page.svelte';
   import Picture from '../parts/Picture.svelte';
   import Problem from '../parts/Problem.svelte';
+  import ReplicationProblem from '../parts/ReplicationProblem.svelte';
   import State from '../parts/State.svelte';
   import TrafficNotes from '../parts/TrafficNotes.svelte';
   import TrafficProblem from '../parts/TrafficProblem.svelte';
@@ -56,6 +58,7 @@
   const own = live<Self>(() => '/v1/agent/self?diagnosis');
   const report = live<Unapplied>(() => UNAPPLIED);
   const targets = live<EmptyTarget[]>(() => ({ path: EMPTY_TARGETS_PATH, pollMs: TRAFFIC_POLL_MS }));
+  const replication = liveReplication();
   followTraffic(() => ({ intervalMs: TRAFFIC_POLL_MS }));
 
   const all = $derived(services.value?.filter((one) => !isProxy(one)) ?? []);
@@ -85,7 +88,8 @@
   const deniedUpstreams = $derived(new Set(denied.map((edge) => pairKey(edge.from, edge.to))));
   const deniedRows = $derived(traffic.rows.filter((row) => row.Status === 'denied' && !deniedUpstreams.has(pairKey(row.Source, row.Destination))));
   const emptyTargets = $derived(targets.value ?? []);
-  const hasProblems = $derived([broken, found, denied, unapplied, failingRows, emptyTargets].some((list) => list.length));
+  const replicationProblems = $derived(replication.report?.Problems ?? []);
+  const hasProblems = $derived([broken, found, denied, unapplied, failingRows, emptyTargets, replicationProblems].some((list) => list.length));
   const failingSidecars = $derived(services.value?.filter((one) => isProxy(one) && worst(one) === 'critical').length ?? 0);
   const isLoginRequired = $derived(needsLogin(services) && !nodes.value?.length);
   const isFiltered = $derived([services, checks, nodes, intentions].some((list) => list.isPart) || servers.error?.status === 403);
@@ -109,6 +113,7 @@
     if (warned) return `${count(warned)} of ${visible} ${warned === 1 ? 'has' : 'have'} warnings`;
     const passing = all.length === 1 ? `${visible} passes its checks` : `All ${visible} pass their checks`;
     if (failingSidecars) return `${passing}, but ${plural(failingSidecars, 'sidecar is', 'sidecars are')} critical`;
+    if (replicationProblems.some((problem) => problem.IsError)) return `${passing}, but replication is failing`;
     if (denied.length) return `${passing}, but ${plural(denied.length, 'upstream is', 'upstreams are')} denied`;
     if (emptyTargets.length) return `${passing}, but ${plural(emptyTargets.length, 'route target has', 'route targets have')} no healthy instance`;
     return passing;
@@ -222,6 +227,9 @@
               </p>
               <p class="small">{describeEmptyTarget(target)}</p>
             </li>
+          {/each}
+          {#each replicationProblems as problem, at (at)}
+            <li><ReplicationProblem {problem}><a href={to('servers')}>All datacenters</a></ReplicationProblem></li>
           {/each}
           {#each found as one, at (at)}
             <li>

@@ -8,6 +8,7 @@
   import Form from '../parts/Form.svelte';
   import Page from '../parts/Page.svelte';
   import Problem from '../parts/Problem.svelte';
+  import Replication from '../parts/Replication.svelte';
   import State from '../parts/State.svelte';
   import Table from '../parts/Table.svelte';
   import Wait from '../parts/Wait.svelte';
@@ -107,6 +108,7 @@
         </Table>
       {/snippet}
     </Wait>
+    <Replication />
     {#if raft}
       <section>
         <h2>Raft status of {own.value?.Config.NodeName}</h2>

@@ -35,7 +35,7 @@
     <p><button type="button" class="link" onclick={() => ui.login()}>Log in with {session.token ? 'another' : 'a'} token</button></p>
   {:else}
     <strong>{words(error)}</strong>
-    {#if api?.isOutage}<p>The change may still have been applied. Check before you try again.</p>{/if}
+    {#if api?.mayHaveApplied}<p>The change may still have been applied. Check before you try again.</p>{/if}
   {/if}
 </div>
 
