@@ -1,5 +1,7 @@
 //! Gauges that are computed from the agent's state each time metrics are collected.
 
+mod replication;
+
 use std::{
     fs,
     io::{self, Write},
@@ -30,6 +32,8 @@ impl Agent {
             update_server(server);
             update_state(&self.store.snapshot(), &datacenter);
             self.update_members(&datacenter);
+            let replicates_tokens = self.config.load().acl.replicates_tokens;
+            replication::update(self.replication_report().as_ref(), replicates_tokens);
         }
     }
 

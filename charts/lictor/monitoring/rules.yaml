@@ -46,6 +46,29 @@
       annotations:
         summary: "{{ $labels.pod }} uses more than 80% of its memory limit."
         description: Raise server.resources.limits.memory. See docs/operations/sizing.md.
+# Only the leader of a federated datacenter exports these metrics. `max` drops the labels that change with the leader.
+- name: lictor-replication
+  rules:
+    - alert: LictorReplicationFails
+      expr: max(consul_lictor_replication_errors{job="SERVERS"}) > 0
+      for: 5m
+      labels: {severity: critical}
+      annotations:
+        summary: Replication from the primary datacenter fails.
+        description: Run `lictor operator replication status` to see the error and its fix.
+    - alert: LictorReplicationLags
+      expr: max by (kind) (consul_lictor_replication_lag_seconds{job="SERVERS"}) > 60
+      labels: {severity: warning}
+      annotations:
+        summary: "Replication of {{ $labels.kind }} lags by more than a minute."
+        description: Recent changes in the primary datacenter may not be enforced in this datacenter.
+    - alert: LictorReplicationWarnings
+      expr: max(consul_lictor_replication_warnings{job="SERVERS"}) > 0
+      for: 30m
+      labels: {severity: warning}
+      annotations:
+        summary: This datacenter's policy may differ from the primary's.
+        description: Run `lictor operator replication status` to see the warning and its fix.
 - name: lictor-operator
   rules:
     - alert: LictorNobodyRegisters

@@ -1754,6 +1754,35 @@ spec:
         for: 10m
         labels:
           severity: warning
+    - name: lictor-replication
+      rules:
+      - alert: LictorReplicationFails
+        annotations:
+          description: Run `lictor operator replication status` to see the error and its
+            fix.
+          summary: Replication from the primary datacenter fails.
+        expr: max(consul_lictor_replication_errors{job="mesh-server"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+      - alert: LictorReplicationLags
+        annotations:
+          description: Recent changes in the primary datacenter may not be enforced in
+            this datacenter.
+          summary: Replication of {{ $labels.kind }} lags by more than a minute.
+        expr: max by (kind) (consul_lictor_replication_lag_seconds{job="mesh-server"})
+          > 60
+        labels:
+          severity: warning
+      - alert: LictorReplicationWarnings
+        annotations:
+          description: Run `lictor operator replication status` to see the warning and
+            its fix.
+          summary: This datacenter's policy may differ from the primary's.
+        expr: max(consul_lictor_replication_warnings{job="mesh-server"}) > 0
+        for: 30m
+        labels:
+          severity: warning
     - name: lictor-operator
       rules:
       - alert: LictorNobodyRegisters

@@ -30,6 +30,7 @@ pub struct MetricDefinition {
 pub enum Unit {
     Count,
     Milliseconds,
+    Seconds,
     Bytes,
     /// A boolean, as 0 or 1.
     Flag,

@@ -73,6 +73,30 @@ metrics! {
     sample Milliseconds "kvs.apply" => KVS_APPLY [];
     /// Time for the leader to reconcile the catalog with the gossip members.
     sample Milliseconds "leader.reconcile" => LEADER_RECONCILE [];
+    /// The primary's index up to which ACL policies are replicated. Leader of a secondary with ACL
+    /// replication only.
+    gauge Count "leader.replication.acl-policies.index" => ACL_POLICIES_INDEX [];
+    /// Whether the last attempt to replicate ACL policies succeeded. Leader of a secondary with ACL
+    /// replication only.
+    gauge Flag "leader.replication.acl-policies.status" => ACL_POLICIES_STATUS [];
+    /// The primary's index up to which ACL roles are replicated. Leader of a secondary with ACL
+    /// replication only.
+    gauge Count "leader.replication.acl-roles.index" => ACL_ROLES_INDEX [];
+    /// Whether the last attempt to replicate ACL roles succeeded. Leader of a secondary with ACL
+    /// replication only.
+    gauge Flag "leader.replication.acl-roles.status" => ACL_ROLES_STATUS [];
+    /// The primary's index up to which ACL tokens are replicated. Leader of a secondary with token
+    /// replication only.
+    gauge Count "leader.replication.acl-tokens.index" => ACL_TOKENS_INDEX [];
+    /// Whether the last attempt to replicate ACL tokens succeeded. Leader of a secondary with token
+    /// replication only.
+    gauge Flag "leader.replication.acl-tokens.status" => ACL_TOKENS_STATUS [];
+    /// The primary's index up to which config entries and intentions are replicated. Leader of a
+    /// waiting or following secondary only.
+    gauge Count "leader.replication.config-entries.index" => CONFIG_ENTRIES_INDEX [];
+    /// Whether the last attempt to replicate config entries and intentions succeeded. Leader of a
+    /// waiting or following secondary only.
+    gauge Flag "leader.replication.config-entries.status" => CONFIG_ENTRIES_STATUS [];
     /// UDP DNS responses that were dropped or sent empty because of
     /// `dns_config.response_rate_limit`.
     counter Count "lictor.dns.limited_answers" => DNS_LIMITED_ANSWERS [];
@@ -80,6 +104,18 @@ metrics! {
     counter Count "lictor.log.dropped_lines" => (log::DROPPED_LINES) [];
     /// Caught panics, by task.
     counter Count "lictor.panics" => PANICS ["task"];
+    /// Current replication errors in this datacenter. Leader of a federated datacenter only.
+    gauge Count "lictor.replication.errors" => REPLICATION_ERRORS [];
+    /// The primary's config entries that need a newer version of lictor in this datacenter. Leader
+    /// of a waiting or following secondary only.
+    gauge Count "lictor.replication.held_back_entries" => REPLICATION_HELD_BACK [];
+    /// Time for which the replicated data may have been outdated, or 0 while it is current. It
+    /// counts at most from the leader's election. `kind` is `config-entries` or `acls`. Leader of a
+    /// secondary only.
+    gauge Seconds "lictor.replication.lag_seconds" => REPLICATION_LAG ["kind"];
+    /// Current replication warnings in this datacenter, such as an independent secondary or
+    /// conflicting primaries. Leader of a federated datacenter only.
+    gauge Count "lictor.replication.warnings" => REPLICATION_WARNINGS [];
     /// Packets that could not be sent to statsd or DogStatsD.
     counter Count "lictor.statsd.send_errors" => (statsd::SEND_ERRORS) [];
     /// Tasks restarted after an unexpected exit.

@@ -19,8 +19,8 @@ seconds, and prints them to stderr on SIGUSR1. See also [Monitoring](../operatio
 
 Full names start with `telemetry.metrics_prefix`, as in `consul.raft.apply`. Gauges also include the
 host name unless `telemetry.disable_hostname` is set, as in `consul.host-1.runtime.alloc_bytes`. The
-Prometheus format replaces dots with `_`, and reports samples as summaries with quantiles over the
-last ten seconds.
+Prometheus format replaces dots and hyphens with `_`, and reports samples as summaries with
+quantiles over the last ten seconds.
 
 Names are Consul's where Consul has the metric; those that begin with `lictor` are our own.
 
@@ -107,6 +107,7 @@ fn render_reference_page() -> String {
         let unit = match row.unit {
             Unit::Count => "number",
             Unit::Milliseconds => "ms",
+            Unit::Seconds => "s",
             Unit::Bytes => "bytes",
             Unit::Flag => "0 or 1",
         };
