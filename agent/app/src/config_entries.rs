@@ -3,7 +3,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use lictor_api::{query::Consistency, types::{config_entry::ConfigEntry, replication::DatacenterRole}};
+use lictor_api::{
+    query::Consistency,
+    types::{config_entry::ConfigEntry, replication::DatacenterRole},
+};
 use lictor_config::RuntimeConfig;
 use lictor_core::fsm::{Command, ConfigEntryCommand};
 use lictor_mesh::validation::{check_change, check_entry};
@@ -39,7 +42,11 @@ pub(super) async fn write_missing_entries(
     until.cancelled().await;
 }
 
-async fn write_entry_if_missing(server: &Server, config: &RuntimeConfig, entry: &ConfigEntry) -> Result<(), ServerError> {
+async fn write_entry_if_missing(
+    server: &Server,
+    config: &RuntimeConfig,
+    entry: &ConfigEntry,
+) -> Result<(), ServerError> {
     server.barrier(Consistency::Default).await?;
     let (state, kind, name) = (server.store().snapshot(), entry.kind(), entry.name());
     let is_waiting = state.datacenter_role(config.is_secondary_server()) == DatacenterRole::Waiting;

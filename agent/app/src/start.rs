@@ -196,7 +196,8 @@ impl Running {
         let tasks = Tasks::new().on(&Handle::current());
         let store = Arc::new(Store::default());
         let primary = Primary::new(&config, forwarder.clone(), store.clone()).map(Arc::new);
-        let acl = Arc::new(build_acl_resolver(&config, &store, &forwarder, primary.clone(), &tasks));
+        let acl =
+            Arc::new(build_acl_resolver(&config, &store, &forwarder, primary.clone(), &tasks));
         let (role, views) = match config.server {
             true => {
                 let role = start_server(&config, &node_id, &store, &peers, &cluster).await?;
@@ -364,7 +365,15 @@ async fn start_server(
     let authority = Arc::new(authority.with_key_encryption(encryption));
     let replication = Arc::new(Progress::default());
     let (reads, writes) = Default::default();
-    Ok(ServerRole { server, authority, initial_tokens, replication, secondary: None, reads, writes })
+    Ok(ServerRole {
+        server,
+        authority,
+        initial_tokens,
+        replication,
+        secondary: None,
+        reads,
+        writes,
+    })
 }
 
 fn build_peer_directory(config: &RuntimeConfig, tls: &ListenerTls) -> PeerDirectory {

@@ -424,7 +424,11 @@ impl LeaderTasks {
         let (forwarder, progress) = (agent.forwarder.clone(), role.replication.clone());
         let primary = agent.config.load().primary_datacenter.clone();
         term.restart_until_shutdown("leader.federation", move || {
-            federation::watch_other_datacenters(forwarder.clone(), primary.clone(), progress.clone())
+            federation::watch_other_datacenters(
+                forwarder.clone(),
+                primary.clone(),
+                progress.clone(),
+            )
         });
         let Some(secondary) = role.secondary.clone() else { return };
         let following = secondary.clone();

@@ -212,7 +212,9 @@ impl ProbedServer {
             let forwarder = forwarder.clone();
             let server = Self { forwarder, address, connection, description: None };
             match server.describe().await {
-                Ok(it) if it.datacenter == datacenter => Ok(Self { description: Some(it), ..server }),
+                Ok(it) if it.datacenter == datacenter => {
+                    Ok(Self { description: Some(it), ..server })
+                }
                 Ok(it) => Err(format!("{address} belongs to datacenter {:?}", it.datacenter)),
                 Err(status) if status.code() == Code::Unimplemented => Ok(server),
                 Err(status) => Err(format!("{address}: {}", status.message())),
@@ -224,7 +226,8 @@ impl ProbedServer {
     /// Returns a new description, which includes every write that the datacenter has acknowledged.
     pub async fn describe(&self) -> Result<v1::Description, Status> {
         let (mut client, protocol_version) = (self.client(), PROTOCOL_VERSION);
-        let reply = timeout(PROBE_TIMEOUT, client.describe(v1::DescribeRequest { protocol_version }));
+        let reply =
+            timeout(PROBE_TIMEOUT, client.describe(v1::DescribeRequest { protocol_version }));
         let reply = reply.await.unwrap_or_else(|_| Err(Status::unavailable("no response in time")));
         reply.map(tonic::Response::into_inner).inspect_err(|status| {
             if is_broken(status.code()) {
@@ -234,7 +237,11 @@ impl ProbedServer {
     }
 
     /// Sends an HTTP API request once. After FAILED_PRECONDITION, the request had no effect.
-    pub async fn http(&self, request: &Request, longest_wait: Duration) -> Result<Response, Status> {
+    pub async fn http(
+        &self,
+        request: &Request,
+        longest_wait: Duration,
+    ) -> Result<Response, Status> {
         if let Some(description) = &self.description {
             metrics::RPC_CROSS_DC.with(&[&description.datacenter]).increment();
         }

@@ -39,7 +39,8 @@ use serde::{Deserialize, Serialize};
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
     feature_level::{
-        ACL_AND_CLUSTER_ID_LEVEL, OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL,
+        ACL_AND_CLUSTER_ID_LEVEL, OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL, REPLICATION_LEVEL,
+        SERVICE_ROUTES_LEVEL,
     },
     msgpack::{self, DecodeError},
     state::{
@@ -304,12 +305,12 @@ pub fn apply(
         Command::Register(request) => catalog::register(state, change, *request),
         Command::Deregister(request) => catalog::deregister(state, change, &request),
         Command::Kv(command) => kv::apply(state, change, command),
-        Command::ConfigEntry(command) => {
-            replication::apply_local_write(state, |state| config_entry::apply(state, change, *command))
-        }
-        Command::Intention(command) => {
-            replication::apply_local_write(state, |state| config_entry::apply_intention(state, change, *command))
-        }
+        Command::ConfigEntry(command) => replication::apply_local_write(state, |state| {
+            config_entry::apply(state, change, *command)
+        }),
+        Command::Intention(command) => replication::apply_local_write(state, |state| {
+            config_entry::apply_intention(state, change, *command)
+        }),
         Command::Replication(command) => replication::apply(state, change, *command),
         Command::Ca(command) => certificate_authority::apply(state, change, *command),
         Command::Session(command) => session::apply(state, change, *command),

@@ -51,7 +51,9 @@ pub use watch::{Topic, WatchSet};
 use std::sync::Arc;
 
 use imbl::{OrdMap, ordmap::DiffItem};
-use lictor_api::types::{config_entry::SERVICE_INTENTIONS, operator::AutopilotConfiguration, replication::DatacenterRole};
+use lictor_api::types::{
+    config_entry::SERVICE_INTENTIONS, operator::AutopilotConfiguration, replication::DatacenterRole,
+};
 
 /// The replicated state at one Raft index.
 #[derive(Debug, Clone, Default)]

@@ -407,10 +407,15 @@ async fn complete_query_remotely(
         return unknown_datacenter_response(request, *otherwise, transport, zone);
     };
     let token_hash = remote.token_hash();
-    let question = build_forward_request(request.to_vec().ok()?.into(), request, client, transport, zone);
+    let question =
+        build_forward_request(request.to_vec().ok()?.into(), request, client, transport, zone);
     let question = match remote {
-        Remote::Server(_) => v1::DnsRequest { preferred_secret_hash: preferred_token(&token_hash), ..question },
-        Remote::Client(_) => v1::DnsRequest { secret_hash: Some(Bytes::copy_from_slice(&token_hash)), ..question },
+        Remote::Server(_) => {
+            v1::DnsRequest { preferred_secret_hash: preferred_token(&token_hash), ..question }
+        }
+        Remote::Client(_) => {
+            v1::DnsRequest { secret_hash: Some(Bytes::copy_from_slice(&token_hash)), ..question }
+        }
     };
     let question = v1::DnsRequest { wan: zone.wan, ..question };
     let answer = remote.forwarder().dns(&datacenter, question).await;
@@ -476,8 +481,7 @@ pub async fn answer_forwarded(
         Ok(NextStep::Send) | Err(_) => Some(out),
         Ok(NextStep::OtherDatacenter { datacenter, otherwise }) => {
             let request = query.into_message();
-            let question =
-                build_forward_request(packet, &request, origin.client, transport, zone);
+            let question = build_forward_request(packet, &request, origin.client, transport, zone);
             let preferred_secret_hash = preferred_token(&token_hash);
             let question = v1::DnsRequest { wan, preferred_secret_hash, ..question };
             let answer = forwarder.dns(&datacenter, question).await;

@@ -201,7 +201,9 @@ impl Forward {
                 acl::stored(&state, &hash).map(|token| state.of_token(&token).to_snapshot());
             let snapshot =
                 snapshot.transpose().map_err(|error| Status::internal(error.to_string()))?;
-            Ok(Response::new(v1::ResolveTokenResponse { state: snapshot.map(Into::into).or(global) }))
+            Ok(Response::new(v1::ResolveTokenResponse {
+                state: snapshot.map(Into::into).or(global),
+            }))
         })
     }
 }

@@ -24,7 +24,10 @@ use std::sync::Arc;
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use lictor_api::{
     mesh::v1::mesh_server::MeshServer,
-    server::v1::{auto_encrypt_server::AutoEncryptServer, forward_server::ForwardServer, replication_server::ReplicationServer},
+    server::v1::{
+        auto_encrypt_server::AutoEncryptServer, forward_server::ForwardServer,
+        replication_server::ReplicationServer,
+    },
     traffic::{MAX_REPORT_BYTES, v1::traffic_server::TrafficServer},
 };
 use lictor_http::{Api, HttpError};

@@ -167,7 +167,8 @@ async fn current_state(
 
 /// Checks that this datacenter is a primary, and that the token may read all of its entries.
 fn authorize(agent: &Agent, state: &State, token: &SecretHash) -> Result<(), Status> {
-    let caller = agent.acl.by_hash(token).map_err(|it| Status::permission_denied(it.to_string()))?;
+    let caller =
+        agent.acl.by_hash(token).map_err(|it| Status::permission_denied(it.to_string()))?;
     if !caller.may_read_all_config_entries() {
         return Err(Status::permission_denied("the token lacks permission 'acl:write'"));
     }

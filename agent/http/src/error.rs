@@ -52,7 +52,9 @@ use lictor_local::RegistrationError;
 use lictor_membership::{KeyringError, SendError};
 use lictor_mesh::{intention::InvalidIntention, qualification::QualificationError};
 use lictor_node::{MissingIntentions, events::FireError};
-use lictor_server::{ServerError, archive::ArchiveError, ca::CaError, replication::ReplicationError};
+use lictor_server::{
+    ServerError, archive::ArchiveError, ca::CaError, replication::ReplicationError,
+};
 use lictor_telemetry::log::FollowError;
 
 use super::{Response, quota::QuotaExceeded};

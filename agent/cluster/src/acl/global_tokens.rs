@@ -87,7 +87,12 @@ struct CachedToken {
 }
 
 impl GlobalTokens {
-    pub fn new(config: &RuntimeConfig, primary: Arc<Primary>, store: Arc<Store>, tasks: Tasks) -> Self {
+    pub fn new(
+        config: &RuntimeConfig,
+        primary: Arc<Primary>,
+        store: Arc<Store>,
+        tasks: Tasks,
+    ) -> Self {
         let acl = &config.acl;
         let ttl = acl.token_ttl.min(acl.policy_ttl).min(acl.role_ttl).max(MIN_REFRESH_INTERVAL);
         Self {
@@ -247,9 +252,9 @@ impl GlobalTokens {
                 let waiter = self.store.watch(&topics);
                 let state = self.store.snapshot();
                 let is_enabled = self.is_enabled(&state);
-                self.cache().tokens.retain(|hash, _| {
-                    is_enabled && state.acl.token_by_secret(hash).is_none()
-                });
+                self.cache()
+                    .tokens
+                    .retain(|hash, _| is_enabled && state.acl.token_by_secret(hash).is_none());
                 drop(state);
                 waiter.changed().await;
             }
@@ -280,7 +285,9 @@ impl GlobalTokens {
                 self.replace(&hash, None);
             }
         };
-        stream::iter(hashes).for_each_concurrent(MAX_CONCURRENT_FETCHES, |hash| refresh_token(hash)).await;
+        stream::iter(hashes)
+            .for_each_concurrent(MAX_CONCURRENT_FETCHES, refresh_token)
+            .await;
     }
 }
 

@@ -25,7 +25,8 @@ use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
         CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL,
-        QUALIFIED_NAMES_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        QUALIFIED_NAMES_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL,
+        WRITTEN_FORM_LEVEL,
     },
     state::{
         ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,

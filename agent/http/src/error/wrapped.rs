@@ -10,8 +10,8 @@ use lictor_api::{
     types::config_entry::InvalidEntry,
     wire::DecodeError,
 };
-use lictor_cluster::{acl::tokens::PersistError, forward::ForwardError, message::MalformedRequest};
 use lictor_cluster::primary::{PrimaryError, PrimaryProblem};
+use lictor_cluster::{acl::tokens::PersistError, forward::ForwardError, message::MalformedRequest};
 use lictor_core::fsm::Rejection;
 use lictor_filter::EvaluateError;
 use lictor_local::{RegistrationError, persist};
@@ -19,9 +19,9 @@ use lictor_membership::SendError;
 use lictor_mesh::intention::InvalidIntention;
 use lictor_node::events::FireError;
 use lictor_runtime::files::is_disk_full;
-use lictor_server::{replication::ReplicationError, 
+use lictor_server::{
     ServerError, acl_validation::InvalidAclObject, archive::ArchiveError, ca::CaError,
-    snapshots::SnapshotError,
+    replication::ReplicationError, snapshots::SnapshotError,
 };
 use lictor_telemetry::log::FollowError;
 
@@ -202,7 +202,10 @@ pub(super) fn fmt_primary_error(error: &PrimaryError, f: &mut Formatter<'_>) -> 
     }
 }
 
-pub(super) fn fmt_replication_error(error: &ReplicationError, f: &mut Formatter<'_>) -> fmt::Result {
+pub(super) fn fmt_replication_error(
+    error: &ReplicationError,
+    f: &mut Formatter<'_>,
+) -> fmt::Result {
     match error {
         ReplicationError::Primary(_)
         | ReplicationError::Denied(_)

@@ -92,7 +92,8 @@ impl Secondary {
                 let update = pool::run_if(is_large, || wire::decode_update(message, &state)).await;
                 let Some(wire::Update { changes, held_back }) = update else { return Ok(()) };
                 let primary = identity(description);
-                let batch = EntryBatch { revision, primary, entries_index: index, changes, held_back };
+                let batch =
+                    EntryBatch { revision, primary, entries_index: index, changes, held_back };
                 match self.commit(ReplicationCommand::Copy(batch)).await? {
                     Some(applied_at) => revision = applied_at,
                     None => return Ok(()),
@@ -112,11 +113,13 @@ impl Secondary {
         index: u64,
     ) -> Result<(&'a v1::Description, Streaming<v1::FollowResponse>), ReplicationError> {
         let description = server.description.as_ref();
-        let description = description.ok_or_else(|| self.primary.error(PrimaryProblem::OldVersion))?;
+        let description =
+            description.ok_or_else(|| self.primary.error(PrimaryProblem::OldVersion))?;
         let token = self.acl.tokens().replication_token();
         let token = token.map_or(acl::ANONYMOUS, |token| acl::hash(token.expose()));
         let stream = timeout(MESSAGE_TIMEOUT, server.follow(&token, index)).await;
-        let stream = stream.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")));
+        let stream =
+            stream.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")));
         Ok((description, stream.map_err(|status| self.stream_error(&status))?))
     }
 

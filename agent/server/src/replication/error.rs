@@ -33,7 +33,9 @@ pub enum ReplicationError {
     /// The switch to the primary was not applied.
     #[error("{0}, so nothing was changed: run `{FOLLOW_COMMAND}` again")]
     OutdatedReview(&'static str),
-    #[error("this datacenter follows the primary's config entries: run `{FOLLOW_COMMAND}` without -acl-only")]
+    #[error(
+        "this datacenter follows the primary's config entries: run `{FOLLOW_COMMAND}` without -acl-only"
+    )]
     NotIndependent,
     #[error(transparent)]
     Server(#[from] ServerError),

@@ -22,7 +22,10 @@ pub fn report(config: &RuntimeConfig, state: &State, progress: &Progress) -> Rep
     let follows = matches!(role, DatacenterRole::Waiting | DatacenterRole::Following);
     let config_entries = follows.then(|| {
         let progress = judge(&progress.entries, "config entries and intentions", &mut problems);
-        ReplicationProgress { index: state.replication.entries_index, ..progress.unwrap_or_default() }
+        ReplicationProgress {
+            index: state.replication.entries_index,
+            ..progress.unwrap_or_default()
+        }
     });
     let acls = judge(&progress.acls, "ACLs", &mut problems);
     problems.extend(role_problem(role, config, state));
@@ -55,7 +58,10 @@ fn judge(
     } else if progress.lag_seconds > MAX_LAG_SECONDS {
         problems.push(ReplicationProblem {
             is_error: false,
-            message: format!("{data} may be {:.0} seconds behind the primary", progress.lag_seconds),
+            message: format!(
+                "{data} may be {:.0} seconds behind the primary",
+                progress.lag_seconds
+            ),
             fix: "check the network between the datacenters, and the load of their servers".into(),
         });
     }
@@ -72,20 +78,32 @@ fn role_problem(
         DatacenterRole::Following => return None,
         DatacenterRole::Waiting => (
             true,
-            format!("{own} has no copy of the intentions of {primary} yet, so its sidecars get no configuration"),
-            format!("get replication running, or run `{DETACH_COMMAND}` to give {own} its own config entries"),
+            format!(
+                "{own} has no copy of the intentions of {primary} yet, so its sidecars get no configuration"
+            ),
+            format!(
+                "get replication running, or run `{DETACH_COMMAND}` to give {own} its own config entries"
+            ),
         ),
         DatacenterRole::Independent => (
             false,
-            format!("{own} has its own config entries, so the intentions of {primary} do not apply there"),
-            format!("run `{FOLLOW_COMMAND}` in {own}: it shows the differences, saves the local entries and switches"),
+            format!(
+                "{own} has its own config entries, so the intentions of {primary} do not apply there"
+            ),
+            format!(
+                "run `{FOLLOW_COMMAND}` in {own}: it shows the differences, saves the local entries and switches"
+            ),
         ),
         DatacenterRole::Primary => {
             let followed = state.replication.followed_datacenter()?;
             (
                 true,
-                format!("{own} is configured as the primary but has a copy of the config entries of {followed}, so it rejects writes and replicates nothing"),
-                format!("set primary_datacenter = {followed:?} on its servers, or run `{DETACH_COMMAND}` to promote it"),
+                format!(
+                    "{own} is configured as the primary but has a copy of the config entries of {followed}, so it rejects writes and replicates nothing"
+                ),
+                format!(
+                    "set primary_datacenter = {followed:?} on its servers, or run `{DETACH_COMMAND}` to promote it"
+                ),
             )
         }
     };
@@ -119,8 +137,12 @@ pub(super) fn conflict(
         return None;
     }
     let message = match own == primary && name == theirs {
-        true => format!("{own} and {name} both claim to be the primary, so each has its own intentions and ACLs"),
-        false => format!("the primary of {own} is {primary}, but the primary of {name} is {theirs}"),
+        true => format!(
+            "{own} and {name} both claim to be the primary, so each has its own intentions and ACLs"
+        ),
+        false => {
+            format!("the primary of {own} is {primary}, but the primary of {name} is {theirs}")
+        }
     };
     let fix = format!(
         "set the same primary_datacenter on the servers of both, restart them, and run \

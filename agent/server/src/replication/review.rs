@@ -56,7 +56,9 @@ impl Secondary {
         }
         let (description, message) = self.fetch_entries().await?;
         if description.cluster_id != request.primary_cluster {
-            return Err(ReplicationError::OutdatedReview("the primary is not the reviewed cluster"));
+            return Err(ReplicationError::OutdatedReview(
+                "the primary is not the reviewed cluster",
+            ));
         }
         let (primary, entries_index) = (identity(&description), message.entries_index);
         let command = pool::run(|| {

@@ -114,7 +114,8 @@ mod tests {
         };
         let mut state = State::default();
         state.cluster.feature_level = FEATURE_LEVEL;
-        state.config_entries = denied.iter().map(|it| ConfigEntry::read(entry(it)).unwrap()).collect();
+        state.config_entries =
+            denied.iter().map(|it| ConfigEntry::read(entry(it)).unwrap()).collect();
         state
     }
 

@@ -86,7 +86,8 @@ fn random_write(seed: &mut u64) -> Command {
         4..=6 => delete(first, destination),
         _ => {
             let sources = [first, second].map(|name| json!({"Name": name, "Action": "deny"}));
-            let entry = json!({"Kind": "service-intentions", "Name": destination, "Sources": sources});
+            let entry =
+                json!({"Kind": "service-intentions", "Name": destination, "Sources": sources});
             let mut entry: ConfigEntry = serde_json::from_value(entry).unwrap();
             if let ConfigEntry::ServiceIntentions(entry) = &mut entry {
                 entry.record_written_form();
@@ -176,7 +177,8 @@ fn copy_accepts_no_other_or_halted_primary() {
     assert!(replicate(&mut secondary, ReplicationCommand::Copy(first)));
     let wiped = EntryBatch { primary: east("second"), ..batch(&State::default(), &secondary) };
     assert!(!replicate(&mut secondary, ReplicationCommand::Copy(wiped)));
-    let acls = ReplicationCommand::RecordAcls { primary: east("second"), index: 5, has_tokens: false };
+    let acls =
+        ReplicationCommand::RecordAcls { primary: east("second"), index: 5, has_tokens: false };
     assert!(!replicate(&mut secondary, acls));
     let revision = secondary.entries_revision();
     assert!(replicate(&mut secondary, ReplicationCommand::Halt { revision }));

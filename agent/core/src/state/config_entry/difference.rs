@@ -23,7 +23,10 @@ use crate::state::watch::Change;
 pub enum EntryChange {
     /// Insert or replace the entry.
     Put(ConfigEntry),
-    Delete { kind: String, name: String },
+    Delete {
+        kind: String,
+        name: String,
+    },
     /// Change some sources of a `service-intentions` entry, which can have thousands.
     Sources {
         /// The new entry with only its new and changed sources, in the order of responses.
@@ -52,9 +55,10 @@ impl ConfigEntries {
                 return EntryChange::Delete { kind, name };
             };
             let patch = match (before.entries.get(&key).map(|old| &**old), &**new) {
-                (Some(ConfigEntry::ServiceIntentions(old)), ConfigEntry::ServiceIntentions(new)) => {
-                    changed_sources(old, new)
-                }
+                (
+                    Some(ConfigEntry::ServiceIntentions(old)),
+                    ConfigEntry::ServiceIntentions(new),
+                ) => changed_sources(old, new),
                 _ => None,
             };
             patch.unwrap_or_else(|| EntryChange::Put(ConfigEntry::clone(new)))

@@ -22,14 +22,15 @@ use crate::{
     fsm::{
         self, AclCommand, AutopilotCommand, CaCommand, ClaimCommand, ClusterCommand, Command,
         ConfigEntryCommand, CoordinateCommand, Expired, IntentionCommand, KvCommand,
-        ObservedCallsCommand, Operation, PreparedQueryCommand, ReplicationCommand, RestoreCommand, SessionCommand,
-        VirtualAddressCommand,
+        ObservedCallsCommand, Operation, PreparedQueryCommand, ReplicationCommand, RestoreCommand,
+        SessionCommand, VirtualAddressCommand,
         replication::EntryBatch,
         txn::{CatalogVerb, KvOperation, KvVerb},
     },
     state::{
-        State, acl::StoredToken, certificate_authority::PrivateKeyPem, config_entry::difference::EntryChange, observed_calls::Sighting, replication::PrimaryCluster,
-        watch::ChangedTopics,
+        State, acl::StoredToken, certificate_authority::PrivateKeyPem,
+        config_entry::difference::EntryChange, observed_calls::Sighting,
+        replication::PrimaryCluster, watch::ChangedTopics,
     },
 };
 
@@ -101,7 +102,8 @@ fn push_replication_samples(script: &mut SampleCommandList) {
         held_back: vec![from_json(json!({"Kind": "mesh", "Name": "mesh", "FeatureLevel": 99}))],
     };
     let ledger = |source: &str| {
-        let sources = json!([{"Name": source, "Action": "deny", "Precedence": 9, "Type": "consul"}]);
+        let sources =
+            json!([{"Name": source, "Action": "deny", "Precedence": 9, "Type": "consul"}]);
         json!({"Kind": "service-intentions", "Name": "ledger", "Sources": sources, "ModifyIndex": 900})
     };
     push(&|revision| ReplicationCommand::FollowAcls { primary: primary.clone(), revision });
@@ -114,7 +116,11 @@ fn push_replication_samples(script: &mut SampleCommandList) {
         EntryChange::Delete { kind: "service-defaults".to_owned(), name: "absent".to_owned() },
     ];
     push(&|revision| ReplicationCommand::Copy(batch(revision, changes.clone())));
-    push(&|_| ReplicationCommand::RecordAcls { primary: primary.clone(), index: 800, has_tokens: true });
+    push(&|_| ReplicationCommand::RecordAcls {
+        primary: primary.clone(),
+        index: 800,
+        has_tokens: true,
+    });
     push(&|revision| ReplicationCommand::Halt { revision });
 }
 
