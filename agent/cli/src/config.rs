@@ -196,7 +196,9 @@ impl ConfigEntrySelector {
         let path = format!("/v1/config/{}/{}", escape(kind), escape(name));
         let answer = api.client()?.send(method, &path, query, Bytes::new()).await;
         let answer = answer.and_then(Answer::success);
-        Ok(answer.context(failure)?.text())
+        let answer = answer.context(failure)?;
+        output::print_response_warning(&answer);
+        Ok(answer.text())
     }
 }
 

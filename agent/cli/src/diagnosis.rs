@@ -10,6 +10,7 @@ pub(crate) mod mtls;
 pub(crate) mod owners;
 pub(crate) mod probe;
 pub(crate) mod reach;
+pub(crate) mod replication;
 pub(crate) mod traffic;
 
 use std::{

@@ -4,6 +4,7 @@ mod bypass;
 mod entries;
 mod facts;
 mod judge;
+mod replication;
 mod traffic;
 mod wildcards;
 
@@ -38,6 +39,7 @@ use super::{
 };
 use bypass::MeshBypassServices;
 use facts::{CriticalCheck, DnsProbe, DoctorFacts};
+use replication::Federation;
 use wildcards::NamespaceWildcards;
 
 /// Maximum number of ports to probe.
@@ -63,7 +65,8 @@ Checks the agent's address, ports, DNS, clock, disk and token permissions, and t
 servers and members. Also reports join errors, critical services, expiring certificates, insecure
 settings, stored config entries that are invalid or not applied, and pods whose traffic can bypass
 the mesh. It warns about intentions for '*.NAMESPACE' if that namespace has plain names or no
-services. In a server pod, it checks the operator too.
+services. In a server pod, it checks the operator too. With several datacenters, it checks
+replication in each of them.
 
 Failing calls in the mesh and subsets that match no instance count as broken. Denied calls cause a
 warning.
@@ -101,7 +104,7 @@ Exit codes: 0 if nothing is broken, 1 if something is broken, 2 if a check could
 }
 
 /// Collects the data for the diagnosis. Queries the agent's endpoints concurrently, then probes the
-/// ports named in the responses and reads the traffic.
+/// ports named in the responses and reads the traffic and the replication state.
 ///
 /// # Errors
 /// Returns the reason if the agent does not respond.
@@ -137,6 +140,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         critical_checks: critical.unwrap_or_default(),
         traffic: no_leader(),
         empty_targets: no_leader(),
+        federation: Federation::default(),
         ports: BTreeMap::new(),
         dns: None,
         webhook: None,
@@ -145,12 +149,13 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
     (facts.ports, facts.dns, facts.webhook) =
         tokio::join!(probe_ports(&facts), probe_dns(&facts), probe_webhook(&facts));
     if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
-        let (calls, empty_targets, ()) = tokio::join!(
+        let (calls, empty_targets, federation, ()) = tokio::join!(
             fetch_evidence(client, TRAFFIC_PATH, &[]),
             fetch_evidence(client, EMPTY_TARGETS_PATH, &[]),
+            Box::pin(Federation::fetch(client)),
             entries::retry_if_slow(client, &mut facts.unapplied),
         );
-        (facts.traffic, facts.empty_targets) = (calls, empty_targets);
+        (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
     }
     Ok(facts)
 }

@@ -11,6 +11,7 @@ mod facts;
 mod judge;
 mod naming;
 mod pods;
+mod replication;
 mod routing;
 mod rows;
 mod traffic;
@@ -39,7 +40,9 @@ use super::{
         now,
         owners::NameOwners,
         probe::{self, SidecarProbe, is_local, is_loopback},
-        reach, send,
+        reach,
+        replication::fetch_report,
+        send,
         traffic::no_leader,
         unapplied_entries,
     },
@@ -149,7 +152,11 @@ impl ExplainCommand {
         facts.owners = owners;
         facts.shown = probe_sidecars(&facts, is_local(client.base())).await;
         if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
-            Box::pin(evidence::gather(client, &mut facts)).await;
+            let (report, ()) = tokio::join!(
+                Box::pin(fetch_report(client)),
+                Box::pin(evidence::gather(client, &mut facts)),
+            );
+            facts.replication = report.ok().flatten();
         }
         Ok(facts)
     }
@@ -207,6 +214,7 @@ impl ExplainCommand {
             roots,
             unapplied,
             mtls,
+            replication: None,
             shown: BTreeMap::new(),
             failures,
             are_sidecars_given: !self.sidecar.is_empty(),

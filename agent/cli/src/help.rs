@@ -35,7 +35,7 @@ const COMMAND_GROUP_SUMMARIES: [(&str, &str); 10] = [
     ("connect", "Run sidecar proxies and manage the mesh CA"),
     ("intention", "Allow or deny connections between services"),
     ("kv", "Read and write the key/value store"),
-    ("operator", "Manage Raft peers and autopilot"),
+    ("operator", "Manage Raft peers, autopilot and replication"),
     ("services", "Register and deregister services"),
     ("snapshot", "Back up and restore the cluster state"),
     ("tls", "Create TLS certificates for agents"),

@@ -13,6 +13,8 @@ const NO_AGENT_HINT: &str = "No agent is listening at this address. Start one ('
                              for a local test), or set -http-addr or CONSUL_HTTP_ADDR.";
 const NO_LEADER_HINT: &str = "The cluster needs a leader, which requires a quorum of running \
                               servers. Run 'lictor doctor' to see which servers are missing.";
+const REPLICATION_HINT: &str = "Run 'lictor operator replication status' to check the connection \
+                                to the primary datacenter.";
 
 /// Hints for requests that received no response. Each element holds a substring of the connection
 /// error and the hint for that error.
@@ -92,6 +94,11 @@ pub(super) fn hint_for_error(error: &(dyn Error + 'static)) -> Option<&'static s
         ClientError::Transport { reason, .. } => (reason, CONNECTION_ERROR_HINTS),
         // Some error responses already tell the user to run `lictor doctor`. Do not repeat that.
         ClientError::Status { body, .. } if body.contains("lictor doctor") => return None,
+        ClientError::Status { status, body }
+            if status.is_server_error() && body.contains("primary datacenter") =>
+        {
+            return (!body.contains("lictor operator replication")).then_some(REPLICATION_HINT);
+        }
         ClientError::Status { body, .. } => (body, ERROR_RESPONSE_HINTS),
         _ => return None,
     };
@@ -128,6 +135,13 @@ mod tests {
     #[test]
     fn does_not_repeat_advice_from_the_response() {
         assert_eq!(hint_for_response("No cluster leader; run lictor doctor for details"), None);
+    }
+
+    #[test]
+    fn failure_of_the_primary_suggests_the_replication_status() {
+        let body = "the primary datacenter \"dc1\" is unreachable; nothing was changed";
+        assert_eq!(hint_for_response(body), Some(REPLICATION_HINT));
+        assert_eq!(hint_for_response(&format!("{body}; lictor operator replication status")), None);
     }
 
     #[test]

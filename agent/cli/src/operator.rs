@@ -1,5 +1,6 @@
-//! `lictor operator ...`: Raft peers, autopilot and usage counts.
+//! `lictor operator ...`: Raft peers, autopilot, replication and usage counts.
 
 pub mod autopilot;
 pub mod raft;
+pub mod replication;
 pub mod usage;

@@ -11,7 +11,7 @@ use lictor_api::types::{
 };
 use serde::Deserialize;
 
-use super::{bypass::MeshBypassServices, wildcards::NamespaceWildcards};
+use super::{bypass::MeshBypassServices, replication::Federation, wildcards::NamespaceWildcards};
 use crate::{
     diagnosis::{Fetched, probe::PortState, traffic::Evidence},
     resolve::DnsResult,
@@ -44,6 +44,7 @@ pub(super) struct DoctorFacts {
     pub(super) critical_checks: Vec<CriticalCheck>,
     pub(super) traffic: Evidence<TrafficSummary>,
     pub(super) empty_targets: Evidence<Vec<EmptyTarget>>,
+    pub(super) federation: Federation,
     /// Port probe results by address.
     pub(super) ports: BTreeMap<String, PortState>,
     pub(super) dns: Option<DnsProbe>,

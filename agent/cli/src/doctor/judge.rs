@@ -103,6 +103,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         findings.extend(server_health_findings(facts));
     }
     findings.extend(failed_member_findings(facts));
+    findings.extend(facts.federation.findings());
     findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
     findings.extend(critical_services_finding(facts));
     findings.extend(advertised_address_finding(facts));

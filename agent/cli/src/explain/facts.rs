@@ -11,6 +11,7 @@ use lictor_api::{
         explain::RouteExplanation,
         health::{CheckServiceNode, CheckStatus},
         intention::Intention,
+        replication::ReplicationReport,
         traffic::{TrafficRow, TrafficSummary},
     },
 };
@@ -49,6 +50,8 @@ pub(super) struct ExplainFacts {
     /// unrelated services.
     pub(super) unapplied: Vec<UnappliedEntry>,
     pub(super) mtls: MtlsModeSettings,
+    /// `None` if the agent is too old, or the request failed.
+    pub(super) replication: Option<ReplicationReport>,
     /// Sidecar probe results by address.
     pub(super) shown: BTreeMap<String, SidecarProbe>,
     pub(super) failures: Vec<SidecarFailures>,

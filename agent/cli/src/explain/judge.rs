@@ -13,6 +13,7 @@ use super::{
     authorization, catalog, connection,
     facts::ExplainFacts,
     naming, pods,
+    replication::replication_finding,
     routing::{self, DestinationShare},
     traffic,
 };
@@ -31,6 +32,14 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     let mut findings: Vec<Finding> = server_outage_finding(facts).into_iter().collect();
     if !findings.is_empty() && facts.destination.endpoints.is_err() {
         return findings;
+    }
+    if let Some(finding) = replication_finding(facts) {
+        // Without a copy of the entries, the later steps would describe only the defaults.
+        let is_final = finding.verdict != Verdict::Warning;
+        findings.push(finding);
+        if is_final {
+            return findings;
+        }
     }
     findings.extend(naming::short_destination_finding(facts));
     if let Some(wildcard) = naming::wildcard_finding(facts) {

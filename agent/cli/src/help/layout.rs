@@ -20,7 +20,7 @@ const SOURCE_WRAPPED_LINE_LENGTH: usize = 80;
 /// placeholder and the suffixes of the flag names that use it. The first matching element applies.
 const VALUE_PLACEHOLDERS: [(&str, &[&str]); 9] = [
     ("FIELDS", &["append-filename"]),
-    ("FILE", &["filename", "client-cert", "client-key"]),
+    ("FILE", &["backup", "filename", "client-cert", "client-key"]),
     ("DIR", &["ca-path"]),
     ("KEY", &["encrypt", "install", "remove", "use"]),
     ("SERVICE", &["sidecar-for"]),

@@ -297,8 +297,9 @@ Examples:
     async fn run(self) -> anyhow::Result<ExitCode> {
         let (path, query) = self.which.endpoint();
         let deleted = self.api.client()?.delete(&path, &query).await;
-        deleted.context("Error deleting the intention")?;
+        let answer = deleted.context("Error deleting the intention")?;
         output::print_line("Intention deleted.");
+        output::print_response_warning(&answer);
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::{
     diagnosis::traffic::Visible,
-    doctor::{bypass::MeshBypassServices, wildcards::NamespaceWildcards},
+    doctor::{bypass::MeshBypassServices, replication::Federation, wildcards::NamespaceWildcards},
 };
 
 const NOW: i64 = 1_800_000_000;
@@ -59,6 +59,7 @@ fn healthy_facts() -> DoctorFacts {
         critical_checks: Vec::new(),
         traffic: Ok(Some(Visible::default())),
         empty_targets: Ok(Some(Visible::default())),
+        federation: Federation::default(),
         ports: BTreeMap::from([("10.0.0.1:8301".to_owned(), PortState::Open)]),
         dns: Some(DnsProbe {
             address: "10.0.0.1:8600".parse().unwrap(),
@@ -103,6 +104,15 @@ fn healthy_server_has_only_ok_findings() {
             "51200 MiB of 102400 MiB are free for /data",
         ]
     );
+}
+
+#[test]
+fn reports_replication_errors() {
+    assert_fault_is_reported(Verdict::Broken, "was wiped", |facts| {
+        let problem = json!({"IsError": true, "Message": "dc1 was wiped", "Fix": "follow it"});
+        let report = json!({"Role": "following", "Problems": [problem]});
+        facts.federation = Federation::Reports(from_json(report), Vec::new());
+    });
 }
 
 #[test]

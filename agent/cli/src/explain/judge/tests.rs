@@ -81,6 +81,7 @@ fn healthy_facts() -> ExplainFacts {
         }),
         unapplied: Vec::new(),
         mtls: MtlsModeSettings::default(),
+        replication: None,
         shown: BTreeMap::from([(DB.to_owned(), SidecarProbe::Certificate(certificate))]),
         failures: Vec::new(),
         are_sidecars_given: false,
@@ -133,6 +134,24 @@ fn reachable_service_has_only_ok_findings() {
         ]
     );
     assert!(findings.iter().all(|finding| finding.verdict == Verdict::Ok));
+}
+
+#[test]
+fn reports_missing_or_outdated_replication() {
+    for (role, error, verdict, contains) in [
+        ("waiting", "", Verdict::Broken, "sidecars get no configuration"),
+        ("following", "denied", Verdict::Warning, "in dc2 may be outdated: denied"),
+        ("following", "", Verdict::Ok, "web runs on n1"),
+    ] {
+        let report = json!({"Datacenter": "dc2", "Role": role, "ConfigEntries": {"Error": error}});
+        assert_fault_is_reported(verdict, contains, |facts| {
+            facts.replication = Some(from_json(report));
+        });
+    }
+    assert_fault_is_reported(Verdict::Unknown, "cannot be checked: no copy", |facts| {
+        let reason = "no copy of the primary datacenter's entries".to_owned();
+        facts.allowed = Err(FetchError::Rejected(reason));
+    });
 }
 
 #[test]

@@ -1,0 +1,36 @@
+//! The step of `lictor explain` that reports a missing or outdated copy of the primary's entries.
+
+use lictor_api::types::replication::DatacenterRole;
+
+use super::facts::ExplainFacts;
+use crate::diagnosis::{
+    FetchError, Finding, Verdict, one_line,
+    replication::{REPLICATION, STATUS_COMMAND},
+};
+
+pub(super) fn replication_finding(facts: &ExplainFacts) -> Option<Finding> {
+    let mend = format!("run {STATUS_COMMAND} for the cause and its fix");
+    let Some(report) = &facts.replication else {
+        // The report needs `operator:read`. A waiting datacenter also rejects the intention check.
+        let Err(FetchError::Rejected(reason)) = &facts.allowed else { return None };
+        let text = format!("intentions cannot be checked: {reason}");
+        let is_waiting = reason.contains("primary datacenter");
+        return is_waiting.then(|| Finding::new(Verdict::Unknown, REPLICATION, text, mend));
+    };
+    let (name, primary) = (&report.datacenter, &report.primary_datacenter);
+    let error = report.config_entries.as_ref().map(|progress| one_line(&progress.error));
+    let cause = error.filter(|error| !error.is_empty()).map(|error| format!(": {error}"));
+    if report.role == DatacenterRole::Waiting {
+        let text = format!(
+            "{name} is waiting for the config entries of the primary datacenter {primary}, so its \
+             sidecars get no configuration{}",
+            cause.unwrap_or_default()
+        );
+        return Some(Finding::new(Verdict::Broken, REPLICATION, text, mend));
+    }
+    let text = format!(
+        "replication from {primary} fails, so intentions and routes in {name} may be outdated{}",
+        cause?
+    );
+    Some(Finding::new(Verdict::Warning, REPLICATION, text, mend))
+}
