@@ -7,8 +7,10 @@
 #![expect(clippy::unwrap_used, reason = "tests panic on unexpected errors")]
 
 mod behind;
+mod datacenters;
 mod drills;
 mod faults;
+mod federation;
 mod full_disk;
 mod history;
 mod identity;

@@ -5,6 +5,8 @@
 //! cluster ID and stores its log in redb. Level 8 (commit 20595ecb) stores it in segments.
 //! Level 9 is commit b9858f4e. `upgrade.sh` builds these versions and runs these tests.
 
+mod level_9_secondary;
+
 use std::{
     env, fs,
     path::{Path, PathBuf},

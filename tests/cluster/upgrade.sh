@@ -1,6 +1,7 @@
 #!/bin/bash
-# Tests this version with the released ones: their data directories, a rolling upgrade under load (upgrade.rs), and a
-# sidecar that does not speak mesh/1 (sidecar/tests/mesh/interop.rs).
+# Tests this version with the released ones: their data directories, a rolling upgrade under load (upgrade.rs), a
+# secondary datacenter with its own entries (upgrade/), and a sidecar that does not speak mesh/1
+# (sidecar/tests/mesh/interop.rs).
 #
 # usage: tests/cluster/upgrade.sh [COMMIT]   as root; COMMIT is f4d6c53, 20595ecb or b9858f4e, and the default is all
 #

@@ -11,7 +11,7 @@ use std::{
 };
 
 use http::Method;
-use lictor_api::client::{Answer, Client, Config};
+use lictor_api::client::{Answer, Client, Config, Token};
 use nix::sys::{
     signal::Signal,
     socket::{setsockopt, sockopt::RcvBufForce},
@@ -70,8 +70,6 @@ impl Machine {
             .on_thread_start(move || enter(&inside))
             .build()
             .expect("a runtime can be created");
-        let config = Config { address: "127.0.0.1:8500".to_owned(), ..Config::default() };
-        let client = Client::new(config).expect("the address is valid");
         let probe = bind_probe_socket(&namespace, address);
         let bin = dir.join("bin");
         let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
@@ -86,7 +84,7 @@ impl Machine {
             starts: 0,
             probe,
             runtime: Some(runtime),
-            client,
+            client: agent_client(Token::None),
             namespace,
             port,
         };
@@ -310,6 +308,11 @@ impl Machine {
         self.dir.join(format!("agent-{start}.log"))
     }
 
+    /// Sends an ACL token with all later HTTP requests, except those of an existing [`Local`].
+    pub fn use_token(&mut self, secret: &str) {
+        self.client = agent_client(Token::Acl(secret.to_owned()));
+    }
+
     /// Returns an HTTP client that runs on this machine.
     pub fn local(&self) -> Local {
         let handle = self.runtime.as_ref().expect("the runtime exists until drop").handle().clone();
@@ -338,6 +341,11 @@ impl Machine {
         let response = self.local().request(Method::PUT, path, body);
         response.map_or_else(|reason| reason, |response| response.text())
     }
+}
+
+fn agent_client(token: Token) -> Client {
+    let config = Config { address: "127.0.0.1:8500".to_owned(), token, ..Config::default() };
+    Client::new(config).expect("the address is valid")
 }
 
 fn bind_probe_socket(namespace: &Namespace, address: Ipv4Addr) -> UdpSocket {

@@ -1,0 +1,248 @@
+//! A primary and a secondary datacenter of three servers each, with default-deny ACLs, token
+//! replication, gossip encryption and verified TLS.
+
+use std::{
+    collections::BTreeMap,
+    net::Ipv4Addr,
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use harness::{Machine, Network, binary::binary, deadline, wait::pause};
+use http::Method;
+use lictor_api::types::{
+    config_entry::{SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER},
+    replication::{REPORT_PATH, ReplicationReport},
+};
+use serde_json::{Value, json};
+
+const SERVERS: u8 = 3;
+const MANAGEMENT_TOKEN: &str = "5f1f6c52-7d0e-4a43-9a5b-0c1d2e3f4a01";
+const REPLICATION_TOKEN: &str = "5f1f6c52-7d0e-4a43-9a5b-0c1d2e3f4a02";
+const REPLICATION_ACCESSOR: &str = "5f1f6c52-7d0e-4a43-9a5b-0c1d2e3f4a03";
+/// Covers the longest backoff of replication on a busy host.
+const DEADLINE: Duration = Duration::from_secs(120);
+/// The kinds of config entries that the tests write.
+const KINDS: [&str; 4] = [SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER];
+
+/// Config entries by `KIND/NAME`.
+pub(crate) type Entries = BTreeMap<String, Value>;
+
+pub(crate) struct Federation {
+    pub(crate) primary: Datacenter,
+    pub(crate) secondary: Datacenter,
+    _network: Network,
+}
+
+impl Federation {
+    /// Starts both datacenters with `program`, and waits until the secondary accepts the primary's
+    /// management token.
+    pub(crate) fn start(program: &Path) -> Self {
+        let network = Network::new();
+        create_tls_files(&network, &["ca", "create"]);
+        let mut primary = Datacenter::prepare(&network, 1);
+        let mut secondary = Datacenter::prepare(&network, 2);
+        primary.launch(program, &json!({"tokens": {"initial_management": MANAGEMENT_TOKEN}}));
+        // The least permission that replication needs.
+        primary.create_policy("replication", r#"acl = "write""#);
+        let token = json!({
+            "AccessorID": REPLICATION_ACCESSOR, "SecretID": REPLICATION_TOKEN,
+            "Policies": [{"Name": "replication"}],
+        });
+        primary.create("/v1/acl/token", REPLICATION_ACCESSOR, &token);
+        let tokens = json!({"replication": REPLICATION_TOKEN});
+        secondary.launch(program, &json!({"enable_token_replication": true, "tokens": tokens}));
+        Self { primary, secondary, _network: network }
+    }
+
+    /// Returns the primary's servers, then the secondary's.
+    pub(crate) fn servers(&self) -> impl Iterator<Item = &Machine> {
+        self.primary.servers.iter().chain(&self.secondary.servers)
+    }
+
+    /// Waits until all servers store the same entries with the same indexes, and returns them.
+    pub(crate) fn wait_for_equal_entries(&self) -> Entries {
+        wait_for("equal entries on all servers", || {
+            let first = entries(&self.primary.servers[0])?;
+            for server in self.servers().skip(1) {
+                let other = entries(server)?;
+                let mut keys = first.keys().chain(other.keys());
+                if let Some(key) = keys.find(|key| first.get(*key) != other.get(*key)) {
+                    let (found, expected) = (other.get(key), first.get(key));
+                    return Err(format!("{} has {found:?}, not {expected:?}", server.name()));
+                }
+            }
+            Ok(first)
+        })
+    }
+}
+
+pub(crate) struct Datacenter {
+    pub(crate) servers: Vec<Machine>,
+}
+
+impl Datacenter {
+    /// Creates and configures the servers of `dcNUMBER`. The primary is `dc1`.
+    fn prepare(network: &Network, number: u8) -> Self {
+        let name = format!("dc{number}");
+        create_tls_files(network, &["cert", "create", "-server", "-dc", &name]);
+        let addresses = |datacenter: u8| -> Vec<Ipv4Addr> {
+            (1..=SERVERS).map(|server| Ipv4Addr::new(10, 0, 0, 10 * datacenter + server)).collect()
+        };
+        let files = json!({
+            "ca_file": network.dir().join("consul-agent-ca.pem"),
+            "cert_file": network.dir().join(format!("{name}-server-consul-0.pem")),
+            "key_file": network.dir().join(format!("{name}-server-consul-0-key.pem")),
+        });
+        let checks = json!({
+            "verify_incoming": true, "verify_outgoing": true, "verify_server_hostname": true,
+        });
+        let shared = json!({
+            "server": true, "bootstrap_expect": SERVERS,
+            "datacenter": name, "primary_datacenter": "dc1",
+            "retry_join": addresses(number), "retry_interval": "1s",
+            "retry_join_wan": addresses(1), "retry_interval_wan": "1s",
+            "performance": {"raft_multiplier": 1},
+            "autopilot": {"server_stabilization_time": "2s"},
+            "encrypt": format!("{}=", "A".repeat(43)),
+            "tls": {"defaults": files, "internal_rpc": checks},
+            "acl": {
+                "enabled": true, "default_policy": "deny", "tokens": {"agent": MANAGEMENT_TOKEN},
+            },
+        });
+        let mut servers = Vec::new();
+        for (position, address) in addresses(number).into_iter().enumerate() {
+            let mut server = network.machine(&format!("{name}-server{}", position + 1), address);
+            server.write_config("shared.json", &shared);
+            server.write_config("address.json", &json!({"bind_addr": address}));
+            server.use_token(MANAGEMENT_TOKEN);
+            servers.push(server);
+        }
+        Self { servers }
+    }
+
+    /// Starts the servers with the additional ACL settings `acl`.
+    fn launch(&mut self, program: &Path, acl: &Value) {
+        for server in &mut self.servers {
+            server.write_config("acl.json", &json!({"acl": acl}));
+            server.install(program);
+            server.launch(&[]);
+        }
+        self.wait_until_ready();
+    }
+
+    /// Waits until every server accepts a write and counts all servers as voters.
+    pub(crate) fn wait_until_ready(&self) {
+        for server in &self.servers {
+            wait_for(&format!("{} to be ready", server.name()), || {
+                put(server, "/v1/kv/ready", &json!(true))?;
+                let raft = get(server, "/v1/operator/raft/configuration?stale")?;
+                let rows = raft["Servers"].as_array().into_iter().flatten();
+                let voters = rows.filter(|row| row["Voter"] == true).count();
+                if voters == self.servers.len() { Ok(()) } else { Err(raft.to_string()) }
+            });
+        }
+    }
+
+    pub(crate) fn create_policy(&self, name: &str, rules: &str) {
+        let policy = json!({"Name": name, "Rules": rules});
+        self.create("/v1/acl/policy", &format!("name/{name}"), &policy);
+    }
+
+    /// Creates the object `path/key`. A retry reads first, because a duplicate would be rejected.
+    fn create(&self, path: &str, key: &str, body: &Value) {
+        let (server, object) = (&self.servers[0], format!("{path}/{key}"));
+        wait_for(&object, || get(server, &object).or_else(|_| put(server, path, body)));
+    }
+
+    /// Waits for a leader and returns its position in `servers`.
+    pub(crate) fn leader(&self) -> usize {
+        let leads = |server: &Machine| {
+            server.get_json("/v1/status/leader") == format!("{}:8300", server.address())
+        };
+        wait_for("a leader", || {
+            self.servers.iter().position(leads).ok_or_else(|| "no server leads".to_owned())
+        })
+    }
+
+    /// Waits until the datacenter's replication report meets `condition`, and returns the report.
+    pub(crate) fn wait_for_report(
+        &self,
+        what: &str,
+        condition: impl Fn(&ReplicationReport) -> bool,
+    ) -> ReplicationReport {
+        wait_for(what, || {
+            let report = get(&self.servers[0], REPORT_PATH)?;
+            let report: ReplicationReport = serde_json::from_value(report).unwrap();
+            if condition(&report) { Ok(report) } else { Err(format!("{report:?}")) }
+        })
+    }
+
+    /// Asserts that every server gives `source` the expected access to `destination`.
+    pub(crate) fn assert_allowed(&self, source: &str, destination: &str, expected: bool) {
+        let path =
+            format!("/v1/connect/intentions/check?source={source}&destination={destination}");
+        for server in &self.servers {
+            let decision = wait_for("an intention check", || get(server, &path));
+            assert_eq!(decision["Allowed"], expected, "{path} on {}", server.name());
+        }
+    }
+
+    /// Runs the CLI with the management token on the first server. Returns its output, as an error
+    /// if the command fails.
+    pub(crate) fn cli(&self, arguments: &str) -> Result<String, String> {
+        let command = format!("CONSUL_HTTP_TOKEN={MANAGEMENT_TOKEN} consul {arguments} 2>&1");
+        let output = self.servers[0].sh(&command);
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+}
+
+/// Runs `lictor tls` in the network's directory.
+fn create_tls_files(network: &Network, arguments: &[&str]) {
+    let mut command = Command::new(binary("lictor"));
+    command.arg("tls").args(arguments).current_dir(network.dir());
+    let output = deadline::output(&mut command).unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// Returns the entries in a server's own state.
+pub(crate) fn entries(server: &Machine) -> Result<Entries, String> {
+    let mut entries = Entries::new();
+    for kind in KINDS {
+        let listed = get(server, &format!("/v1/config/{kind}?stale"))?;
+        for entry in listed.as_array().unwrap() {
+            entries.insert(format!("{kind}/{}", entry["Name"].as_str().unwrap()), entry.clone());
+        }
+    }
+    Ok(entries)
+}
+
+pub(crate) fn get(server: &Machine, path: &str) -> Result<Value, String> {
+    request(server, Method::GET, path, "")
+}
+
+pub(crate) fn put(server: &Machine, path: &str, body: &Value) -> Result<Value, String> {
+    request(server, Method::PUT, path, &body.to_string())
+}
+
+fn request(server: &Machine, method: Method, path: &str, body: &str) -> Result<Value, String> {
+    let response = server.local().request(method, path, body)?;
+    let document = response.success().and_then(|response| response.document());
+    document.map_err(|error| format!("{path} on {}: {error}", server.name()))
+}
+
+/// Polls until `probe` succeeds. Unlike [`harness::within`], a timeout shows the last error.
+pub(crate) fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Result<T, String>) -> T {
+    let deadline = Instant::now() + DEADLINE;
+    loop {
+        match probe() {
+            Ok(value) => return value,
+            Err(error) => {
+                assert!(Instant::now() < deadline, "waited {DEADLINE:?} for {what}: {error}");
+            }
+        }
+        pause(Duration::from_millis(50));
+    }
+}
