@@ -7,6 +7,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use lictor_api::{
     server::{
         PROTOCOL_VERSION,
@@ -19,7 +20,7 @@ use lictor_core::state::{Replication, acl::SecretHash, replication::PrimaryClust
 use lictor_runtime::backoff::Backoff;
 use lictor_store::Store;
 use lictor_telemetry::metrics;
-use lictor_transport::{MAX_REQUEST_BYTES, connections::Connection};
+use lictor_transport::{MAX_REQUEST_BYTES, connections::Connection, servers::CLUSTER_ID_HEADER};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
@@ -123,7 +124,20 @@ impl Primary {
     pub async fn connect(&self) -> Result<ProbedServer, PrimaryError> {
         // Read this before the probe, so that the probe's indexes are at least as recent.
         let replication = self.store.snapshot().replication.clone();
-        self.connect_if(|description| check_history(description, &replication)).await
+        let server =
+            self.connect_if(|description| check_history(description, &replication)).await?;
+        match (&server.description, &replication.primary) {
+            (None, _) if replication.is_halted => Err(self.error(PrimaryProblem::LostWrites)),
+            // An older version reports no cluster ID, but rejects a request that names another.
+            (None, Some(known)) => {
+                let id = HeaderValue::from_str(&known.cluster_id);
+                let id = id.map_err(|_| self.error(PrimaryProblem::OldVersion))?;
+                let headers =
+                    HeaderMap::from_iter([(HeaderName::from_static(CLUSTER_ID_HEADER), id)]);
+                Ok(ProbedServer { connection: server.connection.with_headers(headers), ..server })
+            }
+            _ => Ok(server),
+        }
     }
 
     /// Connects to any cluster that is the primary now, even if it replaced the known one.
@@ -132,39 +146,39 @@ impl Primary {
     }
 
     /// Tries the primary's servers until the hold timeout, and returns one that passes `check`.
+    /// A server of an older version is returned only if no other one responds.
     async fn connect_if(
         &self,
         check: impl Fn(&v1::Description) -> Result<(), PrimaryProblem>,
     ) -> Result<ProbedServer, PrimaryError> {
         let deadline = Instant::now() + self.forwarder.hold_timeout();
         let mut backoff = Backoff::new(MIN_RETRY_INTERVAL, MAX_RETRY_INTERVAL);
-        let is_pinned = self.store.snapshot().replication.primary.is_some();
         loop {
             let servers = self.forwarder.servers().to_try(&self.datacenter);
             let mut reason = "the WAN pool has no live server of it".to_owned();
-            let mut rejected = None;
+            let (mut rejected, mut older) = (None, None);
             for server in &servers {
                 match ProbedServer::probe(&self.forwarder, &self.datacenter, server.address).await {
-                    Ok(probed) => {
-                        let checked = match &probed.description {
-                            Some(it) => check_is_primary(it).and_then(|()| check(it)),
-                            // A version without the service cannot prove its identity.
-                            None if is_pinned => Err(PrimaryProblem::OldVersion),
-                            None => Ok(()),
-                        };
-                        match checked {
+                    Ok(probed) => match &probed.description {
+                        Some(it) => match check_is_primary(it).and_then(|()| check(it)) {
                             Ok(()) => return Ok(probed),
                             Err(problem) => rejected = Some(problem),
-                        }
-                    }
+                        },
+                        None => drop(older.get_or_insert(probed)),
+                    },
                     Err(failure) => reason = failure,
                 }
                 if Instant::now() >= deadline {
                     break;
                 }
             }
-            if rejected.is_some() || servers.is_empty() || Instant::now() >= deadline {
-                return Err(self.error(rejected.unwrap_or(PrimaryProblem::Unreachable(reason))));
+            match (rejected, older) {
+                (Some(problem), _) => return Err(self.error(problem)),
+                (None, Some(older)) => return Ok(older),
+                (None, None) if servers.is_empty() || Instant::now() >= deadline => {
+                    return Err(self.error(PrimaryProblem::Unreachable(reason)));
+                }
+                (None, None) => {}
             }
             sleep(backoff.next_pause()).await;
         }

@@ -285,9 +285,7 @@ impl GlobalTokens {
                 self.replace(&hash, None);
             }
         };
-        stream::iter(hashes)
-            .for_each_concurrent(MAX_CONCURRENT_FETCHES, refresh_token)
-            .await;
+        stream::iter(hashes).for_each_concurrent(MAX_CONCURRENT_FETCHES, refresh_token).await;
     }
 }
 
