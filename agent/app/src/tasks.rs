@@ -430,7 +430,12 @@ impl LeaderTasks {
                 progress.clone(),
             )
         });
-        let Some(secondary) = role.secondary.clone() else { return };
+        let Some(secondary) = role.secondary.clone() else {
+            let server = role.server.clone();
+            return term.restart_until_shutdown("leader.epoch", move || {
+                federation::begin_epoch(server.clone())
+            });
+        };
         let following = secondary.clone();
         term.restart_until_shutdown("leader.entry_replication", move || {
             let following = following.clone();

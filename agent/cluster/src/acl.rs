@@ -69,11 +69,11 @@ pub enum AclError {
     /// The token is not cached on this client agent, and no server is reachable.
     #[error("Permission denied: no server is available to resolve the token")]
     NoServers,
-    /// The token is not known in this secondary datacenter, and the primary is unreachable.
+    /// The token is not known in this secondary datacenter, and the primary cannot be asked.
     #[error(
-        "ACL not found: the token is unknown here, and the primary datacenter {0:?} is unreachable"
+        "ACL not found: the token is unknown here, and the primary datacenter {datacenter:?} {problem}"
     )]
-    NoPrimary(String),
+    NoPrimary { datacenter: String, problem: &'static str },
 }
 
 /// Resolves the ACL token of a request to the caller's identity and permissions.
@@ -385,8 +385,11 @@ impl Acl {
                 self.cached_caller(hash, store, compiler).or_else(|error| {
                     let Some(global) = &self.global_tokens else { return Err(error) };
                     match error {
-                        AclError::NotFound | AclError::NotBootstrapped => {
-                            global.cached(hash).unwrap_or(Err(error))?.caller()
+                        // The primary bootstraps the ACL system, so that is no cause here.
+                        AclError::NotFound | AclError::NotBootstrapped
+                            if global.is_enabled(&store.snapshot()) =>
+                        {
+                            global.cached(hash).unwrap_or(Err(AclError::NotFound))?.caller()
                         }
                         error => Err(error),
                     }

@@ -16,11 +16,19 @@ use lictor_api::{
     types::replication::{DETACH_COMMAND, FOLLOW_COMMAND},
 };
 use lictor_config::RuntimeConfig;
-use lictor_core::state::{Replication, acl::SecretHash, replication::PrimaryCluster};
+use lictor_core::state::{
+    Replication,
+    acl::SecretHash,
+    replication::{Position, PrimaryCluster},
+};
 use lictor_runtime::backoff::Backoff;
 use lictor_store::Store;
 use lictor_telemetry::metrics;
-use lictor_transport::{MAX_REQUEST_BYTES, connections::Connection, servers::CLUSTER_ID_HEADER};
+use lictor_transport::{
+    MAX_REQUEST_BYTES,
+    connections::Connection,
+    servers::{CLUSTER_ID_HEADER, KnownServer},
+};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
@@ -49,17 +57,29 @@ pub enum PrimaryProblem {
     /// The datacenter is configured as a secondary of the named one, or still follows it.
     #[error("is not a primary: it replicates from {0:?}")]
     NotPrimary(String),
-    #[error(
-        "was wiped or replaced: it is cluster {found}, and this datacenter has the data of cluster \
-         {} in {:?}",
-        .expected.cluster_id,
-        .expected.datacenter
-    )]
-    Replaced { expected: PrimaryCluster, found: String },
-    #[error("has lost writes: its data was older than the copy in this datacenter")]
+    #[error("was wiped or replaced: its cluster ID is {found}, not {expected}")]
+    Replaced { expected: String, found: String },
+    /// `primary_datacenter` has changed. Holds the previous primary.
+    #[error("is not the one that this datacenter replicated, which was {0:?}")]
+    Changed(String),
+    #[error("has lost writes: it lacks changes that this datacenter has copied")]
     LostWrites,
     #[error("runs a version that does not replicate config entries")]
     OldVersion,
+}
+
+impl PrimaryProblem {
+    /// Describes the problem without addresses or IDs, for callers without a valid token.
+    pub fn summary(&self) -> &'static str {
+        match self {
+            Self::Unreachable(_) => "is unreachable",
+            Self::NotPrimary(_) => "is not a primary",
+            Self::Replaced { .. } => "was wiped or replaced",
+            Self::Changed(_) => "is not the one that this datacenter replicated",
+            Self::LostWrites => "has lost writes",
+            Self::OldVersion => "runs an older version",
+        }
+    }
 }
 
 impl PrimaryError {
@@ -69,8 +89,9 @@ impl PrimaryError {
         match self.problem {
             PrimaryProblem::Unreachable(_) => format!(
                 "check that {primary} has a leader, and that `lictor members -wan` lists its \
-                 servers; if it is lost, run `{DETACH_COMMAND}`"
+                 servers; if not, check primary_datacenter and retry_join_wan"
             ),
+            PrimaryProblem::Changed(_) => format!("accept {primary} with `{FOLLOW_COMMAND}`"),
             PrimaryProblem::NotPrimary(_) => format!(
                 "set the same primary_datacenter on all servers; to promote {primary}, also run \
                  `{DETACH_COMMAND}` there"
@@ -124,8 +145,9 @@ impl Primary {
     pub async fn connect(&self) -> Result<ProbedServer, PrimaryError> {
         // Read this before the probe, so that the probe's indexes are at least as recent.
         let replication = self.store.snapshot().replication.clone();
-        let server =
-            self.connect_if(|description| check_history(description, &replication)).await?;
+        let server = self
+            .connect_if(&replication, |description| check_history(description, &replication))
+            .await?;
         match (&server.description, &replication.primary) {
             (None, _) if replication.is_halted => Err(self.error(PrimaryProblem::LostWrites)),
             // An older version reports no cluster ID, but rejects a request that names another.
@@ -141,14 +163,18 @@ impl Primary {
     }
 
     /// Connects to any cluster that is the primary now, even if it replaced the known one.
-    pub async fn connect_for_review(&self) -> Result<ProbedServer, PrimaryError> {
-        self.connect_if(|_| Ok(())).await
+    pub async fn connect_for_review(
+        &self,
+        copy: &Replication,
+    ) -> Result<ProbedServer, PrimaryError> {
+        self.connect_if(copy, |_| Ok(())).await
     }
 
     /// Tries the primary's servers until the hold timeout, and returns one that passes `check`.
     /// A server of an older version is returned only if no other one responds.
     async fn connect_if(
         &self,
+        copy: &Replication,
         check: impl Fn(&v1::Description) -> Result<(), PrimaryProblem>,
     ) -> Result<ProbedServer, PrimaryError> {
         let deadline = Instant::now() + self.forwarder.hold_timeout();
@@ -158,7 +184,8 @@ impl Primary {
             let mut reason = "the WAN pool has no live server of it".to_owned();
             let (mut rejected, mut older) = (None, None);
             for server in &servers {
-                match ProbedServer::probe(&self.forwarder, &self.datacenter, server.address).await {
+                let copied = [copy.entries.index, copy.acls.index];
+                match ProbedServer::probe(&self.forwarder, server, copied).await {
                     Ok(probed) => match &probed.description {
                         Some(it) => match check_is_primary(it).and_then(|()| check(it)) {
                             Ok(()) => return Ok(probed),
@@ -193,18 +220,26 @@ fn check_is_primary(description: &v1::Description) -> Result<(), PrimaryProblem>
     }
 }
 
-/// Checks that a primary has everything that this datacenter has copied from it.
+/// Checks that a primary has everything that this datacenter has copied from it. The
+/// description must answer a probe for the same `replication`.
 pub fn check_history(
     description: &v1::Description,
     replication: &Replication,
 ) -> Result<(), PrimaryProblem> {
     let Some(expected) = &replication.primary else { return Ok(()) };
     if *expected != identity(description) {
-        let (expected, found) = (expected.clone(), description.cluster_id.clone());
+        if expected.datacenter != description.datacenter {
+            return Err(PrimaryProblem::Changed(expected.datacenter.clone()));
+        }
+        let (expected, found) = (expected.cluster_id.clone(), description.cluster_id.clone());
         return Err(PrimaryProblem::Replaced { expected, found });
     }
-    let is_behind = description.entries_index < replication.entries_index
-        || description.acl_index < replication.acl_index;
+    let lacks = |copy: Position, index, epoch: Option<u64>| {
+        index < copy.index || copy.epoch != 0 && epoch.is_some_and(|epoch| epoch != copy.epoch)
+    };
+    let is_behind =
+        lacks(replication.entries, description.entries_index, description.copied_entries_epoch)
+            || lacks(replication.acls, description.acl_index, description.copied_acl_epoch);
     if is_behind || replication.is_halted { Err(PrimaryProblem::LostWrites) } else { Ok(()) }
 }
 
@@ -214,18 +249,19 @@ pub fn identity(description: &v1::Description) -> PrimaryCluster {
 }
 
 impl ProbedServer {
-    /// Probes the server at `address`. After a failure, later calls prefer another server.
+    /// Probes a server with [`Self::describe`]. After a failure, later calls prefer another server.
     pub async fn probe(
         forwarder: &Arc<Forwarder>,
-        datacenter: &str,
-        address: SocketAddr,
+        server: &KnownServer,
+        copied: [u64; 2],
     ) -> Result<Self, String> {
+        let (datacenter, address) = (server.datacenter.as_str(), server.address);
         let probed = async {
             let connection = forwarder.connections().connect(address, datacenter).await;
             let connection = connection.map_err(|error| error.to_string())?;
             let forwarder = forwarder.clone();
             let server = Self { forwarder, address, connection, description: None };
-            match server.describe().await {
+            match server.describe(copied).await {
                 Ok(it) if it.datacenter == datacenter => {
                     Ok(Self { description: Some(it), ..server })
                 }
@@ -238,10 +274,13 @@ impl ProbedServer {
     }
 
     /// Returns a new description, which includes every write that the datacenter has acknowledged.
-    pub async fn describe(&self) -> Result<v1::Description, Status> {
+    /// It has the epochs of `copied`, which are an index of config entries and one of ACL data.
+    pub async fn describe(&self, copied: [u64; 2]) -> Result<v1::Description, Status> {
         let (mut client, protocol_version) = (self.client(), PROTOCOL_VERSION);
-        let reply =
-            timeout(PROBE_TIMEOUT, client.describe(v1::DescribeRequest { protocol_version }));
+        let [copied_entries_index, copied_acl_index] = copied;
+        let request =
+            v1::DescribeRequest { protocol_version, copied_entries_index, copied_acl_index };
+        let reply = timeout(PROBE_TIMEOUT, client.describe(request));
         let reply = reply.await.unwrap_or_else(|_| Err(Status::unavailable("no response in time")));
         reply.map(tonic::Response::into_inner).inspect_err(|status| {
             if is_broken(status.code()) {

@@ -64,6 +64,10 @@ impl Replication {
                 cluster_id: state.cluster.id.to_string(),
                 entries_index: state.entries_index(),
                 acl_index: state.topic_index(&Topic::Acl),
+                copied_entries_epoch: state
+                    .cluster
+                    .epoch_of(request.get_ref().copied_entries_index),
+                copied_acl_epoch: state.cluster.epoch_of(request.get_ref().copied_acl_index),
             }))
         })
     }

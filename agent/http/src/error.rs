@@ -141,7 +141,7 @@ errors! {
     );
     /// The primary datacenter does not know the token of a forwarded write.
     LocalToken(String) = FORBIDDEN(
-        "Permission denied: config entries and intentions are written in the primary datacenter {0:?}, where a local token is not valid; use a global token of the primary"
+        "Permission denied: this write goes to the primary datacenter {0:?}, which does not know the token; a local token is not valid there, so use a global token of the primary"
     );
     /// The primary datacenter denied a write that was forwarded with the replication token.
     ReplicationTokenDenied { primary: String, reason: String } = FORBIDDEN(

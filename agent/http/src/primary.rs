@@ -12,7 +12,7 @@ use lictor_api::{
     types::{acl::Token, config_entry::unapplied::WARNING_HEADER, replication::DatacenterRole},
 };
 use lictor_cluster::{
-    acl::AclError,
+    acl::{self, AclError},
     primary::{PrimaryProblem, ProbedServer},
 };
 use lictor_core::{
@@ -47,8 +47,8 @@ impl SharedData {
     /// Returns whether `copy` includes every write that the primary had at `description`.
     fn is_copied(self, copy: &Replication, description: &Description) -> bool {
         match self {
-            Self::ConfigEntries => copy.entries_index >= description.entries_index,
-            Self::Acls => copy.acl_index >= description.acl_index,
+            Self::ConfigEntries => copy.entries.index >= description.entries_index,
+            Self::Acls => copy.acls.index >= description.acl_index,
         }
     }
 }
@@ -93,7 +93,7 @@ async fn forward_entry_write(
     let primary = secondary.primary.datacenter().to_owned();
     match is_trusted {
         true => Err(HttpError::ReplicationTokenDenied { primary, reason }),
-        false if reason == AclError::NotFound.to_string() => Err(HttpError::LocalToken(primary)),
+        false if is_unknown_token(&response) => Err(HttpError::LocalToken(primary)),
         false => Ok(Some(response)),
     }
 }
@@ -122,7 +122,17 @@ async fn forward_acl_write(
     }
     drop(state);
     let token = Context::unauthenticated(agent).secret(request);
-    send(agent, secondary, SharedData::Acls, request, token).await.map(Some)
+    let hash = acl::hash(token.as_ref().map_or("", Secret::expose));
+    let response = send(agent, secondary, SharedData::Acls, request, token).await?;
+    let is_local = acl::stored(&agent.store.snapshot(), &hash).is_some();
+    if is_local && is_unknown_token(&response) {
+        return Err(HttpError::LocalToken(secondary.primary.datacenter().to_owned()));
+    }
+    Ok(Some(response))
+}
+
+fn is_unknown_token(response: &Response) -> bool {
+    response.status == StatusCode::FORBIDDEN && response.body == AclError::NotFound.to_string()
 }
 
 /// Sends a write with `token` to the primary, and waits for its replication.
@@ -178,7 +188,7 @@ async fn await_replication(
         return response;
     }
     let replicated = async {
-        let description = match server.describe().await {
+        let description = match server.describe([0, 0]).await {
             Ok(description) => description,
             // The server may have stopped after the write.
             Err(_) => agent.secondary()?.primary.connect().await.ok()?.description?,

@@ -227,7 +227,7 @@ async fn authenticate_caller(
     // only for direct clients.
     let shown = shown.or(request.peer.is_forwarded().then_some(ANONYMOUS_SECRET));
     let known = agent.acl.caller(shown).await;
-    if let (Err(AclError::NotFound | AclError::NoPrimary(_)), Some(server)) = (&known, agent.server())
+    if let (Err(AclError::NotFound | AclError::NoPrimary { .. }), Some(server)) = (&known, agent.server())
         // The token may have just been created on another server. Catch up with the leader and look
         // the token up again.
         && Box::pin(server.barrier(Consistency::Default)).await.is_ok()

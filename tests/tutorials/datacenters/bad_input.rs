@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 
 use super::{
     acl::{
-        KEY_RULES, REPLICATION_RULES, TestToken, can_write_key, primary_with_acls, replicating_with,
+        KEY_RULES, REPLICATION_RULES, TestToken, can_write_key, primary_with_acls,
+        replicating_with, with_acls,
     },
-    member::{MANAGEMENT, Member, intention},
+    member::{MANAGEMENT, Member, intention, merged},
 };
 use crate::stays;
 
@@ -151,6 +152,49 @@ fn primary_with_an_older_data_directory_replaces_nothing_until_it_is_accepted() 
     assert_eq!(secondary.entries().len(), 1);
     secondary.write(&intention("cache", "deny"));
     assert!(!secondary.allows("cache"));
+}
+
+#[test]
+fn rollback_of_the_primary_is_detected_after_its_index_has_caught_up() {
+    let mut primary = Member::primary(&json!({}));
+    let mut secondary = primary.secondary("dc2", &json!({}));
+    let (data, older) = (primary.data_dir(), primary.agent.dir().join("older"));
+    primary.kill();
+    tools::must("cp", &["-a", data.to_str().unwrap(), older.to_str().unwrap()]);
+    primary.restart();
+    primary.wait_for_route_to("dc2");
+    primary.write(&intention("db", "deny"));
+    secondary.wait_for_entries_of(&primary);
+
+    secondary.kill();
+    primary.kill();
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&older, &data).unwrap();
+    primary.restart();
+    for number in 0..40 {
+        primary.write(&intention(&format!("service-{number}"), "deny"));
+    }
+    secondary.restart();
+    assert!(secondary.wait_for_problem("has lost writes").is_error);
+    assert!(!secondary.allows("db") && primary.allows("db"));
+}
+
+#[test]
+fn own_acl_data_is_replaced_only_after_a_review() {
+    let primary = primary_with_acls();
+    let own_management = json!({"tokens": {"initial_management": MANAGEMENT}});
+    let mut joining = primary.federate("dc2", "dc2", &with_acls(&own_management));
+    joining.wait_for_status("/v1/acl/token/self", 200);
+    let own = TestToken::global(&joining, "own", KEY_RULES);
+    let secondary = merged(replicating_with(MANAGEMENT), &json!({"primary_datacenter": "dc1"}));
+    joining.restart_with(&secondary);
+
+    assert!(joining.wait_for_problem("has ACL data of its own").is_error);
+    assert!(can_write_key(&joining, &own.secret));
+    assert!(is_new_primary(&joining));
+    joining.must_run("operator replication follow -yes");
+    joining.wait_for_status(&own.policy_path(), 404);
+    joining.wait_until_current();
 }
 
 #[test]

@@ -125,8 +125,8 @@ pub struct FollowPlan {
     pub role: DatacenterRole,
     /// The ID of the primary's cluster.
     pub primary_cluster: String,
-    /// Whether the primary is not the cluster that this datacenter replicated from, or has lost
-    /// writes. Following it then also replaces the replicated ACL policies, roles and tokens.
+    /// Whether following also replaces the ACL policies, roles and global tokens. That is the case
+    /// if they are this datacenter's own, come from another cluster, or the primary has lost writes.
     pub is_new_primary: bool,
     /// The index of the last change to the local entries or to the role.
     pub revision: u64,

@@ -66,16 +66,17 @@ struct Cache {
 /// A recent lookup that found no token.
 struct Rejection {
     until: Instant,
-    is_unanswered: bool,
+    /// Why the primary was not asked, if it was not.
+    problem: Option<&'static str>,
 }
 
 impl Cache {
-    fn reject(&mut self, hash: &SecretHash, is_unanswered: bool) {
+    fn reject(&mut self, hash: &SecretHash, problem: Option<&'static str>) {
         if self.rejected.len() >= MAX_ENTRIES {
             self.rejected.clear();
         }
         let until = Instant::now() + REJECTION_TTL;
-        self.rejected.insert(*hash, Rejection { until, is_unanswered });
+        self.rejected.insert(*hash, Rejection { until, problem });
     }
 }
 
@@ -108,7 +109,7 @@ impl GlobalTokens {
         }
     }
 
-    fn is_enabled(&self, state: &State) -> bool {
+    pub(super) fn is_enabled(&self, state: &State) -> bool {
         self.replicates_tokens || state.trusts_primary()
     }
 
@@ -135,44 +136,32 @@ impl GlobalTokens {
     /// Fetches a token into the cache, unless it is known or was just rejected.
     ///
     /// # Errors
-    /// Fails if the primary does not respond, and tokens are not replicated. With replication, a
-    /// token that the local state lacks almost certainly does not exist.
+    /// Fails if the primary cannot be asked.
     pub(super) async fn load(&self, hash: &SecretHash) -> Result<(), AclError> {
+        let unreachable = PrimaryProblem::Unreachable(String::new()).summary();
         let fetch = async {
-            let _permit = self.permits.acquire().await.ok()?;
+            let _permit = self.permits.acquire().await.map_err(|_| unreachable)?;
             // Another request may have fetched the token in the meantime.
-            if let Some(is_answered) = self.is_answered(hash) {
-                return is_answered.then_some(());
+            if let Some(outcome) = self.last_outcome(hash) {
+                return outcome;
             }
-            match self.primary.connect().await {
-                Ok(server) => self.fetch(&server, hash).await,
-                Err(error) if matches!(error.problem, PrimaryProblem::Unreachable(_)) => None,
-                // The tokens of a replaced primary do not exist for this datacenter.
-                Err(_) => {
-                    self.cache().reject(hash, false);
-                    Some(())
-                }
-            }
+            let server = self.primary.connect().await.map_err(|error| error.problem.summary())?;
+            self.fetch(&server, hash).await.ok_or(unreachable)
         };
-        let is_answered = match self.is_answered(hash) {
-            Some(is_answered) => is_answered,
+        let outcome = match self.last_outcome(hash) {
+            Some(outcome) => outcome,
             None => {
-                let is_answered = timeout(FETCH_TIMEOUT, fetch).await == Ok(Some(()));
-                if !is_answered {
-                    self.cache().reject(hash, true);
-                }
-                is_answered
+                let outcome = timeout(FETCH_TIMEOUT, fetch).await.unwrap_or(Err(unreachable));
+                outcome.inspect_err(|problem| self.cache().reject(hash, Some(problem)))
             }
         };
-        if is_answered || self.replicates_tokens {
-            return Ok(());
-        }
-        Err(AclError::NoPrimary(self.primary.datacenter().to_owned()))
+        let datacenter = || self.primary.datacenter().to_owned();
+        outcome.map_err(|problem| AclError::NoPrimary { datacenter: datacenter(), problem })
     }
 
     /// Starts [`Self::load`] in the background, and waits for it at most [`BRIEF_WAIT`].
     pub(super) async fn load_briefly(self: &Arc<Self>, hash: SecretHash) {
-        if self.is_answered(&hash).is_some() {
+        if self.last_outcome(&hash).is_some() {
             return;
         }
         let (tokens, (loading, loaded)) = (self.clone(), oneshot::channel::<()>());
@@ -183,15 +172,15 @@ impl GlobalTokens {
         drop(timeout(BRIEF_WAIT, loaded).await);
     }
 
-    /// Returns whether the last lookup of a token had an answer, or `None` if a lookup is needed.
-    fn is_answered(&self, hash: &SecretHash) -> Option<bool> {
+    /// Returns the outcome of the last lookup of a token, or `None` if a lookup is needed.
+    fn last_outcome(&self, hash: &SecretHash) -> Option<Result<(), &'static str>> {
         let (state, cache) = (self.store.snapshot(), self.cache());
         let is_stored = super::stored(&state, hash).is_some();
         if is_stored || !self.is_enabled(&state) || cache.tokens.contains_key(hash) {
-            return Some(true);
+            return Some(Ok(()));
         }
         let rejection = cache.rejected.get(hash).filter(|it| Instant::now() < it.until)?;
-        Some(!rejection.is_unanswered)
+        Some(rejection.problem.map_or(Ok(()), Err))
     }
 
     /// Caches the primary's answer for one token. Returns `None` if there is no answer.
@@ -230,7 +219,7 @@ impl GlobalTokens {
                 let used_at = old.map_or(now, |old| old.used_at);
                 cache.tokens.insert(*hash, CachedToken { used_at, ..token });
             }
-            None => cache.reject(hash, false),
+            None => cache.reject(hash, None),
         }
         drop(cache);
         if is_changed {

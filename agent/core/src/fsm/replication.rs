@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Response};
 use crate::state::{
-    Replication, ReplicationMode, State, Topic, config_entry::difference::EntryChange,
-    replication::PrimaryCluster, watch::Change,
+    Replication, ReplicationMode, State, Topic,
+    config_entry::difference::EntryChange,
+    replication::{Position, PrimaryCluster},
+    watch::Change,
 };
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -23,12 +25,14 @@ pub enum ReplicationCommand {
     Follow(EntryBatch),
     /// Accept another primary as the source of ACL data, in an independent secondary.
     FollowAcls { primary: PrimaryCluster, revision: u64 },
-    /// Record that the ACL data is copied up to the primary's `index`.
-    RecordAcls { primary: PrimaryCluster, index: u64, has_tokens: bool },
+    /// Record that the ACL data is copied up to `position`.
+    RecordAcls { primary: PrimaryCluster, position: Position, has_tokens: bool },
     /// Record that the primary has lost writes.
     Halt { revision: u64 },
     /// Keep the entries as this cluster's own.
     Detach,
+    /// Start an epoch, in a primary datacenter.
+    BeginEpoch { id: u64 },
 }
 
 /// Changes that are applied together or not at all.
@@ -37,8 +41,7 @@ pub struct EntryBatch {
     /// The [`State::entries_revision`] that the changes apply to.
     pub revision: u64,
     pub primary: PrimaryCluster,
-    /// The primary's index after these changes.
-    pub entries_index: u64,
+    pub position: Position,
     pub changes: Vec<EntryChange>,
     /// All entries that are held back after these changes.
     pub held_back: Vec<HeldBackEntry>,
@@ -53,15 +56,20 @@ pub(super) fn apply(
         return Response::Applied(false);
     }
     change.touch(Topic::Replication);
+    let last_change = state.entries_index().max(state.topic_index(&Topic::Acl));
     let replication = Arc::make_mut(&mut state.replication);
     let batch = match command {
-        ReplicationCommand::RecordAcls { primary, index, has_tokens } => {
+        ReplicationCommand::BeginEpoch { id } => {
+            state.cluster.begin_epoch(id, last_change);
+            return Response::Applied(true);
+        }
+        ReplicationCommand::RecordAcls { primary, position, has_tokens } => {
             // Otherwise anyone could bootstrap a management token after a promotion.
             if has_tokens && state.acl.bootstrap_index() == 0 {
                 state.acl.record_bootstrap(change);
             }
             // The revision stays, so that ACL changes do not interrupt the stream of entries.
-            (replication.primary, replication.acl_index) = (Some(primary), index);
+            (replication.primary, replication.acls) = (Some(primary), position);
             return Response::Applied(true);
         }
         ReplicationCommand::Copy(batch) => Some(batch),
@@ -83,9 +91,9 @@ pub(super) fn apply(
         }
     };
     replication.modify_index = change.index;
-    if let Some(EntryBatch { primary, entries_index, changes, held_back, .. }) = batch {
+    if let Some(EntryBatch { primary, position, changes, held_back, .. }) = batch {
         (replication.mode, replication.primary) = (ReplicationMode::Following, Some(primary));
-        (replication.entries_index, replication.held_back) = (entries_index, held_back);
+        (replication.entries, replication.held_back) = (position, held_back);
         for entry_change in changes {
             state.config_entries.apply_change(change, entry_change);
         }
@@ -109,13 +117,15 @@ fn is_applicable(state: &State, command: &ReplicationCommand) -> bool {
         ReplicationCommand::RecordAcls { primary, .. } => is_accepted(primary),
         ReplicationCommand::Halt { revision } => *revision == current,
         ReplicationCommand::Detach => follows,
+        ReplicationCommand::BeginEpoch { .. } => true,
     }
 }
 
 /// Forgets the indexes of the previous primary.
 fn accept_primary(replication: &mut Replication, primary: &PrimaryCluster) {
     replication.primary = Some(primary.clone());
-    (replication.entries_index, replication.acl_index, replication.is_halted) = (0, 0, false);
+    (replication.entries, replication.acls) = Default::default();
+    (replication.is_halted, replication.is_reviewed) = (false, true);
 }
 
 /// Runs a local write of a config entry, unless the entries are a copy. Replication would undo

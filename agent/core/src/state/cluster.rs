@@ -1,8 +1,10 @@
-//! The cluster ID and feature level.
+//! The cluster ID, feature level and epochs.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
+const MAX_EPOCHS: usize = 1024;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
@@ -14,4 +16,46 @@ pub struct Cluster {
     /// The highest [feature level](crate::feature_level) that all servers have supported at the
     /// same time.
     pub feature_level: u32,
+    /// The recent epochs, oldest first. Only a primary datacenter with secondaries records them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) epochs: Arc<Vec<Epoch>>,
+}
+
+/// The changes to config entries and ACL data under one leader.
+///
+/// A cluster that is put back to an older data directory reuses indexes, but never an epoch's ID.
+/// A secondary datacenter can therefore tell whether its copy is part of the primary's history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Epoch {
+    /// The lowest index that belongs to the epoch.
+    start: u64,
+    /// A random number other than 0.
+    id: u64,
+}
+
+impl Cluster {
+    pub fn has_epochs(&self) -> bool {
+        !self.epochs.is_empty()
+    }
+
+    /// Returns the epoch of the change at `index`, or 0 if there are no epochs. Returns `None` if
+    /// that epoch is too old to be known.
+    pub fn epoch_of(&self, index: u64) -> Option<u64> {
+        match self.epochs.iter().rfind(|epoch| epoch.start <= index) {
+            Some(epoch) => Some(epoch.id),
+            None => self.epochs.is_empty().then_some(0),
+        }
+    }
+
+    /// Starts an epoch for all changes after `last_change`. The first epoch also covers the past.
+    pub(crate) fn begin_epoch(&mut self, id: u64, last_change: u64) {
+        let epochs = Arc::make_mut(&mut self.epochs);
+        let start = if epochs.is_empty() { 0 } else { last_change.saturating_add(1) };
+        // An epoch without changes is part of no copy.
+        epochs.retain(|epoch| epoch.start < start);
+        if epochs.len() >= MAX_EPOCHS {
+            epochs.remove(0);
+        }
+        epochs.push(Epoch { start, id });
+    }
 }

@@ -11,10 +11,12 @@ pub struct Replication {
     pub mode: ReplicationMode,
     /// The only cluster whose data is accepted. Set by the first copy of entries or ACL data.
     pub primary: Option<PrimaryCluster>,
-    /// The primary's index of the copied config entries, or 0.
-    pub entries_index: u64,
-    /// The primary's index of the copied ACL data, or 0.
-    pub acl_index: u64,
+    /// The last copied change to the config entries.
+    pub entries: Position,
+    /// The last copied change to the ACL data.
+    pub acls: Position,
+    /// Whether an administrator has accepted the primary, whose ACL data may then replace any.
+    pub is_reviewed: bool,
     /// Whether the primary was seen behind this copy. The flag stays set, because the primary's
     /// indexes catch up although its data does not.
     pub is_halted: bool,
@@ -22,6 +24,14 @@ pub struct Replication {
     pub held_back: Vec<HeldBackEntry>,
     /// The local index of the last change to the mode or to the copy.
     pub(crate) modify_index: u64,
+}
+
+/// A change in the primary's history. Both fields are 0 while they are unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    pub index: u64,
+    /// See [`Cluster::epoch_of`](super::Cluster::epoch_of).
+    pub epoch: u64,
 }
 
 /// The origin of the stored config entries.

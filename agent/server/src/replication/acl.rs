@@ -29,20 +29,23 @@ use lictor_cluster::{
 use lictor_core::{
     feature_level::REPLICATION_LEVEL,
     fsm::{AclCommand, Command, ReplicationCommand},
-    state::acl::StoredToken,
+    state::{State, acl::StoredToken, replication::Position},
 };
 use lictor_runtime::backoff::Backoff;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
+use tonic::Status;
 
 use super::{Secondary, error::ReplicationError};
 use crate::ServerError;
-use plan::{PrimaryAclData, plan_acl_changes};
+use plan::{PrimaryAclData, plan_acl_changes, shared_ids};
 
 /// Wait time of the blocking query that watches the primary datacenter for ACL changes.
-const BLOCKING_QUERY_WAIT: Duration = Duration::from_secs(60);
+const BLOCKING_QUERY_WAIT: Duration = Duration::from_secs(5);
 /// Time after which a missing sync counts as lag. It covers the jitter of the blocking query.
-const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(70);
+const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(7);
+/// Interval of comparisons while the primary does not change. They undo local changes.
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a sync is this many times its duration, which limits the load on the primary.
 const PAUSE_FACTOR: u32 = 3;
 const MAX_PAUSE: Duration = Duration::from_secs(1);
@@ -51,6 +54,13 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 const DELAY_BETWEEN_ACL_WRITES: Duration = Duration::from_millis(10);
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A complete comparison with the primary's ACL data at `index`.
+#[derive(Clone, Copy)]
+struct Comparison {
+    index: u64,
+    time: Instant,
+}
 
 impl Secondary {
     /// Copies the primary's ACL data once a replication token is set. Never returns.
@@ -62,63 +72,101 @@ impl Secondary {
         }
         let _running = self.progress.acls.start();
         let mut backoff = Backoff::new(MIN_RETRY_INTERVAL, MAX_RETRY_INTERVAL);
-        let mut seen = 0;
+        let mut seen = None;
         loop {
             let interruption = self.interruption();
             seen = tokio::select! {
-                () = interruption => 0,
+                () = interruption => None,
                 seen = Box::pin(self.sync_or_back_off(seen, &mut backoff)) => seen,
             };
         }
     }
 
-    /// Runs one sync and the pause after it. Returns the index for the next sync to wait on.
-    async fn sync_or_back_off(&self, seen: u64, backoff: &mut Backoff) -> u64 {
+    /// Returns whether this datacenter has shared ACL data that neither came from the primary nor
+    /// may be replaced by it.
+    pub(super) fn has_own_acl_data(&self, state: &State) -> bool {
+        let is_first_sync = state.replication.acls.index == 0 && !state.replication.is_reviewed;
+        is_first_sync
+            && self.acl.is_enabled()
+            && self.acl.tokens().replication_token().is_some()
+            && !shared_ids(&state.acl, self.replicates_tokens).is_empty()
+    }
+
+    /// Runs one sync, and pauses after a failure.
+    async fn sync_or_back_off(
+        &self,
+        seen: Option<Comparison>,
+        backoff: &mut Backoff,
+    ) -> Option<Comparison> {
         match self.sync_acls(seen).await {
-            Ok((index, duration)) => {
+            Ok(comparison) => {
                 backoff.reset_delay();
-                sleep(MAX_PAUSE.min(duration * PAUSE_FACTOR)).await;
-                index
+                comparison
             }
             Err(error) => {
                 if let Some(failure) = self.progress.acls.fail(&error) {
                     tracing::warn!(target: "agent.server.replication.acl", primary = self.primary.datacenter(), error = failure.message, fix = failure.fix, "failed to replicate ACLs, retrying");
                 }
                 self.pause(backoff.next_pause()).await;
-                0
+                None
             }
         }
     }
 
-    /// Waits until the primary datacenter's index exceeds `seen` or the blocking query times out,
-    /// then copies the primary's ACL data. Returns the copied index, or 0 if the copy must be
-    /// compared again, and the time that the lists took.
-    async fn sync_acls(&self, seen: u64) -> Result<(u64, Duration), ReplicationError> {
+    /// Waits until the primary's ACL data changes after `seen` or the blocking query times out,
+    /// then copies that data. Returns `None` if it must be compared again at once.
+    async fn sync_acls(
+        &self,
+        seen: Option<Comparison>,
+    ) -> Result<Option<Comparison>, ReplicationError> {
         let primary = self.connect().await?;
-        let wait = format!("/v1/acl/policies?index={seen}&wait={}s", BLOCKING_QUERY_WAIT.as_secs());
-        let (index, stubs) = match self.get(&primary, &wait, BLOCKING_QUERY_WAIT).await {
+        let (after, wait) = (seen.map_or(0, |it| it.index), BLOCKING_QUERY_WAIT.as_secs());
+        let path = format!("/v1/acl/policies?index={after}&wait={wait}s");
+        let (index, stubs) = match self.get(&primary, &path, BLOCKING_QUERY_WAIT).await {
             // A server that stops is no failure if another one responds.
-            Err(ReplicationError::Connection(_)) if seen != 0 => return Ok((0, Duration::ZERO)),
+            Err(ReplicationError::Connection(_)) if seen.is_some() => return Ok(None),
             listed => listed?,
         };
-        let started = Instant::now();
+        if seen.is_some_and(|it| it.index == index && it.time.elapsed() < COMPARISON_INTERVAL) {
+            self.progress.acls.confirm(index, CONFIRMATION_INTERVAL);
+            return Ok(seen);
+        }
+        let time = Instant::now();
         let data = self.fetch_acl_data(&primary, stubs).await?;
-        let now = u64::try_from(Timestamp::now().as_second()).unwrap_or(0);
-        let changes = plan_acl_changes(&self.server.store().snapshot().acl, data, now);
-        let duration = started.elapsed();
-        if !self.apply_acl_changes(changes).await? {
-            return Ok((0, MAX_PAUSE));
-        }
-        self.progress.acls.confirm(index, CONFIRMATION_INTERVAL);
         let state = self.server.store().snapshot();
-        if let Some(description) = &primary.description
-            && state.cluster.feature_level >= REPLICATION_LEVEL
-            && state.replication.acl_index != index
-        {
-            let (primary, has_tokens) = (identity(description), self.replicates_tokens);
-            self.commit(ReplicationCommand::RecordAcls { primary, index, has_tokens }).await?;
+        // The command that accepts the primary needs both datacenters to be upgraded.
+        let is_recorded =
+            primary.description.is_some() && state.cluster.feature_level >= REPLICATION_LEVEL;
+        if is_recorded && self.has_own_acl_data(&state) && data.is_unrelated_to(&state.acl) {
+            return Err(ReplicationError::OwnAclData);
         }
-        Ok((index, duration))
+        let now = u64::try_from(Timestamp::now().as_second()).unwrap_or(0);
+        let changes = plan_acl_changes(&state.acl, data, now);
+        let pause = MAX_PAUSE.min(time.elapsed() * PAUSE_FACTOR);
+        let is_complete = self.apply_acl_changes(changes).await?;
+        if is_complete {
+            self.progress.acls.confirm(index, CONFIRMATION_INTERVAL);
+        }
+        let copied = state.replication.acls;
+        if is_complete && is_recorded && (copied.index != index || copied.epoch == 0) {
+            self.record_acl_position(&primary, index).await?;
+        }
+        drop(state);
+        sleep(if is_complete { pause } else { MAX_PAUSE }).await;
+        Ok(is_complete.then_some(Comparison { index, time }))
+    }
+
+    async fn record_acl_position(
+        &self,
+        primary: &ProbedServer,
+        index: u64,
+    ) -> Result<(), ReplicationError> {
+        let description = primary.describe([0, index]).await;
+        let description = description.map_err(|status| connection_error(&status))?;
+        let position = Position { index, epoch: description.copied_acl_epoch.unwrap_or(0) };
+        let (primary, has_tokens) = (identity(&description), self.replicates_tokens);
+        self.commit(ReplicationCommand::RecordAcls { primary, position, has_tokens }).await?;
+        Ok(())
     }
 
     async fn fetch_acl_data(
@@ -183,7 +231,7 @@ impl Secondary {
         let request = Request::new(head, Bytes::new(), Peer::Unix);
         let request = request.map_err(|_| ReplicationError::InvalidRequest(path.to_owned()))?;
         let response = primary.http(&request, longest_wait).await;
-        let response = response.map_err(|it| ReplicationError::Connection(it.message().into()))?;
+        let response = response.map_err(|status| connection_error(&status))?;
         if !response.status.is_success() {
             let text = String::from_utf8_lossy(&response.body).into_owned();
             let (path, status) = (path.to_owned(), response.status.as_u16());
@@ -200,9 +248,13 @@ impl Secondary {
     }
 }
 
+fn connection_error(status: &Status) -> ReplicationError {
+    ReplicationError::Connection(status.message().to_owned())
+}
+
 fn to_stored_token(token: Token) -> Result<StoredToken, ReplicationError> {
     if token.secret_id.expose() == HIDDEN_SECRET {
-        return Err(ReplicationError::Denied("the secrets of tokens are hidden".to_owned()));
+        return Err(ReplicationError::Denied("the token lacks permission 'acl:write'".to_owned()));
     }
     let expires = match &token.expiration_time {
         None => None,

@@ -11,7 +11,10 @@ use lictor_cluster::{
     acl,
     primary::{PrimaryProblem, ProbedServer, identity},
 };
-use lictor_core::fsm::{ReplicationCommand, replication::EntryBatch};
+use lictor_core::{
+    fsm::{ReplicationCommand, replication::EntryBatch},
+    state::replication::Position,
+};
 use lictor_runtime::{backoff::Backoff, pool};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, Streaming};
@@ -70,10 +73,10 @@ impl Secondary {
         let mut revision = state.entries_revision();
         // Held-back entries are requested again, because the feature level may have risen.
         let is_whole = state.replication.held_back.is_empty();
-        let mut index = if is_whole { state.replication.entries_index } else { 0 };
+        let mut position = if is_whole { state.replication.entries } else { Position::default() };
         drop(state);
         let server = self.connect().await?;
-        let (description, mut stream) = self.open_stream(&server, index).await?;
+        let (description, mut stream) = self.open_stream(&server, position.index).await?;
         let mut has_responded = false;
         loop {
             let message = match self.next_message(&mut stream).await {
@@ -86,22 +89,21 @@ impl Secondary {
             if state.entries_revision() != revision {
                 return Ok(());
             }
-            if message.is_complete || message.entries_index != index {
-                index = message.entries_index;
+            if message.is_complete || wire::position(&message) != position {
+                position = wire::position(&message);
                 let is_large = message.is_complete;
                 let update = pool::run_if(is_large, || wire::decode_update(message, &state)).await;
                 let Some(wire::Update { changes, held_back }) = update else { return Ok(()) };
                 let primary = identity(description);
-                let batch =
-                    EntryBatch { revision, primary, entries_index: index, changes, held_back };
+                let batch = EntryBatch { revision, primary, position, changes, held_back };
                 match self.commit(ReplicationCommand::Copy(batch)).await? {
                     Some(applied_at) => revision = applied_at,
                     None => return Ok(()),
                 }
             }
             backoff.reset_delay();
-            if self.progress.entries.confirm(index, CONFIRMATION_INTERVAL) {
-                tracing::info!(target: "agent.server.replication.config_entry", index, "config entries are replicated");
+            if self.progress.entries.confirm(position.index, CONFIRMATION_INTERVAL) {
+                tracing::info!(target: "agent.server.replication.config_entry", index = position.index, "config entries are replicated");
             }
         }
     }

@@ -20,6 +20,8 @@ pub enum ReplicationError {
     NoToken,
     #[error("the config entries of the primary datacenter exceed {} MiB", MAX_COMMAND_BYTES.div_ceil(1 << 20))]
     TooLarge,
+    #[error("this datacenter has ACL data of its own, which replication would delete")]
+    OwnAclData,
     #[error("{path}: {status}: {text}")]
     Refused { path: String, status: u16, text: String },
     #[error("reading {path}")]
@@ -51,6 +53,10 @@ impl ReplicationError {
                  set-agent-token replication TOKEN` on every server here"
                     .to_owned()
             }
+            Self::OwnAclData => format!(
+                "save a snapshot, and create the policies, roles and global tokens that you need in \
+                 the primary; then run `{FOLLOW_COMMAND}`"
+            ),
             Self::TooLarge => "delete unused config entries in the primary".to_owned(),
             _ => "replication retries by itself; if the error stays, read the log of the leader"
                 .to_owned(),

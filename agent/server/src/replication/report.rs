@@ -23,11 +23,20 @@ pub fn report(config: &RuntimeConfig, state: &State, progress: &Progress) -> Rep
     let config_entries = follows.then(|| {
         let progress = judge(&progress.entries, "config entries and intentions", &mut problems);
         ReplicationProgress {
-            index: state.replication.entries_index,
+            index: state.replication.entries.index,
             ..progress.unwrap_or_default()
         }
     });
-    let acls = judge(&progress.acls, "ACLs", &mut problems);
+    let acls = judge(&progress.acls, "ACLs", &mut problems).map(|progress| {
+        // A new leader has confirmed no index yet.
+        let index = if progress.index == 0 { state.replication.acls.index } else { progress.index };
+        ReplicationProgress { index, ..progress }
+    });
+    if role == DatacenterRole::Independent {
+        for problem in problems.iter_mut().filter(|it| it.fix.contains(FOLLOW_COMMAND)) {
+            problem.fix.push_str("; add -acl-only to keep the local config entries");
+        }
+    }
     problems.extend(role_problem(role, config, state));
     problems.extend(held_back_problem(&state.replication.held_back));
     let other_datacenters = progress.other_datacenters().clone();

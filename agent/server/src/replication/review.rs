@@ -12,7 +12,7 @@ use lictor_cluster::primary::{PrimaryProblem, check_history, identity};
 use lictor_core::{
     feature_level::REPLICATION_LEVEL,
     fsm::{ReplicationCommand, replication::EntryBatch},
-    state::{ConfigEntries, config_entry::difference::has_same_effect},
+    state::{ConfigEntries, State, config_entry::difference::has_same_effect},
 };
 use lictor_runtime::pool;
 
@@ -25,7 +25,7 @@ impl Secondary {
     pub async fn plan(&self) -> Result<FollowPlan, ReplicationError> {
         self.server.wait_for_feature_level(REPLICATION_LEVEL).await?;
         let state = self.current_state().await?;
-        let (description, message) = self.fetch_entries().await?;
+        let (description, message) = self.fetch_entries(&state).await?;
         let plan = pool::run(|| {
             let (primary, held_back) = wire::decode_complete(message, &state);
             let local = &state.config_entries;
@@ -34,7 +34,8 @@ impl Secondary {
                 primary_datacenter: description.datacenter.clone(),
                 role: state.datacenter_role(true),
                 primary_cluster: description.cluster_id.clone(),
-                is_new_primary: check_history(&description, &state.replication).is_err(),
+                is_new_primary: check_history(&description, &state.replication).is_err()
+                    || self.has_own_acl_data(&state),
                 revision: state.entries_revision(),
                 local_entries: local.all().map(|entry| entry.to_written_form()).collect(),
                 differences: differences(local, &primary),
@@ -54,20 +55,20 @@ impl Secondary {
         if state.entries_revision() != revision {
             return Err(ReplicationError::OutdatedReview(LOCAL_CHANGE));
         }
-        let (description, message) = self.fetch_entries().await?;
+        let (description, message) = self.fetch_entries(&state).await?;
         if description.cluster_id != request.primary_cluster {
             return Err(ReplicationError::OutdatedReview(
                 "the primary is not the reviewed cluster",
             ));
         }
-        let (primary, entries_index) = (identity(&description), message.entries_index);
+        let (primary, position) = (identity(&description), wire::position(&message));
         let command = pool::run(|| {
             if request.acl_only {
                 return ReplicationCommand::FollowAcls { primary, revision };
             }
             let (entries, held_back) = wire::decode_complete(message, &state);
             let changes = entries.changes_since(&state.config_entries).collect();
-            let batch = EntryBatch { revision, primary, entries_index, changes, held_back };
+            let batch = EntryBatch { revision, primary, position, changes, held_back };
             ReplicationCommand::Follow(batch)
         });
         self.commit(command.await).await?.ok_or(ReplicationError::OutdatedReview(LOCAL_CHANGE))?;
@@ -77,8 +78,9 @@ impl Secondary {
 
     async fn fetch_entries(
         &self,
+        state: &State,
     ) -> Result<(v1::Description, v1::FollowResponse), ReplicationError> {
-        let server = self.primary.connect_for_review().await?;
+        let server = self.primary.connect_for_review(&state.replication).await?;
         let (description, mut stream) = self.open_stream(&server, 0).await?;
         let message = self.next_message(&mut stream).await?;
         if !message.is_complete {

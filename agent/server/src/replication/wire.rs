@@ -9,7 +9,7 @@ use lictor_api::{
 };
 use lictor_core::{
     msgpack,
-    state::{ConfigEntries, State, config_entry::difference::EntryChange},
+    state::{ConfigEntries, State, config_entry::difference::EntryChange, replication::Position},
 };
 
 /// Builds the message that updates the copy `sent` to the entries of `state`. Without a copy, the
@@ -27,9 +27,14 @@ pub fn encode(state: &State, sent: Option<&ConfigEntries>) -> v1::FollowResponse
     });
     v1::FollowResponse {
         entries_index: state.entries_index(),
+        epoch: state.cluster.epoch_of(state.entries_index()).unwrap_or(0),
         is_complete: sent.is_none(),
         changes: changes.collect(),
     }
+}
+
+pub(super) fn position(message: &v1::FollowResponse) -> Position {
+    Position { index: message.entries_index, epoch: message.epoch }
 }
 
 /// The effect of one message on the local entries.

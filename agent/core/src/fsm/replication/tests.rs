@@ -53,7 +53,7 @@ fn batch(primary: &State, secondary: &State) -> EntryBatch {
     EntryBatch {
         revision: secondary.entries_revision(),
         primary: east("first"),
-        entries_index: primary.entries_index(),
+        position: Position { index: primary.entries_index(), epoch: 0 },
         changes: primary.config_entries.changes_since(&secondary.config_entries).collect(),
         held_back: Vec::new(),
     }
@@ -177,8 +177,11 @@ fn copy_accepts_no_other_or_halted_primary() {
     assert!(replicate(&mut secondary, ReplicationCommand::Copy(first)));
     let wiped = EntryBatch { primary: east("second"), ..batch(&State::default(), &secondary) };
     assert!(!replicate(&mut secondary, ReplicationCommand::Copy(wiped)));
-    let acls =
-        ReplicationCommand::RecordAcls { primary: east("second"), index: 5, has_tokens: false };
+    let acls = ReplicationCommand::RecordAcls {
+        primary: east("second"),
+        position: Position::default(),
+        has_tokens: false,
+    };
     assert!(!replicate(&mut secondary, acls));
     let revision = secondary.entries_revision();
     assert!(replicate(&mut secondary, ReplicationCommand::Halt { revision }));
@@ -187,4 +190,21 @@ fn copy_accepts_no_other_or_halted_primary() {
     assert_eq!(entries(&secondary), entries(&primary));
     assert!(replicate(&mut secondary, ReplicationCommand::Follow(reverted)));
     assert!(entries(&secondary).is_empty() && !secondary.replication.is_halted);
+}
+
+#[test]
+fn reused_index_has_another_epoch() {
+    let begin = |state: &mut State, id| replicate(state, ReplicationCommand::BeginEpoch { id });
+    let mut original = primary_with_allow();
+    let first = original.entries_index();
+    begin(&mut original, 1);
+    let mut reverted = original.clone();
+    run(&mut original, upsert("lost", "ledger", IntentionAction::Deny));
+    let lost = original.entries_index();
+    for (state, id) in [(&mut original, 2), (&mut reverted, 3)] {
+        begin(state, id);
+        run(state, upsert("later", "ledger", IntentionAction::Deny));
+        assert_eq!(state.cluster.epoch_of(first), Some(1));
+    }
+    assert_eq!([&original, &reverted].map(|it| it.cluster.epoch_of(lost)), [Some(1), Some(3)]);
 }

@@ -63,6 +63,7 @@ variants! { replication, REPLICATION, ReplicationCommand:
     ReplicationCommand::RecordAcls { .. } => "Replication.RecordAcls",
     ReplicationCommand::Halt { .. } => "Replication.Halt",
     ReplicationCommand::Detach => "Replication.Detach",
+    ReplicationCommand::BeginEpoch { .. } => "Replication.BeginEpoch",
 }
 variants! { observed_calls, OBSERVED_CALLS, ObservedCallsCommand:
     ObservedCallsCommand::Record { .. } => "ObservedCalls.Record",

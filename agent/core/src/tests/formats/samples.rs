@@ -28,9 +28,13 @@ use crate::{
         txn::{CatalogVerb, KvOperation, KvVerb},
     },
     state::{
-        State, acl::StoredToken, certificate_authority::PrivateKeyPem,
-        config_entry::difference::EntryChange, observed_calls::Sighting,
-        replication::PrimaryCluster, watch::ChangedTopics,
+        State,
+        acl::StoredToken,
+        certificate_authority::PrivateKeyPem,
+        config_entry::difference::EntryChange,
+        observed_calls::Sighting,
+        replication::{Position, PrimaryCluster},
+        watch::ChangedTopics,
     },
 };
 
@@ -97,7 +101,7 @@ fn push_replication_samples(script: &mut SampleCommandList) {
     let batch = |revision, changes| EntryBatch {
         revision,
         primary: primary.clone(),
-        entries_index: 900,
+        position: Position { index: 900, epoch: 7 },
         changes,
         held_back: vec![from_json(json!({"Kind": "mesh", "Name": "mesh", "FeatureLevel": 99}))],
     };
@@ -118,10 +122,11 @@ fn push_replication_samples(script: &mut SampleCommandList) {
     push(&|revision| ReplicationCommand::Copy(batch(revision, changes.clone())));
     push(&|_| ReplicationCommand::RecordAcls {
         primary: primary.clone(),
-        index: 800,
+        position: Position { index: 800, epoch: 6 },
         has_tokens: true,
     });
     push(&|revision| ReplicationCommand::Halt { revision });
+    push(&|_| ReplicationCommand::BeginEpoch { id: 5 });
 }
 
 fn push_observed_calls_sample(script: &mut SampleCommandList) {

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lictor_api::types::acl::{ANONYMOUS_ACCESSOR, Link, Policy, Role, Token};
+use lictor_api::types::acl::{
+    ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT_ID, GLOBAL_READ_ONLY_ID, Link, Policy, Role, Token,
+};
 use lictor_core::{
     fsm::AclCommand,
     state::acl::{Acl, StoredToken},
@@ -15,6 +17,31 @@ pub(super) struct PrimaryAclData {
     pub(super) roles: Vec<Role>,
     /// The global tokens, or `None` if tokens are not replicated.
     pub(super) tokens: Option<Vec<StoredToken>>,
+}
+
+impl PrimaryAclData {
+    /// Returns whether none of the shared records in `own` can have come from this primary.
+    pub(super) fn is_unrelated_to(&self, own: &Acl) -> bool {
+        let own = shared_ids(own, self.tokens.is_some());
+        let policies = self.policies.iter().map(|policy| &policy.id);
+        let tokens = self.tokens.iter().flatten().map(|stored| &stored.token.accessor_id);
+        let mut ids = policies.chain(self.roles.iter().map(|role| &role.id)).chain(tokens);
+        !ids.any(|id| own.contains(id))
+    }
+}
+
+/// Returns the IDs of the records that replication may delete.
+pub(super) fn shared_ids(own: &Acl, with_tokens: bool) -> BTreeSet<String> {
+    let mut ids = BTreeSet::from_iter(own.policies().iter().map(|policy| policy.id.clone()));
+    ids.extend(own.roles().map(|role| role.id.clone()));
+    if with_tokens {
+        let global = own.tokens().into_iter().filter(|stored| !stored.token.local);
+        ids.extend(global.map(|stored| stored.token.accessor_id.clone()));
+    }
+    for built_in in [GLOBAL_MANAGEMENT_ID, GLOBAL_READ_ONLY_ID, ANONYMOUS_ACCESSOR] {
+        ids.remove(built_in);
+    }
+    ids
 }
 
 /// Returns the commands that make the local ACL data `own` match the data of the primary
