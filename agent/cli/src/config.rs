@@ -147,7 +147,7 @@ fn print_removed_fields(paths: &[String]) {
 }
 
 /// Reads and validates the config entries of an HCL or JSON file, or of stdin for `-`.
-fn read_config_entries(file: &str) -> anyhow::Result<Vec<ConfigEntry>> {
+pub(crate) fn read_config_entries(file: &str) -> anyhow::Result<Vec<ConfigEntry>> {
     match entry_file::read(file)? {
         EntryFile::Entries(entries) => Ok(entries),
         // A failed command in a pipeline also produces blank input, so it must not succeed.

@@ -34,7 +34,7 @@ use lictor_api::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::output;
+use super::{hints::UNVERIFIED_TOKEN, output};
 
 /// The last paragraph of the help for `explain` and `doctor`. This is a macro so that `concat!` can
 /// use it.
@@ -107,6 +107,8 @@ pub(crate) enum FetchError {
     Permission(String),
     /// The agent does not recognize the token.
     UnknownToken,
+    /// A secondary cannot look up the token in the primary, with this error message.
+    UnverifiedToken(String),
     /// The request was rejected or failed, with this error message.
     Rejected(String),
     /// No response arrived, for this reason.
@@ -153,6 +155,10 @@ impl Finding {
         let mend = match missing {
             FetchError::Permission(_) | FetchError::UnknownToken => {
                 "pass a different token with -token or CONSUL_HTTP_TOKEN"
+            }
+            FetchError::UnverifiedToken(_) => {
+                "check primary_datacenter and retry_join_wan on this datacenter's servers, and \
+                 read the server's log; see docs/operations/replication.md"
             }
             FetchError::Rejected(_) | FetchError::NoResponse(_) => "",
         };
@@ -205,7 +211,9 @@ impl fmt::Display for FetchError {
         match self {
             Self::Permission(permission) => write!(f, "not visible without {permission}"),
             Self::UnknownToken => f.write_str("the agent does not recognize the token"),
-            Self::Rejected(text) | Self::NoResponse(text) => f.write_str(text),
+            Self::UnverifiedToken(text) | Self::Rejected(text) | Self::NoResponse(text) => {
+                f.write_str(text)
+            }
         }
     }
 }
@@ -288,6 +296,9 @@ pub(crate) fn decode<T: DeserializeOwned>(response: Fetched<Answer>) -> Fetched<
 pub(crate) fn check_status(response: Answer, needs: &str) -> Fetched<Answer> {
     let (status, text) = (response.status, response.text());
     match status {
+        StatusCode::FORBIDDEN if text.contains(UNVERIFIED_TOKEN) => {
+            Err(FetchError::UnverifiedToken(one_line(&text)))
+        }
         StatusCode::FORBIDDEN if text.contains("ACL not found") => Err(FetchError::UnknownToken),
         StatusCode::FORBIDDEN => Err(match text.split_once("lacks permission ") {
             Some((_, rest)) => {
@@ -441,6 +452,7 @@ mod tests {
                 "not visible without 'operator:read'",
             ),
             (403, "ACL not found", "the agent does not recognize the token"),
+            (403, UNVERIFIED_TOKEN, UNVERIFIED_TOKEN),
             (500, "No cluster leader\nmore", "No cluster leader"),
             (429, "RPC rate limit exceeded", "RPC rate limit exceeded"),
         ] {

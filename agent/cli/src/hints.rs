@@ -15,6 +15,13 @@ const NO_LEADER_HINT: &str = "The cluster needs a leader, which requires a quoru
                               servers. Run 'lictor doctor' to see which servers are missing.";
 const REPLICATION_HINT: &str = "Run 'lictor operator replication status' to check the connection \
                                 to the primary datacenter.";
+/// Start of the 403 from a secondary that cannot look up a token in the primary.
+pub(crate) const UNVERIFIED_TOKEN: &str = "ACL not found: the token is unknown here";
+const UNVERIFIED_TOKEN_HINT: &str = "The token may be valid, but the primary datacenter \
+    cannot confirm it. Check primary_datacenter and retry_join_wan on this datacenter's servers, \
+    and read the server's log; see docs/operations/replication.md.";
+const TOKEN_TYPE_HINT: &str = "The token types are default, agent, recovery, replication, \
+                               config_file_service_registration and dns.";
 
 /// Hints for requests that received no response. Each element holds a substring of the connection
 /// error and the hint for that error.
@@ -53,6 +60,7 @@ const ERROR_RESPONSE_HINTS: &[(&str, &str)] = &[
         "Use another token, or add the permission to a policy of this token. 'lictor acl token read \
          -self' lists its policies.",
     ),
+    (UNVERIFIED_TOKEN, UNVERIFIED_TOKEN_HINT),
     (
         "ACL not found",
         "The token is mistyped, expired or deleted. Pass the SecretID of a valid token using -token \
@@ -99,6 +107,11 @@ pub(super) fn hint_for_error(error: &(dyn Error + 'static)) -> Option<&'static s
         {
             return (!body.contains("lictor operator replication")).then_some(REPLICATION_HINT);
         }
+        ClientError::Status { body, .. }
+            if body.starts_with("Token \"") && body.trim_end().ends_with("\" is unknown") =>
+        {
+            return Some(TOKEN_TYPE_HINT);
+        }
         ClientError::Status { body, .. } => (body, ERROR_RESPONSE_HINTS),
         _ => return None,
     };
@@ -142,6 +155,19 @@ mod tests {
         let body = "the primary datacenter \"dc1\" is unreachable; nothing was changed";
         assert_eq!(hint_for_response(body), Some(REPLICATION_HINT));
         assert_eq!(hint_for_response(&format!("{body}; lictor operator replication status")), None);
+    }
+
+    #[test]
+    fn failed_lookup_in_the_primary_is_not_blamed_on_the_token() {
+        let body =
+            format!("{UNVERIFIED_TOKEN}, and the primary datacenter \"dc1\" has lost writes");
+        let error = ClientError::Status { status: StatusCode::FORBIDDEN, body };
+        assert_eq!(hint_for_error(&error), Some(UNVERIFIED_TOKEN_HINT));
+    }
+
+    #[test]
+    fn unknown_token_type_lists_the_valid_ones() {
+        assert_eq!(hint_for_response("Token \"replicaton\" is unknown"), Some(TOKEN_TYPE_HINT));
     }
 
     #[test]

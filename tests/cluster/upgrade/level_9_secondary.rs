@@ -35,9 +35,9 @@ fn keeps_its_entries_until_it_follows() {
         report.role == DatacenterRole::Following && report.problems.is_empty()
     });
 
-    secondary.cli("operator replication detach").unwrap();
-    secondary.cli("config write former.json").unwrap();
+    secondary.cli("operator replication detach -restore former.json").unwrap();
     let restored = leader_entries(secondary);
+    assert_eq!(restored.len(), former.len());
     for (key, entry) in &former {
         assert_eq!(restored.get(key).map(without_indexes), Some(without_indexes(entry)));
     }

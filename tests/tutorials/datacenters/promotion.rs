@@ -58,6 +58,7 @@ fn promoted_secondary_becomes_the_primary_of_all_datacenters() {
     check_unconfirmed_follow_changes_nothing(&dc1);
     check_outdated_plan_is_rejected(&dc1, &dc2);
 
+    dc1.write(&json!({"Kind": "service-defaults", "Name": "search", "Protocol": "tcp"}));
     let local = dc1.entries();
     dc1.must_run("operator replication follow -yes -backup old.json");
     let backup = fs::read(dc1.agent.dir().join("old.json")).unwrap();
@@ -71,6 +72,35 @@ fn promoted_secondary_becomes_the_primary_of_all_datacenters() {
     dc1.write(&intention("after", "deny"));
     assert!(!dc1.allows("after") && !dc2.allows("after"));
     dc3.wait_for_entries_of(&dc2);
+    check_restore_undoes_follow(&dc1, &dc2, local);
+}
+
+/// The saved protocol of `search` is rejected until the primary's router is deleted.
+fn check_restore_undoes_follow(member: &Member, primary: &Member, saved: Vec<Value>) {
+    primary.write(&json!({"Kind": "service-defaults", "Name": "search", "Protocol": "http"}));
+    let routes = json!([{"Destination": {"RetryOnConnectFailure": true}}]);
+    primary.write(&json!({"Kind": "service-router", "Name": "search", "Routes": routes}));
+    member.wait_for_entries_of(primary);
+    let shared = primary.entries();
+
+    let restore = "operator replication detach -restore old.json";
+    fs::write(primary.agent.dir().join("old.json"), "[]").unwrap();
+    assert!(text(&primary.run(restore)).contains("is the primary datacenter"));
+    assert!(!member.run("operator replication detach -restore taken.json").status.success());
+    assert_eq!(member.report().role, DatacenterRole::Following);
+
+    member.must_run(restore);
+    assert_eq!(member.report().role, DatacenterRole::Independent);
+    assert_eq!(without_indexes(member.entries()), without_indexes(saved));
+    assert!(member.must_run(restore).contains("0 written, 0 deleted"));
+    assert_eq!(primary.entries(), shared);
+}
+
+fn without_indexes(mut entries: Vec<Value>) -> Vec<Value> {
+    for entry in &mut entries {
+        entry.as_object_mut().unwrap().retain(|name, _| !name.ends_with("Index"));
+    }
+    entries
 }
 
 fn check_unconfirmed_follow_changes_nothing(member: &Member) {

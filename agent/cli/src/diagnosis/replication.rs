@@ -17,6 +17,8 @@ use super::{
 /// The subject of all findings about replication.
 pub(crate) const REPLICATION: &str = "replication";
 pub(crate) const STATUS_COMMAND: &str = "lictor operator replication status";
+/// The note for a datacenter without the endpoint.
+pub(crate) const OLDER_VERSION: &str = "its servers run an older version";
 
 /// Timeout for the report of another datacenter.
 const WAN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,7 +58,7 @@ async fn fetch_other(client: &Client, name: &str, position: usize) -> OtherRepor
     };
     let (report, note) = match fetched {
         Ok(Some(report)) => (Some(report), String::new()),
-        Ok(None) => (None, "its servers run an older version".to_owned()),
+        Ok(None) => (None, OLDER_VERSION.to_owned()),
         Err(FetchError::UnknownToken) => (None, "the token is not valid there".to_owned()),
         Err(error) => (None, error.to_string()),
     };

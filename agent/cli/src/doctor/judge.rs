@@ -82,8 +82,8 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     if !has_leader && cannot_resolve_tokens(facts) {
         return vec![leader];
     }
-    if let Err(FetchError::UnknownToken) = own {
-        return vec![Finding::unknown("token", &FetchError::UnknownToken)];
+    if let Err(error @ (FetchError::UnknownToken | FetchError::UnverifiedToken(_))) = own {
+        return vec![Finding::unknown("token", error)];
     }
     let mut findings = vec![match own {
         Ok(own) => agent_identity_finding(facts, own),
@@ -103,7 +103,8 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         findings.extend(server_health_findings(facts));
     }
     findings.extend(failed_member_findings(facts));
-    findings.extend(facts.federation.findings());
+    let (replication, other_datacenters) = facts.federation.findings();
+    findings.extend(replication);
     findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
     findings.extend(critical_services_finding(facts));
     findings.extend(advertised_address_finding(facts));
@@ -142,6 +143,8 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     findings.extend(facts.mesh_bypass_services.bypass_warnings());
     findings.extend(facts.namespace_wildcards.warnings());
     findings.extend(entries::findings(&facts.unapplied, has_leader));
+    // The summary quotes the first warning, which should be about this datacenter.
+    findings.extend(other_datacenters);
     findings
 }
 
@@ -151,7 +154,10 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
 fn cannot_resolve_tokens(facts: &DoctorFacts) -> bool {
     matches!(
         facts.own,
-        Err(FetchError::UnknownToken | FetchError::Rejected(_) | FetchError::NoResponse(_))
+        Err(FetchError::UnknownToken
+            | FetchError::UnverifiedToken(_)
+            | FetchError::Rejected(_)
+            | FetchError::NoResponse(_))
     )
 }
 

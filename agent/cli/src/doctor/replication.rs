@@ -1,6 +1,6 @@
 //! The check of `lictor doctor` for replication between datacenters. The servers find the problems.
 
-use std::iter;
+use std::{collections::BTreeSet, iter};
 
 use lictor_api::{
     client::Client,
@@ -10,7 +10,8 @@ use lictor_api::{
 use crate::diagnosis::{
     FetchError, Finding, Verdict, fetch,
     replication::{
-        OtherReport, REPLICATION, STATUS_COMMAND, fetch_other_reports, fetch_report, format_lag,
+        OLDER_VERSION, OtherReport, REPLICATION, STATUS_COMMAND, fetch_other_reports, fetch_report,
+        format_lag,
     },
     shell_quote,
 };
@@ -47,46 +48,101 @@ impl Federation {
         }
     }
 
-    pub(super) fn findings(&self) -> Vec<Finding> {
+    /// Returns the findings about this datacenter and its primary, and those about the others.
+    pub(super) fn findings(&self) -> (Vec<Finding>, Vec<Finding>) {
         let (own, others) = match self {
-            Self::NotApplicable => return Vec::new(),
-            Self::Unreadable(error) => return vec![Finding::unknown(REPLICATION, error)],
+            Self::NotApplicable => return (Vec::new(), Vec::new()),
+            Self::Unreadable(error) => {
+                return (vec![Finding::unknown(REPLICATION, error)], Vec::new());
+            }
             Self::Reports(own, others) => (&**own, others),
         };
         let reports = others.iter().filter_map(|other| other.report.as_ref());
-        let mut findings = problem_findings(own, "");
+        let (mut conflicts, mut remote) = (BTreeSet::new(), Vec::new());
+        let mut local = Vec::from_iter(missing_primary_finding(own));
+        local.extend(problem_findings(own, false, &mut conflicts));
         for report in reports.clone() {
-            // The prefix also tells where to run the commands of the fix.
-            findings.extend(problem_findings(report, &format!("in {}: ", report.datacenter)));
+            remote.extend(problem_findings(report, true, &mut conflicts));
         }
         let is_alone = own.role == DatacenterRole::Primary && others.is_empty();
-        if findings.is_empty() && !is_alone {
+        if local.is_empty() && remote.is_empty() && !is_alone {
             let states = Vec::from_iter(iter::once(own).chain(reports).map(describe_state));
-            findings.push(Finding::ok(REPLICATION, states.join("; ")));
+            local.push(Finding::ok(REPLICATION, states.join("; ")));
         }
-        // Another datacenter's outage or ACLs must not change the exit code.
         for other in others.iter().filter(|other| other.report.is_none()) {
-            let text = format!("{} is not checked: {}", other.datacenter, other.note);
-            let mend =
-                format!("run {STATUS_COMMAND} on an agent of {}", shell_quote(&other.datacenter));
-            findings.push(Finding::new(Verdict::Warning, REPLICATION, text, mend));
+            let is_primary = other.datacenter == own.primary_datacenter;
+            let findings = if is_primary { &mut local } else { &mut remote };
+            findings.push(unchecked_finding(other));
         }
-        findings
+        (local, remote)
     }
 }
 
-fn problem_findings(report: &ReplicationReport, prefix: &str) -> Vec<Finding> {
+/// An independent secondary may replicate nothing, and its servers then report no error.
+fn missing_primary_finding(own: &ReplicationReport) -> Option<Finding> {
+    let primary = &own.primary_datacenter;
+    let is_listed = own.other_datacenters.iter().any(|other| other.name == *primary);
+    (own.role == DatacenterRole::Independent && !is_listed).then(|| {
+        let text = format!("the primary datacenter {primary} has no live server in the WAN pool");
+        let mend = "run lictor members -wan, and check primary_datacenter and retry_join_wan";
+        Finding::new(Verdict::Warning, REPLICATION, text, mend)
+    })
+}
+
+/// Another datacenter's outage or ACLs must not change the exit code, so this is a warning.
+fn unchecked_finding(other: &OtherReport) -> Finding {
+    let name = shell_quote(&other.datacenter);
+    let mend = if other.note == OLDER_VERSION {
+        format!("upgrade the servers of {name}")
+    } else {
+        format!("run {STATUS_COMMAND} on an agent of {name}")
+    };
+    let text = format!("{} is not checked: {}", other.datacenter, other.note);
+    Finding::new(Verdict::Warning, REPLICATION, text, mend)
+}
+
+/// `conflicts` holds the [`conflict_key`] of each conflict that is already reported.
+fn problem_findings<'a>(
+    report: &'a ReplicationReport,
+    is_remote: bool,
+    conflicts: &mut BTreeSet<Vec<&'a str>>,
+) -> Vec<Finding> {
     if report.problems.is_empty() && report.role == DatacenterRole::Waiting {
         let mend = format!("if this persists, run {STATUS_COMMAND}");
         return vec![Finding::new(Verdict::Warning, REPLICATION, describe_state(report), mend)];
     }
-    let findings = report.problems.iter().map(|problem| {
+    let (name, mut findings) = (&report.datacenter, Vec::new());
+    for problem in &report.problems {
+        let (mut text, mut mend) = (problem.message.clone(), problem.fix.clone());
+        if let Some(key) = conflict_key(&problem.message) {
+            if !conflicts.insert(key) {
+                continue;
+            }
+        } else if is_remote {
+            if !text.starts_with(&format!("{name} ")) {
+                text = format!("in {name}: {text}");
+            }
+            // The prefix tells where to run the commands of the fix.
+            if !mend.is_empty() && !mend.contains(&format!(" in {name}:")) {
+                mend = format!("in {name}: {mend}");
+            }
+        }
         let verdict = if problem.is_error { Verdict::Broken } else { Verdict::Warning };
-        let mend =
-            if problem.fix.is_empty() { String::new() } else { format!("{prefix}{}", problem.fix) };
-        Finding::new(verdict, REPLICATION, format!("{prefix}{}", problem.message), mend)
-    });
-    findings.collect()
+        findings.push(Finding::new(verdict, REPLICATION, text, mend));
+    }
+    findings
+}
+
+/// Identifies a disagreement about the primary. Both datacenters report it with the same words, in
+/// a different order.
+fn conflict_key(message: &str) -> Option<Vec<&str>> {
+    let is_conflict =
+        message.contains("both claim to be the primary") || message.starts_with("the primary of ");
+    is_conflict.then(|| {
+        let mut words = Vec::from_iter(message.split([' ', ',']));
+        words.sort_unstable();
+        words
+    })
 }
 
 fn describe_state(report: &ReplicationReport) -> String {
@@ -124,14 +180,22 @@ mod tests {
             report,
             note: "no response".to_owned(),
         });
-        let findings = Federation::Reports(Box::new(own), others.collect()).findings();
-        findings.iter().map(|it| format!("{:?} {} -> {}", it.verdict, it.text, it.mend)).collect()
+        describe(&Federation::Reports(Box::new(own), others.collect()))
+    }
+
+    fn describe(federation: &Federation) -> Vec<String> {
+        let (local, remote) = federation.findings();
+        local
+            .iter()
+            .chain(&remote)
+            .map(|it| format!("{:?} {} -> {}", it.verdict, it.text, it.mend))
+            .collect()
     }
 
     #[test]
     fn single_datacenter_has_no_findings() {
         assert!(judge(report("dc1", DatacenterRole::Primary), Vec::new()).is_empty());
-        assert!(Federation::NotApplicable.findings().is_empty());
+        assert!(describe(&Federation::NotApplicable).is_empty());
     }
 
     #[test]
@@ -163,11 +227,44 @@ mod tests {
         assert_eq!(judge(own, vec![Some(other), None]), expected);
     }
 
+    fn with_warning(name: &str, message: &str, fix: &str) -> ReplicationReport {
+        let (message, fix) = (message.to_owned(), fix.to_owned());
+        let problems = vec![ReplicationProblem { is_error: false, message, fix }];
+        ReplicationReport { problems, ..report(name, DatacenterRole::Primary) }
+    }
+
+    #[test]
+    fn conflict_is_reported_once() {
+        let own = with_warning("dc1", "dc1 and dc2 both claim to be the primary", "fix it");
+        let other = with_warning("dc2", "dc2 and dc1 both claim to be the primary", "fix it");
+        let expected = ["Warning dc1 and dc2 both claim to be the primary -> fix it"];
+        assert_eq!(judge(own, vec![Some(other)]), expected);
+    }
+
+    #[test]
+    fn primary_comes_before_other_datacenters() {
+        let other = |name: &str, report, note: &str| OtherReport {
+            datacenter: name.to_owned(),
+            report,
+            note: note.to_owned(),
+        };
+        let independent = with_warning("dc0", "dc0 has its own entries", "follow in dc0: it saves");
+        let others = vec![other("dc0", Some(independent), ""), other("dc1", None, OLDER_VERSION)];
+        let own = Box::new(report("dc2", DatacenterRole::Following));
+        let expected = [
+            format!("Warning dc1 is not checked: {OLDER_VERSION} -> upgrade the servers of dc1"),
+            "Warning dc0 has its own entries -> follow in dc0: it saves".to_owned(),
+        ];
+        assert_eq!(describe(&Federation::Reports(own, others)), expected);
+        let alone = judge(report("dc2", DatacenterRole::Independent), Vec::new());
+        assert!(alone[0].contains("dc1 has no live server"), "{alone:?}");
+    }
+
     #[test]
     fn waiting_or_unreadable_datacenter_is_not_ok() {
         let waiting = judge(report("dc2", DatacenterRole::Waiting), Vec::new());
         assert!(waiting.len() == 1 && waiting[0].starts_with("Warning dc2 is waiting for dc1"));
         let denied = Federation::Unreadable(FetchError::Permission("'operator:read'".to_owned()));
-        assert_eq!(denied.findings()[0].verdict, Verdict::Unknown);
+        assert_eq!(denied.findings().0[0].verdict, Verdict::Unknown);
     }
 }

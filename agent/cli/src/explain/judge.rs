@@ -175,9 +175,11 @@ fn server_outage_finding(facts: &ExplainFacts) -> Option<Finding> {
             "this agent knows no server of that datacenter".to_owned(),
             "lictor catalog datacenters lists the names that -datacenter accepts",
         ),
-        Err(missing @ (FetchError::UnknownToken | FetchError::Permission(_))) => {
-            Some(Finding::unknown("token", missing))
-        }
+        Err(
+            missing @ (FetchError::UnknownToken
+            | FetchError::UnverifiedToken(_)
+            | FetchError::Permission(_)),
+        ) => Some(Finding::unknown("token", missing)),
         Err(missing) => unknown(
             "servers",
             format!("this agent cannot reach a server: {missing}"),

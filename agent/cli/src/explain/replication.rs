@@ -1,6 +1,6 @@
-//! The step of `lictor explain` that reports a missing or outdated copy of the primary's entries.
+//! The step of `lictor explain` that reports missing or outdated entries of the primary.
 
-use lictor_api::types::replication::DatacenterRole;
+use lictor_api::types::replication::{DatacenterRole, FOLLOW_COMMAND};
 
 use super::facts::ExplainFacts;
 use crate::diagnosis::{
@@ -18,6 +18,14 @@ pub(super) fn replication_finding(facts: &ExplainFacts) -> Option<Finding> {
         return is_waiting.then(|| Finding::new(Verdict::Unknown, REPLICATION, text, mend));
     };
     let (name, primary) = (&report.datacenter, &report.primary_datacenter);
+    if report.role == DatacenterRole::Independent {
+        let text = format!(
+            "{name} is independent, so the intentions and config entries of the primary \
+             datacenter {primary} do not apply there"
+        );
+        let mend = format!("to compare them, run {FOLLOW_COMMAND} -dry-run in {name}");
+        return Some(Finding::new(Verdict::Warning, REPLICATION, text, mend));
+    }
     let error = report.config_entries.as_ref().map(|progress| one_line(&progress.error));
     let cause = error.filter(|error| !error.is_empty()).map(|error| format!(": {error}"));
     if report.role == DatacenterRole::Waiting {

@@ -6,6 +6,7 @@ pub mod detach;
 mod fields;
 pub mod follow;
 mod intentions;
+mod restore;
 mod review;
 pub mod status;
 

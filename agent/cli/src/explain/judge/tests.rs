@@ -141,6 +141,7 @@ fn reports_missing_or_outdated_replication() {
     for (role, error, verdict, contains) in [
         ("waiting", "", Verdict::Broken, "sidecars get no configuration"),
         ("following", "denied", Verdict::Warning, "in dc2 may be outdated: denied"),
+        ("independent", "", Verdict::Warning, "dc2 is independent"),
         ("following", "", Verdict::Ok, "web runs on n1"),
     ] {
         let report = json!({"Datacenter": "dc2", "Role": role, "ConfigEntries": {"Error": error}});

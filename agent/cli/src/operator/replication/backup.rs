@@ -1,4 +1,4 @@
-//! Saves config entries to a file that `lictor config write` can restore.
+//! Saves config entries to a file for `detach -restore` and `lictor config write`.
 
 use std::{
     collections::BTreeMap,
@@ -86,7 +86,7 @@ fn write_new_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     written
 }
 
-/// Returns the errors at which `config write` would stop.
+/// Returns the errors at which a restore would stop.
 fn restore_problems(entries: &[ConfigEntry]) -> Vec<String> {
     let problems = entries.iter().filter_map(|entry| {
         Some(format!("{}/{}: {}", entry.kind(), entry.name(), entry_problem(entry)?))
@@ -108,7 +108,7 @@ fn entry_problem(entry: &ConfigEntry) -> Option<String> {
 
 /// Sorts by [`KIND_ORDER`]. Within a kind, an entry follows the entries of its destinations,
 /// because a resolver may name a subset that another resolver defines.
-fn in_restore_order(entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
+pub(super) fn in_restore_order(entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
     let positions = destinations_first(&entries);
     let mut entries = Vec::from_iter(positions.into_iter().zip(entries));
     entries.sort_by_cached_key(|(position, entry)| {

@@ -2,15 +2,26 @@
 
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use bytes::Bytes;
-use lictor_api::types::replication::{DETACH_PATH, DatacenterRole, FOLLOW_COMMAND};
+use lictor_api::{
+    client::{Client, Config},
+    types::replication::{
+        DETACH_PATH, DatacenterRole, FOLLOW_COMMAND, REPORT_PATH, ReplicationReport,
+    },
+};
 
-use super::explain_missing_endpoint;
-use crate::{Subcommand, api_flags::ApiFlags, diagnosis::replication::fetch_report, output};
+use super::{explain_missing_endpoint, restore};
+use crate::{
+    Subcommand, api_flags::ApiFlags, config::read_config_entries,
+    diagnosis::replication::fetch_report, output,
+};
 
 #[derive(Debug, clap::Args)]
 pub struct DetachCommand {
+    /// Then replace all config entries with those of this file, or of stdin for -
+    #[arg(long, value_name = "FILE")]
+    restore: Option<String>,
     #[command(flatten)]
     api: ApiFlags,
 }
@@ -25,22 +36,27 @@ writes locally. ACL replication continues. The command works while the primary i
 A datacenter that is still waiting for its first copy has none of the primary's intentions. After
 this command, it configures its sidecars without them.
 
-To promote the datacenter, then set primary_datacenter to its own name on its servers and restart
-them. See docs/vms/datacenters.md.
+With -restore, the command then makes the config entries equal to the file that lictor operator
+replication follow saved. It writes the saved entries and deletes all others. The token must be able
+to read and write all entries. If the restore stops early, run the command again to continue.
+
+To promote the datacenter to the primary, see docs/operations/replication.md.
 
 Examples:
   lictor operator replication detach
-  lictor operator replication detach -datacenter dc2";
+  lictor operator replication detach -datacenter dc2 -restore dc2.json";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
+        if let Some(file) = &self.restore {
+            // A stale list could omit an entry that must be deleted.
+            let client = Client::new(Config { stale: false, ..self.api.config()? })?;
+            Box::pin(detach_and_restore(&client, file)).await?;
+            return Ok(ExitCode::SUCCESS);
+        }
         let client = self.api.client()?;
         // The report only improves the message, so its failure must not prevent the change.
         let before = fetch_report(&client).await.ok().flatten();
-        client
-            .put(DETACH_PATH, &[], Bytes::new())
-            .await
-            .map_err(explain_missing_endpoint)
-            .context("Error detaching the datacenter")?;
+        detach(&client).await?;
         let name = before.as_ref().map_or("The datacenter", |it| it.datacenter.as_str());
         if before.as_ref().is_some_and(|it| it.datacenter == it.primary_datacenter) {
             output::print_escaped_line(format!("{name} is the primary datacenter."));
@@ -62,4 +78,35 @@ Examples:
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+async fn detach(client: &Client) -> anyhow::Result<()> {
+    let response = client.put(DETACH_PATH, &[], Bytes::new()).await;
+    response.map_err(explain_missing_endpoint).context("Error detaching the datacenter")?;
+    Ok(())
+}
+
+async fn detach_and_restore(client: &Client, file: &str) -> anyhow::Result<()> {
+    let saved = read_config_entries(file).context("Nothing was changed")?;
+    let report: ReplicationReport = client
+        .get_json(REPORT_PATH, &[])
+        .await
+        .map_err(explain_missing_endpoint)
+        .context("Nothing was changed. Error reading the replication status")?;
+    let name = &report.datacenter;
+    ensure!(
+        *name != report.primary_datacenter,
+        "Nothing was changed. {name:?} is the primary datacenter, so -restore would replace the \
+         entries of its secondaries too. Run the command in a secondary, or select one with \
+         -datacenter."
+    );
+    // This only checks the token. Replication can change the entries until the detach.
+    restore::list_entries(client).await.context("Nothing was changed")?;
+    detach(client).await?;
+    output::print_escaped_line(format!("{name} is now independent."));
+    restore::restore(client, saved)
+        .await
+        .context("The restore is incomplete. Fix the error, and run the command again")?;
+    output::print_escaped_line(format!("The config entries of {name} now match {file}."));
+    Ok(())
 }

@@ -25,7 +25,7 @@ pub struct FollowCommand {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Accept a new primary only for ACL data, and stay independent
+    /// Accept the primary only for ACL data, and stay independent
     #[arg(long)]
     acl_only: bool,
     #[command(flatten)]
@@ -41,11 +41,13 @@ shows the differences, asks for confirmation, saves all local entries to a file,
 Changes that may lift a restriction are listed first. To keep a local entry, write it in the primary
 before you switch.
 
-The command also accepts a primary that was replaced or has lost writes. Its ACL policies, roles and
-global tokens then replace the replicated ones. The file contains no ACL data.
+The command also accepts a new source of ACL data: a promoted or replaced primary, one that has lost
+writes, or the first primary of a datacenter with its own ACL data. The primary's ACL policies,
+roles and global tokens then replace those of this datacenter. The file contains no ACL data, so
+save a snapshot first.
 
-To restore the file, run lictor operator replication detach and then lictor config write FILE. That
-does not delete the entries that only the primary had. The file may contain private keys.
+To undo the switch of the config entries, run lictor operator replication detach -restore FILE. The
+file may contain private keys.
 
 Examples:
   lictor operator replication follow -dry-run
@@ -99,7 +101,7 @@ Examples:
             output::print_escaped_line(format!("{datacenter} now follows {primary}."));
             output::print_escaped_line(format!(
                 "To restore the saved entries in {datacenter}, run: {DETACH_COMMAND} -datacenter \
-                 {0} && lictor config write -datacenter {0} {1}",
+                 {} -restore {}",
                 shell_quote(&datacenter),
                 shell_quote(&file)
             ));

@@ -143,7 +143,9 @@ pub(super) fn changes(
         changes.push(Change { effect, summary, fields });
     }
     if changes.is_empty() {
-        let summary = format!("{SERVICE_INTENTIONS}/{destination}: same rules, other form");
+        let summary = format!(
+            "{SERVICE_INTENTIONS}/{destination}: same rules; only IDs, order or case differ"
+        );
         changes.push(Change { effect: Effect::Other, summary, fields: Vec::new() });
     }
     changes
@@ -178,7 +180,6 @@ fn source_fields(source: Option<&SourceIntention>) -> Value {
     json!({
         "Permissions": source.permissions,
         "Description": source.description,
-        "LegacyID": source.legacy_id,
         "LegacyMeta": source.legacy_meta,
     })
 }

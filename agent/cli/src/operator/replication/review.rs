@@ -57,6 +57,9 @@ pub(super) fn render(plan: &FollowPlan, is_complete: bool) -> String {
     }
     lines.extend(new_primary_lines(plan));
     lines.push(summary_line(plan));
+    if plan.differences.iter().any(|it| it.kind == SERVICE_INTENTIONS) {
+        lines.push("All intentions of one destination count as one config entry.".to_owned());
+    }
     join_escaped(&lines)
 }
 
@@ -87,13 +90,11 @@ fn new_primary_lines(plan: &FollowPlan) -> Vec<String> {
     let (name, primary) = (&plan.datacenter, &plan.primary_datacenter);
     vec![
         format!(
-            "Warning: {primary} is not the cluster that {name} replicated from, or has lost writes."
+            "Warning: the ACL policies, roles and global tokens of {primary} replace those in {name}."
         ),
-        format!("  Its ACL policies, roles and global tokens replace those in {name}."),
         format!("  Those that {primary} lacks are deleted, which may include your token."),
         "  Local tokens stay, but lose the deleted policies and roles.".to_owned(),
-        "  This command saves no ACL data. To keep a copy, first run 'lictor snapshot save'."
-            .to_owned(),
+        format!("  The backup file has no ACL data. Run 'lictor snapshot save' in {name} first."),
         String::new(),
     ]
 }

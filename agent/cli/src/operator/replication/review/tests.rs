@@ -67,6 +67,7 @@ fn lifted_restrictions_are_listed_first() {
         "  api => ledger: allow -> deny",
         "",
         "Following dc1 affects the config entries in dc2: 0 added, 0 removed, 1 changed.",
+        "All intentions of one destination count as one config entry.",
     ];
     assert_eq!(Vec::from_iter(render(&plan, false).lines()), expected);
 }
@@ -91,6 +92,19 @@ fn new_allow_names_the_wildcard_deny_that_it_outranks() {
         );
         assert_eq!(lifted.contains(&expected), is_outranked, "{expected}: {lifted:?}");
     }
+}
+
+#[test]
+fn generated_ids_are_not_listed() {
+    let entry = |action: &str, id: &str| {
+        let mut entry = intentions_entry("db", &[("api", "allow"), ("web", action)]);
+        entry["Sources"][0]["LegacyID"] = format!("{id}-api").into();
+        entry["Sources"][1]["LegacyID"] = format!("{id}-web").into();
+        vec![entry]
+    };
+    let changes = list_changes(&plan(entry("allow", "1"), entry("deny", "2")));
+    assert!(changes.len() == 1 && changes[0].fields.is_empty(), "{changes:?}");
+    assert_eq!(changes[0].summary, "web => db: allow -> deny");
 }
 
 #[test]
@@ -163,6 +177,6 @@ fn reports_new_primary_and_held_back_entries_with_escaped_names() {
     let text = render(&plan, false);
     assert!(text.contains(r"  mesh/a\u{1b}[2J\nb needs feature level 13"), "{text}");
     for text in [text, render_acl_only(&plan)] {
-        assert!(text.contains("global tokens replace those in dc2"), "{text}");
+        assert!(text.contains("global tokens of dc1 replace those in dc2"), "{text}");
     }
 }
