@@ -3,7 +3,10 @@
 use std::{fs, os::unix::fs::PermissionsExt};
 
 use harness::{eventually, tools};
-use lictor_api::types::replication::{DatacenterRole, FOLLOW_PATH, FollowPlan};
+use lictor_api::types::{
+    config_entry::unapplied::WARNING_HEADER,
+    replication::{DatacenterRole, FOLLOW_PATH, FollowPlan},
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -11,7 +14,7 @@ use super::{
         KEY_RULES, REPLICATION_RULES, TestToken, can_write_key, primary_with_acls,
         replicating_with, with_acls,
     },
-    member::{MANAGEMENT, Member, intention, merged},
+    member::{MANAGEMENT, Member, assert_response, intention, merged},
 };
 use crate::stays;
 
@@ -50,6 +53,11 @@ fn weak_or_deleted_replication_token_stops_replication() {
     replication.set_rules(&primary, r#"service "db" { policy = "read" intentions = "read" }"#);
     check_copy_is_frozen("queue");
     assert_eq!(secondary.status(&replication.path), 200, "ACL data stays too");
+    let unreplicated = secondary.send("PUT /v1/config", &intention("late", "allow"));
+    assert!(unreplicated.status.is_success() && primary.allows("late"));
+    assert!(
+        unreplicated.headers[WARNING_HEADER].to_str().unwrap().contains("not replicated it yet")
+    );
 
     replication.set_rules(&primary, REPLICATION_RULES);
     secondary.wait_until_current();
@@ -195,6 +203,47 @@ fn own_acl_data_is_replaced_only_after_a_review() {
     joining.must_run("operator replication follow -yes");
     joining.wait_for_status(&own.policy_path(), 404);
     joining.wait_until_current();
+}
+
+#[test]
+fn independent_secondary_accepts_a_new_primary_for_acls_only() {
+    let mut primary = primary_with_acls();
+    primary.write(&intention("db", "allow"));
+    let old = TestToken::global(&primary, "old", KEY_RULES);
+    let secondary = primary.secondary("dc2", &replicating_with(MANAGEMENT));
+    secondary.wait_for_status(&old.path, 200);
+    secondary.must_run("operator replication detach");
+    let own = secondary.entries();
+
+    primary.wipe();
+    assert!(secondary.wait_for_problem("was wiped or replaced").fix.contains("-acl-only"));
+    primary.wait_for_status("/v1/acl/token/self", 200);
+    let new = TestToken::global(&primary, "new", KEY_RULES);
+    secondary.must_run("operator replication follow -acl-only -yes");
+    secondary.wait_for_status(&new.path, 200);
+    assert_eq!(secondary.report().role, DatacenterRole::Independent);
+    assert_eq!(secondary.entries(), own);
+}
+
+#[test]
+fn down_policy_decides_about_cached_tokens_but_allows_no_unknown_one() {
+    let mut primary = primary_with_acls();
+    let [cached, unknown] =
+        ["cached", "unknown"].map(|it| TestToken::global(&primary, it, KEY_RULES));
+    let [denying, allowing] = [("dc2", "deny"), ("dc3", "allow")].map(|(name, down_policy)| {
+        let tokens = json!({"replication": MANAGEMENT});
+        let acl = json!({"down_policy": down_policy, "token_ttl": "1s", "tokens": tokens});
+        let secondary = primary.secondary(name, &with_acls(&acl));
+        assert!(can_write_key(&secondary, &cached.secret));
+        secondary
+    });
+    primary.kill();
+    eventually("the cached token to be refused", || {
+        (!can_write_key(&denying, &cached.secret)).then_some(())
+    });
+    let response = allowing.send_as(&unknown.secret, "PUT /v1/kv/probe", &json!(1));
+    assert_response(&response, 403, &["ACL not found", r#""dc1" is unreachable"#]);
+    assert!(can_write_key(&allowing, &cached.secret));
 }
 
 #[test]

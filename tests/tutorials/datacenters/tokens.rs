@@ -9,7 +9,7 @@ use super::{
         KEY_RULES, REPLICATION_RULES, TestToken, can_write_key, primary_with_acls,
         replicating_with, with_acls,
     },
-    member::{Member, assert_response, intention, merged, send_to},
+    member::{MANAGEMENT, Member, assert_response, intention, merged, send_to},
 };
 use crate::text;
 
@@ -154,4 +154,20 @@ fn forwarded_writes_need_a_global_token_or_the_unix_socket() {
     // The plan contains every entry, so `operator:write` is not enough.
     let plan = server.send_as(&operator.secret, &format!("GET {FOLLOW_PATH}"), &Value::Null);
     assert_response(&plan, 403, &[]);
+}
+
+#[test]
+fn nobody_can_bootstrap_a_secondary_with_replicated_tokens() {
+    let primary = primary_with_acls();
+    let replicates = with_acls(&json!({"enable_token_replication": true}));
+    let mut secondary = primary.federate("dc2", "dc1", &replicates);
+    let bootstrap = |member: &Member| member.send_as("", "PUT /v1/acl/bootstrap", &json!({}));
+    assert_response(&bootstrap(&secondary), 403, &["secondary datacenter"]);
+
+    secondary.must_run(&format!("acl set-agent-token replication {MANAGEMENT}"));
+    // A forwarded write returns after the first sync has been recorded.
+    TestToken::global(&secondary, "first", KEY_RULES);
+    secondary.must_run("operator replication detach");
+    secondary.restart_with(&json!({"primary_datacenter": "dc2"}));
+    assert_response(&bootstrap(&secondary), 403, &["no longer allowed"]);
 }
