@@ -4,7 +4,7 @@
 //! until it is deleted, replicated or unused. While the primary is unreachable, a cached token
 //! stays valid unless `acl.down_policy` is `deny`. An unknown token is never allowed.
 //!
-//! INVARIANT: a replicated token leaves the cache, so that its deletion takes effect with
+//! INVARIANT: a lookup never overrides newer replicated tokens, so a deletion takes effect with
 //! replication.
 
 use std::{
@@ -84,6 +84,8 @@ struct CachedToken {
     known: Result<ResolvedToken, AclError>,
     /// The token with its roles and policies, for client agents.
     encoded: Bytes,
+    /// The index of the primary's ACL data at the lookup.
+    index: u64,
     used_at: Instant,
 }
 
@@ -118,9 +120,16 @@ impl GlobalTokens {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns whether the replicated tokens are newer than the lookup. A token that they lack has
+    /// then been deleted, possibly before replication saw it.
+    fn is_superseded(&self, token: &CachedToken, state: &State) -> bool {
+        self.replicates_tokens && state.replication.acls.index > token.index
+    }
+
     fn read_cached<T>(&self, hash: &SecretHash, read: fn(&CachedToken) -> T) -> Option<T> {
-        let mut cache = self.cache();
-        let token = cache.tokens.get_mut(hash)?;
+        let (state, mut cache) = (self.store.snapshot(), self.cache());
+        let token =
+            cache.tokens.get_mut(hash).filter(|token| !self.is_superseded(token, &state))?;
         token.used_at = Instant::now();
         Some(read(token))
     }
@@ -176,7 +185,8 @@ impl GlobalTokens {
     fn last_outcome(&self, hash: &SecretHash) -> Option<Result<(), &'static str>> {
         let (state, cache) = (self.store.snapshot(), self.cache());
         let is_stored = super::stored(&state, hash).is_some();
-        if is_stored || !self.is_enabled(&state) || cache.tokens.contains_key(hash) {
+        let is_cached = cache.tokens.get(hash).is_some_and(|it| !self.is_superseded(it, &state));
+        if is_stored || is_cached || !self.is_enabled(&state) {
             return Some(Ok(()));
         }
         let rejection = cache.rejected.get(hash).filter(|it| Instant::now() < it.until)?;
@@ -191,8 +201,10 @@ impl GlobalTokens {
         };
         let token = match encoded {
             Some(encoded) => {
-                let known = self.compiler.compile(&State::from_snapshot(&encoded).ok()?, hash);
-                Some(CachedToken { known, encoded, used_at: Instant::now() })
+                let state = State::from_snapshot(&encoded).ok()?;
+                let (known, index) =
+                    (self.compiler.compile(&state, hash), state.topic_index(&Topic::Acl));
+                Some(CachedToken { known, encoded, index, used_at: Instant::now() })
             }
             None => None,
         };
