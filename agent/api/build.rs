@@ -6,7 +6,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=proto");
     let files =
         protox::compile(["lictor/mesh/v1/mesh.proto", "lictor/server/v1/server.proto"], ["proto"])?;
-    tonic_prost_build::configure().bytes(".lictor.server.v1").compile_fds(files)?;
+    tonic_prost_build::configure()
+        .bytes(".lictor.server.v1")
+        .skip_debug([".lictor.mesh.v1.InlineKeyPair"])
+        .compile_fds(files)?;
     // Generate this file again, because a codec applies to all files of one run.
     let mut traffic = protox::compile([TRAFFIC], ["proto"])?;
     traffic.file.retain(|file| file.name() == TRAFFIC);

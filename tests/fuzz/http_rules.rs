@@ -55,6 +55,7 @@ pub(crate) fn check_header_template(input: &[u8]) {
         let changes = v1::HeaderChanges { set, ..Default::default() };
         let address = std::net::SocketAddr::from(([127, 0, 0, 1], 80));
         let variables = Variables {
+            direct_remote: None,
             remote: address,
             local: address,
             version: Version::HTTP_11,

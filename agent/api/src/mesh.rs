@@ -18,6 +18,23 @@ pub mod v1 {
     tonic::include_proto!("lictor.mesh.v1");
 }
 
+/// Omits the private key, so that no log can contain it.
+impl std::fmt::Debug for v1::InlineKeyPair {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("InlineKeyPair").finish_non_exhaustive()
+    }
+}
+
+/// The TLS 1.2 cipher suites that gateways support, by their OpenSSL names.
+pub const GATEWAY_CIPHER_SUITES: [&str; 6] = [
+    "ECDHE-ECDSA-AES128-GCM-SHA256",
+    "ECDHE-ECDSA-AES256-GCM-SHA384",
+    "ECDHE-ECDSA-CHACHA20-POLY1305",
+    "ECDHE-RSA-AES128-GCM-SHA256",
+    "ECDHE-RSA-AES256-GCM-SHA384",
+    "ECDHE-RSA-CHACHA20-POLY1305",
+];
+
 /// The protocol version sent with every request.
 ///
 /// A version 1 sidecar requires every upstream to have a listening port or socket. Upstreams for

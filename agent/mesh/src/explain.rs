@@ -264,6 +264,7 @@ fn forwarded(request: &Parts, route: &v1::Route, split: &v1::Split) -> Result<Pa
     // Applications usually reach their sidecar over loopback.
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let variables = Variables {
+        direct_remote: None,
         remote: address,
         local: address,
         version: request.version,

@@ -3,14 +3,13 @@
 mod references;
 mod subset;
 
-use std::time::Duration;
-
 use lictor_api::{
     mesh::v1,
     types::config_entry::{HeaderModifiers, LoadBalancer},
     upstream::unsupported_datacenter,
 };
 use lictor_core::state::{ConfigEntries, State};
+use lictor_rules::gateway::convert::timeout_millis;
 
 pub(crate) use self::{
     references::{CHAIN_KINDS, add_chain_sources, add_chain_targets, has_chain, service_key},
@@ -231,9 +230,4 @@ fn http_protocol(name: &str) -> Option<v1::Protocol> {
 
 fn convert_header_changes(modifiers: Option<&HeaderModifiers>) -> Option<v1::HeaderChanges> {
     modifiers.map(lictor_rules::header_changes)
-}
-
-/// Rounds up, because a result of zero would disable the timeout.
-fn timeout_millis(timeout: Duration) -> u64 {
-    timeout.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
 }

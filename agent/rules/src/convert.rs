@@ -90,7 +90,7 @@ pub fn header_changes(modifiers: &HeaderModifiers) -> v1::HeaderChanges {
     }
 }
 
-fn header_list(headers: &StringMap) -> Vec<v1::Header> {
+pub(crate) fn header_list(headers: &StringMap) -> Vec<v1::Header> {
     let pairs = headers.iter();
     pairs.map(|(name, value)| v1::Header { name: name.clone(), value: value.clone() }).collect()
 }

@@ -18,6 +18,8 @@ const SUPPORTED_VARIABLES: &str = "%DOWNSTREAM_REMOTE_ADDRESS%, \
 pub struct Variables<'a> {
     /// The client's address.
     pub remote: SocketAddr,
+    /// The address of the TCP peer, if it is a proxy in front of the client.
+    pub direct_remote: Option<SocketAddr>,
     /// The address to which the client connected.
     pub local: SocketAddr,
     /// The HTTP version of the client's request.
@@ -37,6 +39,7 @@ pub(crate) enum HeaderTemplate {
 pub(crate) enum Part {
     Text(String),
     RemoteAddress(AddressFormat),
+    DirectRemoteAddress(AddressFormat),
     LocalAddress(AddressFormat),
     Protocol,
     RequestHeader(HeaderName),
@@ -100,8 +103,6 @@ fn parse_variable(name: &str) -> Option<Part> {
         let header = if is_authority { HOST } else { parse_header_name(header).ok()? };
         return Some(Part::RequestHeader(header));
     }
-    // The direct addresses equal the others, because a sidecar never takes an address from
-    // `x-forwarded-for` or the PROXY protocol.
     let name = name.strip_prefix("DOWNSTREAM_")?;
     let (side, format) = name.strip_prefix("DIRECT_").unwrap_or(name).split_once('_')?;
     let format = match format {
@@ -111,6 +112,7 @@ fn parse_variable(name: &str) -> Option<Part> {
         _ => return None,
     };
     match side {
+        "REMOTE" if name.starts_with("DIRECT_") => Some(Part::DirectRemoteAddress(format)),
         "REMOTE" => Some(Part::RemoteAddress(format)),
         "LOCAL" => Some(Part::LocalAddress(format)),
         _ => None,
@@ -128,6 +130,10 @@ pub(crate) fn render_template(
         match part {
             Part::Text(text) => output.extend_from_slice(text.as_bytes()),
             Part::RemoteAddress(format) => output.extend(format.render(variables.remote).bytes()),
+            Part::DirectRemoteAddress(format) => {
+                let address = variables.direct_remote.unwrap_or(variables.remote);
+                output.extend(format.render(address).bytes());
+            }
             Part::LocalAddress(format) => output.extend(format.render(variables.local).bytes()),
             Part::Protocol => output.extend(protocol_name(variables.version).bytes()),
             Part::RequestHeader(name) => {

@@ -15,6 +15,7 @@ mod expression;
 mod fields;
 #[cfg(test)]
 mod fixtures;
+pub mod gateway;
 mod hashing;
 mod header_editor;
 mod header_template;

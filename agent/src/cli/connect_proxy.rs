@@ -149,6 +149,7 @@ impl ProxyCommand {
             source: Source::Servers(Servers { addresses: vec![address], tls, credential, subject }),
             upstreams: Upstreams::Fixed(upstreams),
             public_listener: self.listen,
+            gateway_health_listener: None,
             local_app: self.service_addr,
             admin: self.admin_bind,
             metrics: self.metrics_bind.map(|address| (address, metrics)),

@@ -71,6 +71,7 @@ impl StaticFlags {
             source: Source::Static(Box::new(Static { leaf, roots, policy, targets })),
             upstreams: Upstreams::Fixed(Vec::new()),
             public_listener: self.app.map(|_| self.listen),
+            gateway_health_listener: None,
             local_app: self.app,
             admin: None,
             metrics: None,

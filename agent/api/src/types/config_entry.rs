@@ -16,6 +16,7 @@ mod common;
 mod defaults;
 mod document;
 pub mod ext_authz;
+mod gateway_options;
 mod gateways;
 mod jwt;
 mod keywords;
@@ -34,6 +35,7 @@ pub use self::{
     common::*,
     defaults::*,
     document::hundredths,
+    gateway_options::*,
     gateways::*,
     jwt::*,
     keywords::check_service_protocol,

@@ -13,6 +13,7 @@ fn set_changes(name: &str, value: &str) -> v1::HeaderChanges {
 
 fn edit(changes: &v1::HeaderChanges, request: &str, original: Option<&HeaderMap>) -> HeaderMap {
     let variables = Variables {
+        direct_remote: None,
         remote: "[::ffff:192.0.2.1]:4000".parse().unwrap(),
         local: "[::1]:80".parse().unwrap(),
         version: Version::HTTP_2,

@@ -193,6 +193,7 @@ impl DemoMesh {
             }),
             upstreams: Upstreams::Fixed(Vec::new()),
             public_listener: None,
+            gateway_health_listener: None,
             local_app: None,
             admin: None,
             metrics: None,

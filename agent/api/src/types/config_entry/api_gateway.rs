@@ -5,19 +5,20 @@ use std::time::Duration;
 use super::{
     API_GATEWAY, INLINE_CERTIFICATE,
     common::{StringMap, TLS_VERSION},
-    kinds::Type::{self, Integer, Lower, Range, Refused, Status, Text, Upper},
+    gateway_options::{CorsPolicy, EntryStatus, HttpsRedirect, ListenerClients, RedirectFilter},
+    kinds::Type::{Integer, Lower, Range, Status, Text, Upper},
+    permissions::JwtRequirement,
     schema::Schema,
 };
 
-/// The field type for JWT settings of API gateways, which are rejected as unsupported. It also
-/// covers a listener's `Override` and `Default` policies, which contain only JWT settings.
-const GATEWAY_JWT: Type = Refused("api-gateway jwt validation is a consul enterprise feature");
+/// The type of path match for a prefix that consists of whole segments.
+pub const SEGMENT_PREFIX: &str = "segment-prefix";
 
 entries! {
     /// A gateway whose listeners serve [`HttpRoute`] and [`TcpRoute`] entries.
     pub struct ApiGateway: API_GATEWAY {
         "Listeners" always => listeners: Vec<ApiGatewayListener>,
-        "Status" always = Status,
+        "Status" always => status: EntryStatus = Status,
     }
 
     /// Consul's internal record of the routes bound to an API gateway. Clients cannot write it.
@@ -28,14 +29,14 @@ entries! {
         "Parents" always => parents: Vec<ParentReference>,
         "Rules" always => rules: Vec<HttpRouteRule>,
         "Hostnames" always => hostnames: Vec<String>,
-        "Status" always = Status,
+        "Status" always => status: EntryStatus = Status,
     }
 
     /// Routes TCP connections from API gateways to a service.
     pub struct TcpRoute: TCP_ROUTE {
         "Parents" always => parents: Vec<ParentReference>,
         "Services" always => services: Vec<TcpService>,
-        "Status" always = Status,
+        "Status" always => status: EntryStatus = Status,
     }
 
     /// A listener certificate and its private key, both in PEM format.
@@ -59,9 +60,18 @@ records! {
         "Port" always => port: u32 = Range(1, 65535, "listener port {} not in the range 1-65535"),
         "Protocol" always => protocol: String = Lower(""),
         "TLS" always => tls: ApiGatewayTls,
-        "Override" = GATEWAY_JWT,
-        "Default" = GATEWAY_JWT,
+        /// Applies to every route of the listener, in addition to the route's own policy.
+        "Override" => override_policy: Option<ListenerPolicy>,
+        /// Applies to the routes that have no policy of their own.
+        "Default" => default_policy: Option<ListenerPolicy>,
         "MaxRequestHeadersKB" => max_request_headers_kb: Option<u32>,
+        "Clients" => clients: Option<ListenerClients>,
+        "RedirectToHTTPS" => https_redirect: Option<HttpsRedirect>,
+    }
+
+    /// Requirements for the requests of an API gateway listener.
+    pub struct ListenerPolicy {
+        "JWT" => jwt: Option<JwtRequirement>,
     }
 
     /// TLS settings of an API gateway listener.
@@ -102,7 +112,9 @@ records! {
         "URLRewrite" always => url_rewrite: Option<UrlRewrite>,
         "RetryFilter" always => retry_filter: Option<RetryFilter>,
         "TimeoutFilter" always => timeout_filter: Option<TimeoutFilter>,
-        "JWT" always = GATEWAY_JWT,
+        "JWT" always => jwt: Option<JwtRequirement>,
+        "Redirect" => redirect: Option<RedirectFilter>,
+        "CORS" => cors: Option<CorsPolicy>,
     }
 
     /// Changes to a response before it is returned.
@@ -117,9 +129,10 @@ records! {
         "Set" always => set: StringMap,
     }
 
-    /// A replacement for the matched path.
+    /// A replacement for the matched path, or for the host.
     pub struct UrlRewrite {
         "Path" always => path: String,
+        "Hostname" => hostname: String,
     }
 
     /// Retry settings of a rule or service.
@@ -154,7 +167,7 @@ records! {
 
     /// A condition on the path.
     pub struct HttpPathMatch {
-        /// `exact`, `prefix` or `regex`.
+        /// `exact`, `prefix`, `regex` or [`SEGMENT_PREFIX`].
         "Match" always => match_type: String = Text("prefix"),
         "Value" always => value: String = Text("/"),
     }

@@ -2,6 +2,7 @@
 
 use super::{
     common::{HeaderModifiers, PassiveHealthCheck, StringMap, TLS_VERSION},
+    gateway_options::{CorsPolicy, HttpsRedirect, ListenerClients},
     kinds::Type::Lower,
     schema::Schema,
 };
@@ -42,6 +43,8 @@ records! {
         "Protocol" always => protocol: String = Lower("tcp"),
         "TLS" => tls: Option<GatewayTls>,
         "Services" always => services: Vec<IngressService>,
+        "Clients" => clients: Option<ListenerClients>,
+        "RedirectToHTTPS" => https_redirect: Option<HttpsRedirect>,
     }
 
     /// A service behind an ingress listener.
@@ -57,6 +60,7 @@ records! {
         "MaxConcurrentRequests" => max_concurrent_requests: u32,
         "PassiveHealthCheck" => passive_health_check: Option<PassiveHealthCheck>,
         "Meta" => meta: StringMap,
+        "CORS" => cors: Option<CorsPolicy>,
     }
 
     /// The certificate for the hosts of one ingress service.

@@ -58,7 +58,7 @@ pub enum Type {
     Optional(&'static Type),
     /// An opaque JSON object.
     Json,
-    /// The status that a gateway controller reports. Always empty: lictor has no gateways.
+    /// The status of a gateway or route. It is discarded in requests, because servers compute it.
     Status,
     /// A field that is accepted and discarded.
     Dropped,

@@ -170,7 +170,6 @@ macro_rules! entries {
 pub(super) fn encode_fields(fields: &[Field], values: Vec<Value>) -> Map<String, Value> {
     let mut object = Map::new();
     for (field, value) in fields.iter().zip(values) {
-        let value = if matches!(field.of, Type::Status) { empty_status() } else { value };
         if !is_omitted(field, &value) {
             object.insert(field.name.to_owned(), value);
         }

@@ -1,0 +1,127 @@
+//! The actions of one gateway route.
+
+use std::time::Duration;
+
+use http::{HeaderValue, StatusCode};
+use lictor_api::mesh::v1;
+
+use super::{
+    cors::Cors, hosts::is_authority, matches::RouteMatches, path_change::PathChange,
+    redirect::Redirect,
+};
+use crate::{
+    error::InvalidRule, header_editor::HeaderEditor, path::PathForm, retry::RetryConditions,
+};
+
+/// A compiled [`v1::GatewayRoute`], without its conditions. Rare settings are boxed, because a
+/// gateway can have thousands of routes.
+#[derive(Debug, Clone, Default)]
+pub struct Route {
+    pub jwt: Vec<v1::JwtRequirement>,
+    pub cors: Option<Box<Cors>>,
+    pub redirect: Option<Box<Redirect>>,
+    pub request_headers: Vec<HeaderEditor>,
+    pub response_headers: Vec<HeaderEditor>,
+    /// In the order of the route's message.
+    pub splits: Vec<Split>,
+}
+
+/// A compiled [`v1::GatewaySplit`].
+#[derive(Debug, Clone)]
+pub struct Split {
+    pub backend: Box<str>,
+    pub error_status: Option<StatusCode>,
+    pub path: Option<Box<PathChange>>,
+    pub host: Option<HeaderValue>,
+    pub request_timeout: Option<Duration>,
+    pub idle_timeout: Option<Duration>,
+    pub retry: Option<Box<RetryConditions>>,
+    pub request_headers: Vec<HeaderEditor>,
+    pub response_headers: Vec<HeaderEditor>,
+    /// The total weight of this split and the ones before it.
+    cumulative_weight: u64,
+}
+
+/// Checks that a gateway can use a new route, and that the route can match a request.
+///
+/// # Errors
+/// The first invalid condition or action.
+pub fn check_route(route: &v1::GatewayRoute) -> Result<(), InvalidRule> {
+    RouteMatches::compile([route])?.conditions().check_paths(PathForm::Normalized)?;
+    Route::compile(route).map(drop)
+}
+
+impl Route {
+    /// Compiles the actions of a route.
+    ///
+    /// # Errors
+    /// The first invalid action.
+    pub fn compile(route: &v1::GatewayRoute) -> Result<Self, InvalidRule> {
+        let (mut splits, mut total) = (Vec::with_capacity(route.splits.len()), 0);
+        for split in &route.splits {
+            total += u64::from(split.weight);
+            splits.push(Split::compile(split, route, total)?);
+        }
+        let redirect = route.redirect.as_ref().map(|it| Redirect::compile(it, Some(route)));
+        Ok(Self {
+            jwt: route.jwt.clone(),
+            cors: route.cors.as_ref().map(Cors::compile).transpose()?.map(Box::new),
+            redirect: redirect.transpose()?.map(Box::new),
+            request_headers: compile_editors(&route.request_headers)?,
+            response_headers: compile_editors(&route.response_headers)?,
+            splits,
+        })
+    }
+
+    /// Returns the position of a split that is drawn by weight, or `None` if no split has a weight.
+    /// `random_below` returns a random number below its argument.
+    pub fn draw_split(&self, random_below: impl FnOnce(u64) -> u64) -> Option<usize> {
+        let total = self.splits.last().map(|it| it.cumulative_weight).filter(|it| *it > 0)?;
+        let ticket = if self.splits.len() == 1 { 0 } else { random_below(total) };
+        Some(self.splits.partition_point(|split| split.cumulative_weight <= ticket))
+    }
+}
+
+impl Split {
+    fn compile(
+        split: &v1::GatewaySplit,
+        route: &v1::GatewayRoute,
+        cumulative_weight: u64,
+    ) -> Result<Self, InvalidRule> {
+        let host = match split.host.as_str() {
+            "" => None,
+            host => {
+                Some(HeaderValue::from_str(host).ok().filter(|_| is_authority(host)).ok_or_else(
+                    || {
+                        InvalidRule(format!(
+                            "URLRewrite has the Hostname {host:?}: use a name such as example.com"
+                        ))
+                    },
+                )?)
+            }
+        };
+        let error_status = (split.error_status != 0).then(|| {
+            let code = u16::try_from(split.error_status).ok().filter(|code| *code >= 400);
+            let status = code.and_then(|code| StatusCode::from_u16(code).ok());
+            status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+        });
+        let timeout = |millis: u64| (millis > 0).then(|| Duration::from_millis(millis));
+        let path = split.path.as_ref().map(|path| PathChange::compile(path, Some(route)));
+        Ok(Self {
+            backend: split.backend.as_str().into(),
+            error_status,
+            path: path.transpose()?.map(Box::new),
+            host,
+            request_timeout: timeout(split.request_timeout_ms),
+            idle_timeout: timeout(split.idle_timeout_ms),
+            retry: split.retry.as_ref().map(RetryConditions::compile).transpose()?.map(Box::new),
+            request_headers: compile_editors(&split.request_headers)?,
+            response_headers: compile_editors(&split.response_headers)?,
+            cumulative_weight,
+        })
+    }
+}
+
+fn compile_editors(changes: &[v1::HeaderChanges]) -> Result<Vec<HeaderEditor>, InvalidRule> {
+    changes.iter().map(|changes| HeaderEditor::compile(Some(changes))).collect()
+}
