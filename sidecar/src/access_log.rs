@@ -1,7 +1,7 @@
 //! Writes one log line and updates the counters when a connection ends.
 //!
 //! Two kinds of failure are throttled to one line per second: rejections at a connection or memory
-//! limit, and failures before the peer has authenticated.
+//! limit, and failures before the peer has authenticated, as with all clients of a gateway.
 //!
 //! The data path neither logs nor updates metrics. It only fills in a [`Record`], and
 //! [`Record::track_until_idle`] publishes the byte counts every few seconds.
@@ -47,6 +47,8 @@ pub(crate) struct Record {
     /// Whether the traffic counters have yet to count this connection. False for a connection that
     /// carries HTTP or leaves the mesh.
     pub(crate) is_pending_call: bool,
+    /// Whether the client is outside the mesh, and has connected to a gateway.
+    pub(crate) is_public: bool,
     _open_connection: Option<OpenConnection>,
 }
 
@@ -63,6 +65,7 @@ impl Record {
             bytes: Bytes::default(),
             counted: Bytes::default(),
             is_pending_call: true,
+            is_public: false,
             _open_connection: None,
         }
     }
@@ -110,7 +113,8 @@ impl Record {
         let is_unauthenticated = self.side == Side::Inbound && self.identity.is_none();
         let is_throttled = match outcome.class {
             Class::TooMany | Class::TooManyHandshakes | Class::MemoryPressure => true,
-            class => is_unauthenticated && class.is_failure(),
+            Class::Reset | Class::IdleTimeout => self.is_public,
+            class => (is_unauthenticated || self.is_public) && class.is_failure(),
         };
         let mut connections = None;
         if is_throttled {
@@ -145,8 +149,10 @@ impl Record {
             };
         }
         match outcome.class {
-            Class::Ok => line!(info),
-            Class::Probe => line!(debug),
+            Class::Ok if !self.is_public || self.identity.is_some() => line!(info),
+            // The requests of a gateway's HTTP clients have lines of their own.
+            Class::Ok | Class::Probe => line!(debug),
+            Class::Reset | Class::IdleTimeout if self.is_public => line!(info),
             _ => line!(warn),
         }
     }

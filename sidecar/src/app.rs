@@ -168,7 +168,8 @@ fn run_proxy(
     Box::pin(async move {
         let inbound = Inbound::new(Arc::clone(&state), config.limits, drain, config.local_app);
         let authorizer = Arc::clone(&inbound.authorizer);
-        let supervisor = Supervisor::new(config.public_listener, inbound, redirects);
+        let supervisor = Supervisor::new(config.public_listener, inbound, redirects)
+            .with_gateway_health_listener(config.gateway_health_listener);
         let ports = Box::pin(async {
             tokio::select! {
                 // Poll the exposer before the supervisor. After a hot restart, inherited ports that

@@ -31,9 +31,8 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request::Parts}
 use lictor_api::{SpiffeId, mesh::v1, pod::PodId};
 use lictor_rules::{NormalizationError, normalize_request};
 
-use self::{
-    connector::Connector, external::ExternalServices, jwt::JwtProviders, rate_limit::RateLimits,
-};
+pub(crate) use self::{connector::Connector, jwt::JwtProviders};
+use self::{external::ExternalServices, rate_limit::RateLimits};
 use crate::{
     control::state::State,
     net::drain::Drain,
@@ -228,7 +227,7 @@ fn not_ready() -> Outcome {
     Outcome::because(Class::NotReady, "no intentions known yet")
 }
 
-fn normalization_refusal(error: NormalizationError) -> Box<Refusal> {
+pub(crate) fn normalization_refusal(error: NormalizationError) -> Box<Refusal> {
     let target = match error {
         NormalizationError::Rejected(reason) => {
             return Refusal::standard(Outcome::because(Class::BadRequest, reason));

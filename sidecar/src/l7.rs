@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode, request::Parts};
 use lictor_l7::{record, request_body::ClientBody, transport::PeerTrust};
+use lictor_sidecar_base::capacity::Charge;
 use tokio::sync::watch;
 
 use crate::{
@@ -26,11 +27,13 @@ pub(crate) struct TrackedRequest {
     pub(crate) telemetry: RequestRecord,
     /// Counts an outbound request toward the load of its instance.
     pub(crate) attempt: Option<Attempt>,
+    /// Counts a request toward the capacity of a gateway.
+    pub(crate) charge: Option<Charge>,
 }
 
 impl TrackedRequest {
     pub(crate) fn begin(source: &Arc<RequestSource>, head: &mut Parts) -> Self {
-        Self { telemetry: RequestRecord::begin(source, head), attempt: None }
+        Self { telemetry: RequestRecord::begin(source, head), attempt: None, charge: None }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The mesh proxy of one workload. It opens a local port for each upstream, uses mutual TLS between
 //! sidecars, and enforces intentions at the destination. It forwards TCP connections, and routes the
-//! requests of HTTP and gRPC services.
+//! requests of HTTP and gRPC services. The same proxy runs as an ingress gateway or an API gateway.
 //!
 //! To embed the proxy, call [`Sidecar::new`] and observe it through the returned [`Handle`]. The
 //! `lictor-sidecar` binary, `lictor connect proxy` and `lictor demo` all do this.
@@ -13,6 +13,9 @@
 
 // Top layer: starts and stops all components.
 mod app;
+
+// Layer: serves the clients of a gateway through `outbound`.
+mod gateway;
 
 // Layer: inbound and outbound proxying, hot restart, and Kubernetes support.
 pub mod cni;
@@ -36,6 +39,7 @@ mod control;
 mod routes;
 
 mod telemetry;
+mod virtual_host;
 
 mod access_log;
 pub mod config;
@@ -65,7 +69,7 @@ use lictor_sidecar_base::outcome;
 pub use net::{ports::raise_file_limit, redirect};
 pub use pod::{annotations, token};
 pub use policy::Policy;
-pub use protocol::frame;
+pub use protocol::{frame, proxy_protocol};
 pub use target::{
     Balancing, Bind, Ejection, Endpoint, PodEndpoint, ServerErrorEjection, ServicePort,
     ServiceSubset, Target,

@@ -18,6 +18,7 @@ mod http;
 mod passthrough;
 pub(crate) mod redirected;
 mod replay;
+pub(crate) mod request;
 mod router;
 mod routes;
 
@@ -27,7 +28,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use lictor_copy::{Group, bidirectional};
+use lictor_copy::Group;
+use lictor_l7::server::ClientStream;
 use socket2::SockRef;
 use tokio::{net::TcpStream, sync::watch};
 
@@ -38,7 +40,7 @@ use crate::{
     config::Limits,
     control::{snapshot::Snapshot, state::State},
     net::{
-        count::ConnectionCounter,
+        count::{ConnectionCounter, ConnectionGuard},
         drain::Drain,
         listener::{Accepted, prepare_accepted, reset},
     },
@@ -97,7 +99,7 @@ impl Outbound {
         self.router.send_replace(None);
     }
 
-    fn router(&self) -> Option<Arc<Router>> {
+    pub(crate) fn router(&self) -> Option<Arc<Router>> {
         self.router.borrow().clone()
     }
 
@@ -177,16 +179,10 @@ impl Outbound {
             Some(_) => self.cluster.limits.max_connections,
             None => self.cluster.max_connections(),
         };
-        let Some(_counted) = self.open.add(limit) else {
-            let reason = format_args!(
-                "limit of {limit} connections reached (the upstream's max_connections, or \
-                 --max-connections of the sidecar)"
-            );
-            return Outcome::because(Class::TooMany, reason);
+        let _counted = match self.admit_connection(limit) {
+            Ok(counted) => counted,
+            Err(refused) => return refused,
         };
-        if let Err(error) = self.group.admit() {
-            return Outcome::because(Class::MemoryPressure, error);
-        }
         if let Err(error) = prepare_accepted(application) {
             return Outcome::because(Class::Reset, error);
         }
@@ -229,8 +225,9 @@ impl Outbound {
             }
             in_mesh => in_mesh,
         };
-        let found = Box::pin(self.connect_to_instance(application, record, destination)).await;
-        let (mut upstream, attempt) = match found {
+        let found =
+            Box::pin(self.connect_to_instance(Some(application), record, destination)).await;
+        let established = match found {
             Ok(established) => established,
             Err(NotEstablished::Failed(outcome)) => return outcome,
             // COMPAT: an older caller reaches this port without mTLS, so upgrading the caller must
@@ -240,6 +237,50 @@ impl Outbound {
                 return Box::pin(self.pass_through(application, to, &early_data, record)).await;
             }
         };
+        // Apply no idle timeout here, because the destination's sidecar enforces it.
+        let client = ClientStream::Application(application);
+        self.copy(client, established, record, Duration::MAX).await
+    }
+
+    /// Opens a TCP stream to an instance for a gateway's client. The guard counts the stream toward
+    /// the upstream's limit.
+    pub(crate) async fn connect_for_gateway(
+        &self,
+        record: &mut Record,
+    ) -> Result<(EstablishedStream, ConnectionGuard<'_>), Outcome> {
+        (record.service, record.is_pending_call) = (self.cluster.service(), true);
+        let counted = self
+            .admit_connection(self.cluster.max_connections())
+            .inspect_err(|refused| self.count_connection(record, None, refused.class))?;
+        match self.connect_to_instance(None, record, Destination::Any).await {
+            Ok(established) => Ok((established, counted)),
+            Err(NotEstablished::Failed(outcome)) => Err(outcome),
+            Err(NotEstablished::NoTargetPorts(..)) => {
+                Err(Outcome::because(Class::Unsupported, "the sidecar cannot reach this port"))
+            }
+        }
+    }
+
+    fn admit_connection(&self, limit: usize) -> Result<ConnectionGuard<'_>, Outcome> {
+        let Some(counted) = self.open.add(limit) else {
+            let reason = format_args!(
+                "limit of {limit} connections reached (the upstream's max_connections, or \
+                 --max-connections of the sidecar)"
+            );
+            return Err(Outcome::because(Class::TooMany, reason));
+        };
+        self.group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
+        Ok(counted)
+    }
+
+    /// Copies until both directions have ended, or until `idle_timeout` has passed without data.
+    pub(crate) async fn copy(
+        &self,
+        mut client: ClientStream<'_>,
+        (mut upstream, attempt): EstablishedStream,
+        record: &Record,
+        idle_timeout: Duration,
+    ) -> Outcome {
         let copied = tokio::select! {
             // Poll the trust check first, so that no more bytes are copied after the peer's root CA
             // is removed.
@@ -247,15 +288,14 @@ impl Outbound {
             () = upstream.peer.wait_until_distrusted(self.cluster.state.certs.current().subscribe()) => {
                 Err(Outcome::because(Class::Revoked, "the peer's root CA was removed"))
             }
-            copied = bidirectional(application, &mut upstream.stream, &record.bytes, self.group) => {
+            copied = client.copy_to_instance(&mut upstream.stream, &record.bytes, self.group) => {
                 copied.map_err(Outcome::copy_failed)
             }
-            // Apply no idle timeout here, because the destination's sidecar enforces it.
-            idle = record.track_until_idle(Duration::MAX) => Err(idle),
+            idle = record.track_until_idle(idle_timeout) => Err(idle),
         };
         match copied {
             Ok(()) => {
-                drop(SockRef::from(&*application).set_linger(None));
+                drop(SockRef::from(client.tcp()).set_linger(None));
                 connection::keep(upstream, &attempt.instance, &self.drain);
                 Outcome::new(Class::Ok)
             }
@@ -285,7 +325,7 @@ impl Outbound {
     /// sent in the meantime.
     async fn connect_to_instance(
         &self,
-        application: &TcpStream,
+        application: Option<&TcpStream>,
         record: &mut Record,
         destination: Destination,
     ) -> Result<EstablishedStream, NotEstablished> {

@@ -2,3 +2,4 @@
 
 pub mod frame;
 pub(crate) mod handshake;
+pub mod proxy_protocol;

@@ -96,6 +96,17 @@ pub fn certified_key(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<Arc<SingleCertAndKey>, rustls::Error> {
+    key_pair(chain, key).map(|pair| Arc::new(pair.into()))
+}
+
+/// Like [`certified_key`], for a server that chooses among several certificates.
+///
+/// # Errors
+/// Fails if the key is unsupported or does not match the first certificate.
+pub fn key_pair(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, rustls::Error> {
     let certificate = chain.first().ok_or(rustls::Error::NoCertificatesPresented)?;
     if has_short_rsa_key(certificate) {
         return Err(CertificateError::from(Unsupported::ShortRsaKey).into());
@@ -106,7 +117,7 @@ pub fn certified_key(
     if key.public_key().is_some_and(|public| public != certified) {
         return Err(InconsistentKeys::KeyMismatch.into());
     }
-    Ok(Arc::new(CertifiedKey::new(chain, key).into()))
+    Ok(CertifiedKey::new(chain, key))
 }
 
 /// Verifies a handshake signature with the rustls function `verify`, adding support for X.509

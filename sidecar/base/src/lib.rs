@@ -1,8 +1,9 @@
 //! The types that the sidecar shares with its HTTP engine: the outcome of a connection or request,
-//! graceful shutdown, and small helpers for counting and for futures.
+//! graceful shutdown, a gateway's capacity, and small helpers for counting and for futures.
 
 #![forbid(unsafe_code)]
 
+pub mod capacity;
 pub mod count;
 pub mod drain;
 pub mod outcome;

@@ -75,6 +75,10 @@ pub enum Class {
     RequestTimeout,
     /// The destination broke off an HTTP exchange, or sent an invalid response.
     UpstreamReset,
+    /// No host or route of a gateway matches an HTTP request.
+    NoRoute,
+    /// The route of a gateway has invalid settings or no destination.
+    InvalidRoute,
 }
 
 impl Class {
@@ -115,6 +119,8 @@ impl Class {
             Self::TooManyRequests => "too_many_requests",
             Self::RequestTimeout => "request_timeout",
             Self::UpstreamReset => "upstream_reset",
+            Self::NoRoute => "no_route",
+            Self::InvalidRoute => "invalid_route",
         }
     }
 }

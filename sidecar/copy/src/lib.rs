@@ -17,16 +17,18 @@
 //!
 //! This is a separate crate so that it can have its own optimization profile. Generic and `async`
 //! functions are compiled in the crate that uses them. [`Bidirectional`] therefore implements
-//! `Future` only for the sidecar's three pairs of stream types, and `poll` is neither generic nor
+//! `Future` only for the sidecar's four pairs of stream types, and `poll` is neither generic nor
 //! inlined.
 #![forbid(unsafe_code)]
 
 mod budget;
 mod limit;
+mod public_tls;
 mod stalls;
 mod tls;
 
 pub use limit::{limit_memory, memory_limit};
+pub use public_tls::PublicTlsStream;
 pub use stalls::{
     CONNECTION_BYTES, Group, MemoryPressure, OpenConnectionGuard, StalledConnectionGuard,
     stalled_bytes,
@@ -133,6 +135,19 @@ impl Future for Bidirectional<'_, TcpStream, TlsStream> {
     }
 }
 
+/// Copies a gateway's connection, from a TLS client to a remote sidecar.
+impl Future for Bidirectional<'_, PublicTlsStream, TlsStream> {
+    type Output = io::Result<()>;
+
+    #[inline(never)]
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let copy = self.get_mut();
+        let ended = poll_both_directions(copy, cx);
+        copy.clear_user_timeout_on_backpressure();
+        ended
+    }
+}
+
 /// Copies an outbound connection, from the local application to a destination outside the mesh.
 impl Future for Bidirectional<'_, TcpStream, TcpStream> {
     type Output = io::Result<()>;
@@ -164,7 +179,7 @@ impl Bidirectional<'_, TcpStream, TcpStream> {
     }
 }
 
-impl Bidirectional<'_, TcpStream, TlsStream> {
+impl<A> Bidirectional<'_, A, TlsStream> {
     /// Clears `TCP_USER_TIMEOUT` once the peer's application may be applying backpressure.
     ///
     /// The timeout detects dead peers, but it would also close connections to slow readers. It
@@ -215,33 +230,14 @@ trait CopyStream: AsyncRead + AsyncWrite + Unpin {
         false
     }
 
-    /// Writes as many bytes as possible without blocking, and returns their number. A TLS stream
-    /// encrypts `bytes` in place. If `is_last` is true, these are the stream's last bytes, and the
+    /// Writes as many bytes as possible without blocking, and returns their number. A [`TlsStream`]
+    /// encrypts `bytes` in place. If `_is_last` is true, these are the stream's last bytes, and the
     /// end-of-stream marker may be sent in the same write.
     fn write_without_blocking(
         &mut self,
         cx: &mut Context<'_>,
         bytes: &mut [u8],
-        is_last: bool,
-    ) -> io::Result<usize>;
-
-    /// Polls for a connection failure after the peer has finished sending. The stream is no longer
-    /// read at that point, so no read would report the failure.
-    fn poll_failure_after_half_close(&self, cx: &mut Context<'_>) -> Poll<io::Error>;
-}
-
-impl CopyStream for TcpStream {
-    const HAS_EXPLICIT_END: bool = false;
-
-    fn tcp(&self) -> &TcpStream {
-        self
-    }
-
-    fn write_without_blocking(
-        &mut self,
-        cx: &mut Context<'_>,
-        bytes: &mut [u8],
-        _: bool,
+        _is_last: bool,
     ) -> io::Result<usize> {
         let mut written = 0;
         while written < bytes.len() {
@@ -254,10 +250,28 @@ impl CopyStream for TcpStream {
         Ok(written)
     }
 
-    /// Never reports a failure, because an application that sent FIN is allowed to close its
-    /// socket.
+    /// Polls for a connection failure after the peer has finished sending. The stream is no longer
+    /// read at that point, so no read would report the failure.
+    ///
+    /// By default there is none, because an application that sent FIN may close its socket.
     fn poll_failure_after_half_close(&self, _: &mut Context<'_>) -> Poll<io::Error> {
         Poll::Pending
+    }
+}
+
+impl CopyStream for TcpStream {
+    const HAS_EXPLICIT_END: bool = false;
+
+    fn tcp(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl CopyStream for PublicTlsStream {
+    const HAS_EXPLICIT_END: bool = false;
+
+    fn tcp(&self) -> &TcpStream {
+        self.tcp()
     }
 }
 

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use h2::Reason;
-use http::{HeaderMap, Method, Response, StatusCode, Version, request::Parts};
+use http::{HeaderMap, Method, Response, StatusCode, Version, header, request::Parts};
 use hyper::body::{Body, Frame};
 use lictor_sidecar_base::outcome::{Class, Outcome};
 
@@ -102,8 +102,8 @@ impl<R: RequestRecord> Exchange<R> {
         outcome: Outcome,
         response: Option<Response<Bytes>>,
     ) -> Response<ResponseBody<R>> {
-        let side = self.session().side;
-        let mut response = response.unwrap_or_else(|| reply::standard_response(&outcome, side));
+        let role = self.session().role();
+        let mut response = response.unwrap_or_else(|| reply::standard_response(&outcome, role));
         reply::finish_response(&mut response, outcome.class, self.is_grpc);
         self.record.set_response(response.status(), response.headers());
         self.fail(outcome);
@@ -113,13 +113,24 @@ impl<R: RequestRecord> Exchange<R> {
         })
     }
 
+    /// Answers the request in this proxy with a response that is no failure and has no body.
+    pub fn answer(mut self: Box<Self>, mut response: Response<()>) -> Response<ResponseBody<R>> {
+        if !is_bodiless(response.status()) {
+            response.headers_mut().insert(header::CONTENT_LENGTH, 0.into());
+        }
+        self.record.set_response(response.status(), response.headers());
+        self.record.complete();
+        self.upload.abort();
+        response.map(|()| ResponseBody { content: Content::Local(Bytes::new()), exchange: self })
+    }
+
     /// Answers the request with the standard response. `status` replaces its status.
-    pub(crate) fn reject_with_status(
+    pub fn reject_with_status(
         self: Box<Self>,
         outcome: Outcome,
         status: Option<StatusCode>,
     ) -> Response<ResponseBody<R>> {
-        let mut response = reply::standard_response(&outcome, self.session().side);
+        let mut response = reply::standard_response(&outcome, self.session().role());
         *response.status_mut() = status.unwrap_or(response.status());
         self.reject(outcome, Some(response))
     }
@@ -193,7 +204,7 @@ impl<R: RequestRecord> ResponseBody<R> {
         let failure = exchange.upload.take_failure().unwrap_or(failure);
         // A gRPC client reports a lost connection as UNAVAILABLE, but most resets as INTERNAL.
         self.content = if exchange.is_grpc && exchange.is_http2 && reset.is_none() {
-            let message = reply::describe_failure(&failure, exchange.session().side);
+            let message = reply::describe_failure(&failure, exchange.session().role());
             let mut trailers = Box::default();
             grpc::set_status(&mut trailers, grpc::Status::Unavailable, message.as_bytes());
             exchange.record.set_trailers(&trailers);

@@ -59,8 +59,12 @@ pub(crate) fn prepare_request(head: &mut Parts, default_host: &str) -> Result<()
     if headers.keys().any(|name| is_hop_by_hop(name) || is_reserved(name)) {
         remove_client_headers(headers, head.version)?;
     }
-    headers.entry(FORWARDED_PROTO).or_insert(HeaderValue::from_static("http"));
     Ok(())
+}
+
+/// Adds the scheme of a sidecar's client, unless an earlier proxy has named one.
+pub(crate) fn add_default_scheme(headers: &mut HeaderMap) {
+    headers.entry(FORWARDED_PROTO).or_insert(HeaderValue::from_static("http"));
 }
 
 fn move_authority_to_host_header(head: &mut Parts, default_host: &str) -> Result<(), Outcome> {

@@ -9,6 +9,7 @@ mod http1;
 mod http2;
 mod requests;
 mod socket;
+mod stream;
 mod tunnel;
 
 use std::{
@@ -27,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use self::{http1::Http1Ending, requests::Dispatcher, socket::ClientSocket};
 pub use self::{
     requests::{Handler, PendingResponse},
-    socket::ClientStream,
+    stream::ClientStream,
 };
 use crate::{
     record::{ConnectionRecord, RequestRecord},

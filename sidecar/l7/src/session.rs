@@ -21,6 +21,8 @@ use crate::{buffers::WriteBacklog, framing::FramingScanner, splice::Splice, tran
 /// One HTTP connection of a client.
 pub struct Session {
     pub side: Side,
+    /// Whether the client is outside the mesh, and has connected to a gateway.
+    is_public: bool,
     /// The address that the client connected to.
     pub local_address: SocketAddr,
     pub group: Group,
@@ -28,9 +30,31 @@ pub struct Session {
     running_requests: AtomicUsize,
     /// An upload can outlive the response to its request.
     open_uploads: AtomicUsize,
+    /// The HTTP/2 requests that the client has canceled before their response.
+    pub(crate) canceled_requests: AtomicU64,
+    pub(crate) is_http2: AtomicBool,
     is_closing: AtomicBool,
     pub(crate) close_requested: Notify,
     http1: Mutex<Http1State>,
+}
+
+/// The part that this proxy plays for a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Caller,
+    Destination,
+    Gateway,
+}
+
+/// The state of a [`Session`] at one moment.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Activity {
+    pub started_requests: u64,
+    /// The HTTP/2 requests that the client has canceled before their response.
+    pub canceled_requests: u64,
+    pub has_running_requests: bool,
+    pub has_open_uploads: bool,
+    pub is_http2: bool,
 }
 
 /// What the socket, the requests and the responses of an HTTP/1 connection know about each other.
@@ -79,8 +103,26 @@ pub(crate) struct OpenUpload(Arc<Session>);
 
 impl Session {
     pub fn new(side: Side, local_address: SocketAddr, group: Group) -> Arc<Self> {
+        Self::with_audience(side, false, local_address, group)
+    }
+
+    /// Returns the session of a gateway's client. Error responses then reveal nothing about the
+    /// mesh, and the handler must set `x-forwarded-proto`.
+    pub fn public(local_address: SocketAddr, group: Group) -> Arc<Self> {
+        Self::with_audience(Side::Outbound, true, local_address, group)
+    }
+
+    fn with_audience(
+        side: Side,
+        is_public: bool,
+        local_address: SocketAddr,
+        group: Group,
+    ) -> Arc<Self> {
         Arc::new(Self {
             side,
+            is_public,
+            canceled_requests: AtomicU64::new(0),
+            is_http2: AtomicBool::new(false),
             local_address,
             group,
             started_requests: AtomicU64::new(0),
@@ -90,6 +132,29 @@ impl Session {
             close_requested: Notify::new(),
             http1: Mutex::default(),
         })
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        match self.side {
+            _ if self.is_public => Role::Gateway,
+            Side::Inbound => Role::Destination,
+            Side::Outbound => Role::Caller,
+        }
+    }
+
+    pub fn activity(&self) -> Activity {
+        Activity {
+            started_requests: self.started_requests(),
+            canceled_requests: self.canceled_requests.load(SeqCst),
+            has_running_requests: self.has_running_requests(),
+            has_open_uploads: self.has_open_uploads(),
+            is_http2: self.is_http2.load(SeqCst),
+        }
+    }
+
+    /// Returns whether an HTTP/1 client has sent bytes beyond the end of its started requests.
+    pub fn has_partial_request(&self) -> bool {
+        !self.http1().scanner.has_received_exactly(self.started_requests())
     }
 
     pub(crate) fn begin_request(self: &Arc<Self>) -> RunningRequest {

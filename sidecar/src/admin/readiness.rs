@@ -116,7 +116,8 @@ impl Handle {
                 .find_map(|bound| bound.as_ref().err())
                 .cloned()
         };
-        refused.or_else(missing).or_else(closed)
+        let certificate = || self.0.listeners.borrow().gateway.certificate_error.clone();
+        refused.or_else(missing).or_else(closed).or_else(certificate)
     }
 
     /// Returns the first unmet readiness condition of this proxy.
@@ -134,7 +135,8 @@ impl Handle {
         if !listeners.are_configured {
             return waiting("the configuration");
         }
-        listeners.upstreams.values().find_map(|bound| bound.as_ref().err()).cloned()
+        let of_upstream = listeners.upstreams.values().find_map(|bound| bound.as_ref().err());
+        of_upstream.or(listeners.gateway.listener_error.as_ref()).cloned()
     }
 
     /// Waits until the sidecar is ready, without a timeout.

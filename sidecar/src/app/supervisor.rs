@@ -2,7 +2,8 @@
 //!
 //! There is one listener per upstream, whether it comes from flags, annotations or the
 //! registration. There is also the public listener, and one listener per IP family for redirected
-//! connections. A permissive pod also listens for connections without mTLS.
+//! connections. A permissive pod also listens for connections without mTLS. A gateway
+//! has only the listeners of its config entry.
 //!
 //! Upstream listeners open before their endpoints are known. A busy port is logged
 //! once and retried every [`BIND_RETRY_INTERVAL`], while the other listeners keep serving.
@@ -23,7 +24,12 @@ use lictor_runtime::{
 use tokio::sync::watch;
 
 use crate::{
-    control::{snapshot::Snapshot, state::Listeners, upstream::bind_address},
+    control::{
+        snapshot::Snapshot,
+        state::{GatewayStatus, Listeners},
+        upstream::bind_address,
+    },
+    gateway::Gateway,
     inbound::{Inbound, plaintext},
     metrics,
     net::{
@@ -50,6 +56,9 @@ pub(crate) struct Supervisor {
     open_redirected: [Option<(SocketAddr, BoundListener)>; 2],
     /// The listener for inbound connections without mTLS.
     plaintext_listener: Option<(SocketAddr, BoundListener)>,
+    gateway_health_listener: Option<SocketAddr>,
+    /// `None` unless the servers configure this proxy as a gateway.
+    gateway: Option<Box<Gateway>>,
 }
 
 /// A bound listener. Dropping it stops its accept loop.
@@ -83,8 +92,14 @@ impl Supervisor {
             redirected: redirects.then(redirected).map(Arc::new),
             open_redirected: [None, None],
             plaintext_listener: None,
+            gateway_health_listener: None,
+            gateway: None,
             inbound: Arc::new(inbound),
         }
+    }
+
+    pub(crate) fn with_gateway_health_listener(self, address: Option<SocketAddr>) -> Self {
+        Self { gateway_health_listener: address, ..self }
     }
 
     /// Opens and closes listeners as the upstreams and the registration change. Never returns.
@@ -108,6 +123,7 @@ impl Supervisor {
             }
             status.redirected = self.open_redirected(&snapshot);
             status.plaintext = self.reconcile_plaintext_listener();
+            status.gateway = Box::pin(self.reconcile_gateway(&snapshot)).await;
             let shared = status.public.iter().chain(&status.redirected).chain(&status.plaintext);
             let mut all = shared.chain(status.upstreams.values());
             let incomplete = all.any(Result::is_err);
@@ -119,10 +135,23 @@ impl Supervisor {
             tokio::select! {
                 _ = snapshots.changed() => {}
                 _ = own.changed() => {}
+                () = wait_until_outdated(self.gateway.as_deref_mut()) => {}
                 () = wait_for_any_snapshot_change(&mut others) => {}
                 () = tokio::time::sleep(BIND_RETRY_INTERVAL), if incomplete => {}
             }
         }
+    }
+
+    async fn reconcile_gateway(&mut self, snapshot: &Snapshot) -> GatewayStatus {
+        let Some(settings) = &snapshot.gateway else {
+            self.gateway = None;
+            return GatewayStatus::default();
+        };
+        let gateway = self.gateway.get_or_insert_with(|| {
+            let Inbound { state, limits, drain, .. } = &*self.inbound;
+            Box::new(Gateway::new(state, limits, drain, self.gateway_health_listener))
+        });
+        gateway.reconcile(settings, snapshot).await
     }
 
     /// Closes the listeners of removed upstreams. This runs first, because a new upstream may need
@@ -183,7 +212,7 @@ impl Supervisor {
             };
             bind_address(address, proxy.bind_port)
         });
-        let Some(wanted) = self.public.or(registered) else {
+        let Some(wanted) = self.public.or(registered).filter(|_| snapshot.gateway.is_none()) else {
             self.open_public = None;
             let proxy = snapshot.proxy.as_ref().filter(|proxy| proxy.bind_port != 0)?;
             let (address, port) = (&proxy.bind_address, proxy.bind_port);
@@ -250,6 +279,13 @@ impl Supervisor {
             }));
         }
         opened
+    }
+}
+
+async fn wait_until_outdated(gateway: Option<&mut Gateway>) {
+    match gateway {
+        Some(gateway) => Box::pin(gateway.wait_until_outdated()).await,
+        None => std::future::pending().await,
     }
 }
 

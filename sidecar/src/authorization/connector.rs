@@ -11,13 +11,13 @@ use crate::net::{
 };
 
 #[derive(Clone)]
-pub(super) struct Connector {
+pub(crate) struct Connector {
     dns: Arc<DnsCache>,
     pub(super) drain: Drain,
 }
 
 impl Connector {
-    pub(super) fn new(drain: Drain) -> Self {
+    pub(crate) fn new(drain: Drain) -> Self {
         Self { dns: Arc::default(), drain }
     }
 

@@ -1,4 +1,4 @@
-//! Verifies the JSON Web Tokens (JWTs) that intentions require.
+//! Verifies the JSON Web Tokens (JWTs) that intentions and the routes of gateways require.
 //!
 //! INVARIANT: no part of a token appears in an error or a log.
 //!
@@ -32,8 +32,8 @@ use self::{
 use super::connector::Connector;
 use crate::outcome::{Class, Outcome};
 
-/// The JWT providers that the intentions refer to.
-pub(super) struct JwtProviders {
+/// The JWT providers that the intentions or the routes of a gateway refer to.
+pub(crate) struct JwtProviders {
     /// Keyed by the name in normalized case.
     by_name: BTreeMap<String, Arc<Provider>>,
 }
@@ -48,7 +48,7 @@ struct Provider {
 
 impl JwtProviders {
     /// Takes unchanged providers and key sets from `previous`.
-    pub(super) fn new(
+    pub(crate) fn new(
         providers: &[v1::JwtProvider],
         previous: Option<&Self>,
         connector: &Connector,
@@ -68,7 +68,7 @@ impl JwtProviders {
     }
 
     /// Also removes spellings with `_` for `-`, which CGI-style frameworks treat as the same name.
-    pub(super) fn remove_payload_headers(&self, headers: &mut HeaderMap) {
+    pub(crate) fn remove_payload_headers(&self, headers: &mut HeaderMap) {
         for name in self.by_name.values().filter_map(|provider| provider.payload_header.as_ref()) {
             let spellings = headers.keys().filter(|other| is_same_cgi_name(name, other));
             let spellings: Vec<HeaderName> = spellings.cloned().collect();
@@ -80,7 +80,7 @@ impl JwtProviders {
 
     /// Starts to load the prefetched key sets that are missing or expire within `margin`. Returns
     /// whether any provider uses prefetching.
-    pub(super) fn prefetch(&self, margin: Duration) -> bool {
+    pub(crate) fn prefetch(&self, margin: Duration) -> bool {
         let mut is_prefetching = false;
         for provider in self.by_name.values().filter(|provider| provider.keys.is_prefetched()) {
             provider.keys.start_load_if_due(margin, false);
@@ -89,22 +89,33 @@ impl JwtProviders {
         is_prefetching
     }
 
-    /// Checks all JWT requirements of `verdict`. On success, removes the tokens that are not
-    /// forwarded and adds the payload headers.
+    /// Checks all JWT requirements of `verdict`. See [`Self::verify_requirements`].
     pub(super) async fn verify_request(
         &self,
         verdict: Verdict<'_>,
         request: &mut Parts,
     ) -> Result<(), Outcome> {
+        let requirements: Vec<_> = verdict.jwt.into_iter().flatten().collect();
+        let refuse = |problems: &str| refusal_outcome(verdict.permission, problems);
+        self.verify_requirements(&requirements, request, refuse).await
+    }
+
+    /// Checks all `requirements`. On success, removes the tokens that are not forwarded and adds the
+    /// payload headers. Otherwise passes the problem with each provider to `refuse`.
+    pub(crate) async fn verify_requirements(
+        &self,
+        requirements: &[&v1::JwtRequirement],
+        request: &mut Parts,
+        refuse: impl FnOnce(&str) -> Outcome,
+    ) -> Result<(), Outcome> {
         let mut accepted = Vec::new();
-        for requirement in verdict.jwt {
-            let Some(requirement) = requirement else { continue };
+        for requirement in requirements {
             match self.satisfy_requirement(requirement, request).await {
                 Ok(provider_and_token) => accepted.push(provider_and_token),
-                Err(problems) => return Err(refusal_outcome(verdict.permission, &problems)),
+                Err(problems) => return Err(refuse(&problems.join("; "))),
             }
         }
-        // Both requirements can use the same token, so the request changes only after both checks.
+        // Several requirements can use the same token, so the request changes only after all checks.
         for (provider, _) in &accepted {
             let removed = provider.locations.remove_tokens(request);
             removed.map_err(|error| Outcome::because(Class::BadRequest, error))?;
@@ -195,8 +206,7 @@ impl Provider {
     }
 }
 
-fn refusal_outcome(permission: Option<usize>, problems: &[String]) -> Outcome {
-    let problems = problems.join("; ");
+fn refusal_outcome(permission: Option<usize>, problems: &str) -> Outcome {
     let reason = match permission {
         Some(index) => {
             format!("permission {} matches, but needs a valid JWT: {problems}", index + 1)

@@ -274,6 +274,7 @@ fn request(config: &Servers, upstreams: &[lictor_api::upstream::Upstream]) -> v1
         supports_http: true,
         supports_authorization_body: true,
         supports_namespace_wildcards: true,
+        supports_gateways: true,
         allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
     }
 }

@@ -9,6 +9,10 @@
 //! - immediately if the servers report a different service name.
 //!
 //! The old certificate stays in use while renewals fail. Peers reject it once it has expired.
+//!
+//! An ingress gateway gets a second certificate for its listeners, which is also renewed when its
+//! host names change. In the first certificate, the names would enlarge every request to a backend,
+//! through `x-forwarded-client-cert`.
 
 use std::{
     convert::Infallible,
@@ -75,6 +79,27 @@ impl Error {
 /// # Errors
 /// The first certificate was rejected with a final status. Later failures are retried.
 pub(crate) async fn run(config: &Servers, state: &State) -> Result<Infallible, error::Error> {
+    tokio::select! {
+        ended = maintain(config, state, Purpose::Identity) => ended,
+        ended = async {
+            wait_for_other_names(state, &[]).await;
+            Box::pin(maintain(config, state, Purpose::GatewayListeners)).await
+        } => ended,
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Identity,
+    GatewayListeners,
+}
+
+async fn maintain(
+    config: &Servers,
+    state: &State,
+    purpose: Purpose,
+) -> Result<Infallible, error::Error> {
+    let is_for_listeners = purpose == Purpose::GatewayListeners;
     // Retry quickly until the first certificate is issued, because in a pod the requests fail until
     // the operator has registered the service.
     let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
@@ -83,7 +108,8 @@ pub(crate) async fn run(config: &Servers, state: &State) -> Result<Infallible, e
     loop {
         let service = service_name(config, state).await;
         let known = registered_service(&state.snapshot.borrow());
-        match sign(config, &service).await {
+        let gateway_names = gateway_names(&state.snapshot.borrow()).to_vec();
+        match sign(config, &service, is_for_listeners).await {
             Ok((leaf, roots)) => {
                 let summary = leaf.summary().clone();
                 tracing::info!(spiffe_id = %summary.spiffe_id, lifetime = ?lifetime(&summary),
@@ -93,14 +119,21 @@ pub(crate) async fn run(config: &Servers, state: &State) -> Result<Infallible, e
                 if let Some(roots) = &roots {
                     state.certs.set_first_roots(Arc::clone(roots));
                 }
-                state.certs.set_leaf(leaf);
-                wait_for_renewal(&summary, roots, state, known).await;
+                match purpose {
+                    Purpose::Identity => state.certs.set_leaf(leaf),
+                    Purpose::GatewayListeners => drop(state.listener_leaf.send_replace(Some(leaf))),
+                }
+                tokio::select! {
+                    () = wait_for_renewal(&summary, roots, state, known) => {}
+                    () = wait_for_other_names(state, &gateway_names), if is_for_listeners => {}
+                }
                 issued = Some(summary);
                 outage = OutageLogger::default();
                 backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
             }
             Err(Error::Status { source, .. })
                 if issued.is_none()
+                    && !is_for_listeners
                     && servers::is_fatal_at_startup(&config.credential, source.code()) =>
             {
                 return Err(error::Error::Refused { what: "a certificate", status: source });
@@ -151,13 +184,18 @@ async fn service_name(config: &Servers, state: &State) -> String {
 }
 
 /// Requests a certificate for a new key. Also returns the roots if the response includes them.
-async fn sign(config: &Servers, service: &str) -> Result<(Leaf, Option<Arc<Roots>>), Error> {
+async fn sign(
+    config: &Servers,
+    service: &str,
+    includes_gateway_names: bool,
+) -> Result<(Leaf, Option<Arc<Roots>>), Error> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let csr = CertificateParams::default().serialize_request(&key)?;
     let message = v1::SignRequest {
         protocol_version: PROTOCOL_VERSION,
         csr_der: csr.der().to_vec(),
         service: service.to_owned(),
+        includes_gateway_names,
     };
     let status = |source: tonic::Status| Error::Status {
         service: service.to_owned(),
@@ -185,6 +223,19 @@ fn lifetime(leaf: &LeafSummary) -> Duration {
 /// Returns this proxy's service name according to the servers.
 fn registered_service(snapshot: &Snapshot) -> Option<String> {
     snapshot.proxy.as_ref().filter(|it| !it.has_no_identity).map(|proxy| proxy.service.clone())
+}
+
+/// Returns the DNS names that the certificate of an ingress gateway needs.
+fn gateway_names(snapshot: &Snapshot) -> &[String] {
+    snapshot.gateway.as_ref().map_or(&[], |gateway| &gateway.mesh_certificate_names)
+}
+
+async fn wait_for_other_names(state: &State, known: &[String]) {
+    // This cannot fail, because `state` owns the sender.
+    drop(state.snapshot.subscribe().wait_for(|now| gateway_names(now) != known).await);
+    if !known.is_empty() {
+        tokio::time::sleep(MIN_RENEWAL_INTERVAL).await;
+    }
 }
 
 /// Waits until `leaf` is due for renewal. Returns immediately when the service name differs from

@@ -25,6 +25,7 @@ use crate::{
     routes::Routes,
     target::Target,
     tls::material::Roots,
+    virtual_host::VirtualHost,
 };
 
 /// How long older configurations are rejected. This is long enough to try each of five servers.
@@ -53,6 +54,10 @@ pub(crate) struct Snapshot {
     pub(crate) routes: Arc<BTreeMap<String, Arc<Routes>>>,
     /// The groups of endpoints that the routes refer to, by cluster ID.
     pub(crate) clusters: BTreeMap<String, Arc<Target>>,
+    /// `None` for a sidecar.
+    pub(crate) gateway: Option<Arc<v1::Gateway>>,
+    /// The routes of a gateway, by ID.
+    pub(crate) virtual_hosts: Arc<BTreeMap<Arc<str>, Arc<VirtualHost>>>,
 }
 
 impl StaleFilter {
@@ -142,7 +147,33 @@ impl Snapshot {
         for routing in message.routings {
             rejected.extend(self.apply_routing(routing, previous_routes.as_deref()).err());
         }
+        self.gateway = message.gateway.map(Arc::new).or(self.gateway.take());
+        self.apply_virtual_hosts(
+            message.virtual_hosts,
+            &message.removed_virtual_hosts,
+            &mut rejected,
+        );
         rejected
+    }
+
+    fn apply_virtual_hosts(
+        &mut self,
+        changed: Vec<v1::VirtualHost>,
+        removed: &[String],
+        rejected: &mut Vec<InvalidConfigItem>,
+    ) {
+        for id in removed {
+            Arc::make_mut(&mut self.virtual_hosts).remove(id.as_str());
+        }
+        let gateway = self.proxy.as_ref().map_or("", |proxy| &proxy.service);
+        for message in changed {
+            let id = Arc::<str>::from(message.id.as_str());
+            let host = VirtualHost::compile(gateway, message, |route, source| {
+                let (host, route) = (id.to_string(), route.to_owned());
+                rejected.push(InvalidConfigItem::GatewayRoute { host, route, source });
+            });
+            Arc::make_mut(&mut self.virtual_hosts).insert(id, Arc::new(host));
+        }
     }
 
     /// Updates the service name in an upstream's request metrics. The servers do not resend

@@ -23,13 +23,15 @@ use crate::{
     policy::Policy,
     target::{Bind, UpstreamKey},
     telemetry::Telemetry,
-    tls::certs::Certs,
+    tls::{certs::Certs, material::Leaf},
     traffic::Traffic,
 };
 
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) certs: Certs,
+    /// The mesh certificate with the host names of an ingress gateway.
+    pub(crate) listener_leaf: watch::Sender<Option<Leaf>>,
     pub(crate) dns: DnsCache,
     pub(crate) snapshot: watch::Sender<Arc<Snapshot>>,
     pub(crate) policy: watch::Sender<Option<Arc<Policy>>>,
@@ -77,12 +79,23 @@ pub(crate) struct Listeners {
     /// The listener for inbound connections without mTLS, in permissive mode.
     pub(crate) plaintext: Option<Result<Bind, String>>,
     pub(crate) upstreams: BTreeMap<UpstreamKey, Result<Bind, String>>,
+    pub(crate) gateway: GatewayStatus,
+}
+
+/// The problems of a gateway's listeners. A sidecar has none.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct GatewayStatus {
+    /// The first listener that cannot serve yet. It keeps the gateway from becoming ready.
+    pub(crate) listener_error: Option<String>,
+    /// The first certificate that cannot be used.
+    pub(crate) certificate_error: Option<String>,
 }
 
 impl State {
     pub(crate) fn new(local_upstreams: Vec<Upstream>, post_quantum: bool) -> Self {
         Self {
             certs: Certs::new(post_quantum),
+            listener_leaf: watch::Sender::default(),
             dns: DnsCache::default(),
             snapshot: watch::Sender::default(),
             policy: watch::Sender::default(),

@@ -38,6 +38,8 @@ pub(crate) enum InvalidConfigItem {
     ServicePort { id: String },
     #[error("upstream {id:?}: the routes are not valid, so the previous routes stay in effect")]
     Routing { id: String, source: lictor_rules::InvalidRule },
+    #[error("virtual host {host:?}: the route {route:?} is not valid")]
+    GatewayRoute { host: String, route: String, source: lictor_rules::InvalidRule },
     #[error("the roots cannot be used")]
     Roots(#[source] CertificateError),
 }
@@ -148,12 +150,12 @@ fn parse_balancing(wire: v1::LoadBalancer) -> Balancing {
 }
 
 /// Returns the address of the upstream's listener, or `None` for an upstream that is reached only
-/// through redirection.
+/// through redirection or a gateway's routes.
 fn parse_bind(upstream: &v1::Upstream) -> Result<Option<Bind>, InvalidConfigItem> {
     let v1::Upstream { id, bind_address: address, bind_port, bind_socket_path: path, .. } =
         upstream;
     let has_route = upstream.service_port.is_some() || upstream.pod_addresses;
-    if has_route || !upstream.virtual_addresses.is_empty() {
+    if has_route || upstream.is_gateway_backend || !upstream.virtual_addresses.is_empty() {
         return Ok(None);
     }
     if path.is_empty() {

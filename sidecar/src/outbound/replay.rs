@@ -37,7 +37,8 @@ const READ_BYTES: usize = 4 * 1024;
 /// data.
 #[derive(Debug)]
 pub(super) struct ReplayBuffer<'a> {
-    application: &'a TcpStream,
+    /// `None` if no data is sent early.
+    application: Option<&'a TcpStream>,
     /// The port that the application dialed, if it dialed a pod's own address.
     pod_port: Option<u16>,
     frame_bytes: usize,
@@ -92,7 +93,7 @@ impl StreamOpener for ReplayBuffer<'_> {
                     }
                     return check_response(answer, !self.early_data().is_empty());
                 }
-                readable = self.application.readable(), if can_read_more => {
+                Some(readable) = async { Some(self.application?.readable().await) }, if can_read_more => {
                     let before = self.sent.len();
                     readable.and_then(|()| self.read_early_data()).map_err(OpenError::Broken)?;
                     is_broken = write_and_flush(stream, &self.sent[before..]).await.is_err();
@@ -103,7 +104,7 @@ impl StreamOpener for ReplayBuffer<'_> {
 }
 
 impl<'a> ReplayBuffer<'a> {
-    pub(super) fn new(application: &'a TcpStream, pod_port: Option<u16>) -> Self {
+    pub(super) fn new(application: Option<&'a TcpStream>, pod_port: Option<u16>) -> Self {
         Self {
             application,
             pod_port,
@@ -148,11 +149,9 @@ impl<'a> ReplayBuffer<'a> {
     /// Reads available early data into the buffer, without blocking.
     fn read_early_data(&mut self) -> io::Result<()> {
         let (before, count) = (self.sent.len(), self.remaining_capacity().min(READ_BYTES));
-        if count == 0 {
-            return Ok(());
-        }
+        let Some(application) = self.application.filter(|_| count > 0) else { return Ok(()) };
         self.sent.resize(before + count, 0);
-        let read = self.application.try_read(&mut self.sent[before..]);
+        let read = application.try_read(&mut self.sent[before..]);
         self.sent.truncate(before + read.as_ref().map_or(0, |count| *count));
         match read {
             Ok(read) => self.has_ended = read == 0,

@@ -72,6 +72,8 @@ pub(crate) struct RequestRecord {
     /// The destination of an outbound request, after redirects and failover.
     peer: Option<Arc<ServiceSubset>>,
     is_unmatched: bool,
+    /// False while a gateway's request has no backend. Live traffic leaves such a request out.
+    pub(crate) is_call: bool,
 }
 
 impl RequestRecord {
@@ -99,6 +101,7 @@ impl RequestRecord {
             is_complete: false,
             peer: None,
             is_unmatched: false,
+            is_call: true,
         }
     }
 
@@ -215,7 +218,9 @@ impl Drop for RequestRecord {
             Some(route) => route.record(sample),
             None => RouteMetrics::new(side, service, NO_ROUTE, NO_ROUTE).record(sample),
         }
-        self.count_call(sample, now);
+        if self.is_call {
+            self.count_call(sample, now);
+        }
         let peer = match side {
             Side::Inbound => Some(source.address),
             Side::Outbound => details.destination,

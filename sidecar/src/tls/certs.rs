@@ -14,7 +14,7 @@ use std::{
 };
 
 use lictor_api::SpiffeId;
-use rustls::{ClientConfig, ServerConfig, client::Resumption};
+use rustls::{ClientConfig, ServerConfig, client::Resumption, sign::CertifiedKey};
 use rustls_pki_types::UnixTime;
 use tokio::sync::watch;
 
@@ -136,6 +136,11 @@ impl Identity {
 
     pub(crate) fn leaf(&self) -> &LeafSummary {
         self.leaf.summary()
+    }
+
+    /// Returns the certificate and its key, for the listeners of an ingress gateway.
+    pub(crate) fn certified_key(&self) -> &Arc<CertifiedKey> {
+        self.leaf.certified_key()
     }
 
     /// Returns the TLS configuration for an inbound connection. `protocol` must be one that the

@@ -183,6 +183,10 @@ impl Leaf {
         Arc::new(SingleCertAndKey::from(Arc::clone(&self.key)))
     }
 
+    pub(crate) fn certified_key(&self) -> &Arc<CertifiedKey> {
+        &self.key
+    }
+
     pub(super) fn chain(&self) -> &[CertificateDer<'static>] {
         &self.key.cert
     }

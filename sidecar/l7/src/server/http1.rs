@@ -138,7 +138,8 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
             _ => error.to_string(),
         };
         let outcome = Outcome::because(Class::BadRequest, reason);
-        let (class, text) = (outcome.class.as_str(), describe_failure(&outcome, self.session.side));
+        let (class, text) =
+            (outcome.class.as_str(), describe_failure(&outcome, self.session.role()));
         let response = format!(
             "HTTP/1.1 {status}\r\n{REASON_HEADER}: {class}\r\ncontent-type: text/plain\r\n\
              content-length: {}\r\nconnection: close\r\n\r\n{text}",

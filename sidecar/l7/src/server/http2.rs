@@ -3,6 +3,7 @@
 use std::{
     future::poll_fn,
     pin::Pin,
+    sync::{Arc, atomic::Ordering::SeqCst},
     task::{Context, Poll, ready},
 };
 
@@ -21,6 +22,7 @@ use crate::{
     http2::{filter::FrameFilter, send::BodySender, server_builder, wrap_socket},
     record::{ConnectionRecord, RequestRecord},
     request_body::{UploadHandle, UploadProgress},
+    session::Session,
 };
 
 /// h2's limit for headers is this multiple of the proxy's. h2's own rejection has no gRPC status,
@@ -31,6 +33,7 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
     pub(super) async fn serve_http2(&self, socket: &mut ClientSocket<'_>) -> Result<(), Outcome> {
         // h2 keeps its buffers, so the connection takes the memory of two others.
         let _buffers = OpenConnectionGuard::count();
+        self.session.is_http2.store(true, SeqCst);
         let dispatcher = self.dispatcher();
         // A calling sidecar has already repaired its requests.
         let filter = FrameFilter::for_client_frames(self.session.side == Side::Outbound);
@@ -51,7 +54,7 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
                 let expects_continue = expects_continue(&head);
                 let (response, upload) = dispatcher.dispatch(head, body.into());
                 let stream = Stream { responder, response, upload, expects_continue };
-                self.drain.connections.spawn(stream.serve());
+                self.drain.connections.spawn(stream.serve(Arc::clone(self.session)));
             }
             Poll::Ready(Ok(()))
         });
@@ -72,8 +75,11 @@ struct Stream<R> {
 }
 
 impl<R: RequestRecord> Stream<R> {
-    async fn serve(mut self) {
-        let Some(response) = poll_fn(|cx| self.poll_response(cx)).await else { return };
+    async fn serve(mut self, session: Arc<Session>) {
+        let Some(response) = poll_fn(|cx| self.poll_response(cx)).await else {
+            session.canceled_requests.fetch_add(1, SeqCst);
+            return;
+        };
         let Self { mut responder, response: handler, upload, .. } = self;
         drop((handler, upload));
         let (mut head, mut body) = response.into_parts();

@@ -10,11 +10,11 @@ use lictor_sidecar_base::{
 
 use crate::{
     exchange::{Exchange, ResponseBody},
-    headers::prepare_request,
+    headers::{add_default_scheme, prepare_request},
     incoming::IncomingBody,
     record::RequestRecord,
     request_body::UploadHandle,
-    session::Session,
+    session::{Role, Session},
     target::unmask_target,
 };
 
@@ -134,6 +134,10 @@ impl<R: RequestRecord> Dispatcher<R> {
     }
 
     fn prepare(&self, head: &mut Parts) -> Result<(), Rejection> {
-        prepare_request(head, self.handler.default_host()).map_err(|outcome| (outcome, None))
+        prepare_request(head, self.handler.default_host()).map_err(|outcome| (outcome, None))?;
+        if self.session.role() != Role::Gateway {
+            add_default_scheme(&mut head.headers);
+        }
+        Ok(())
     }
 }

@@ -10,13 +10,13 @@ use std::{
 
 use bytes::{Buf as _, BytesMut};
 use http::StatusCode;
-use lictor_copy::{Bytes as ByteCounts, TlsStream};
+use lictor_copy::Bytes as ByteCounts;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf},
-    net::TcpStream,
     time::timeout,
 };
 
+use super::stream::{ClientStream, Io};
 use crate::{
     buffers::{REQUEST_READ_BYTES, ReadLimit, SMALL_MESSAGE_BYTES, limit_socket_buffers},
     session::Session,
@@ -24,12 +24,6 @@ use crate::{
 };
 
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-
-/// A connection that this proxy has accepted.
-pub enum ClientStream<'a> {
-    Application(&'a mut TcpStream),
-    Mesh(&'a mut TlsStream),
-}
 
 /// A [`ClientStream`] that counts its bytes, and supplements hyper's checks of HTTP/1 requests.
 pub(super) struct ClientSocket<'a> {
@@ -76,10 +70,7 @@ impl<'a> ClientSocket<'a> {
         loop {
             // Read a whole small request, so that hyper needs no further system call for it.
             self.first_bytes.reserve(1024);
-            let read = match &mut self.stream {
-                ClientStream::Application(tcp) => tcp.read_buf(&mut self.first_bytes).await?,
-                ClientStream::Mesh(tls) => tls.read_buf(&mut self.first_bytes).await?,
-            };
+            let read = self.stream.io().read_buf(&mut self.first_bytes).await?;
             let may_become_preface =
                 HTTP2_PREFACE.starts_with(&self.first_bytes) && self.first_bytes != HTTP2_PREFACE;
             if read == 0 || self.is_http1 || !may_become_preface {
@@ -88,10 +79,7 @@ impl<'a> ClientSocket<'a> {
         }
         if !self.is_http1 && !self.first_bytes.starts_with(HTTP2_PREFACE) {
             self.is_http1 = true;
-            limit_socket_buffers(match &self.stream {
-                ClientStream::Application(tcp) => tcp,
-                ClientStream::Mesh(tls) => tls.tcp(),
-            });
+            limit_socket_buffers(self.stream.tcp());
         }
         Ok(!self.is_http1)
     }
@@ -124,11 +112,8 @@ impl<'a> ClientSocket<'a> {
         Poll::Ready(Ok(written))
     }
 
-    fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin + Send)> {
-        match &mut self.stream {
-            ClientStream::Application(tcp) => Pin::new(&mut **tcp),
-            ClientStream::Mesh(tls) => Pin::new(&mut **tls),
-        }
+    fn writer(&mut self) -> Pin<&mut dyn Io> {
+        Pin::new(self.stream.io())
     }
 }
 
@@ -140,10 +125,8 @@ impl AsyncRead for ClientSocket<'_> {
     ) -> Poll<io::Result<()>> {
         let (socket, before) = (self.get_mut(), buffer.filled().len());
         if socket.first_bytes.is_empty() {
-            let mut read = |buffer: &mut ReadBuf<'_>| match &mut socket.stream {
-                ClientStream::Application(tcp) => Pin::new(&mut **tcp).poll_read(cx, buffer),
-                ClientStream::Mesh(tls) => Pin::new(&mut **tls).poll_read(cx, buffer),
-            };
+            let mut read =
+                |buffer: &mut ReadBuf<'_>| Pin::new(socket.stream.io()).poll_read(cx, buffer);
             ready!(match socket.is_http1 {
                 true => socket.read_limit.poll_read(REQUEST_READ_BYTES, buffer, read),
                 false => read(buffer),

@@ -3,9 +3,12 @@
 use bytes::Bytes;
 use lictor_copy::bidirectional;
 use lictor_sidecar_base::outcome::{Class, Outcome};
-use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 
-use super::{HttpServer, socket::ClientStream};
+use super::{
+    HttpServer,
+    stream::{ClientStream, Io},
+};
 use crate::{
     record::ConnectionRecord,
     session::Tunnel,
@@ -33,21 +36,21 @@ impl<C: ConnectionRecord, R> HttpServer<'_, C, R> {
                     drop(socket2::SockRef::from(&application).set_linger(None));
                     Ok(())
                 }
-                (ClientStream::Application(client), Socket::Instance(instance)) => {
+                (mut client, Socket::Instance(instance)) => {
                     let InstanceSocket { mut stream, mut trust } = *instance;
-                    send_early_bytes(&mut *client, &from_destination).await?;
+                    send_early_bytes(client.io(), &from_destination).await?;
                     send_early_bytes(&mut stream, &from_client).await?;
                     tokio::select! {
                         biased;
                         () = trust.wait_until_distrusted() => {
                             Err(Outcome::because(Class::Revoked, "the peer's root CA was removed"))
                         }
-                        copied = bidirectional(client, &mut stream, counts, group) => {
+                        copied = client.copy_to_instance(&mut stream, counts, group) => {
                             copied.map_err(Outcome::copy_failed)
                         }
                     }
                 }
-                _ => Err(Outcome::because(Class::Unsupported, "both sockets are on the same side")),
+                _ => Err(Outcome::because(Class::Unsupported, "neither socket is in the mesh")),
             }
         };
         let of_route = idle_timeout.filter(|of_route| *of_route < self.idle_timeout);
@@ -64,10 +67,7 @@ impl<C: ConnectionRecord, R> HttpServer<'_, C, R> {
     }
 }
 
-async fn send_early_bytes(
-    socket: &mut (dyn AsyncWrite + Unpin + Send),
-    bytes: &[u8],
-) -> Result<(), Outcome> {
+async fn send_early_bytes(socket: &mut dyn Io, bytes: &[u8]) -> Result<(), Outcome> {
     socket.write_all(bytes).await.map_err(Outcome::copy_failed)?;
     socket.flush().await.map_err(Outcome::copy_failed)
 }

@@ -1,0 +1,137 @@
+//! The TLS connection of a gateway's client. It uses the record layer of rustls, because these
+//! clients also need TLS 1.2 and session tickets.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use rustls::ServerConfig;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
+use tokio_rustls::{TlsAcceptor, server};
+
+use crate::tls::MAX_RECORD_BYTES;
+
+/// Maximum number of bytes that a client may send without completing any application data. This
+/// covers its part of the handshake, or one record. rustls alone would buffer 64 KiB per client.
+const MAX_BYTES_WITHOUT_DATA: usize = MAX_RECORD_BYTES + (8 << 10);
+/// Maximum number of encrypted bytes that wait for a slow client.
+const MAX_UNSENT_BYTES: usize = 2 * MAX_RECORD_BYTES;
+
+/// The server's end of a TLS 1.2 or TLS 1.3 connection.
+///
+/// A TCP close without close_notify counts as a clean end, because many clients close that way.
+pub struct PublicTlsStream(server::TlsStream<LimitedSocket>);
+
+struct LimitedSocket {
+    tcp: TcpStream,
+    bytes_without_data: usize,
+}
+
+impl PublicTlsStream {
+    /// Runs the handshake.
+    ///
+    /// # Errors
+    /// The connection failed, or either side rejected the handshake.
+    pub async fn accept(tcp: TcpStream, config: Arc<ServerConfig>) -> io::Result<Box<Self>> {
+        let socket = LimitedSocket { tcp, bytes_without_data: 0 };
+        let handshake = TlsAcceptor::from(config)
+            .accept_with(socket, |tls| tls.set_buffer_limit(Some(MAX_UNSENT_BYTES)));
+        let mut stream = Box::new(Self(handshake.await?));
+        stream.0.get_mut().0.bytes_without_data = 0;
+        Ok(stream)
+    }
+
+    pub fn tcp(&self) -> &TcpStream {
+        &self.0.get_ref().0.tcp
+    }
+}
+
+impl AsyncRead for PublicTlsStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = ready!(Pin::new(&mut self.0).poll_read(cx, buffer));
+        self.0.get_mut().0.bytes_without_data = 0;
+        Poll::Ready(match read {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
+            read => read,
+        })
+    }
+}
+
+impl AsyncWrite for PublicTlsStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}
+
+impl AsyncRead for LimitedSocket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.bytes_without_data > MAX_BYTES_WITHOUT_DATA {
+            let reason = "the client sent too many TLS bytes without application data";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, reason)));
+        }
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.tcp).poll_read(cx, buffer))?;
+        self.bytes_without_data += buffer.filled().len() - before;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for LimitedSocket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.tcp).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match parts {
+            // A plain write costs the kernel less than a vectored one.
+            [only] => self.poll_write(cx, only),
+            _ => Pin::new(&mut self.tcp).poll_write_vectored(cx, parts),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.tcp).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.tcp).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,315 @@
+//! Runs the proxy as an ingress gateway or an API gateway, for clients outside the mesh.
+//!
+//! A request passes two stages. The gateway's route selects a backend, which is an upstream without
+//! a listener. The backend's own routes then apply, as they do for the application of a sidecar.
+//!
+//! INVARIANT: a listener's configuration is replaced as a whole, after its backends have their
+//! endpoints. Open connections use the new configuration from their next request.
+
+mod certificates;
+mod connection;
+mod listener;
+mod requests;
+mod tls;
+mod watchdog;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use lictor_api::{error::chain, mesh::v1};
+use lictor_rules::gateway::HostMap;
+use lictor_runtime::accept::{ConnectionLimiter, WhenFull};
+use lictor_sidecar_base::capacity::{Amount, Capacity};
+use rustls::sign::CertifiedKey;
+use tokio::{sync::watch, time::sleep};
+
+use self::{
+    certificates::Certificates,
+    listener::{Backends, Environment, Listener, ListenerConfig, ListenerSettings, Mode, Policies},
+    tls::TlsBuilder,
+};
+use crate::{
+    authorization::{Connector, JwtProviders},
+    config::Limits,
+    control::{
+        snapshot::Snapshot,
+        state::{GatewayStatus, State},
+    },
+    metrics,
+    net::{
+        drain::Drain,
+        listener::{Accepted, Listening, accept, open},
+    },
+    outbound::Outbound,
+    tls::{certs::Identity, material::Leaf},
+};
+
+/// Interval at which certificate files, prefetched key sets and busy ports are checked.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The listeners of a gateway.
+pub(crate) struct Gateway {
+    environment: Arc<Environment>,
+    health_address: Option<SocketAddr>,
+    /// The inputs of `policies` and of the listeners' settings.
+    settings: Arc<v1::Gateway>,
+    identities: watch::Receiver<Option<Arc<Identity>>>,
+    listener_leaves: watch::Receiver<Option<Leaf>>,
+    certificates: Certificates,
+    tls: TlsBuilder,
+    connector: Connector,
+    policies: Arc<Policies>,
+    backends: Arc<Backends>,
+    /// By port. The ports of invalid listeners are absent.
+    listener_settings: BTreeMap<u32, Arc<ListenerSettings>>,
+    /// The first invalid listener.
+    listener_error: Option<String>,
+    ports: BTreeMap<u32, Port>,
+    needs_polling: bool,
+}
+
+/// The sockets of one listener.
+struct Port {
+    listener: Arc<Listener>,
+    mode: Mode,
+    sockets: BTreeMap<SocketAddr, Result<Listening, String>>,
+}
+
+impl Gateway {
+    pub(crate) fn new(
+        state: &Arc<State>,
+        limits: &Limits,
+        drain: &Drain,
+        health_address: Option<SocketAddr>,
+    ) -> Self {
+        // Stalled bodies and the configuration need the other half of the memory.
+        let capacity =
+            Amount { bytes: lictor_copy::memory_limit() / 2, connections: limits.max_connections };
+        let connector = Connector::new(drain.clone());
+        Self {
+            environment: Arc::new(Environment {
+                state: Arc::clone(state),
+                limits: limits.clone(),
+                drain: drain.clone(),
+                capacity: Capacity::new(capacity),
+            }),
+            health_address,
+            settings: Arc::default(),
+            identities: state.certs.current().subscribe(),
+            listener_leaves: state.listener_leaf.subscribe(),
+            certificates: Certificates::default(),
+            tls: TlsBuilder::new(limits.post_quantum),
+            policies: Arc::new(Policies {
+                jwt_providers: JwtProviders::new(&[], None, &connector),
+                normalization: v1::RequestNormalization::default(),
+            }),
+            connector,
+            backends: Arc::default(),
+            listener_settings: BTreeMap::new(),
+            listener_error: None,
+            ports: BTreeMap::new(),
+            needs_polling: false,
+        }
+    }
+
+    /// Returns when [`Self::reconcile`] is due although the configuration has not changed.
+    pub(crate) async fn wait_until_outdated(&mut self) {
+        tokio::select! {
+            _ = self.identities.changed() => {}
+            _ = self.listener_leaves.changed() => {}
+            () = sleep(POLL_INTERVAL), if self.needs_polling => {}
+        }
+    }
+
+    /// Applies the configuration, and opens and closes listeners.
+    pub(crate) async fn reconcile(
+        &mut self,
+        settings: &Arc<v1::Gateway>,
+        snapshot: &Snapshot,
+    ) -> GatewayStatus {
+        let has_new_settings = !Arc::ptr_eq(&self.settings, settings);
+        self.settings = Arc::clone(settings);
+        let mesh_key = self.mesh_key();
+        let failures = &self.environment.state.failures;
+        let has_new_certificates =
+            self.certificates.update(&settings.certificates, mesh_key.as_ref(), failures).await;
+        if has_new_settings {
+            self.update_policies();
+        }
+        if has_new_settings || has_new_certificates {
+            self.compile_listeners();
+        }
+        self.update_backends(snapshot);
+        self.close_removed_ports().await;
+        self.update_ports(snapshot);
+        let own_ports = self.ports.values().filter(|port| port.mode != Mode::Health);
+        let mut errors =
+            own_ports.flat_map(|port| port.sockets.values()).filter_map(|it| it.as_ref().err());
+        let is_waiting = mesh_key.is_none() && !settings.mesh_certificate_names.is_empty();
+        let listener_error = (errors.next().or(self.listener_error.as_ref()).cloned())
+            .or_else(|| is_waiting.then(|| "waiting for the listeners' certificate".to_owned()));
+        self.needs_polling = self.policies.jwt_providers.prefetch(2 * POLL_INTERVAL)
+            | self.certificates.has_files()
+            | self.ports.values().any(|port| port.sockets.values().any(Result::is_err));
+        GatewayStatus { listener_error, certificate_error: self.certificates.first_problem() }
+    }
+
+    /// Returns the mesh certificate for the listeners, once it has been issued.
+    fn mesh_key(&mut self) -> Option<Arc<CertifiedKey>> {
+        let without_names =
+            self.identities.borrow_and_update().as_ref().map(|it| Arc::clone(it.certified_key()));
+        let with_names = self
+            .listener_leaves
+            .borrow_and_update()
+            .as_ref()
+            .map(|it| Arc::clone(it.certified_key()));
+        if self.settings.mesh_certificate_names.is_empty() { without_names } else { with_names }
+    }
+
+    fn update_policies(&mut self) {
+        let (previous, settings) = (&self.policies.jwt_providers, &self.settings);
+        self.policies = Arc::new(Policies {
+            jwt_providers: JwtProviders::new(
+                &settings.jwt_providers,
+                Some(previous),
+                &self.connector,
+            ),
+            normalization: v1::RequestNormalization {
+                keep_raw_path: false,
+                ..settings.normalization.unwrap_or_default()
+            },
+        });
+    }
+
+    /// An invalid listener stays closed, because any part of it may restrict access.
+    fn compile_listeners(&mut self) {
+        (self.listener_settings, self.listener_error) = (BTreeMap::new(), None);
+        for message in &self.settings.listeners {
+            let is_http = message.tcp_backend.is_empty();
+            let tls =
+                message.tls.as_ref().map(|tls| self.tls.build(tls, &self.certificates, is_http));
+            match tls.transpose().and_then(|tls| ListenerSettings::compile(message, tls)) {
+                Ok(settings) => {
+                    drop(self.listener_settings.insert(message.port, Arc::new(settings)))
+                }
+                Err(error) => {
+                    tracing::error!(port = message.port, %error, "the listener is invalid and stays closed");
+                    let error =
+                        format!("the listener on port {} is invalid: {error}", message.port);
+                    self.listener_error.get_or_insert(error);
+                }
+            }
+        }
+        if let Some(address) = self.health_address {
+            let health = || Arc::new(ListenerSettings::for_health_checks(address));
+            self.listener_settings.entry(address.port().into()).or_insert_with(health);
+        }
+    }
+
+    /// A backend keeps its connections and its health across updates. Requests that are running
+    /// keep a removed backend alive.
+    fn update_backends(&mut self, snapshot: &Snapshot) {
+        let Environment { state, limits, drain, .. } = &*self.environment;
+        let update = |(id, target): (&String, &Arc<crate::Target>)| {
+            let backend = self.backends.get(id.as_str()).cloned().unwrap_or_else(|| {
+                Arc::new(Outbound::new(
+                    &target.service,
+                    Arc::clone(state),
+                    limits.clone(),
+                    drain.clone(),
+                ))
+            });
+            backend.update(id, target, snapshot);
+            (id.as_str().into(), backend)
+        };
+        self.backends = Arc::new(snapshot.targets.iter().map(update).collect());
+    }
+
+    /// This runs first, because a new listener may need the same address.
+    async fn close_removed_ports(&mut self) {
+        let mut closed = Vec::new();
+        self.ports.retain(|number, port| {
+            let wanted = self.listener_settings.get(number).filter(|it| it.mode() == port.mode);
+            let is_kept =
+                |address: &SocketAddr| wanted.is_some_and(|it| it.addresses.contains(address));
+            closed.extend(port.sockets.extract_if(.., |address, _| !is_kept(address)));
+            wanted.is_some()
+        });
+        for (address, socket) in closed {
+            if let Ok(socket) = socket {
+                socket.close().await;
+                tracing::info!(listener = "gateway", addr = %address, "stopped listening");
+            }
+        }
+    }
+
+    fn update_ports(&mut self, snapshot: &Snapshot) {
+        let mut hosts_by_port: Option<HashMap<u32, HostMap<_>>> = None;
+        for (number, settings) in &self.listener_settings {
+            let known = self.ports.get(number).map(|port| port.listener.config());
+            let known = known.filter(|it| Arc::ptr_eq(&it.hosts_source, &snapshot.virtual_hosts));
+            let hosts = known.map(|it| Arc::clone(&it.hosts)).unwrap_or_else(|| {
+                let all = hosts_by_port.get_or_insert_with(|| listener::index_hosts(snapshot));
+                Arc::new(all.remove(number).unwrap_or_default())
+            });
+            let config = Arc::new(ListenerConfig {
+                settings: Arc::clone(settings),
+                hosts,
+                hosts_source: Arc::clone(&snapshot.virtual_hosts),
+                backends: Arc::clone(&self.backends),
+                policies: Arc::clone(&self.policies),
+            });
+            let port = self.ports.entry(*number).or_insert_with(|| Port {
+                listener: Listener::new(&self.environment, Arc::clone(&config)),
+                mode: settings.mode(),
+                sockets: BTreeMap::new(),
+            });
+            port.listener.replace_config(config);
+            for address in &settings.addresses {
+                port.listen(*address);
+            }
+        }
+    }
+}
+
+impl Port {
+    /// Opens the socket unless it is open. Logs an error only if it differs from the previous one.
+    fn listen(&mut self, address: SocketAddr) {
+        let before = match self.sockets.get(&address) {
+            Some(Ok(_)) => return,
+            Some(Err(error)) => Some(error),
+            None => None,
+        };
+        let opened = open(&address.into()).map_err(|error| chain(&error)).map(|(socket, _)| {
+            let (listener, drain) = (Arc::clone(&self.listener), &self.listener.environment.drain);
+            let serve =
+                move |accepted: Accepted| connection::serve(Arc::clone(&listener), accepted);
+            // The capacity limits the connections, because it can evict others for a new one.
+            let unlimited = ConnectionLimiter::new(usize::MAX, WhenFull::Refuse);
+            accept(socket, &unlimited, &drain.public, &drain.connections, serve)
+        });
+        match &opened {
+            Ok(_) => tracing::info!(listener = "gateway", addr = %address, "listening"),
+            Err(error) if Some(error) != before => {
+                metrics::bind_failed();
+                tracing::error!(listener = "gateway", %error, "failed to listen, retrying");
+            }
+            Err(_) => {}
+        }
+        self.sockets.insert(address, opened);
+    }
+}
+
+/// A supervisor also drops its ports after a hot restart, when the open connections must keep their
+/// routes.
+impl Drop for Port {
+    fn drop(&mut self) {
+        if !self.listener.environment.state.replaced.is_cancelled() {
+            self.listener.retire();
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Loads the certificates of a gateway's listeners, and follows their changes.
+//!
+//! INVARIANT: a certificate that becomes unreadable or invalid keeps its last valid version. Tools
+//! replace the certificate file and the key file one after the other.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, Read as _},
+    sync::Arc,
+};
+
+use lictor_api::{
+    error::chain,
+    mesh::v1::{self, gateway_certificate::Source},
+    text_file,
+};
+use lictor_rules::gateway::HostPattern;
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
+use x509_parser::{extensions::GeneralName, parse_x509_certificate};
+
+use crate::{
+    access_log::failures::Failures,
+    outcome::{Class, Outcome, Side},
+};
+
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// A certificate with its key, and the names that it is valid for.
+#[derive(Debug)]
+pub(super) struct Certificate {
+    pub(super) key: Arc<CertifiedKey>,
+    pub(super) names: Vec<HostPattern>,
+}
+
+/// The certificates of all listeners, by ID.
+#[derive(Default)]
+pub(super) struct Certificates {
+    by_id: BTreeMap<String, Loaded>,
+    has_files: bool,
+}
+
+#[derive(Default)]
+struct Loaded {
+    /// The latest input, whether or not it is valid.
+    input: Option<Input>,
+    last_valid: Option<Arc<Certificate>>,
+    problem: Option<String>,
+}
+
+#[derive(Clone)]
+enum Input {
+    Mesh(Arc<CertifiedKey>),
+    Pem(v1::InlineKeyPair),
+    Unreadable(String),
+}
+
+impl PartialEq for Input {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Mesh(first), Self::Mesh(second)) => Arc::ptr_eq(first, second),
+            (Self::Pem(first), Self::Pem(second)) => first == second,
+            (Self::Unreadable(first), Self::Unreadable(second)) => first == second,
+            _ => false,
+        }
+    }
+}
+
+impl Certificates {
+    /// Loads the new and changed certificates, and reports their problems. Returns whether any
+    /// certificate has a new valid version.
+    pub(super) async fn update(
+        &mut self,
+        wanted: &[v1::GatewayCertificate],
+        mesh_key: Option<&Arc<CertifiedKey>>,
+        failures: &Failures,
+    ) -> bool {
+        let (mut previous, mut has_changed) = (std::mem::take(&mut self.by_id), false);
+        self.has_files = wanted.iter().any(|it| matches!(it.source, Some(Source::Files(_))));
+        for v1::GatewayCertificate { id, source } in wanted {
+            let mut loaded = previous.remove(id).unwrap_or_default();
+            let input = match source {
+                Some(Source::Mesh(_)) => mesh_key.cloned().map(Input::Mesh),
+                Some(Source::Inline(pair)) => Some(Input::Pem(pair.clone())),
+                Some(Source::Files(files)) => Some(read_files(files.clone()).await),
+                None => Some(Input::Unreadable("its kind needs a newer gateway".to_owned())),
+            };
+            if let Some(input) = input.filter(|input| loaded.input.as_ref() != Some(input)) {
+                has_changed |= loaded.load(id, input, failures);
+            }
+            self.by_id.insert(id.clone(), loaded);
+        }
+        has_changed
+    }
+
+    pub(super) fn get(&self, id: &str) -> Option<&Arc<Certificate>> {
+        self.by_id.get(id)?.last_valid.as_ref()
+    }
+
+    pub(super) fn has_files(&self) -> bool {
+        self.has_files
+    }
+
+    pub(super) fn first_problem(&self) -> Option<String> {
+        self.by_id.values().find_map(|loaded| loaded.problem.clone())
+    }
+}
+
+impl Loaded {
+    /// Returns whether `input` is valid.
+    fn load(&mut self, id: &str, input: Input, failures: &Failures) -> bool {
+        let key = match &input {
+            Input::Mesh(key) => Ok(Arc::clone(key)),
+            Input::Pem(pair) => parse_key_pair(pair).map(Arc::new),
+            Input::Unreadable(reason) => Err(reason.clone()),
+        };
+        self.input = Some(input);
+        match key {
+            Ok(key) => {
+                tracing::info!(certificate = id, "certificate loaded");
+                let names = key.cert.first().map(dns_names).unwrap_or_default();
+                (self.last_valid, self.problem) =
+                    (Some(Arc::new(Certificate { key, names })), None);
+            }
+            Err(error) => {
+                let keeps_previous = self.last_valid.is_some();
+                tracing::error!(certificate = id, %error, keeps_previous, "the certificate cannot be used");
+                let problem = format!("the certificate {id} cannot be used: {error}");
+                let outcome = Outcome::because(Class::HandshakeFailed, &problem);
+                failures.record_failure(Side::Inbound, id, None, None, &outcome);
+                self.problem = Some(problem);
+            }
+        }
+        self.problem.is_none()
+    }
+}
+
+async fn read_files(files: v1::KeyPairFiles) -> Input {
+    let read = |path: &str| read_file(path).map_err(|error| format!("{path:?}: {error}"));
+    let pair = tokio::task::spawn_blocking(move || {
+        let certificate_pem = read(&files.certificate_path)?;
+        Ok(v1::InlineKeyPair { certificate_pem, private_key_pem: read(&files.private_key_path)? })
+    });
+    let pair = pair.await.unwrap_or_else(|error| Err(chain(&error)));
+    pair.map_or_else(Input::Unreadable, Input::Pem)
+}
+
+fn read_file(path: &str) -> io::Result<String> {
+    // Opening a pipe would block.
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
+        return Err(io::Error::other(format!(
+            "not a regular file of up to {MAX_FILE_BYTES} bytes"
+        )));
+    }
+    let mut bytes = Vec::new();
+    File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
+    text_file::decode(bytes)
+}
+
+/// The errors omit the parser's details, which can quote the key.
+fn parse_key_pair(pair: &v1::InlineKeyPair) -> Result<CertifiedKey, String> {
+    let [certificate, key] = [&pair.certificate_pem, &pair.private_key_pem].map(|pem| {
+        let lines = pem.trim_start_matches('\u{feff}').lines().map(str::trim);
+        lines.flat_map(|line| [line, "\n"]).collect::<String>()
+    });
+    let certificates =
+        CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let certificates = certificates.ok().filter(|certificates| !certificates.is_empty());
+    let certificates = certificates.ok_or("the certificate is not in PEM format")?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+        .map_err(|_| "the private key is not in PEM format, or it is encrypted")?;
+    lictor_api::tls::key_pair(certificates, key).map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => {
+            "the private key does not match the certificate".to_owned()
+        }
+        other => chain(&other),
+    })
+}
+
+/// Returns the DNS names of a certificate, or its common name if it has none.
+fn dns_names(der: &CertificateDer<'_>) -> Vec<HostPattern> {
+    let Ok((_, certificate)) = parse_x509_certificate(der) else { return Vec::new() };
+    let alternative = certificate.subject_alternative_name().ok().flatten();
+    let mut names: Vec<&str> = (alternative.iter().flat_map(|it| &it.value.general_names))
+        .filter_map(|name| if let GeneralName::DNSName(name) = name { Some(*name) } else { None })
+        .collect();
+    if names.is_empty() {
+        names.extend(certificate.subject().iter_common_name().filter_map(|it| it.as_str().ok()));
+    }
+    names.into_iter().filter_map(|name| HostPattern::parse(name).ok()).collect()
+}

@@ -1,0 +1,159 @@
+//! The configuration of a gateway's listener, as its connections see it.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    net::SocketAddr,
+    sync::Arc,
+};
+
+use lictor_api::mesh::v1;
+use lictor_rules::{
+    InvalidRule,
+    gateway::{ForwardingTrust, HostMap, Redirect},
+};
+use lictor_sidecar_base::capacity::Capacity;
+use rustls::ServerConfig;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    authorization::JwtProviders,
+    config::Limits,
+    control::{snapshot::Snapshot, state::State, upstream::bind_address},
+    net::drain::Drain,
+    outbound::Outbound,
+    virtual_host::VirtualHost,
+};
+
+/// The upstreams of a gateway, by ID.
+pub(super) type Backends = HashMap<Box<str>, Arc<Outbound>>;
+
+/// What all connections of a gateway share.
+pub(super) struct Environment {
+    pub(super) state: Arc<State>,
+    pub(super) limits: Limits,
+    pub(super) drain: Drain,
+    pub(super) capacity: Arc<Capacity>,
+}
+
+pub(super) struct Listener {
+    pub(super) environment: Arc<Environment>,
+    config: watch::Sender<Arc<ListenerConfig>>,
+    /// Canceled when the listener is removed, or when a graceful shutdown starts.
+    pub(super) closing: CancellationToken,
+}
+
+/// Everything that decides a connection or a request.
+#[derive(Clone)]
+pub(super) struct ListenerConfig {
+    pub(super) settings: Arc<ListenerSettings>,
+    pub(super) hosts: Arc<HostMap<Arc<VirtualHost>>>,
+    /// The virtual hosts of all ports, from which `hosts` was built.
+    pub(super) hosts_source: Arc<BTreeMap<Arc<str>, Arc<VirtualHost>>>,
+    pub(super) backends: Arc<Backends>,
+    pub(super) policies: Arc<Policies>,
+}
+
+/// The settings for the requests of all listeners.
+pub(super) struct Policies {
+    pub(super) jwt_providers: JwtProviders,
+    pub(super) normalization: v1::RequestNormalization,
+}
+
+/// A compiled [`v1::GatewayListener`].
+#[derive(Default)]
+pub(super) struct ListenerSettings {
+    pub(super) addresses: Vec<SocketAddr>,
+    /// Whether the listener only answers health checks.
+    pub(super) is_for_health: bool,
+    pub(super) tcp_backend: Option<String>,
+    pub(super) tls: Option<Arc<ServerConfig>>,
+    pub(super) proxy_protocol: bool,
+    pub(super) trust: ForwardingTrust,
+    pub(super) https_redirect: Option<Redirect>,
+    pub(super) max_header_bytes: u32,
+    pub(super) max_connections_per_client: Option<usize>,
+}
+
+/// The settings that an open connection cannot follow. If they change, the listener is replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Health,
+    Clients { is_tcp: bool, has_tls: bool, proxy_protocol: bool },
+}
+
+impl ListenerSettings {
+    pub(super) fn compile(
+        message: &v1::GatewayListener,
+        tls: Option<Arc<ServerConfig>>,
+    ) -> Result<Self, InvalidRule> {
+        let parse = |address: &String| {
+            let invalid = || InvalidRule(format!("{address:?} is not a valid listen address"));
+            bind_address(address, message.port).ok_or_else(invalid)
+        };
+        let redirect = message.https_redirect.as_ref().map(|it| Redirect::compile(it, None));
+        let per_client = message.max_connections_per_client as usize;
+        Ok(Self {
+            addresses: message.addresses.iter().map(parse).collect::<Result<_, _>>()?,
+            is_for_health: false,
+            tcp_backend: Some(message.tcp_backend.clone()).filter(|id| !id.is_empty()),
+            tls,
+            proxy_protocol: message.proxy_protocol,
+            trust: ForwardingTrust::compile(message)?,
+            https_redirect: redirect.transpose()?,
+            max_header_bytes: message.max_header_bytes,
+            max_connections_per_client: Some(per_client).filter(|limit| *limit > 0),
+        })
+    }
+
+    pub(super) fn for_health_checks(address: SocketAddr) -> Self {
+        Self { addresses: vec![address], is_for_health: true, ..Self::default() }
+    }
+
+    pub(super) fn mode(&self) -> Mode {
+        if self.is_for_health {
+            return Mode::Health;
+        }
+        let (is_tcp, has_tls) = (self.tcp_backend.is_some(), self.tls.is_some());
+        Mode::Clients { is_tcp, has_tls, proxy_protocol: self.proxy_protocol }
+    }
+}
+
+impl Listener {
+    pub(super) fn new(environment: &Arc<Environment>, config: Arc<ListenerConfig>) -> Arc<Self> {
+        Arc::new(Self {
+            environment: Arc::clone(environment),
+            config: watch::Sender::new(config),
+            closing: environment.drain.begun.child_token(),
+        })
+    }
+
+    pub(super) fn config(&self) -> Arc<ListenerConfig> {
+        Arc::clone(&self.config.borrow())
+    }
+
+    pub(super) fn replace_config(&self, config: Arc<ListenerConfig>) {
+        self.config.send_replace(config);
+    }
+
+    /// Closes the HTTP connections of a removed listener after their running requests. A client
+    /// that ignores the close finds no route and no backend.
+    pub(super) fn retire(&self) {
+        let (hosts, hosts_source, backends) = Default::default();
+        let config = ListenerConfig { hosts, hosts_source, backends, ..(*self.config()).clone() };
+        self.replace_config(Arc::new(config));
+        self.closing.cancel();
+    }
+}
+
+/// Returns the virtual hosts of each port.
+pub(super) fn index_hosts(snapshot: &Snapshot) -> HashMap<u32, HostMap<Arc<VirtualHost>>> {
+    let mut by_port: HashMap<u32, HostMap<_>> = HashMap::new();
+    for virtual_host in snapshot.virtual_hosts.values() {
+        let hosts = by_port.entry(virtual_host.port).or_default();
+        for pattern in &virtual_host.hosts {
+            hosts.insert(pattern.clone(), Arc::clone(virtual_host));
+        }
+    }
+    by_port
+}

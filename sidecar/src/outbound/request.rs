@@ -1,0 +1,161 @@
+//! Applies the routes of an upstream to one request, from an application or from a gateway's client.
+
+use std::{net::IpAddr, time::Instant};
+
+use http::{HeaderName, HeaderValue, Response, header, request::Parts};
+use lictor_l7::{deadlines::Deadlines, limits::RequestLimits, pool::UpstreamBody};
+use lictor_rules::{Variables, gateway};
+use rand::RngExt as _;
+
+use super::{
+    destination::Destination,
+    forward::Forwarding,
+    router::{HttpCluster, Router},
+};
+use crate::{
+    l7::{Exchange, ResponseBody, TrackedRequest},
+    net::drain::Drain,
+    outcome::{Class, Outcome},
+    routes::{Route, Split},
+    upstream::cluster::Selection,
+};
+
+/// Default for the number of requests that may wait for a connection. Envoy uses the same value.
+const MAX_PENDING_REQUESTS: usize = 1024;
+
+/// COMPAT: Envoy sends the target of a rewritten request in this header.
+const ORIGINAL_PATH: HeaderName = HeaderName::from_static("x-envoy-original-path");
+
+/// What a router needs to know about the origin of a request.
+pub(crate) struct RequestContext<'a> {
+    pub(crate) variables: Variables<'a>,
+    pub(crate) drain: &'a Drain,
+    pub(crate) gateway: Option<GatewayRoute<'a>>,
+}
+
+/// The route of a gateway that has led to the upstream.
+#[derive(Clone, Copy)]
+pub(crate) struct GatewayRoute<'a> {
+    /// Its timeouts and retries replace those of the upstream's route.
+    pub(crate) split: &'a gateway::Split,
+    /// Whether the request keeps the metrics of this route.
+    pub(crate) has_name: bool,
+}
+
+/// Tells the application the target of a request that is about to be rewritten.
+pub(crate) fn record_original_path(head: &mut Parts) {
+    let original = head.uri.path_and_query().map(|target| target.as_str().as_bytes());
+    if let Some(Ok(original)) = original.map(HeaderValue::from_bytes) {
+        head.headers.insert(ORIGINAL_PATH, original);
+    }
+}
+
+impl Router {
+    /// Forwards a request along the first matching route, and returns the response.
+    pub(crate) async fn respond(
+        &self,
+        head: &mut Parts,
+        mut exchange: Box<Exchange>,
+        context: &RequestContext<'_>,
+    ) -> Response<ResponseBody> {
+        let Some(route) = self.routes.find(head) else {
+            let outcome = Outcome::because(Class::NoEndpoints, "no route matches the request");
+            return exchange.reject(outcome, None);
+        };
+        let split = route.draw_split(&mut rand::rng());
+        if !context.gateway.is_some_and(|it| it.has_name) {
+            exchange.record.telemetry.set_route(&split.metrics);
+        }
+        let cluster = &self.clusters[split.cluster];
+        exchange.record.telemetry.set_peer(cluster.handle.peer(None));
+        let variables = &context.variables;
+        split.request_headers.apply(&mut head.headers, variables);
+        route.request_headers.apply(&mut head.headers, variables);
+        let hash = split.hasher.hash(head, variables.remote.ip(), || rand::rng().random());
+        let forwarded = cluster.forward(head, &mut exchange, (route, split), hash.value, context);
+        let mut response = match forwarded.await {
+            Ok(response) => exchange.respond(response),
+            Err(outcome) => exchange.reject(outcome, None),
+        };
+        let variables = Variables { request_headers: Some(&head.headers), ..*variables };
+        split.response_headers.apply(response.headers_mut(), &variables);
+        route.response_headers.apply(response.headers_mut(), &variables);
+        for cookie in hash.set_cookies {
+            response.headers_mut().append(header::SET_COOKIE, cookie);
+        }
+        response
+    }
+}
+
+fn rewrite_path(route: &Route, head: &mut Parts, is_public: bool) -> Result<(), Outcome> {
+    let Some(rewrite) = &route.rewrite else { return Ok(()) };
+    if !(is_public && head.headers.contains_key(ORIGINAL_PATH)) {
+        record_original_path(head);
+    }
+    rewrite.apply(head).map_err(|error| Outcome::because(Class::BadRequest, error))?;
+    if is_public && gateway::has_dot_segment(head.uri.path()) {
+        return Err(Outcome::because(Class::BadRequest, "the rewritten path has a dot segment"));
+    }
+    Ok(())
+}
+
+impl HttpCluster {
+    /// Forwards a request within the limits and timeouts of its route.
+    async fn forward(
+        &self,
+        head: &mut Parts,
+        exchange: &mut Exchange,
+        (route, split): (&Route, &Split),
+        hash: Option<u64>,
+        RequestContext { drain, gateway, .. }: &RequestContext<'_>,
+    ) -> Result<Response<UpstreamBody>, Outcome> {
+        rewrite_path(route, head, gateway.is_some())?;
+        let group = exchange.session().group;
+        group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
+        let is_http2 = split.is_http2 && !exchange.is_websocket();
+        let (limits, only) = self.admission(is_http2);
+        let (mut timeouts, mut retry) = (route.timeouts, route.retry.as_ref());
+        if let Some(GatewayRoute { split, .. }) = gateway {
+            timeouts.total = split.request_timeout.unwrap_or(timeouts.total);
+            timeouts.idle = split.idle_timeout.unwrap_or(timeouts.idle);
+            retry = split.retry.as_deref().or(retry);
+        }
+        let Exchange { record, upload, deadlines, permit, .. } = exchange;
+        let TrackedRequest { telemetry: record, attempt, .. } = record;
+        *deadlines = Deadlines::start(timeouts);
+        let (cluster, selection) = (self, Selection { only, hash, is_request: true });
+        let mut forwarding =
+            Forwarding { head, upload, record, attempt, cluster, selection, is_http2, drain };
+        let forwarded = deadlines.limit(upload, async {
+            *permit = Some(self.limiter.admit(limits).await?);
+            forwarding.send_with_retries(retry).await
+        });
+        let forwarded = forwarded.await;
+        // An attempt that is still running has timed out.
+        if let (Err(_), Some(attempt)) = (&forwarded, &attempt) {
+            self.handle.record_response(attempt, true);
+        }
+        forwarded
+    }
+
+    /// Returns the limits for a new request, and the instance that session affinity requires.
+    fn admission(&self, is_http2: bool) -> (RequestLimits, Option<IpAddr>) {
+        let (target, most) = (self.handle.target(), self.handle.limits.max_connections);
+        let target = target.as_deref();
+        let limits = RequestLimits {
+            requests: target
+                .and_then(|it| it.max_concurrent_requests)
+                .map_or(most, |it| it.min(most)),
+            connections: target
+                .and_then(|it| it.max_connections.filter(|_| !is_http2))
+                .unwrap_or(most),
+            pending: target.and_then(|it| it.max_pending_requests).unwrap_or(MAX_PENDING_REQUESTS),
+        };
+        let sticky =
+            target.filter(|it| it.service_port.as_ref().is_some_and(|it| it.affinity.is_some()));
+        match sticky.map(|it| self.chooser.choose(it, Instant::now(), &mut rand::rng())) {
+            Some(Destination::Instance(address)) => (limits, Some(address)),
+            _ => (limits, None),
+        }
+    }
+}
