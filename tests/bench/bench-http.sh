@@ -71,14 +71,18 @@ http_start_nghttpd() { # OPTION...
 
 http_binaries() { if [ "$1" = before ]; then echo "$BEFORE"; else echo "$BIN"; fi; } # PAIR
 
-# Starts the agent of a lictor pair, registers the services and writes Envoy's configuration files.
-http_start_agent() { # PAIR HTTP-CONFIG-OPTION...
+http_start_empty_agent() { # PAIR
   local agent_port=${HTTP_AGENT_PORT[$1]}
   spawn "$(http_binaries "$1")/lictor" agent -dev -bind 127.0.0.1 -log-level error \
     -http-port "$agent_port" -server-port $((agent_port + 1)) -serf-lan-port $((agent_port + 2)) \
     -dns-port -1 -grpc-port -1 -grpc-tls-port -1 -serf-wan-port -1
   wait_for curl -sf "127.0.0.1:$agent_port/v1/agent/ready"
-  python3 "$here/http_config.py" --agent-port "$agent_port" --app-port "$HTTP_APP_PORT" \
+}
+
+# Starts the agent of a lictor pair, registers the services and writes Envoy's configuration files.
+http_start_agent() { # PAIR HTTP-CONFIG-OPTION...
+  http_start_empty_agent "$1"
+  python3 "$here/http_config.py" --agent-port "${HTTP_AGENT_PORT[$1]}" --app-port "$HTTP_APP_PORT" \
     --lictor-port "${HTTP_BASE_PORT[$1]}" --envoy-port "${HTTP_BASE_PORT[Envoy]}" "${@:2}"
 }
 
@@ -120,7 +124,7 @@ http_warn_about_missing_headers() {
 }
 
 # Sends COUNT requests, and appends the rate to SERIES.rate and the pair's CPU microseconds per
-# request to SERIES.cpu. The caller sets request_path and h2load_options.
+# request to SERIES.cpu. The caller sets request_path, h2load_options and optionally request_origin.
 # A fixed count leaves no request unfinished, so the received bytes must match exactly. That check
 # also finds gRPC errors, which have status 200 and no body.
 http_send() { # SERIES PAIR PORT COUNT
@@ -130,7 +134,7 @@ http_send() { # SERIES PAIR PORT COUNT
     profiler=(perf record -q -g -o "$PROFILE_DIR/$series.data" -p "${pids[$2]/ /,}" --)
   cpu_before=$(cpu "${proxies[@]}")
   "${profiler[@]}" h2load -n "$count" --connection-inactivity-timeout 10 "${h2load_options[@]}" \
-    "http://127.0.0.1:$3$request_path" > h2load.out 2>&1 || http_fail "$(cat h2load.out)"
+    "${request_origin:-http://127.0.0.1}:$3$request_path" > h2load.out 2>&1 || http_fail "$(cat h2load.out)"
   http_calculate "($(cpu "${proxies[@]}") - $cpu_before) * 1e6 / $count" >> "$series.cpu"
   if ! grep -q " $count succeeded, 0 failed, 0 errored, 0 timeout" h2load.out ||
     ! grep -q "^status codes: $count 2xx" h2load.out ||
@@ -141,9 +145,9 @@ http_send() { # SERIES PAIR PORT COUNT
 }
 
 # Opens the pair's connections, and estimates the rate for http_measure.
-http_warm_up() { # SERIES PAIR PORT
+http_warm_up() { # SERIES PAIR PORT [COUNT]
   local count
-  for count in 256 4096; do PROFILE_DIR='' http_send "$1.warm-up" "$2" "$3" "$count"; done
+  for count in 256 "${4:-4096}"; do PROFILE_DIR='' http_send "$1.warm-up" "$2" "$3" "$count"; done
   last_rate[$1]=$(tail -n 1 "$1.warm-up.rate")
 }
 
@@ -164,9 +168,21 @@ http_add_row() { # LABEL PREFIX SUFFIX DECIMALS
   # Two builds differ by a few percent at most.
   [ "${pairs[-1]}" != before ] || ratio_format=' %.3f |'
   # Noise can make an added latency zero or negative.
-  [ ${#medians[@]} -eq 1 ] || row+=$(awk -v ours="${medians[0]}" -v peer="${medians[1]}" -v format="$ratio_format" \
-    'BEGIN { if (ours > 0 && peer > 0) printf format, ours / peer; else printf " n/a |" }')
+  for middle in "${medians[@]:1}"; do
+    row+=$(awk -v ours="${medians[0]}" -v peer="$middle" -v format="$ratio_format" \
+      'BEGIN { if (ours > 0 && peer > 0) printf format, ours / peer; else printf " n/a |" }')
+  done
   echo "$row" >> rows
+}
+
+http_print_table() {
+  local pair columns=(Measurement "${pairs[@]}")
+  for pair in "${pairs[@]:1}"; do columns+=("${pairs[0]} / $pair"); done
+  printf '\n|%s\n|%s\n' "$(printf ' %s |' "${columns[@]}")" "$(printf -- '---|%.0s' "${columns[@]}")"
+  cat rows
+  echo
+  sort -u notes
+  rm rows notes
 }
 
 http_compare_throughput() { # PREFIX LABEL
@@ -208,9 +224,9 @@ http_mode_grpc() {
   http_compare_throughput grpc gRPC
 }
 
-http_paced_latency() { # PORT RATE; prints p50 and p99 in microseconds
+http_paced_latency() { # PORT RATE [HTTP-LATENCY-OPTION...]; prints p50 and p99 in microseconds
   python3 "$here/http_latency.py" --port "$1" --rate "$2" --body-bytes "$HTTP_BODY_BYTES" \
-    --seconds "$(http_calculate "$SECONDS_EACH * 2 / 3")" || http_fail "Requests to port $1 failed."
+    --seconds "$(http_calculate "$SECONDS_EACH * 2 / 3")" "${@:3}" || http_fail "Requests to port $1 failed."
 }
 
 http_mode_latency() {
@@ -301,6 +317,14 @@ http_mode_idle() {
   http_add_row "Idle HTTP/1.1 connection in the caller's proxy, KiB" idle kib 1
 }
 
+http_require() { # PROGRAM...
+  local name
+  for name in "$@"; do
+    command -v "$name" > /dev/null ||
+      { echo "$name is not installed. tests/bench/run.sh lists the packages." >&2; exit 2; }
+  done
+}
+
 http_check_settings() { # MODE...
   local name
   for name in "$@"; do
@@ -309,10 +333,7 @@ http_check_settings() { # MODE...
   done
   [[ -n ${BEFORE:-} || ${pairs[*]} =~ ^(lictor|Envoy|lictor Envoy)$ ]] ||
     { echo "Invalid PAIRS '${pairs[*]}'. Use 'lictor', 'Envoy' or 'lictor Envoy'." >&2; exit 2; }
-  for name in h2load nghttpd nginx ${PROFILE_DIR:+perf}; do
-    command -v "$name" > /dev/null ||
-      { echo "$name is not installed. tests/bench/run.sh lists the packages." >&2; exit 2; }
-  done
+  http_require h2load nghttpd nginx ${PROFILE_DIR:+perf}
 }
 
 bench_http() {
@@ -330,12 +351,5 @@ bench_http() {
     "http_mode_$mode"
     stop_all
   done
-  if [ ${#pairs[@]} -eq 1 ]; then
-    printf '\n| Measurement | %s |\n|---|---|\n' "${pairs[0]}"
-  else
-    printf '\n| Measurement | lictor | %s | lictor / %s |\n|---|---|---|---|\n' "${pairs[1]}" "${pairs[1]}"
-  fi
-  cat rows
-  echo
-  sort -u notes
+  http_print_table
 }

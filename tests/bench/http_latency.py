@@ -8,20 +8,34 @@ import argparse
 import gc
 import select
 import socket
+import ssl
 import sys
 import time
 from collections import deque
+from dataclasses import dataclass
 
 CONNECTIONS = 32
 WARM_UP_SECONDS = 0.25
 TIMEOUT_SECONDS = 10
-REQUEST = b"GET /body HTTP/1.1\r\nhost: api\r\n\r\n"
+
+
+@dataclass(frozen=True)
+class Target:
+    port: int
+    host: str
+    path: str
+    tls: ssl.SSLContext | None
 
 
 class Connection:
-    def __init__(self, port: int) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port))
+    def __init__(self, target: Target) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", target.port))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if target.tls:
+            # After select reports a session ticket, a read still waits for the response.
+            self.socket.settimeout(TIMEOUT_SECONDS)
+            self.socket = target.tls.wrap_socket(self.socket, server_hostname=target.host)
+        self.request = f"GET {target.path} HTTP/1.1\r\nhost: {target.host}\r\n\r\n".encode()
         self.fileno = self.socket.fileno
         self.request_number = 0
         self.received = b""
@@ -29,7 +43,7 @@ class Connection:
     def send_request(self, number: int) -> None:
         self.request_number = number
         self.received = b""
-        self.socket.sendall(REQUEST)
+        self.socket.sendall(self.request)
 
     def read_response(self, body_bytes: int) -> bool:
         """Reads the available bytes, and returns whether the response is complete."""
@@ -43,9 +57,9 @@ class Connection:
         return len(body) == body_bytes
 
 
-def measure_latencies(port: int, rate: float, count: int, body_bytes: int) -> list[float]:
+def measure_latencies(target: Target, rate: float, count: int, body_bytes: int) -> list[float]:
     """Returns the latency of each request in seconds, in the order of sending."""
-    idle = deque(Connection(port) for _ in range(CONNECTIONS))
+    idle = deque(Connection(target) for _ in range(CONNECTIONS))
     busy: list[Connection] = []
     latencies = [0.0] * count
     sent = 0
@@ -77,13 +91,18 @@ def main() -> None:
     parser.add_argument("--rate", type=float, required=True, help="requests per second")
     parser.add_argument("--seconds", type=float, required=True)
     parser.add_argument("--body-bytes", type=int, required=True, help="expected size of a response body")
+    parser.add_argument("--host", default="api")
+    parser.add_argument("--path", default="/body")
+    parser.add_argument("--ca-file", help="enables TLS")
     options = parser.parse_args()
+    tls = ssl.create_default_context(cafile=options.ca_file) if options.ca_file else None
+    target = Target(options.port, options.host, options.path, tls)
 
     # A garbage collection would appear as latency.
     gc.disable()
     warm_up = int(options.rate * WARM_UP_SECONDS)
     count = warm_up + max(1, int(options.rate * options.seconds))
-    latencies = sorted(measure_latencies(options.port, options.rate, count, options.body_bytes)[warm_up:])
+    latencies = sorted(measure_latencies(target, options.rate, count, options.body_bytes)[warm_up:])
     print(*(round(latencies[int(len(latencies) * share)] * 1e6) for share in (0.5, 0.99)))
 
 
