@@ -21,6 +21,11 @@ pub fn put(url: &str, body: &str) -> String {
     send_request("PUT", url, Some(body)).unwrap_or_default()
 }
 
+/// Sends a DELETE request to an `http://` URL and returns the response body.
+pub fn delete(url: &str) -> String {
+    send_request("DELETE", url, None).unwrap_or_default()
+}
+
 fn send_request(method: &str, url: &str, body: Option<&str>) -> io::Result<String> {
     send_with_headers(method, url, "", body)
 }

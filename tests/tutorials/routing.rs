@@ -4,19 +4,15 @@
 //! each test starts one mesh and runs several checks on it, in order.
 
 mod access;
-mod application;
 mod bad_input;
-mod client;
 mod diagnosis;
 mod differential;
 mod external_authorization;
 mod grpc;
-mod http1;
 mod http2;
 mod limits;
 mod manual;
 mod memory;
-mod mesh;
 mod protocols;
 mod real_clients;
 mod resolvers;

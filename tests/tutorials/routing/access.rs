@@ -1,9 +1,5 @@
 //! L7 intentions, JWTs, the client certificate header and external authorization.
 
-use aws_lc_rs::{
-    rand::SystemRandom,
-    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair},
-};
 use base64::{
     Engine,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
@@ -11,8 +7,9 @@ use base64::{
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{
+use crate::rig::{
     application::Application,
+    jwt::TokenIssuer,
     mesh::{CALLER, Pair, run_checks},
 };
 
@@ -126,29 +123,6 @@ fn intention_change_applies_to_an_open_connection(pair: &Pair) {
         write_intention(pair, json!({ "Action": action }));
         pair.client.wait_for_outcome("GET /", expected);
         assert_eq!(outcome("GET /"), expected);
-    }
-}
-
-/// Signs tokens with ES256.
-pub(super) struct TokenIssuer(EcdsaKeyPair);
-
-impl TokenIssuer {
-    pub(super) fn generate() -> Self {
-        Self(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap())
-    }
-
-    pub(super) fn key_set(&self) -> Value {
-        // An uncompressed point is one format byte followed by both coordinates.
-        let (x, y) = self.0.public_key().as_ref()[1..].split_at(32);
-        let [x, y] = [x, y].map(|coordinate| URL_SAFE_NO_PAD.encode(coordinate));
-        json!({ "keys": [{ "kty": "EC", "crv": "P-256", "alg": "ES256", "x": x, "y": y }] })
-    }
-
-    pub(super) fn sign(&self, claims: &Value) -> String {
-        let encode = |part: &Value| URL_SAFE_NO_PAD.encode(part.to_string());
-        let signed = format!("{}.{}", encode(&json!({ "alg": "ES256" })), encode(claims));
-        let signature = self.0.sign(&SystemRandom::new(), signed.as_bytes()).unwrap();
-        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature.as_ref()))
     }
 }
 

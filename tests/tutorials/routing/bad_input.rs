@@ -1,6 +1,6 @@
 //! Malformed, ambiguous and oversized requests. A test in `protocols` runs these checks.
 
-use super::{http1::request_head, mesh::Pair};
+use crate::rig::{http1::request_head, mesh::Pair};
 
 fn request_with_both_framings() -> String {
     request_head("POST /", &["content-length: 5", "transfer-encoding: chunked"]) + "0\r\n\r\n"

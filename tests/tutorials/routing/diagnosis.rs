@@ -8,11 +8,13 @@ use std::{
 use harness::{Process, binary::binary, ports, wait::pause};
 use serde_json::json;
 
-use super::{
-    client::Client,
-    mesh::{CALLER, Mesh, run_checks},
+use crate::{
+    rig::{
+        client::Client,
+        mesh::{CALLER, Mesh, run_checks},
+    },
+    text,
 };
-use crate::text;
 
 /// A sidecar reports a new error message within ten seconds.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,10 +43,6 @@ impl Faults {
             assert!(Instant::now() < deadline, "{command}: {expected:?}, {status:?}\n{printed}");
             pause(Duration::from_millis(100));
         }
-    }
-
-    fn delete_entry(&self, kind: &str, name: &str) {
-        self.mesh.agent.cli_stdout(&["config", "delete", "-kind", kind, "-name", name]);
     }
 }
 
@@ -115,7 +113,7 @@ fn application_without_checks_is_dead(faults: &mut Faults) {
 fn admin_port_belongs_to_another_service(faults: &mut Faults) {
     let agent = &faults.mesh.agent;
     agent.cli_stdout(&["intention", "create", "-deny", "batch", "api"]);
-    let [admin_client, batch] = [(); 2].map(|()| Client { port: ports::free() });
+    let [admin_client, batch] = [(); 2].map(|()| Client::new(ports::free()));
     let admin = format!("127.0.0.1:{}", admin_client.port);
     let mut command = Command::new(binary("lictor"));
     command.args(["connect", "proxy", "-service", "batch", "-admin-bind", &admin]);
@@ -140,7 +138,7 @@ fn failover_target_is_denied(faults: &mut Faults) {
     faults.mesh.agent.cli_stdout(&["intention", "create", "-deny", "web", "backup"]);
     let expected = ["when backup takes over", "lictor intention create -replace web backup"];
     faults.expect_output("explain web api", 1, &expected);
-    faults.delete_entry("service-resolver", "api");
+    faults.mesh.delete_entry("service-resolver", "api");
 }
 
 fn route_is_shadowed(faults: &mut Faults) {
@@ -149,7 +147,7 @@ fn route_is_shadowed(faults: &mut Faults) {
     faults.expect_output("explain web api", 1, &["route 2 is shadowed: route 1", "move route 2"]);
     faults.expect_output("explain web api -path /new", 1, &["route 2 matches this request too"]);
     faults.expect_output("explain web api -path /old", 0, &["route 1 applies"]);
-    faults.delete_entry("service-router", "api");
+    faults.mesh.delete_entry("service-router", "api");
 }
 
 fn subset_filter_has_a_typo(faults: &mut Faults) {
@@ -160,7 +158,7 @@ fn subset_filter_has_a_typo(faults: &mut Faults) {
     let expected = ["matches 0 of 1 instances: Service.Meta.Version", "web to subset v1 of api"];
     faults.expect_output("doctor", 1, &expected);
     faults.expect_output("explain web api", 1, &["subset v1 of api (no healthy instance)"]);
-    faults.delete_entry("service-resolver", "api");
+    faults.mesh.delete_entry("service-resolver", "api");
 }
 
 fn sidecar_of_the_caller_is_stopped(faults: &mut Faults) {

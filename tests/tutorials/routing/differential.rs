@@ -8,11 +8,8 @@ use harness::{Process, eventually, ports, tools};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::{
-    mesh::Mesh,
-    real_clients::{grpcurl, start_etcd},
-};
-use crate::text;
+use super::real_clients::{grpcurl, start_etcd};
+use crate::{rig::mesh::Mesh, text};
 
 /// Starts nginx, and returns it with its ports for HTTP/1.1 and for HTTP/2.
 fn start_nginx(dir: &Path) -> (Process, [u16; 2]) {

@@ -3,7 +3,7 @@
 use harness::eventually;
 use serde_json::{Value, json};
 
-use super::{application::Application, mesh::Pair};
+use crate::rig::{application::Application, mesh::Pair};
 
 const PARTIAL_BODY: &str = "x-envoy-auth-partial-body";
 

@@ -5,102 +5,22 @@
 use std::{future::poll_fn, time::Duration};
 
 use bytes::Bytes;
-use h2::{
-    Reason, RecvStream, SendStream,
-    client::{ResponseFuture, SendRequest},
-    server::SendResponse,
-};
+use h2::Reason;
 use harness::eventually;
-use http::{HeaderMap, Request, Response};
+use http::Response;
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     runtime::Builder,
-    sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
-    task::{JoinSet, yield_now},
+    sync::mpsc::unbounded_channel,
+    task::yield_now,
     time::{sleep, timeout},
 };
 
-use super::{http1::TIMEOUT, mesh::Mesh};
-
-const MESSAGE: Bytes = Bytes::from_static(b"\0\0\0\0\x03abc");
-
-type Accepted = (Request<RecvStream>, SendResponse<Bytes>);
-
-/// The client's or the application's end of a call.
-struct CallEnd {
-    sender: SendStream<Bytes>,
-    receiver: RecvStream,
-}
-
-impl CallEnd {
-    /// Reads `count` bytes.
-    async fn read(&mut self, mut count: usize) {
-        while count > 0 {
-            let data = self.receiver.data().await.unwrap().unwrap();
-            self.receiver.flow_control().release_capacity(data.len()).unwrap();
-            count -= data.len();
-        }
-    }
-}
-
-/// A client and an application, with a pair of sidecars between them.
-struct Calls {
-    client: SendRequest<Bytes>,
-    accepted: UnboundedReceiver<Accepted>,
-}
-
-impl Calls {
-    fn start_request(&self, headers: &[(&str, &str)]) -> (ResponseFuture, SendStream<Bytes>) {
-        let request =
-            Request::post("http://feed/a.Feed/Call").header("content-type", "application/grpc");
-        let request =
-            headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        self.client.clone().send_request(request.body(()).unwrap(), false).unwrap()
-    }
-
-    /// Returns the client's and the application's end of a call whose response has begun.
-    async fn open(&mut self) -> (CallEnd, CallEnd) {
-        let (response, sender) = self.start_request(&[]);
-        let (request, mut responder) = self.accepted.recv().await.unwrap();
-        let head = Response::builder().header("content-type", "application/grpc").body(()).unwrap();
-        let server = CallEnd {
-            sender: responder.send_response(head, false).unwrap(),
-            receiver: request.into_body(),
-        };
-        (CallEnd { sender, receiver: response.await.unwrap().into_body() }, server)
-    }
-}
-
-/// Serves until it is aborted, which closes its connections.
-async fn serve(listener: TcpListener, accepted: UnboundedSender<Accepted>) {
-    let mut connections = JoinSet::new();
-    while let Ok((socket, _)) = listener.accept().await {
-        let accepted = accepted.clone();
-        socket.set_nodelay(true).unwrap();
-        connections.spawn(async move {
-            let mut builder = h2::server::Builder::new();
-            builder.initial_connection_window_size(1 << 30).data_frame_budget(usize::MAX);
-            let mut connection = builder.handshake(socket).await.unwrap();
-            while let Some(Ok(call)) = connection.accept().await {
-                accepted.send(call).unwrap();
-            }
-        });
-    }
-}
-
-async fn connect(port: u16) -> SendRequest<Bytes> {
-    let socket = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-    socket.set_nodelay(true).unwrap();
-    let mut builder = h2::client::Builder::new();
-    builder.initial_connection_window_size(1 << 30).data_frame_budget(usize::MAX);
-    let (client, connection) = builder.handshake(socket).await.unwrap();
-    tokio::spawn(connection);
-    client
-}
-
-fn status(fields: &HeaderMap) -> &str {
-    fields["grpc-status"].to_str().unwrap()
-}
+use crate::rig::{
+    grpc::{Calls, MESSAGE, connect, handshake, serve, status},
+    http1::TIMEOUT,
+    mesh::Mesh,
+};
 
 #[test]
 fn one_call_never_harms_another() {
@@ -113,7 +33,8 @@ fn one_call_never_harms_another() {
     let checks = async {
         let (sender, accepted) = unbounded_channel();
         let application = tokio::spawn(serve(listener, sender));
-        let calls = &mut Calls { client: connect(upstream.port).await, accepted };
+        let client = handshake(connect(upstream.port).await).await;
+        let calls = &mut Calls { url: "http://feed/a.Feed/Call", client, accepted };
         let (mut watcher, mut watched) = calls.open().await;
 
         paused_readers_get_all_their_small_messages(calls).await;

@@ -26,7 +26,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{
+use crate::rig::{
     application::{Application, INTERCEPT},
     client::Client,
     http1::TIMEOUT,

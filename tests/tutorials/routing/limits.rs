@@ -4,7 +4,7 @@ use std::{sync::mpsc, thread, time::Instant};
 
 use serde_json::json;
 
-use super::{
+use crate::rig::{
     application::{Application, INTERCEPT},
     client::Client,
     http1::TIMEOUT,

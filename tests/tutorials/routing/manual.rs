@@ -15,8 +15,7 @@ use harness::{Agent, binary::binary, deadline, tools};
 use serde_json::json;
 
 use self::{entries::Entries, pages::Block, shop::Shop};
-use super::mesh::Mesh;
-use crate::text;
+use crate::{rig::mesh::Mesh, text};
 
 /// Its other blocks configure agents and Prometheus, so only its config entries are examples here.
 const MONITORING_PAGE: &str = "operations/monitoring.md";

@@ -31,7 +31,6 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo},
     server::conn::auto,
 };
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::{
     net::{TcpListener, TcpSocket, TcpStream},
     runtime::Builder,
@@ -40,9 +39,12 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{http1::TIMEOUT, mesh::Mesh};
+use crate::rig::{
+    http1::TIMEOUT,
+    mesh::Mesh,
+    resources::{MEMORY_LIMIT_KIB, raise_file_limit, status_kib},
+};
 
-const MEMORY_LIMIT_KIB: u64 = 64 * 1024;
 /// A number of stalled downloads that a sidecar must carry.
 const STALLED_DOWNLOADS: usize = 100;
 /// The same for uploads. A TCP upload can fill a large receive buffer before its first stall.
@@ -163,9 +165,7 @@ async fn delivers(body: &mut Incoming, mut bytes: usize) -> bool {
 /// Returns a process's resident memory plus its socket queues, as a control group counts it.
 fn memory_usage_kib(process: &Process) -> Option<u64> {
     let id = process.id();
-    let status = fs::read_to_string(format!("/proc/{id}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let resident: u64 = line.trim().trim_end_matches(" kB").parse().ok()?;
+    let resident = status_kib(process, "VmRSS")?;
     let open = fs::read_dir(format!("/proc/{id}/fd")).ok()?;
     let mut uncounted: HashSet<PathBuf> =
         open.filter_map(|file| fs::read_link(file.ok()?.path()).ok()).collect();
@@ -304,8 +304,7 @@ fn check_memory(protocol: &str) {
 }
 
 fn with_sidecars(protocol: &str, check: impl AsyncFnOnce(&mut Setup<'_>)) {
-    let (_, files) = getrlimit(Resource::RLIMIT_NOFILE).expect("the limit is readable");
-    setrlimit(Resource::RLIMIT_NOFILE, files, files).expect("the soft limit can be raised");
+    raise_file_limit();
     let runtime = Builder::new_current_thread().enable_all().build().expect("the runtime starts");
     let listener = runtime.block_on(async { listen() }).expect("a port is free");
     let mut mesh = Mesh::start(protocol);

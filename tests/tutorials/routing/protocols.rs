@@ -1,9 +1,10 @@
 //! HTTP/1 features that must pass through a pair of sidecars, and messages that break off.
 
-use super::{
+use super::bad_input;
+use crate::rig::{
     application::INTERCEPT,
-    bad_input,
     mesh::{Pair, run_checks},
+    websocket::assert_websocket_works,
 };
 
 const CHUNKED: &str = "transfer-encoding: chunked";
@@ -68,21 +69,7 @@ fn trailers_arrive(pair: &Pair) {
 }
 
 fn websocket_carries_data_in_both_directions(pair: &Pair) {
-    let headers = [INTERCEPT, "connection: Upgrade", "upgrade: websocket", "sec-websocket-key: a"];
-    let mut client = pair.client.start_request("GET /chat", &headers);
-    let (request, mut server) = pair.application.intercepted_request();
-    assert_eq!(request.header_values("upgrade"), ["websocket"]);
-    assert_eq!(request.header_values("sec-websocket-key"), ["a"]);
-    // The first data shares a packet with the head, so it is already in the sidecar's HTTP buffer.
-    server
-        .send("HTTP/1.1 101 Switching\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\nhi\r\n");
-    let response = client.read_head().unwrap();
-    assert_eq!((response.status(), response.header_values("upgrade")), (101, vec!["websocket"]));
-    assert_eq!(client.read_line().unwrap(), "hi");
-    client.send("bye\r\n");
-    assert_eq!(server.read_line().unwrap(), "bye");
-    drop(server);
-    assert_eq!(client.read_line().unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
+    assert_websocket_works(pair.client, &pair.application);
 }
 
 fn expect_100_continue_is_answered(pair: &Pair) {

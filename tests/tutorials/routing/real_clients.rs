@@ -5,8 +5,10 @@ use std::{collections::BTreeSet, fs, path::Path, process::Command};
 use harness::{Process, eventually, fetch, ports, tools};
 use serde_json::json;
 
-use super::mesh::{CALLER, Mesh, Pair};
-use crate::text;
+use crate::{
+    rig::mesh::{CALLER, Mesh, Pair},
+    text,
+};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tutorials/routing");
 

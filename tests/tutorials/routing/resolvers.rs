@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use harness::eventually;
 use serde_json::{Value, json};
 
-use super::{
+use crate::rig::{
     application::Application,
     client::Client,
     mesh::{Mesh, run_checks},

@@ -6,7 +6,7 @@ use harness::{eventually, ports};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::{
+use crate::rig::{
     application::INTERCEPT,
     http1::TIMEOUT,
     mesh::{Mesh, Pair, run_checks},

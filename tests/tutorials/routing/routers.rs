@@ -3,7 +3,7 @@
 use harness::{eventually, fetch};
 use serde_json::{Value, json};
 
-use super::{
+use crate::rig::{
     application::INTERCEPT,
     mesh::{Mesh, Pair, run_checks},
 };

@@ -8,7 +8,7 @@ use std::{
 use harness::wait::pause;
 use serde_json::json;
 
-use super::{
+use crate::rig::{
     application::INTERCEPT,
     mesh::{Mesh, Pair, run_checks},
 };

@@ -17,7 +17,7 @@ use lictor_api::types::traffic::{TRAFFIC_PATH, TrafficRow, TrafficStatus, Traffi
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::{
+use crate::rig::{
     application::Application,
     client::{Client, OutcomeCounts},
     mesh::{CALLER, Mesh, run_checks},

@@ -5,7 +5,7 @@ use std::time::Duration;
 use harness::wait::pause;
 use serde_json::json;
 
-use super::{
+use crate::rig::{
     application::INTERCEPT,
     mesh::{Mesh, Pair, run_checks},
 };

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use super::shop::Shop;
-use crate::routing::mesh::CALLER;
+use crate::rig::mesh::CALLER;
 
 type Check = fn(&mut Shop);
 

@@ -1,6 +1,6 @@
 //! The services that the manual's examples assume.
 
-use crate::routing::{access::TokenIssuer, application::Application, client::Client, mesh::Mesh};
+use crate::rig::{application::Application, client::Client, jwt::TokenIssuer, mesh::Mesh};
 
 /// `web` calls `api`. The mesh starts without config entries, and no instance of `api` has the
 /// version `v1` or `v2`.

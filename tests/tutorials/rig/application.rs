@@ -16,10 +16,10 @@ use super::http1::{Connection, Message, TIMEOUT};
 
 /// A request header that makes the application hand the connection over to the test. See
 /// [`Application::intercepted_request`].
-pub(super) const INTERCEPT: &str = "x-intercept: 1";
+pub(crate) const INTERCEPT: &str = "x-intercept: 1";
 
-pub(super) struct Application {
-    pub(super) port: u16,
+pub(crate) struct Application {
+    pub(crate) port: u16,
     state: Arc<State>,
     intercepted: Receiver<(Message, Connection)>,
 }
@@ -33,7 +33,7 @@ struct State {
 }
 
 impl Application {
-    pub(super) fn start(name: &str) -> Self {
+    pub(crate) fn start(name: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let (sender, intercepted) = mpsc::channel();
@@ -59,30 +59,30 @@ impl Application {
 
     /// Responds to the next `count` requests with `status`, and then with 200. Also clears the
     /// recorded requests.
-    pub(super) fn fail_next_requests(&self, count: usize, status: u16) {
+    pub(crate) fn fail_next_requests(&self, count: usize, status: u16) {
         self.set_next_statuses(iter::repeat_n(status, count));
     }
 
     /// Like [`Self::fail_next_requests`], with one status for each request.
-    pub(super) fn set_next_statuses(&self, statuses: impl IntoIterator<Item = u16>) {
+    pub(crate) fn set_next_statuses(&self, statuses: impl IntoIterator<Item = u16>) {
         *self.state.next_statuses.lock().unwrap() = statuses.into_iter().collect();
         self.take_requests();
     }
 
     /// Removes and returns the recorded requests. Intercepted requests are not recorded.
-    pub(super) fn take_requests(&self) -> Vec<Message> {
+    pub(crate) fn take_requests(&self) -> Vec<Message> {
         mem::take(&mut *self.state.requests.lock().unwrap())
     }
 
     /// Returns the most recent request, and clears the recorded requests.
     #[track_caller]
-    pub(super) fn take_last_request(&self) -> Message {
+    pub(crate) fn take_last_request(&self) -> Message {
         self.take_requests().pop().expect("the application has received a request")
     }
 
     /// Waits for a request with the header [`INTERCEPT`], and returns its head and connection.
     #[track_caller]
-    pub(super) fn intercepted_request(&self) -> (Message, Connection) {
+    pub(crate) fn intercepted_request(&self) -> (Message, Connection) {
         self.intercepted.recv_timeout(TIMEOUT).expect("the request reaches the application")
     }
 }

@@ -1,14 +1,14 @@
 //! A development agent with registered services and their sidecars.
 
-use std::{process::Command, time::Duration};
+use std::process::Command;
 
-use harness::{Agent, Process, binary::binary, ports, within};
+use harness::{Agent, Process, binary::binary, fetch, ports};
 use serde_json::{Value, json};
 
 use super::{application::Application, client::Client};
 
 /// The name of the calling service.
-pub(super) const CALLER: &str = "web";
+pub(crate) const CALLER: &str = "web";
 
 /// Runs each check with the same argument. A failed check does not hide the result of the others.
 macro_rules! run_checks {
@@ -20,53 +20,59 @@ macro_rules! run_checks {
         assert!(failed.is_empty(), "failed checks: {failed:?}");
     }};
 }
-pub(super) use run_checks;
+pub(crate) use run_checks;
 
 /// The default intention policy is `allow`. Dropping the mesh kills all of its processes.
-pub(super) struct Mesh {
+pub(crate) struct Mesh {
     sidecars: Vec<(String, Process)>,
     /// The port of the calling sidecar's metrics.
-    pub(super) metrics_port: u16,
-    pub(super) agent: Agent,
+    pub(crate) metrics_port: u16,
+    pub(crate) agent: Agent,
 }
 
 impl Mesh {
     /// Starts an agent, with `protocol` as the default for all services.
-    pub(super) fn start(protocol: &str) -> Self {
+    pub(crate) fn start(protocol: &str) -> Self {
         let mesh = Self::start_without_entries();
         mesh.write_entry("proxy-defaults", "global", json!({ "Config": { "protocol": protocol } }));
         mesh
     }
 
-    pub(super) fn start_without_entries() -> Self {
+    pub(crate) fn start_without_entries() -> Self {
         Self::with_agent(Agent::dev(json!({})))
     }
 
-    pub(super) fn with_agent(agent: Agent) -> Self {
+    pub(crate) fn with_agent(agent: Agent) -> Self {
         Self { sidecars: Vec::new(), metrics_port: ports::free(), agent }
     }
 
     /// Writes a config entry, and returns `true` or the error message.
-    pub(super) fn try_write_entry(&self, kind: &str, name: &str, mut entry: Value) -> String {
+    pub(crate) fn try_write_entry(&self, kind: &str, name: &str, mut entry: Value) -> String {
         entry["Kind"] = json!(kind);
         entry["Name"] = json!(name);
         self.agent.put("/v1/config", &entry.to_string())
     }
 
     #[track_caller]
-    pub(super) fn write_entry(&self, kind: &str, name: &str, entry: Value) {
+    pub(crate) fn write_entry(&self, kind: &str, name: &str, entry: Value) {
         assert_eq!(self.try_write_entry(kind, name, entry), "true", "{kind} {name}");
     }
 
+    #[track_caller]
+    pub(crate) fn delete_entry(&self, kind: &str, name: &str) {
+        let response = fetch::delete(&self.agent.url(&format!("/v1/config/{kind}/{name}")));
+        assert_eq!(response, "{}", "{kind} {name}");
+    }
+
     /// Starts an instance of `service` whose application responds with `id`.
-    pub(super) fn start_instance(&mut self, service: &str, id: &str) -> Application {
+    pub(crate) fn start_instance(&mut self, service: &str, id: &str) -> Application {
         let application = Application::start(id);
         self.start_sidecar(service, id, application.port, 1);
         application
     }
 
     /// Registers a passing instance with `id` as its `version` metadata, and starts its sidecar.
-    pub(super) fn start_sidecar(&mut self, service: &str, id: &str, app_port: u16, weight: u32) {
+    pub(crate) fn start_sidecar(&mut self, service: &str, id: &str, app_port: u16, weight: u32) {
         let weights = json!({ "Passing": weight, "Warning": 1 });
         let sidecar = json!({ "Weights": weights });
         let definition = json!({
@@ -76,8 +82,8 @@ impl Mesh {
     }
 
     /// Starts the sidecar of [`CALLER`], and returns a client for each upstream.
-    pub(super) fn start_caller<const N: usize>(&mut self, upstreams: [&str; N]) -> [Client; N] {
-        let clients = upstreams.map(|_| Client { port: ports::free() });
+    pub(crate) fn start_caller<const N: usize>(&mut self, upstreams: [&str; N]) -> [Client; N] {
+        let clients = upstreams.map(|_| Client::new(ports::free()));
         let definitions: Vec<Value> = (upstreams.iter().zip(clients))
             .map(|(name, client)| json!({ "DestinationName": name, "LocalBindPort": client.port }))
             .collect();
@@ -101,46 +107,43 @@ impl Mesh {
         service["Connect"] = json!({ "SidecarService": sidecar });
         assert_eq!(self.agent.put("/v1/agent/service/register", &service.to_string()), "");
 
-        let admin = Client { port: ports::free() };
+        let admin = Client::new(ports::free());
         let mut command = Command::new(binary("lictor-sidecar"));
         command.args(["--server", &self.agent.url(""), "--sidecar-for", id]).args(flags);
         // This is the default limit of a sidecar in a pod.
         command.arg("--memory-mib=64").arg(format!("--admin=127.0.0.1:{}", admin.port));
         let process = Process::start(&mut command, &self.agent.dir().join(format!("{id}.log")));
-        within(Duration::from_secs(30), &format!("the sidecar of {id} to be ready"), || {
-            let response = admin.try_connect().ok()?.exchange("GET /ready", &[], b"").ok()?;
-            (response.status() == 200).then_some(())
-        });
+        admin.wait_until_ready(&format!("the sidecar of {id}"));
         self.sidecars.push((id.to_owned(), process));
     }
 
     /// Sets the health of an instance. `verb` is `pass`, `warn` or `fail`.
-    pub(super) fn set_health(&self, id: &str, verb: &str) {
+    pub(crate) fn set_health(&self, id: &str, verb: &str) {
         assert_eq!(self.agent.put(&format!("/v1/agent/check/{verb}/{id}"), ""), "");
     }
 
-    pub(super) fn sidecars(&self) -> impl Iterator<Item = &Process> {
+    pub(crate) fn sidecars(&self) -> impl Iterator<Item = &Process> {
         self.sidecars.iter().map(|(_, process)| process)
     }
 
-    pub(super) fn sidecar_process(&mut self, id: &str) -> &mut Process {
+    pub(crate) fn sidecar_process(&mut self, id: &str) -> &mut Process {
         &mut self.sidecars.iter_mut().find(|(name, _)| name == id).unwrap().1
     }
 }
 
 /// One caller and one instance of the HTTP service `api`, whose application responds with `api-1`.
-pub(super) struct Pair {
-    pub(super) mesh: Mesh,
-    pub(super) application: Application,
-    pub(super) client: Client,
+pub(crate) struct Pair {
+    pub(crate) mesh: Mesh,
+    pub(crate) application: Application,
+    pub(crate) client: Client,
 }
 
 impl Pair {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self::start_in(Mesh::start("http"))
     }
 
-    pub(super) fn start_in(mut mesh: Mesh) -> Self {
+    pub(crate) fn start_in(mut mesh: Mesh) -> Self {
         let application = mesh.start_instance("api", "api-1");
         let [client] = mesh.start_caller(["api"]);
         client.wait_for_outcome("GET /", "api-1");

@@ -1,0 +1,100 @@
+//! The client's address and scheme, with and without proxies in front of the gateway.
+
+use harness::eventually;
+use serde_json::json;
+
+use super::fixture::{Edge, is_rejected, tls_listener};
+use crate::rig::{client::Client, tls::TLS_13};
+
+const TRUSTED: [u8; 4] = [127, 0, 0, 5];
+const UNTRUSTED: [u8; 4] = [127, 0, 0, 6];
+const CLAIMED: [&str; 2] =
+    ["x-forwarded-for: 203.0.113.9, 198.51.100.7", "x-forwarded-proto: https"];
+const PROXY_V1: &[u8] = b"PROXY TCP4 198.51.100.1 127.0.0.1 40000 443\r\n";
+/// TCP from 198.51.100.2:40000 to 127.0.0.1:443.
+const PROXY_V2: &[u8] =
+    b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc6\x33\x64\x02\x7f\0\0\x01\x9c\x40\x01\xbb";
+
+/// Sends the headers [`CLAIMED`], and returns the addresses and the scheme that `blue` receives.
+#[track_caller]
+fn forwarded(edge: &Edge, client: Client) -> [String; 2] {
+    client.wait_for_outcome("GET /", "blue");
+    assert_eq!(client.outcome("GET /", &CLAIMED), "blue");
+    let request = edge.blue.take_last_request();
+    ["x-forwarded-for", "x-forwarded-proto"].map(|name| request.header_values(name).join(" | "))
+}
+
+pub(super) fn identity_headers_are_dropped(edge: &mut Edge) {
+    let client = edge.serve_blue("identity", json!({}));
+    client.wait_for_outcome("GET /", "blue");
+    let headers = [
+        "forwarded: for=forged",
+        "x-real-ip: forged",
+        "x-forwarded-for: forged",
+        "x_forwarded_for: forged",
+        "X-Forwarded-Host: forged",
+        "x-forwarded-proto: forged",
+        "x-forwarded-client-cert: URI=spiffe://forged.test/svc/admin",
+        "x-envoy-original-path: /forged",
+        "x-lictor-reason: forged",
+        "x-cart: kept",
+    ];
+    assert_eq!(client.outcome("GET /", &headers), "blue");
+    let request = edge.blue.take_last_request();
+    assert!(request.headers.iter().all(|(_, value)| !value.contains("forged")), "{request:?}");
+    assert_eq!(request.header_values("x-cart"), ["kept"]);
+    let identity = request.header_values("x-forwarded-client-cert").concat();
+    assert!(identity.contains("/svc/edge"), "{identity}");
+}
+
+pub(super) fn only_trusted_hops_name_the_client(edge: &mut Edge) {
+    let direct = edge.serve_blue("no-hops", json!({}));
+    assert_eq!(forwarded(edge, direct.with_source(TRUSTED)), ["127.0.0.5", "http"]);
+
+    let any_proxy = edge.serve_blue("one-hop", json!({ "Clients": { "TrustedHops": 1 } }));
+    let found = forwarded(edge, any_proxy.with_source(UNTRUSTED));
+    assert_eq!(found, ["198.51.100.7, 127.0.0.6", "https"]);
+
+    let clients = json!({ "TrustedHops": 1, "TrustedProxies": ["127.0.0.4/31"] });
+    let listed = edge.serve_blue("listed-hop", json!({ "Clients": clients }));
+    assert_eq!(forwarded(edge, listed.with_source(TRUSTED)), ["198.51.100.7, 127.0.0.5", "https"]);
+    assert_eq!(forwarded(edge, listed.with_source(UNTRUSTED)), ["127.0.0.6", "http"]);
+}
+
+pub(super) fn proxy_protocol_names_the_client(edge: &mut Edge) {
+    let clients = json!({ "ProxyProtocol": true, "TrustedProxies": ["127.0.0.5"] });
+    let plain = edge.serve_blue("proxy", json!({ "Clients": clients })).with_source(TRUSTED);
+    edge.write_certificate("proxy", &["shop.test"]);
+    let mut listener = tls_listener(&["proxy"]);
+    listener["Clients"] = clients;
+    let secure = edge.serve_blue("proxy-tls", listener).with_source(TRUSTED).with_tls(&TLS_13);
+    for (proxy_header, address) in [(PROXY_V1, "198.51.100.1"), (PROXY_V2, "198.51.100.2")] {
+        assert_eq!(forwarded(edge, Client { proxy_header, ..plain }), [address, "http"]);
+        assert_eq!(forwarded(edge, Client { proxy_header, ..secure }), [address, "https"]);
+        assert!(is_rejected(Client { proxy_header, ..plain.with_source(UNTRUSTED) }));
+    }
+    assert!(is_rejected(plain), "a connection without the header was accepted");
+    assert!(is_rejected(Client { proxy_header: b"PROXY TCP4 nonsense\r\n", ..plain }));
+    assert!(edge.blue.take_requests().is_empty());
+}
+
+pub(super) fn plain_requests_are_redirected_to_https(edge: &mut Edge) {
+    let listener = json!({
+        "RedirectToHTTPS": {},
+        "Clients": { "TrustedHops": 1, "TrustedProxies": ["127.0.0.5"] },
+    });
+    let client = edge.serve_blue("to-https", listener).with_host("shop.test:8080");
+    let (trusted, untrusted) = (client.with_source(TRUSTED), client.with_source(UNTRUSTED));
+    eventually("an HTTPS request to pass the trusted proxy", || {
+        (trusted.outcome("GET /", &CLAIMED) == "blue").then_some(())
+    });
+    edge.blue.take_requests();
+    for (sender, headers) in
+        [(trusted, &[][..]), (trusted, &["x-forwarded-proto: http"]), (untrusted, &CLAIMED)]
+    {
+        let response = sender.send("GET /cart?id=7", headers);
+        assert_eq!(response.status(), 308, "{headers:?}");
+        assert_eq!(response.header_values("location"), ["https://shop.test/cart?id=7"]);
+    }
+    assert!(edge.blue.take_requests().is_empty());
+}

@@ -1,0 +1,11 @@
+//! The mesh, applications and clients that the routing and gateway tests share.
+
+pub(crate) mod application;
+pub(crate) mod client;
+pub(crate) mod grpc;
+pub(crate) mod http1;
+pub(crate) mod jwt;
+pub(crate) mod mesh;
+pub(crate) mod resources;
+pub(crate) mod tls;
+pub(crate) mod websocket;
