@@ -43,7 +43,7 @@ const REPLACEMENTS: [(&str, &str); 19] = [
 /// Prefix of rustls's certificate errors.
 const CERTIFICATE_ERROR_PREFIX: &str = "invalid peer certificate: ";
 /// The reasons that rustls and webpki give for rejecting a certificate, and their explanations.
-const CERTIFICATE_REASONS: [(&str, &str); 12] = [
+const CERTIFICATE_REASONS: [(&str, &str); 13] = [
     (": UnknownIssuer", ": certificate signed by unknown authority"),
     (
         ": BadSignature",
@@ -63,6 +63,10 @@ const CERTIFICATE_REASONS: [(&str, &str); 12] = [
     (
         "Other(OtherError(ShortRsaKey))",
         "its RSA key has fewer than 2048 bits; issue it again with a longer key",
+    ),
+    (
+        "Other(OtherError(ServiceCertificate))",
+        "it is the mesh certificate of a service or a gateway; connect to the server directly",
     ),
     (
         "Other(OtherError(SignatureAlgorithm))",

@@ -30,7 +30,10 @@ use rustls::{
     },
     sign::{CertifiedKey, SingleCertAndKey},
 };
+use webpki::EndEntityCert;
 use x509_parser::{parse_x509_certificate, public_key::PublicKey};
+
+use crate::SpiffeId;
 
 pub use chain::{permits_uri, verify_chain};
 pub use roots::{Purpose, Roots};
@@ -72,6 +75,8 @@ enum Unsupported {
     ShortRsaKey,
     #[error("the signature algorithm is not supported")]
     SignatureAlgorithm,
+    #[error("the certificate belongs to a service")]
+    ServiceCertificate,
 }
 
 impl From<Unsupported> for CertificateError {
@@ -215,6 +220,39 @@ impl ServerCertVerifier for ServerVerifier {
     }
 
     verify_signatures!();
+}
+
+/// Like [`ServerVerifier`], but rejects the mesh certificate of a service. Clients that send tokens
+/// use it, because an ingress gateway's certificate has host names and comes from the servers' CA.
+#[derive(Debug)]
+pub struct ControlPlaneVerifier(pub ServerVerifier);
+
+impl ServerCertVerifier for ControlPlaneVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let verified =
+            self.0.verify_server_cert(certificate, intermediates, name, ocsp_response, now)?;
+        reject_service_certificate(certificate)?;
+        Ok(verified)
+    }
+
+    verify_signatures!();
+}
+
+/// Fails if a verified certificate has the SPIFFE ID of a service.
+pub fn reject_service_certificate(leaf: &CertificateDer<'_>) -> Result<(), CertificateError> {
+    let is_service = |uri: &str| uri.parse().is_ok_and(|id: SpiffeId| id.service_name().is_some());
+    // A verified certificate fails to parse only if it is X.509 version 1, which has no URI names.
+    if EndEntityCert::try_from(leaf).is_ok_and(|leaf| leaf.valid_uri_names().any(is_service)) {
+        return Err(Unsupported::ServiceCertificate.into());
+    }
+    Ok(())
 }
 
 /// Requires every client to present a trusted certificate.

@@ -9,6 +9,7 @@
 mod admission;
 pub mod auto_encrypt;
 mod forward;
+mod gateway;
 mod identity;
 mod mesh;
 mod registration;

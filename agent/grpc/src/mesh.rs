@@ -9,6 +9,8 @@
 //! INVARIANT: callers are authenticated, and streams start, on state that is at least as fresh as a
 //! default-consistency read. A stream ends when its caller loses permission or its server loses
 //! contact with the leader.
+//!
+//! INVARIANT: responses are never logged, because those of a gateway contain private keys.
 
 use std::{hash::RandomState, sync::Arc, time::Duration};
 
@@ -19,6 +21,7 @@ use lictor_api::{
         WatchResponse, mesh_server,
     },
     pod::PodId,
+    types::config_entry::INGRESS_GATEWAY,
     upstream::PREPARED_QUERY,
 };
 use lictor_cluster::{
@@ -26,7 +29,10 @@ use lictor_cluster::{
     prepared_query,
 };
 use lictor_config::RuntimeConfig;
-use lictor_core::state::{State, WatchSet};
+use lictor_core::{
+    acl::Caller,
+    state::{State, WatchSet},
+};
 use lictor_mesh::{
     proxy::{self, CompileOptions, FoundQuery, TrustBundle},
     stream::{DeltaEncoder, roots},
@@ -47,7 +53,7 @@ use tonic::{Code, Request, Response, Status};
 use super::{
     ResponseFuture, ResponseStream,
     admission::{Admission, not_a_server},
-    check_request_limits,
+    check_request_limits, gateway,
     identity::{self, Requester},
     report::authorize_report,
     subject::{self, Target},
@@ -81,7 +87,12 @@ impl Mesh {
                 identity::authorized_service(&self.agent, &requester, &request.service).await?;
             let authority = self.agent.authority().ok_or_else(not_a_server)?;
             let pod = requester.pod().and_then(|pod| PodId::of_uid(&pod.uid));
-            let signed = authority.sign(&request.csr_der, &service, pod).await.map_err(status)?;
+            let names = match request.includes_gateway_names {
+                true => self.gateway_names(&requester, &service)?,
+                false => Vec::new(),
+            };
+            let signed = authority.sign_with_names(&request.csr_der, &service, pod, &names);
+            let signed = signed.await.map_err(status)?;
             tracing::debug!(service, spiffe_id = %signed.spiffe_id, "certificate signed");
             Ok(Response::new(SignResponse {
                 chain_der: signed.issued.chain.iter().map(|der| der.to_vec()).collect(),
@@ -95,6 +106,12 @@ impl Mesh {
                 ))),
             }))
         })
+    }
+
+    fn gateway_names(&self, requester: &Requester, service: &str) -> Result<Vec<String>, Status> {
+        let state = self.agent.store.snapshot();
+        gateway::authorize_entry(&self.agent, requester, &state, INGRESS_GATEWAY, service)?;
+        Ok(gateway::certificate_names(&self.agent, &state, &mut WatchSet::default(), service))
     }
 
     fn handle_watch(
@@ -119,6 +136,11 @@ impl Mesh {
                 }
                 (Err(status), _) => return Err(status),
             };
+            if let Some((_, registration)) = gateway::find(&target)
+                && !request.supports_gateways
+            {
+                return Err(gateway::unsupported_status(registration));
+            }
             let watch = Watch {
                 agent: self.agent.clone(),
                 server: self.admission.server()?.clone(),
@@ -272,7 +294,7 @@ impl Watch {
             Err(ended) => return Some(Err(ended)),
         }
         let subject = self.target.subject();
-        let viewer = match identity::authorize(&self.agent, &self.requester, subject.service()) {
+        let viewer = match self.authorize(state) {
             Ok(viewer) => viewer,
             Err(denied) => return Some(Err(denied)),
         };
@@ -311,11 +333,28 @@ impl Watch {
         {
             inbound.agent_address = Some(self.target.node_address(state));
         }
+        if let Some((INGRESS_GATEWAY, _)) = gateway::find(&self.target)
+            && let Some(compiled) = compiled.gateway.as_mut()
+        {
+            compiled.settings.mesh_certificate_names =
+                gateway::certificate_names(&self.agent, state, topics, subject.service());
+        }
         let mut response = self.encoder.encode(compiled, state.index)?;
         if let Some(proxy) = &mut response.proxy {
             proxy.accepts_traffic_reports = true;
         }
         Some(Ok(response))
+    }
+
+    /// Checks that the requester may still act as the proxy. Returns the caller whose permissions
+    /// filter the catalog, as [`identity::authorize`] does.
+    fn authorize(&self, state: &State) -> Result<Option<Caller>, Status> {
+        let subject = self.target.subject();
+        let viewer = identity::authorize(&self.agent, &self.requester, subject.service())?;
+        if let Some((kind, _)) = gateway::find(&self.target) {
+            gateway::authorize_entry(&self.agent, &self.requester, state, kind, subject.service())?;
+        }
+        Ok(viewer)
     }
 }
 

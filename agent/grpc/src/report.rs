@@ -1,9 +1,8 @@
-//! Authorizes a sidecar's status report and determines the proxy that the report describes.
+//! Authorizes the status report of a sidecar or gateway, and finds the proxy that it describes.
 
 use lictor_api::{
     mesh::v1::{ReportRequest, watch_request::Subject},
     server::{PROTOCOL_VERSION, v1::StoreSidecarReportRequest},
-    types::catalog::ServiceKind,
 };
 use lictor_node::Agent;
 use tonic::Status;
@@ -19,7 +18,7 @@ use super::{
 /// caller was authorized for, and never directly from the request.
 ///
 /// # Errors
-/// The errors of a `Watch` call, or FAILED_PRECONDITION if the service instance is not a proxy.
+/// The errors of a `Watch` call.
 pub(super) async fn authorize_report(
     agent: &Agent,
     requester: &Requester,
@@ -31,18 +30,16 @@ pub(super) async fn authorize_report(
         Requester::Pod { .. } => Subject::SidecarFor(request.service),
         Requester::Other(..) => Subject::ProxyId(request.proxy_id),
     };
-    match subject::find(agent, requester, Some(requested), &request.node).await? {
-        Target::Proxy { node, registration } | Target::Pod { node, registration, .. }
-            if registration.kind == ServiceKind::ConnectProxy =>
-        {
-            Ok(StoreSidecarReportRequest {
-                protocol_version: PROTOCOL_VERSION,
-                node: node.to_string(),
-                proxy_id: registration.id.to_string(),
-                service: registration.proxy.destination_service_name.as_str().to_owned(),
-                status: request.status,
-            })
-        }
-        _ => Err(Status::failed_precondition("only a registered proxy can report its status")),
-    }
+    let target = subject::find(agent, requester, Some(requested), &request.node).await?;
+    let (Target::Proxy { node, registration } | Target::Pod { node, registration, .. }) = &target
+    else {
+        return Err(Status::failed_precondition("only a registered proxy can report its status"));
+    };
+    Ok(StoreSidecarReportRequest {
+        protocol_version: PROTOCOL_VERSION,
+        node: node.to_string(),
+        proxy_id: registration.id.to_string(),
+        service: target.subject().service().to_owned(),
+        status: request.status,
+    })
 }

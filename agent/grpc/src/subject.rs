@@ -7,6 +7,9 @@
 //! For a pod, deregistration ends the stream. The operator deregisters a pod only after the pod is
 //! gone, so a caller that still uses its token has stolen the token. A renamed pod keeps its
 //! stream, which continues with the new proxy.
+//!
+//! INVARIANT: the registration of a [`Target`] is a sidecar, an ingress gateway or an API gateway.
+//! A pod's is always a sidecar. A change of the registration's kind ends the stream.
 
 use std::sync::Arc;
 
@@ -34,7 +37,7 @@ use super::{
 /// The proxy or service whose configuration a `Watch` stream sends.
 #[derive(Debug, Clone)]
 pub(super) enum Target {
-    /// A registered proxy.
+    /// A registered sidecar or gateway.
     Proxy {
         node: NodeName,
         /// The proxy's most recent service registration.
@@ -58,9 +61,10 @@ impl Target {
     /// the watch set `topics`, so that the stream wakes up when that registration changes.
     ///
     /// # Errors
-    /// UNAVAILABLE if the proxy belongs to a pod that is no longer registered.
+    /// UNAVAILABLE if the proxy belongs to a pod that is no longer registered, or if the kind of
+    /// its registration has changed.
     pub(super) fn follow(&self, state: &State, topics: &mut WatchSet) -> Result<Self, Status> {
-        Ok(match self {
+        let current = match self {
             Self::Service(_) => self.clone(),
             Self::Proxy { node, registration } => {
                 let now = state.catalog.service(node, &registration.id);
@@ -82,7 +86,20 @@ impl Target {
                 topics.add(Topic::Service(fold(&registration.service)));
                 Self::Pod { identity: identity.clone(), pod: pod.clone(), node, registration }
             }
-        })
+        };
+        match self.registration().zip(current.registration()) {
+            Some((old, new)) if old.kind != new.kind => {
+                Err(SubjectError::KindChanged(new.id.to_string()).into())
+            }
+            _ => Ok(current),
+        }
+    }
+
+    pub(super) fn registration(&self) -> Option<&NodeService> {
+        match self {
+            Self::Proxy { registration, .. } | Self::Pod { registration, .. } => Some(registration),
+            Self::Service(_) => None,
+        }
     }
 
     /// Returns the address of the proxy's node, or an empty string if there is no node.
@@ -114,6 +131,14 @@ enum SubjectError {
     UnknownId(String),
     #[error("service {0} is not a proxy")]
     NotAProxy(String),
+    #[error(
+        "service {id} is a {kind} gateway, which is not supported yet; lictor runs ingress \
+         gateways and API gateways"
+    )]
+    UnsupportedGateway { id: String, kind: &'static str },
+    /// Retryable, because the catalog can still have an earlier registration of a local proxy.
+    #[error("service {0} was registered again with another kind")]
+    KindChanged(String),
     #[error("No sidecar proxy registered for {0}")]
     NoSidecar(String),
     #[error("No sidecar proxy registered for {id}; did you mean {meant:?}?")]
@@ -135,10 +160,10 @@ impl From<SubjectError> for Status {
             SubjectError::UnknownId(_)
             | SubjectError::NoSidecar(_)
             | SubjectError::MisspelledService { .. } => Code::NotFound,
-            SubjectError::NotAProxy(_) | SubjectError::MultipleSidecars { .. } => {
-                Code::FailedPrecondition
-            }
-            SubjectError::NotInCatalog(_) => Code::Unavailable,
+            SubjectError::NotAProxy(_)
+            | SubjectError::UnsupportedGateway { .. }
+            | SubjectError::MultipleSidecars { .. } => Code::FailedPrecondition,
+            SubjectError::NotInCatalog(_) | SubjectError::KindChanged(_) => Code::Unavailable,
         };
         Self::new(code, error.to_string())
     }
@@ -223,19 +248,29 @@ async fn find_remote_proxy(agent: &Agent, node: &str, id: &str) -> Result<Target
         topics.add(Topic::Node(fold(&node)));
         state.catalog.service(&node, id).cloned()
     });
-    match tokio::time::timeout(identity::REGISTRATION_TIMEOUT, found).await {
-        Ok(registration) => Ok(Target::Proxy { node: node.clone(), registration }),
-        Err(_) => Err(SubjectError::NotInCatalog(id.to_owned())),
-    }
+    let found = tokio::time::timeout(identity::REGISTRATION_TIMEOUT, found).await;
+    let registration = found.map_err(|_| SubjectError::NotInCatalog(id.to_owned()))?;
+    check_kind(&registration)?;
+    Ok(Target::Proxy { node: node.clone(), registration })
 }
 
 fn find_proxy(agent: &Agent, id: &str) -> Result<Target, SubjectError> {
     let table = agent.local.snapshot();
     let found = table.service(id).ok_or_else(|| SubjectError::UnknownId(id.to_owned()))?;
-    if found.service.kind != ServiceKind::ConnectProxy {
-        return Err(SubjectError::NotAProxy(id.to_owned()));
-    }
+    check_kind(&found.service)?;
     Ok(local_proxy_target(agent, &found.service))
+}
+
+fn check_kind(registration: &NodeService) -> Result<(), SubjectError> {
+    let id = registration.id.to_string();
+    match registration.kind {
+        ServiceKind::ConnectProxy | ServiceKind::IngressGateway | ServiceKind::ApiGateway => Ok(()),
+        ServiceKind::Typical => Err(SubjectError::NotAProxy(id)),
+        ServiceKind::MeshGateway => Err(SubjectError::UnsupportedGateway { id, kind: "mesh" }),
+        ServiceKind::TerminatingGateway => {
+            Err(SubjectError::UnsupportedGateway { id, kind: "terminating" })
+        }
+    }
 }
 
 /// `caller` is `None` on a client agent, which leaves authentication to the servers.

@@ -1,6 +1,7 @@
 //! Tests of the mesh service over real sockets, with an in-memory agent and a tonic client.
 
 mod access;
+mod gateway;
 mod policy;
 mod rights;
 mod traffic;
@@ -152,9 +153,14 @@ impl TestAgent {
             supports_namespace_wildcards: true,
             supports_authorization_body: true,
             allows_no_identity: false,
+            supports_gateways: true,
         };
         Ok(self.client.clone().watch(request).await?.into_inner())
     }
+}
+
+fn sign_request(service: &str, csr_der: Vec<u8>) -> SignRequest {
+    SignRequest { protocol_version: 1, csr_der, service: service.to_owned(), ..<_>::default() }
 }
 
 async fn next_message(stream: &mut Streaming<WatchResponse>) -> WatchResponse {
@@ -275,7 +281,7 @@ async fn messages_count_against_total_body_limit() {
     let agent = TestAgent::start_with_limits(limits, |_| ()).await;
     for (bytes, expected) in [(8, Code::InvalidArgument), (64, Code::ResourceExhausted)] {
         let csr_der = vec![0; bytes];
-        let request = SignRequest { protocol_version: 1, csr_der, service: "web".to_owned() };
+        let request = sign_request("web", csr_der);
         let refused = agent.client.clone().sign(request).await.unwrap_err();
         assert_eq!(refused.code(), expected, "{refused}");
     }
@@ -292,7 +298,7 @@ async fn sign_is_rate_limited() {
     .await;
     for expected in [Code::InvalidArgument, Code::ResourceExhausted] {
         let csr_der = vec![0; 8];
-        let request = SignRequest { protocol_version: 1, csr_der, service: "web".to_owned() };
+        let request = sign_request("web", csr_der);
         let refused = agent.client.clone().sign(request).await.unwrap_err();
         assert_eq!(refused.code(), expected, "{refused}");
     }
@@ -366,8 +372,7 @@ async fn signs_certificate_for_requested_service() {
     let agent = TestAgent::start().await;
     let csr =
         CertificateParams::default().serialize_request(&KeyPair::generate().unwrap()).unwrap();
-    let request =
-        SignRequest { protocol_version: 1, csr_der: csr.der().to_vec(), service: "web".to_owned() };
+    let request = sign_request("web", csr.der().to_vec());
     let signed = agent.client.clone().sign(request.clone()).await.unwrap().into_inner();
     assert_eq!(signed.service, "web");
     assert!(signed.spiffe_id.ends_with("/ns/default/dc/dc1/svc/web"), "{}", signed.spiffe_id);

@@ -10,7 +10,6 @@ use futures_util::{StreamExt as _, stream};
 use lictor_api::{
     mesh::v1::watch_request::Subject,
     traffic::v1::{Instruction, Reporter, TrafficReport, traffic_server},
-    types::catalog::ServiceKind,
 };
 use lictor_core::state::WatchSet;
 use lictor_node::Agent;
@@ -135,9 +134,6 @@ impl ReportStream {
         let (node, proxy_id) = match &self.target {
             Target::Service(_) => Default::default(),
             Target::Proxy { node, registration } | Target::Pod { node, registration, .. } => {
-                if registration.kind != ServiceKind::ConnectProxy {
-                    return Err(Status::failed_precondition("only a proxy can report traffic"));
-                }
                 (node.to_string(), registration.id.to_string())
             }
         };

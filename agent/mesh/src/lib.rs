@@ -13,6 +13,7 @@ pub mod explain;
 #[cfg(test)]
 mod fixtures;
 pub mod gateway;
+pub mod gateway_names;
 pub mod inspection;
 pub mod intention;
 pub mod locality;

@@ -10,6 +10,7 @@
 //! in or held by Vault. Intermediates for other datacenters are deliberately not supported.
 
 pub mod at_rest;
+pub mod gateway_names;
 pub(crate) mod imported;
 pub mod leaf;
 pub mod prune;
@@ -324,12 +325,25 @@ impl MeshCa {
         service: &str,
         pod: Option<PodId>,
     ) -> Result<SignedLeafCertificate, CaError> {
+        self.sign_with_names(csr_der, service, pod, &[]).await
+    }
+
+    /// Like [`Self::sign`], but adds DNS names and IP addresses. They must come from
+    /// [`lictor_mesh::gateway_names::mesh_certificate_names`].
+    pub async fn sign_with_names(
+        &self,
+        csr_der: &[u8],
+        service: &str,
+        pod: Option<PodId>,
+        names: &[String],
+    ) -> Result<SignedLeafCertificate, CaError> {
         sign::check_service_name(service)?;
         let ca = self.ca_with_decrypted_key().await?;
         let spiffe_id = SpiffeId::service(&ca.trust_domain(), &self.datacenter, service);
         let key = sign::validate_csr_and_get_public_key(csr_der, &spiffe_id)?;
         self.check_rate_limit(&ca, &spiffe_id)?;
-        let identity = CertificateIdentity::Service { datacenter: &self.datacenter, service, pod };
+        let identity =
+            CertificateIdentity::Service { datacenter: &self.datacenter, service, pod, names };
         let issued = sign::issue_identity_certificate(&ca, &key, identity, SystemTime::now())?;
         Ok(SignedLeafCertificate { issued, spiffe_id, ca })
     }

@@ -35,7 +35,7 @@ const REPORT_OVERHEAD_BYTES: usize = 512;
 /// The latest status report of one sidecar.
 #[derive(Debug, Clone)]
 pub struct SidecarReport {
-    /// The proxy's destination service at the time of the report.
+    /// The proxy's destination service, or the gateway's own service, at the time of the report.
     pub service: String,
     /// Time at which the leader received the report, in Unix seconds.
     pub reported_at: i64,

@@ -23,7 +23,7 @@ use lictor_api::{
     mesh::{ACL_TOKEN, AUTHORIZATION, v1::mesh_client::MeshClient},
     resolve::{connect_any, lookup_with_port},
     text_file,
-    tls::{Roots, ServerVerifier},
+    tls::{ControlPlaneVerifier, Roots, ServerVerifier},
 };
 use rand::seq::SliceRandom as _;
 use rustls::{ClientConfig, client::danger::ServerCertVerifier};
@@ -233,7 +233,7 @@ async fn dial_tls(plain: Box<dyn Stream>, settings: &ServerTls) -> io::Result<im
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(io::Error::other)?;
     let verifier: Arc<dyn ServerCertVerifier> = match settings.server_name {
-        Some(_) => Arc::new(ServerVerifier(roots)),
+        Some(_) => Arc::new(ControlPlaneVerifier(ServerVerifier(roots))),
         None => Arc::new(UnnamedAgent(roots)),
     };
     let mut config =

@@ -38,7 +38,7 @@ use crate::{
     error::{NO_TLS, as_go, plain},
     resolve::{LookupError, connect_any, lookup_with_port},
     text_file,
-    tls::{AnyServer, Roots, ServerVerifier, certified_key, provider},
+    tls::{AnyServer, ControlPlaneVerifier, Roots, ServerVerifier, certified_key, provider},
 };
 
 /// Timeout for one connection attempt.
@@ -293,9 +293,8 @@ fn tls(config: &Config, is_https: bool) -> Result<ClientConfig, ConfigError> {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(SystemVerifier::new(is_https)))
     } else {
-        builder
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(ServerVerifier(roots(config)?)))
+        let verifier = ControlPlaneVerifier(ServerVerifier(roots(config)?));
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
     };
     let (Some(cert), Some(key)) = (&config.client_cert, &config.client_key) else {
         return Ok(builder.with_no_client_auth());
@@ -309,7 +308,7 @@ fn tls(config: &Config, is_https: bool) -> Result<ClientConfig, ConfigError> {
 
 /// Verifies servers with the system roots.
 #[derive(Debug)]
-struct SystemVerifier(LazyLock<ServerVerifier>);
+struct SystemVerifier(LazyLock<ControlPlaneVerifier>);
 
 impl SystemVerifier {
     /// Reading the roots takes as long as all other work of a short command. A client with an HTTP
@@ -323,10 +322,10 @@ impl SystemVerifier {
     }
 
     /// Missing system roots are not an error. Each handshake then fails with an unknown issuer.
-    fn load() -> ServerVerifier {
+    fn load() -> ControlPlaneVerifier {
         let mut roots = Roots::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        ServerVerifier(roots)
+        ControlPlaneVerifier(ServerVerifier(roots))
     }
 }
 

@@ -19,7 +19,7 @@ use tonic::{Request, metadata::MetadataMap};
 
 use super::*;
 
-async fn start_agent_with_acls() -> TestAgent {
+pub(super) async fn start_agent_with_acls() -> TestAgent {
     TestAgent::start_with(|config| {
         config.acl.enabled = true;
         config.acl.default_allow = false;
@@ -29,7 +29,7 @@ async fn start_agent_with_acls() -> TestAgent {
 
 impl TestAgent {
     /// Stores the token `secret` with the service identity of `service`.
-    async fn store_service_token(&self, secret: &str, service: &str, replaces: bool) {
+    pub(super) async fn store_service_token(&self, secret: &str, service: &str, replaces: bool) {
         let token = Token {
             service_identities: vec![ServiceIdentity {
                 service_name: service.to_owned(),

@@ -16,14 +16,18 @@ use tokio::sync::mpsc;
 
 use super::*;
 
-struct Sidecar {
+pub(super) struct Sidecar {
     reports: mpsc::UnboundedSender<TrafficReport>,
     instructions: Streaming<Instruction>,
 }
 
 impl Sidecar {
     /// Opens a stream with the token `web`.
-    async fn open(test: &TestAgent, service: &str, proxy_id: &str) -> Result<Self, Status> {
+    pub(super) async fn open(
+        test: &TestAgent,
+        service: &str,
+        proxy_id: &str,
+    ) -> Result<Self, Status> {
         let (reports, mut queued) = mpsc::unbounded_channel();
         let mut request = tonic::Request::new(stream::poll_fn(move |cx| queued.poll_recv(cx)));
         let (service, proxy_id) = (service.to_owned(), proxy_id.to_owned());
@@ -38,7 +42,7 @@ impl Sidecar {
         Ok(next.expect("an instruction")?.expect("an open stream"))
     }
 
-    async fn send(&mut self, report: TrafficReport) -> Result<(), Status> {
+    pub(super) async fn send(&mut self, report: TrafficReport) -> Result<(), Status> {
         let sequence = report.sequence;
         self.reports.send(report).unwrap();
         assert_eq!(self.next_instruction().await?.acknowledged, sequence);

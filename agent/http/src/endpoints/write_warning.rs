@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use lictor_api::types::config_entry::{ConfigEntry, unapplied::WARNING_HEADER};
-use lictor_mesh::{inspection::Inspection, validation};
+use lictor_mesh::{gateway_names::omitted_hosts_warning, inspection::Inspection, validation};
+use lictor_server::ca::gateway_names::reserved_names;
 use tokio::task;
 
 use crate::{Context, Response};
@@ -18,17 +19,22 @@ const MAX_INSPECTION_TIME: Duration = Duration::from_secs(2);
 pub(super) async fn with_warning(cx: &Context, response: Response, entry: ConfigEntry) -> Response {
     let Ok(viewer) = cx.viewer() else { return response };
     let state = cx.agent.store.snapshot();
-    let datacenter = cx.agent.config.load().datacenter.clone();
+    let (config, tls) = (cx.agent.config.load_full(), cx.agent.tls.clone());
     let (kind, name) = (entry.kind().to_owned(), entry.name().to_owned());
     let inspected = task::spawn_blocking(move || {
         let started = Instant::now();
         let inspection = Inspection {
             state: &state,
-            datacenter: &datacenter,
+            datacenter: &config.datacenter,
             viewer: viewer.as_ref(),
             is_expired: &|| started.elapsed() >= MAX_INSPECTION_TIME,
         };
-        validation::write_warning(inspection, &entry)
+        let mut warnings = Vec::from_iter(validation::write_warning(inspection, &entry));
+        if let ConfigEntry::IngressGateway(gateway) = &entry {
+            let reserved = reserved_names(&config, &tls, &state);
+            warnings.extend(omitted_hosts_warning(gateway, &config.datacenter, &reserved));
+        }
+        (!warnings.is_empty()).then(|| warnings.join("; "))
     });
     let Ok(Some(warning)) = inspected.await else { return response };
     tracing::warn!(kind = kind.as_str(), name = name.as_str(), "{warning}");

@@ -13,6 +13,7 @@
 //! Listeners open before a certificate is available, and handshakes fail until then.
 
 use std::{
+    net::IpAddr,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -29,6 +30,7 @@ use rustls::ServerConfig;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
 use super::{
     CaError, MeshCa,
@@ -64,6 +66,8 @@ struct ListenerSettings {
     https_from_files: Option<Arc<ServerConfig>>,
     /// The gRPC configuration, if the operator provided a certificate for gRPC.
     grpc_from_files: Option<Arc<ServerConfig>>,
+    /// The names in the operator's certificates for HTTPS and gRPC.
+    names_in_files: Vec<String>,
 }
 
 /// TLS files that have been loaded but not yet applied to the listeners.
@@ -76,6 +80,11 @@ impl ListenerFiles {
     /// Loads and validates the configured files.
     pub fn load(config: &RuntimeConfig) -> Result<Self, TlsError> {
         let tls = &config.tls;
+        let mut names_in_files = Vec::new();
+        for files in [&tls.https, &tls.grpc] {
+            let chain = material::identity(files)?.map(|it| it.chain).unwrap_or_default();
+            names_in_files.extend(chain.first().and_then(exact_names).unwrap_or_default());
+        }
         Ok(Self {
             settings: ListenerSettings {
                 https_from_files: server_config_from_files("https", &tls.https)?.map(Arc::new),
@@ -84,10 +93,28 @@ impl ListenerFiles {
                 clients: material::client_authorities("https", &tls.https)?,
                 https_min_version: tls.https.min_version,
                 grpc_min_version: tls.grpc.min_version,
+                names_in_files,
             },
             rpc: RpcFiles::load(config)?,
         })
     }
+}
+
+/// Returns a certificate's DNS names and IP addresses. Wildcards are skipped, because a certificate
+/// for a whole domain does not tell which name is the server's.
+fn exact_names(certificate: &CertificateDer<'_>) -> Option<Vec<String>> {
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    let extension = parsed.subject_alternative_name().ok()??;
+    let names = extension.value.general_names.iter().filter_map(|name| match *name {
+        GeneralName::DNSName(name) => (!name.starts_with('*')).then(|| name.to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+            address.ok().map(|address| address.to_string())
+        }
+        _ => None,
+    });
+    Some(names.collect())
 }
 
 /// Builds a listener's TLS configuration from its certificate file. Returns `None` if no file is
@@ -145,6 +172,11 @@ impl ListenerTls {
     pub fn stage(&self, files: ListenerFiles) -> Result<StagedTlsFiles<'_>, TlsError> {
         let ListenerFiles { rpc, settings } = files;
         Ok(StagedTlsFiles { tls: self, rpc: self.rpc.stage(rpc)?, settings })
+    }
+
+    /// Returns the DNS names and IP addresses in the certificate files for HTTPS and gRPC.
+    pub(super) fn names_in_certificate_files(&self) -> Vec<String> {
+        self.settings.borrow().names_in_files.clone()
     }
 
     /// Serves the `auto_encrypt` certificate on listeners that have no certificate file. Applies

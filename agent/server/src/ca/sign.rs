@@ -49,6 +49,8 @@ pub enum CertificateIdentity<'a> {
         service: &'a str,
         /// If set, the certificate is revoked when this pod is removed.
         pod: Option<PodId>,
+        /// DNS names and IP addresses. Only an ingress gateway has any.
+        names: &'a [String],
     },
     /// A client agent (`auto_encrypt`).
     Agent {
@@ -239,7 +241,8 @@ pub(super) fn verify_test_leaf(
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let roots = vec![CaRoot { active: true, ..new.root.clone() }];
     let ca = CertificateAuthority { roots, signing_key: new.key.clone(), ..ca.clone() };
-    let identity = CertificateIdentity::Service { datacenter: "dc1", service: "test", pod: None };
+    let identity =
+        CertificateIdentity::Service { datacenter: "dc1", service: "test", pod: None, names: &[] };
     let leaf = issue_identity_certificate(&ca, &KeyPair::generate()?, identity, SystemTime::now())?;
     let mut trusted = Roots::empty();
     trusted.add(roots::parse_pem_certificate(trusted_pem)?)?;
@@ -273,22 +276,20 @@ fn subject_alternative_names(
     identity: CertificateIdentity<'_>,
 ) -> Result<Vec<SanType>, CaError> {
     let invalid = |source| CaError::Certificate { action: "naming a certificate", source };
-    match identity {
-        CertificateIdentity::Service { datacenter, service, pod: _ } => {
-            let id = SpiffeId::service(&ca.trust_domain(), datacenter, service);
-            Ok(vec![SanType::URI(id.to_string().try_into().map_err(invalid)?)])
+    let (names, id) = match identity {
+        CertificateIdentity::Service { datacenter, service, names, pod: _ } => {
+            (names, Some(SpiffeId::service(&ca.trust_domain(), datacenter, service)))
         }
         CertificateIdentity::Agent { datacenter, node, names } => {
-            let id = SpiffeId::agent(&ca.trust_domain(), datacenter, node);
-            let mut all =
-                CertificateParams::new(names.to_vec()).map_err(invalid)?.subject_alt_names;
-            all.push(SanType::URI(id.to_string().try_into().map_err(invalid)?));
-            Ok(all)
+            (names, Some(SpiffeId::agent(&ca.trust_domain(), datacenter, node)))
         }
-        CertificateIdentity::Server { names } => {
-            Ok(CertificateParams::new(names.to_vec()).map_err(invalid)?.subject_alt_names)
-        }
+        CertificateIdentity::Server { names } => (names, None),
+    };
+    let mut all = CertificateParams::new(names.to_vec()).map_err(invalid)?.subject_alt_names;
+    if let Some(id) = id {
+        all.push(SanType::URI(id.to_string().try_into().map_err(invalid)?));
     }
+    Ok(all)
 }
 
 fn unix_seconds(time: SystemTime) -> i64 {

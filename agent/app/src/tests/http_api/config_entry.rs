@@ -4,6 +4,24 @@ use serde_json::json;
 use super::*;
 
 #[tokio::test]
+async fn ingress_host_that_the_certificate_omits_gets_a_warning() {
+    let agent = TestAgent::start().await;
+    let defaults = r#"{"Kind":"service-defaults","Name":"web","Protocol":"http"}"#;
+    agent.check("PUT /v1/config", defaults, 200, &[], "true").await;
+    for has_tls in [false, true] {
+        let services = json!([{"Name": "web", "Hosts": ["shop.test", "localhost:8080"]}]);
+        let entry = json!({"Kind": "ingress-gateway", "Name": "edge", "TLS": {"Enabled": has_tls},
+            "Listeners": [{"Port": 8080, "Protocol": "http", "Services": services}]});
+        let written = agent.send("PUT /v1/config", entry.to_string()).await;
+        assert_eq!(written.status, 200, "{}", written.text());
+        let warning = written.header("x-lictor-warning").unwrap_or_default();
+        let expected = r#"certificate: "localhost:8080" (it could identify a server or an agent"#;
+        assert_eq!(warning.contains(expected), has_tls, "{warning}");
+    }
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn intentions_are_written_read_and_deleted() {
     let agent = TestAgent::start().await;
     let entry = r#"{"Kind":"service-intentions","Name":"api","Sources":[{"Name":"web","Action":"allow","Precedence":9,"Type":"consul"}],"CreateIndex":N,"ModifyIndex":N}"#;

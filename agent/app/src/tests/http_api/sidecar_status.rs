@@ -106,3 +106,18 @@ async fn requires_read_on_node_and_destination_and_hides_failures_of_other_servi
     }
     agent.stop().await;
 }
+
+#[tokio::test]
+async fn gateway_reports_under_its_own_name() {
+    let agent = start_acl_agent(false).await;
+    let gateway = json!({"Node": "host", "Address": "10.0.0.1",
+        "Service": {"ID": "proxy", "Service": "web", "Kind": "api-gateway"}});
+    let response =
+        agent.as_bearer(ROOT_TOKEN, "PUT /v1/catalog/register", gateway.to_string()).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    submit_web_report(&agent).await;
+    assert_eq!(agent.as_bearer(ROOT_TOKEN, GET_STATUS, "").await.json()["Version"], "0.1.0");
+    let traffic = agent.as_bearer(ROOT_TOKEN, "GET /v1/internal/traffic", "").await.json();
+    assert_eq!(traffic["Coverage"]["SilentProxies"][0]["Service"], "web", "{traffic}");
+    agent.stop().await;
+}

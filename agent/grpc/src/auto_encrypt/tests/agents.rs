@@ -32,7 +32,7 @@ pub(crate) struct TestServer {
     serving: tokio::task::JoinHandle<()>,
 }
 
-fn disable_listeners_and_disk(config: &mut RuntimeConfig) {
+pub(crate) fn disable_listeners_and_disk(config: &mut RuntimeConfig) {
     config.data_dir = None;
     config.listen = Listen::default();
     (config.server_port, config.serf_lan_port, config.serf_wan_port) = (0, 0, 0);
@@ -58,7 +58,7 @@ impl TestServer {
         Self { running, address, shutdown, serving: tokio::spawn(serving) }
     }
 
-    fn known_servers(&self) -> Vec<KnownServer> {
+    pub(crate) fn known_servers(&self) -> Vec<KnownServer> {
         vec![KnownServer {
             datacenter: "dc1".to_owned(),
             name: "server".to_owned(),

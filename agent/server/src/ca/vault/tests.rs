@@ -107,7 +107,8 @@ impl VaultFixture {
 
     /// Asserts that a peer that trusts only `root` accepts a new leaf certificate.
     async fn assert_new_leaf_is_trusted_by(&self, root: &str) {
-        let signed = self.authority.sign(&csr_with_uris(&[]), "web", None).await.unwrap();
+        let (csr, names) = (csr_with_uris(&[]), ["*.ingress.consul".to_owned()]);
+        let signed = self.authority.sign_with_names(&csr, "web", None, &names).await.unwrap();
         let mut trusted = Roots::empty();
         trusted.add(roots::parse_pem_certificate(root).unwrap()).unwrap();
         let (leaf, intermediates) = signed.issued.chain.split_first().unwrap();

@@ -1,0 +1,65 @@
+//! Collects the names that a gateway's certificate must not have, from this server's settings, the
+//! catalog and the CA.
+
+use lictor_api::contract::CONSUL_SERVICE;
+use lictor_config::RuntimeConfig;
+use lictor_core::state::{CertificateAuthority, State};
+use lictor_mesh::gateway_names::{NameConstraints, ReservedNames, Subtree};
+use rustls_pki_types::{CertificateDer, pem::PemObject};
+use x509_parser::{
+    extensions::{GeneralName, GeneralSubtree},
+    parse_x509_certificate,
+};
+
+use super::server_tls::ListenerTls;
+
+/// Returns the reserved names. They depend on the CA's roots and on the instances of
+/// [`CONSUL_SERVICE`] in `state`.
+pub fn reserved_names(config: &RuntimeConfig, tls: &ListenerTls, state: &State) -> ReservedNames {
+    let mut servers = tls.names_in_certificate_files();
+    servers.extend(config.tls.auto_names.iter().cloned());
+    servers.extend([config.node_name.clone(), config.advertise_addr.to_string()]);
+    // The settings of other servers are unknown here, but their certificates usually have these.
+    for server in state.catalog.service_instances(CONSUL_SERVICE) {
+        servers.extend([server.node.name.to_string(), server.node.address.clone()]);
+        servers.extend(server.node.tagged_addresses.values().cloned());
+    }
+    let domains = [&config.domain, &config.alt_domain];
+    let ca = state.ca.as_deref();
+    ReservedNames {
+        domains: domains.into_iter().filter(|domain| !domain.is_empty()).cloned().collect(),
+        datacenters: vec![config.datacenter.clone(), config.primary_datacenter.clone()],
+        trust_domain: ca.map(CertificateAuthority::trust_domain).unwrap_or_default(),
+        servers,
+        has_auto_encrypt: config.auto_encrypt.allow_tls,
+        ca_constraints: ca.map(constraints_of_ca).unwrap_or_default(),
+    }
+}
+
+/// Includes inactive roots, because a peer can reach them through a cross-signed certificate.
+fn constraints_of_ca(ca: &CertificateAuthority) -> Vec<NameConstraints> {
+    ca.roots
+        .iter()
+        .flat_map(|root| std::iter::once(&root.root_cert).chain(&root.intermediate_certs))
+        .flat_map(|pem| CertificateDer::pem_slice_iter(pem.as_bytes()).flatten())
+        .filter_map(|certificate| constraints_of_certificate(&certificate))
+        .collect()
+}
+
+fn constraints_of_certificate(der: &[u8]) -> Option<NameConstraints> {
+    let (_, certificate) = parse_x509_certificate(der).ok()?;
+    let extension = certificate.name_constraints().ok()??;
+    Some(NameConstraints {
+        permitted: subtrees(extension.value.permitted_subtrees.as_deref()),
+        excluded: subtrees(extension.value.excluded_subtrees.as_deref()),
+    })
+}
+
+fn subtrees(list: Option<&[GeneralSubtree<'_>]>) -> Vec<Subtree> {
+    let subtrees = list.unwrap_or_default().iter().filter_map(|subtree| match subtree.base {
+        GeneralName::DNSName(domain) => Some(Subtree::Dns(domain.to_ascii_lowercase())),
+        GeneralName::IPAddress(network) => Some(Subtree::Network(network.to_vec())),
+        _ => None,
+    });
+    subtrees.collect()
+}
