@@ -24,7 +24,7 @@ use crate::{
     outcome::{Class, Outcome, Side},
     telemetry::{RequestSource, RouteMetrics},
     traffic::SeriesHint,
-    virtual_host::{Found, MeteredRoute, VirtualHost},
+    virtual_host::{MeteredRoute, VirtualHost},
 };
 
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -211,16 +211,9 @@ impl GatewayRequests {
         if let Some(reply) = answer_preflight(host, head) {
             return Err(reply);
         }
-        match host.find(head) {
-            Found::Route(route) => Ok(Routed { config, host, route, client }),
-            Found::Nothing => {
-                let reason = "no route of the host matches the request";
-                Err(Outcome::because(Class::NoRoute, reason).into())
-            }
-            Found::InvalidHost => {
-                Err(Outcome::because(Class::InvalidRoute, "the host's routes are not valid").into())
-            }
-        }
+        let no_route =
+            || Outcome::because(Class::NoRoute, "no route of the host matches the request");
+        Ok(Routed { config, host, route: host.find(head).ok_or_else(no_route)?, client })
     }
 
     /// The response names no reason, because the port may be public.
@@ -314,9 +307,8 @@ fn answer_preflight(host: &VirtualHost, head: &mut Parts) -> Option<Reply> {
     let own = std::mem::replace(&mut head.method, announced);
     let found = host.find(head);
     head.method = own;
-    let Found::Route(route) = found else { return None };
     let mut response = Reply::with_status(StatusCode::NO_CONTENT);
-    *response.headers_mut() = route.actions.cors.as_ref()?.answer_preflight(&head.headers);
+    *response.headers_mut() = found?.actions.cors.as_ref()?.answer_preflight(&head.headers);
     Some(Reply::Success(response))
 }
 
