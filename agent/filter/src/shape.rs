@@ -7,7 +7,7 @@
 
 use std::fmt::Display;
 
-use lictor_api::types::config_entry::kinds::{Field, Type};
+use lictor_api::types::config_entry::kinds::{Field, STATUS_IN_RESPONSES, Type};
 use serde::{
     Deserializer,
     de::{
@@ -78,7 +78,8 @@ impl Shape {
                 fields.iter().map(|it| (it.name, Self::from_schema_type(&it.of))).collect(),
             ),
             Type::Optional(of) => Self::from_schema_type(of),
-            Type::Json | Type::Status | Type::Dropped | Type::Refused(_) => Self::Free,
+            Type::Status => Self::from_schema_type(&STATUS_IN_RESPONSES),
+            Type::Json | Type::Dropped | Type::Refused(_) => Self::Free,
         }
     }
 }

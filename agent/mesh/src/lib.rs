@@ -23,4 +23,5 @@ pub mod proxy;
 pub mod qualification;
 pub mod routing;
 pub mod stream;
+mod upstream_name;
 pub mod validation;

@@ -1,10 +1,18 @@
-//! Reads the request normalization settings from the `mesh` config entry.
+//! Request normalization and the header limit, which proxies apply before any rule.
 
 use lictor_api::{
     mesh::v1::{self, EscapedSlashes, UnderscoreHeaders},
     types::config_entry::{MESH, MeshConfig},
 };
 use lictor_core::state::ConfigEntries;
+
+/// The largest header limit that Consul with Envoy accepts.
+const MAX_HEADER_KIB: u32 = 8 << 10;
+
+/// Converts a configured header limit to bytes.
+pub(crate) fn max_header_bytes(kib: u32) -> u32 {
+    kib.min(MAX_HEADER_KIB) << 10
+}
 
 /// Returns how sidecars normalize inbound requests before they check intentions.
 pub fn request_normalization(entries: &ConfigEntries) -> v1::RequestNormalization {

@@ -12,6 +12,7 @@ mod config;
 mod endpoints;
 mod external_authorization;
 mod failover;
+mod gateway;
 mod inbound;
 mod inbound_config;
 mod jwt_providers;
@@ -22,7 +23,6 @@ mod service_route;
 mod settings;
 mod transparent;
 mod upstream_chain;
-mod upstream_name;
 mod upstream_settings;
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
@@ -30,7 +30,7 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 use lictor_api::{
     mesh::v1::UpstreamRequest,
     types::{
-        catalog::{Node, NodeService},
+        catalog::{Node, NodeService, ServiceKind},
         config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_ROUTER, SERVICE_SPLITTER},
         prepared_query::PreparedQuery,
     },
@@ -46,6 +46,7 @@ pub use self::{
         Cluster, ClusterLimits, Endpoint, HttpRouting, ListenAddress, OutboundListener,
         OutlierDetection, PodEndpoint, RouteMatch, ServicePort, TransparentRoute, TrustBundle,
     },
+    gateway::{GatewayBackend, GatewayConfig},
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
     policy::{Policy, Revocations, Rule},
     request_handling::RequestHandling,
@@ -55,6 +56,7 @@ pub use crate::normalization::request_normalization;
 use crate::{
     central,
     locality::{Locality, locality_of},
+    upstream_name,
 };
 
 /// The default address of an upstream listener and of the local application.
@@ -66,7 +68,8 @@ pub struct ProxyConfig {
     /// The service whose certificate the proxy presents.
     pub service: String,
     pub trust_bundle: TrustBundle,
-    /// `None` for a proxy without a registration, which only makes outbound connections.
+    /// `None` for a gateway, and for a proxy without a registration, which only makes outbound
+    /// connections.
     pub inbound: Option<InboundListener>,
     /// Authorization of inbound connections.
     pub policy: Policy,
@@ -77,6 +80,8 @@ pub struct ProxyConfig {
     pub clusters: BTreeMap<String, Cluster>,
     /// `None` unless the proxy is in transparent mode.
     pub transparent: Option<TransparentListener>,
+    /// `None` unless the proxy is an ingress gateway or an API gateway.
+    pub gateway: Option<GatewayConfig>,
     /// Whether routes, permissions or limits are left out because the proxy does not support HTTP.
     pub omits_http_rules: bool,
 }
@@ -84,7 +89,7 @@ pub struct ProxyConfig {
 /// The proxy to compile a configuration for.
 #[derive(Debug, Clone, Copy)]
 pub enum Subject<'a> {
-    /// A registered proxy.
+    /// A registered sidecar or gateway.
     Proxy(&'a NodeService),
     /// An unregistered proxy that acts as a client for the named service.
     Service(&'a str),
@@ -94,10 +99,15 @@ impl Subject<'_> {
     /// Returns the service whose certificate the proxy presents.
     pub fn service(&self) -> &str {
         match self {
+            Self::Proxy(proxy) if is_gateway(proxy) => proxy.service.as_str(),
             Self::Proxy(proxy) => &proxy.proxy.destination_service_name,
             Self::Service(service) => service,
         }
     }
+}
+
+fn is_gateway(registered: &NodeService) -> bool {
+    matches!(registered.kind, ServiceKind::IngressGateway | ServiceKind::ApiGateway)
 }
 
 /// A function that finds a prepared query by name or ID. It also adds the ACL records of the
@@ -158,6 +168,11 @@ pub fn compile(
     topics.add(Topic::ConfigKind(PROXY_DEFAULTS.into()));
     let locality = proxy_locality(state, subject, options.node);
     let locality = locality.as_ref();
+    if let Subject::Proxy(registered) = subject
+        && is_gateway(registered)
+    {
+        return Some(gateway::compile(state, topics, ca, registered, locality, options));
+    }
     let (listeners, clusters) = outbound::compile(state, topics, ca, subject, locality, options);
     let (mut inbound, mut transparent) = (None, None);
     if let Subject::Proxy(registered) = subject {
@@ -177,6 +192,7 @@ pub fn compile(
         listeners,
         clusters,
         transparent,
+        gateway: None,
         omits_http_rules: false,
     };
     if !options.supports_http {

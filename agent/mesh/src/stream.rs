@@ -4,6 +4,7 @@ mod duration;
 mod inbound;
 mod message_map;
 mod outbound;
+mod virtual_hosts;
 
 use std::{collections::BTreeMap, hash::BuildHasher, mem};
 
@@ -12,7 +13,10 @@ use lictor_core::state::{catalog::revoked::RevokedPods, changed_keys};
 use prost::Message as _;
 
 pub use self::inbound::intentions;
-use self::{inbound::proxy_message, message_map::MessageMap, outbound::OutboundMessages};
+use self::{
+    inbound::proxy_message, message_map::MessageMap, outbound::OutboundMessages,
+    virtual_hosts::SentHosts,
+};
 use crate::proxy::{ProxyConfig, Revocations, TransparentListener, TrustBundle};
 
 /// Encodes the successive configurations of one stream as deltas.
@@ -22,13 +26,15 @@ use crate::proxy::{ProxyConfig, Revocations, TransparentListener, TrustBundle};
 #[derive(Debug, Default)]
 pub struct DeltaEncoder<H> {
     sent: Option<StreamMessages>,
+    sent_hosts: SentHosts,
     hasher: H,
 }
 
 impl<H: BuildHasher> DeltaEncoder<H> {
     /// Returns the difference from the previous configuration, or `None` if there is no difference.
     /// The first response is a complete snapshot.
-    pub fn encode(&mut self, config: ProxyConfig, index: u64) -> Option<v1::WatchResponse> {
+    pub fn encode(&mut self, mut config: ProxyConfig, index: u64) -> Option<v1::WatchResponse> {
+        let virtual_hosts = config.gateway.as_mut().map(|it| mem::take(&mut it.virtual_hosts));
         let mut messages = StreamMessages::from(config);
         let upstream_endpoints = self.detach_endpoints(&mut messages.upstreams);
         let cluster_endpoints = self.detach_endpoints(&mut messages.clusters);
@@ -37,6 +43,8 @@ impl<H: BuildHasher> DeltaEncoder<H> {
             |routes| self.hash_routes(routes),
         );
         let mut response = diff(self.sent.as_ref(), &messages, index);
+        (response.virtual_hosts, response.removed_virtual_hosts) =
+            self.sent_hosts.update(virtual_hosts.unwrap_or_default(), &self.hasher);
         // Store the new configuration even if nothing is sent. The next comparison is then cheaper,
         // because configurations from nearby points in time share more of their persistent maps.
         self.sent = Some(messages);
@@ -77,13 +85,15 @@ fn attach_endpoints(upstreams: &mut [v1::Upstream], mut detached: DetachedEndpoi
     }
 }
 
-/// A proxy configuration, converted to the protobuf messages of the sidecar stream.
+/// A proxy configuration, converted to the protobuf messages of the sidecar stream. A gateway's
+/// virtual hosts are not included, because [`SentHosts`] compares them.
 #[derive(Debug, Clone)]
 pub(crate) struct StreamMessages {
     pub(crate) roots: v1::Roots,
     pub(crate) proxy: v1::Proxy,
     pub(crate) intentions: v1::Intentions,
-    /// The explicit upstreams. `routings` and `clusters` belong to these.
+    pub(crate) gateway: Option<v1::Gateway>,
+    /// The explicit upstreams or the backends. `routings` and `clusters` belong to these.
     pub(crate) upstreams: MessageMap<v1::Upstream>,
     pub(crate) routings: MessageMap<v1::Routing>,
     pub(crate) clusters: MessageMap<v1::Upstream>,
@@ -102,6 +112,7 @@ impl From<ProxyConfig> for StreamMessages {
             listeners,
             mut clusters,
             transparent,
+            gateway,
             omits_http_rules: _,
         } = config;
         let mut outbound = OutboundMessages::default();
@@ -110,6 +121,15 @@ impl From<ProxyConfig> for StreamMessages {
                 outbound.add_listener(id, listener, cluster);
             }
         }
+        let mut proxy = proxy_message(inbound, request_handling);
+        let gateway = gateway.map(|gateway| {
+            proxy.proxy_id = gateway.proxy_id;
+            proxy.metrics_address = gateway.metrics_address.unwrap_or_default();
+            for (id, backend) in gateway.backends {
+                outbound.add_backend(id, backend);
+            }
+            gateway.settings
+        });
         Self {
             roots: roots(trust_bundle),
             proxy: v1::Proxy {
@@ -118,9 +138,10 @@ impl From<ProxyConfig> for StreamMessages {
                 mesh_destinations_only: transparent
                     .as_ref()
                     .is_some_and(|it| it.mesh_destinations_only),
-                ..proxy_message(inbound, request_handling)
+                ..proxy
             },
             intentions: intentions(&policy),
+            gateway,
             upstreams: outbound.upstreams,
             routings: outbound.routings,
             clusters: outbound.clusters,
@@ -139,12 +160,15 @@ pub(crate) fn diff(
     fn clone_if_changed<T: Clone + PartialEq>(old: Option<&T>, new: &T) -> Option<T> {
         (old != Some(new)).then(|| new.clone())
     }
+    let has_gateway_changed = old.and_then(|old| old.gateway.as_ref()) != new.gateway.as_ref();
     let mut response = v1::WatchResponse {
         index,
         snapshot: old.is_none(),
         roots: clone_if_changed(old.map(|old| &old.roots), &new.roots),
         proxy: clone_if_changed(old.map(|old| &old.proxy), &new.proxy),
         intentions: clone_if_changed(old.map(|old| &old.intentions), &new.intentions),
+        // A proxy that is no longer registered as a gateway must close its listeners.
+        gateway: has_gateway_changed.then(|| new.gateway.clone().unwrap_or_default()),
         revocations: diff_revocations(
             old.map_or(&Revocations::new(), |old| &old.revoked),
             &new.revoked,

@@ -19,10 +19,10 @@ use lictor_config::files;
 use lictor_core::{
     acl::Access,
     fsm::{Command, ConfigEntryCommand},
-    state::{ConfigEntries, Topic, WatchSet},
+    state::{ConfigEntries, State, Topic, WatchSet},
 };
 use lictor_filter::Filter;
-use lictor_mesh::{intention, validation};
+use lictor_mesh::{gateway, intention, validation};
 use lictor_runtime::pool;
 use tokio::task;
 
@@ -189,32 +189,55 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
         return Err(HttpError::MissingKindAndName);
     }
     let fields = config_kind_fields(kind)?;
-    let topic = Topic::ConfigKind(Arc::from(kind));
+    let mut topics = WatchSet::from(Topic::ConfigKind(Arc::from(kind)));
+    gateway::watch_status(&mut topics, kind);
+    let for_status = |state: &State| gateway::has_status(kind).then(|| Box::new(state.clone()));
     if name.is_empty() {
         let filter = request.param("filter").unwrap_or_default();
         let filter = request.filtering(|| Filter::over_entries(filter, fields)).await?;
-        let (meta, mut entries) = cx
-            .read(&request, topic, |state| -> Vec<Arc<ConfigEntry>> {
-                state.config_entries.list(kind).cloned().collect()
+        let (meta, (mut entries, state)) = cx
+            .read(&request, topics, |state| {
+                (Vec::from_iter(state.config_entries.list(kind).cloned()), for_status(state))
             })
             .await?;
         let filtered = cx.retain_visible(&mut entries, |caller, entry| {
             required_permission(kind, &entry.name().into(), false)
                 .is_none_or(|access| caller.may(&access))
         })?;
-        let entries: Vec<_> = entries.into_iter().map(to_written_form).collect();
+        let entries = to_response_form(&cx, state, entries).await?;
         let entries = request.filtering(|| filter.apply(entries)).await?;
         return Ok(Response::json(&entries)?.with_meta(&meta).filtered(filtered));
     }
     authorize(&cx, kind, name, false)?;
-    let (meta, entry) =
-        cx.read(&request, topic, |state| state.config_entries.get(kind, name).cloned()).await?;
+    let (meta, (entry, state)) = cx
+        .read(&request, topics, |state| {
+            (state.config_entries.get(kind, name).cloned(), for_status(state))
+        })
+        .await?;
     authorize(&cx, kind, name, false)?;
+    let entry = to_response_form(&cx, state, Vec::from_iter(entry)).await?.pop();
     let response = match entry {
-        Some(entry) => Response::json(&to_written_form(entry))?,
+        Some(entry) => Response::json(&entry)?,
         None => HttpError::NoEntry { kind: kind.into(), name: name.into() }.into_response(),
     };
     Ok(response.with_meta(&meta))
+}
+
+/// Converts stored entries for a response. `state` is set if their kind has a status.
+async fn to_response_form(
+    cx: &Context,
+    state: Option<Box<State>>,
+    stored: Vec<Arc<ConfigEntry>>,
+) -> Result<Vec<Arc<ConfigEntry>>, HttpError> {
+    let Some(state) = state else { return Ok(stored.into_iter().map(to_written_form).collect()) };
+    let viewer = cx.viewer()?;
+    // The status of a route needs its regular expressions and all other routes of its gateways.
+    let entries = pool::run(move || {
+        let mut entries = Vec::from_iter(stored.into_iter().map(Arc::unwrap_or_clone));
+        gateway::with_visible_status(&state, viewer.as_ref(), &mut entries);
+        Vec::from_iter(entries.into_iter().map(Arc::new))
+    });
+    Ok(entries.await)
 }
 
 /// Restores the order and letter case of intentions. Other kinds are stored as they are returned.

@@ -1,4 +1,4 @@
-//! Compiles the `jwt-provider` entries that a service's intentions refer to.
+//! Compiles the `jwt-provider` entries that intentions or a gateway's routes refer to.
 //!
 //! INVARIANT: a provider that is missing or cannot be used is left out. Sidecars accept no token
 //! from a provider that they do not know.
@@ -25,6 +25,15 @@ pub(super) fn compile<'a>(
     let requirements = rules.flat_map(|rules| {
         rules.permissions.iter().filter_map(|permission| permission.jwt.as_ref()).chain(&rules.jwt)
     });
+    compile_required(entries, topics, requirements)
+}
+
+/// Like [`compile`], for the providers that `requirements` name.
+pub(super) fn compile_required<'a>(
+    entries: &ConfigEntries,
+    topics: &mut WatchSet,
+    requirements: impl Iterator<Item = &'a v1::JwtRequirement>,
+) -> Vec<v1::JwtProvider> {
     let providers = requirements.flat_map(|requirement| &requirement.providers);
     let names = BTreeSet::from_iter(providers.map(|provider| provider.name.as_str()));
     let compile_named = |name: &str| {
@@ -34,7 +43,7 @@ pub(super) fn compile<'a>(
     names.into_iter().filter_map(compile_named).collect()
 }
 
-/// `name` is spelled as in the intention, because sidecars compare names exactly.
+/// `name` is spelled as in the requirement, because sidecars compare names exactly.
 fn compile_provider(name: &str, entry: &JwtProvider) -> Option<v1::JwtProvider> {
     let forwarding = entry.forwarding.clone().unwrap_or_default();
     Some(v1::JwtProvider {

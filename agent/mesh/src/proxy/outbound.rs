@@ -21,13 +21,13 @@ use super::{
     endpoints::{CatalogReader, TargetSelector},
     failover::{MAX_ENDPOINTS, ResolvedUpstream},
     upstream_chain::{ChainContext, UpstreamChain},
-    upstream_name,
     upstream_settings::UpstreamSettings,
 };
 use crate::{
     chain::Location,
     locality::Locality,
     routing::{add_chain_targets, has_chain, route_to_service, service_key},
+    upstream_name,
 };
 
 /// Permissions of an upstream's Unix socket if its configured mode is missing or invalid.
@@ -64,19 +64,7 @@ pub(super) fn compile(
     let defaults = state.config_entries.find::<ServiceDefaults>(subject.service());
     let (mut listeners, mut clusters) = (BTreeMap::new(), BTreeMap::<String, Cluster>::new());
     let trust_domain = ca.trust_domain();
-    let mut compiler = UpstreamCompiler {
-        state,
-        reader: CatalogReader {
-            trust_domain: &trust_domain,
-            datacenter: options.datacenter,
-            viewer: options.viewer,
-        },
-        locality,
-        supports_http: options.supports_http,
-        endpoints: 0,
-        route_bytes: 0,
-        resolved_chains: BTreeMap::new(),
-    };
+    let mut compiler = UpstreamCompiler::new(state, &trust_domain, locality, options);
     for upstream in collect_declared_upstreams(state, topics, subject, options) {
         // The same upstream may appear in both the registration and the proxy's command-line flags.
         // This loop sees the flag second. Use the service name from the flag, because the proxy
@@ -97,8 +85,8 @@ pub(super) fn compile(
     (listeners, clusters)
 }
 
-/// The working state for compiling the explicit upstreams of one proxy.
-struct UpstreamCompiler<'a> {
+/// The working state for compiling a sidecar's explicit upstreams or a gateway's backends.
+pub(super) struct UpstreamCompiler<'a> {
     state: &'a State,
     reader: CatalogReader<'a>,
     locality: Option<&'a Locality>,
@@ -111,11 +99,25 @@ struct UpstreamCompiler<'a> {
     resolved_chains: BTreeMap<(String, String), ResolvedUpstream>,
 }
 
-impl UpstreamCompiler<'_> {
-    /// Returns an upstream's routes and endpoints, and counts them against the proxy's limits.
-    ///
-    /// # Errors
-    /// The reason for rejecting the upstream's connections.
+impl<'a> UpstreamCompiler<'a> {
+    pub(super) fn new(
+        state: &'a State,
+        trust_domain: &'a str,
+        locality: Option<&'a Locality>,
+        options: CompileOptions<'a>,
+    ) -> Self {
+        let CompileOptions { datacenter, viewer, supports_http, .. } = options;
+        Self {
+            state,
+            reader: CatalogReader { trust_domain, datacenter, viewer },
+            locality,
+            supports_http,
+            endpoints: 0,
+            route_bytes: 0,
+            resolved_chains: BTreeMap::new(),
+        }
+    }
+
     fn resolve_upstream(
         &mut self,
         topics: &mut WatchSet,
@@ -125,7 +127,28 @@ impl UpstreamCompiler<'_> {
         if let Some(reason) = &upstream.rejection {
             return Err(reason.clone());
         }
-        let (service, query) = (ServiceName::from(upstream.destination()), upstream.query.as_ref());
+        let query = upstream.query.as_ref();
+        let protocol = if query.is_some() {
+            settings.registered_protocol.as_str()
+        } else {
+            settings.protocol()
+        };
+        self.resolve_service(topics, upstream.destination(), query, protocol)
+    }
+
+    /// Returns a service's routes and endpoints, and counts them against the proxy's limits. A
+    /// non-empty `protocol` overrides that of the service.
+    ///
+    /// # Errors
+    /// The reason for rejecting connections to the service.
+    pub(super) fn resolve_service(
+        &mut self,
+        topics: &mut WatchSet,
+        service: &str,
+        query: Option<&FoundQuery>,
+        protocol: &str,
+    ) -> Result<ResolvedUpstream, String> {
+        let service = ServiceName::from(service);
         let viewer = query.and_then(|found| found.bearer.as_ref()).or(self.reader.viewer);
         if let Some(viewer) = viewer {
             viewer
@@ -138,15 +161,15 @@ impl UpstreamCompiler<'_> {
             let resolved = if let Some(found) = query {
                 let instances = self.state.catalog.connect_instances(&service);
                 let reader = CatalogReader { viewer, ..self.reader };
-                let route = route_to_service(&service, &settings.registered_protocol);
+                let route = route_to_service(&service, protocol);
                 ResolvedUpstream::from_endpoints(
                     reader.select_by_query(&found.query, instances)?,
                     route.filter(|_| self.supports_http),
                 )
             } else if has_chain(&self.state.config_entries, &service) {
-                self.resolve_configured_chain(topics, &service, settings.protocol())?
+                self.resolve_configured_chain(topics, &service, protocol)?
             } else {
-                self.resolve_chain(&service, settings.protocol())
+                self.resolve_chain(&service, protocol)
             };
             self.endpoints += resolved.endpoint_count();
             if self.endpoints < MAX_ENDPOINTS {

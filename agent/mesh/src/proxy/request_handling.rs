@@ -24,10 +24,11 @@ use super::{
     policy::Policy,
     settings::OpaqueConfig,
 };
-use crate::{central, normalization::request_normalization};
+use crate::{
+    central,
+    normalization::{max_header_bytes, request_normalization},
+};
 
-/// The largest header limit that Consul with Envoy accepts.
-const MAX_HEADER_KIB: u32 = 8 << 10;
 const DEFAULT_SAMPLE_PERCENT: f64 = 1.0;
 
 /// The HTTP settings and the external authorization of a proxy.
@@ -60,9 +61,15 @@ impl RequestHandling {
         let upstreams = DeclaredUpstreams { registered, requested };
         let external_authorization =
             external_authorization::compile(entries, service, inbound_http.is_some(), upstreams);
-        let settings = compile_settings(entries, OpaqueConfig(&config));
+        let outbound = Self::outbound_only(entries, OpaqueConfig(&config));
+        Self { inbound_http, external_authorization, ..outbound }
+    }
+
+    /// Compiles the settings of a proxy that has no application behind it.
+    pub(super) fn outbound_only(entries: &ConfigEntries, config: OpaqueConfig<'_>) -> Self {
+        let settings = compile_settings(entries, config);
         let settings = (settings != v1::HttpSettings::default()).then_some(settings);
-        Self { inbound_http, settings, external_authorization }
+        Self { settings, ..Self::default() }
     }
 
     /// Adapts the settings and `policy` to a proxy whose version handles only TCP. That proxy
@@ -142,7 +149,7 @@ fn compile_settings(entries: &ConfigEntries, config: OpaqueConfig<'_>) -> v1::Ht
     let header_kib = config.number("max_request_headers_kb").unwrap_or_default();
     let global = entries.find::<ProxyDefaults>(GLOBAL);
     v1::HttpSettings {
-        max_header_bytes: header_kib.min(MAX_HEADER_KIB) << 10,
+        max_header_bytes: max_header_bytes(header_kib),
         log_requests: global.is_some_and(|entry| entry.access_logs.enabled),
         tracing: compile_tracing(config),
     }

@@ -5,7 +5,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use lictor_api::wire::same_key;
 use serde_json::Value;
+
+static JSON_NULL: Value = Value::Null;
 
 /// The opaque `Config` map of a proxy.
 #[derive(Debug, Clone, Copy)]
@@ -19,6 +22,14 @@ impl OpaqueConfig<'_> {
 
     pub(super) fn number(&self, key: &str) -> Option<u32> {
         number(self.0.get(key)?)
+    }
+
+    pub(super) fn is_true(&self, key: &str) -> bool {
+        match self.0.get(key) {
+            Some(Value::Bool(flag)) => *flag,
+            Some(Value::String(text)) => matches!(&*text.to_ascii_lowercase(), "1" | "t" | "true"),
+            other => other.and_then(number).is_some_and(|number| number != 0),
+        }
     }
 
     pub(super) fn milliseconds(&self, key: &str) -> Option<Duration> {
@@ -42,4 +53,11 @@ pub(super) fn number(value: &Value) -> Option<u32> {
             value.as_f64().filter(|n| (0.0..=f64::from(u32::MAX)).contains(n)).map(|n| n as u32)
         }
     }
+}
+
+/// Returns a field of a JSON object, accepting both `snake_case` and `CamelCase` keys. Also accepts
+/// a list with one object, because HCL blocks are decoded that way.
+pub(super) fn find_json_field<'a>(value: &'a Value, name: &str) -> &'a Value {
+    let mut fields = value.get(0).unwrap_or(value).as_object().into_iter().flatten();
+    fields.find(|(key, _)| same_key(key, name)).map_or(&JSON_NULL, |(_, value)| value)
 }

@@ -1,5 +1,9 @@
+mod api_gateways;
 mod chain_updates;
+mod gateway_statuses;
+mod gateways;
 mod inbound_http;
+mod ingress_gateways;
 mod kubernetes;
 mod kubernetes_chains;
 mod namespaces;

@@ -12,10 +12,8 @@ use serde_json::Value;
 
 use super::{
     config::{ClusterLimits, OutlierDetection},
-    settings::number,
+    settings::{find_json_field, number},
 };
-
-static JSON_NULL: Value = Value::Null;
 
 /// The settings that apply to all clusters of one upstream.
 pub(super) struct UpstreamSettings {
@@ -111,7 +109,7 @@ fn read_passive_health_check(health: &Value) -> config_entry::PassiveHealthCheck
 }
 
 /// Converts outlier detection settings. `interval` is unused: sidecars count failures immediately.
-fn outlier_detection(health: &config_entry::PassiveHealthCheck) -> OutlierDetection {
+pub(super) fn outlier_detection(health: &config_entry::PassiveHealthCheck) -> OutlierDetection {
     // Sidecars without support for HTTP do not read `enforcing_percent`.
     let is_off = health.enforcing_consecutive_5xx == Some(0);
     OutlierDetection {
@@ -120,11 +118,4 @@ fn outlier_detection(health: &config_entry::PassiveHealthCheck) -> OutlierDetect
         max_ejection_percent: if is_off { Some(0) } else { health.max_ejection_percent },
         enforcing_percent: health.enforcing_consecutive_5xx,
     }
-}
-
-/// Returns a field of a JSON object, accepting both `snake_case` and `CamelCase` keys. Also accepts
-/// a list with one object, because HCL blocks are decoded that way.
-fn find_json_field<'a>(value: &'a Value, name: &str) -> &'a Value {
-    let mut fields = value.get(0).unwrap_or(value).as_object().into_iter().flatten();
-    fields.find(|(key, _)| same_key(key, name)).map_or(&JSON_NULL, |(_, value)| value)
 }

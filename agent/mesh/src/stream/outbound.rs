@@ -4,8 +4,8 @@ use lictor_api::mesh::v1;
 
 use super::{duration::saturating_millis, message_map::MessageMap};
 use crate::proxy::{
-    Cluster, Endpoint, HttpRouting, ListenAddress, OutboundListener, PodEndpoint, RouteMatch,
-    ServicePort, TransparentRoute,
+    Cluster, Endpoint, GatewayBackend, HttpRouting, ListenAddress, OutboundListener, PodEndpoint,
+    RouteMatch, ServicePort, TransparentRoute,
 };
 
 /// The messages that describe a set of upstreams.
@@ -52,6 +52,12 @@ impl OutboundMessages {
             }
         };
         self.add_upstream(upstream, listener.http);
+    }
+
+    pub(super) fn add_backend(&mut self, id: String, backend: GatewayBackend) {
+        let upstream =
+            v1::Upstream { is_gateway_backend: true, ..cluster_message(id, backend.cluster) };
+        self.add_upstream(upstream, backend.http);
     }
 
     fn add_upstream(&mut self, upstream: v1::Upstream, http: Option<HttpRouting>) {

@@ -83,6 +83,9 @@ pub(super) const TAIL: &[Field] = &[
     Field { name: "ModifyIndex", of: Type::Dropped, is_always_there: false },
 ];
 
+/// The type of a [`Type::Status`] field in responses.
+pub const STATUS_IN_RESPONSES: Type = Type::Object(super::EntryStatus::FIELDS);
+
 /// All kinds.
 pub static KINDS: [Kind; 17] = super::ALL_KINDS;
 

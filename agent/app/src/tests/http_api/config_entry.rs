@@ -40,6 +40,34 @@ async fn intentions_are_written_read_and_deleted() {
 }
 
 #[tokio::test]
+async fn route_status_wakes_blocking_queries_and_is_ignored_in_writes() {
+    let agent = TestAgent::start().await;
+    let route = r#"{"Kind":"tcp-route","Name":"db","Parents":[{"Name":"edge"}],
+        "Services":[{"Name":"db"}]}"#;
+    agent.check("PUT /v1/config", route, 200, &[], "true").await;
+    let unbound = agent.get("/v1/config/tcp-route/db").await;
+    assert_eq!(unbound.json()["Status"]["Conditions"][1]["Reason"], "GatewayNotFound");
+
+    let blocked = format!("/v1/config/tcp-route/db?index={}&wait=60s", unbound.index());
+    let (bound, ()) = tokio::join!(agent.get(&blocked), async {
+        agent.wait_for_blocked_query().await;
+        let gateway = r#"{"Kind":"api-gateway","Name":"edge",
+            "Listeners":[{"Name":"db","Port":5432,"Protocol":"tcp"}]}"#;
+        agent.check("PUT /v1/config", gateway, 200, &[], "true").await;
+    });
+    assert_eq!(bound.json()["Status"]["Conditions"][1]["Reason"], "Bound");
+    assert!(bound.index() > unbound.index());
+    let filter = "Status.Conditions.Reason==Bound";
+    let listed = agent.get(&format!("/v1/config/tcp-route?filter={filter}")).await;
+    assert_eq!(listed.json(), json!([bound.json()]));
+
+    let write = format!("PUT /v1/config?cas={}", bound.json()["ModifyIndex"]);
+    agent.check(&write, bound.text(), 200, &[], "true").await;
+    assert_eq!(agent.get("/v1/config/tcp-route/db").await.json(), bound.json());
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn converts_hcl_entry_to_json_without_storing_it() {
     let agent = TestAgent::start().await;
     let request = "POST /v1/internal/ui/parse-config-entry";

@@ -45,7 +45,18 @@ pub(super) async fn list_entries(client: &Client) -> anyhow::Result<Vec<ConfigEn
         );
         entries.extend(response.json::<Vec<ConfigEntry>>()?);
     }
+    entries.iter_mut().for_each(clear_status);
     Ok(entries)
+}
+
+/// A status is computed for each response, so it must not count as a difference from a backup.
+fn clear_status(entry: &mut ConfigEntry) {
+    match entry {
+        ConfigEntry::ApiGateway(gateway) => gateway.status.conditions.clear(),
+        ConfigEntry::HttpRoute(route) => route.status.conditions.clear(),
+        ConfigEntry::TcpRoute(route) => route.status.conditions.clear(),
+        _ => {}
+    }
 }
 
 /// Writes and deletes entries until they equal `saved`. The datacenter must be independent.

@@ -17,7 +17,7 @@ use crate::routing::{has_chain, service_key};
 ///
 /// # Errors
 /// The reason for rejecting the upstream's connections.
-pub(super) fn resolve<'a>(
+pub(crate) fn resolve<'a>(
     state: &State,
     topics: &mut WatchSet,
     caller: &str,

@@ -1,0 +1,46 @@
+//! The routes of a gateway of either kind, before endpoints and keys are added.
+
+use std::collections::BTreeMap;
+
+use lictor_api::{go, mesh::v1, types::config_entry::IngressDefaults};
+
+/// The listeners and routes of one gateway.
+#[derive(Debug, Clone, Default)]
+pub struct GatewayRoutes {
+    /// Sorted by port. They have no addresses, because those depend on the gateway's instance.
+    pub listeners: Vec<v1::GatewayListener>,
+    pub virtual_hosts: Vec<v1::VirtualHost>,
+    /// By upstream ID.
+    pub(crate) backends: BTreeMap<String, Backend>,
+}
+
+impl GatewayRoutes {
+    /// Returns the catalog service behind the TCP listener on `port`.
+    pub fn tcp_service(&self, port: u32) -> Option<&str> {
+        let listener = self.listeners.iter().find(|listener| listener.port == port)?;
+        self.backends.get(&listener.tcp_backend).map(|backend| backend.service.as_str())
+    }
+}
+
+/// A service as the destination of routes. Routes with equal backends share connections.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Backend {
+    /// The catalog name, or the written name if `rejection` is set.
+    pub(crate) service: String,
+    pub(crate) is_tcp: bool,
+    /// A limit of zero is not set.
+    pub(crate) limits: IngressDefaults,
+    /// The reason why the name does not resolve.
+    pub(crate) rejection: Option<String>,
+}
+
+impl Backend {
+    pub(super) fn id(&self) -> String {
+        let id = [self.service.as_str(), if self.is_tcp { ":tcp" } else { ":http" }].concat();
+        if self.limits == IngressDefaults::default() {
+            return id;
+        }
+        let limits = serde_json::to_vec(&self.limits).unwrap_or_default();
+        format!("{id}:{:x}", go::hash(&limits))
+    }
+}

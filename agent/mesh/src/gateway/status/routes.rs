@@ -1,0 +1,163 @@
+//! The status of `http-route` and `tcp-route` entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lictor_api::{
+    ServiceName,
+    names::fold,
+    namespace::namespace_of,
+    types::config_entry::{ApiGateway, ConfigEntry, HttpRoute, StatusCondition},
+};
+use lictor_core::{
+    acl::{Access, Caller},
+    state::{State, WatchSet},
+};
+use lictor_rules::gateway::{HostPattern, check_route};
+
+use super::condition::{Aspect, Problem, find_missing_provider, gateway_reference};
+use crate::{
+    gateway::{
+        api_routes::{self, Rejections},
+        builder::RouteBuilder,
+        catalog::is_in_mesh,
+        route_entry::{RouteEntry, convert_rules},
+    },
+    routing::has_chain,
+    upstream_name,
+};
+
+pub(super) struct RouteStatuses<'a> {
+    state: &'a State,
+    viewer: Option<&'a Caller>,
+    /// By the lower-case name of each parent gateway that exists.
+    rejections: BTreeMap<String, Rejections<'a>>,
+}
+
+impl<'a> RouteStatuses<'a> {
+    /// Binds the routes of each gateway that the routes among `entries` name, once per gateway.
+    pub(super) fn new(
+        state: &'a State,
+        viewer: Option<&'a Caller>,
+        entries: &[ConfigEntry],
+    ) -> Self {
+        let mut statuses = Self { state, viewer, rejections: BTreeMap::new() };
+        let mut by_gateway: BTreeMap<String, Vec<RouteEntry<'a>>> = BTreeMap::new();
+        for route in entries.iter().filter_map(RouteEntry::of) {
+            for (_, parent) in route.parents().filter(|(_, it)| statuses.may_read(&it.name)) {
+                by_gateway.entry(parent.name.to_ascii_lowercase()).or_default();
+            }
+        }
+        if by_gateway.is_empty() {
+            return statuses;
+        }
+        for route in RouteEntry::all(&state.config_entries) {
+            for name in BTreeSet::from_iter(route.parents().map(|(_, it)| fold(&it.name))) {
+                if let Some(routes) = by_gateway.get_mut(&*name) {
+                    routes.push(route);
+                }
+            }
+        }
+        for (name, routes) in by_gateway {
+            if let Some(gateway) = state.config_entries.find::<ApiGateway>(&name) {
+                let mut topics = WatchSet::default();
+                let builder = RouteBuilder::new(state, &mut topics, &gateway.name);
+                statuses.rejections.insert(name, api_routes::compile(builder, gateway, routes).1);
+            }
+        }
+        statuses
+    }
+
+    pub(super) fn conditions(&self, route: RouteEntry<'_>) -> Vec<StatusCondition> {
+        let mut conditions = vec![Aspect::Accepted.condition(find_invalid_setting(route), None)];
+        for (position, parent) in route.parents().filter(|(_, it)| self.may_read(&it.name)) {
+            let problem = match self.rejections.get(&*fold(&parent.name)) {
+                Some(rejections) => rejections
+                    .get(&(route.protocol(), route.name(), position))
+                    .map(|reason| ("FailedToBind", reason.clone())),
+                None => Some((
+                    "GatewayNotFound",
+                    format!("there is no api-gateway named {:?}; write that entry", parent.name),
+                )),
+            };
+            let resource = gateway_reference(&parent.name, &parent.section_name);
+            conditions.push(Aspect::Bound.condition(problem, Some(resource)));
+        }
+        conditions.extend(self.check_references(route));
+        conditions
+    }
+
+    /// Returns `None` if the result depends on a service that the viewer may not read.
+    fn check_references(&self, route: RouteEntry<'_>) -> Option<StatusCondition> {
+        let state = self.state;
+        let condition = |problem| Some(Aspect::ResolvedRefs.condition(problem, None));
+        // Names resolve in the namespace of the gateway, so one gateway per namespace is enough.
+        let parents = route.parents().map(|(_, it)| (namespace_of(&it.name), it.name.as_str()));
+        let mut gateways = BTreeMap::from_iter(parents);
+        if gateways.is_empty() {
+            gateways.insert("", "");
+        }
+        let (mut topics, mut is_partial) = (WatchSet::default(), false);
+        for written in BTreeSet::from_iter(route.services()) {
+            for gateway in gateways.values() {
+                let resolved = upstream_name::resolve(state, &mut topics, gateway, written);
+                if !self.may_read(resolved.as_deref().unwrap_or(written)) {
+                    is_partial = true;
+                    continue;
+                }
+                let message = match resolved {
+                    Ok(name)
+                        if is_in_mesh(state, &name) || has_chain(&state.config_entries, &name) =>
+                    {
+                        continue;
+                    }
+                    Ok(name) => format!(
+                        "the service {name:?} has no instance in the mesh; check the name, or \
+                         register the service with a sidecar"
+                    ),
+                    Err(reason) => reason,
+                };
+                return condition(Some(("BackendNotFound", message)));
+            }
+        }
+        let problem = match route {
+            RouteEntry::Http(route) => self.find_missing_provider(route),
+            RouteEntry::Tcp(_) => None,
+        };
+        if is_partial && problem.is_none() { None } else { condition(problem) }
+    }
+
+    fn find_missing_provider(&self, route: &HttpRoute) -> Option<Problem> {
+        let filters = route.rules.iter().flat_map(|rule| {
+            rule.services.iter().map(|service| &service.filters).chain([&rule.filters])
+        });
+        find_missing_provider(&self.state.config_entries, filters.filter_map(|it| it.jwt.as_ref()))
+    }
+
+    /// The same permission covers a service and the entry of a gateway with its name.
+    fn may_read(&self, service: &str) -> bool {
+        self.viewer.is_none_or(|it| it.may(&Access::read_service(&ServiceName::from(service))))
+    }
+}
+
+fn find_invalid_setting(route: RouteEntry<'_>) -> Option<Problem> {
+    let mut has_destination = !route.services().is_empty();
+    if let RouteEntry::Http(route) = route {
+        if let Err(message) = check_http_route(route) {
+            return Some(("UnsupportedValue", message));
+        }
+        has_destination |= route.rules.iter().any(|rule| rule.filters.redirect.is_some());
+    }
+    let message = "the route has no service; add one to Services";
+    (!has_destination).then(|| ("NoUpstreamServicesTargeted", message.to_owned()))
+}
+
+fn check_http_route(route: &HttpRoute) -> Result<(), String> {
+    for host in &route.hostnames {
+        HostPattern::parse(host).map_err(|error| error.to_string())?;
+    }
+    let rules = convert_rules(route).ok_or("the rules are too large; use fewer Matches")?;
+    for rule in &rules {
+        check_route(rule).map_err(|error| format!("rule {:?}: {error}", rule.name))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,118 @@
+//! Compiles the configuration of one instance of an ingress gateway or an API gateway. It adds
+//! addresses, keys and endpoints to the routes from [`crate::gateway`].
+
+mod addresses;
+mod backends;
+mod certificates;
+
+use std::collections::BTreeMap;
+
+use lictor_api::{
+    mesh::v1,
+    types::{catalog::NodeService, config_entry::MESH},
+};
+use lictor_core::state::{CertificateAuthority, ConfigEntries, State, Topic, WatchSet};
+use prost::Message as _;
+
+pub use self::backends::GatewayBackend;
+use super::{
+    CompileOptions, ProxyConfig,
+    config::TrustBundle,
+    jwt_providers,
+    policy::{Policy, Revocations},
+    request_handling::RequestHandling,
+    settings::OpaqueConfig,
+};
+use crate::{
+    central,
+    gateway::{GatewayRoutes, visible_routes},
+    locality::Locality,
+    normalization::request_normalization,
+};
+
+/// Maximum total encoded size of one gateway's JWT providers.
+const MAX_JWT_PROVIDER_BYTES: usize = 4 << 20;
+
+/// The part of a proxy's configuration that only gateways have.
+#[derive(Debug, Clone)]
+pub struct GatewayConfig {
+    /// The service ID under which the gateway is registered.
+    pub proxy_id: String,
+    /// The `IP:PORT` at which the gateway serves its metrics.
+    pub metrics_address: Option<String>,
+    /// The listeners and their keys. The caller fills in `mesh_certificate_names`.
+    pub settings: v1::Gateway,
+    pub virtual_hosts: Vec<v1::VirtualHost>,
+    /// By upstream ID.
+    pub backends: BTreeMap<String, GatewayBackend>,
+}
+
+/// The caller watches the roots, the gateway's `service-defaults` and `proxy-defaults`.
+pub(super) fn compile(
+    state: &State,
+    topics: &mut WatchSet,
+    ca: &CertificateAuthority,
+    registered: &NodeService,
+    locality: Option<&Locality>,
+    options: CompileOptions<'_>,
+) -> ProxyConfig {
+    let (entries, service) = (&state.config_entries, registered.service.as_str());
+    let merged = central::merged_config(entries, service, Some(&registered.proxy.config));
+    let config = OpaqueConfig(&merged);
+    let addresses = addresses::listen_addresses(registered, config);
+    let GatewayRoutes { mut listeners, virtual_hosts, backends } = if addresses.is_empty() {
+        GatewayRoutes::default()
+    } else {
+        visible_routes(state, topics, registered.kind, service, options.viewer)
+    };
+    listeners.iter_mut().for_each(|listener| listener.addresses.clone_from(&addresses));
+    topics.add(Topic::ConfigKind(MESH.into()));
+    let settings = v1::Gateway {
+        certificates: certificates::referenced_by(entries, &listeners),
+        listeners,
+        mesh_certificate_names: Vec::new(),
+        jwt_providers: compile_jwt_providers(entries, topics, &virtual_hosts),
+        normalization: Some(request_normalization(entries)),
+    };
+    let gateway = GatewayConfig {
+        proxy_id: registered.id.to_string(),
+        metrics_address: config.non_empty_string("envoy_prometheus_bind_addr"),
+        settings,
+        virtual_hosts,
+        backends: backends::compile(state, topics, ca, registered, locality, options, backends),
+    };
+    ProxyConfig {
+        service: service.to_owned(),
+        trust_bundle: TrustBundle::new(ca, options.datacenter),
+        inbound: None,
+        policy: Policy {
+            rules: Vec::new(),
+            default_allow: false,
+            jwt_providers: Vec::new(),
+            revocations: Revocations::new(),
+        },
+        request_handling: RequestHandling::outbound_only(entries, config),
+        listeners: BTreeMap::new(),
+        clusters: BTreeMap::new(),
+        transparent: None,
+        gateway: Some(gateway),
+        omits_http_rules: false,
+    }
+}
+
+/// Leaves out the providers above the size limit. The gateway rejects their tokens.
+fn compile_jwt_providers(
+    entries: &ConfigEntries,
+    topics: &mut WatchSet,
+    virtual_hosts: &[v1::VirtualHost],
+) -> Vec<v1::JwtProvider> {
+    let routes = virtual_hosts.iter().flat_map(|host| &host.routes);
+    let mut providers =
+        jwt_providers::compile_required(entries, topics, routes.flat_map(|route| &route.jwt));
+    let mut bytes = 0;
+    providers.retain(|provider| {
+        bytes += provider.encoded_len();
+        bytes <= MAX_JWT_PROVIDER_BYTES
+    });
+    providers
+}

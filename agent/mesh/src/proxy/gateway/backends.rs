@@ -1,0 +1,93 @@
+//! Compiles the discovery chains and endpoints of a gateway's backends.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use lictor_api::types::{
+    catalog::NodeService,
+    config_entry::{IngressDefaults, ServiceDefaults},
+};
+use lictor_core::state::{CertificateAuthority, ConfigEntries, State, WatchSet};
+
+use crate::{
+    chain::{self, is_http},
+    gateway::Backend,
+    locality::Locality,
+    proxy::{
+        CompileOptions,
+        config::{Cluster, ClusterLimits, HttpRouting},
+        failover::ResolvedUpstream,
+        outbound::UpstreamCompiler,
+        settings::OpaqueConfig,
+        upstream_settings::{UpstreamSettings, outlier_detection},
+    },
+};
+
+/// An upstream that a gateway's routes lead to.
+#[derive(Debug, Clone)]
+pub struct GatewayBackend {
+    pub cluster: Cluster,
+    /// `None` for a TCP backend. An HTTP backend lacks it only if `cluster` is rejected.
+    pub http: Option<HttpRouting>,
+}
+
+pub(super) fn compile(
+    state: &State,
+    topics: &mut WatchSet,
+    ca: &CertificateAuthority,
+    registered: &NodeService,
+    locality: Option<&Locality>,
+    options: CompileOptions<'_>,
+    backends: BTreeMap<String, Backend>,
+) -> BTreeMap<String, GatewayBackend> {
+    let (entries, trust_domain) = (&state.config_entries, ca.trust_domain());
+    let options = CompileOptions { supports_http: true, ..options };
+    let mut compiler = UpstreamCompiler::new(state, &trust_domain, locality, options);
+    let defaults = entries.find::<ServiceDefaults>(&registered.service);
+    let connect_timeout = OpaqueConfig(&registered.proxy.config).milliseconds("connect_timeout_ms");
+    let connect_timeout = connect_timeout.filter(|timeout| *timeout > Duration::ZERO);
+    let mut compiled = BTreeMap::new();
+    for (id, Backend { service, is_tcp, limits, rejection }) in backends {
+        let mut settings = UpstreamSettings::read(&service, None, defaults);
+        settings.connect_timeout = connect_timeout.or(settings.connect_timeout);
+        override_limits(&mut settings.limits, &limits);
+        let protocol = if is_tcp { "tcp" } else { http_override(entries, &service, &settings) };
+        let resolved = match rejection {
+            Some(reason) => Err(reason),
+            None => compiler.resolve_service(topics, &service, None, protocol),
+        };
+        let resolved = resolved.unwrap_or_else(ResolvedUpstream::rejected);
+        let (cluster, http) = resolved.into_clusters(&id, &service, options.datacenter, &settings);
+        compiled.insert(id, GatewayBackend { cluster, http });
+    }
+    compiled
+}
+
+/// Returns the protocol override that makes `service` an HTTP service. It is empty if the service
+/// already is one, so that the targets of its chain keep their own protocols.
+fn http_override<'a>(
+    entries: &ConfigEntries,
+    service: &str,
+    settings: &'a UpstreamSettings,
+) -> &'a str {
+    match settings.protocol() {
+        configured if is_http(configured) => configured,
+        _ if is_http(&chain::protocol(entries, service)) => "",
+        _ => "http",
+    }
+}
+
+/// The limits of an `ingress-gateway` entry take precedence over the gateway's `UpstreamConfig`.
+fn override_limits(limits: &mut ClusterLimits, of_entry: &IngressDefaults) {
+    for (limit, value) in [
+        (&mut limits.max_connections, of_entry.max_connections),
+        (&mut limits.max_concurrent_requests, of_entry.max_concurrent_requests),
+        (&mut limits.max_pending_requests, of_entry.max_pending_requests),
+    ] {
+        if value != 0 {
+            *limit = Some(value);
+        }
+    }
+    if let Some(health) = &of_entry.passive_health_check {
+        limits.outlier_detection = Some(outlier_detection(health));
+    }
+}
