@@ -24,4 +24,5 @@ pub mod proxy;
 pub mod qualification;
 pub mod routing;
 pub mod stream;
+mod upstream_name;
 pub mod validation;
