@@ -18,6 +18,8 @@ pub use read::{InvalidBootstrap, ReadError};
 
 /// Name of the Envoy cluster for the agent. COMPAT: Consul uses the same name.
 const AGENT_CLUSTER_NAME: &str = "local_agent";
+/// Key in `node.metadata` for [`Bootstrap::gateway_health_listener`]. Envoy ignores it.
+const HEALTH_LISTENER_KEY: &str = "lictor_gateway_health_listener";
 
 /// The settings that a proxy needs to reach its agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +36,8 @@ pub struct Bootstrap {
     pub token: Option<Secret>,
     /// Address of the admin listener.
     pub admin: Option<SocketAddr>,
+    /// Address at which a gateway answers health checks.
+    pub gateway_health_listener: Option<SocketAddr>,
 }
 
 /// Address of the agent's gRPC listener.

@@ -77,6 +77,8 @@ Examples:
     lictor-sidecar --sidecar-for web
   A mesh client that is not registered:
     lictor-sidecar --service shell --upstream web:9191
+  A registered ingress or API gateway:
+    lictor-sidecar --proxy-id ingress-gateway
   In place of Envoy, as Nomad starts it:
     lictor-sidecar -c envoy_bootstrap.json -l info --concurrency 1 --disable-hot-restart
   Check readiness, as Kubernetes probes do:
@@ -279,12 +281,14 @@ impl Flags {
         }
         let ignores_consul = self.pod.ignore_consul_annotations;
         let admin = bootstrap.as_ref().and_then(|bootstrap| bootstrap.admin);
+        let health_listener = bootstrap.as_ref().and_then(|file| file.gateway_health_listener);
         let proxy = ProxyFlags { admin: self.proxy.admin.or(admin), ..self.proxy };
         let servers = match bootstrap {
             Some(bootstrap) => self.control.with_bootstrap(bootstrap)?,
             None => self.control.into_servers(is_in_pod, ignores_consul)?,
         };
         let mut config = config_with_servers(servers, proxy, limits, is_in_pod, ignores_consul)?;
+        config.gateway_health_listener = health_listener;
         let others = additional_service_configs(&mut config);
         Ok((config, others, self.pod.into_settings(is_in_pod)))
     }

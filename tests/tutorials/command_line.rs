@@ -105,7 +105,6 @@ fn unsupported_consul_command_names_the_alternative() {
         ("partition list", 127, "datacenter"),
         ("resource list", 127, "lictor config"),
         ("troubleshoot ports", 127, "lictor doctor"),
-        ("connect expose -service web", 1, "reverse proxy"),
         ("services export", 1, "WAN federation"),
     ] {
         let output = run_as_program("lictor", arguments);

@@ -122,6 +122,12 @@ impl ApiFlags {
     }
 }
 
+impl From<AgentFlags> for ApiFlags {
+    fn from(agent: AgentFlags) -> Self {
+        Self { agent, datacenter: None, stale: false }
+    }
+}
+
 impl LocalFlags {
     /// Creates a client and prints a warning for each deprecated flag that is set.
     pub fn client(&self) -> anyhow::Result<Client> {

@@ -1,3 +1,4 @@
 //! `lictor connect ...`: service mesh commands.
 
 pub mod ca;
+pub mod expose;

@@ -32,7 +32,7 @@ const COMMAND_GROUP_SUMMARIES: [(&str, &str); 10] = [
     ("acl", "Manage ACL tokens, policies, roles and auth methods"),
     ("catalog", "List datacenters, nodes and services"),
     ("config", "Manage config entries"),
-    ("connect", "Run sidecar proxies and manage the mesh CA"),
+    ("connect", "Run sidecars and gateways, and manage the mesh CA"),
     ("intention", "Allow or deny connections between services"),
     ("kv", "Read and write the key/value store"),
     ("operator", "Manage Raft peers, autopilot and replication"),
@@ -46,13 +46,8 @@ const NO_PEERING_MESSAGE: &str = "Cluster peering is not supported. For service 
 
 /// Commands of Consul and Consul Enterprise that lictor does not implement. Each element holds the
 /// words of a command and a message that names the alternative.
-const UNSUPPORTED_CONSUL_COMMANDS: [(&str, &str); 12] = [
+const UNSUPPORTED_CONSUL_COMMANDS: [(&str, &str); 11] = [
     ("connect envoy pipe-bootstrap", "Run 'lictor connect proxy -sidecar-for SERVICE' instead."),
-    (
-        "connect expose",
-        "Ingress gateways are not supported. To expose a service, run a reverse proxy with its own \
-         sidecar ('lictor connect proxy').",
-    ),
     ("license", "No license key is needed."),
     (
         "namespace",

@@ -170,6 +170,7 @@ pub static COMMANDS: &[CommandEntry] = &[
     command_entry::<connect::ca::GetConfigCommand>(),
     command_entry::<connect::ca::RemoveRootCommand>(),
     command_entry::<connect::ca::SetConfigCommand>(),
+    command_entry::<connect::expose::ExposeCommand>(),
     command_entry::<debug::DebugCommand>(),
     command_entry::<doctor::DoctorCommand>(),
     command_entry::<event::EventCommand>(),

@@ -41,6 +41,9 @@ pub enum RegistrationError {
     /// A path in the proxy's `expose.paths` is invalid.
     #[error("Validation failed: expose.paths: {0}")]
     InvalidExpose(String),
+    /// A gateway's `envoy_gateway_bind_addresses` setting is invalid.
+    #[error("Validation failed: Proxy.Config.envoy_gateway_bind_addresses: {0}")]
+    InvalidBindAddress(String),
     /// The `sidecar_service` block is invalid, or no sidecar port is free.
     #[error("Invalid SidecarService: {0}")]
     InvalidSidecar(String),

@@ -4,6 +4,7 @@
 //! This module does no I/O. As in Consul, a name that is not a valid DNS label is accepted with a
 //! warning. Source: Consul's "Register Service" and "Register Check" pages of the agent HTTP API.
 
+mod gateway;
 mod proxy;
 
 use std::{
@@ -22,6 +23,7 @@ use lictor_api::{
     },
 };
 
+pub use gateway::validate_bind_addresses;
 pub use proxy::{validate_expose, validate_upstreams};
 
 use super::{
@@ -109,7 +111,7 @@ pub fn service(
                 "service".clone_into(&mut upstream.destination_type);
             }
         }
-        warn_of_unsupported_settings(&definition.name, proxy);
+        warn_of_unsupported_settings(&definition.name, definition.kind, proxy);
     }
     let mut checks: Vec<_> = take_single_check(&mut definition).into_iter().collect();
     checks.append(&mut definition.checks);

@@ -313,6 +313,7 @@ impl LocalRegistrations {
         };
         let proxies = [Some(&service), sidecar.as_ref()].into_iter().flatten();
         proxies.flat_map(|it| &it.proxy).try_for_each(registration::validate_expose)?;
+        registration::validate_bind_addresses(&service)?;
         self.warn_about_replaced_checks(&service.checks);
         Ok(Registration { service, sidecar })
     }

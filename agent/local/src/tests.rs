@@ -2,6 +2,7 @@
 
 mod checks;
 mod expose;
+mod gateway;
 mod generated;
 mod persistence;
 mod refused;

@@ -1,5 +1,5 @@
 //! `lictor connect envoy -bootstrap`: prints the bootstrap file that tells a proxy how to reach its
-//! agent.
+//! agent. Without `-bootstrap`, a gateway runs on lictor's proxy.
 //!
 //! Nomad runs this command on the host before it starts a sidecar task. The addresses in the file
 //! are valid inside the task, so the command prints them as given and never connects to them.
@@ -12,7 +12,6 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use clap::ValueEnum;
 use http::Uri;
 use lictor_api::{
     Secret,
@@ -24,12 +23,17 @@ use lictor_sidecar::bootstrap::{AgentAddress, AgentTls, Bootstrap};
 use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use serde::Deserialize;
 
-use super::connect_proxy::{find_sidecar_id, listen_address, non_empty_flag};
+use super::connect_proxy::{
+    GatewayArguments, ProxyCommand, find_sidecar_id,
+    gateway::{GatewayFlags, GatewayKind, Selection, first_set_flag},
+    limits::LimitFlags,
+    listen_address, non_empty_flag,
+};
 
 /// Flags of `connect envoy`.
 #[derive(Debug, clap::Args)]
 pub struct EnvoyCommand {
-    /// Print the bootstrap file; required
+    /// Print the bootstrap file; required for sidecars
     #[arg(long)]
     bootstrap: bool,
     /// ID of the registered proxy
@@ -51,28 +55,33 @@ pub struct EnvoyCommand {
     /// Address of the proxy's admin listener
     #[arg(long, default_value = "127.0.0.1:19000", value_parser = listen_address)]
     admin_bind: SocketAddr,
-    /// Kind of gateway that -proxy-id names; gateways do not carry traffic yet
-    #[arg(long, value_enum)]
-    gateway: Option<Gateway>,
-    /// Address of a gateway; ignored for sidecars, as in Consul
+    #[command(flatten)]
+    gateway_flags: GatewayFlags,
+    /// With -gateway: register the gateway with the agent
     #[arg(long)]
-    address: Option<String>,
+    register: bool,
+    /// With -gateway: name of the gateway; ingress-gateway or api-gateway by default
+    #[arg(long)]
+    service: Option<String>,
+    #[command(flatten)]
+    limits: LimitFlags,
     /// Namespace of the proxy; only "default" exists
     #[arg(long)]
     namespace: Option<String>,
     /// Skip looking up the proxy's registration; requires -proxy-id and -grpc-addr
     #[arg(long)]
     no_central_config: bool,
+    /// Arguments for Envoy, after --; ignored with a warning
+    envoy_arguments: Vec<String>,
     #[command(flatten)]
     agent: AgentFlags,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum Gateway {
-    Api,
-    Ingress,
-    Mesh,
-    Terminating,
+/// The proxy that a bootstrap file is for.
+struct Target {
+    id: String,
+    service: String,
+    health_listener: Option<SocketAddr>,
 }
 
 /// The gRPC ports in the response of `/v1/agent/self`. A disabled port is -1.
@@ -98,23 +107,36 @@ struct GrpcPorts {
 
 impl Subcommand for EnvoyCommand {
     const PATH: &'static str = "connect envoy";
-    const ABOUT: &'static str = "Print an Envoy bootstrap file for a registered proxy";
+    const ABOUT: &'static str = "Print an Envoy bootstrap file, or run a gateway";
     const DETAILS: &'static str = "\
 Nomad runs this command before it starts a sidecar. lictor-sidecar reads the file. Envoy accepts it
 too, but gets no configuration, because the agent does not serve xDS yet.
 
 The file contains the ACL token. Keep it private.
 
-Example:
+Without -bootstrap, -gateway ingress or api runs lictor's proxy, like 'lictor connect proxy'.
+
+Examples:
   lictor connect envoy -bootstrap -sidecar-for web > bootstrap.json
-  lictor-sidecar -c bootstrap.json";
+  lictor-sidecar -c bootstrap.json
+  lictor connect envoy -gateway ingress -register -service edge -address :8888";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
+        self.check_flags()?;
+        if !self.envoy_arguments.is_empty() {
+            output::print_error_line(format!(
+                "Warning: Envoy's arguments are ignored: {:?}",
+                self.envoy_arguments.join(" ")
+            ));
+        }
+        if !self.bootstrap {
+            return Box::pin(self.into_gateway_command().run()).await;
+        }
         let bootstrap = self.build().await?;
-        if self.gateway.is_some() {
+        if self.gateway_flags.gateway.is_some_and(|kind| !kind.is_supported()) {
             output::print_error_line(
-                "Warning: this gateway will carry no traffic. Gateways need Envoy, and the agent \
-                 does not serve xDS yet.",
+                "Warning: this gateway will carry no traffic. Mesh and terminating gateways are \
+                 not supported yet.",
             );
         }
         output::print_bytes(bootstrap.to_json().as_bytes())?;
@@ -123,11 +145,18 @@ Example:
 }
 
 impl EnvoyCommand {
-    async fn build(&self) -> anyhow::Result<Bootstrap> {
-        let (proxy_id, sidecar_for) =
-            (non_empty_flag(&self.proxy_id), non_empty_flag(&self.sidecar_for));
-        if !self.bootstrap {
-            let subject = match proxy_id {
+    fn check_flags(&self) -> anyhow::Result<()> {
+        let sidecar_for = non_empty_flag(&self.sidecar_for);
+        if let Some(kind) = self.gateway_flags.gateway {
+            ensure!(sidecar_for.is_none(), "-sidecar-for cannot be used with -gateway");
+            // Nomad needs a bootstrap file for every kind of gateway.
+            if self.register || !self.bootstrap {
+                kind.ensure_supported()?;
+            }
+        } else if let Some(flag) = self.gateway_only_flag() {
+            bail!("{flag} requires -gateway");
+        } else if !self.bootstrap {
+            let subject = match non_empty_flag(&self.proxy_id) {
                 Some(id) => format!("-proxy-id {id}"),
                 None => format!("-sidecar-for {}", sidecar_for.unwrap_or("SERVICE")),
             };
@@ -142,15 +171,45 @@ impl EnvoyCommand {
                 "-namespace {namespace:?} does not exist; lictor has only the namespace \"default\""
             );
         }
+        ensure!(
+            !self.bootstrap || !self.limits.is_any_set(),
+            "A bootstrap file contains no limits. Pass --memory-mib and --max-connections to \
+             lictor-sidecar."
+        );
+        Ok(())
+    }
+
+    /// COMPAT: `-address` is not among these flags, because Nomad passes it for sidecars too.
+    fn gateway_only_flag(&self) -> Option<&'static str> {
+        let has_service = non_empty_flag(&self.service).is_some();
+        first_set_flag(&[("-register", self.register), ("-service", has_service)])
+            .or(self.gateway_flags.registration_flag())
+    }
+
+    fn into_gateway_command(self) -> ProxyCommand {
+        if non_empty_flag(&self.grpc_ca_path).is_some() {
+            output::print_error_line(
+                "Warning: -grpc-ca-path is used only with -bootstrap; use -grpc-ca-file",
+            );
+        }
+        ProxyCommand::for_gateway(GatewayArguments {
+            gateway_flags: self.gateway_flags,
+            limits: self.limits,
+            service: self.service,
+            proxy_id: self.proxy_id,
+            register: self.register,
+            admin_bind: self.admin_bind,
+            grpc_addr: self.grpc_addr,
+            grpc_ca_file: self.grpc_ca_file,
+            api: self.agent.into(),
+        })
+    }
+
+    async fn build(&self) -> anyhow::Result<Bootstrap> {
         let (api, client) = (self.agent.config()?, self.agent.client()?);
-        let proxy_id = match (proxy_id, sidecar_for) {
-            (Some(id), _) => id.to_owned(),
-            (None, Some(service)) => find_sidecar_id(&client, service).await?,
-            (None, None) => bail!("No proxy ID specified. Give -proxy-id or -sidecar-for."),
-        };
-        let service = match self.no_central_config {
-            true => proxy_id.clone(),
-            false => self.look_up_service_name(&client, &proxy_id).await?,
+        let target = match self.gateway_flags.gateway {
+            Some(kind) => Box::pin(self.gateway_target(kind, &client)).await?,
+            None => self.sidecar_target(&client).await?,
         };
         let address = match non_empty_flag(&self.grpc_addr) {
             Some(address) => address.to_owned(),
@@ -158,31 +217,48 @@ impl EnvoyCommand {
         };
         let (agent, tls) = self.agent(&address, &api)?;
         let token = api.token.read()?.filter(|token| !token.is_empty()).map(Secret::new);
-        Ok(Bootstrap { proxy_id, service, agent, tls, token, admin: Some(self.admin_bind) })
+        Ok(Bootstrap {
+            proxy_id: target.id,
+            service: target.service,
+            agent,
+            tls,
+            token,
+            admin: Some(self.admin_bind),
+            gateway_health_listener: target.health_listener,
+        })
     }
 
-    /// Returns the service name of a registered proxy or gateway. Nomad retries this command until
-    /// the lookup succeeds, so the sidecar never starts before it is registered.
-    async fn look_up_service_name(&self, client: &Client, id: &str) -> anyhow::Result<String> {
-        let found = client.get_json(&format!("/v1/agent/service/{}", escape(id)), &[]).await;
-        let found: AgentService = found.with_context(|| format!("looking up proxy {id:?}"))?;
-        let expected = match self.gateway {
-            None => ServiceKind::ConnectProxy,
-            Some(Gateway::Api) => ServiceKind::ApiGateway,
-            Some(Gateway::Ingress) => ServiceKind::IngressGateway,
-            Some(Gateway::Mesh) => ServiceKind::MeshGateway,
-            Some(Gateway::Terminating) => ServiceKind::TerminatingGateway,
+    async fn sidecar_target(&self, client: &Client) -> anyhow::Result<Target> {
+        let id = match (non_empty_flag(&self.proxy_id), non_empty_flag(&self.sidecar_for)) {
+            (Some(id), _) => id.to_owned(),
+            (None, Some(service)) => find_sidecar_id(client, service).await?,
+            (None, None) => {
+                bail!("No proxy ID specified. Give -proxy-id, -sidecar-for or -gateway.")
+            }
         };
-        match found.kind {
-            ServiceKind::Typical => {
-                bail!("service {id:?} is not a proxy; did you mean -sidecar-for?")
-            }
-            kind if kind != expected => bail!("-gateway does not match the kind of service {id:?}"),
-            ServiceKind::ConnectProxy => {
-                Ok(found.proxy.unwrap_or_default().destination_service_name)
-            }
-            _ => Ok(found.service.to_string()),
+        let service = match self.no_central_config {
+            true => id.clone(),
+            false => look_up_service_name(client, &id).await?,
+        };
+        Ok(Target { id, service, health_listener: None })
+    }
+
+    async fn gateway_target(&self, kind: GatewayKind, client: &Client) -> anyhow::Result<Target> {
+        let (service, proxy_id) = (non_empty_flag(&self.service), non_empty_flag(&self.proxy_id));
+        if let Some(id) = proxy_id.filter(|_| self.no_central_config && !self.register) {
+            return Ok(Target {
+                id: id.to_owned(),
+                service: service.unwrap_or(id).to_owned(),
+                health_listener: self.gateway_flags.health_listener()?,
+            });
         }
+        let selection = Selection { service, proxy_id, register: self.register };
+        let gateway = self.gateway_flags.resolve(kind, selection, client).await?;
+        Ok(Target {
+            id: gateway.id,
+            service: gateway.service,
+            health_listener: gateway.health_listener,
+        })
     }
 
     /// Parses the agent's gRPC address, and loads the CA if the connection uses TLS.
@@ -219,6 +295,18 @@ impl EnvoyCommand {
         let ca_pem = read_ca(file, directory.as_deref())?;
         let server_name = api.tls_server_name.clone().or(host);
         Ok((agent, Some(AgentTls { ca_pem, server_name })))
+    }
+}
+
+/// Returns the name of the service behind a registered sidecar. Nomad retries this command until
+/// the lookup succeeds, so the sidecar never starts before it is registered.
+async fn look_up_service_name(client: &Client, id: &str) -> anyhow::Result<String> {
+    let found = client.get_json(&format!("/v1/agent/service/{}", escape(id)), &[]).await;
+    let found: AgentService = found.with_context(|| format!("looking up proxy {id:?}"))?;
+    match found.kind {
+        ServiceKind::ConnectProxy => Ok(found.proxy.unwrap_or_default().destination_service_name),
+        ServiceKind::Typical => bail!("service {id:?} is not a proxy; did you mean -sidecar-for?"),
+        _ => bail!("service {id:?} is a gateway; add -gateway with its kind"),
     }
 }
 

@@ -1,5 +1,7 @@
-//! `lictor connect proxy`: runs the sidecar of a local service.
+//! `lictor connect proxy`: runs the sidecar of a local service, or a gateway.
 
+pub(super) mod gateway;
+pub(super) mod limits;
 mod registration;
 
 use std::{
@@ -23,7 +25,7 @@ use lictor_config::runtime::Log;
 use lictor_sidecar::{
     Sidecar,
     config::{
-        Config, Credential, Limits, ServerAddress, ServerTls, Servers, Source, Subject, TrustedCas,
+        Config, Credential, ServerAddress, ServerTls, Servers, Source, Subject, TrustedCas,
         Upstreams,
     },
     handover::Handover,
@@ -32,7 +34,11 @@ use lictor_sidecar::{
 use lictor_telemetry::log;
 use tokio_util::sync::CancellationToken;
 
-use registration::{REQUEST_TIMEOUT, Registration};
+use self::{
+    gateway::{GatewayFlags, GatewayKind, Selection, first_set_flag},
+    limits::LimitFlags,
+    registration::{REQUEST_TIMEOUT, Registration},
+};
 
 /// Flags of `connect proxy`.
 #[derive(Debug, clap::Args)]
@@ -43,7 +49,8 @@ pub struct ProxyCommand {
     /// ID of the registered proxy to run
     #[arg(long, env = "CONNECT_PROXY_ID")]
     proxy_id: Option<String>,
-    /// Name of the service to represent; it does not have to be registered
+    /// Name of the service to represent, which does not have to be registered; with -gateway, the
+    /// gateway's name, ingress-gateway or api-gateway by default
     #[arg(long)]
     service: Option<String>,
     /// Upstream service and its local port, as name:port; repeatable
@@ -62,12 +69,16 @@ pub struct ProxyCommand {
     /// envoy_prometheus_bind_addr by default
     #[arg(long, value_parser = listen_address)]
     metrics_bind: Option<SocketAddr>,
-    /// With -service and -listen: keep the proxy registered with the agent while it runs
+    /// With -gateway, or -service and -listen: keep the proxy registered while it runs
     #[arg(long)]
     register: bool,
     /// With -register: suffix of the proxy ID, to distinguish several proxies of a service
     #[arg(long, default_value = "", hide_default_value = true)]
     register_id: String,
+    #[command(flatten)]
+    gateway_flags: GatewayFlags,
+    #[command(flatten)]
+    limits: LimitFlags,
     /// The agent's gRPC address: host:port, https://host:port or unix://PATH; the HTTP address by
     /// default
     #[arg(long, env = "CONSUL_GRPC_ADDR")]
@@ -88,15 +99,41 @@ pub struct ProxyCommand {
     api: ApiFlags,
 }
 
+/// The flags with which `connect envoy` runs a gateway.
+pub(super) struct GatewayArguments {
+    pub(super) gateway_flags: GatewayFlags,
+    pub(super) limits: LimitFlags,
+    pub(super) service: Option<String>,
+    pub(super) proxy_id: Option<String>,
+    pub(super) register: bool,
+    pub(super) admin_bind: SocketAddr,
+    pub(super) grpc_addr: Option<String>,
+    pub(super) grpc_ca_file: Option<String>,
+    pub(super) api: ApiFlags,
+}
+
+/// The proxy that the flags select.
+struct Role {
+    subject: Subject,
+    registration: Option<Registration>,
+    health_listener: Option<SocketAddr>,
+}
+
 impl Subcommand for ProxyCommand {
     const PATH: &'static str = "connect proxy";
-    const ABOUT: &'static str = "Run the mesh proxy of a service";
+    const ABOUT: &'static str = "Run the mesh proxy of a service, or a gateway";
     const DETAILS: &'static str = "\
+A gateway takes its listeners from the config entry with its name. The port of -address serves only
+the health check, so each gateway on a machine needs its own. Several instances of one gateway on an
+agent also need their own -proxy-id, which defaults to the gateway's name.
+
 Examples:
   lictor connect proxy -sidecar-for web
       Run the sidecar that is registered for the service web.
   lictor connect proxy -service web2 -upstream db:9191
       Run a client-only proxy that forwards 127.0.0.1:9191 to the service db.
+  lictor connect proxy -gateway ingress -register -service edge
+      Register and run the ingress gateway edge.
   kill -USR2 PID
       Upgrade a running proxy to the installed binary. Its ports stay open, and existing
       connections continue in the old process for up to an hour.";
@@ -120,25 +157,47 @@ Examples:
         output::print_line("\n==> Log data will now stream in as it occurs:\n");
         let _log = log::start(&Log { level, json: self.log_json, ..Log::default() })?;
         lictor_server::ca::install_crypto_provider();
+        lictor_sidecar::limit_memory(self.limits.memory_bytes());
         run(config, registration, &client.with_timeout(REQUEST_TIMEOUT)).await
     }
 }
 
 impl ProxyCommand {
+    pub(super) fn for_gateway(arguments: GatewayArguments) -> Self {
+        Self {
+            sidecar_for: None,
+            proxy_id: arguments.proxy_id,
+            service: arguments.service,
+            upstream: Vec::new(),
+            listen: None,
+            service_addr: None,
+            admin_bind: Some(arguments.admin_bind),
+            metrics_bind: None,
+            register: arguments.register,
+            register_id: String::new(),
+            gateway_flags: arguments.gateway_flags,
+            limits: arguments.limits,
+            grpc_addr: arguments.grpc_addr,
+            grpc_ca_file: arguments.grpc_ca_file,
+            pprof_addr: None,
+            log_level: "info".to_owned(),
+            log_json: false,
+            api: arguments.api,
+        }
+    }
+
     /// Builds the sidecar configuration and the optional registration, and prints a summary.
     async fn prepare(&self, client: &Client) -> anyhow::Result<(Config, Option<Registration>)> {
+        self.check_gateway_flags()?;
         let api = self.api.config()?;
-        let subject = self.subject(client).await?;
         let upstreams = self.upstreams()?;
-        let registration = match (self.register, &self.service, self.listen) {
-            (false, ..) => None,
-            (true, Some(service), Some(listen)) => {
-                Some(Registration::new(service, &self.register_id, listen))
-            }
-            _ => bail!("-register may only be specified with -service and -listen"),
-        };
         let (address, tls) = self.agent(&api, client.base())?;
-        self.print(&subject, &upstreams);
+        // This may register a gateway, so it follows the validation of the other flags.
+        let Role { subject, registration, health_listener } = match self.gateway_flags.gateway {
+            Some(kind) => Box::pin(self.gateway_role(kind, client)).await?,
+            None => self.sidecar_role(client).await?,
+        };
+        self.print(&subject, &upstreams, health_listener);
         let credential = match api.token {
             Token::Acl(token) => Credential::AclToken(token),
             Token::AclFile(file) => Credential::AclTokenFile(file),
@@ -149,13 +208,64 @@ impl ProxyCommand {
             source: Source::Servers(Servers { addresses: vec![address], tls, credential, subject }),
             upstreams: Upstreams::Fixed(upstreams),
             public_listener: self.listen,
-            gateway_health_listener: None,
+            gateway_health_listener: health_listener,
             local_app: self.service_addr,
             admin: self.admin_bind,
             metrics: self.metrics_bind.map(|address| (address, metrics)),
-            limits: Limits::default(),
+            limits: self.limits.limits(),
         };
         Ok((config, registration))
+    }
+
+    /// Rejects the flags of gateways without `-gateway`, and the flags of sidecars with it.
+    fn check_gateway_flags(&self) -> anyhow::Result<()> {
+        let flags = &self.gateway_flags;
+        let Some(kind) = flags.gateway else {
+            return match flags.has_address().then_some("-address").or(flags.registration_flag()) {
+                Some(flag) => bail!("{flag} requires -gateway"),
+                None => Ok(()),
+            };
+        };
+        kind.ensure_supported()?;
+        let Some(flag) = first_set_flag(&[
+            ("-sidecar-for", non_empty_flag(&self.sidecar_for).is_some()),
+            ("-upstream", !self.upstream.is_empty()),
+            ("-listen", self.listen.is_some()),
+            ("-service-addr", self.service_addr.is_some()),
+            ("-register-id", !self.register_id.is_empty()),
+        ]) else {
+            return Ok(());
+        };
+        bail!(
+            "{flag} cannot be used with -gateway. -service and -proxy-id select the gateway, and \
+             config entries define its listeners and backends."
+        )
+    }
+
+    async fn gateway_role(&self, kind: GatewayKind, client: &Client) -> anyhow::Result<Role> {
+        let selection = Selection {
+            service: non_empty_flag(&self.service),
+            proxy_id: non_empty_flag(&self.proxy_id),
+            register: self.register,
+        };
+        let gateway = self.gateway_flags.resolve(kind, selection, client).await?;
+        Ok(Role {
+            subject: Subject::ProxyId(gateway.id),
+            registration: gateway.registration,
+            health_listener: gateway.health_listener,
+        })
+    }
+
+    async fn sidecar_role(&self, client: &Client) -> anyhow::Result<Role> {
+        let subject = self.subject(client).await?;
+        let registration = match (self.register, &self.service, self.listen) {
+            (false, ..) => None,
+            (true, Some(service), Some(listen)) => {
+                Some(Registration::new(service, &self.register_id, listen))
+            }
+            _ => bail!("-register may only be specified with -service and -listen, or -gateway"),
+        };
+        Ok(Role { subject, registration, health_listener: None })
     }
 
     /// Returns the agent's gRPC address and TLS settings. Without `-grpc-addr`, the HTTP API
@@ -218,7 +328,12 @@ impl ProxyCommand {
     }
 
     /// Prints a summary of the configuration.
-    fn print(&self, subject: &Subject, upstreams: &[Upstream]) {
+    fn print(
+        &self,
+        subject: &Subject,
+        upstreams: &[Upstream],
+        health_listener: Option<SocketAddr>,
+    ) {
         let field = |name: &str, value: &str| output::print_line(format!("{name:>23}: {value}"));
         match subject {
             Subject::Service(name) | Subject::OptionalService(name) => {
@@ -232,6 +347,9 @@ impl ProxyCommand {
                 }
                 field("Proxy ID", proxy);
             }
+        }
+        if let Some(address) = health_listener {
+            field("Health check listener", &address.to_string());
         }
         for upstream in upstreams {
             field("Upstream", &format!("{} => {}", upstream.service, upstream.bind()));
@@ -340,7 +458,6 @@ async fn run(
     client: &Client,
 ) -> anyhow::Result<ExitCode> {
     lictor_sidecar::raise_file_limit();
-    lictor_sidecar::limit_memory(lictor_runtime::memory::memory_bytes());
     let shutdown = CancellationToken::new();
     let mut stop = ShutdownSignals::new()?;
     let mut handover = Handover::prepare().await.context("taking over the open ports")?;
@@ -368,7 +485,9 @@ async fn run(
         never = handover.follow(&handle, &shutdown) => match never? {},
         () = stop.wait() => None,
     };
-    if let Some(registration) = registration.filter(|_| !replaced.is_cancelled()) {
+    // A failed gateway stays registered, because another process may be serving the same ID.
+    let stays = |it: &Registration| replaced.is_cancelled() || (it.is_gateway && ended.is_some());
+    if let Some(registration) = registration.filter(|it| !stays(it)) {
         registration.deregister(client).await;
     }
     if let Some(ended) = ended {
@@ -386,7 +505,32 @@ async fn run(
 
 #[cfg(test)]
 mod tests {
+    use lictor_cli::go_flags::parse;
+
     use super::*;
+
+    #[test]
+    fn sidecar_and_gateway_flags_do_not_mix() {
+        let check = |flags: &str| {
+            let command: ProxyCommand = parse(&Vec::from_iter(flags.split(' '))).unwrap();
+            command.check_gateway_flags().map_err(|error| error.to_string())
+        };
+        check("-gateway api -register -service edge -proxy-id edge-1 -address :1").unwrap();
+        for (flags, expected) in [
+            ("-gateway mesh", "mesh-gateway is not supported yet"),
+            ("-gateway terminating -register", "terminating-gateway is not supported yet"),
+            ("-gateway api -sidecar-for web", "-sidecar-for cannot be used with -gateway"),
+            ("-gateway api -upstream db:1", "-upstream cannot"),
+            ("-gateway ingress -listen :1", "-listen cannot"),
+            ("-gateway ingress -service-addr :1", "-service-addr cannot"),
+            ("-gateway ingress -register-id 2", "-register-id cannot"),
+            ("-service web -address :1", "-address requires -gateway"),
+            ("-service web -bind-address a=:1", "-bind-address requires -gateway"),
+        ] {
+            let message = check(flags).unwrap_err();
+            assert!(message.contains(expected), "{flags}: {message}");
+        }
+    }
 
     #[test]
     fn parses_addresses_and_upstreams_like_consul() {

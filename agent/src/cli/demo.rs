@@ -6,6 +6,7 @@
 //! the command fail.
 
 pub mod app;
+mod gateway_step;
 mod http_steps;
 mod print;
 mod stage;
@@ -34,8 +35,8 @@ impl Subcommand for DemoCommand {
     const ABOUT: &'static str = "Run a local demo of the service mesh";
     const DETAILS: &'static str = "\
 Starts a dev agent and four applications with sidecars. Demonstrates a request through the mesh,
-certificates, DNS, a deny intention, a canary and an L7 intention. Then sends a few requests per
-second until Ctrl-C, so that `lictor top` and the web UI show traffic.
+certificates, DNS, a deny intention, a canary, an L7 intention and a gateway. Then sends a few
+requests per second until Ctrl-C, so that `lictor top` and the web UI show traffic.
 The demo uses free loopback ports, so it can run beside another agent.
 
 Examples:

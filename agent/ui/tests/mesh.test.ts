@@ -81,7 +81,7 @@ test('the services list shows each status in words, also on a phone', async () =
 
 test('the graph fits a phone screen at full text size', async () => {
   const page = await open(agent, '/ui/', PHONE);
-  for (const [path, services] of [['overview', 4], ['topology?service=japan-app&steps=9', 4], ['services/corp-app/topology', 3]] as const) {
+  for (const [path, services] of [['overview', 5], ['topology?service=japan-app&steps=9', 5], ['services/corp-app/topology', 3]] as const) {
     await page.goto(`${agent.url}/ui/dc1/${path}`);
     await until(`the whole graph of ${path} to be on the screen`, async () => {
       const boxes = await page.locator('a.node rect').evaluateAll((all) => all.map((one) => one.getBoundingClientRect().toJSON() as DOMRect));

@@ -87,7 +87,7 @@ export async function start(options: { http?: number; wan?: number; hcl?: string
 }
 
 /** Starts `lictor demo`: an agent, the HashiCorp Japan chain, and a sidecar for each of its services.
-    hashi-app has a canary and an L7 intention. */
+    hashi-app has a canary and an L7 intention, and an API gateway routes to hashicorpjapan-app. */
 export async function demo(): Promise<Agent & { front: string }> {
   const { child, output } = run(['demo']);
   const said = async (pattern: RegExp) => pattern.exec(output())?.[1];

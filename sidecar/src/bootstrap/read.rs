@@ -15,7 +15,7 @@ use lictor_api::{Secret, mesh::ACL_TOKEN, text_file, wire::same_key};
 use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use serde_json::Value;
 
-use super::{AGENT_CLUSTER_NAME, AgentAddress, AgentTls, Bootstrap};
+use super::{AGENT_CLUSTER_NAME, AgentAddress, AgentTls, Bootstrap, HEALTH_LISTENER_KEY};
 
 /// Maximum file size. A file with every public CA certificate inline has about 250 KiB.
 const MAX_FILE_BYTES: u64 = 4 << 20;
@@ -87,13 +87,15 @@ impl Bootstrap {
         let endpoint = cluster.get("load_assignment.endpoints.lb_endpoints.endpoint.address");
         let metadata = root.get("dynamic_resources.ads_config.grpc_services.initial_metadata");
         let token = metadata.find("key", ACL_TOKEN).map(|entry| parse_token(&entry.get("value")));
+        let health_listener = root.get("node.metadata").get(HEALTH_LISTENER_KEY);
         Ok(Self {
             proxy_id: proxy_id.to_owned(),
             service: root.get("node.cluster").value.as_str().unwrap_or_default().to_owned(),
             agent: agent_address(&endpoint)?,
             tls: cluster.get("transport_socket").if_present(agent_tls)?,
             token: token.transpose()?.flatten(),
-            admin: root.get("admin.address").if_present(admin_address)?,
+            admin: root.get("admin.address").if_present(listen_address)?,
+            gateway_health_listener: health_listener.if_present(listen_address)?,
         })
     }
 }
@@ -112,7 +114,7 @@ fn agent_address(address: &Field<'_>) -> Result<AgentAddress, InvalidBootstrap> 
     Ok(AgentAddress::Tcp(name.to_owned(), address.get("socket_address.port_value").expect_port()?))
 }
 
-fn admin_address(address: &Field<'_>) -> Result<SocketAddr, InvalidBootstrap> {
+fn listen_address(address: &Field<'_>) -> Result<SocketAddr, InvalidBootstrap> {
     let (host, expected) = (address.get("socket_address.address"), "an IP address");
     let ip =
         host.expect_string(expected)?.parse().map_err(|_| host.invalid_value_error(expected))?;

@@ -19,6 +19,7 @@ fn nomad_bootstrap() -> Bootstrap {
         tls: Some(AgentTls { ca_pem: ca_pem(), server_name: None }),
         token: Some(TOKEN.into()),
         admin: "127.0.0.2:19001".parse().ok(),
+        gateway_health_listener: None,
     }
 }
 
@@ -28,6 +29,7 @@ fn round_trips_through_json() {
     for bootstrap in [
         nomad_bootstrap(),
         Bootstrap { tls: None, token: None, admin: None, ..nomad_bootstrap() },
+        Bootstrap { gateway_health_listener: "[::1]:19100".parse().ok(), ..nomad_bootstrap() },
         Bootstrap {
             agent: AgentAddress::Tcp("::1".into(), 8503),
             tls: named("::1"),

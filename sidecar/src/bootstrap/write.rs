@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use lictor_api::mesh::ACL_TOKEN;
 use serde_json::{Value, json};
 
-use super::{AGENT_CLUSTER_NAME, AgentAddress, AgentTls, Bootstrap};
+use super::{AGENT_CLUSTER_NAME, AgentAddress, AgentTls, Bootstrap, HEALTH_LISTENER_KEY};
 
 const HTTP_OPTIONS_TYPE_NAME: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
 const TLS_CONTEXT_TYPE_NAME: &str = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
@@ -39,6 +39,10 @@ impl Bootstrap {
         if let Some(admin) = self.admin {
             let address = socket_address(&admin.ip().to_string(), admin.port());
             file["admin"] = json!({ "address": address });
+        }
+        if let Some(address) = self.gateway_health_listener {
+            file["node"]["metadata"][HEALTH_LISTENER_KEY] =
+                socket_address(&address.ip().to_string(), address.port());
         }
         format!("{file:#}\n")
     }

@@ -53,7 +53,7 @@ pub(super) struct ControlFlags {
     #[arg(long, env = "LICTOR_SIDECAR_FOR", value_name = "ID",
         conflicts_with_all = ["proxy_id", "service"])]
     sidecar_for: Option<String>,
-    /// Run as the registered proxy with this ID
+    /// Run as the registered proxy or gateway with this ID
     #[arg(long, env = "LICTOR_PROXY_ID", value_name = "ID", conflicts_with = "service")]
     proxy_id: Option<String>,
     /// Run as this service, which need not be registered [in a pod: derived by the servers]

@@ -15,7 +15,7 @@ use lictor_api::{
     },
 };
 
-use super::is_connect_native;
+use super::{gateway, is_connect_native};
 use crate::error::RegistrationError;
 
 /// The kernel's limit for a Unix socket path.
@@ -204,11 +204,15 @@ fn listener_accepts_address(address: IpAddr, other: IpAddr) -> bool {
 }
 
 /// Warns about proxy settings that are stored but that the sidecar ignores.
-pub(super) fn warn_of_unsupported_settings(service: &str, proxy: &ConnectProxyConfig) {
+pub(super) fn warn_of_unsupported_settings(
+    service: &str,
+    kind: ServiceKind,
+    proxy: &ConnectProxyConfig,
+) {
     for error in invalid_settings(proxy) {
         tracing::warn!(target: "agent", service, error, "a setting of the proxy is invalid");
     }
-    let unsupported = unsupported_settings(proxy);
+    let unsupported = unsupported_settings(kind, proxy);
     if !unsupported.is_empty() {
         tracing::warn!(target: "agent", service, settings = unsupported.join(", "), "the sidecar does not follow these settings of the proxy");
     }
@@ -224,13 +228,16 @@ fn invalid_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
     settings.chain(protocols).filter_map(Result::err).collect()
 }
 
-fn unsupported_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
+fn unsupported_settings(kind: ServiceKind, proxy: &ConnectProxyConfig) -> Vec<String> {
     let uses_gateway = !matches!(proxy.mesh_gateway.mode.as_str(), "" | "none");
     let named = uses_gateway.then(|| "mesh_gateway".to_owned()).into_iter();
     let uses_peer = proxy.upstreams.iter().any(|upstream| !upstream.destination_peer.is_empty());
     let named = named.chain(uses_peer.then(|| "upstreams.destination_peer".to_owned()));
-    let is_known =
-        |key: &str| SUPPORTED_PROXY_KEYS.contains(&key) || NOMAD_PROXY_KEYS.contains(&key);
+    let is_known = |key: &str| {
+        SUPPORTED_PROXY_KEYS.contains(&key)
+            || NOMAD_PROXY_KEYS.contains(&key)
+            || gateway::supported_keys(kind).contains(&key)
+    };
     let own = proxy.config.keys().filter(|key| !is_known(key));
     let of_upstreams = proxy.upstreams.iter().flat_map(|upstream| upstream.config.keys());
     let of_upstreams = of_upstreams.filter(|key| !SUPPORTED_UPSTREAM_KEYS.contains(&key.as_str()));
@@ -246,13 +253,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn nomad_gateway_keys_are_supported_only_for_ingress_and_api_gateways() {
+        let config = json!({"connect_timeout_ms": 5000, "envoy_gateway_bind_addresses": {},
+            "envoy_gateway_bind_tagged_addresses": false, "envoy_gateway_no_default_bind": true,
+            "envoy_stats_tags": []});
+        let config = serde_json::from_value(config).unwrap();
+        let proxy = ConnectProxyConfig { config, ..ConnectProxyConfig::default() };
+        let kinds =
+            [ServiceKind::IngressGateway, ServiceKind::ApiGateway, ServiceKind::MeshGateway];
+        assert_eq!(kinds.map(|kind| unsupported_settings(kind, &proxy).len()), [0, 0, 4]);
+    }
+
+    #[test]
     fn http_and_tracing_keys_are_supported_and_their_values_are_checked() {
         let config = json!({"local_request_timeout_ms": "5s", "max_request_headers_kb": 96,
             "tracing_otlp_url": "http://user:secret@collector", "tracing_propagation": "b3",
             "tracing_sample_percent": 5, "unknown": 1, "protocol": "https"});
         let config = serde_json::from_value(config).unwrap();
         let proxy = ConnectProxyConfig { config, ..ConnectProxyConfig::default() };
-        assert_eq!(unsupported_settings(&proxy), ["config.unknown"]);
+        assert_eq!(unsupported_settings(ServiceKind::ConnectProxy, &proxy), ["config.unknown"]);
         let errors = invalid_settings(&proxy);
         let [timeout, url, protocol] = &errors[..] else { panic!("{errors:?}") };
         assert!(protocol.contains("\"https\" for Config.protocol"), "{protocol}");

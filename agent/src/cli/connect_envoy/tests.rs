@@ -7,6 +7,7 @@ use super::*;
 async fn build(flags: &str) -> Result<Bootstrap, String> {
     let words = format!("-bootstrap -no-central-config -proxy-id web-proxy {flags}");
     let subcommand: EnvoyCommand = parse(&words.split(' ').collect::<Vec<_>>()).unwrap();
+    subcommand.check_flags().map_err(|error| chain(error.as_ref()))?;
     subcommand.build().await.map_err(|error| chain(error.as_ref()))
 }
 
@@ -18,6 +19,14 @@ async fn keeps_relative_socket_path_and_token() {
     assert_eq!(bootstrap.agent, AgentAddress::Unix("alloc/tmp/consul_grpc.sock".into()));
     assert_eq!((bootstrap.tls, bootstrap.token), (None, Some("secret".into())));
     assert_eq!(bootstrap.admin, "127.0.0.2:19001".parse().ok());
+    assert_eq!(bootstrap.gateway_health_listener, None);
+}
+
+#[tokio::test]
+async fn gateway_address_becomes_the_health_listener() {
+    let flags = "-grpc-addr unix://s -gateway ingress -address 127.0.0.1:19100 -- -l debug";
+    let bootstrap = build(flags).await.unwrap();
+    assert_eq!(bootstrap.gateway_health_listener, "127.0.0.1:19100".parse().ok());
 }
 
 #[tokio::test]
@@ -54,6 +63,11 @@ async fn reports_invalid_flags() {
         ("-grpc-addr unix://s -grpc-ca-file /dev/null", "found no PEM certificate"),
         ("-grpc-addr unix://s -namespace shop", "\"shop\" does not exist"),
         ("-bootstrap=false", "'lictor connect proxy -proxy-id web-proxy'"),
+        ("-register", "-register requires -gateway"),
+        ("-gateway api -sidecar-for web", "-sidecar-for cannot be used with -gateway"),
+        ("-gateway mesh -register", "not supported yet"),
+        ("-gateway terminating -bootstrap=false", "not supported yet"),
+        ("-gateway api -memory-mib 64", "Pass --memory-mib"),
     ] {
         let message = build(flags).await.unwrap_err();
         assert!(message.contains(expected), "{flags}: {message}");

@@ -1,11 +1,11 @@
 //! `lictor connect proxy -register`: keeps the proxy registered with its agent while it runs.
 //!
-//! COMPAT: the service name, ID and check match Consul's.
+//! COMPAT: a sidecar's service name, ID and check match Consul's.
 
 use std::{convert::Infallible, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
-use lictor_api::client::{Client, escape};
+use lictor_api::client::{Client, ClientError, escape};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -18,6 +18,8 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Registration {
     id: String,
     definition: Value,
+    /// A gateway has a TCP check instead of a TTL check, and is registered before its proxy starts.
+    pub(super) is_gateway: bool,
 }
 
 impl Registration {
@@ -41,21 +43,37 @@ impl Registration {
                 "Status": "passing",
             },
         });
-        Self { id, definition }
+        Self { id, definition, is_gateway: false }
+    }
+
+    pub(super) fn of_gateway(id: &str, definition: Value) -> Self {
+        Self { id: id.to_owned(), definition, is_gateway: true }
+    }
+
+    pub(super) async fn register(&self, client: &Client) -> Result<(), ClientError> {
+        client.put_json("/v1/agent/service/register", &[], &self.definition).await.map(drop)
+    }
+
+    /// Returns whether the agent still has the registration. Also renews a sidecar's TTL check.
+    async fn heartbeat(&self, client: &Client) -> bool {
+        if self.is_gateway {
+            let path = format!("/v1/agent/service/{}", escape(&self.id));
+            return client.get(&path, &[]).await.is_ok_and(|answer| answer.status.is_success());
+        }
+        let path = format!("/v1/agent/check/pass/{}", escape(&check_id(&self.id)));
+        client.put(&path, &[], Bytes::new()).await.is_ok()
     }
 
     /// Registers the proxy and sends heartbeats. Registers it again whenever a heartbeat fails.
     pub(super) async fn maintain(&self, client: &Client) -> Infallible {
-        let heartbeat = format!("/v1/agent/check/pass/{}", escape(&check_id(&self.id)));
-        let (id, mut is_registered) = (&self.id, false);
+        let (id, mut is_registered) = (&self.id, self.is_gateway);
         loop {
             // The heartbeat's error is dropped, because the registration below logs any lasting
             // failure.
-            is_registered =
-                is_registered && client.put(&heartbeat, &[], Bytes::new()).await.is_ok();
+            is_registered = is_registered && self.heartbeat(client).await;
             if !is_registered {
-                match client.put_json("/v1/agent/service/register", &[], &self.definition).await {
-                    Ok(_) => {
+                match self.register(client).await {
+                    Ok(()) => {
                         is_registered = true;
                         tracing::info!(target: "connect", id, "registered the proxy");
                     }
@@ -68,7 +86,7 @@ impl Registration {
         }
     }
 
-    /// Deregisters the proxy. If that fails, its check becomes critical when the TTL expires.
+    /// Deregisters the proxy. If that fails, its check becomes critical.
     pub(super) async fn deregister(&self, client: &Client) {
         let path = format!("/v1/agent/service/deregister/{}", escape(&self.id));
         if let Err(error) = client.put(&path, &[], Bytes::new()).await {

@@ -118,7 +118,7 @@ fn upstream_url(stage: &DemoMesh, path: &str) -> anyhow::Result<Uri> {
 }
 
 /// Sends a request, prints the response and checks its status.
-async fn show_request(url: &Uri, expected: StatusCode) -> anyhow::Result<()> {
+pub(super) async fn show_request(url: &Uri, expected: StatusCode) -> anyhow::Result<()> {
     command(&format!("curl {url}"));
     let (status, body) = fetch(url).await?;
     line(&format!("{status}: {}", body.trim_end()));
@@ -127,7 +127,7 @@ async fn show_request(url: &Uri, expected: StatusCode) -> anyhow::Result<()> {
 }
 
 /// Repeats a request until `required` consecutive responses are as expected.
-async fn wait_for_responses(
+pub(super) async fn wait_for_responses(
     url: &Uri,
     required: usize,
     is_expected: impl Fn(StatusCode, &str) -> bool,

@@ -1,4 +1,4 @@
-//! Starts and stops the demo's agent, applications and sidecars on free loopback ports.
+//! Starts and stops the demo's agent, applications and proxies on free loopback ports.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -173,7 +173,8 @@ impl DemoMesh {
         });
         let client = self.client()?;
         client.put_json("/v1/agent/service/register", &[], &definition).await?;
-        let sidecar = self.start_sidecar(service)?;
+        let sidecar =
+            self.start_proxy(format!("{}{SIDECAR_PROXY_SUFFIX}", service.instance_id()))?;
         timeout(START_TIMEOUT, sidecar.ready())
             .await
             .with_context(|| format!("the sidecar of {} did not become ready", service.name))?;
@@ -181,15 +182,42 @@ impl DemoMesh {
         Ok(())
     }
 
-    fn start_sidecar(&self, service: &Service) -> anyhow::Result<Handle> {
+    /// Registers and starts an API gateway with one HTTP listener. Returns the listener's address.
+    pub(super) async fn start_api_gateway(&self, name: &str) -> anyhow::Result<SocketAddr> {
+        let address = free_port(8888).await?;
+        let (ip, port) = (address.ip().to_string(), address.port());
+        let entry = json!({
+            "Kind": "api-gateway",
+            "Name": name,
+            "Listeners": [{"Name": "http", "Port": port, "Protocol": "http"}],
+        });
+        let definition = json!({
+            "Kind": "api-gateway",
+            "Name": name,
+            "Address": ip,
+            "Port": port,
+            "Proxy": {"Config": {
+                "envoy_gateway_no_default_bind": true,
+                "envoy_gateway_bind_addresses": {"loopback": {"Address": ip, "Port": port}},
+            }},
+            "Check": {"Name": "Gateway Listening", "TCP": address.to_string(), "Interval": "1s"},
+        });
+        let client = self.client()?;
+        client.put_json("/v1/config", &[], &entry).await?;
+        client.put_json("/v1/agent/service/register", &[], &definition).await?;
+        let proxy = self.start_proxy(name.to_owned())?;
+        timeout(START_TIMEOUT, proxy.ready()).await.context("the gateway did not become ready")?;
+        Ok(address)
+    }
+
+    fn start_proxy(&self, proxy_id: String) -> anyhow::Result<Handle> {
         let uri = format!("http://{}", self.http.context("the agent is not running")?).parse()?;
-        let proxy_id = format!("{}{SIDECAR_PROXY_SUFFIX}", service.instance_id());
         let (sidecar, handle) = Sidecar::new(Config {
             source: SidecarSource::Servers(Servers {
                 addresses: vec![uri],
                 tls: None,
                 credential: Credential::Anonymous,
-                subject: Subject::ProxyId(proxy_id),
+                subject: Subject::ProxyId(proxy_id.clone()),
             }),
             upstreams: Upstreams::Fixed(Vec::new()),
             public_listener: None,
@@ -199,10 +227,10 @@ impl DemoMesh {
             metrics: None,
             limits: Limits { drain: Duration::from_secs(1), ..Limits::default() },
         });
-        let (shutdown, name) = (self.tasks.shutdown().clone(), service.name.to_owned());
+        let shutdown = self.tasks.shutdown().clone();
         self.tasks.spawn_transient("demo.sidecar", async move {
             if let Err(error) = sidecar.run(shutdown).await {
-                tracing::error!(service = name, %error, "sidecar failed");
+                tracing::error!(proxy_id, %error, "proxy failed");
             }
         });
         Ok(handle)

@@ -13,6 +13,7 @@ use tokio::{
 
 use super::{
     app::fetch,
+    gateway_step::demonstrate_gateway,
     http_steps::{demonstrate_canary, demonstrate_l7_intention},
     print::{command, line, print_verified_step, step},
     stage::{DemoMesh, SERVICES},
@@ -31,7 +32,8 @@ pub(super) async fn run_all(stage: &mut DemoMesh) -> anyhow::Result<()> {
     demonstrate_dns(stage).await?;
     demonstrate_deny_intention(stage).await?;
     demonstrate_canary(stage).await?;
-    demonstrate_l7_intention(stage).await
+    demonstrate_l7_intention(stage).await?;
+    demonstrate_gateway(stage, EXPECTED).await
 }
 
 async fn start_mesh(stage: &mut DemoMesh) -> anyhow::Result<()> {
@@ -208,7 +210,7 @@ pub(super) fn print_suggestions(stage: &DemoMesh) {
     else {
         return;
     };
-    step(8, "Try it");
+    step(9, "Try it");
     line("The demo now sends a few requests per second through all services and the canary.");
     line("At first, top, explain, doctor and the web UI also show the denials of steps 5 and 7.");
     line(&format!("Open the web UI at http://{http}/"));

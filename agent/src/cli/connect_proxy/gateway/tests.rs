@@ -1,0 +1,148 @@
+use lictor_api::{
+    error::chain,
+    types::{agent::AgentService, catalog::ServiceKind},
+};
+use lictor_cli::go_flags::parse;
+
+use super::{
+    GatewayKind::{Api, Ingress},
+    *,
+};
+
+fn definition(service: &str, words: &[&str]) -> Result<Value, String> {
+    let flags: GatewayFlags = parse(words).unwrap();
+    let built = flags.address().and_then(|address| {
+        flags.definition(Ingress, service, "edge-1", address.unwrap_or_default())
+    });
+    built.map_err(|error| chain(error.as_ref()))
+}
+
+fn services(rows: &[(ServiceKind, &str, &str, u16)]) -> Services {
+    let service = |&(kind, id, name, port): &(ServiceKind, &str, &str, u16)| {
+        let service =
+            AgentService { kind, id: id.into(), service: name.into(), port, ..Default::default() };
+        (id.to_owned(), service)
+    };
+    rows.iter().map(service).collect()
+}
+
+#[test]
+fn address_selects_advertised_ip_health_listener_and_check() {
+    for (text, advertised, listener, check) in [
+        (":9000", None, "127.0.0.1:9000", "127.0.0.1:9000"),
+        ("0.0.0.0:9000", None, "0.0.0.0:9000", "127.0.0.1:9000"),
+        ("127.0.0.2", Some("127.0.0.2"), "127.0.0.2:8443", "127.0.0.2:8443"),
+        ("{{ `127.0.0.2` }}:9000", Some("127.0.0.2"), "127.0.0.2:9000", "127.0.0.2:9000"),
+        ("[2001:db8::1]:9000", Some("2001:db8::1"), "127.0.0.1:9000", "127.0.0.1:9000"),
+    ] {
+        let address = GatewayAddress::parse(text).unwrap();
+        let ip = address.advertised_ip().map(|ip| ip.to_string());
+        assert_eq!(ip.as_deref(), advertised, "{text}");
+        assert_eq!(address.health_listener().to_string(), listener, "{text}");
+        assert_eq!(address.check_target().to_string(), check, "{text}");
+    }
+}
+
+#[test]
+fn default_registration_has_a_tcp_check_on_port_8443() {
+    let check = json!({
+        "Name": "ingress-gateway listening",
+        "TCP": "127.0.0.1:8443",
+        "Interval": "10s",
+        "DeregisterCriticalServiceAfter": "6h0m0s",
+    });
+    let expected = json!({
+        "Kind": "ingress-gateway", "ID": "edge-1", "Name": "edge", "Port": 8443, "Check": check,
+    });
+    assert_eq!(definition("edge", &[]).unwrap(), expected);
+}
+
+#[test]
+fn bind_addresses_allow_an_advertised_address_behind_nat() {
+    let words = [
+        "-address=[2001:db8::1]:9000",
+        "-bind-address=lan=127.0.0.2:80",
+        "-bind-address=all=:81",
+        "-deregister-after-critical=90s",
+    ];
+    let definition = definition("edge", &words).unwrap();
+    let addresses = json!({
+        "lan": { "Address": "127.0.0.2", "Port": 80 },
+        "all": { "Address": "0.0.0.0", "Port": 81 },
+    });
+    let config = &definition["Proxy"]["Config"];
+    assert_eq!(config["envoy_gateway_bind_addresses"], addresses);
+    assert_eq!(config["envoy_gateway_no_default_bind"], true);
+    assert_eq!(definition["Address"], "2001:db8::1");
+    assert_eq!(definition["Check"]["DeregisterCriticalServiceAfter"], "1m30s");
+}
+
+#[test]
+fn invalid_flags_name_the_value_and_the_fix() {
+    for (words, expected) in [
+        (&["-address=edge.example:80"][..], "\"edge.example\" is not an IP address"),
+        (&["-address=:0"], "-address \":0\": the port must be from 1 to 65535"),
+        (&["-address={{ GetInterfaceIP `absent` }}:80"], "matches no address"),
+        (&["-address=[2001:db8::1]:80"], "add -bind-address lan=0.0.0.0:80"),
+        (&["-bind-address=127.0.0.1:80"], "expected NAME=IP:PORT"),
+        (&["-bind-address=a=:80", "-bind-address=a=:81"], "\"a\" is used twice"),
+    ] {
+        let message = definition("edge", words).unwrap_err();
+        assert!(message.contains(expected), "{words:?}: {message}");
+    }
+    assert!(definition("my edge", &[]).unwrap_err().starts_with("-service \"my edge\""));
+}
+
+#[test]
+fn finds_the_only_matching_gateway() {
+    let services = services(&[
+        (ServiceKind::IngressGateway, "edge-1", "edge", 1),
+        (ServiceKind::IngressGateway, "edge-2", "edge", 2),
+        (ServiceKind::IngressGateway, "main", "ingress-gateway", 3),
+        (ServiceKind::ApiGateway, "shop-1", "shop", 4),
+    ]);
+    for (kind, name, id, expected) in [
+        (Ingress, None, None, Ok("main")),
+        (Api, None, None, Ok("shop-1")),
+        (Ingress, None, Some("edge-2"), Ok("edge-2")),
+        (Ingress, Some("edge"), None, Err("\"edge-2\" (service \"edge\"). Select one")),
+        (Api, Some("edge"), None, Err("No api-gateway named \"edge\"")),
+        (Api, None, Some("main"), Err("The agent has ID \"shop-1\"")),
+    ] {
+        match (instances::find(&services, kind, name, id), expected) {
+            (Ok(found), Ok(id)) => assert_eq!(found.id, id),
+            (Err(error), Err(text)) => assert!(error.to_string().contains(text), "{error}"),
+            (found, _) => panic!("expected {expected:?}: {found:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn registration_conflicts_only_with_running_gateways_and_other_kinds() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let running = listener.local_addr().unwrap().port();
+    // A socket that is bound but not listening refuses connections and reserves the port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let crashed = socket.local_addr().unwrap().port();
+    let services = services(&[
+        (ServiceKind::IngressGateway, "running", "edge", running),
+        (ServiceKind::IngressGateway, "crashed", "edge", crashed),
+        (ServiceKind::Typical, "web", "web", 0),
+    ]);
+    for (id, port, expected) in [
+        ("running", running, None),
+        ("running", crashed, Some("its own ID with -proxy-id")),
+        ("crashed", 1, None),
+        ("new", crashed, None),
+        ("new", running, Some("\"running\" already uses")),
+        ("web", 1, Some("is not an ingress-gateway")),
+    ] {
+        let address = GatewayAddress { ip: None, port };
+        match (instances::check_conflicts(&services, Ingress, id, address).await, expected) {
+            (Ok(()), None) => {}
+            (Err(error), Some(text)) => assert!(error.to_string().contains(text), "{error}"),
+            (checked, _) => panic!("{id}: expected {expected:?}: {checked:?}"),
+        }
+    }
+}
