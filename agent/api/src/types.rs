@@ -18,6 +18,7 @@ pub mod coordinate;
 pub mod event;
 pub mod exec;
 pub mod explain;
+pub mod gateway;
 pub mod health;
 pub mod intention;
 pub mod kubernetes;

@@ -3,6 +3,7 @@
 mod bypass;
 mod entries;
 mod facts;
+mod gateways;
 mod judge;
 mod replication;
 mod traffic;
@@ -20,6 +21,7 @@ use lictor_api::{
     contract::CONSUL_SERVICE,
     types::{
         config_entry::unapplied::REPORT_PATH,
+        gateway::GATEWAYS_PATH,
         traffic::{EMPTY_TARGETS_PATH, TRAFFIC_PATH},
     },
 };
@@ -69,7 +71,8 @@ services. In a server pod, it checks the operator too. With several datacenters,
 replication in each of them.
 
 Failing calls in the mesh and subsets that match no instance count as broken. Denied calls cause a
-warning.
+warning. So do a gateway without a healthy instance, an unhealthy status of a gateway or route, and
+a backend that denies its gateway.
 
 Examples:
   lictor doctor
@@ -140,6 +143,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         critical_checks: critical.unwrap_or_default(),
         traffic: no_leader(),
         empty_targets: no_leader(),
+        gateways: no_leader(),
         federation: Federation::default(),
         ports: BTreeMap::new(),
         dns: None,
@@ -149,13 +153,15 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
     (facts.ports, facts.dns, facts.webhook) =
         tokio::join!(probe_ports(&facts), probe_dns(&facts), probe_webhook(&facts));
     if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
-        let (calls, empty_targets, federation, ()) = tokio::join!(
+        let (calls, empty_targets, gateways, federation, ()) = tokio::join!(
             fetch_evidence(client, TRAFFIC_PATH, &[]),
             fetch_evidence(client, EMPTY_TARGETS_PATH, &[]),
+            Box::pin(fetch_evidence(client, GATEWAYS_PATH, &[])),
             Box::pin(Federation::fetch(client)),
             entries::retry_if_slow(client, &mut facts.unapplied),
         );
         (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
+        facts.gateways = gateways;
     }
     Ok(facts)
 }

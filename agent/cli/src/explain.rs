@@ -8,6 +8,7 @@ mod catalog;
 mod connection;
 mod evidence;
 mod facts;
+mod gateway;
 mod judge;
 mod naming;
 mod pods;
@@ -62,7 +63,7 @@ pub struct ExplainCommand {
     /// Output format: pretty or json
     #[arg(long, default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
-    /// Source service
+    /// Source service or gateway
     source: String,
     /// Destination service
     destination: String,
@@ -81,6 +82,8 @@ Examples:
   lictor explain web db
   lictor explain web api -path /admin -method POST
       Shows the route, the targets, the timeouts and the deciding permission of one HTTP request.
+  lictor explain edge api -path /v2/orders -header 'host: shop.example.com'
+      Starts at the listeners and routes of the gateway edge. Without a host, it tries those of api.
   lictor explain -sidecar 127.0.0.1:19000 web db
       Also shows recent failures of a sidecar started with -admin-bind 127.0.0.1:19000.
   lictor explain web.prod db

@@ -21,7 +21,7 @@ pub(super) fn may_be_filtered(caller: &Caller, route: &Route, request: &Request)
         "/v1/agent/services" | "/v1/catalog/gateway-services/" | "/v1/internal/claims" => {
             &[Service]
         }
-        "/v1/internal/empty-targets" => &[Node, Service],
+        "/v1/internal/empty-targets" | "/v1/internal/gateways" => &[Node, Service],
         "/v1/internal/traffic" | "/v1/internal/ui/sidecar/" => &[Service],
         "/v1/catalog/datacenters" => &[],
         "/v1/agent/checks" | "/v1/internal/ui/services" => &[Node, Service],

@@ -13,6 +13,7 @@ mod coordinate;
 mod discovery_chain;
 mod empty_targets;
 mod event;
+mod gateways;
 mod health;
 mod keyring;
 mod kv;

@@ -4,8 +4,10 @@
 
 mod conditions;
 mod decision;
-
-use std::net::{Ipv4Addr, SocketAddr};
+pub mod gateway_report;
+mod gateway_stage;
+mod gateway_view;
+mod header_changes;
 
 use http::request::Parts;
 use lictor_api::{
@@ -22,14 +24,20 @@ use lictor_core::{
     acl::{Access, Caller, Resource},
     state::{State, WatchSet},
 };
-use lictor_rules::{
-    HeaderEditor, InvalidRule, MatchList, PrefixRewrite, Variables, shadowing_route,
-};
+use lictor_rules::{HeaderEditor, InvalidRule, MatchList, PrefixRewrite, shadowing_route};
 
-use self::conditions::describe_conditions;
-pub use self::decision::{Traffic, explain_decision};
+use self::{
+    conditions::describe_conditions,
+    gateway_stage::{ClientRequest, explain_gateway},
+    header_changes::change_headers,
+};
+pub use self::{
+    decision::{Traffic, explain_decision},
+    gateway_view::GatewayView,
+};
 use crate::{
     chain::{self, CompiledChain, Location},
+    normalization::request_normalization,
     proxy::{RequestHandling, ext_authz_extensions},
     routing::{ResolvedTarget, compile_routes, resolve_targets, tcp_route},
 };
@@ -44,6 +52,8 @@ pub struct RouteQuery<'a> {
     pub destination: &'a str,
     /// If set, only the route of this request is explained.
     pub request: Option<&'a Parts>,
+    /// Whether the user chose the request's host. If not, a gateway tries the destination's hosts.
+    pub has_host: bool,
     /// The agent's datacenter.
     pub datacenter: &'a str,
     /// Whether traffic is allowed if no intention or no permission matches.
@@ -53,7 +63,7 @@ pub struct RouteQuery<'a> {
     pub viewer: Option<&'a Caller>,
 }
 
-/// Explains the routes of `query.destination`.
+/// Explains the routes of `query.destination`, and those of a gateway that lead to it.
 ///
 /// # Errors
 /// [`InvalidEntry::Rule`] if the config entries conflict or a stored route is invalid.
@@ -61,10 +71,53 @@ pub fn explain_routes(
     state: &State,
     query: RouteQuery<'_>,
 ) -> Result<RouteExplanation, InvalidEntry> {
+    let Some(view) = GatewayView::find(state, query.viewer, query.source) else {
+        return explain_chain(state, query, "");
+    };
+    let request = query.request.map(|parts| ClientRequest {
+        parts,
+        has_host: query.has_host,
+        normalization: request_normalization(&state.config_entries),
+    });
+    let stage = explain_gateway(view, query.destination, request.as_ref())
+        .map_err(|error| InvalidEntry::Rule(error.0))?;
+    let forwarded = RouteQuery { request: stage.forwarded.as_ref().or(query.request), ..query };
+    let mut explanation = explain_chain(state, forwarded, stage.protocol_override)?;
+    if let Some(split) = &stage.split {
+        explanation.routes.iter_mut().for_each(|route| apply_gateway_settings(route, split));
+    }
+    Ok(RouteExplanation { gateway: Some(stage.explanation), ..explanation })
+}
+
+/// A gateway route's timeouts and retries replace those of the backend's own route.
+fn apply_gateway_settings(route: &mut ExplainedRoute, split: &v1::GatewaySplit) {
+    if split.request_timeout_ms > 0 {
+        route.request_timeout_ms = split.request_timeout_ms;
+    }
+    if split.idle_timeout_ms > 0 {
+        route.idle_timeout_ms = split.idle_timeout_ms;
+    }
+    if let Some(retry) = &split.retry {
+        (route.max_retries, route.retry_on) = (retry.max_retries, retry_conditions(retry));
+    }
+}
+
+fn retry_conditions(retry: &v1::RetryPolicy) -> Vec<String> {
+    retry.conditions.iter().cloned().chain(retry.status_codes.iter().map(u32::to_string)).collect()
+}
+
+/// Explains the destination's discovery chain. `protocol_override` may be empty.
+fn explain_chain(
+    state: &State,
+    query: RouteQuery<'_>,
+    protocol_override: &str,
+) -> Result<RouteExplanation, InvalidEntry> {
     let entries = &state.config_entries;
     // The trust domain appears only in server names, which the explanation omits.
     let location = Location { datacenter: query.datacenter, trust_domain: "" };
-    let chain = chain::compile(entries, query.destination, location, &ChainOverrides::default())?;
+    let overrides =
+        ChainOverrides { protocol: protocol_override.to_owned(), ..ChainOverrides::default() };
+    let chain = chain::compile(entries, query.destination, location, &overrides)?;
     let routes = compile_routes(entries, &chain)
         .map_or_else(|| vec![tcp_route(&chain)], |compiled| compiled.routes);
     let mut explainer = RouteExplainer {
@@ -83,6 +136,7 @@ pub fn explain_routes(
         routes,
         is_truncated: explainer.is_truncated,
         shadowed_route: explainer.shadowed_route,
+        gateway: None,
     })
 }
 
@@ -141,7 +195,6 @@ impl RouteExplainer<'_> {
             splits.push(explained);
         }
         let retry = route.retry.clone().unwrap_or_default();
-        let status_codes = retry.status_codes.iter().map(u32::to_string);
         Ok(ExplainedRoute {
             name: route.name.clone(),
             conditions: describe_conditions(route.r#match.as_ref()),
@@ -150,7 +203,7 @@ impl RouteExplainer<'_> {
             request_timeout_ms: route.request_timeout_ms,
             idle_timeout_ms: route.idle_timeout_ms,
             max_retries: retry.max_retries,
-            retry_on: retry.conditions.iter().cloned().chain(status_codes).collect(),
+            retry_on: retry_conditions(&retry),
             splits,
         })
     }
@@ -261,17 +314,8 @@ fn forwarded(request: &Parts, route: &v1::Route, split: &v1::Split) -> Result<Pa
     if let Some(rewrite) = PrefixRewrite::compile(route)? {
         rewrite.apply(&mut request)?;
     }
-    // Applications usually reach their sidecar over loopback.
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let variables = Variables {
-        direct_remote: None,
-        remote: address,
-        local: address,
-        version: request.version,
-        request_headers: None,
-    };
     for changes in [&split.request_headers, &route.request_headers] {
-        HeaderEditor::compile(changes.as_ref())?.apply(&mut request.headers, &variables);
+        change_headers(&mut request, &HeaderEditor::compile(changes.as_ref())?);
     }
     Ok(request)
 }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::intention::Intention;
+use super::{gateway::GatewayExplanation, intention::Intention};
 use crate::contract::META_K8S_CLUSTER;
 
 /// Path of the endpoint that returns a [`RouteExplanation`].
@@ -28,6 +28,9 @@ pub struct RouteExplanation {
     /// If a request was given: the name of a later route that matches it too, but gets no requests
     /// at all. Empty if there is none. It is never the default route.
     pub shadowed_route: String,
+    /// The routes before the discovery chain, if the source is a gateway that the caller may read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<GatewayExplanation>,
 }
 
 /// A route, with the settings that the calling sidecar applies.

@@ -134,6 +134,8 @@ fn describe_reason(reason: &str) -> String {
         "jwt_refused" => "a required JWT is missing or invalid",
         "external_denied" => "the ext-authz service denied the call or failed",
         "no_endpoints" => "no healthy instance",
+        "no_route" => "no route of the gateway matches",
+        "invalid_route" => "the gateway cannot serve the route",
         "connect_failed" => "the destination's sidecar is unreachable",
         "handshake_failed" | "identity_refused" => "mTLS failed",
         "dial_failed" => "the destination's sidecar cannot reach its application",

@@ -6,6 +6,7 @@ use lictor_api::types::{
     agent::Member,
     config_entry::unapplied::Report,
     connect::CaRootList,
+    gateway::GatewayReport,
     operator::{OperatorHealth, ServerHealth},
     traffic::{EmptyTarget, TrafficSummary},
 };
@@ -44,6 +45,7 @@ pub(super) struct DoctorFacts {
     pub(super) critical_checks: Vec<CriticalCheck>,
     pub(super) traffic: Evidence<TrafficSummary>,
     pub(super) empty_targets: Evidence<Vec<EmptyTarget>>,
+    pub(super) gateways: Evidence<GatewayReport>,
     pub(super) federation: Federation,
     /// Port probe results by address.
     pub(super) ports: BTreeMap<String, PortState>,

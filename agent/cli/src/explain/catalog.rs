@@ -295,7 +295,7 @@ fn sidecar_local_address(host: &str, port: u16) -> String {
 
 /// Describes the nodes on which a service runs. If the registered service name differs from `name`
 /// in letter case, the description includes the registered name.
-fn describe_instances(name: &str, rows: &[CheckServiceNode]) -> String {
+pub(super) fn describe_instances(name: &str, rows: &[CheckServiceNode]) -> String {
     let nodes: Vec<&str> = rows.iter().map(|row| row.node.name.as_str()).collect();
     let spelled = match rows.first() {
         Some(row) if row.service.service != *name => format!(" (as {})", row.service.service),
@@ -309,7 +309,10 @@ fn describe_instances(name: &str, rows: &[CheckServiceNode]) -> String {
 }
 
 /// Returns why a sidecar is unhealthy and a suggested fix, or `None` if it is healthy.
-fn unhealthy_cause(service: &CatalogEntries, row: &CheckServiceNode) -> Option<(String, String)> {
+pub(super) fn unhealthy_cause(
+    service: &CatalogEntries,
+    row: &CheckServiceNode,
+) -> Option<(String, String)> {
     if is_healthy(row) {
         return None;
     }

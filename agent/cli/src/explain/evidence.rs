@@ -71,7 +71,7 @@ async fn fetch_reported_failures(client: &Client, facts: &ExplainFacts) -> Vec<C
         fetch_failures(client, &proxies, "inbound").await
     };
     let (outbound, inbound, target) = tokio::join!(
-        fetch_failures(client, &facts.source.endpoints, "outbound"),
+        fetch_failures(client, facts.source_proxies(), "outbound"),
         fetch_failures(client, &facts.destination.endpoints, "inbound"),
         Box::pin(target),
     );

@@ -6,9 +6,11 @@ use lictor_api::{
     SpiffeId,
     names::join_host_port,
     types::{
+        catalog::ServiceKind,
         config_entry::unapplied::UnappliedEntry,
         connect::CaRootList,
         explain::RouteExplanation,
+        gateway::{GatewayExplanation, is_gateway},
         health::{CheckServiceNode, CheckStatus},
         intention::Intention,
         replication::ReplicationReport,
@@ -71,6 +73,21 @@ pub(super) struct ExplainFacts {
 impl ExplainFacts {
     pub(super) fn explanation(&self) -> Option<&RouteExplanation> {
         self.routing.as_ref().ok()?.as_ref()
+    }
+
+    pub(super) fn gateway(&self) -> Option<&GatewayExplanation> {
+        self.explanation()?.gateway.as_ref()
+    }
+
+    /// Returns the kind of the source, if it is a gateway.
+    pub(super) fn gateway_kind(&self) -> Option<ServiceKind> {
+        let mut registered = self.source.instances.iter().flatten().map(|row| row.service.kind);
+        self.gateway().map(|it| it.kind).or_else(|| registered.find(|kind| is_gateway(*kind)))
+    }
+
+    /// Returns the proxies that make the source's calls.
+    pub(super) fn source_proxies(&self) -> &Fetched<Vec<CheckServiceNode>> {
+        if self.gateway_kind().is_some() { &self.source.instances } else { &self.source.endpoints }
     }
 
     pub(super) fn is_source(&self, service: &str) -> bool {

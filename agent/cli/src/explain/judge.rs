@@ -12,19 +12,21 @@ use lictor_api::{
 use super::{
     authorization, catalog, connection,
     facts::ExplainFacts,
+    gateway::{self, LISTENER},
     naming, pods,
     replication::replication_finding,
     routing::{self, DestinationShare},
     traffic,
 };
 use crate::diagnosis::{
-    DiagnosisReport, FetchError, Finding, Verdict, traffic::TRAFFIC, unapplied_findings,
+    DiagnosisReport, FetchError, Finding, Verdict, gateway::GATEWAY, traffic::TRAFFIC,
+    unapplied_findings,
 };
 
 /// A failure of these steps can leave other calls working.
 const PARTIAL_FAILURE_SUBJECTS: [&str; 3] = [TRAFFIC, "route", "failover"];
 /// After a warning of these steps, the summary does not claim that calls succeed.
-const DOUBT_SUBJECTS: [&str; 4] = [TRAFFIC, "last failure", "caller", "failover"];
+const DOUBT_SUBJECTS: [&str; 5] = [TRAFFIC, "last failure", "caller", GATEWAY, "failover"];
 
 /// Returns a finding for each step from source to destination. Stops early if a failure makes the
 /// later steps meaningless.
@@ -50,12 +52,21 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     // List the connection failures that sidecars recorded first, before problems that are only
     // inferred from the configuration.
     findings.extend(connection::connection_failure_findings(facts));
-    findings.push(catalog::source_service_finding(facts));
-    findings.extend(catalog::source_sidecar_finding(facts));
+    if let Some(kind) = facts.gateway_kind() {
+        findings.extend(gateway::gateway_findings(facts, kind));
+        if gateway::misses_destination(facts) {
+            return findings;
+        }
+    } else {
+        findings.push(catalog::source_service_finding(facts));
+        findings.extend(catalog::source_sidecar_finding(facts));
+        let upstream = pods::unknown_upstream_finding(facts);
+        findings.extend(upstream.or_else(|| catalog::upstream_finding(facts)));
+    }
     findings.extend(path_findings(facts));
     findings.extend(traffic::traffic_findings(facts));
     // These steps only repeat the configuration, which must not look like a working path.
-    if has_failed(&findings, "caller") {
+    if has_failed(&findings, "caller") || has_failed(&findings, GATEWAY) {
         findings.retain(|it| it.verdict != Verdict::Ok || !matches!(it.subject, "way" | TRAFFIC));
     }
     if has_failed(&findings, TRAFFIC) {
@@ -68,11 +79,9 @@ fn has_failed(findings: &[Finding], subject: &str) -> bool {
     findings.iter().any(|it| it.subject == subject && it.verdict == Verdict::Broken)
 }
 
-/// Returns the findings from the source's upstream to the destination's sidecars.
+/// Returns the findings from the destination's name to its sidecars.
 fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let upstream = pods::unknown_upstream_finding(facts);
-    findings.extend(upstream.or_else(|| catalog::upstream_finding(facts)));
     let share = DestinationShare::from_facts(facts);
     let destination = catalog::destination_service_finding(facts);
     let has_instances = share != DestinationShare::Nothing && destination.verdict == Verdict::Ok;
@@ -114,8 +123,9 @@ pub(super) fn build_explain_report(
     source: &str,
     destination: &str,
 ) -> DiagnosisReport {
-    let has_upstream =
-        findings.iter().any(|it| it.subject == "upstream" && it.verdict == Verdict::Ok);
+    let has_upstream = findings
+        .iter()
+        .any(|it| matches!(it.subject, "upstream" | LISTENER) && it.verdict == Verdict::Ok);
     let has_doubt =
         findings.iter().any(|it| it.verdict != Verdict::Ok && DOUBT_SUBJECTS.contains(&it.subject));
     // The summary quotes the cause of a total failure, or else the failing calls.

@@ -100,7 +100,7 @@ pub(super) fn route_findings(facts: &ExplainFacts) -> Vec<Finding> {
         findings.extend(is_routed.then(|| route_finding(route, facts.has_request)));
         let targets = route.splits.iter();
         findings.extend(targets.map(|split| target_finding(facts, split, is_routed, on_failure)));
-        findings.extend(is_routed.then(|| timeout_finding(route)));
+        findings.extend(is_routed.then(|| timeout_finding(facts, route)));
         findings.extend(is_routed.then(|| retry_finding(route)));
     }
     if !explanation.shadowed_route.is_empty() {
@@ -220,7 +220,9 @@ fn describe_target(target: &ExplainedTarget) -> String {
 }
 
 /// Reports the timeouts of a route, and which sidecar enforces each.
-fn timeout_finding(route: &ExplainedRoute) -> Finding {
+fn timeout_finding(facts: &ExplainFacts, route: &ExplainedRoute) -> Finding {
+    let is_gateway = facts.gateway().is_some();
+    let caller = if is_gateway { "the gateway" } else { "the calling sidecar" };
     let mut limits = Vec::new();
     let mut add = |milliseconds: u64, place: &str| {
         let limit = format!("{} {place}", GoDuration(Duration::from_millis(milliseconds)));
@@ -228,15 +230,20 @@ fn timeout_finding(route: &ExplainedRoute) -> Finding {
             limits.push(limit);
         }
     };
-    add(route.request_timeout_ms, "at the calling sidecar (RequestTimeout)");
-    add(route.idle_timeout_ms, "without data at the calling sidecar (IdleTimeout)");
+    add(route.request_timeout_ms, &format!("at {caller} (RequestTimeout)"));
+    add(route.idle_timeout_ms, &format!("without data at {caller} (IdleTimeout)"));
     for split in &route.splits {
         let service = split.active().map_or("", |target| target.service.as_str());
         let place = format!("at the sidecar of {service} (LocalRequestTimeoutMs)");
         add(split.local_request_timeout_ms, &place);
     }
     if limits.is_empty() {
-        return Finding::ok("timeouts", "neither sidecar has a request timeout");
+        let text = match (is_gateway, facts.has_request) {
+            (false, _) => "neither sidecar has a request timeout",
+            (true, true) => "neither the gateway nor the sidecar has a request timeout",
+            (true, false) => "no request timeout applies, unless a gateway route sets one",
+        };
+        return Finding::ok("timeouts", text);
     }
     let limits = limits.join(", ");
     let text = format!("{limits}; a slower request gets 504 (x-lictor-reason: request_timeout)");

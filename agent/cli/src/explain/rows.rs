@@ -40,12 +40,21 @@ pub(super) fn destination_rows(facts: &ExplainFacts) -> impl Iterator<Item = &Tr
         None => is_dialed(facts, row) || facts.is_destination(&row.destination),
         Some(_) if row.route.is_empty() => serving_split(facts, row).is_some(),
         Some(_) if is_target_down(facts, row) => serving_split(facts, row).is_some(),
+        Some(_) if has_gateway_route(row) => {
+            let mut taken = facts.gateway().into_iter().flat_map(|gateway| &gateway.routes);
+            is_dialed(facts, row) && taken.any(|route| route.name == row.route)
+        }
         Some(route) => is_dialed(facts, row) && row.route == route.name,
     })
 }
 
 pub(super) fn source_rows(facts: &ExplainFacts) -> impl Iterator<Item = &TrafficRow> {
     destination_rows(facts).filter(move |row| facts.is_source(&row.source))
+}
+
+/// An API gateway labels its calls with `ROUTE/RULE` instead of the destination's own route.
+fn has_gateway_route(row: &TrafficRow) -> bool {
+    row.route.contains('/')
 }
 
 fn is_dialed(facts: &ExplainFacts, row: &TrafficRow) -> bool {
@@ -71,7 +80,8 @@ fn serving_split<'a>(facts: &'a ExplainFacts, row: &TrafficRow) -> Option<&'a Ex
         target.service.eq_ignore_ascii_case(&row.destination)
             && (row.subset.is_empty() || target.subset == row.subset)
     };
-    let concerns_all_routes = row.route.is_empty() || is_target_down(facts, row);
+    let concerns_all_routes =
+        row.route.is_empty() || has_gateway_route(row) || is_target_down(facts, row);
     reachable_routes(explanation)
         .filter(|route| concerns_all_routes || route.name == row.route)
         .flat_map(|route| &route.splits)

@@ -1,3 +1,5 @@
+mod gateways;
+
 use std::sync::Arc;
 
 use lictor_api::{
@@ -17,6 +19,7 @@ const QUERY: RouteQuery<'_> = RouteQuery {
     source: "web",
     destination: "api",
     request: None,
+    has_host: false,
     datacenter: "dc1",
     default_allow: true,
     viewer: None,

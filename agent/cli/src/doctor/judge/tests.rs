@@ -59,6 +59,7 @@ fn healthy_facts() -> DoctorFacts {
         critical_checks: Vec::new(),
         traffic: Ok(Some(Visible::default())),
         empty_targets: Ok(Some(Visible::default())),
+        gateways: Ok(Some(Visible::default())),
         federation: Federation::default(),
         ports: BTreeMap::from([("10.0.0.1:8301".to_owned(), PortState::Open)]),
         dns: Some(DnsProbe {

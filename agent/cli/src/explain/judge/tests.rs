@@ -2,6 +2,7 @@
 //! reports.
 
 mod calls;
+mod gateways;
 mod namespaces;
 mod routing;
 

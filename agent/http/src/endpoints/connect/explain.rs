@@ -4,8 +4,9 @@
 use lictor_api::{
     ServiceName,
     types::config_entry::{
-        JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER,
-        SERVICE_ROUTER, SERVICE_SPLITTER,
+        API_GATEWAY, HTTP_ROUTE, INGRESS_GATEWAY, JWT_PROVIDER, MESH, PROXY_DEFAULTS,
+        SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
+        TCP_ROUTE,
     },
 };
 use lictor_core::{
@@ -15,11 +16,17 @@ use lictor_core::{
 use lictor_mesh::explain::{RouteQuery, explain_routes};
 use lictor_runtime::pool;
 
-use super::{intentions::source_and_destination, sample_request::sample_request};
+use super::{
+    intentions::source_and_destination,
+    sample_request::{has_host, sample_request},
+};
 use crate::{Context, HttpError, Request, Response, ResponseExt};
 
 /// The kinds of config entries that an explanation depends on.
-const ENTRY_KINDS: [&str; 8] = [
+const ENTRY_KINDS: [&str; 12] = [
+    API_GATEWAY,
+    HTTP_ROUTE,
+    INGRESS_GATEWAY,
     JWT_PROVIDER,
     MESH,
     PROXY_DEFAULTS,
@@ -28,13 +35,15 @@ const ENTRY_KINDS: [&str; 8] = [
     SERVICE_RESOLVER,
     SERVICE_ROUTER,
     SERVICE_SPLITTER,
+    TCP_ROUTE,
 ];
 
 /// `GET /v1/internal/explain?source=&destination=`, with optional `?path=`, `?method=` and
 /// `?header=`.
 ///
 /// Read access to the destination reveals its discovery chain, as in `/v1/discovery-chain`. The
-/// health and the intentions of each target need their own permissions.
+/// health and the intentions of each target need their own permissions, and so do the entry and
+/// the routes of a gateway.
 pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Response, HttpError> {
     let (source, destination) = source_and_destination(&cx, &request)?;
     let service = ServiceName::from(destination.as_str());
@@ -53,6 +62,7 @@ pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Res
         source: &source,
         destination: &destination,
         request: sample.as_deref(),
+        has_host: has_host(&request),
         datacenter: &datacenter,
         default_allow,
         viewer: viewer.as_ref(),

@@ -19,6 +19,11 @@ pub(super) fn sample_request(
     parts.map(Some).map_err(HttpError::SampleRequest)
 }
 
+/// Returns whether a `?header=` sets the host.
+pub(super) fn has_host(request: &Request) -> bool {
+    request.params("header").filter_map(parse_header).any(|(name, _)| name == HOST)
+}
+
 fn build_request<'a>(
     method: &str,
     path: &str,

@@ -15,6 +15,9 @@ use lictor_api::{
     names::fold,
     types::{
         catalog::{NodeService, ServiceKind},
+        config_entry::{
+            API_GATEWAY, HTTP_ROUTE, INGRESS_GATEWAY, PROXY_DEFAULTS, SERVICE_DEFAULTS, TCP_ROUTE,
+        },
         health::CheckStatus,
         kubernetes::is_identity_only,
     },
@@ -23,6 +26,7 @@ use lictor_core::{
     acl::ListedAs,
     state::{Instance, Topic, WatchSet},
 };
+use lictor_mesh::explain::GatewayView;
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -39,6 +43,10 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a proxied metrics response. Enough for tens of thousands of services.
 const MAX_METRICS_BYTES: usize = 8 << 20;
 
+/// The kinds of config entries that the backends of gateways depend on.
+const BACKEND_KINDS: [&str; 6] =
+    [API_GATEWAY, HTTP_ROUTE, INGRESS_GATEWAY, PROXY_DEFAULTS, SERVICE_DEFAULTS, TCP_ROUTE];
+
 /// Summary of one service. COMPAT: fields shared with Consul's UI endpoint have the same names.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -54,6 +62,9 @@ struct ServiceSummary<'a> {
     connect_native: bool,
     /// The explicit upstreams of the service's sidecars.
     upstreams: BTreeSet<&'a str>,
+    /// The services that a gateway exposes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    backends: Vec<String>,
     /// The highest modify index among the instances and their checks.
     modify_index: u64,
 }
@@ -70,12 +81,21 @@ struct HealthCounts {
 pub(crate) async fn services(cx: Context, request: Request) -> Result<Response, HttpError> {
     let mut topics = WatchSet::from(Topic::Services);
     topics.add(Topic::Checks);
+    for kind in BACKEND_KINDS {
+        topics.add(Topic::ConfigKind(kind.into()));
+    }
     cx.respond_from_catalog(&request, topics, &|state, viewer| {
         let mut instances: Vec<Instance<'_>> = state.catalog.instances().collect();
         let filtered = retain_visible(viewer, &mut instances, |caller, instance| {
             caller.may_see_instance(&instance.node.name, instance.service, ListedAs::Instance)
         });
-        Ok(Response::json(&summarize_services(&instances))?.filtered(filtered))
+        let mut summaries = summarize_services(&instances);
+        for summary in &mut summaries {
+            if let Some(gateway) = GatewayView::new(state, viewer, summary.kind, summary.name) {
+                summary.backends = gateway.backends();
+            }
+        }
+        Ok(Response::json(&summaries)?.filtered(filtered))
     })
     .await
 }

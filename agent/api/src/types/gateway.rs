@@ -1,0 +1,145 @@
+//! Descriptions of ingress and API gateways, for `lictor explain`, `lictor doctor` and the web UI.
+
+use serde::{Deserialize, Serialize};
+
+use super::{catalog::ServiceKind, config_entry::StatusCondition};
+
+/// Path of the endpoint that returns a [`GatewayReport`].
+pub const GATEWAYS_PATH: &str = "/v1/internal/gateways";
+
+/// The `x-lictor-reason` of a request that matches no route of a gateway.
+pub const NO_ROUTE_REASON: &str = "no_route";
+
+/// The `x-lictor-reason` of a request whose gateway route cannot be served.
+pub const INVALID_ROUTE_REASON: &str = "invalid_route";
+
+/// The gateways that the caller may read.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct GatewayReport {
+    pub gateways: Vec<GatewaySummary>,
+    pub problems: Vec<StatusProblem>,
+    /// Whether the report ended at a size limit or the time limit.
+    pub is_truncated: bool,
+}
+
+/// A gateway and its backends.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct GatewaySummary {
+    pub name: String,
+    pub kind: ServiceKind,
+    /// Whether a config entry has the gateway's kind and name.
+    pub has_entry: bool,
+    /// Whether the caller lacks `mesh:read`, which the routes of an API gateway need.
+    pub are_routes_hidden: bool,
+    /// `None` if the caller may not read all nodes.
+    pub healthy_instances: Option<usize>,
+    pub backends: Vec<GatewayBackend>,
+    /// Listeners and routes are listed only if the request names one gateway.
+    pub listeners: Vec<GatewayListener>,
+    pub routes: Vec<GatewayRoute>,
+}
+
+/// A service that a gateway exposes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct GatewayBackend {
+    pub service: String,
+    /// Whether only the service name `*` of an ingress listener includes it.
+    pub is_from_wildcard: bool,
+    /// The first target of the backend that denies all calls of the gateway. Empty if there is
+    /// none, or if the caller may not read its intentions.
+    pub denied_target: String,
+    /// Whether the default policy causes that denial, because no intention matches.
+    pub is_denied_by_default: bool,
+}
+
+/// One port of a gateway.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct GatewayListener {
+    pub port: u32,
+    pub is_http: bool,
+    #[serde(rename = "HasTLS")]
+    pub has_tls: bool,
+    #[serde(rename = "RedirectsToHTTPS")]
+    pub redirects_to_https: bool,
+}
+
+/// One route of a listener. A TCP listener has one route without hosts.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct GatewayRoute {
+    pub listener: GatewayListener,
+    pub hosts: Vec<String>,
+    /// `ROUTE/RULE` for an `http-route` entry, otherwise empty.
+    pub name: String,
+    /// The conditions in words. Empty if the route matches every request.
+    pub conditions: String,
+    /// The request needs a valid JWT from one provider of each list.
+    #[serde(rename = "JWTProviders")]
+    pub jwt_providers: Vec<Vec<String>>,
+    /// If not 0, requests get a redirect with this status.
+    pub redirect_status: u32,
+    /// The `x-lictor-reason` if the gateway refuses every request of the route.
+    pub refusal: String,
+    pub splits: Vec<GatewaySplit>,
+}
+
+/// One weighted backend of a route.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct GatewaySplit {
+    pub service: String,
+    pub percent: f64,
+    /// If not 0, requests get this status instead of being forwarded.
+    pub error_status: u32,
+}
+
+/// An unhealthy status condition of an `api-gateway`, `http-route` or `tcp-route` entry.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct StatusProblem {
+    pub kind: String,
+    pub name: String,
+    pub condition: StatusCondition,
+}
+
+/// The routes from a gateway's listeners to one backend.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct GatewayExplanation {
+    pub kind: ServiceKind,
+    /// See [`GatewaySummary::has_entry`].
+    pub has_entry: bool,
+    /// See [`GatewaySummary::are_routes_hidden`].
+    pub are_routes_hidden: bool,
+    /// The routes that forward to the backend. If none does, the routes that name it or that take
+    /// the given request. A request without a route has the refusal [`NO_ROUTE_REASON`].
+    pub routes: Vec<GatewayRoute>,
+    pub is_truncated: bool,
+    /// Why the gateway rejects the given request as invalid. Empty if it does not.
+    pub rejection: String,
+    /// The path and query of the given request, if its first route changes them.
+    pub forwarded_path: String,
+    /// The problems of the gateway, and of its routes that name the backend or take the request.
+    pub problems: Vec<StatusProblem>,
+}
+
+impl GatewayRoute {
+    /// Returns whether some traffic of the route goes to `service`.
+    pub fn forwards_to(&self, service: &str) -> bool {
+        let forwards = |split: &GatewaySplit| {
+            split.service.eq_ignore_ascii_case(service)
+                && split.percent > 0.0
+                && split.error_status == 0
+        };
+        self.redirect_status == 0 && self.refusal.is_empty() && self.splits.iter().any(forwards)
+    }
+}
+
+/// Returns whether services of this kind forward external traffic into the mesh.
+pub fn is_gateway(kind: ServiceKind) -> bool {
+    matches!(kind, ServiceKind::IngressGateway | ServiceKind::ApiGateway)
+}

@@ -1,0 +1,55 @@
+//! Describes the problems of gateways, for `lictor explain` and `lictor doctor`.
+
+use lictor_api::types::{
+    catalog::ServiceKind,
+    config_entry::{API_GATEWAY, INGRESS_GATEWAY, StatusCondition},
+    gateway::StatusProblem,
+};
+
+use super::{Finding, Verdict, one_line, shell_quote};
+
+/// The subject of findings about a gateway as a whole.
+pub(crate) const GATEWAY: &str = "gateway";
+
+/// Returns the kind of a gateway's config entry.
+pub(crate) fn entry_kind(kind: ServiceKind) -> &'static str {
+    if kind == ServiceKind::ApiGateway { API_GATEWAY } else { INGRESS_GATEWAY }
+}
+
+pub(crate) fn read_command(kind: &str, name: &str) -> String {
+    format!("lictor config read -kind {} -name {}", shell_quote(kind), shell_quote(name))
+}
+
+pub(crate) fn start_command(kind: ServiceKind, name: &str) -> String {
+    let flag = if kind == ServiceKind::ApiGateway { "api" } else { "ingress" };
+    format!("lictor connect proxy -gateway {flag} -register -service {}", shell_quote(name))
+}
+
+/// An unhealthy condition is a warning, because the other routes keep working.
+pub(crate) fn status_finding(problem: &StatusProblem) -> Finding {
+    let StatusProblem { kind, name, condition } = problem;
+    let StatusCondition { condition_type, status, reason, message, resource } = condition;
+    let listener = resource.as_ref().filter(|it| !it.section_name.is_empty());
+    let listener = listener.map(|it| format!(" for listener {}", it.section_name));
+    let text = format!(
+        "{kind} {name} has the status {condition_type}={status}{} ({reason}): {}",
+        listener.unwrap_or_default(),
+        one_line(message)
+    );
+    let advice = match condition_type.as_str() {
+        _ if reason == "BackendNotFound" => "start the service with a sidecar, or correct its name",
+        _ if reason.contains("Certificate") => {
+            "write a valid certificate entry, or correct the listener's reference"
+        }
+        _ if reason.contains("JWT") => "write the jwt-provider entry, or correct its name",
+        "Bound" => "make Parents, Hostnames and the protocol match a listener of an api-gateway",
+        "Conflicted" => "remove one of the conflicting routes or listeners",
+        _ => "correct the entry",
+    };
+    Finding::new(
+        Verdict::Warning,
+        "status",
+        text,
+        format!("{advice}: {}", read_command(kind, name)),
+    )
+}

@@ -1,0 +1,133 @@
+//! The checks of `lictor doctor` for ingress and API gateways.
+
+use lictor_api::types::gateway::{GatewayBackend, GatewayReport, GatewaySummary};
+
+use crate::diagnosis::{
+    FetchError, Finding, Verdict,
+    gateway::{GATEWAY, entry_kind, start_command, status_finding},
+    shell_quote,
+    traffic::Evidence,
+};
+
+/// Maximum number of findings for each kind of problem.
+const MAX_LISTED: usize = 5;
+
+pub(super) fn findings(evidence: &Evidence<GatewayReport>) -> Vec<Finding> {
+    let incomplete = |text: String| {
+        Finding::new(Verdict::Unknown, GATEWAY, text, "check each route with lictor explain")
+    };
+    let report = match evidence {
+        Ok(Some(report)) => &report.value,
+        Err(FetchError::NoResponse(reason)) => {
+            return vec![incomplete(format!("the gateways were not checked: {reason}"))];
+        }
+        // Older servers do not have the endpoint, and other checks report a missing leader.
+        Ok(None) | Err(_) => return Vec::new(),
+    };
+    let gateways = &report.gateways;
+    let mut findings = limit(gateways.iter().filter_map(stopped_finding), "gateways do not run");
+    findings.extend(limit(report.problems.iter().map(status_finding), "statuses are unhealthy"));
+    let denials = gateways.iter().flat_map(|gateway| {
+        gateway.backends.iter().filter_map(move |backend| denial_finding(gateway, backend))
+    });
+    findings.extend(limit(denials, "backends deny their gateway"));
+    if let Some(gateway) = gateways.iter().find(|gateway| gateway.are_routes_hidden) {
+        let text = format!("the routes of {} are not checked", gateway.name);
+        findings.push(Finding::new(
+            Verdict::Warning,
+            GATEWAY,
+            text,
+            "pass a token with 'mesh:read'",
+        ));
+    }
+    if report.is_truncated {
+        let partial = incomplete("only some gateway routes and backends were checked".to_owned());
+        findings.push(Finding { verdict: Verdict::Warning, ..partial });
+    }
+    if findings.is_empty() && !gateways.is_empty() {
+        let text = format!("0 of {} gateways have a problem", gateways.len());
+        findings.push(Finding::ok(GATEWAY, text));
+    }
+    findings
+}
+
+fn limit(mut findings: impl Iterator<Item = Finding>, problem: &str) -> Vec<Finding> {
+    let mut listed = Vec::from_iter(findings.by_ref().take(MAX_LISTED));
+    let more = findings.count();
+    if more > 0 {
+        let mend = "the web UI shows all gateways and config entries";
+        listed.push(Finding::new(
+            Verdict::Warning,
+            GATEWAY,
+            format!("{more} more {problem}"),
+            mend,
+        ));
+    }
+    listed
+}
+
+fn stopped_finding(gateway: &GatewaySummary) -> Option<Finding> {
+    let GatewaySummary { name, kind, healthy_instances, .. } = gateway;
+    (*healthy_instances == Some(0)).then(|| {
+        let text = format!("{} {name} has no healthy instance", entry_kind(*kind));
+        // Entries are replicated, so the gateway may run in another datacenter.
+        let mend = format!("if it should run in this datacenter: {}", start_command(*kind, name));
+        Finding::new(Verdict::Warning, GATEWAY, text, mend)
+    })
+}
+
+/// Behind a wildcard, intentions select the exposed services, so a denial is no problem.
+fn denial_finding(gateway: &GatewaySummary, backend: &GatewayBackend) -> Option<Finding> {
+    let GatewayBackend { service, denied_target: target, .. } = backend;
+    if target.is_empty() || backend.is_from_wildcard {
+        return None;
+    }
+    let (name, quoted) = (&gateway.name, shell_quote(&gateway.name));
+    let text = format!("{name} exposes {service}, but intentions deny its calls to {target}");
+    let mend = if backend.is_denied_by_default {
+        format!("to allow them: lictor intention create {quoted} {}", shell_quote(target))
+    } else {
+        format!("change the intention that lictor explain {quoted} {} shows", shell_quote(service))
+    };
+    Some(Finding::new(Verdict::Warning, GATEWAY, text, mend))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::diagnosis::traffic::Visible;
+
+    fn check(report: Value) -> Vec<Finding> {
+        let value = serde_json::from_value(report).unwrap();
+        findings(&Ok(Some(Visible { value, is_filtered: false })))
+    }
+
+    #[test]
+    fn stopped_gateways_statuses_and_denials_have_a_fix() {
+        let backends = json!([
+            {"Service": "web", "DeniedTarget": "web-v2", "IsDeniedByDefault": true},
+            {"Service": "db", "DeniedTarget": "db", "IsFromWildcard": true},
+            {"Service": "api"},
+        ]);
+        let gateway = json!({"Name": "edge", "Kind": "api-gateway", "HealthyInstances": 0, "Backends": backends});
+        let condition = json!({"Type": "Bound", "Status": "False", "Reason": "NoMatchingParent"});
+        let problem = json!({"Kind": "http-route", "Name": "shop", "Condition": condition});
+        let found = check(json!({"Gateways": [gateway], "Problems": [problem]}));
+        let [stopped, status, denial] = &found[..] else { panic!("{found:?}") };
+        assert!(
+            stopped.mend.ends_with("lictor connect proxy -gateway api -register -service edge")
+        );
+        assert!(status.text.starts_with("http-route shop has the status Bound=False"));
+        assert!(status.mend.ends_with("lictor config read -kind http-route -name shop"));
+        assert!(denial.mend.ends_with("lictor intention create edge web-v2"));
+    }
+
+    #[test]
+    fn healthy_gateways_get_one_line_and_no_gateways_get_none() {
+        assert!(check(json!({})).is_empty());
+        let found = check(json!({"Gateways": [{"Name": "edge", "HealthyInstances": 1}]}));
+        assert_eq!(found, [Finding::ok(GATEWAY, "0 of 1 gateways have a problem")]);
+    }
+}

@@ -1,0 +1,230 @@
+//! The steps of `lictor explain` for a source that is a gateway: its instances, listeners and
+//! routes.
+
+use lictor_api::types::{
+    catalog::ServiceKind,
+    config_entry::HTTP_ROUTE,
+    explain::BAD_REQUEST_REASON,
+    gateway::{
+        GatewayExplanation, GatewayRoute, GatewaySplit, INVALID_ROUTE_REASON, NO_ROUTE_REASON,
+    },
+};
+
+use super::{
+    catalog::{describe_instances, unhealthy_cause},
+    facts::ExplainFacts,
+};
+use crate::diagnosis::{
+    FetchError, Finding, Verdict,
+    gateway::{GATEWAY, entry_kind, read_command, start_command, status_finding},
+    shell_quote,
+};
+
+/// The subject of findings about the routes from a listener to the destination.
+pub(super) const LISTENER: &str = "listener";
+
+const MAX_LISTED_HOSTS: usize = 3;
+
+pub(super) fn gateway_findings(facts: &ExplainFacts, kind: ServiceKind) -> Vec<Finding> {
+    let mut findings = vec![instance_finding(facts, kind)];
+    match facts.gateway() {
+        Some(gateway) => {
+            findings.extend(listener_findings(facts, gateway));
+            findings.extend(gateway.problems.iter().map(status_finding));
+        }
+        // The route step reports a failed request.
+        None if facts.routing.is_err() => {}
+        None => {
+            let (text, mend) = ("the servers cannot explain gateways", "upgrade the servers");
+            findings.push(Finding::new(Verdict::Unknown, LISTENER, text, mend));
+        }
+    }
+    findings
+}
+
+/// Returns whether the given request ends at the gateway or at another backend.
+pub(super) fn misses_destination(facts: &ExplainFacts) -> bool {
+    facts.gateway().is_some_and(|gateway| {
+        let forwards = gateway.routes.iter().any(|it| it.forwards_to(&facts.destination.name));
+        let reaches = forwards && gateway.rejection.is_empty();
+        facts.has_request && !gateway.are_routes_hidden && !reaches
+    })
+}
+
+fn instance_finding(facts: &ExplainFacts, kind: ServiceKind) -> Finding {
+    let (name, label) = (&facts.source.name, entry_kind(kind));
+    let mut rows = match &facts.source.instances {
+        Err(missing) => return Finding::unknown(GATEWAY, missing),
+        Ok(rows) => rows.clone(),
+    };
+    rows.retain(|row| row.service.kind == kind);
+    let start = format!("start it: {}", start_command(kind, name));
+    if rows.is_empty() {
+        let text = format!("no instance of the {label} {name} is registered");
+        return Finding::new(Verdict::Broken, GATEWAY, text, start);
+    }
+    let causes = Vec::from_iter(rows.iter().filter_map(|row| unhealthy_cause(&facts.source, row)));
+    let Some((why, mend)) = causes.first() else {
+        return Finding::ok(GATEWAY, format!("the {label} {}", describe_instances(name, &rows)));
+    };
+    let healthy = rows.len() - causes.len();
+    let is_running = healthy > 0 || rows.iter().any(|row| facts.is_reporting(row));
+    let text = format!("{healthy} of {} instances of {name} are healthy: {why}", rows.len());
+    if is_running {
+        return Finding::new(Verdict::Warning, GATEWAY, text, mend.as_str());
+    }
+    Finding::new(Verdict::Broken, GATEWAY, text, start)
+}
+
+fn listener_findings(facts: &ExplainFacts, gateway: &GatewayExplanation) -> Vec<Finding> {
+    let (source, destination) = (&facts.source.name, &facts.destination.name);
+    let broken =
+        |text: String, mend: String| vec![Finding::new(Verdict::Broken, LISTENER, text, mend)];
+    if !gateway.has_entry {
+        let kind = entry_kind(gateway.kind);
+        let text = format!("{source} has no listeners, because no {kind} entry has its name");
+        return broken(text, expose_advice(facts, gateway));
+    }
+    if gateway.are_routes_hidden {
+        return vec![Finding::unknown(LISTENER, &FetchError::Permission("'mesh:read'".to_owned()))];
+    }
+    if !gateway.rejection.is_empty() {
+        let text = format!(
+            "{source} does not forward the request: {} (x-lictor-reason: {BAD_REQUEST_REASON})",
+            gateway.rejection
+        );
+        let mend = "change the request, or RequestNormalization in the mesh config entry";
+        return broken(text, mend.to_owned());
+    }
+    if gateway.routes.is_empty() {
+        let text = format!("no listener of {source} has a route to {destination}");
+        return broken(text, expose_advice(facts, gateway));
+    }
+    let mut findings = Vec::new();
+    for route in &gateway.routes {
+        findings.push(route_finding(facts, gateway, route));
+        for providers in route.jwt_providers.iter().filter(|_| route.forwards_to(destination)) {
+            let text = format!(
+                "on port {}, a request without a valid JWT from {} gets 403 (x-lictor-reason: \
+                 jwt_refused)",
+                route.listener.port,
+                providers.join(" or ")
+            );
+            findings.push(Finding::ok("jwt", text));
+        }
+    }
+    if !gateway.forwarded_path.is_empty() {
+        let text = format!("{source} forwards the request as {}", gateway.forwarded_path);
+        findings.push(Finding::ok("rewrite", text));
+    }
+    if gateway.is_truncated {
+        let text = "more routes exist; -path and -header 'host: NAME' select one";
+        findings.push(Finding::ok(LISTENER, text));
+    }
+    findings
+}
+
+fn expose_advice(facts: &ExplainFacts, gateway: &GatewayExplanation) -> String {
+    let (source, destination) = (&facts.source.name, &facts.destination.name);
+    if gateway.kind == ServiceKind::IngressGateway {
+        return format!(
+            "to expose it: lictor connect expose -ingress-gateway {} -service {} -port PORT \
+             -protocol PROTOCOL",
+            shell_quote(source),
+            shell_quote(destination)
+        );
+    }
+    let entry = if gateway.has_entry { "" } else { "an api-gateway entry with a listener, and " };
+    format!(
+        "to expose it, write {entry}an http-route or tcp-route with {source} in Parents and \
+         {destination} in Services"
+    )
+}
+
+fn route_finding(
+    facts: &ExplainFacts,
+    gateway: &GatewayExplanation,
+    route: &GatewayRoute,
+) -> Finding {
+    let destination = &facts.destination.name;
+    let (place, selection) = (describe_place(route), describe_selection(route, facts.has_request));
+    let splits = Vec::from_iter(route.splits.iter().map(describe_split)).join(", ");
+    if route.forwards_to(destination) {
+        return Finding::ok(LISTENER, format!("{place}: {selection} to {splits}"));
+    }
+    let read = match route.name.rsplit_once('/') {
+        Some((name, _)) => read_command(HTTP_ROUTE, name),
+        None => read_command(entry_kind(gateway.kind), &facts.source.name),
+    };
+    let see_routes = format!(
+        "change the request, or add a route for it; lictor explain {} {} lists the routes",
+        shell_quote(&facts.source.name),
+        shell_quote(destination)
+    );
+    let (text, mend) = match route.refusal.as_str() {
+        NO_ROUTE_REASON => {
+            let missing = if route.hosts.is_empty() { "host" } else { "route" };
+            let text = format!(
+                "no {missing} matches the request, so it gets 404 (x-lictor-reason: no_route)"
+            );
+            (text, see_routes)
+        }
+        _ if route.redirect_status > 0 => (
+            format!("requests get a redirect with status {}", route.redirect_status),
+            format!("follow the redirect, or remove it: {read}"),
+        ),
+        INVALID_ROUTE_REASON => (
+            "the route has no usable backend, so requests get 500 (x-lictor-reason: invalid_route)"
+                .to_owned(),
+            format!("correct the route: {read}"),
+        ),
+        "" if route.splits.iter().any(|split| facts.is_destination(&split.service)) => {
+            (format!("{selection} to {splits}"), format!("correct the route: {read}"))
+        }
+        "" => (format!("{selection} to {splits}, not to {destination}"), see_routes),
+        reason => (
+            format!("a required JWT provider does not exist (x-lictor-reason: {reason})"),
+            format!("write the jwt-provider entry, or correct its name: {read}"),
+        ),
+    };
+    Finding::new(Verdict::Broken, LISTENER, format!("{place}: {text}"), mend)
+}
+
+/// Returns a phrase such as `port 443 (HTTPS), host shop.example.com, route shop/1`.
+fn describe_place(route: &GatewayRoute) -> String {
+    let protocol = match (route.listener.is_http, route.listener.has_tls) {
+        (true, true) => "HTTPS",
+        (true, false) => "HTTP",
+        (false, true) => "TLS",
+        (false, false) => "TCP",
+    };
+    let mut place = format!("port {} ({protocol})", route.listener.port);
+    if !route.hosts.is_empty() {
+        let (listed, more) = route.hosts.split_at(route.hosts.len().min(MAX_LISTED_HOSTS));
+        let more = if more.is_empty() { String::new() } else { format!(" or {} more", more.len()) };
+        place = format!("{place}, host {}{more}", listed.join(" or "));
+    }
+    if !route.name.is_empty() {
+        place = format!("{place}, route {}", route.name);
+    }
+    place
+}
+
+fn describe_selection(route: &GatewayRoute, has_request: bool) -> String {
+    match route.conditions.as_str() {
+        _ if !route.listener.is_http => "connections go".to_owned(),
+        "" if has_request => "the request goes".to_owned(),
+        "" => "requests go".to_owned(),
+        conditions if has_request => format!("the {conditions}, so the request goes"),
+        conditions => format!("requests whose {conditions} go"),
+    }
+}
+
+fn describe_split(split: &GatewaySplit) -> String {
+    let GatewaySplit { service, percent, error_status } = split;
+    match error_status {
+        0 if *percent >= 100.0 => service.clone(),
+        0 => format!("{service} ({percent} %)"),
+        status => format!("{service} ({percent} %, which get status {status})"),
+    }
+}

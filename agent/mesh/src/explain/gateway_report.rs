@@ -1,0 +1,197 @@
+//! Lists gateways with their instances, backends, routes and unhealthy statuses.
+
+use std::collections::BTreeSet;
+
+use lictor_api::{
+    names::fold,
+    types::{
+        catalog::ServiceKind,
+        config_entry::{API_GATEWAY, INGRESS_GATEWAY},
+        gateway::{GatewayBackend, GatewayReport, GatewayRoute, GatewaySummary, StatusProblem},
+        health::CheckStatus,
+    },
+};
+use lictor_core::acl::Resource;
+
+use super::{
+    RouteQuery, explain_chain,
+    gateway_view::{
+        GatewayView, describe_listener, readable_routes, status_problems, tcp_routes, virtual_hosts,
+    },
+};
+use crate::{gateway::GatewayRoutes, inspection::Inspection};
+
+/// Maximum number of problems in a report, and of routes or backends of one gateway.
+const MAX_LISTED: usize = 1_000;
+
+/// The subject of a report.
+#[derive(Debug, Clone, Copy)]
+pub enum Selection<'a> {
+    /// All gateways that have an entry, and the problems of all entries.
+    All,
+    /// One gateway with its listeners, routes and problems.
+    Gateway(&'a str),
+    /// The gateways that expose a service. No other backend and no problem is listed.
+    Backend(&'a str),
+}
+
+/// Returns the report, and whether the viewer's permissions hid a gateway.
+pub fn report_gateways(
+    inspection: Inspection<'_>,
+    default_allow: bool,
+    selection: Selection<'_>,
+) -> (GatewayReport, bool) {
+    let Inspection { state, viewer, .. } = inspection;
+    let mut views: Vec<GatewayView<'_>> = Vec::new();
+    let mut is_filtered = false;
+    if let Selection::Gateway(name) = selection {
+        is_filtered = !inspection.may_read_service(name);
+        views.extend(GatewayView::find(state, viewer, name));
+    } else {
+        for (entry_kind, kind) in
+            [(API_GATEWAY, ServiceKind::ApiGateway), (INGRESS_GATEWAY, ServiceKind::IngressGateway)]
+        {
+            for entry in state.config_entries.list(entry_kind) {
+                let view = GatewayView::new(state, viewer, kind, entry.name());
+                is_filtered |= view.is_none();
+                views.extend(view);
+            }
+        }
+    }
+    let mut reporter = Reporter { inspection, default_allow, selection, is_truncated: false };
+    let mut problems = reporter.problems(&views);
+    reporter.limit(&mut problems);
+    let gateways = views.into_iter().filter_map(|view| reporter.summarize(view)).collect();
+    (GatewayReport { gateways, problems, is_truncated: reporter.is_truncated }, is_filtered)
+}
+
+struct Reporter<'a> {
+    inspection: Inspection<'a>,
+    default_allow: bool,
+    selection: Selection<'a>,
+    is_truncated: bool,
+}
+
+impl Reporter<'_> {
+    fn limit<T>(&mut self, list: &mut Vec<T>) {
+        self.is_truncated |= list.len() > MAX_LISTED;
+        list.truncate(MAX_LISTED);
+    }
+
+    fn is_expired(&mut self) -> bool {
+        let is_expired = (self.inspection.is_expired)();
+        self.is_truncated |= is_expired;
+        is_expired
+    }
+
+    fn problems(&self, views: &[GatewayView<'_>]) -> Vec<StatusProblem> {
+        let Inspection { state, viewer, .. } = self.inspection;
+        match self.selection {
+            Selection::Backend(_) => Vec::new(),
+            Selection::Gateway(_) => views.iter().flat_map(|it| it.problems(|_| true)).collect(),
+            Selection::All => {
+                let gateways = views.iter().filter(|view| view.kind == ServiceKind::ApiGateway);
+                let gateways =
+                    gateways.filter_map(|it| state.config_entries.get(API_GATEWAY, it.name));
+                let entries = gateways.map(|entry| &**entry).chain(readable_routes(state, viewer));
+                status_problems(state, viewer, entries.cloned().collect())
+            }
+        }
+    }
+
+    fn summarize(&mut self, view: GatewayView<'_>) -> Option<GatewaySummary> {
+        if self.is_expired() {
+            return None;
+        }
+        let mut services = view.backends();
+        if let Selection::Backend(wanted) = self.selection {
+            services.retain(|service| service.eq_ignore_ascii_case(wanted));
+            if services.is_empty() {
+                return None;
+            }
+        }
+        self.limit(&mut services);
+        let Inspection { state, viewer, .. } = self.inspection;
+        let instances = state.catalog.service_instances(view.name);
+        let healthy = instances
+            .filter(|it| it.service.kind == view.kind && it.status != CheckStatus::Critical);
+        let sees_all_nodes = viewer.is_none_or(|viewer| viewer.may_read_all(Resource::Node));
+        let mut summary = GatewaySummary {
+            name: view.name.to_owned(),
+            kind: view.kind,
+            has_entry: view.has_entry(),
+            are_routes_hidden: view.are_routes_hidden(),
+            healthy_instances: sees_all_nodes.then(|| healthy.count()),
+            ..GatewaySummary::default()
+        };
+        let Some(routes) = view.routes() else { return Some(summary) };
+        if let Selection::Gateway(_) = self.selection {
+            summary.listeners = routes.listeners.iter().map(describe_listener).collect();
+            summary.routes = list_routes(view, &routes);
+            self.limit(&mut summary.routes);
+        }
+        summary.backends = self.check_backends(view, &routes, services);
+        Some(summary)
+    }
+
+    fn check_backends(
+        &mut self,
+        view: GatewayView<'_>,
+        routes: &GatewayRoutes,
+        services: Vec<String>,
+    ) -> Vec<GatewayBackend> {
+        let http_routes = routes.virtual_hosts.iter().flat_map(|host| &host.routes);
+        let http_backends: BTreeSet<_> =
+            http_routes.flat_map(|route| &route.splits).map(|split| fold(&split.service)).collect();
+        let is_from_wildcard = view.wildcard_test();
+        let mut backends = Vec::new();
+        for service in services {
+            let is_http = http_backends.contains(&*fold(&service));
+            let denial =
+                if self.is_expired() { None } else { self.denial(view, &service, is_http) };
+            let (denied_target, is_denied_by_default) = denial.unwrap_or_default();
+            backends.push(GatewayBackend {
+                is_from_wildcard: is_from_wildcard(service.as_str()),
+                service,
+                denied_target,
+                is_denied_by_default,
+            });
+        }
+        backends
+    }
+
+    /// Returns the first target that denies all calls, and whether the default policy decides.
+    fn denial(
+        &self,
+        view: GatewayView<'_>,
+        service: &str,
+        is_http: bool,
+    ) -> Option<(String, bool)> {
+        let Inspection { state, datacenter, viewer, .. } = self.inspection;
+        let query = RouteQuery {
+            source: view.name,
+            destination: service,
+            request: None,
+            has_host: false,
+            datacenter,
+            default_allow: self.default_allow,
+            viewer,
+        };
+        let chain = explain_chain(state, query, view.protocol_override(service, is_http)).ok()?;
+        let routes = chain.routes.iter().filter(|route| route.shadowed_by.is_empty());
+        routes.flat_map(|route| &route.splits).filter(|it| it.percent > 0.0).find_map(|split| {
+            let denial = split.decision.as_ref().filter(|decision| !decision.allowed)?;
+            Some((split.active()?.service.clone(), denial.intention.is_none()))
+        })
+    }
+}
+
+/// Lists one route beyond the limit, so that the caller notices the truncation.
+fn list_routes(view: GatewayView<'_>, routes: &GatewayRoutes) -> Vec<GatewayRoute> {
+    let http = virtual_hosts(routes).flat_map(|(listener, host)| {
+        host.routes.iter().map(move |route| view.describe_route(listener, host, route))
+    });
+    let mut listed = Vec::from_iter(tcp_routes(routes).chain(http).take(MAX_LISTED + 1));
+    listed.sort_by_key(|route| route.listener.port);
+    listed
+}

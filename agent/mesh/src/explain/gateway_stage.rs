@@ -1,0 +1,245 @@
+//! Explains the first stage of a gateway's routing: from its listeners to one backend.
+
+use http::{HeaderValue, header::HOST, request::Parts};
+use lictor_api::{
+    mesh::v1,
+    types::gateway::{GatewayExplanation, GatewayRoute, NO_ROUTE_REASON},
+};
+use lictor_rules::{
+    InvalidRule,
+    gateway::{HostMap, HostPattern, Route, RouteMatches},
+    normalize_request,
+};
+
+use super::{
+    gateway_view::{
+        GatewayView, describe_listener, tcp_routes, unconditional_redirect, virtual_hosts,
+    },
+    header_changes::change_headers,
+};
+use crate::gateway::GatewayRoutes;
+
+/// Maximum number of listed routes.
+const MAX_LISTED_ROUTES: usize = 10;
+/// Maximum number of virtual hosts whose conditions are compiled for one request.
+const MAX_SEARCHED_HOSTS: usize = 64;
+const MAX_LISTED_PROBLEMS: usize = 10;
+
+/// A request that a client sends to a gateway.
+pub(super) struct ClientRequest<'a> {
+    pub(super) parts: &'a Parts,
+    /// If false, the request is tried on each virtual host that has the backend.
+    pub(super) has_host: bool,
+    pub(super) normalization: v1::RequestNormalization,
+}
+
+/// The explanation of the first stage, and the input of the backend's discovery chain.
+#[derive(Default)]
+pub(super) struct GatewayStage {
+    pub(super) explanation: GatewayExplanation,
+    /// The request as the backend's routes see it.
+    pub(super) forwarded: Option<Parts>,
+    /// The split whose timeouts and retries apply, unless the traffic can take several.
+    pub(super) split: Option<v1::GatewaySplit>,
+    pub(super) protocol_override: &'static str,
+}
+
+/// A listener, and the virtual host for a request if one matches.
+type Entrance<'a> = (&'a v1::GatewayListener, Option<&'a v1::VirtualHost>);
+
+/// A route that names the backend or takes the request.
+struct Candidate<'a> {
+    described: GatewayRoute,
+    /// `None` for a TCP listener, and for a request without a route.
+    route: Option<&'a v1::GatewayRoute>,
+}
+
+/// Explains how traffic gets from the gateway's listeners to `backend`.
+///
+/// # Errors
+/// A stored route is invalid.
+pub(super) fn explain_gateway(
+    view: GatewayView<'_>,
+    backend: &str,
+    request: Option<&ClientRequest<'_>>,
+) -> Result<GatewayStage, InvalidRule> {
+    let mut stage = GatewayStage::default();
+    stage.explanation.kind = view.kind;
+    stage.explanation.has_entry = view.has_entry();
+    stage.explanation.are_routes_hidden = view.are_routes_hidden();
+    if let Some(routes) = view.routes() {
+        Search { view, routes: &routes, backend }.fill(&mut stage, request)?;
+    }
+    let listed = &stage.explanation.routes;
+    let mut problems = view.problems(|entry| {
+        let is_entry = |it: &GatewayRoute| {
+            it.name.rsplit_once('/').is_some_and(|(name, _)| name == entry.name())
+        };
+        view.names_service(entry, backend) || listed.iter().any(is_entry)
+    });
+    problems.truncate(MAX_LISTED_PROBLEMS);
+    stage.explanation.problems = problems;
+    Ok(stage)
+}
+
+struct Search<'a> {
+    view: GatewayView<'a>,
+    routes: &'a GatewayRoutes,
+    backend: &'a str,
+}
+
+impl<'a> Search<'a> {
+    fn fill(
+        &self,
+        stage: &mut GatewayStage,
+        request: Option<&ClientRequest<'_>>,
+    ) -> Result<(), InvalidRule> {
+        let mut normalized = None;
+        let mut candidates = match request {
+            None => self.routes_with_backend(),
+            Some(request) => {
+                let mut parts = request.parts.clone();
+                let settings =
+                    v1::RequestNormalization { keep_raw_path: false, ..request.normalization };
+                match normalize_request(&mut parts, &settings) {
+                    Ok(()) => self.taken_routes(normalized.insert(parts), request.has_host)?,
+                    Err(error) => {
+                        stage.explanation.rejection = error.to_string();
+                        Vec::new()
+                    }
+                }
+            }
+        };
+        let tcp = tcp_routes(self.routes).filter(|it| it.forwards_to(self.backend));
+        candidates.extend(tcp.map(|described| Candidate { described, route: None }));
+        if candidates.iter().any(|it| it.described.forwards_to(self.backend)) {
+            candidates.retain(|it| it.described.forwards_to(self.backend));
+            stage.explanation.rejection.clear();
+            let first = &candidates[0];
+            stage.protocol_override =
+                self.view.protocol_override(self.backend, first.described.listener.is_http);
+            if request.is_some() || candidates.len() == 1 {
+                self.forward(stage, first, request.zip(normalized))?;
+            }
+        }
+        stage.explanation.is_truncated = candidates.len() > MAX_LISTED_ROUTES;
+        let listed = candidates.into_iter().take(MAX_LISTED_ROUTES);
+        stage.explanation.routes = listed.map(|it| it.described).collect();
+        Ok(())
+    }
+
+    fn has_backend(&self, route: &v1::GatewayRoute) -> bool {
+        route.splits.iter().any(|split| split.service.eq_ignore_ascii_case(self.backend))
+    }
+
+    fn routes_with_backend(&self) -> Vec<Candidate<'a>> {
+        let mut found = Vec::new();
+        for (listener, host) in virtual_hosts(self.routes) {
+            let routes = host.routes.iter().filter(|route| self.has_backend(route));
+            found.extend(routes.map(|route| Candidate {
+                described: self.view.describe_route(listener, host, route),
+                route: Some(route),
+            }));
+        }
+        found
+    }
+
+    /// Returns the result of a normalized request on each listener or virtual host.
+    fn taken_routes(
+        &self,
+        request: &Parts,
+        has_host: bool,
+    ) -> Result<Vec<Candidate<'a>>, InvalidRule> {
+        let searched = if has_host {
+            self.hosts_for(request)?
+        } else {
+            virtual_hosts(self.routes)
+                .filter(|(_, host)| host.routes.iter().any(|route| self.has_backend(route)))
+                .map(|(listener, host)| (listener, Some(host)))
+                .collect()
+        };
+        let mut found = Vec::new();
+        for (listener, host) in searched.into_iter().take(MAX_SEARCHED_HOSTS) {
+            if let Some(host) = host
+                && let Some(position) = RouteMatches::compile(&host.routes)?.first_match(request)
+            {
+                let route = &host.routes[position];
+                let described = self.view.describe_route(listener, host, route);
+                found.push(Candidate { described, route: Some(route) });
+                continue;
+            }
+            let redirect_status = unconditional_redirect(listener).map_or(0, |it| it.status);
+            let described = GatewayRoute {
+                listener: describe_listener(listener),
+                hosts: host.map(|host| host.hosts.clone()).unwrap_or_default(),
+                redirect_status,
+                refusal: if redirect_status == 0 { NO_ROUTE_REASON } else { "" }.to_owned(),
+                ..GatewayRoute::default()
+            };
+            found.push(Candidate { described, route: None });
+        }
+        Ok(found)
+    }
+
+    /// Returns the request's virtual host on each HTTP listener. If the `host` header has the port
+    /// of a listener, only that listener is searched.
+    fn hosts_for(&self, request: &Parts) -> Result<Vec<Entrance<'a>>, InvalidRule> {
+        let name = request.headers.get(HOST).and_then(|it| it.to_str().ok()).unwrap_or_default();
+        let routes: &'a GatewayRoutes = self.routes;
+        let port = name.rsplit_once(':').and_then(|(_, port)| port.parse::<u32>().ok());
+        let port = port.filter(|port| routes.listeners.iter().any(|it| it.port == *port));
+        let mut found = Vec::new();
+        for listener in &routes.listeners {
+            if !listener.tcp_backend.is_empty() || port.is_some_and(|port| port != listener.port) {
+                continue;
+            }
+            let mut hosts = HostMap::default();
+            for host in routes.virtual_hosts.iter().filter(|host| host.port == listener.port) {
+                for pattern in &host.hosts {
+                    hosts.insert(HostPattern::parse(pattern)?, host);
+                }
+            }
+            found.push((listener, hosts.find(name).copied()));
+        }
+        Ok(found)
+    }
+
+    /// Records the split that leads to the backend, and applies its changes to the request.
+    fn forward(
+        &self,
+        stage: &mut GatewayStage,
+        taken: &Candidate<'_>,
+        request: Option<(&ClientRequest<'_>, Parts)>,
+    ) -> Result<(), InvalidRule> {
+        let Some(route) = taken.route else { return Ok(()) };
+        let position = route.splits.iter().position(|split| {
+            split.service.eq_ignore_ascii_case(self.backend)
+                && split.weight > 0
+                && split.error_status == 0
+        });
+        let Some(position) = position else { return Ok(()) };
+        stage.split = Some(route.splits[position].clone());
+        let Some((original, mut parts)) = request else { return Ok(()) };
+        let compiled = Route::compile(route)?;
+        let split = &compiled.splits[position];
+        if let Some(change) = &split.path {
+            match change.apply(&parts.uri) {
+                Ok(uri) => parts.uri = uri,
+                Err(error) => stage.explanation.rejection = error.0,
+            }
+        }
+        let exact = taken.described.hosts.iter().find(|it| !original.has_host && !it.contains('*'));
+        let assumed = exact.and_then(|host| HeaderValue::from_str(host).ok());
+        if let Some(host) = split.host.clone().or(assumed) {
+            parts.headers.insert(HOST, host);
+        }
+        for editor in compiled.request_headers.iter().chain(&split.request_headers) {
+            change_headers(&mut parts, editor);
+        }
+        if parts.uri != original.parts.uri {
+            stage.explanation.forwarded_path = parts.uri.to_string();
+        }
+        stage.forwarded = Some(parts);
+        Ok(())
+    }
+}

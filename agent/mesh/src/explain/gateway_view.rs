@@ -1,0 +1,291 @@
+//! Reads the routes, backends and statuses of gateways, within a caller's permissions.
+
+use std::collections::BTreeSet;
+
+use lictor_api::{
+    ServiceName,
+    mesh::v1,
+    names::fold,
+    types::{
+        catalog::ServiceKind,
+        config_entry::{
+            API_GATEWAY, ApiGateway, ConfigEntry, HTTP_ROUTE, INGRESS_GATEWAY, JwtProvider,
+            ParentReference, StatusCondition, TCP_ROUTE,
+        },
+        gateway::{
+            GatewayListener, GatewayRoute, GatewaySplit, INVALID_ROUTE_REASON, StatusProblem,
+            is_gateway,
+        },
+    },
+};
+use lictor_core::{
+    acl::{Access, Caller},
+    state::{State, WatchSet},
+};
+
+use super::conditions::describe_conditions;
+use crate::{
+    chain::{is_http, protocol},
+    gateway::{self, GatewayRoutes},
+    upstream_name,
+};
+
+/// A gateway that the viewer may read.
+#[derive(Clone, Copy)]
+pub struct GatewayView<'a> {
+    state: &'a State,
+    viewer: Option<&'a Caller>,
+    pub(super) kind: ServiceKind,
+    pub(super) name: &'a str,
+}
+
+impl<'a> GatewayView<'a> {
+    /// Returns `None` if `kind` is not a gateway, or if the viewer may not read its entry.
+    pub fn new(
+        state: &'a State,
+        viewer: Option<&'a Caller>,
+        kind: ServiceKind,
+        name: &'a str,
+    ) -> Option<Self> {
+        (is_gateway(kind) && may_read_service(viewer, name)).then_some(Self {
+            state,
+            viewer,
+            kind,
+            name,
+        })
+    }
+
+    /// Finds a gateway by its instances, or else by its entry. A service with sidecars is not a
+    /// gateway just because an entry has its name.
+    pub(super) fn find(
+        state: &'a State,
+        viewer: Option<&'a Caller>,
+        name: &'a str,
+    ) -> Option<Self> {
+        let with_kind = |kind| Self::new(state, viewer, kind, name);
+        let mut kinds = state.catalog.service_instances(name).map(|it| it.service.kind);
+        match kinds.find(|kind| is_gateway(*kind)) {
+            Some(kind) => with_kind(kind),
+            None if state.catalog.connect_instances(name).next().is_some() => None,
+            None => [ServiceKind::ApiGateway, ServiceKind::IngressGateway]
+                .into_iter()
+                .filter_map(with_kind)
+                .find(|view| view.has_entry()),
+        }
+    }
+
+    pub(super) fn has_entry(self) -> bool {
+        let kind = if self.kind == ServiceKind::ApiGateway { API_GATEWAY } else { INGRESS_GATEWAY };
+        self.state.config_entries.get(kind, self.name).is_some()
+    }
+
+    pub(super) fn are_routes_hidden(self) -> bool {
+        self.kind == ServiceKind::ApiGateway && !may_read_routes(self.viewer)
+    }
+
+    /// Returns the backends that the viewer may read.
+    pub fn backends(self) -> Vec<String> {
+        if self.are_routes_hidden() {
+            return Vec::new();
+        }
+        let services = gateway::backend_services(self.state, self.kind, self.name).into_iter();
+        services.filter(|service| may_read_service(self.viewer, service)).collect()
+    }
+
+    /// Returns a test for the backends that only the wildcard of an ingress listener includes.
+    pub(super) fn wildcard_test(self) -> impl Fn(&str) -> bool {
+        let (mut matched, mut named) = (BTreeSet::<String>::new(), BTreeSet::<String>::new());
+        if self.kind == ServiceKind::IngressGateway {
+            for link in gateway::services(self.state, self.name) {
+                let names = if link.from_wildcard { &mut matched } else { &mut named };
+                names.insert(fold(&link.service.name).into_owned());
+            }
+        }
+        matched.retain(|name| !named.contains(name));
+        move |service: &str| matched.contains(&*fold(service))
+    }
+
+    /// Returns whether a route entry has `service` as a backend. It may use a short name.
+    pub(super) fn names_service(self, route: &ConfigEntry, service: &str) -> bool {
+        let is_service = |written: &str| {
+            let mut topics = WatchSet::default();
+            upstream_name::resolve(self.state, &mut topics, self.name, written)
+                .is_ok_and(|name| name.eq_ignore_ascii_case(service))
+        };
+        match route {
+            ConfigEntry::HttpRoute(route) => {
+                route.rules.iter().flat_map(|rule| &rule.services).any(|it| is_service(&it.name))
+            }
+            ConfigEntry::TcpRoute(route) => route.services.iter().any(|it| is_service(&it.name)),
+            _ => false,
+        }
+    }
+
+    /// Compiles the routes. Returns `None` if they are hidden.
+    pub(super) fn routes(self) -> Option<GatewayRoutes> {
+        let Self { state, viewer, kind, name } = self;
+        (!self.are_routes_hidden())
+            .then(|| gateway::visible_routes(state, &mut WatchSet::default(), kind, name, viewer))
+    }
+
+    /// Returns the protocol override of a backend's discovery chain, which may be empty.
+    pub(super) fn protocol_override(self, service: &str, is_http_listener: bool) -> &'static str {
+        if !is_http_listener {
+            return "tcp";
+        }
+        if is_http(&protocol(&self.state.config_entries, service)) { "" } else { "http" }
+    }
+
+    pub(super) fn describe_route(
+        self,
+        listener: &v1::GatewayListener,
+        host: &v1::VirtualHost,
+        route: &v1::GatewayRoute,
+    ) -> GatewayRoute {
+        let total: f64 = route.splits.iter().map(|split| f64::from(split.weight)).sum();
+        let splits = route.splits.iter().map(|split| GatewaySplit {
+            service: split.service.clone(),
+            percent: percent(f64::from(split.weight), total),
+            error_status: split.error_status,
+        });
+        let jwt_providers = Vec::from_iter(route.jwt.iter().map(|requirement| {
+            Vec::from_iter(requirement.providers.iter().map(|it| it.name.clone()))
+        }));
+        let exists = |name: &String| self.state.config_entries.find::<JwtProvider>(name).is_some();
+        let redirect = unconditional_redirect(listener).or(route.redirect.as_ref());
+        let refusal = if !jwt_providers.iter().all(|names| names.iter().any(exists)) {
+            "jwt_refused"
+        } else if redirect.is_none() && total == 0.0 {
+            INVALID_ROUTE_REASON
+        } else {
+            ""
+        };
+        let mut conditions = describe_conditions(route.r#match.as_ref());
+        if route.matches_whole_segments {
+            conditions = conditions.replacen("path starts with", "path is or lies below", 1);
+        }
+        GatewayRoute {
+            listener: describe_listener(listener),
+            hosts: host.hosts.clone(),
+            name: route.name.clone(),
+            conditions,
+            jwt_providers,
+            redirect_status: redirect.map_or(0, |it| if it.status == 0 { 302 } else { it.status }),
+            refusal: refusal.to_owned(),
+            splits: splits.collect(),
+        }
+    }
+
+    /// Returns the problems of the gateway's entry, and of the selected routes that refer to it.
+    pub(super) fn problems(self, is_selected: impl Fn(&ConfigEntry) -> bool) -> Vec<StatusProblem> {
+        if self.kind != ServiceKind::ApiGateway {
+            return Vec::new();
+        }
+        let is_own = |name: &str| name.eq_ignore_ascii_case(self.name);
+        let own = self.state.config_entries.find::<ApiGateway>(self.name).cloned();
+        let routes = readable_routes(self.state, self.viewer)
+            .filter(|route| parents(route).iter().any(|it| is_own(&it.name)) && is_selected(route));
+        let entries = own.map(ConfigEntry::ApiGateway).into_iter().chain(routes.cloned());
+        let mut problems = status_problems(self.state, self.viewer, entries.collect());
+        // A route can have other parents.
+        problems.retain(|problem| {
+            let resource = problem.condition.resource.as_ref();
+            resource.is_none_or(|it| it.kind != API_GATEWAY || is_own(&it.name))
+        });
+        problems
+    }
+}
+
+fn may_read_service(viewer: Option<&Caller>, name: &str) -> bool {
+    viewer.is_none_or(|viewer| viewer.may(&Access::read_service(&ServiceName::from(name))))
+}
+
+fn may_read_routes(viewer: Option<&Caller>) -> bool {
+    viewer.is_none_or(|viewer| viewer.may(&Access::Mesh { write: false }))
+}
+
+pub(super) fn readable_routes<'a>(
+    state: &'a State,
+    viewer: Option<&Caller>,
+) -> impl Iterator<Item = &'a ConfigEntry> + use<'a> {
+    let (entries, is_readable) = (&state.config_entries, may_read_routes(viewer));
+    let routes = entries.list(HTTP_ROUTE).chain(entries.list(TCP_ROUTE));
+    routes.take_while(move |_| is_readable).map(|entry| &**entry)
+}
+
+fn parents(route: &ConfigEntry) -> &[ParentReference] {
+    match route {
+        ConfigEntry::HttpRoute(route) => &route.parents,
+        ConfigEntry::TcpRoute(route) => &route.parents,
+        _ => &[],
+    }
+}
+
+/// Returns the unhealthy conditions of `entries`.
+pub(super) fn status_problems(
+    state: &State,
+    viewer: Option<&Caller>,
+    mut entries: Vec<ConfigEntry>,
+) -> Vec<StatusProblem> {
+    gateway::with_visible_status(state, viewer, &mut entries);
+    let mut problems = Vec::new();
+    for entry in &entries {
+        let status = match entry {
+            ConfigEntry::ApiGateway(gateway) => &gateway.status,
+            ConfigEntry::HttpRoute(route) => &route.status,
+            ConfigEntry::TcpRoute(route) => &route.status,
+            _ => continue,
+        };
+        let unhealthy = status.conditions.iter().filter(|condition| !is_healthy(condition));
+        problems.extend(unhealthy.map(|condition| StatusProblem {
+            kind: entry.kind().to_owned(),
+            name: entry.name().to_owned(),
+            condition: condition.clone(),
+        }));
+    }
+    problems
+}
+
+fn is_healthy(condition: &StatusCondition) -> bool {
+    (condition.status == "True") != (condition.condition_type == "Conflicted")
+}
+
+pub(super) fn describe_listener(listener: &v1::GatewayListener) -> GatewayListener {
+    GatewayListener {
+        port: listener.port,
+        is_http: listener.tcp_backend.is_empty(),
+        has_tls: listener.tls.is_some(),
+        redirects_to_https: listener.https_redirect.is_some(),
+    }
+}
+
+/// Returns the listener's redirect if no request can count as HTTPS.
+pub(super) fn unconditional_redirect(listener: &v1::GatewayListener) -> Option<&v1::Redirect> {
+    let is_plain = listener.tls.is_none() && listener.trusted_hops == 0;
+    listener.https_redirect.as_ref().filter(|_| is_plain)
+}
+
+/// Returns the only route of each TCP listener.
+pub(super) fn tcp_routes(routes: &GatewayRoutes) -> impl Iterator<Item = GatewayRoute> {
+    routes.listeners.iter().filter_map(|listener| {
+        let service = routes.tcp_service(listener.port)?.to_owned();
+        Some(GatewayRoute {
+            listener: describe_listener(listener),
+            splits: vec![GatewaySplit { service, percent: 100.0, error_status: 0 }],
+            ..GatewayRoute::default()
+        })
+    })
+}
+
+pub(super) fn virtual_hosts(
+    routes: &GatewayRoutes,
+) -> impl Iterator<Item = (&v1::GatewayListener, &v1::VirtualHost)> {
+    routes.virtual_hosts.iter().filter_map(|host| {
+        Some((routes.listeners.iter().find(|listener| listener.port == host.port)?, host))
+    })
+}
+
+/// A small weight is not rounded to 0, which means that a backend gets no traffic.
+fn percent(weight: f64, total: f64) -> f64 {
+    if weight == 0.0 { 0.0 } else { (weight / total * 1e4).round().max(1.0) / 100.0 }
+}
