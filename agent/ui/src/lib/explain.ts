@@ -3,6 +3,7 @@
 
 import { byVerdict, type Finding } from './findings';
 import { plural } from './format';
+import { gatewayFindings } from './gateway-findings';
 import { isPod, withoutIdentityOnly } from './instance';
 import { fold, type Decision } from './mesh';
 import { splitName, upstreamReference } from './namespace';
@@ -16,7 +17,7 @@ import type { UnappliedEntry } from './unapplied';
 export type Facts = {
   source: string;
   destination: string;
-  /** Mesh endpoints of the one that calls: its sidecars. Rows that are not visible are `undefined`, here and
+  /** The source's sidecars, or the instances of a gateway. Rows that are not visible are `undefined`, here and
       below. */
   callers: Instance[] | undefined;
   /** Mesh endpoints of the one that is called. */
@@ -46,7 +47,8 @@ export function explain(facts: Facts): Finding[] {
   const add = (verdict: Finding['verdict'], subject: string, text: string, mend = '') => {
     steps.push({ verdict, subject, text, mend });
   };
-  if (!callers) add('unknown', 'source', HIDDEN);
+  if (routing?.Gateway) steps.push(...gatewayFindings(routing.Gateway, callers, facts));
+  else if (!callers) add('unknown', 'source', HIDDEN);
   else if (!callers.length) {
     add('broken', 'source', `${source} has no sidecar`, 'register it with connect { sidecar_service {} }');
   } else {

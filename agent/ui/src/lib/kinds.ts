@@ -64,10 +64,11 @@ export const KINDS: Kind[] = [
 export const BLANKS = /"[A-Z][A-Z-]+"(?!:)/g;
 
 /** What the servers write into an entry, and nobody else. */
-const THEIRS = new Set(['CreateIndex', 'ModifyIndex', 'Hash']);
+const THEIRS = new Set(['CreateIndex', 'ModifyIndex', 'Hash', 'Status']);
 
-/** An entry as one edits it. */
+/** Returns an entry as text for the editor. A private key is left empty, so that it never appears on screen. */
 export function editable(entry: object) {
   const own = Object.entries(entry).filter(([name]) => !THEIRS.has(name));
-  return JSON.stringify(Object.fromEntries(own), null, 2);
+  const key = 'Kind' in entry && entry.Kind === 'inline-certificate' ? { PrivateKey: '' } : {};
+  return JSON.stringify({ ...Object.fromEntries(own), ...key }, null, 2);
 }

@@ -95,14 +95,14 @@ export type ObservedPair = { from: string; to: string; upstream: string };
 export type Edge = {
   from: string;
   to: string;
-  /** A sidecar has a local port for it; else somebody only may call. */
+  /** Whether the destination is an upstream of a sidecar or a backend of a gateway. */
   isDeclared: boolean;
   /** The name that `from` calls. It differs from `to` if a router, splitter or redirect leads there. */
   upstream: string;
   decision: Decision;
 };
 
-/** Returns the connections to the targets of each upstream, the observed ones, and one for each allow intention without `*`.
+/** Returns the connections to the targets of each upstream and gateway backend, the observed ones, and one for each allow intention without `*`.
     A namespace wildcard stays one node, because an edge for each pair of its services would be quadratic.
     Only the service `focus` gets its own edges for the wildcards that include it. */
 export function edges(
@@ -130,7 +130,7 @@ export function edges(
   };
   const declared = new Set<string>();
   for (const service of services) {
-    for (const upstream of service.Upstreams) {
+    for (const upstream of [...service.Upstreams, ...(service.Backends ?? [])]) {
       declared.add(keyOf(fold(service.Name), fold(upstream)));
       for (const target of findTargets(upstream)) add(service.Name, target, true, upstream);
     }

@@ -1,6 +1,7 @@
 // The routes of a service, as the servers explain them (agent/api/src/types/explain.rs).
 
 import { path } from './api';
+import type { GatewayExplanation } from './gateways';
 
 export type Target = {
   Service: string;
@@ -55,6 +56,8 @@ export type RouteExplanation = {
   IsTruncated: boolean;
   /** With a sample request: a later route that matches it too, but is unreachable. */
   ShadowedRoute?: string;
+  /** Present if the source is a gateway. */
+  Gateway?: GatewayExplanation;
 };
 
 export const explainPath = (source: string, destination: string) => path`/v1/internal/explain?source=${source}&destination=${destination}`;

@@ -17,6 +17,8 @@ export type Summary = {
   ConnectNative: boolean;
   /** The services that its sidecars have a local port for. */
   Upstreams: string[];
+  /** The services that a gateway exposes. */
+  Backends?: string[];
 };
 
 export type Check = {

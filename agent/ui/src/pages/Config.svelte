@@ -3,6 +3,7 @@
   import { errorLine, isJson, parseEntry } from '../lib/entry';
   import { ApiError, words } from '../lib/errors';
   import { keyOf } from '../lib/format';
+  import { unhealthyCondition, type EntryStatus } from '../lib/gateways';
   import { jsonError } from '../lib/highlight';
   import { BLANKS, editable, KINDS } from '../lib/kinds';
   import { live, send } from '../lib/live.svelte';
@@ -13,6 +14,7 @@
   import { ui } from '../lib/ui.svelte';
   import { label, UNAPPLIED, type Unapplied } from '../lib/unapplied';
   import Code from '../parts/Code.svelte';
+  import Conditions from '../parts/Conditions.svelte';
   import Empty from '../parts/Empty.svelte';
   import Field from '../parts/Field.svelte';
   import Form from '../parts/Form.svelte';
@@ -23,7 +25,7 @@
   import State from '../parts/State.svelte';
   import Table from '../parts/Table.svelte';
 
-  type Entry = { Kind: string; Name: string; ModifyIndex: number };
+  type Entry = { Kind: string; Name: string; ModifyIndex: number; Status?: EntryStatus };
 
   /** Each kind is a question of its own, so they are asked rarely. */
   const EVERY = 15_000;
@@ -123,7 +125,7 @@
 {#if name}
   <Page title={isNew ? 'New config entry' : name} above={[[to('config'), 'Config entries']]}>
     {#snippet acts()}{#if open}<button type="button" onclick={() => (isDoomed = true)}>Delete</button>{/if}{/snippet}
-    {#snippet about()}{kind}: {example.about}{/snippet}
+    {#snippet about()}{kind}{example.name === kind ? `: ${example.about}` : ''}{/snippet}
     <ReplicationNotice report={replication.report} />
     <div class="stack">
       {#if isNew}
@@ -136,6 +138,8 @@
       {#if warning}
         <p class="line" role="note"><State state="warning" word={label(warning)} /> <span>{warning.Warning}</span></p>
       {/if}
+      {#if open?.Status?.Conditions?.length}<Conditions rows={open.Status.Conditions.map((Condition) => ({ Condition }))} />{/if}
+      {#if open?.Kind === 'inline-certificate'}<p>The private key is not shown. To save a change, enter it again in <code>PrivateKey</code>.</p>{/if}
       {#if isNew || open}
         <p class="quiet small">Enter HCL or JSON, in the same format as for <code>lictor config write</code>.</p>
         <Code
@@ -179,10 +183,16 @@
       >
         {#snippet row(one)}
           {const found = $derived(warningOf(one.Kind, one.Name || 'mesh'))}
+          {const problem = $derived(unhealthyCondition(one.Status))}
+          {const details = $derived(found?.Warning ?? problem?.Message)}
           <td class="cut"><a href={to('config', one.Kind, one.Name || 'mesh')}>{one.Name || 'mesh'}</a></td>
           <td class="cut">{one.Kind}</td>
-          <td>{#if found}<State state="warning" word={label(found)} />{/if}</td>
-          <td class="wide cut quiet small" title={found?.Warning}>{found?.Warning ?? KINDS.find(({ name }) => name === one.Kind)?.about}</td>
+          <td>
+            {#if found}<State state="warning" word={label(found)} />
+            {:else if problem}<State state="warning" word="Unhealthy" />
+            {:else if one.Status?.Conditions?.length}<State state="ok" word="Accepted" />{/if}
+          </td>
+          <td class="wide cut quiet small" title={details}>{details ?? KINDS.find(({ name }) => name === one.Kind)?.about}</td>
         {/snippet}
       </Table>
       {#if isFiltered}<p class="quiet small">ACLs may hide some entries.</p>{/if}

@@ -2,6 +2,7 @@
 <script lang="ts">
   import { path } from '../lib/api';
   import { keyOf } from '../lib/format';
+  import { isGateway } from '../lib/gateways';
   import { addressOf, isIdentityOnly, serviceStatus } from '../lib/instance';
   import { live } from '../lib/live.svelte';
   import { isProxy } from '../lib/mesh';
@@ -100,8 +101,10 @@
           </section>
           {#if sidecar}{@render upstreamSection(sidecar)}{/if}
           <section>
-            <h2>Sidecar</h2>
-            {#if sidecar}
+            <h2>{isGateway(service) ? 'Gateway' : 'Sidecar'}</h2>
+            {#if isGateway(service)}
+              <SidecarReport {node} {id} noun="gateway" />
+            {:else if sidecar}
               <SidecarReport {node} id={sidecar.ID} />
             {:else}
               <p class="quiet">{catalog.isPart ? 'No sidecar is visible for this instance.' : 'This instance has no sidecar.'}</p>

@@ -82,7 +82,9 @@
   const denies = $derived(intentions.value?.filter((one) => one.Action === 'deny').length ?? 0);
 
   const mesh = $derived(edges(all, intentions.value ?? [], otherwise(intentions), findTargets, '', traffic.pairs));
-  const denied = $derived(mesh.filter((edge) => edge.isDeclared && edge.decision.allows === false));
+  // Behind a wildcard listener, intentions deny backends on purpose. A gateway's denied calls still appear as traffic.
+  const gateways = $derived(new Set(all.filter((one) => one.Backends).map((one) => one.Name)));
+  const denied = $derived(mesh.filter((edge) => edge.isDeclared && !gateways.has(edge.from) && edge.decision.allows === false));
   const failingRows = $derived(traffic.rows.filter((row) => row.Status === 'failing').sort((a, b) => b.Errors - a.Errors));
   const failingDestinations = $derived(new Set(failingRows.map((row) => fold(row.Destination))));
   const deniedUpstreams = $derived(new Set(denied.map((edge) => pairKey(edge.from, edge.to))));

@@ -2,6 +2,7 @@
   import { path } from '../lib/api';
   import { isPassing } from '../lib/explain';
   import { keyOf, plural, word } from '../lib/format';
+  import { isGateway } from '../lib/gateways';
   import { addressOf, isIdentityOnly, withoutIdentityOnly, worstStatus } from '../lib/instance';
   import { live } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
@@ -16,6 +17,8 @@
   import Connection from '../parts/Connection.svelte';
   import Copy from '../parts/Copy.svelte';
   import Empty from '../parts/Empty.svelte';
+  import ExposingGateways from '../parts/ExposingGateways.svelte';
+  import Gateway from '../parts/Gateway.svelte';
   import IntentionTable from '../parts/IntentionTable.svelte';
   import Page from '../parts/Page.svelte';
   import Picture, { MAX_SERVICES } from '../parts/Picture.svelte';
@@ -28,6 +31,7 @@
   let { name, tab }: { name: string; tab: string } = $props();
 
   const TABS = [
+    ['gateway', 'Gateway'],
     ['instances', 'Instances'],
     ['traffic', 'Traffic'],
     ['topology', 'Connections'],
@@ -47,7 +51,9 @@
   const findTargets = liveUpstreamTargets(() => shown === 'topology');
   const own = live<Self>(() => (shown === 'routing' ? '/v1/agent/self' : undefined));
   followTraffic(() => (shown === 'traffic' || shown === 'topology' ? { service: name, history: shown === 'traffic' } : undefined));
-  const tabs = $derived(TABS.filter(([id]) => id !== 'traffic' || id === shown || traffic.state.kind !== 'unsupported'));
+  const isAvailable = (id: string) =>
+    id === 'gateway' ? instances.value?.some((one) => isGateway(one.Service)) : id !== 'traffic' || traffic.state.kind !== 'unsupported';
+  const tabs = $derived(TABS.filter(([id]) => id === shown || isAvailable(id)));
   const board = $derived(dashboard(settings.dashboards.service, name, router.datacenter));
 
   let filter = $state('');
@@ -100,13 +106,16 @@
       {all.filter(isPassing).length} of {plural(all.length, 'instance')} passing{#if tags.length}, tagged {tags.join(', ')}{/if}
     {/if}
   {/snippet}
+  <ExposingGateways service={name} />
   <nav class="tabs" aria-label="About {name}">
     {#each tabs as [id, title] (id)}
       <a href={to('services', name, id)} aria-current={id === shown ? 'page' : undefined}>{title}</a>
     {/each}
   </nav>
 
-  {#if shown === 'instances'}
+  {#if shown === 'gateway'}
+    <Gateway {name} instances={instances.value} />
+  {:else if shown === 'instances'}
     <Wait answer={instances}>
       {#snippet children(_all)}
         {#if !all.length && hasIdentityOnlyPods}
@@ -128,7 +137,7 @@
                   <State state={stateOf(one)} />
                   <span class="id"><strong><a href={toInstance(name, one.Node.Node, one.Service.ID)}>{one.Service.ID}</a></strong> on <a href={to('nodes', one.Node.Node)}>{one.Node.Node}</a></span>
                   <code>{address(one)}</code>
-                  <span class="quiet small">{#if proxy}sidecar <State state={stateOf(proxy)} />{:else}no sidecar{/if}</span>
+                  <span class="quiet small">{#if proxy}sidecar <State state={stateOf(proxy)} />{:else if isGateway(one.Service)}gateway{:else}no sidecar{/if}</span>
                   <button type="button" class="link small" aria-expanded={isOpen} onclick={() => (open[key] = !isOpen)}>
                     {plural(checks.length, 'check')}
                   </button>

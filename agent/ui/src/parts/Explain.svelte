@@ -22,9 +22,11 @@
   type Props = { source: string; destination: string; close: () => void };
   let { source, destination, close }: Props = $props();
 
-  type SampleRequest = { method?: string; path?: string };
+  type SampleRequest = { method?: string; path?: string; header?: string };
 
   let isHttp = $state(false);
+  let isGateway = $state(false);
+  let hostInput = $state('');
   let methodInput = $state('');
   let pathInput = $state('');
   let request = $state.raw<SampleRequest>({});
@@ -33,7 +35,8 @@
 
   function submit(event: SubmitEvent) {
     event.preventDefault();
-    request = { method: methodInput.trim() || undefined, path: pathInput.trim() || undefined };
+    const header = hostInput.trim() ? `host: ${hostInput.trim()}` : undefined;
+    request = { method: methodInput.trim() || undefined, path: pathInput.trim() || undefined, header };
   }
 
   async function readTraffic(): Promise<TrafficState> {
@@ -52,7 +55,7 @@
       const rows = json<Instance[]>(answer);
       return rows.length || !answer.isPart ? rows : undefined;
     };
-    const [callers, endpoints, instances, matches, { Allowed }, roots, report, routing, traffic] = await Promise.all([
+    const [sidecars, endpoints, instances, matches, { Allowed }, roots, report, routing, traffic] = await Promise.all([
       rows(path`/v1/health/connect/${source}`),
       rows(path`/v1/health/connect/${destination}`),
       rows(path`/v1/health/service/${destination}`),
@@ -68,7 +71,10 @@
       }),
       readTraffic(),
     ]);
-    isHttp = !!routing && hasHttpRoutes(routing);
+    isGateway = !!routing?.Gateway;
+    // The form must stay after a request that the gateway does not forward.
+    isHttp = !!routing && (hasHttpRoutes(routing) || (isGateway && Object.values(request).some(Boolean)));
+    const callers = routing?.Gateway ? await rows(path`/v1/health/service/${source}`) : sidecars;
     // Where none matches, what the servers say is the default.
     const decision = decide(Object.values(matches).flat(), source, destination, Allowed);
     const unapplied = report?.Entries ?? [];
@@ -88,6 +94,9 @@
     <h2>Does {source} reach {destination}?</h2>
     {#if isHttp}
       <form onsubmit={submit}>
+        {#if isGateway}
+          <div class="host"><Field label="Host"><input bind:value={hostInput} placeholder="any" spellcheck="false" autocapitalize="off" /></Field></div>
+        {/if}
         <Field label="Method"><input bind:value={methodInput} placeholder={pathInput ? 'GET' : 'any'} spellcheck="false" /></Field>
         <Field label="Path"><input bind:value={pathInput} placeholder={methodInput ? '/' : 'any'} spellcheck="false" autocapitalize="off" /></Field>
         <button type="submit">Check request</button>
@@ -127,6 +136,9 @@
     grid-template-columns: 5rem minmax(0, 1fr) auto;
     align-items: end;
     gap: 8px;
+  }
+  .host {
+    grid-column: 1 / -1;
   }
   .result {
     font-weight: 600;

@@ -1,4 +1,4 @@
-<!-- The latest status report of a sidecar: its version, certificate expiry and connection errors. -->
+<!-- The latest status report of a sidecar or gateway: its version, certificate expiry and connection errors. -->
 <script lang="ts">
   import { path } from '../lib/api';
   import { isTime, moment, span, until } from '../lib/format';
@@ -13,7 +13,7 @@
   /** Sidecars report every 5 minutes. A report of this age in seconds means that the next one is overdue. */
   const OVERDUE_SECONDS = 360;
 
-  let { node, id }: { node: string; id: string } = $props();
+  let { node, id, noun = 'sidecar' }: { node: string; id: string; noun?: 'sidecar' | 'gateway' } = $props();
 
   const report = live<Report>(() => ({ path: path`/v1/internal/ui/sidecar/${id}`, params: { node } }));
 
@@ -23,7 +23,7 @@
 {#if report.error?.status === 404}
   <p role="note">
     <State state="unknown" word="No status report." />
-    The version, certificate expiry and recent errors of this sidecar are unknown. Envoy, older sidecars and stopped sidecars do not
+    The version, certificate expiry and recent errors of this {noun} are unknown. Envoy, older sidecars and stopped {noun}s do not
     report. After a leader change, the next report can take up to 5 minutes.
   </p>
 {:else if report.error}
@@ -46,7 +46,7 @@
     <dt>Last report</dt>
     <dd>
       {span(age(reportedAt))} ago
-      {#if age(reportedAt) > OVERDUE_SECONDS}<State state="warning" word="Overdue: the sidecar may be down" />{/if}
+      {#if age(reportedAt) > OVERDUE_SECONDS}<State state="warning" word="Overdue: the {noun} may be down" />{/if}
     </dd>
   </dl>
   <h2>Recent errors</h2>

@@ -1,0 +1,82 @@
+// Ingress and API gateways, as the servers describe them (agent/api/src/types/gateway.rs).
+
+export const GATEWAYS_PATH = '/v1/internal/gateways';
+
+export type GatewayKind = 'api-gateway' | 'ingress-gateway';
+
+export type Listener = { Port: number; IsHttp: boolean; HasTLS: boolean; RedirectsToHTTPS: boolean };
+
+export type GatewaySplit = { Service: string; Percent: number; ErrorStatus: number };
+
+export type GatewayRoute = {
+  Listener: Listener;
+  Hosts: string[];
+  /** `ROUTE/RULE` for an `http-route` entry, otherwise empty. */
+  Name: string;
+  Conditions: string;
+  JWTProviders: string[][];
+  RedirectStatus: number;
+  /** The `x-lictor-reason` if the gateway refuses every request of the route. */
+  Refusal: string;
+  Splits: GatewaySplit[];
+};
+
+export type Condition = { Type: string; Status: string; Reason: string; Message: string; Resource?: { Name: string; SectionName: string } | null };
+
+export type EntryStatus = { Conditions?: Condition[] | null };
+
+export type StatusProblem = { Kind: string; Name: string; Condition: Condition };
+
+export type GatewaySummary = {
+  Name: string;
+  Kind: GatewayKind;
+  HasEntry: boolean;
+  AreRoutesHidden: boolean;
+  Backends: { Service: string; DeniedTarget: string }[];
+  Listeners: Listener[];
+  Routes: GatewayRoute[];
+};
+
+export type GatewayReport = { Gateways: GatewaySummary[]; Problems: StatusProblem[]; IsTruncated: boolean };
+
+export type GatewayExplanation = Pick<GatewaySummary, 'Kind' | 'HasEntry' | 'AreRoutesHidden' | 'Routes'> & {
+  Rejection: string;
+  ForwardedPath: string;
+  Problems: StatusProblem[];
+};
+
+export const isGateway = ({ Kind }: { Kind?: string }) => Kind === 'api-gateway' || Kind === 'ingress-gateway';
+
+export const kindName = (kind: string) => (kind === 'api-gateway' ? 'API gateway' : kind.replace('-', ' '));
+
+export const isHealthyCondition = ({ Type, Status }: Condition) => (Status === 'True') !== (Type === 'Conflicted');
+
+export const unhealthyCondition = (status: EntryStatus | undefined) => status?.Conditions?.find((one) => !isHealthyCondition(one));
+
+export const protocolName = ({ IsHttp, HasTLS }: Listener) => (IsHttp ? (HasTLS ? 'HTTPS' : 'HTTP') : HasTLS ? 'TLS' : 'TCP');
+
+/** Returns the name of the `http-route` entry that a route comes from. */
+export const routeEntry = ({ Name }: GatewayRoute) => Name.replace(/\/\d+$/, '');
+
+export const describeMatch = ({ Listener, Conditions }: GatewayRoute) =>
+  Listener.IsHttp ? (Conditions ? `requests whose ${Conditions}` : 'all requests') : 'all connections';
+
+export const describeJwt = ({ JWTProviders }: GatewayRoute) => JWTProviders.map((names) => `a JWT from ${names.join(' or ')}`).join(' and ');
+
+const REFUSALS: Record<string, string> = {
+  no_route: '404, because no route matches (no_route)',
+  invalid_route: '500, because the route has no usable backend (invalid_route)',
+  jwt_refused: '403, because a required JWT provider does not exist (jwt_refused)',
+};
+
+/** Describes the response of a route that forwards nothing. Empty for other routes. */
+export function ownResponse({ RedirectStatus, Refusal }: GatewayRoute) {
+  if (RedirectStatus) return `a redirect with status ${RedirectStatus}`;
+  return REFUSALS[Refusal] ?? Refusal;
+}
+
+/** Returns the text that follows a backend's name. */
+export function splitNote({ Percent, ErrorStatus }: GatewaySplit) {
+  if (ErrorStatus) return ` (${Percent}%, status ${ErrorStatus})`;
+  return Percent < 100 ? ` (${Percent}%)` : '';
+}

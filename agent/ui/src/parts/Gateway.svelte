@@ -1,0 +1,128 @@
+<!-- A gateway's listeners, routes, status conditions and instance reports. -->
+<script lang="ts">
+  import { path } from '../lib/api';
+  import { keyOf } from '../lib/format';
+  import { startCommand } from '../lib/gateway-findings';
+  import {
+    describeJwt,
+    describeMatch,
+    GATEWAYS_PATH,
+    isGateway,
+    isHealthyCondition,
+    kindName,
+    ownResponse,
+    protocolName,
+    routeEntry,
+    splitNote,
+    type EntryStatus,
+    type GatewayReport,
+    type GatewayRoute,
+  } from '../lib/gateways';
+  import { live } from '../lib/live.svelte';
+  import { fold } from '../lib/mesh';
+  import { to, toInstance, toService } from '../lib/router.svelte';
+  import type { Instance } from '../lib/types';
+  import Conditions from './Conditions.svelte';
+  import Empty from './Empty.svelte';
+  import SidecarReport from './SidecarReport.svelte';
+  import State from './State.svelte';
+  import Wait from './Wait.svelte';
+
+  /** The reports of further instances are on their own pages. */
+  const MAX_REPORTS = 3;
+  const POLL_MS = 5000;
+
+  let { name, instances }: { name: string; instances: Instance[] | undefined } = $props();
+
+  const report = live<GatewayReport>(() => ({ path: GATEWAYS_PATH, params: { name }, pollMs: POLL_MS }));
+  const gateway = $derived(report.value?.Gateways[0]);
+  const hasStatus = $derived(gateway?.Kind === 'api-gateway' && gateway.HasEntry);
+  const entry = live<{ Status?: EntryStatus }>(() => (hasStatus ? { path: path`/v1/config/api-gateway/${name}`, pollMs: POLL_MS } : undefined));
+
+  // The report has the unhealthy conditions, including those of routes.
+  const healthy = $derived((entry.value?.Status?.Conditions ?? []).filter(isHealthyCondition));
+  const conditions = $derived([...(report.value?.Problems ?? []), ...healthy.map((Condition) => ({ Condition }))]);
+  const denied = $derived(new Set(gateway?.Backends.filter((one) => one.DeniedTarget).map((one) => fold(one.Service))));
+  const own = $derived(instances?.filter((one) => isGateway(one.Service)));
+</script>
+
+{#snippet routeRow(route: GatewayRoute)}
+  <tr>
+    <td>{route.Hosts.join(', ') || '–'}</td>
+    <td>
+      {#if route.Name}<div><a href={to('config', 'http-route', routeEntry(route))}>{route.Name}</a></div>{/if}
+      <p>{describeMatch(route)}</p>
+      {#if describeJwt(route)}<p class="quiet small">Requires {describeJwt(route)}</p>{/if}
+    </td>
+    <td>
+      {#if ownResponse(route)}
+        <span class={{ bad: !route.RedirectStatus }}>{ownResponse(route)}</span>
+      {:else}
+        {#each route.Splits as split, index (index)}
+          <p>
+            <a href={toService(split.Service)}>{split.Service}</a>{splitNote(split)}
+            {#if denied.has(fold(split.Service))}<State state="deny" word="denied" />{/if}
+          </p>
+        {/each}
+      {/if}
+    </td>
+  </tr>
+{/snippet}
+
+<Wait answer={report}>
+  {#snippet children({ IsTruncated: isTruncated })}
+    {#if gateway}
+      <div class="stack">
+        {#if gateway.HasEntry}
+          <p>This {kindName(gateway.Kind)} has the config entry <a href={to('config', gateway.Kind, name)}>{gateway.Kind}/{name}</a>.</p>
+        {:else}
+          <p>{name} has no listeners. <a href={to('config', gateway.Kind, 'new')}>Write an {gateway.Kind} entry</a> with this name.</p>
+        {/if}
+        {#if gateway.AreRoutesHidden}<p class="warn">The listeners and routes need a token with <code>mesh:read</code>.</p>{/if}
+        {#each gateway.Listeners as listener (listener.Port)}
+          {const routes = $derived(gateway.Routes.filter((route) => route.Listener.Port === listener.Port))}
+          <section>
+            <h2>Port {listener.Port} ({protocolName(listener)})</h2>
+            {#if listener.RedirectsToHTTPS}<p class="quiet">Requests without TLS are redirected to HTTPS.</p>{/if}
+            {#if routes.length}
+              <table aria-label="Routes on port {listener.Port}">
+                <thead><tr><th scope="col">Hosts</th><th scope="col">Route</th><th scope="col">Backends</th></tr></thead>
+                <tbody>{#each routes as route, index (index)}{@render routeRow(route)}{/each}</tbody>
+              </table>
+            {:else if !listener.RedirectsToHTTPS && !isTruncated}
+              <p class="quiet">No route of this listener is visible.</p>
+            {/if}
+          </section>
+        {/each}
+        {#if isTruncated}<p class="quiet">Some routes are not shown. <code>lictor explain</code> lists the routes to one service.</p>{/if}
+        {#if conditions.length}<section><h2>Status</h2><Conditions rows={conditions} /></section>{/if}
+        {#each own?.slice(0, MAX_REPORTS) ?? [] as { Node: { Node: node }, Service: { ID: id } } (keyOf(node, id))}
+          <section>
+            <h2>Report of <a href={toInstance(name, node, id)}>{id}</a> on {node}</h2>
+            <SidecarReport {node} {id} noun="gateway" />
+          </section>
+        {/each}
+        {#if own && own.length > MAX_REPORTS}
+          <p><a href={to('services', name, 'instances')}>See the other instances and their reports</a></p>
+        {:else if own && !own.length}
+          <Empty title="No instance of {name} is visible" command={startCommand(gateway.Kind, name)}>To start the gateway, run:</Empty>
+        {/if}
+      </div>
+    {:else}
+      <p class="quiet">{report.isPart ? `No gateway ${name} is visible to your token.` : `${name} is not a gateway.`}</p>
+    {/if}
+  {/snippet}
+</Wait>
+
+<style>
+  .stack {
+    gap: 28px;
+    padding-top: 8px;
+  }
+  td {
+    padding-block: 8px;
+    vertical-align: baseline;
+    white-space: normal;
+    overflow-wrap: anywhere;
+  }
+</style>

@@ -1,0 +1,75 @@
+// An API gateway with its routes and certificate, on an agent of its own.
+
+import { execFileSync } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+
+import { afterAll, expect, test } from 'vitest';
+
+import { close, end, isAccessible, open, shoot, start } from './support';
+
+const MARKUP = '<b>bold</b>';
+
+afterAll(end);
+
+function keyPair() {
+  const cwd = mkdtempSync(`${tmpdir()}/lictor-ui-`);
+  try {
+    for (const args of [['ca', 'create'], ['cert', 'create', '-client']]) execFileSync(process.env.LICTOR!, ['tls', ...args], { cwd });
+    const read = (suffix: string) => readFileSync(`${cwd}/dc1-client-consul-0${suffix}.pem`, 'utf8');
+    return { Certificate: read(''), PrivateKey: read('-key') };
+  } finally {
+    rmSync(cwd, { recursive: true });
+  }
+}
+
+test('a gateway appears with its routes, statuses and backends, and without its key', async () => {
+  const agent = await start();
+  const sidecar = { Kind: 'connect-proxy', Service: 'web-sidecar-proxy', Port: 1, Proxy: { DestinationServiceName: 'web' } };
+  for (const Service of [{ Service: 'web' }, sidecar, { Kind: 'api-gateway', Service: 'edge' }]) {
+    await agent.ask('/v1/catalog/register', { Node: 'n', Address: '127.0.0.1', Service });
+  }
+  const Matches = [{ Path: { Match: 'prefix', Value: '/shop' }, Headers: [{ Match: 'exact', Name: 'x-note', Value: MARKUP }] }];
+  const Services = [{ Name: 'web' }];
+  const keys = keyPair();
+  for (const entry of [
+    { Kind: 'api-gateway', Name: 'edge', Listeners: [{ Name: 'http', Port: 8080, Protocol: 'http' }] },
+    { Kind: 'http-route', Name: 'shop', Parents: [{ Name: 'edge' }], Hostnames: ['shop.example.com'], Rules: [{ Matches, Services }] },
+    { Kind: 'http-route', Name: 'lost', Parents: [{ Name: 'edge', SectionName: 'missing' }], Rules: [{ Services }] },
+    { Kind: 'service-intentions', Name: 'web', Sources: [{ Name: 'edge', Action: 'deny' }] },
+    { Kind: 'inline-certificate', Name: 'shop', ...keys },
+  ]) {
+    await agent.ask('/v1/config', entry);
+  }
+
+  const page = await open(agent, '/ui/dc1/services');
+  await page.getByRole('row').filter({ hasText: 'API gateway' }).getByRole('link', { name: 'edge' }).click();
+  const route = page.getByRole('table', { name: 'Routes on port 8080' }).getByRole('row').filter({ hasText: 'shop.example.com' });
+  await route.getByText(MARKUP).waitFor();
+  await route.getByText('denied').waitFor();
+  await page.getByRole('listitem').filter({ hasText: 'http-route/lost' }).getByText('Bound: False').waitFor();
+  await page.getByText('No status report.').waitFor();
+  await isAccessible(page, 'the gateway');
+  await shoot(page, 'gateway');
+
+  await route.getByRole('link', { name: 'web' }).click();
+  await page.getByText('Exposed by edge (denied by intentions)').waitFor();
+  await page.getByRole('link', { name: 'Connections' }).click();
+  await page.getByRole('button', { name: 'Explain' }).click();
+  await page.getByRole('dialog').getByText('port 8080 (HTTP), host shop.example.com, route shop/1').waitFor();
+  await page.getByRole('dialog').getByText('edge does not reach web: the intention').waitFor();
+
+  await page.goto(`${agent.url}/ui/dc1/config`);
+  await page.getByRole('row').filter({ hasText: 'lost' }).getByText('Unhealthy').waitFor();
+  expect(await page.getByRole('table').innerText()).not.toContain('applied');
+  await page.getByRole('link', { name: 'lost' }).click();
+  await page.getByText('Bound: False').waitFor();
+  expect(await page.getByLabel('Entry').inputValue()).not.toContain('Conditions');
+
+  await page.goto(`${agent.url}/ui/dc1/config/inline-certificate/shop`);
+  await page.getByText('The private key is not shown').waitFor();
+  const shown = (await page.getByLabel('Entry').inputValue()) + (await page.content());
+  expect(shown).toContain('BEGIN CERTIFICATE');
+  expect(shown).not.toContain(keys.PrivateKey.split('\n')[1]);
+  await close(page);
+});
