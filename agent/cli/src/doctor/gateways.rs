@@ -111,7 +111,8 @@ mod tests {
             {"Service": "db", "DeniedTarget": "db", "IsFromWildcard": true},
             {"Service": "api"},
         ]);
-        let gateway = json!({"Name": "edge", "Kind": "api-gateway", "HealthyInstances": 0, "Backends": backends});
+        let gateway = json!({"Name": "edge", "Kind": "api-gateway", "HealthyInstances": 0,
+            "Backends": backends});
         let condition = json!({"Type": "Bound", "Status": "False", "Reason": "NoMatchingParent"});
         let problem = json!({"Kind": "http-route", "Name": "shop", "Condition": condition});
         let found = check(json!({"Gateways": [gateway], "Problems": [problem]}));
