@@ -139,7 +139,9 @@ fn parse_origin(origin: &str) -> Result<(String, HostPattern), InvalidRule> {
         let default_port = if scheme == "https" { ":443" } else { ":80" };
         let pattern = HostPattern::parse(host.strip_suffix(default_port).unwrap_or(host)).ok()?;
         let is_valid = matches!(pattern, HostPattern::Exact(_) | HostPattern::Suffix(_));
-        (is_valid && !scheme.is_empty()).then(|| (scheme.to_owned(), pattern))
+        let is_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
+            && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
+        (is_valid && is_scheme).then(|| (scheme.to_owned(), pattern))
     });
     parsed.ok_or_else(|| {
         InvalidRule(format!(

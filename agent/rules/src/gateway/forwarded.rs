@@ -17,16 +17,13 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 const MAX_TRUSTED_HOPS: u32 = 16;
 const MAX_TRUSTED_NETWORKS: usize = 1_000;
 
-/// Headers with which proxies tell applications who the client is, or what it has requested.
-const PROXY_HEADERS: [&str; 7] = [
-    "forwarded",
-    "x-real-ip",
-    "x-client-ip",
-    "true-client-ip",
-    "x-original-url",
-    "x-rewrite-url",
-    "x-original-forwarded-for",
-];
+/// Headers with which proxies tell applications who the client is.
+const PROXY_HEADERS: [&str; 5] =
+    ["forwarded", "x-real-ip", "x-client-ip", "true-client-ip", "x-original-forwarded-for"];
+/// Headers that replace a mesh identity or the routed path. Load balancers forward them from their
+/// clients, so they are also removed behind a trusted proxy.
+const OVERRIDING_HEADERS: [&str; 3] =
+    ["x-forwarded-client-cert", "x-original-url", "x-rewrite-url"];
 const PROXY_HEADER_PREFIX: &str = "x-forwarded-";
 /// Prefixes of the headers that only the mesh's own proxies may send.
 const MESH_HEADER_PREFIXES: [&str; 2] = ["x-envoy-", "x-lictor-"];
@@ -79,6 +76,8 @@ impl ForwardingTrust {
 
     /// Returns whether the TCP peer `address` may send the PROXY protocol or trusted headers.
     pub fn trusts(&self, address: IpAddr) -> bool {
+        // A dual-stack listener reports an IPv4 peer as `::ffff:a.b.c.d`.
+        let address = address.to_canonical();
         self.networks.is_empty() || self.networks.iter().any(|it| it.contains(&address))
     }
 
@@ -160,5 +159,6 @@ fn is_reserved(name: &str, is_from_trusted_proxy: bool) -> bool {
     let describes_client =
         || name.starts_with(PROXY_HEADER_PREFIX) || PROXY_HEADERS.contains(&name);
     MESH_HEADER_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || OVERRIDING_HEADERS.contains(&name)
         || !is_from_trusted_proxy && describes_client()
 }

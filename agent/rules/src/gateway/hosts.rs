@@ -72,9 +72,12 @@ impl HostPattern {
 /// Returns whether `text` is a host name or an IP address, with an optional port.
 pub(super) fn is_authority(text: &str) -> bool {
     let (name, port) = split_port(text);
+    is_host(name) && port.is_none_or(|port| port.parse::<u16>().is_ok())
+}
+
+fn is_host(name: &str) -> bool {
     let ipv6 = name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     ipv6.map_or_else(|| is_host_name(name), |it| it.parse::<std::net::Ipv6Addr>().is_ok())
-        && port.is_none_or(|port| port.parse::<u16>().is_ok())
 }
 
 fn is_host_name(name: &str) -> bool {
@@ -153,5 +156,7 @@ fn canonical_host(host: &str) -> Cow<'_, str> {
 /// Returns whether a request's `host` header can name a host. Applications split other values in
 /// different ways.
 pub(super) fn is_valid_host_header(host: &str) -> bool {
-    is_authority(&canonical_host(host.strip_suffix(':').unwrap_or(host)))
+    let (name, port) = split_port(host);
+    is_host(name.trim_end_matches('.'))
+        && port.is_none_or(|port| port.is_empty() || port.parse::<u16>().is_ok())
 }

@@ -52,6 +52,29 @@ fn substitutes_variables() {
 }
 
 #[test]
+fn direct_remote_is_the_proxy_in_front_of_the_client() {
+    let variables = Variables {
+        direct_remote: Some("[::ffff:10.0.0.7]:5000".parse().unwrap()),
+        remote: "192.0.2.1:4000".parse().unwrap(),
+        local: "10.0.0.1:80".parse().unwrap(),
+        version: Version::HTTP_11,
+        request_headers: None,
+    };
+    for (template, expected) in [
+        ("%DOWNSTREAM_DIRECT_REMOTE_ADDRESS%", "10.0.0.7:5000"),
+        ("%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%", "10.0.0.7"),
+        ("%DOWNSTREAM_DIRECT_REMOTE_PORT%", "5000"),
+        ("%DOWNSTREAM_REMOTE_ADDRESS%", "192.0.2.1:4000"),
+        ("%DOWNSTREAM_DIRECT_LOCAL_ADDRESS%", "10.0.0.1:80"),
+    ] {
+        let editor = HeaderEditor::compile(Some(&set_changes("x", template))).unwrap();
+        let mut headers = HeaderMap::new();
+        editor.apply(&mut headers, &variables);
+        assert_eq!(headers["x"], expected);
+    }
+}
+
+#[test]
 fn variables_read_the_request_before_headers_are_set() {
     let set = vec![header("a", "%REQ(b)%"), header("b", "%REQ(a)%")];
     let changes = v1::HeaderChanges { set, ..Default::default() };
