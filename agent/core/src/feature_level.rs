@@ -14,7 +14,7 @@
 //! [`Command::feature_level`]: crate::fsm::Command::feature_level
 
 /// The highest feature level that this version of lictor supports.
-pub const FEATURE_LEVEL: u32 = REPLICATION_LEVEL;
+pub const FEATURE_LEVEL: u32 = GATEWAY_OPTIONS_LEVEL;
 
 /// Feature level 1, which adds:
 ///
@@ -84,6 +84,9 @@ pub const OBSERVED_CALLS_LEVEL: u32 = 11;
 /// The feature level from which a secondary datacenter can store a copy of the primary's config
 /// entries.
 pub const REPLICATION_LEVEL: u32 = 12;
+/// The feature level that adds JWT requirements, redirects, CORS, host rewrites, segment prefixes
+/// and client settings to the config entries of gateways and their routes.
+pub const GATEWAY_OPTIONS_LEVEL: u32 = 13;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

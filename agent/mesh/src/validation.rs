@@ -15,6 +15,7 @@ mod misspelled_names;
 mod mistakes;
 mod restrictions;
 mod stored;
+mod unknown_parents;
 mod warnings;
 
 use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry};

@@ -22,7 +22,7 @@ use futures_util::TryFutureExt as _;
 use lictor_api::query::{Consistency, QueryMeta};
 use lictor_cluster::message::Parts;
 use lictor_core::{
-    feature_level::{CONSUL_IMPORT_LEVEL, LARGE_STATE_LEVEL},
+    feature_level::LARGE_STATE_LEVEL,
     fsm::{
         Command, RestoreCommand,
         restore::{self, LEGACY_MAX_STATE_BYTES},
@@ -177,7 +177,8 @@ impl Server {
                 return Err(SnapshotError::WeakerSecurity(risks));
             }
             let (level, source) = if import.is_some() {
-                (CONSUL_IMPORT_LEVEL, RestoreSource::Converted(server.encode_import(state)?))
+                let level = restore::import_feature_level(&state);
+                (level, RestoreSource::Converted(server.encode_import(state)?))
             } else {
                 let level = restore::feature_level(&state);
                 drop(state);

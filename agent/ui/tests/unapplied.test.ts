@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { close, end, isAccessible, open, shoot, start, type Agent } from './support';
 
-const NO_GATEWAYS = 'ingress-gateway entries are stored but not applied: lictor has no gateways';
+const NO_GATEWAYS = 'terminating-gateway entries are stored but not applied: lictor has no mesh or terminating gateways';
 const PARTLY_APPLIED = { Kind: 'service-defaults', Name: 'web', BalanceInboundConnections: 'exact_balance' };
 const IGNORED_SETTING = 'BalanceInboundConnections is stored but not applied';
 
@@ -30,17 +30,17 @@ test('the overview does not call a dev agent secure', async () => {
 test('an unapplied entry is marked in the editor, the list and the overview', async () => {
   await agent.ask('/v1/config', { Kind: 'service-defaults', Name: 'db', Protocol: 'http' });
   await agent.ask('/v1/config', PARTLY_APPLIED);
-  const page = await open(agent, '/ui/dc1/config/ingress-gateway/new');
+  const page = await open(agent, '/ui/dc1/config/terminating-gateway/new');
   const note = page.getByRole('note');
   await note.getByText(NO_GATEWAYS).waitFor();
-  await page.getByLabel('Entry').fill('{"Kind": "ingress-gateway", "Name": "edge", "Listeners": [{"Port": 8080, "Protocol": "tcp", "Services": [{"Name": "web"}]}]}');
+  await page.getByLabel('Entry').fill('{"Kind": "terminating-gateway", "Name": "edge", "Services": [{"Name": "billing"}]}');
   await page.getByRole('button', { name: 'Save' }).click();
   await page.getByText(`Config entry saved. Warning: ${NO_GATEWAYS}`).waitFor();
 
   const row = (kind: string, name: string) =>
     page.getByRole('row').filter({ has: page.locator(`a[href$="/${kind}/${name}"]`) });
-  await row('ingress-gateway', 'edge').getByText('Not applied', { exact: true }).waitFor();
-  await row('ingress-gateway', 'edge').getByText(NO_GATEWAYS).waitFor();
+  await row('terminating-gateway', 'edge').getByText('Not applied', { exact: true }).waitFor();
+  await row('terminating-gateway', 'edge').getByText(NO_GATEWAYS).waitFor();
   await row('service-defaults', 'web').getByText('Partly applied').waitFor();
   expect(await row('service-defaults', 'db').innerText()).not.toContain('applied');
   await isAccessible(page, 'the list');

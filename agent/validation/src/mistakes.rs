@@ -4,7 +4,6 @@
 
 use lictor_api::{
     mesh::v1,
-    names::prefix,
     types::config_entry::{
         ConfigEntry, IntentionAction, IntentionPermission, Permission, ServiceDefaults,
         ServiceIntentions, ServiceRouter,
@@ -12,16 +11,19 @@ use lictor_api::{
 };
 use lictor_rules::{permission, retry_policy, route_match, shadowing_route};
 
+use crate::{gateway, quote::quote};
+
 /// Maximum number of warnings about mistakes in one write. They have to fit into a header.
 pub const MAX_WARNINGS: usize = 5;
-/// Maximum length of a quoted value, before escaping.
-const MAX_QUOTED_BYTES: usize = 80;
 /// Maximum number of rules of one list that are checked for shadowing. The cost is quadratic.
 const MAX_COMPARED_RULES: usize = 1_000;
 
 /// Returns the first [`MAX_WARNINGS`] warnings about the mistakes that `entry` shows on its own.
 pub fn likely_mistakes(entry: &ConfigEntry) -> Vec<String> {
     let mut warnings = match entry {
+        ConfigEntry::ApiGateway(entry) => gateway::api_gateway_mistakes(entry),
+        ConfigEntry::HttpRoute(route) => gateway::http_route_mistakes(route),
+        ConfigEntry::IngressGateway(entry) => gateway::ingress_gateway_mistakes(entry),
         ConfigEntry::ServiceDefaults(defaults) => rate_limit_mistakes(defaults),
         ConfigEntry::ServiceIntentions(intentions) => intention_mistakes(intentions),
         ConfigEntry::ServiceRouter(router) => router_mistakes(router),
@@ -29,13 +31,6 @@ pub fn likely_mistakes(entry: &ConfigEntry) -> Vec<String> {
     };
     warnings.truncate(MAX_WARNINGS);
     warnings
-}
-
-/// Shortens, escapes and quotes a user's text, so that it is safe in headers and terminals.
-pub fn quote(text: &str) -> String {
-    let shown = prefix(text, MAX_QUOTED_BYTES);
-    let ellipsis = if shown.len() < text.len() { "..." } else { "" };
-    format!("\"{}{ellipsis}\"", shown.escape_default())
 }
 
 fn router_mistakes(router: &ServiceRouter) -> Vec<String> {

@@ -2,11 +2,11 @@
 
 use lictor_api::{
     proxy_config::{MAX_REQUEST_HEADERS_KB, check_proxy_setting},
-    types::config_entry::{ProxyDefaults, ServiceDefaults},
+    types::config_entry::ProxyDefaults,
 };
 
-pub(super) fn check_header_limit(defaults: &ServiceDefaults) -> Result<(), String> {
-    match defaults.max_request_headers_kb {
+pub(super) fn check_header_limit(kilobytes: Option<u32>) -> Result<(), String> {
+    match kilobytes {
         Some(limit) if limit > MAX_REQUEST_HEADERS_KB => Err(format!(
             "MaxRequestHeadersKB must be at most {MAX_REQUEST_HEADERS_KB}, not {limit}"
         )),

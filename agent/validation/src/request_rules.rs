@@ -33,7 +33,7 @@ const MAX_RATE: i64 = u32::MAX as i64;
 ///
 /// The regular expressions of one compilation share a work budget. Compiling each rule alone would
 /// multiply that budget, so the invalid rule is found by a binary search over prefixes of the list.
-fn compile_list<T>(
+pub(super) fn compile_list<T>(
     rules: &[T],
     compile: impl Fn(&[T]) -> Result<(), InvalidRule>,
 ) -> Result<(), (usize, InvalidRule)> {
@@ -49,7 +49,10 @@ fn compile_list<T>(
     Err((valid_length, error))
 }
 
-fn compile_matches(matches: &[Option<v1::HttpMatch>], form: PathForm) -> Result<(), InvalidRule> {
+pub(super) fn compile_matches(
+    matches: &[Option<v1::HttpMatch>],
+    form: PathForm,
+) -> Result<(), InvalidRule> {
     MatchList::compile(matches.iter().map(Option::as_ref))?.check_paths(form)
 }
 
@@ -79,7 +82,7 @@ fn check_destination(
     check_headers(destination.request_headers.as_ref(), destination.response_headers.as_ref())
 }
 
-fn check_headers(
+pub(super) fn check_headers(
     request: Option<&HeaderModifiers>,
     response: Option<&HeaderModifiers>,
 ) -> Result<(), String> {
@@ -132,7 +135,12 @@ fn check_ring_sizes(ring: &RingHashConfig) -> Result<(), String> {
     Ok(())
 }
 
-fn check_range(field: &str, value: i64, minimum: i64, maximum: i64) -> Result<(), String> {
+pub(super) fn check_range(
+    field: &str,
+    value: i64,
+    minimum: i64,
+    maximum: i64,
+) -> Result<(), String> {
     if (minimum..=maximum).contains(&value) {
         return Ok(());
     }
@@ -222,7 +230,7 @@ fn check_permissions(permissions: &[(String, &Permission)]) -> Result<(), String
         .map_err(|(index, error)| format!("{}.HTTP: {error}", permissions[index].0))
 }
 
-fn check_jwt_requirement(requirement: &JwtRequirement) -> Result<(), String> {
+pub(super) fn check_jwt_requirement(requirement: &JwtRequirement) -> Result<(), String> {
     for (index, provider) in requirement.providers.iter().enumerate() {
         if provider.name.is_empty() {
             return Err(format!("JWT.Providers[{index}].Name is required"));

@@ -38,7 +38,7 @@ pub use self::{
     gateway_options::*,
     gateways::*,
     jwt::*,
-    keywords::check_service_protocol,
+    keywords::{check_service_protocol, gateway_cipher_suite},
     mesh::*,
     permissions::{
         HttpHeaderPermission, HttpPermission, IntentionPermission, JwtClaim,

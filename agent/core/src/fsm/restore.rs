@@ -24,9 +24,9 @@ use serde::{Deserialize, Serialize};
 use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
-        CONFIG_ENTRIES_LEVEL, LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL,
-        QUALIFIED_NAMES_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL,
-        WRITTEN_FORM_LEVEL,
+        CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL,
+        PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL,
+        VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
         ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
@@ -86,13 +86,22 @@ impl std::fmt::Debug for RestoreCommand {
 /// would also ignore newer config entry fields, such as the JWT requirement of intentions, and
 /// would mistake the key of a Vault intermediate for the root's key.
 pub fn feature_level(saved: &State) -> u32 {
+    let level = saved.cluster.feature_level.min(config_entries_level(saved));
     if saved.claims.list().any(|claim| is_namespace_claim(claim)) {
-        return QUALIFIED_NAMES_LEVEL;
+        return level.max(QUALIFIED_NAMES_LEVEL);
     }
-    let levels = saved.config_entries.all().map(|entry| entry_feature_level(entry));
-    let level = saved.cluster.feature_level.min(levels.fold(CONFIG_ENTRIES_LEVEL, u32::max));
     let uses_vault = saved.ca.as_ref().is_some_and(|ca| ca.config.vault.is_some());
     if uses_vault { level.max(VAULT_CA_LEVEL) } else { level }
+}
+
+/// Like [`feature_level`], for a state that was converted from a snapshot of Consul.
+pub fn import_feature_level(converted: &State) -> u32 {
+    config_entries_level(converted).max(CONSUL_IMPORT_LEVEL)
+}
+
+fn config_entries_level(saved: &State) -> u32 {
+    let levels = saved.config_entries.all().map(|entry| entry_feature_level(entry));
+    levels.fold(CONFIG_ENTRIES_LEVEL, u32::max)
 }
 
 pub(super) fn apply(

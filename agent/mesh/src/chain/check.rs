@@ -1,6 +1,6 @@
 //! Checks a config entry change against the other entries: every discovery chain must compile,
 //! gateways, intentions and rate limits must match the protocols of their services, and the JWT
-//! providers that intentions name must exist.
+//! providers that intentions, gateways and routes name must exist.
 //!
 //! The proposer runs this check. The state machine cannot, because servers of different versions
 //! could disagree. Two concurrent changes may therefore both pass and conflict with each other. The
@@ -9,9 +9,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::types::config_entry::{
-    ChainOverrides, ConfigEntry, INGRESS_GATEWAY, IngressListener, InvalidEntry, JWT_PROVIDER,
-    PROXY_DEFAULTS, RateLimits, SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER,
-    SERVICE_ROUTER, SERVICE_SPLITTER, ServiceDefaults, ServiceIntentions, TERMINATING_GATEWAY,
+    API_GATEWAY, ChainOverrides, ConfigEntry, HTTP_ROUTE, INGRESS_GATEWAY, IngressListener,
+    InvalidEntry, JWT_PROVIDER, PROXY_DEFAULTS, RateLimits, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
+    SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER, ServiceDefaults, ServiceIntentions,
+    TERMINATING_GATEWAY,
 };
 use lictor_core::{
     fsm::{self, Command, ConfigEntryCommand, IntentionCommand},
@@ -51,8 +52,8 @@ pub(crate) fn check_change(state: &State, command: &Command) -> Result<(), Inval
 }
 
 /// Checks one stored entry against the others. Unlike [`check_change`], it does not report the
-/// entries that depend on `entry`, which the caller may not be allowed to read. Gateways are not
-/// checked, because they have no effect.
+/// entries that depend on `entry`, which the caller may not be allowed to read. The protocol of an
+/// ingress listener is not checked, because it overrides that of its services.
 pub(crate) fn check_stored(
     entries: &ConfigEntries,
     entry: &ConfigEntry,
@@ -63,6 +64,7 @@ pub(crate) fn check_stored(
             change.check_intention_protocol(intentions)?;
             change.check_jwt_providers()
         }
+        ConfigEntry::ApiGateway(_) | ConfigEntry::HttpRoute(_) => change.check_jwt_providers(),
         ConfigEntry::ServiceDefaults(defaults) => check_rate_limit_protocol(entries, defaults),
         _ if NODE_KINDS.contains(&entry.kind()) => change.chain(entry.name()).map(drop),
         _ => Ok(()),
@@ -134,13 +136,12 @@ impl EntryChange<'_> {
         Ok(())
     }
 
-    /// Rejects intentions that name a missing JWT provider, and the deletion of a provider that is
+    /// Rejects an entry that names a missing JWT provider, and the deletion of a provider that is
     /// in use. The messages are Consul's.
     fn check_jwt_providers(&self) -> Result<(), InvalidEntry> {
         let is_missing = |provider: &str| self.entries.get(JWT_PROVIDER, provider).is_none();
-        if self.kind == SERVICE_INTENTIONS
-            && let Some(entry) = self.entries.intentions_for(self.name)
-            && let Some(provider) = entry.jwt_provider_names().find(|name| is_missing(name))
+        if let Some(entry) = self.entries.get(self.kind, self.name)
+            && let Some(provider) = jwt_providers(entry).into_iter().find(|name| is_missing(name))
         {
             return reject(format!(
                 "Referenced JWT Provider does not exist. Provider Name: {provider}"
@@ -149,15 +150,24 @@ impl EntryChange<'_> {
         if self.kind != JWT_PROVIDER || !is_missing(self.name) {
             return Ok(());
         }
-        let uses_provider = |entry: &&ServiceIntentions| {
-            entry.jwt_provider_names().any(|name| name.eq_ignore_ascii_case(self.name))
+        let uses_provider = |entry: &&Arc<ConfigEntry>| {
+            jwt_providers(entry).iter().any(|name| name.eq_ignore_ascii_case(self.name))
         };
-        let Some(user) = self.entries.intentions().find(uses_provider) else { return Ok(()) };
-        reject(format!(
-            "cannot delete jwt provider config entry referenced by an intention. Provider name: \
-             {}, intention name: {}",
-            self.name, user.name
-        ))
+        for (kind, noun) in [
+            (SERVICE_INTENTIONS, "intention"),
+            (API_GATEWAY, API_GATEWAY),
+            (HTTP_ROUTE, HTTP_ROUTE),
+        ] {
+            if let Some(user) = self.entries.list(kind).find(uses_provider) {
+                return reject(format!(
+                    "cannot delete jwt provider config entry referenced by an {noun}. Provider \
+                     name: {}, {noun} name: {}",
+                    self.name,
+                    user.name()
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn changes_entry(&self, kind: &str, name: &str) -> bool {
@@ -251,6 +261,15 @@ impl EntryChange<'_> {
              protocol {expected:?}"
         ))
     }
+}
+
+/// Returns the names of the JWT providers that `entry` requires.
+fn jwt_providers(entry: &ConfigEntry) -> Vec<&str> {
+    if let ConfigEntry::ServiceIntentions(intentions) = entry {
+        return intentions.jwt_provider_names().collect();
+    }
+    let providers = entry.gateway_jwt_requirements().into_iter().flat_map(|jwt| &jwt.providers);
+    providers.map(|provider| provider.name.as_str()).collect()
 }
 
 /// Rejects a `feature` that needs HTTP if the protocol of `service` is not based on HTTP.

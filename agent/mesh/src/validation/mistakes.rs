@@ -10,7 +10,8 @@ use lictor_core::{
 use lictor_validation::{MAX_WARNINGS, likely_mistakes};
 
 use super::{
-    empty_subsets::empty_subsets, misspelled_names::misspelled_names, warnings::unapplied_settings,
+    empty_subsets::empty_subsets, misspelled_names::misspelled_names,
+    unknown_parents::unknown_parents, warnings::unapplied_settings,
 };
 use crate::inspection::Inspection;
 
@@ -19,9 +20,12 @@ use crate::inspection::Inspection;
 /// write. Evaluates filters, so it must not run on the async runtime.
 pub fn write_warning(inspection: Inspection<'_>, entry: &ConfigEntry) -> Option<String> {
     let mut mistakes = likely_mistakes(entry);
-    if let ConfigEntry::ServiceIntentions(intentions) = entry {
-        mistakes.extend(misspelled_names(inspection, intentions));
-    }
+    mistakes.extend(match entry {
+        ConfigEntry::HttpRoute(route) => unknown_parents(inspection, &route.parents),
+        ConfigEntry::ServiceIntentions(intentions) => misspelled_names(inspection, intentions),
+        ConfigEntry::TcpRoute(route) => unknown_parents(inspection, &route.parents),
+        _ => Vec::new(),
+    });
     if matches!(entry.kind(), SERVICE_RESOLVER | SERVICE_ROUTER | SERVICE_SPLITTER) {
         let state = state_with_entry(inspection.state, entry);
         mistakes.extend(empty_subsets(Inspection { state: &state, ..inspection }, entry));

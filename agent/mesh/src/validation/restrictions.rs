@@ -44,6 +44,9 @@ pub fn lost_restrictions(entries: &ConfigEntries, entry: &ConfigEntry) -> Vec<St
         _ => {}
     }
     lost.extend(http_authorization_fault(entries, entry).map(str::to_owned));
+    if entry.gateway_jwt_requirements().iter().any(|jwt| jwt.providers.is_empty()) {
+        lost.push("a JWT block without Providers requires no token".to_owned());
+    }
     lost
 }
 

@@ -83,6 +83,15 @@ fn field_effect(entry: &ConfigEntry) -> &'static str {
 
 fn sidecar_effect(entry: &ConfigEntry) -> &'static str {
     match entry {
+        ConfigEntry::ApiGateway(_) | ConfigEntry::IngressGateway(_) => {
+            "the gateway may not serve the listener as configured"
+        }
+        ConfigEntry::FileSystemCertificate(_) | ConfigEntry::InlineCertificate(_) => {
+            "TLS handshakes that need the certificate fail"
+        }
+        ConfigEntry::HttpRoute(_) | ConfigEntry::TcpRoute(_) => {
+            "gateways may not serve the route as configured"
+        }
         ConfigEntry::JwtProvider(_) => "the provider's tokens may be rejected",
         ConfigEntry::ServiceResolver(_) => {
             "a subset with an invalid filter has no instances, and invalid load balancer settings \
@@ -97,6 +106,9 @@ fn sidecar_effect(entry: &ConfigEntry) -> &'static str {
 
 fn conflict_effect(entry: &ConfigEntry) -> &'static str {
     match entry {
+        ConfigEntry::ApiGateway(_) | ConfigEntry::HttpRoute(_) => {
+            "the gateway rejects the tokens of that provider"
+        }
         ConfigEntry::ServiceDefaults(_) => "the rate limits are not enforced",
         ConfigEntry::ServiceIntentions(_) => CALLERS_DENIED,
         _ => "connections to the service fail",

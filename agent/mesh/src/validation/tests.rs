@@ -326,3 +326,34 @@ fn stored_entries_are_checked_against_each_other() {
     let warning = store("service-router", json!({"Routes": routes}));
     assert!(warning.contains("would have more than"), "{warning}");
 }
+
+#[test]
+fn gateways_and_routes_need_their_jwt_provider() {
+    let jwt = json!({"JWT": {"Providers": [{"Name": "WEB"}]}});
+    let listener = json!({"Name": "main", "Port": 80, "Protocol": "http", "Default": jwt});
+    let rule = json!({"Services": [{"Name": "shop", "Filters": jwt}]});
+    for (kind, fields) in [
+        ("api-gateway", json!({"Listeners": [listener]})),
+        ("http-route", json!({"Parents": [{"Name": "later"}], "Rules": [rule]})),
+    ] {
+        let mut state = State::default();
+        let error = write(&mut state, kind, fields.clone()).unwrap_err();
+        assert_eq!(error, "Referenced JWT Provider does not exist. Provider Name: WEB");
+        let review = review_stored_entry_alone(entry(kind, fields.clone()));
+        assert!(review.contains("Provider Name: WEB; the gateway rejects"), "{review}");
+
+        let keys = json!({"JSONWebKeySet": {"Local": {"JWKS": KEY_SET}}});
+        write(&mut state, "jwt-provider", keys).unwrap();
+        write(&mut state, kind, fields).unwrap();
+        let error = delete(&mut state, "jwt-provider").unwrap_err();
+        assert!(error.ends_with(&format!("{kind} name: web")), "{error}");
+        delete(&mut state, kind).unwrap();
+        delete(&mut state, "jwt-provider").unwrap();
+    }
+}
+
+fn review_stored_entry_alone(entry: ConfigEntry) -> String {
+    let mut state = State::default();
+    crate::fixtures::store(&mut state, entry.clone());
+    review_stored_entry(&state.config_entries, &entry).unwrap().warning
+}

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use lictor_api::types::config_entry::{
-    ConfigEntry, InvalidEntry, JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS,
-    SERVICE_INTENTIONS,
+    API_GATEWAY, ConfigEntry, HTTP_ROUTE, INGRESS_GATEWAY, InvalidEntry, JWT_PROVIDER, MESH,
+    PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
     kinds::{self, Field, Type},
-    text,
+    list, text,
 };
 use serde_json::{Map, Value};
 
@@ -22,6 +22,8 @@ use super::{
 const COMMON_FIELDS: [&str; 6] = ["Kind", "Name", "Meta", "Hash", "CreateIndex", "ModifyIndex"];
 /// Kinds that can restrict access, for example through external authorization or TLS versions.
 const RESTRICTING_KINDS: [&str; 4] = [JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS];
+/// Kinds whose fields can restrict the requests that enter the mesh.
+const GATEWAY_KINDS: [&str; 3] = [API_GATEWAY, HTTP_ROUTE, INGRESS_GATEWAY];
 /// The fields of `service-defaults` that can restrict access.
 const RESTRICTING_SERVICE_FIELDS: [&str; 7] = [
     "Destination",
@@ -68,7 +70,8 @@ impl Conversion {
         let name = entry_name(&document);
         let removed = remove_unsupported_fields(&mut document).join(", ");
         // The purpose of an unsupported field is unknown.
-        let loses_restriction = !removed.is_empty() && RESTRICTING_KINDS.contains(&kind);
+        let loses_restriction = !removed.is_empty()
+            && (RESTRICTING_KINDS.contains(&kind) || GATEWAY_KINDS.contains(&kind));
         let is_restricting = loses_restriction || restricts_access(&document);
         match ConfigEntry::read(document) {
             Ok(entry) => {
@@ -117,8 +120,15 @@ pub(super) fn restricts_access(document: &Value) -> bool {
         SERVICE_DEFAULTS => {
             RESTRICTING_SERVICE_FIELDS.iter().any(|field| !is_zero_value(&document[*field]))
         }
+        // Without the route, a less specific route can take its requests.
+        HTTP_ROUTE => list(document, "Rules").iter().any(requires_jwt),
         kind => kind == SERVICE_INTENTIONS || RESTRICTING_KINDS.contains(&kind),
     }
+}
+
+fn requires_jwt(rule: &Value) -> bool {
+    let mut owners = list(rule, "Services").iter().chain([rule]);
+    owners.any(|owner| !is_zero_value(&owner["Filters"]["JWT"]))
 }
 
 /// Removes the fields that lictor does not accept in an entry. Returns the names of those that had

@@ -91,8 +91,8 @@ mod tests {
                 "ServiceDefaults",
                 json!({"meshGateway": {"mode": "local"}}),
                 "False",
-                "MeshGateway.Mode is stored but not applied: lictor has no gateways; remove these \
-                 fields",
+                "MeshGateway.Mode is stored but not applied: lictor has no mesh or terminating \
+                 gateways; remove these fields",
             ),
         ] {
             let conditions = conditions(&object(kind, "shop/web", spec), None);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    API_GATEWAY, INLINE_CERTIFICATE,
+    API_GATEWAY, ConfigEntry, INLINE_CERTIFICATE,
     common::{StringMap, TLS_VERSION},
     gateway_options::{CorsPolicy, EntryStatus, HttpsRedirect, ListenerClients, RedirectFilter},
     kinds::Type::{Integer, Lower, Range, Status, Text, Upper},
@@ -184,5 +184,31 @@ records! {
     /// The backend of a TCP route.
     pub struct TcpService {
         "Name" always => name: String,
+    }
+}
+
+impl HttpRouteRule {
+    /// Returns the filters of the rule and of each of its services.
+    pub fn all_filters(&self) -> impl Iterator<Item = &HttpFilters> {
+        self.services.iter().map(|service| &service.filters).chain([&self.filters])
+    }
+}
+
+impl ConfigEntry {
+    /// Returns the JWT requirements of an `api-gateway` or `http-route` entry.
+    pub fn gateway_jwt_requirements(&self) -> Vec<&JwtRequirement> {
+        match self {
+            Self::ApiGateway(gateway) => {
+                let listeners = gateway.listeners.iter();
+                let policies =
+                    listeners.flat_map(|it| it.override_policy.iter().chain(&it.default_policy));
+                policies.filter_map(|policy| policy.jwt.as_ref()).collect()
+            }
+            Self::HttpRoute(route) => {
+                let filters = route.rules.iter().flat_map(HttpRouteRule::all_filters);
+                filters.filter_map(|filters| filters.jwt.as_ref()).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 }

@@ -43,6 +43,22 @@ const CIPHER_SUITES: &[&str] = &[
     "TLS_RSA_WITH_AES_256_GCM_SHA384",
 ];
 
+/// The suites that gateways support, each with its name in [`crate::mesh::GATEWAY_CIPHER_SUITES`].
+const OPENSSL_NAMES: [(&str, &str); 6] = [
+    ("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "ECDHE-ECDSA-AES128-GCM-SHA256"),
+    ("TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", "ECDHE-ECDSA-AES256-GCM-SHA384"),
+    ("TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256", "ECDHE-ECDSA-CHACHA20-POLY1305"),
+    ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "ECDHE-RSA-AES128-GCM-SHA256"),
+    ("TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", "ECDHE-RSA-AES256-GCM-SHA384"),
+    ("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256", "ECDHE-RSA-CHACHA20-POLY1305"),
+];
+
+/// Converts the IANA name of a cipher suite, which config entries use, to the OpenSSL name that
+/// gateways receive. Returns `None` if gateways do not support the suite.
+pub fn gateway_cipher_suite(name: &str) -> Option<&'static str> {
+    OPENSSL_NAMES.iter().find(|(iana, _)| *iana == name).map(|(_, openssl)| *openssl)
+}
+
 /// The error is the message for the user.
 type Checked = Result<(), String>;
 
@@ -213,6 +229,13 @@ mod tests {
             let error = entry(kind, fields).check_keywords().unwrap_err().to_string();
             assert!(error.contains(valid), "{error}");
         }
+    }
+
+    #[test]
+    fn every_cipher_suite_of_gateways_has_a_keyword() {
+        let supported: Vec<_> =
+            CIPHER_SUITES.iter().copied().filter_map(gateway_cipher_suite).collect();
+        assert_eq!(supported, crate::mesh::GATEWAY_CIPHER_SUITES);
     }
 
     #[test]

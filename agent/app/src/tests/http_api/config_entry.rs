@@ -196,8 +196,9 @@ async fn unapplied_entries_are_written_with_a_warning_and_listed() {
     let empty = agent.get("/v1/internal/unapplied-config").await;
     assert_eq!(empty.json()["Entries"], json!([]));
 
-    let gateway = r#"{"Kind":"ingress-gateway","Name":"in"}"#;
-    let warning = "ingress-gateway entries are stored but not applied: lictor has no gateways";
+    let gateway = r#"{"Kind":"terminating-gateway","Name":"out"}"#;
+    let warning = "terminating-gateway entries are stored but not applied: lictor has no mesh or \
+                   terminating gateways";
     assert_eq!(put("/v1/config", gateway).await, ("true".to_owned(), Some(warning.to_owned())));
     assert_eq!(put("/v1/config?cas=0", gateway).await, ("false".to_owned(), None));
     let splitter = r#"{"Kind":"service-splitter","Name":"db","Splits":[{"Weight":100}]}"#;
@@ -206,7 +207,7 @@ async fn unapplied_entries_are_written_with_a_warning_and_listed() {
     let report = agent.get("/v1/internal/unapplied-config").await;
     assert!(report.index() > empty.index());
     let expected = json!([
-        {"Kind": "ingress-gateway", "Name": "in", "Partial": false, "Warning": warning},
+        {"Kind": "terminating-gateway", "Name": "out", "Partial": false, "Warning": warning},
     ]);
     assert_eq!(report.json()["Entries"], expected);
     agent.stop().await;

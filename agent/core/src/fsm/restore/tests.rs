@@ -2,7 +2,7 @@ use lictor_api::types::{
     catalog::{
         ConnectProxyConfig, NodeService, RegisterRequest, ServicePort, TransparentProxyConfig,
     },
-    claim::{ClaimChanges, EndedPod},
+    claim::{Claim, ClaimChanges, EndedPod},
     config_entry::ConfigEntry,
     connect::{BuiltinCaConfig, CaRoot},
     health::{HealthCheck, HealthCheckDefinition},
@@ -13,9 +13,9 @@ use serde_json::json;
 use super::*;
 use crate::{
     feature_level::{
-        CHECK_DEFINITION_LEVEL, FEATURE_LEVEL, INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL,
-        NAMED_PORTS_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL, TRANSPARENT_PROXY_LEVEL,
-        UNIX_SOCKETS_LEVEL,
+        CHECK_DEFINITION_LEVEL, FEATURE_LEVEL, GATEWAY_OPTIONS_LEVEL, INTENTION_JWT_LEVEL,
+        LOCALITY_PRIORITY_LEVEL, NAMED_PORTS_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL,
+        TRANSPARENT_PROXY_LEVEL, UNIX_SOCKETS_LEVEL,
     },
     fsm::{
         CaCommand, ClaimCommand, Command, ConfigEntryCommand, KvCommand, ObservedCallsCommand,
@@ -257,6 +257,64 @@ fn newer_config_entry_fields_require_feature_level() {
         server.apply(command);
         assert_eq!(feature_level(&server.state), level);
     }
+}
+
+fn http_route(rule: &serde_json::Value) -> serde_json::Value {
+    json!({"Kind": "http-route", "Name": "shop", "Rules": [rule]})
+}
+
+#[test]
+fn only_gateway_options_require_their_feature_level() {
+    let gateway = |kind: &str, mut listener: serde_json::Value, field: &str| {
+        listener["Port"] = 80.into();
+        listener["Protocol"] = "http".into();
+        listener[field] = json!({});
+        json!({"Kind": kind, "Name": "edge", "Listeners": [listener]})
+    };
+    let api = |field| gateway("api-gateway", json!({"Name": "main"}), field);
+    let ingress = |field| gateway("ingress-gateway", json!({"Services": [{"Name": "a"}]}), field);
+    let cors = json!({"Services": [{"Name": "a", "CORS": {}}]});
+    let mut entries = vec![
+        ingress("Clients"),
+        ingress("RedirectToHTTPS"),
+        gateway("ingress-gateway", cors, "TLS"),
+        http_route(&json!({"Matches": [{"Path": {"Match": "segment-prefix"}}]})),
+        http_route(&json!({"Filters": {"URLRewrite": {"Hostname": "a"}}})),
+        http_route(&json!({"Services": [{"Name": "a", "Filters": {"JWT": {}}}]})),
+    ];
+    entries.extend(["Clients", "RedirectToHTTPS", "Override", "Default"].map(api));
+    entries.extend(["JWT", "Redirect", "CORS"].map(|it| http_route(&json!({"Filters": {it: {}}}))));
+    for entry in entries {
+        let level = write_entry_command(entry.clone()).feature_level();
+        assert_eq!(level, GATEWAY_OPTIONS_LEVEL, "{entry}");
+    }
+    let rewrite = json!({"Matches": [{}], "Filters": {"URLRewrite": {"Path": "/"}}});
+    for entry in [api("TLS"), ingress("TLS"), http_route(&rewrite)] {
+        let level = write_entry_command(entry.clone()).feature_level();
+        assert_eq!(level, CONFIG_ENTRIES_LEVEL, "{entry}");
+    }
+}
+
+/// An older leader does not wait for the feature level. Older servers keep the route verbatim.
+#[test]
+fn restore_of_a_gateway_jwt_requirement_waits_for_its_level_and_never_drops_it() {
+    let mut newer = TestServer::default();
+    newer.state.cluster.feature_level = FEATURE_LEVEL;
+    let rule = json!({"Filters": {"JWT": {"Providers": [{"Name": "okta"}]}}});
+    newer.apply(write_entry_command(http_route(&rule)));
+    let claim = Claim { service: "*.prod".into(), namespace: "prod".into(), ..Claim::default() };
+    let changes = ClaimChanges { made: vec![claim], ..ClaimChanges::default() };
+    newer.apply(Command::Claim(ClaimCommand::Update(changes)));
+    assert_eq!(newer.state.claims.list().count(), 1);
+    assert_eq!(feature_level(&newer.state), GATEWAY_OPTIONS_LEVEL);
+    assert_eq!(import_feature_level(&newer.state), GATEWAY_OPTIONS_LEVEL);
+    assert_eq!(import_feature_level(&State::default()), CONSUL_IMPORT_LEVEL);
+
+    let mut replica = TestServer::default();
+    replica.state.cluster.feature_level = GATEWAY_OPTIONS_LEVEL - 1;
+    assert_eq!(replica.restore("r", &newer.state.to_snapshot().unwrap()), Response::Done);
+    let route = replica.state.config_entries.get("http-route", "shop").unwrap();
+    assert_eq!(route.gateway_jwt_requirements().len(), 1);
 }
 
 #[test]

@@ -5,15 +5,19 @@ use std::sync::Arc;
 use lictor_api::{
     namespace::Pattern,
     types::{
-        config_entry::{ConfigEntry, EnvoyExtension, ext_authz::EXT_AUTHZ},
+        config_entry::{
+            ConfigEntry, EnvoyExtension, HttpFilters, HttpRouteRule, SEGMENT_PREFIX,
+            ext_authz::EXT_AUTHZ,
+        },
         intention::SourceIntention,
     },
 };
 
 use super::{ConfigEntries, canonical::clear_written_form, config_entry_key};
 use crate::feature_level::{
-    ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL,
-    QUALIFIED_NAMES_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL, WRITTEN_FORM_LEVEL,
+    ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, GATEWAY_OPTIONS_LEVEL, INTENTION_JWT_LEVEL,
+    LOCALITY_PRIORITY_LEVEL, QUALIFIED_NAMES_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL,
+    WRITTEN_FORM_LEVEL,
 };
 
 /// Returns the lowest feature level at which servers store and apply every field of the entry.
@@ -36,8 +40,38 @@ pub(crate) fn entry_feature_level(entry: &ConfigEntry) -> u32 {
         ConfigEntry::ProxyDefaults(entry) if requires_ext_authz(&entry.envoy_extensions) => {
             REQUIRED_EXT_AUTHZ_LEVEL
         }
+        _ if has_gateway_options(entry) => GATEWAY_OPTIONS_LEVEL,
         _ => CONFIG_ENTRIES_LEVEL,
     }
+}
+
+fn has_gateway_options(entry: &ConfigEntry) -> bool {
+    match entry {
+        ConfigEntry::ApiGateway(gateway) => gateway.listeners.iter().any(|listener| {
+            listener.clients.is_some()
+                || listener.https_redirect.is_some()
+                || listener.override_policy.is_some()
+                || listener.default_policy.is_some()
+        }),
+        ConfigEntry::IngressGateway(gateway) => gateway.listeners.iter().any(|listener| {
+            listener.clients.is_some()
+                || listener.https_redirect.is_some()
+                || listener.services.iter().any(|service| service.cors.is_some())
+        }),
+        ConfigEntry::HttpRoute(route) => route.rules.iter().any(has_rule_options),
+        _ => false,
+    }
+}
+
+fn has_rule_options(rule: &HttpRouteRule) -> bool {
+    let has_options = |filters: &HttpFilters| {
+        filters.jwt.is_some()
+            || filters.redirect.is_some()
+            || filters.cors.is_some()
+            || filters.url_rewrite.as_ref().is_some_and(|rewrite| !rewrite.hostname.is_empty())
+    };
+    rule.matches.iter().any(|conditions| conditions.path.match_type == SEGMENT_PREFIX)
+        || rule.all_filters().any(has_options)
 }
 
 fn requires_ext_authz(extensions: &[EnvoyExtension]) -> bool {

@@ -120,6 +120,10 @@ fn sample_config_entries() -> Vec<(String, Value)> {
         let entry = fully_populated_entry(kinds::find(name).unwrap());
         samples.push((format!("stored full {name} at feature level 9"), entry));
     }
+    for name in ["api-gateway", "http-route", "ingress-gateway"] {
+        let entry = fully_populated_entry(kinds::find(name).unwrap());
+        samples.push((format!("stored full {name} at feature level 13"), entry));
+    }
     samples
 }
 

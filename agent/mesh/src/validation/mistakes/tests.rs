@@ -151,3 +151,28 @@ fn warnings_reveal_nothing_that_the_writer_may_not_read() {
         assert!(!is_warned(&format!("{everything}\n{hidden} {{ policy = \"deny\" }}")), "{hidden}");
     }
 }
+
+#[test]
+fn route_with_a_misspelled_parent_gets_a_warning() {
+    let mut state = State::default();
+    let listeners = json!({"Listeners": [{"Name": "https", "Port": 443, "Protocol": "http"}]});
+    store(&mut state, entry("api-gateway", "public", listeners));
+    store(&mut state, entry("ingress-gateway", "door", json!({})));
+    let route = |gateway: &str, listener: &str| {
+        let parents = json!([{"Name": gateway, "SectionName": listener}]);
+        entry("http-route", "shop", json!({"Parents": parents}))
+    };
+    let without_access = caller(r#"service "pubilc" { policy = "read" }"#);
+    for (route, expected) in [
+        (route("pubilc", ""), "did you mean \"public\"?"),
+        (route("public", "htps"), "did you mean \"https\"?"),
+        (route("public", "admin"), "has no listener \"admin\""),
+        (route("door", ""), "is an ingress-gateway"),
+    ] {
+        assert_warns(&state, &route, expected);
+        assert_eq!(write_warning(inspect(&state, Some(&without_access)), &route), None);
+    }
+    for route in [route("PUBLIC", "https"), route("public", ""), route("internal", "https")] {
+        assert_eq!(warning(&state, &route), "");
+    }
+}

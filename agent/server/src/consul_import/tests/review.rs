@@ -56,7 +56,17 @@ fn entries_that_fail_closed_are_named_with_their_effect() {
             json!({"Sources": [{"Name": "a", "Permissions": permissions}]}),
             "callers are denied",
         ),
-        ("service-defaults", json!({"MeshGateway": {"Mode": "local"}}), "lictor has no gateways"),
+        ("service-defaults", json!({"MeshGateway": {"Mode": "local"}}), "no mesh or terminating"),
+        (
+            "ingress-gateway",
+            json!({"Listeners": [{"Port": 0, "Services": [{"Name": "db"}]}]}),
+            "Listeners[0].Port",
+        ),
+        (
+            "http-route",
+            json!({"Rules": [{"Filters": {"JWT": {"Providers": [{"Name": "gone"}]}}}]}),
+            "Provider Name: gone",
+        ),
         ("service-defaults", json!({"Mode": "sideways"}), "skipped"),
         (
             "service-defaults",
@@ -113,6 +123,25 @@ fn lost_restrictions_of_entries_weaken_security() {
     let listener = json!({"Config": {"envoy_public_listener_json": "{}"}});
     let (_, risks) = review(&[web_entry(PROXY_DEFAULTS, listener)]);
     assert!(risks.contains("proxy-defaults/global (Config.envoy_public_listener_json"), "{risks}");
+}
+
+#[test]
+fn lost_jwt_requirements_of_routes_weaken_security() {
+    let rules = |jwt: Value| json!([{"Filters": {"JWT": jwt}}]);
+    let valid = rules(json!({"Providers": [{"Name": "okta"}]}));
+    let unknown_field = rules(json!({"Providers": [{"Name": "okta", "Scopes": ["admin"]}]}));
+    for (fields, expected) in [
+        (json!({"Rules": valid, "Hostnames": ["*.example.com"]}), "skipped"),
+        (json!({"Rules": unknown_field}), "Scopes"),
+        (json!({"Rules": rules(json!({}))}), "requires no token"),
+    ] {
+        let (_, risks) = review(&[web_entry("http-route", fields)]);
+        assert!(risks.contains("http-route/web"), "{expected}: {risks}");
+        assert!(risks.contains(expected), "{expected}: {risks}");
+    }
+    let exported = json!({"Kind": "http-route", "Name": "web", "Rules": valid});
+    let (_, risks) = split_warnings(&review_exported_entries(vec![exported]));
+    assert!(risks.contains("Provider Name: okta"), "{risks}");
 }
 
 #[test]

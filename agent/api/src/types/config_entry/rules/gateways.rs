@@ -19,7 +19,7 @@ pub(super) fn check_ingress_gateway(gateway: &IngressGateway) -> Checked {
                  unsupported protocol"
             ));
         }
-        if listener.services.is_empty() {
+        if listener.services.is_empty() && listener.https_redirect.is_none() {
             return Err(format!("No service declared for listener with port {port}"));
         }
         check_ingress_services(protocol == "tcp", &listener.services)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Checked, count_non_empty, reject_if};
 use crate::types::config_entry::{
-    HttpMatch, HttpPermission, HttpRouteMatch, HttpValueMatch, kinds::valid_values,
+    HttpMatch, HttpPermission, HttpRouteMatch, HttpValueMatch, SEGMENT_PREFIX, kinds::valid_values,
 };
 
 const METHODS: [&str; 9] =
@@ -86,11 +86,14 @@ pub(super) fn check_gateway_match(conditions: &HttpMatch) -> Checked {
     check_value_matches("Headers", &conditions.headers, &["present", "exact", "prefix", "suffix"])?;
     let (match_type, path) = (conditions.path.match_type.as_str(), &conditions.path.value);
     match match_type {
-        "exact" | "prefix" if !path.starts_with('/') => {
+        "exact" | "prefix" | SEGMENT_PREFIX if !path.starts_with('/') => {
             Err(format!("Path, {match_type} type match doesn't start with '/': {path:?}"))
         }
-        "exact" | "prefix" | "regex" => Ok(()),
-        _ => Err("Path, match type should be one of exact, prefix, or regex".to_owned()),
+        "exact" | "prefix" | "regex" | SEGMENT_PREFIX => Ok(()),
+        _ => Err(format!(
+            "Path, match type should be one of exact, prefix, or regex, or {SEGMENT_PREFIX} for \
+             whole segments, not {match_type:?}"
+        )),
     }
 }
 

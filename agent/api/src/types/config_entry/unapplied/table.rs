@@ -1,10 +1,9 @@
 //! The list of config entry kinds and fields that have no effect on traffic.
 
 use crate::types::config_entry::{
-    API_GATEWAY, ConfigEntry, EXPORTED_SERVICES, FILE_SYSTEM_CERTIFICATE, FailoverTarget,
-    HTTP_ROUTE, INGRESS_GATEWAY, INLINE_CERTIFICATE, JwksCluster, JwtProvider, MeshConfig,
-    MeshGatewaySettings, ProxyDefaults, ServiceDefaults, ServiceResolver, TCP_ROUTE,
-    TERMINATING_GATEWAY, UpstreamSettings,
+    ConfigEntry, EXPORTED_SERVICES, FailoverTarget, JwksCluster, JwtProvider, MeshConfig,
+    MeshGatewaySettings, ProxyDefaults, ServiceDefaults, ServiceResolver, TERMINATING_GATEWAY,
+    UpstreamSettings,
     schema::{Schema, is_empty},
 };
 
@@ -63,7 +62,7 @@ const PEER: UpstreamSetting = ("Peer", |u| is_set(&u.peer));
 const CA_PROVIDER_PATH: &str =
     "JSONWebKeySet.Remote.JWKSCluster.TLSCertificates.CaCertificateProviderInstance";
 
-const NO_GATEWAYS: &str = "lictor has no gateways";
+const NO_GATEWAYS: &str = "lictor has no mesh or terminating gateways";
 const NO_PEERING: &str = "lictor has no peering";
 const NO_ENVOY: &str = "sidecars do not use Envoy's settings";
 
@@ -79,18 +78,7 @@ const fn fields(settings: &'static [Setting], consequence: &'static str) -> Limi
 
 /// All config entry kinds and fields that servers store but that have no effect on traffic.
 pub(super) const TABLE: &[Limitation] = &[
-    whole(
-        &[
-            API_GATEWAY,
-            FILE_SYSTEM_CERTIFICATE,
-            HTTP_ROUTE,
-            INGRESS_GATEWAY,
-            INLINE_CERTIFICATE,
-            TCP_ROUTE,
-            TERMINATING_GATEWAY,
-        ],
-        NO_GATEWAYS,
-    ),
+    whole(&[TERMINATING_GATEWAY], NO_GATEWAYS),
     whole(&[EXPORTED_SERVICES], NO_PEERING),
     Limitation {
         scope: Scope::OwnDatacenterOnly(&[
@@ -186,6 +174,10 @@ pub(super) const TABLE: &[Limitation] = &[
         scope: Scope::ProxyConfigExcept(&[
             "bind_address",
             "bind_port",
+            "connect_timeout_ms",
+            "envoy_gateway_bind_addresses",
+            "envoy_gateway_bind_tagged_addresses",
+            "envoy_gateway_no_default_bind",
             "envoy_prometheus_bind_addr",
             "handshake_timeout_ms",
             "local_connect_timeout_ms",

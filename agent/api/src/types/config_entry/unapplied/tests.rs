@@ -9,8 +9,14 @@ use super::{
     *,
 };
 
-/// The fields that take effect, or that only describe the service, as `kind.path`.
+/// The fields that take effect, or that only describe the service, as `kind.path`. The few
+/// gateway fields without effect get a warning or an error from `lictor-validation`.
 const APPLIED: &[&str] = &[
+    "api-gateway",
+    "file-system-certificate",
+    "http-route",
+    "ingress-gateway",
+    "inline-certificate",
     "jwt-provider.Audiences",
     "jwt-provider.CacheConfig",
     "jwt-provider.ClockSkewSeconds",
@@ -57,6 +63,7 @@ const APPLIED: &[&str] = &[
     "service-resolver.Subsets",
     "service-router",
     "service-splitter",
+    "tcp-route",
 ];
 /// The applied fields below `UpstreamConfig.Defaults` and `UpstreamConfig.Overrides`.
 const APPLIED_TO_UPSTREAMS: &[&str] = &[
@@ -136,8 +143,9 @@ fn every_field_is_either_applied_or_in_the_table() {
 
 #[test]
 fn unapplied_kind_warns_for_the_whole_entry() {
-    let found = unapplied(json!({"Kind": "ingress-gateway", "Name": "in"})).unwrap();
-    let expected = "ingress-gateway entries are stored but not applied: lictor has no gateways";
+    let found = unapplied(json!({"Kind": "terminating-gateway", "Name": "out"})).unwrap();
+    let expected = "terminating-gateway entries are stored but not applied: lictor has no mesh or \
+                    terminating gateways";
     assert_eq!((found.partial, found.warning.as_str()), (false, expected));
     assert!(kinds().contains(&UnappliedKind { kind: found.kind, warning: found.warning }));
 }
@@ -150,6 +158,8 @@ fn applied_and_empty_fields_get_no_warning() {
             "UpstreamConfig": {"Overrides": [{"Name": "db", "Limits": {"MaxConnections": 1}}]}}),
         json!({"Kind": "proxy-defaults", "AccessLogs": {"Enabled": true},
             "Config": {"protocol": "http", "envoy_prometheus_bind_addr": "0.0.0.0:9102"}}),
+        json!({"Kind": "proxy-defaults", "Config": {"envoy_gateway_no_default_bind": true}}),
+        json!({"Kind": "ingress-gateway", "Name": "in"}),
         json!({"Kind": "mesh", "TransparentProxy": {"MeshDestinationsOnly": true}, "TLS": {}}),
         json!({"Kind": "service-intentions", "Name": "db",
             "Sources": [{"Name": "web", "Action": "deny"}]}),

@@ -1,0 +1,42 @@
+//! Checks that gateways can use their listeners, routes and certificates.
+//!
+//! Each error starts with the path of the invalid field.
+
+mod certificates;
+mod hosts;
+mod listeners;
+mod mistakes;
+mod routes;
+#[cfg(test)]
+mod tests;
+mod tls;
+
+use lictor_api::types::config_entry::JwtRequirement;
+
+pub(crate) use self::{
+    certificates::{check_certificate_files, check_inline_certificate},
+    listeners::{check_api_gateway, check_ingress_gateway},
+    mistakes::{api_gateway_mistakes, http_route_mistakes, ingress_gateway_mistakes},
+    routes::{check_http_route, check_tcp_route},
+};
+use crate::request_rules::check_jwt_requirement;
+
+/// The error is the message for the user.
+type Checked = Result<(), String>;
+
+/// Checks each item of a list. The errors of `check` continue the path, as in `.Name is required`.
+fn check_each<T>(field: &str, items: &[T], mut check: impl FnMut(&T) -> Checked) -> Checked {
+    items.iter().enumerate().try_for_each(|(index, item)| {
+        check(item).map_err(|problem| format!("{field}[{index}]{problem}"))
+    })
+}
+
+fn check_jwt(requirement: Option<&JwtRequirement>) -> Checked {
+    let Some(requirement) = requirement else { return Ok(()) };
+    if requirement.providers.is_empty() {
+        let problem = "JWT.Providers is empty, so requests would need no token: name a \
+                       jwt-provider, or remove JWT";
+        return Err(problem.to_owned());
+    }
+    check_jwt_requirement(requirement)
+}
