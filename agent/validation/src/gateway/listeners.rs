@@ -43,7 +43,7 @@ impl SharedOptions<'_> {
             return Err("Clients.TrustedProxies does not restrict who may connect, and has no \
                         effect alone: set Clients.ProxyProtocol or Clients.TrustedHops, or remove \
                         it"
-                .to_owned());
+            .to_owned());
         }
         let Some(redirect) = &options.https_redirect else { return Ok(()) };
         if self.is_tcp {
