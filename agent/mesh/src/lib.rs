@@ -13,6 +13,7 @@ pub mod explain;
 #[cfg(test)]
 mod fixtures;
 pub mod gateway;
+pub mod gateway_names;
 pub mod inspection;
 pub mod intention;
 pub mod locality;
@@ -23,4 +24,5 @@ pub mod proxy;
 pub mod qualification;
 pub mod routing;
 pub mod stream;
+mod upstream_name;
 pub mod validation;

@@ -4,6 +4,24 @@ use serde_json::json;
 use super::*;
 
 #[tokio::test]
+async fn ingress_host_that_the_certificate_omits_gets_a_warning() {
+    let agent = TestAgent::start().await;
+    let defaults = r#"{"Kind":"service-defaults","Name":"web","Protocol":"http"}"#;
+    agent.check("PUT /v1/config", defaults, 200, &[], "true").await;
+    for has_tls in [false, true] {
+        let services = json!([{"Name": "web", "Hosts": ["shop.test", "localhost:8080"]}]);
+        let entry = json!({"Kind": "ingress-gateway", "Name": "edge", "TLS": {"Enabled": has_tls},
+            "Listeners": [{"Port": 8080, "Protocol": "http", "Services": services}]});
+        let written = agent.send("PUT /v1/config", entry.to_string()).await;
+        assert_eq!(written.status, 200, "{}", written.text());
+        let warning = written.header("x-lictor-warning").unwrap_or_default();
+        let expected = r#"certificate: "localhost:8080" (it could identify a server or an agent"#;
+        assert_eq!(warning.contains(expected), has_tls, "{warning}");
+    }
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn intentions_are_written_read_and_deleted() {
     let agent = TestAgent::start().await;
     let entry = r#"{"Kind":"service-intentions","Name":"api","Sources":[{"Name":"web","Action":"allow","Precedence":9,"Type":"consul"}],"CreateIndex":N,"ModifyIndex":N}"#;
@@ -36,6 +54,34 @@ async fn intentions_are_written_read_and_deleted() {
     ] {
         agent.check(request, body, status, &[], expected).await;
     }
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn route_status_wakes_blocking_queries_and_is_ignored_in_writes() {
+    let agent = TestAgent::start().await;
+    let route = r#"{"Kind":"tcp-route","Name":"db","Parents":[{"Name":"edge"}],
+        "Services":[{"Name":"db"}]}"#;
+    agent.check("PUT /v1/config", route, 200, &[], "true").await;
+    let unbound = agent.get("/v1/config/tcp-route/db").await;
+    assert_eq!(unbound.json()["Status"]["Conditions"][1]["Reason"], "GatewayNotFound");
+
+    let blocked = format!("/v1/config/tcp-route/db?index={}&wait=60s", unbound.index());
+    let (bound, ()) = tokio::join!(agent.get(&blocked), async {
+        agent.wait_for_blocked_query().await;
+        let gateway = r#"{"Kind":"api-gateway","Name":"edge",
+            "Listeners":[{"Name":"db","Port":5432,"Protocol":"tcp"}]}"#;
+        agent.check("PUT /v1/config", gateway, 200, &[], "true").await;
+    });
+    assert_eq!(bound.json()["Status"]["Conditions"][1]["Reason"], "Bound");
+    assert!(bound.index() > unbound.index());
+    let filter = "Status.Conditions.Reason==Bound";
+    let listed = agent.get(&format!("/v1/config/tcp-route?filter={filter}")).await;
+    assert_eq!(listed.json(), json!([bound.json()]));
+
+    let write = format!("PUT /v1/config?cas={}", bound.json()["ModifyIndex"]);
+    agent.check(&write, bound.text(), 200, &[], "true").await;
+    assert_eq!(agent.get("/v1/config/tcp-route/db").await.json(), bound.json());
     agent.stop().await;
 }
 
