@@ -23,11 +23,7 @@ const GO_TEST_COUNT: usize = 247;
 
 /// The Go client tests that are expected to fail, with reasons. Remove an entry when its test
 /// starts to pass.
-const EXPECTED_FAILURES: [(&str, &str); 6] = [
-    (
-        "TestAPI_ConfigEntries_IngressGateway",
-        "writes TLS.SDS, which needs Envoy; use an api-gateway with a file-system-certificate",
-    ),
+const EXPECTED_FAILURES: [(&str, &str); 5] = [
     ("TestAPI_Peering_ACLDeny", PEERING_UNSUPPORTED),
     ("TestAPI_Peering_GenerateToken_ExternalAddresses", PEERING_UNSUPPORTED),
     ("TestAPI_Peering_GenerateToken_Read_Establish_Delete", PEERING_UNSUPPORTED),

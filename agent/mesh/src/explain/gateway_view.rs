@@ -185,7 +185,7 @@ impl<'a> GatewayView<'a> {
         let own = self.state.config_entries.find::<ApiGateway>(self.name).cloned();
         let routes = readable_routes(self.state, self.viewer)
             .filter(|route| parents(route).iter().any(|it| is_own(&it.name)) && is_selected(route));
-        let entries = own.map(ConfigEntry::ApiGateway).into_iter().chain(routes.cloned());
+        let entries = own.map(ConfigEntry::from).into_iter().chain(routes.cloned());
         let mut problems = status_problems(self.state, self.viewer, entries.collect());
         // A route can have other parents.
         problems.retain(|problem| {

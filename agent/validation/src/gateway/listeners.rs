@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use lictor_api::types::config_entry::{
     ApiGateway, ApiGatewayListener, GatewayTls, HeaderModifiers, HttpsRedirect, IngressGateway,
-    IngressListener, IngressService, ListenerClients, SdsConfig,
+    IngressListener, IngressService, ListenerClients,
 };
 use lictor_rules::gateway::{
     ForwardingTrust, Redirect, check_route,
@@ -94,7 +94,6 @@ fn check_api_listener(listener: &ApiGatewayListener) -> Checked {
 }
 
 pub(crate) fn check_ingress_gateway(gateway: &IngressGateway) -> Checked {
-    check_no_sds(gateway.tls.sds.as_ref())?;
     TlsParameters::of_ingress(&gateway.tls).check()?;
     check_each("Listeners", &gateway.listeners, |listener| {
         check_ingress_listener(listener, &gateway.tls).map_err(|problem| format!(".{problem}"))
@@ -109,7 +108,6 @@ pub(super) fn ingress_has_tls(listener: &IngressListener, of_gateway: &GatewayTl
 fn check_ingress_listener(listener: &IngressListener, of_gateway: &GatewayTls) -> Checked {
     check_range("Port", listener.port, 1, u16::MAX.into())?;
     if let Some(tls) = &listener.tls {
-        check_no_sds(tls.sds.as_ref())?;
         let inherited = TlsParameters::of_ingress(of_gateway);
         TlsParameters::of_ingress(tls).inherit_versions(inherited).check()?;
     }
@@ -137,8 +135,6 @@ fn check_ingress_service(service: &IngressService, is_tcp: bool) -> Checked {
     if service.name.trim().is_empty() {
         return Err(".Name: Service name cannot be blank".to_owned());
     }
-    let sds = service.tls.as_ref().and_then(|tls| tls.sds.as_ref());
-    check_no_sds(sds).map_err(|problem| format!(".{problem}"))?;
     let (request, response) = (service.request_headers.as_ref(), service.response_headers.as_ref());
     let has_changes = |it: &HeaderModifiers| *it != HeaderModifiers::default();
     for (field, is_set) in [
@@ -152,13 +148,4 @@ fn check_ingress_service(service: &IngressService, is_tcp: bool) -> Checked {
     }
     check_headers(request, response)?;
     check_route(&ingress_route(&service.name, service)).map_err(|error| format!(": {error}"))
-}
-
-fn check_no_sds(sds: Option<&SdsConfig>) -> Checked {
-    if sds.is_none_or(|sds| *sds == SdsConfig::default()) {
-        return Ok(());
-    }
-    Err("TLS.SDS needs Envoy's secret discovery service: use an api-gateway with a \
-         file-system-certificate, or set TLS.Enabled for a certificate of the mesh"
-        .to_owned())
 }

@@ -1,7 +1,7 @@
 //! Warnings about valid gateway settings that have no effect, or not the intended one.
 
 use lictor_api::types::config_entry::{
-    ApiGateway, HttpRoute, HttpRouteRule, IngressGateway, RetryFilter,
+    ApiGateway, HttpRoute, HttpRouteRule, IngressGateway, RetryFilter, SdsConfig,
 };
 
 use super::{listeners::ingress_has_tls, tls::TlsParameters};
@@ -33,6 +33,15 @@ pub(crate) fn ingress_gateway_mistakes(gateway: &IngressGateway) -> Vec<String> 
         }
     }
     let services = gateway.listeners.iter().flat_map(|listener| &listener.services);
+    let of_listeners = gateway.listeners.iter().filter_map(|it| it.tls.as_ref()?.sds.as_ref());
+    let of_services = services.clone().filter_map(|it| it.tls.as_ref()?.sds.as_ref());
+    if of_listeners.chain(of_services).chain(&gateway.tls.sds).any(|it| *it != SdsConfig::default())
+    {
+        let warning = "TLS.SDS needs Envoy, so its listeners reject every connection: use an \
+                       api-gateway with a file-system-certificate, or TLS.Enabled alone for a \
+                       certificate of the mesh";
+        warnings.push(warning.to_owned());
+    }
     let defaults = gateway.defaults.iter().flat_map(|it| &it.passive_health_check);
     let mut checks = services.flat_map(|it| &it.passive_health_check).chain(defaults);
     if checks.any(|check| !check.interval.is_zero()) {

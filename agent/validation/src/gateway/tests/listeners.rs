@@ -169,12 +169,12 @@ fn tls_parameters_of_a_plaintext_listener_are_reported() {
 #[test]
 fn envoy_settings_are_reported() {
     let tls = json!({"SDS": {"ClusterName": "vault", "CertResource": "shop"}});
-    for (gateway, path) in [
-        (ingress_with_tls(&tls, json!({})), "TLS.SDS"),
-        (ingress(json!({"TLS": tls})), "Listeners[0].TLS.SDS"),
-        (ingress_service("http", json!({"TLS": tls})), "Listeners[0].Services[0].TLS.SDS"),
+    for gateway in [
+        ingress_with_tls(&tls, json!({})),
+        ingress(json!({"TLS": tls})),
+        ingress_service("http", json!({"TLS": tls})),
     ] {
-        assert_rejected(&gateway, path, "file-system-certificate");
+        assert_warned(&gateway, "TLS.SDS needs Envoy");
     }
     let check = json!({"PassiveHealthCheck": {"Interval": "5s"}});
     assert_warned(&entry("ingress-gateway", json!({"Defaults": check})), "Interval has no effect");
