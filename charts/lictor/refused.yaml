@@ -62,10 +62,10 @@ rejected:
   connectInject.cni.multus: Multus is not supported; remove the value to chain the plugin to the default network
   connectInject.metricsAddress: use connectInject.metrics.address
   connectInject.networkPolicy.ports: use connectInject.networkPolicy.ingress
-  apiGateway.enabled: gateways are not supported; use an ingress controller with a sidecar
-  ingressGateways.enabled: gateways are not supported; use an ingress controller with a sidecar
-  meshGateway.enabled: gateways are not supported; remove the value if no traffic crosses datacenters
-  terminatingGateways.enabled: gateways are not supported; let pods call external services directly
+  apiGateway.enabled: gateways are not supported on Kubernetes; use an ingress controller with a sidecar
+  ingressGateways.enabled: gateways are not supported on Kubernetes; use an ingress controller with a sidecar
+  meshGateway.enabled: mesh gateways are not supported; remove the value if no traffic crosses datacenters
+  terminatingGateways.enabled: terminating gateways are not supported; let pods call external services directly
 
 # These keys are accepted and have no effect. The install notes list each one in use with its reason.
 ignored:
@@ -113,7 +113,7 @@ ignored:
   connectInject.imageEnvoy: lictor uses its own sidecar instead of Envoy
   connectInject.envoyExtraArgs: lictor uses its own sidecar instead of Envoy
   connectInject.logLevel: use global.logLevel
-  connectInject.apiGateway: gateways are not supported, so Gateway resources get no pods; use an ingress controller with a sidecar
+  connectInject.apiGateway: gateways are not supported on Kubernetes, so Gateway resources get no pods; use an ingress controller with a sidecar
   connectInject.centralConfig: use a ProxyDefaults resource to set the default protocol and proxy configuration
   connectInject.certs: the operator issues the webhook's certificate
   connectInject.caBundle: the operator issues the webhook's certificate

@@ -11,6 +11,7 @@ mod fixture;
 mod forwarding;
 mod ingress;
 mod limits;
+mod manual;
 mod protocols;
 mod routes;
 mod status;

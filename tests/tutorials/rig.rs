@@ -1,4 +1,4 @@
-//! The mesh, applications and clients that the routing and gateway tests share.
+//! The mesh, applications, clients and manual pages that the routing and gateway tests share.
 
 pub(crate) mod application;
 pub(crate) mod client;
@@ -6,6 +6,7 @@ pub(crate) mod grpc;
 pub(crate) mod http1;
 pub(crate) mod jwt;
 pub(crate) mod mesh;
+pub(crate) mod pages;
 pub(crate) mod resources;
 pub(crate) mod tls;
 pub(crate) mod websocket;

@@ -6,16 +6,19 @@
 
 mod behavior;
 mod entries;
-mod pages;
 mod shop;
 
-use std::{env, iter, process::Command};
-
-use harness::{Agent, binary::binary, deadline, tools};
+use harness::{Agent, deadline, tools};
 use serde_json::json;
 
-use self::{entries::Entries, pages::Block, shop::Shop};
-use crate::{rig::mesh::Mesh, text};
+use self::{entries::Entries, shop::Shop};
+use crate::{
+    rig::{
+        mesh::Mesh,
+        pages::{self, Block},
+    },
+    text,
+};
 
 /// Its other blocks configure agents and Prometheus, so only its config entries are examples here.
 const MONITORING_PAGE: &str = "operations/monitoring.md";
@@ -71,10 +74,7 @@ fn access_log_command_keeps_the_default_protocol() {
 
 fn write_entry(shop: &Shop, block: &Block, place: &str) {
     let agent = &shop.mesh.agent;
-    let file = agent.dir().join("example.hcl");
-    std::fs::write(&file, shop.with_local_addresses(&block.text)).unwrap();
-    let output = agent.cli(&["config", "write", file.to_str().unwrap()]);
-    assert!(output.status.success() && output.stderr.is_empty(), "{place}: {}", text(&output));
+    pages::write_example(agent, &shop.with_local_addresses(&block.text), place);
 
     // The servers also accept entries that cause an outage, such as an empty default subset.
     // The traffic step is ignored, because earlier checks cause failures on purpose.
@@ -86,19 +86,7 @@ fn write_entry(shop: &Shop, block: &Block, place: &str) {
     assert!(is_reachable, "{place} cuts off the service api: {report:#}");
 }
 
-/// Commands must print their sample output. Without a sample, they must succeed.
 fn run_commands(agent: &Agent, block: &Block, place: &str) {
-    let programs = binary("lictor").parent().unwrap().to_owned();
-    let inherited = env::var_os("PATH").unwrap_or_default();
-    let path = env::join_paths(iter::once(programs).chain(env::split_paths(&inherited))).unwrap();
-    let mut command = Command::new("bash");
-    command.args(["-euo", "pipefail", "-c", &block.text]).current_dir(agent.dir());
-    command.env("PATH", path).env("CONSUL_HTTP_ADDR", agent.url(""));
-    let output = deadline::output(&mut command).unwrap();
-    let printed = text(&output);
-    let is_expected = match &block.sample {
-        Some(sample) => sample.lines().all(|line| printed.contains(line.trim_end_matches("..."))),
-        None => output.status.success(),
-    };
-    assert!(is_expected, "{place}:\n{}{printed}", block.text);
+    let output = deadline::output(&mut pages::shell(agent, &block.text)).unwrap();
+    assert!(block.expects(&output), "{place}:\n{}{}", block.text, text(&output));
 }

@@ -1,31 +1,62 @@
-//! Splits the manual's pages into sections and code blocks.
+//! Splits the manual's pages into sections and code blocks, and prepares their commands.
 
 use std::{
-    fs,
+    env, fs, iter,
     path::{Path, PathBuf},
+    process::{Command, Output},
 };
 
+use harness::{Agent, binary::binary};
+
+use crate::text;
+
 /// The text between two headings of any level.
-pub(super) struct Section {
+pub(crate) struct Section {
     /// The page's path below `docs`.
-    pub(super) page: String,
-    pub(super) heading: String,
-    pub(super) blocks: Vec<Block>,
+    pub(crate) page: String,
+    pub(crate) heading: String,
+    pub(crate) blocks: Vec<Block>,
 }
 
-pub(super) struct Block {
-    pub(super) language: String,
-    pub(super) text: String,
+pub(crate) struct Block {
+    pub(crate) language: String,
+    pub(crate) text: String,
     /// The expected output, from a `text` block that directly follows.
-    pub(super) sample: Option<String>,
+    pub(crate) sample: Option<String>,
 }
 
 impl Block {
     /// Returns the `Kind` if the block is a config entry in HCL.
-    pub(super) fn entry_kind(&self) -> Option<&str> {
+    pub(crate) fn entry_kind(&self) -> Option<&str> {
         let line = self.text.lines().find(|line| line.starts_with("Kind"))?;
         line.split('"').nth(1).filter(|_| self.language == "hcl")
     }
+
+    /// Commands must print their sample output. Without a sample, they must succeed.
+    pub(crate) fn expects(&self, output: &Output) -> bool {
+        let Some(sample) = &self.sample else { return output.status.success() };
+        let printed = text(output);
+        sample.lines().all(|line| printed.contains(line.trim_end_matches("...")))
+    }
+}
+
+/// Returns a shell that runs `script` in the agent's directory, with `lictor` set up for the agent.
+pub(crate) fn shell(agent: &Agent, script: &str) -> Command {
+    let programs = binary("lictor").parent().unwrap().to_owned();
+    let inherited = env::var_os("PATH").unwrap_or_default();
+    let path = env::join_paths(iter::once(programs).chain(env::split_paths(&inherited))).unwrap();
+    let mut command = Command::new("bash");
+    command.args(["-euo", "pipefail", "-c", script]).current_dir(agent.dir());
+    command.env("PATH", path).env("CONSUL_HTTP_ADDR", agent.url(""));
+    command
+}
+
+/// Writes a config entry in HCL, and asserts that it causes no warning.
+pub(crate) fn write_example(agent: &Agent, entry: &str, place: &str) {
+    let file = agent.dir().join("example.hcl");
+    fs::write(&file, entry).unwrap();
+    let output = agent.cli(&["config", "write", file.to_str().unwrap()]);
+    assert!(output.status.success() && output.stderr.is_empty(), "{place}: {}", text(&output));
 }
 
 fn docs_path(name: &str) -> PathBuf {
@@ -33,7 +64,7 @@ fn docs_path(name: &str) -> PathBuf {
 }
 
 /// Returns all pages of `docs/traffic` in the order of the manual's index. Unlisted pages are last.
-pub(super) fn traffic_pages() -> Vec<String> {
+pub(crate) fn traffic_pages() -> Vec<String> {
     let index = fs::read_to_string(docs_path("README.md")).unwrap();
     let mut pages: Vec<String> = fs::read_dir(docs_path("traffic"))
         .unwrap()
@@ -45,7 +76,7 @@ pub(super) fn traffic_pages() -> Vec<String> {
     pages
 }
 
-pub(super) fn read_sections(page: &str) -> Vec<Section> {
+pub(crate) fn read_sections(page: &str) -> Vec<Section> {
     parse_sections(page, &fs::read_to_string(docs_path(page)).unwrap())
 }
 
