@@ -30,8 +30,9 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 use lictor_api::{
     mesh::v1::UpstreamRequest,
     types::{
-        catalog::{Node, NodeService, ServiceKind},
+        catalog::{Node, NodeService},
         config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_ROUTER, SERVICE_SPLITTER},
+        gateway::is_gateway,
         prepared_query::PreparedQuery,
     },
 };
@@ -99,15 +100,10 @@ impl Subject<'_> {
     /// Returns the service whose certificate the proxy presents.
     pub fn service(&self) -> &str {
         match self {
-            Self::Proxy(proxy) if is_gateway(proxy) => proxy.service.as_str(),
-            Self::Proxy(proxy) => &proxy.proxy.destination_service_name,
+            Self::Proxy(proxy) => proxy.proxy_identity().unwrap_or_default(),
             Self::Service(service) => service,
         }
     }
-}
-
-fn is_gateway(registered: &NodeService) -> bool {
-    matches!(registered.kind, ServiceKind::IngressGateway | ServiceKind::ApiGateway)
 }
 
 /// A function that finds a prepared query by name or ID. It also adds the ACL records of the
@@ -169,7 +165,7 @@ pub fn compile(
     let locality = proxy_locality(state, subject, options.node);
     let locality = locality.as_ref();
     if let Subject::Proxy(registered) = subject
-        && is_gateway(registered)
+        && is_gateway(registered.kind)
     {
         return Some(gateway::compile(state, topics, ca, registered, locality, options));
     }

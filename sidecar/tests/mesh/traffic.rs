@@ -257,8 +257,12 @@ async fn older_agent_gets_the_status_through_the_unary_call() {
 async fn shutdown_reports_the_remaining_calls_and_waits_briefly() {
     let mut pair = SidecarPair::start_echo("job", "flushed").await;
     let reports = Arc::clone(&pair.server.mesh.reports);
+    // Every sidecar answers every round. An answer that stayed unacknowledged would hold back the
+    // last report, so both must have answered the last round.
     reports.collect("job").await;
-    reports.collect("flushed").await;
+    let round = reports.collect("flushed").await.report.round;
+    let has_answered = || reports.received_from("job").iter().any(|it| it.report.round == round);
+    eventually("both sidecars answer the round", || async { has_answered() }).await;
     reports.omits_acknowledgments.store(true, SeqCst);
     assert!(pair.echoes().await);
     let begun = Instant::now();

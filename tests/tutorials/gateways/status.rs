@@ -89,7 +89,8 @@ pub(super) fn second_tcp_route_is_a_conflict(edge: &mut Edge) {
     client.wait_for_outcome("GET /", "db");
     assert_healthy(edge, "tcp-route", "first");
     edge.write_tcp_route("second", "tcp");
-    assert_condition(edge, "api-gateway", GATEWAY, "Conflicted=True");
+    assert_condition(edge, "tcp-route", "second", "Bound=False");
+    assert_healthy(edge, "tcp-route", "first");
     edge.mesh.delete_entry("tcp-route", "first");
     assert_healthy(edge, "api-gateway", GATEWAY);
     assert_healthy(edge, "tcp-route", "second");

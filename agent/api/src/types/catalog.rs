@@ -169,6 +169,16 @@ impl NodeService {
         }
     }
 
+    /// Returns the service whose certificate this instance presents, if it is a sidecar, an ingress
+    /// gateway or an API gateway.
+    pub fn proxy_identity(&self) -> Option<&str> {
+        match self.kind {
+            ServiceKind::ConnectProxy => Some(&self.proxy.destination_service_name),
+            ServiceKind::IngressGateway | ServiceKind::ApiGateway => Some(&self.service),
+            _ => None,
+        }
+    }
+
     /// Returns the number of a named port. The name is case-insensitive.
     pub fn port_called(&self, name: &str) -> Option<u16> {
         let port = self.ports.iter().find(|port| port.name.eq_ignore_ascii_case(name))?;

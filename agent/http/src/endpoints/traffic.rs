@@ -5,10 +5,7 @@ use std::collections::HashSet;
 use lictor_api::{
     names::fold,
     server::v1::ReportingProxy,
-    types::{
-        catalog::ServiceKind,
-        traffic::{Coverage, OVERFLOW_NAME, SilentProxy, TrafficRow},
-    },
+    types::traffic::{Coverage, OVERFLOW_NAME, SilentProxy, TrafficRow},
 };
 use lictor_core::{
     acl::{Access, Caller, Resource},
@@ -57,10 +54,9 @@ fn coverage(state: &State, caller: &Caller, reporting: &[ReportingProxy]) -> Cov
     let reporting: HashSet<(&str, &str)> =
         reporting.iter().map(|proxy| (proxy.node.as_str(), proxy.proxy_id.as_str())).collect();
     let mut coverage = Coverage::default();
-    for proxy in state.catalog.instances().filter(|it| it.service.kind == ServiceKind::ConnectProxy)
-    {
+    for proxy in state.catalog.instances() {
         let (node, id) = (&proxy.node.name, proxy.service.id.as_str());
-        let service = proxy.service.proxy.destination_service_name.as_str();
+        let Some(service) = proxy.service.proxy_identity() else { continue };
         if !caller.may(&Access::read_node(node)) || !may_read_service(caller, service) {
             continue;
         }

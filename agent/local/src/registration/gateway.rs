@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use lictor_api::{
-    types::{agent::ServiceDefinition, catalog::ServiceKind},
+    types::{agent::ServiceDefinition, catalog::ServiceKind, gateway::is_gateway},
     wire::same_key,
 };
 use serde_json::Value;
@@ -21,17 +21,13 @@ const GATEWAY_KEYS: [&str; 4] = [
 
 /// Returns the additional keys of `proxy.config` that a service of this kind supports.
 pub(super) fn supported_keys(kind: ServiceKind) -> &'static [&'static str] {
-    if is_supported_gateway(kind) { &GATEWAY_KEYS } else { &[] }
-}
-
-fn is_supported_gateway(kind: ServiceKind) -> bool {
-    matches!(kind, ServiceKind::ApiGateway | ServiceKind::IngressGateway)
+    if is_gateway(kind) { &GATEWAY_KEYS } else { &[] }
 }
 
 /// Validates the bind addresses of a new registration. Ignoring an invalid address could make the
 /// gateway listen on more interfaces than intended.
 pub fn validate_bind_addresses(definition: &ServiceDefinition) -> Result<(), RegistrationError> {
-    let proxy = definition.proxy.as_ref().filter(|_| is_supported_gateway(definition.kind));
+    let proxy = definition.proxy.as_ref().filter(|_| is_gateway(definition.kind));
     let settings = proxy.into_iter().flat_map(|proxy| &proxy.config);
     let settings = settings.filter(|(key, _)| same_key(key, BIND_ADDRESSES_KEY));
     for block in settings.flat_map(|(_, value)| blocks(value)) {

@@ -61,8 +61,10 @@ impl Labels {
     fn take_from(series: &mut v1::Series) -> Self {
         let v1::Series { is_inbound, is_http, peer, upstream, subset, route, .. } = series;
         let names = [peer, upstream, subset, route].map(mem::take);
-        let is_valid = names.iter().all(|name| name.is_empty() || is_service_name(name));
         let [peer, upstream, subset, route] = names;
+        // The route of an API gateway is `ENTRY/RULE`.
+        let is_valid = (route.splitn(2, '/').chain([&*peer, &*upstream, &*subset]))
+            .all(|name| name.is_empty() || is_service_name(name));
         let overflow = Self { is_inbound: *is_inbound, is_http: *is_http, ..Self::default() };
         match (is_valid && !peer.is_empty(), is_inbound) {
             (false, _) => overflow,

@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use jiff::Timestamp;
-use lictor_api::{NodeName, ServiceName, types::catalog::ServiceKind};
+use lictor_api::{NodeName, ServiceName};
 use lictor_core::acl::{Access, Caller};
 use lictor_server::sidecar_reports::SidecarReport;
 use serde::{Deserialize, Serialize};
@@ -47,10 +47,10 @@ pub(crate) async fn sidecar_status(cx: Context, request: Request) -> Result<Resp
     let node = state.catalog.node(&node).map(|stored| stored.name.clone()).unwrap_or(node);
     cx.authorize(&Access::read_node(&node))?;
     let proxy = state.catalog.service(&node, request.tail());
-    let Some(proxy) = proxy.filter(|proxy| proxy.kind == ServiceKind::ConnectProxy) else {
+    let Some(destination) = proxy.and_then(|proxy| proxy.proxy_identity()) else {
         return Ok(Response::text(StatusCode::NOT_FOUND, NO_PROXY_MESSAGE));
     };
-    let destination = ServiceName::from(proxy.proxy.destination_service_name.as_str());
+    let destination = ServiceName::from(destination);
     cx.authorize(&Access::read_service(&destination))?;
 
     let mut body: StatusBody = match forward_to_leader(&cx, &request).await? {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use anyhow::{bail, ensure};
-use lictor_api::types::{agent::AgentService, catalog::ServiceKind};
+use lictor_api::types::{agent::AgentService, gateway::is_gateway};
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{address::GatewayAddress, kind::GatewayKind};
@@ -87,7 +87,6 @@ pub(super) async fn check_conflicts(
             None => {}
         }
     }
-    let is_gateway = |kind| matches!(kind, ServiceKind::ApiGateway | ServiceKind::IngressGateway);
     let other =
         services.values().find(|it| is_gateway(it.kind) && check_target(it) == Some(target));
     if let Some(other) = other {

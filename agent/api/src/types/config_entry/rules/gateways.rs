@@ -121,8 +121,12 @@ fn check_parents(parents: &[ParentReference]) -> Checked {
 
 pub(super) fn check_http_route(route: &HttpRoute) -> Checked {
     check_parents(&route.parents)?;
-    if let Some(host) = route.hostnames.iter().find(|host| host.contains('*')) {
-        return Err(format!("host {host:?} must not be a wildcard"));
+    let is_invalid = |host: &&String| host.strip_prefix("*.").unwrap_or(host).contains('*');
+    if let Some(host) = route.hostnames.iter().find(is_invalid) {
+        return Err(format!(
+            "host {host:?} must not be a wildcard, except in the form *.example.com; omit \
+             Hostnames to match all hosts"
+        ));
     }
     for (index, rule) in route.rules.iter().enumerate() {
         for (position, conditions) in rule.matches.iter().enumerate() {
