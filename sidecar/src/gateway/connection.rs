@@ -70,7 +70,7 @@ async fn serve_stream(
     let local = canonical(stream.local_addr().map_err(handshake_failure)?);
     let mut addresses = Addresses { peer, client: peer, local };
     if settings.proxy_protocol {
-        Box::pin(read_proxy_header(environment, &settings, &mut stream, &mut addresses)).await?;
+        Box::pin(read_proxy_header(listener, &settings, &mut stream, &mut addresses)).await?;
         record.src_addr = addresses.client;
     }
     let bytes = CONNECTION_BYTES + if settings.tls.is_some() { TLS_BYTES } else { 0 };
@@ -81,7 +81,7 @@ async fn serve_stream(
     let charge = environment.capacity.admit(addresses.client.ip(), share, bytes, Instant::now())?;
     let Some(config) = &settings.tls else {
         let client = ClientStream::Application(&mut stream);
-        until_stopped(environment, &charge, proxy(listener, client, addresses, &charge, record))
+        until_stopped(listener, &charge, proxy(listener, client, addresses, &charge, record))
             .await?;
         drop(SockRef::from(&stream).set_linger(None));
         return Ok(());
@@ -89,11 +89,10 @@ async fn serve_stream(
     // A failed handshake ends with an alert, which a reset could destroy.
     drop(SockRef::from(&stream).set_linger(None));
     let handshake = PublicTlsStream::accept(stream, Arc::clone(config));
-    let mut stream = Box::pin(limit_handshake(environment, &charge, handshake)).await?;
+    let mut stream = Box::pin(limit_handshake(listener, &charge, handshake)).await?;
     drop(stream.tcp().set_zero_linger());
     let client = ClientStream::Public(&mut stream);
-    until_stopped(environment, &charge, proxy(listener, client, addresses, &charge, record))
-        .await?;
+    until_stopped(listener, &charge, proxy(listener, client, addresses, &charge, record)).await?;
     drop(SockRef::from(stream.tcp()).set_linger(None));
     Ok(())
 }
@@ -104,7 +103,7 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 }
 
 async fn read_proxy_header(
-    environment: &Environment,
+    listener: &Listener,
     settings: &ListenerSettings,
     stream: &mut TcpStream,
     addresses: &mut Addresses,
@@ -114,8 +113,9 @@ async fn read_proxy_header(
         return Err(Outcome::because(Class::Denied, "the peer is not in Clients.TrustedProxies"));
     }
     let share = Share { is_proxy: true, max_connections: None };
-    let charge = environment.capacity.admit(peer, share, CONNECTION_BYTES, Instant::now())?;
-    let header = limit_handshake(environment, &charge, proxy_protocol::read(stream)).await?;
+    let charge =
+        listener.environment.capacity.admit(peer, share, CONNECTION_BYTES, Instant::now())?;
+    let header = limit_handshake(listener, &charge, proxy_protocol::read(stream)).await?;
     if let Some((client, local)) = header {
         (addresses.client, addresses.local) = (canonical(client), canonical(local));
     }
@@ -123,18 +123,18 @@ async fn read_proxy_header(
 }
 
 async fn limit_handshake<T>(
-    environment: &Environment,
+    listener: &Listener,
     charge: &Charge,
     handshake: impl Future<Output = io::Result<T>>,
 ) -> Result<T, Outcome> {
-    let limit = environment.limits.handshake_timeout;
+    let limit = listener.environment.limits.handshake_timeout;
     let limited = async {
         let expired = |_| {
             Outcome::because(Class::HandshakeFailed, format_args!("no handshake within {limit:?}"))
         };
         timeout(limit, handshake).await.map_err(expired)?.map_err(handshake_failure)
     };
-    until_stopped(environment, charge, limited).await
+    until_stopped(listener, charge, limited).await
 }
 
 fn handshake_failure(error: io::Error) -> Outcome {
@@ -143,16 +143,16 @@ fn handshake_failure(error: io::Error) -> Outcome {
     Outcome::because(if is_invalid { Class::HandshakeFailed } else { Class::Probe }, error)
 }
 
-/// Runs `step` until the connection is evicted, or until the grace period of a shutdown ends.
+/// Runs `step` until the connection is evicted, or until its grace period ends.
 async fn until_stopped<T>(
-    environment: &Environment,
+    listener: &Listener,
     charge: &Charge,
     step: impl Future<Output = Result<T, Outcome>>,
 ) -> Result<T, Outcome> {
     let stopped = poll_when_woken(async {
         tokio::select! {
             evicted = charge.connection().wait_until_evicted() => evicted,
-            () = environment.drain.cut.cancelled() => Outcome::new(Class::Drained),
+            () = listener.wait_for_end_of_grace() => Outcome::new(Class::Drained),
         }
     });
     tokio::select! {

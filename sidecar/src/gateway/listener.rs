@@ -136,6 +136,18 @@ impl Listener {
         self.config.send_replace(config);
     }
 
+    /// Returns when the open connections must be reset, after a shutdown or after the removal of
+    /// the listener.
+    pub(super) async fn wait_for_end_of_grace(&self) {
+        let Environment { drain, limits, .. } = &*self.environment;
+        self.closing.cancelled().await;
+        if drain.begun.is_cancelled() {
+            drain.cut.cancelled().await;
+        } else {
+            Box::pin(tokio::time::sleep(limits.drain)).await;
+        }
+    }
+
     /// Closes the HTTP connections of a removed listener after their running requests. A client
     /// that ignores the close finds no route and no backend.
     pub(super) fn retire(&self) {

@@ -9,7 +9,9 @@ use harness::{
 };
 use serde_json::{Value, json};
 
-use super::fixture::{Edge, GATEWAY, outcome_on, prefix_rule, tls_listener, wait_for_closed_port};
+use super::fixture::{
+    Edge, GATEWAY, is_closed, outcome_on, prefix_rule, tls_listener, wait_for_closed_port,
+};
 use crate::rig::{http1::TIMEOUT, tls::TLS_13};
 
 /// Returns an entry's conditions, each as in `Bound=True Bound`. Servers compute them for each
@@ -95,6 +97,13 @@ pub(super) fn second_tcp_route_is_a_conflict(edge: &mut Edge) {
     assert_healthy(edge, "api-gateway", GATEWAY);
     assert_healthy(edge, "tcp-route", "second");
     client.wait_for_outcome("GET /", "db");
+
+    let mut open = client.connect();
+    assert_eq!(outcome_on(&mut open), "db");
+    edge.mesh.delete_entry("tcp-route", "second");
+    wait_for_closed_port(client);
+    assert_eq!(outcome_on(&mut open), "db");
+    eventually("the end of the drain period", || is_closed(&mut open).then_some(()));
 }
 
 pub(super) fn missing_certificate_affects_only_its_listener(edge: &mut Edge) {

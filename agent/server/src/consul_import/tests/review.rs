@@ -131,7 +131,7 @@ fn lost_jwt_requirements_of_routes_weaken_security() {
     let valid = rules(json!({"Providers": [{"Name": "okta"}]}));
     let unknown_field = rules(json!({"Providers": [{"Name": "okta", "Scopes": ["admin"]}]}));
     for (fields, expected) in [
-        (json!({"Rules": valid, "Hostnames": ["*.example.com"]}), "skipped"),
+        (json!({"Rules": valid, "Hostnames": ["example.*"]}), "skipped"),
         (json!({"Rules": unknown_field}), "Scopes"),
         (json!({"Rules": rules(json!({}))}), "requires no token"),
     ] {
