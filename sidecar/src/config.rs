@@ -28,8 +28,8 @@ pub struct Config {
     /// Address of the listener for inbound mesh connections. `None` uses the address in the proxy's
     /// service registration.
     pub public_listener: Option<SocketAddr>,
-    /// Address at which a gateway answers `GET /ready` for health checks. It is not opened while
-    /// one of the gateway's listeners has the same port.
+    /// Address at which a gateway answers `GET /ready` for health checks, once it is ready. It is not
+    /// opened while one of the gateway's listeners has the same port.
     pub gateway_health_listener: Option<SocketAddr>,
     /// Address of the local application. `None` uses the address in the proxy's service
     /// registration.

@@ -69,6 +69,7 @@ pub(crate) struct Gateway {
     /// The first invalid listener.
     listener_error: Option<String>,
     ports: BTreeMap<u32, Port>,
+    has_been_ready: bool,
     needs_polling: bool,
 }
 
@@ -112,6 +113,7 @@ impl Gateway {
             listener_settings: BTreeMap::new(),
             listener_error: None,
             ports: BTreeMap::new(),
+            has_been_ready: false,
             needs_polling: false,
         }
     }
@@ -146,16 +148,30 @@ impl Gateway {
         self.update_backends(snapshot);
         self.close_removed_ports().await;
         self.update_ports(snapshot);
-        let own_ports = self.ports.values().filter(|port| port.mode != Mode::Health);
-        let mut errors =
-            own_ports.flat_map(|port| port.sockets.values()).filter_map(|it| it.as_ref().err());
-        let is_waiting = mesh_key.is_none() && !settings.mesh_certificate_names.is_empty();
-        let listener_error = (errors.next().or(self.listener_error.as_ref()).cloned())
-            .or_else(|| is_waiting.then(|| "waiting for the listeners' certificate".to_owned()));
+        let listener_error = self.unready_reason(mesh_key.is_some());
+        if listener_error.is_none() && !std::mem::replace(&mut self.has_been_ready, true) {
+            self.add_health_listener();
+            self.update_ports(snapshot);
+        }
         self.needs_polling = self.policies.jwt_providers.prefetch(2 * POLL_INTERVAL)
             | self.certificates.has_files()
             | self.ports.values().any(|port| port.sockets.values().any(Result::is_err));
         GatewayStatus { listener_error, certificate_error: self.certificates.first_problem() }
+    }
+
+    fn unready_reason(&self, has_mesh_key: bool) -> Option<String> {
+        let own_ports = self.ports.values().filter(|port| port.mode != Mode::Health);
+        let mut sockets = own_ports.flat_map(|port| port.sockets.values());
+        let error = sockets.find_map(|it| it.as_ref().err()).or(self.listener_error.as_ref());
+        error.cloned().or_else(|| (!has_mesh_key).then(|| "waiting for a certificate".to_owned()))
+    }
+
+    /// The port opens only once the gateway is ready, so that a TCP check can tell.
+    fn add_health_listener(&mut self) {
+        if let Some(address) = self.health_address.filter(|_| self.has_been_ready) {
+            let health = || Arc::new(ListenerSettings::for_health_checks(address));
+            self.listener_settings.entry(address.port().into()).or_insert_with(health);
+        }
     }
 
     /// Returns the mesh certificate for the listeners, once it has been issued.
@@ -204,10 +220,7 @@ impl Gateway {
                 }
             }
         }
-        if let Some(address) = self.health_address {
-            let health = || Arc::new(ListenerSettings::for_health_checks(address));
-            self.listener_settings.entry(address.port().into()).or_insert_with(health);
-        }
+        self.add_health_listener();
     }
 
     /// A backend keeps its connections and its health across updates. Requests that are running

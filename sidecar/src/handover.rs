@@ -48,6 +48,11 @@ const READY_MESSAGE: &str = "ready";
 /// Maximum size of the message in which the new process reports its readiness.
 const MAX_READINESS_REPORT_BYTES: usize = 1024;
 
+/// Returns whether this is the new process of a hot restart.
+pub fn has_predecessor() -> bool {
+    env::var_os(ENV_HANDOVER).is_some()
+}
+
 /// Handles both roles of a hot restart: replacing an old process, and being replaced.
 #[derive(Debug)]
 pub struct Handover {
@@ -68,7 +73,7 @@ impl Handover {
     /// `LICTOR_HANDOVER` is set, but standard input is not a socket to the old process.
     pub async fn prepare() -> io::Result<Self> {
         let restart_signal = signal(SignalKind::user_defined2())?;
-        if env::var_os(ENV_HANDOVER).is_none() {
+        if !has_predecessor() {
             return Ok(Self { restart_signal, is_disabled: false, predecessor: None });
         }
         let socket = unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);

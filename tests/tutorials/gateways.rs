@@ -53,6 +53,7 @@ fn api_gateway_routes_requests() {
             routes::timeouts_end_requests,
             routes::matching_statuses_are_retried,
             protocols::tcp_service_is_reached_by_both_kinds_of_route,
+            protocols::large_uploads_pass_over_tls,
             protocols::websockets_pass_through,
             protocols::grpc_trailers_arrive_over_tls,
         ]

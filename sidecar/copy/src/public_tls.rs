@@ -10,7 +10,7 @@ use std::{
 
 use rustls::ServerConfig;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncBufRead as _, AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
 use tokio_rustls::{TlsAcceptor, server};
@@ -58,12 +58,16 @@ impl AsyncRead for PublicTlsStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let read = ready!(Pin::new(&mut self.0).poll_read(cx, buffer));
+        // Take one record at a time, because the limit on the socket restarts only between calls.
+        let data = match ready!(Pin::new(&mut self.0).poll_fill_buf(cx)) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => &[],
+            data => data?,
+        };
+        let count = data.len().min(buffer.remaining());
+        buffer.put_slice(&data[..count]);
+        Pin::new(&mut self.0).consume(count);
         self.0.get_mut().0.bytes_without_data = 0;
-        Poll::Ready(match read {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
-            read => read,
-        })
+        Poll::Ready(Ok(()))
     }
 }
 

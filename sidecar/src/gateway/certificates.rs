@@ -1,6 +1,6 @@
 //! Loads the certificates of a gateway's listeners, and follows their changes.
 //!
-//! INVARIANT: a certificate that becomes unreadable or invalid keeps its last valid version. Tools
+//! INVARIANT: a certificate that is replaced by an unreadable, invalid or expired one stays in use. Tools
 //! replace the certificate file and the key file one after the other.
 
 use std::{
@@ -18,7 +18,9 @@ use lictor_api::{
 use lictor_rules::gateway::HostPattern;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
-use x509_parser::{extensions::GeneralName, parse_x509_certificate};
+use x509_parser::{
+    certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, time::ASN1Time,
+};
 
 use crate::{
     access_log::failures::Failures,
@@ -108,7 +110,7 @@ impl Certificates {
 }
 
 impl Loaded {
-    /// Returns whether `input` is valid.
+    /// Returns whether the listeners get a new certificate.
     fn load(&mut self, id: &str, input: Input, failures: &Failures) -> bool {
         let key = match &input {
             Input::Mesh(key) => Ok(Arc::clone(key)),
@@ -116,23 +118,40 @@ impl Loaded {
             Input::Unreadable(reason) => Err(reason.clone()),
         };
         self.input = Some(input);
-        match key {
-            Ok(key) => {
+        let error = match key.map(Certificate::parse) {
+            // Without another version, clients at least get an error that names the expiry.
+            Ok((certificate, Some(expiry))) => {
+                let is_first = self.last_valid.is_none();
+                self.last_valid.get_or_insert_with(|| Arc::new(certificate));
+                self.report(id, &format!("it expired at {expiry}"), !is_first, failures);
+                return is_first;
+            }
+            Ok((certificate, None)) => {
                 tracing::info!(certificate = id, "certificate loaded");
-                let names = key.cert.first().map(dns_names).unwrap_or_default();
-                (self.last_valid, self.problem) =
-                    (Some(Arc::new(Certificate { key, names })), None);
+                (self.last_valid, self.problem) = (Some(Arc::new(certificate)), None);
+                return true;
             }
-            Err(error) => {
-                let keeps_previous = self.last_valid.is_some();
-                tracing::error!(certificate = id, %error, keeps_previous, "the certificate cannot be used");
-                let problem = format!("the certificate {id} cannot be used: {error}");
-                let outcome = Outcome::because(Class::HandshakeFailed, &problem);
-                failures.record_failure(Side::Inbound, id, None, None, &outcome);
-                self.problem = Some(problem);
-            }
-        }
-        self.problem.is_none()
+            Err(error) => error,
+        };
+        self.report(id, &error, self.last_valid.is_some(), failures);
+        false
+    }
+
+    fn report(&mut self, id: &str, error: &str, keeps_previous: bool, failures: &Failures) {
+        tracing::error!(certificate = id, %error, keeps_previous, "the certificate is not valid");
+        let problem = format!("the certificate {id} is not valid: {error}");
+        let outcome = Outcome::because(Class::HandshakeFailed, &problem);
+        failures.record_failure(Side::Inbound, id, None, None, &outcome);
+        self.problem = Some(problem);
+    }
+}
+
+impl Certificate {
+    /// Also returns the end of the certificate's validity, if that has passed.
+    fn parse(key: Arc<CertifiedKey>) -> (Self, Option<ASN1Time>) {
+        let parsed = key.cert.first().and_then(|der| parse_x509_certificate(der).ok());
+        let (names, end) = parsed.map(|(_, it)| (dns_names(&it), it.validity().not_after)).unzip();
+        (Self { key, names: names.unwrap_or_default() }, end.filter(|end| *end < ASN1Time::now()))
     }
 }
 
@@ -173,15 +192,14 @@ fn parse_key_pair(pair: &v1::InlineKeyPair) -> Result<CertifiedKey, String> {
         .map_err(|_| "the private key is not in PEM format, or it is encrypted")?;
     lictor_api::tls::key_pair(certificates, key).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
-            "the private key does not match the certificate".to_owned()
+            "the private key does not match the first certificate; put it before its CAs".to_owned()
         }
         other => chain(&other),
     })
 }
 
 /// Returns the DNS names of a certificate, or its common name if it has none.
-fn dns_names(der: &CertificateDer<'_>) -> Vec<HostPattern> {
-    let Ok((_, certificate)) = parse_x509_certificate(der) else { return Vec::new() };
+fn dns_names(certificate: &X509Certificate<'_>) -> Vec<HostPattern> {
     let alternative = certificate.subject_alternative_name().ok().flatten();
     let mut names: Vec<&str> = (alternative.iter().flat_map(|it| &it.value.general_names))
         .filter_map(|name| if let GeneralName::DNSName(name) = name { Some(*name) } else { None })

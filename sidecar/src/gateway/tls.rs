@@ -66,7 +66,7 @@ impl TlsBuilder {
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(Resolver::new(settings, certificates)?));
         if is_http {
-            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).to_vec();
         }
         // Tickets keep no state per client.
         config.session_storage = Arc::new(NoServerSessionStorage {});

@@ -83,6 +83,14 @@ pub(super) fn broken_file_keeps_the_previous_certificate(edge: &mut Edge) {
     });
     assert!(peer_certificate(&client.handshake(&TLS_13).unwrap()) == old.der);
 
+    let expired = Certificate::issue_until(&["shop.test"], 2020);
+    fs::write(&certificate_path, &expired.pem).unwrap();
+    fs::write(&key_path, &expired.key_pem).unwrap();
+    eventually("the expiry at /failures", || {
+        edge.gateway.admin.outcome("GET /failures", &[]).contains("it expired").then_some(())
+    });
+    assert!(peer_certificate(&client.handshake(&TLS_13).unwrap()) == old.der);
+
     wait_for_certificate(client, &write_files());
     assert_eq!(outcome_on(&mut open), "blue");
 }

@@ -147,3 +147,23 @@ fn resolves_to(agent: &Agent, name: &str, address: [u8; 4]) -> bool {
     let mut records = response[..length].windows(14);
     records.any(|record| record.starts_with(&TYPE_A_CLASS_IN) && record.ends_with(&address))
 }
+
+#[test]
+fn health_port_opens_only_when_the_listeners_are_open() {
+    let mesh = Mesh::start_without_entries();
+    let (busy, health) = (ports::free(), Client::new(ports::free()));
+    let occupant = std::net::TcpListener::bind(("127.0.0.1", busy)).unwrap();
+    let listener = json!({ "Name": "main", "Port": busy, "Protocol": "http" });
+    mesh.write_entry("api-gateway", GATEWAY, json!({ "Listeners": [listener] }));
+    let admin = Client::new(ports::free());
+    let mut command = Gateway::command(&mesh.agent, "api", health.port);
+    command.args(["-admin-bind", &format!("127.0.0.1:{}", admin.port)]);
+    let _gateway = Process::start(&mut command, &mesh.agent.dir().join("gateway.log"));
+    eventually("the busy port at /ready", || {
+        let response = admin.try_connect().ok()?.exchange("GET /ready", &[], b"").ok()?;
+        String::from_utf8_lossy(&response.body).contains("already in use").then_some(())
+    });
+    assert!(health.try_connect().is_err());
+    drop(occupant);
+    health.wait_until_ready("the health port");
+}

@@ -36,6 +36,24 @@ pub(super) fn tcp_service_is_reached_by_both_kinds_of_route(edge: &mut Edge) {
     edge.serve("http-to-tcp", json!({}), &[prefix_rule("/", "db")]).wait_for_outcome("GET /", "db");
 }
 
+pub(super) fn large_uploads_pass_over_tls(edge: &mut Edge) {
+    edge.write_certificate("upload", &["shop.test"]);
+    let http = edge.serve_blue("upload", tls_listener(&["upload"]));
+    let mut listener = tls_listener(&["upload"]);
+    (listener["Name"], listener["Protocol"]) = (json!("upload-tcp"), json!("tcp"));
+    let tcp = edge.add_listener(listener);
+    edge.write_tcp_route("upload-tcp", "upload-tcp");
+    let body: Vec<u8> = (0..=250).cycle().take(2 << 20).collect();
+    for config in [&TLS_12, &TLS_13] {
+        let (http, tcp) = (http.with_tls(config), tcp.with_tls(config));
+        http.wait_for_outcome("GET /", "blue");
+        assert_eq!(http.post("/", &body).outcome(), "blue");
+        assert!(edge.blue.take_last_request().body == body);
+        tcp.wait_for_outcome("GET /", "db");
+        assert_eq!(tcp.post("/", &body).outcome(), "db");
+    }
+}
+
 pub(super) fn websockets_pass_through(edge: &mut Edge) {
     edge.write_certificate("websocket", &["shop.test"]);
     let plain = edge.serve_blue("websocket", json!({}));

@@ -41,10 +41,16 @@ pub(crate) struct Certificate {
 
 impl Certificate {
     pub(crate) fn issue(names: &[&str]) -> Self {
+        Self::issue_until(names, 4096)
+    }
+
+    /// Returns a certificate that expires at the start of `year`.
+    pub(crate) fn issue_until(names: &[&str], year: i32) -> Self {
         let key = KeyPair::generate().unwrap();
         let alternative_names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
         let mut parameters = CertificateParams::new(alternative_names).unwrap();
         parameters.distinguished_name.push(DnType::CommonName, names[0]);
+        parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
         let signed = parameters.signed_by(&key, &CA).unwrap();
         Self { der: signed.der().clone(), pem: signed.pem(), key_pem: key.serialize_pem() }
     }

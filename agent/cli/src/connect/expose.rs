@@ -13,7 +13,7 @@ use lictor_api::{
     client::{Client, ClientError, escape},
     namespace::{is_namespace_name, qualify},
     spiffe::is_service_name,
-    types::config_entry::INGRESS_GATEWAY,
+    types::config_entry::{API_GATEWAY, INGRESS_GATEWAY},
 };
 use serde_json::{Value, json};
 
@@ -61,6 +61,14 @@ Examples:
     async fn run(self) -> anyhow::Result<ExitCode> {
         let (gateway, exposure) = self.validate()?;
         let client = self.api.client()?;
+        // Without permission to read the entry, the write reports the problem.
+        let api_gateway =
+            client.get(&format!("/v1/config/{API_GATEWAY}/{}", escape(&gateway)), &[]).await;
+        ensure!(
+            !api_gateway.is_ok_and(|answer| answer.status == StatusCode::OK),
+            "{gateway:?} is an API gateway. Write an http-route or a tcp-route for it, or choose \
+             another name for an ingress gateway."
+        );
         update_entry(&client, &gateway, &exposure).await?;
         intention::allow(&client, &gateway, &exposure.service).await?;
         if let Ok(false) = is_registered(&client, &gateway).await {

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use anyhow::{bail, ensure};
 use lictor_api::types::{agent::AgentService, gateway::is_gateway};
+use lictor_sidecar::handover::has_predecessor;
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{address::GatewayAddress, kind::GatewayKind};
@@ -77,8 +78,8 @@ pub(super) async fn check_conflicts(
             kind.name()
         );
         match check_target(previous) {
-            // A restart. During a hot restart, the old process still listens at the address.
-            Some(previous) if previous == target => return Ok(()),
+            // During a hot restart, the old process still listens at the address.
+            Some(previous) if previous == target && has_predecessor() => return Ok(()),
             Some(previous) => ensure!(
                 !is_listening(previous).await,
                 "The gateway with the ID {id:?} is already running at {previous}. Stop it, or give \

@@ -131,7 +131,8 @@ async fn registration_conflicts_only_with_running_gateways_and_other_kinds() {
         (ServiceKind::Typical, "web", "web", 0),
     ]);
     for (id, port, expected) in [
-        ("running", running, None),
+        ("running", running, Some("is already running")),
+        ("crashed", crashed, None),
         ("running", crashed, Some("its own ID with -proxy-id")),
         ("crashed", 1, None),
         ("new", crashed, None),

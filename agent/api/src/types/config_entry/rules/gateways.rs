@@ -93,8 +93,12 @@ pub(super) fn check_api_gateway(gateway: &ApiGateway) -> Checked {
             return Err(format!("found multiple listeners with the name {name:?}"));
         }
         if !matches!(protocol, "tcp" | "http") {
+            let hint = match protocol {
+                "https" | "tls" => "; TLS.Certificates turns on TLS",
+                _ => "",
+            };
             return Err(format!(
-                "unsupported listener protocol {protocol:?}, must be one of 'tcp', or 'http'"
+                "unsupported listener protocol {protocol:?}, must be one of 'tcp', or 'http'{hint}"
             ));
         }
         reject_if(
@@ -143,6 +147,10 @@ pub(super) fn check_tcp_route(route: &TcpRoute) -> Checked {
 }
 
 pub(super) fn check_inline_certificate(entry: &InlineCertificate) -> Checked {
+    reject_if(
+        entry.private_key.starts_with('/') && entry.certificate.starts_with('/'),
+        "failed to parse private key PEM: for paths, use the kind file-system-certificate",
+    )?;
     let is_key = entry.private_key.contains("PRIVATE KEY-----");
     reject_if(!is_key, "failed to parse private key PEM")?;
     let is_certificate = entry.certificate.contains("-----BEGIN CERTIFICATE-----");
