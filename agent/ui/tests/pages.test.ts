@@ -32,7 +32,7 @@ test('s1_9: / leads to the pages; a check that changes is seen at once, and so i
   await agent.ask('/v1/agent/service/register', { Name: 'nginx', Port: 80, Check: check });
   await agent.ask('/v1/kv/hello', 'world');
   const page = await open(agent, '/');
-  await page.getByRole('heading', { name: 'All 6 services pass their checks' }).waitFor();
+  await page.getByRole('heading', { name: 'All 7 services pass their checks' }).waitFor();
   await page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name: 'Services' }).click();
   const row = page.getByRole('row').filter({ has: page.getByRole('link', { name: 'nginx' }) });
   await row.getByRole('img', { name: 'all passing' }).waitFor();
@@ -52,10 +52,10 @@ test('s1_9: / leads to the pages; a check that changes is seen at once, and so i
 
 test('the overview says what has changed while one looks', async () => {
   const page = await open(agent, '/ui/dc1/overview');
-  await page.getByRole('heading', { name: 'All 5 services pass their checks' }).waitFor();
+  await page.getByRole('heading', { name: 'All 6 services pass their checks' }).waitFor();
   await page.getByText('All health checks are passing').waitFor();
   await agent.ask('/v1/agent/service/register', { Name: 'mail', Port: 25, Check: { CheckID: 'mail', TTL: '1h' } });
-  await page.getByRole('heading', { name: '1 of 6 services is critical' }).waitFor();
+  await page.getByRole('heading', { name: '1 of 7 services is critical' }).waitFor();
   await page.getByText('was registered').waitFor();
   const failure = page.getByRole('listitem').filter({ hasText: "Service 'mail' check" });
   await failure.getByText('No output. The service must update this TTL check itself.').waitFor();
@@ -71,7 +71,7 @@ test('a line of the topology is denied and allowed, and the mesh follows', async
   const answer = async () => (await fetch(agent.front)).text();
   expect(await answer()).toBe('HashiCorp Japan');
   const page = await open(agent, '/ui/dc1/topology');
-  await page.getByRole('group', { name: '4 services and 3 connections' }).waitFor();
+  await page.getByRole('group', { name: '5 services and 4 connections' }).waitFor();
   await page.getByRole('link', { name: /^corp-app; 1 instance, passing; connects to japan-app \(allowed\); receives connections from hashicorpjapan-app/ }).waitFor();
   await page.getByRole('button', { name: 'Change corp-app to japan-app' }).click();
   await page.getByRole('button', { name: 'Deny', exact: true }).click();
