@@ -141,7 +141,11 @@ fn rejects_invalid_entries_with_consuls_messages() {
             of("service-router", json!({"Routes": [{"Match": {"HTTP": {"PathPrefix": "a"}}}]})),
             "Route[0] PathPrefix doesn't start with '/': \"a\"",
         ),
-        (of("http-route", json!({"Hostnames": ["a.*"]})), "host \"a.*\" must not be a wildcard"),
+        (
+            of("http-route", json!({"Hostnames": ["a.*"]})),
+            "host \"a.*\" must not be a wildcard, except in the form *.example.com; omit \
+             Hostnames to match all hosts",
+        ),
         (of("bound-api-gateway", json!({})), "Permission denied: only writeable by controller"),
         (
             of(
