@@ -141,11 +141,6 @@ fn rejects_invalid_entries_with_consuls_messages() {
             of("service-router", json!({"Routes": [{"Match": {"HTTP": {"PathPrefix": "a"}}}]})),
             "Route[0] PathPrefix doesn't start with '/': \"a\"",
         ),
-        (
-            of("http-route", json!({"Hostnames": ["a.*"]})),
-            "host \"a.*\" must not be a wildcard, except in the form *.example.com; omit \
-             Hostnames to match all hosts",
-        ),
         (of("bound-api-gateway", json!({})), "Permission denied: only writeable by controller"),
         (
             of(
@@ -280,5 +275,17 @@ fn random_entries_round_trip_exactly() {
             assert_eq!(serde_json::to_string(&decoded).unwrap(), json);
         }
         assert!(accepted > 0, "no valid {} entry was generated", kind.name);
+    }
+}
+
+#[test]
+fn route_hosts_can_have_a_wildcard_only_at_their_start() {
+    let read = |host: &str| {
+        ConfigEntry::read(json!({"Kind": "http-route", "Name": "web", "Hostnames": [host]}))
+    };
+    assert!(read("*.example.com").is_ok());
+    for host in ["*", "a.*", "*.*.example.com"] {
+        let error = read(host).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("host {host:?} must not be a wildcard")), "{error}");
     }
 }
