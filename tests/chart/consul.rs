@@ -60,7 +60,7 @@ fn every_consul_chart_key_is_known() {
     let settings: Vec<_> = others.map(|key| format!("{key}=true")).collect();
     assert!(settings.len() > 100, "{settings:?}");
     let rejection = rejection(&helm, &settings.iter().map(String::as_str).collect::<Vec<_>>());
-    assert!(rejection.contains("meshGateway.enabled: gateways"), "{rejection}");
+    assert!(rejection.contains("meshGateway.enabled: mesh gateways"), "{rejection}");
     assert!(!rejection.contains("unknown key"), "{rejection}");
 }
 
