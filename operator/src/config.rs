@@ -5,6 +5,7 @@
 
 mod defaults;
 mod deprecated;
+mod gateway_api;
 
 use std::{
     collections::BTreeMap,
@@ -21,6 +22,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 pub use deprecated::DeprecatedFlags;
+pub use gateway_api::{GatewayApi, ServiceType};
 
 /// Kubernetes system namespaces.
 const SYSTEM_NAMESPACES: [&str; 3] = ["kube-system", "kube-public", "kube-node-lease"];
@@ -143,6 +145,7 @@ pub struct Config {
     pub sidecar: Sidecar,
     pub dns: Dns,
     pub sync_catalog: SyncCatalog,
+    pub gateway_api: GatewayApi,
 }
 
 /// Settings for connecting to the servers.

@@ -102,6 +102,15 @@ pub const UNPRIVILEGED_PORT_SYSCTL: &str = "net.ipv4.ip_unprivileged_port_start"
 /// Sidecar ports that cannot be changed. Applications and upstreams must not use them.
 pub const FIXED_PORTS: [u16; 2] = [POD_ADMIN_PORT, POD_PROXY_PORT];
 
+// === Gateway API ===
+
+/// The `controllerName` of the GatewayClasses that the operator implements.
+pub const GATEWAY_CONTROLLER: &str = "lictor.dev/gateway-controller";
+/// Value of the label [`INJECT_STATUS`] on the pods of a Gateway.
+pub const GATEWAY_POD: &str = "gateway";
+/// Name of the only container in the pod of a Gateway.
+pub const GATEWAY_CONTAINER: &str = "lictor-gateway";
+
 // === catalog ===
 
 /// Full key of an annotation on the leader election Lease. Its value is the name that identifies

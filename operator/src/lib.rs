@@ -37,6 +37,9 @@ pub mod registration;
 pub mod servers;
 pub mod sync;
 
+// The rules of the Gateway API.
+pub mod gateway_api;
+
 // Per-pod decisions: the service name, the protocols of ports and sidecar injection.
 pub mod claims;
 pub mod exposure;

@@ -148,6 +148,8 @@ pub const ENV_GRACEFUL_SHUTDOWN_PATH: &str = "LICTOR_GRACEFUL_SHUTDOWN_PATH";
 pub const ENV_GRACEFUL_STARTUP_PATH: &str = "LICTOR_GRACEFUL_STARTUP_PATH";
 /// Sidecar variable: `ADDR:PORT` of the readiness endpoint that the kubelet probes.
 pub const ENV_READY: &str = "LICTOR_READY";
+/// How long a gateway keeps accepting connections after SIGTERM, such as `5s`.
+pub const ENV_SHUTDOWN_DELAY: &str = "LICTOR_SHUTDOWN_DELAY";
 /// Sidecar variable: comma-separated application probes to expose to the kubelet. Each has the form
 /// `PORT=http://127.0.0.1:PORT/PATH` or `PORT=tcp://127.0.0.1:PORT`.
 pub const ENV_EXPOSE: &str = "LICTOR_EXPOSE";

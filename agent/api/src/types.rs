@@ -19,6 +19,7 @@ pub mod event;
 pub mod exec;
 pub mod explain;
 pub mod gateway;
+pub mod gateway_api;
 pub mod health;
 pub mod intention;
 pub mod kubernetes;

@@ -14,7 +14,7 @@
 //! [`Command::feature_level`]: crate::fsm::Command::feature_level
 
 /// The highest feature level that this version of lictor supports.
-pub const FEATURE_LEVEL: u32 = GATEWAY_OPTIONS_LEVEL;
+pub const FEATURE_LEVEL: u32 = GATEWAY_API_LEVEL;
 
 /// Feature level 1, which adds:
 ///
@@ -87,6 +87,8 @@ pub const REPLICATION_LEVEL: u32 = 12;
 /// The feature level that adds JWT requirements, redirects, CORS, host rewrites, segment prefixes
 /// and client settings to the config entries of gateways and their routes.
 pub const GATEWAY_OPTIONS_LEVEL: u32 = 13;
+/// The feature level that adds the records of the Kubernetes Gateway API.
+pub const GATEWAY_API_LEVEL: u32 = 14;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

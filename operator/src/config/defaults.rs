@@ -11,7 +11,7 @@ use std::{
 use lictor_api::contract::{DEFAULT_DATACENTER, DEFAULT_DOMAIN, POD_METRICS_PORT, TOKEN_AUDIENCE};
 
 use super::{
-    Config, Dns, Inject, Lifecycle, Metrics, NodePortSyncType, Servers, Sidecar, SyncCatalog,
+    Config, Dns, GatewayApi, Inject, Lifecycle, Metrics, NodePortSyncType, Servers, Sidecar, SyncCatalog,
     TransparentProxy, Webhook,
 };
 
@@ -39,6 +39,7 @@ impl Default for Config {
             sidecar: Sidecar::default(),
             dns: Dns::default(),
             sync_catalog: SyncCatalog::default(),
+            gateway_api: GatewayApi::default(),
         }
     }
 }

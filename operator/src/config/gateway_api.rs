@@ -1,0 +1,59 @@
+//! The settings of the Kubernetes Gateway API.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Toleration;
+use serde::Deserialize;
+use serde_json::Value;
+
+/// Whether the operator implements the Gateway API, and the defaults for each Gateway's workload.
+/// The image, the user, metrics and logging follow the sidecar's settings.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct GatewayApi {
+    pub enabled: bool,
+    /// The GatewayClasses that the operator creates if they do not exist.
+    pub class_names: Vec<String>,
+    /// Number of pods of a new Gateway.
+    pub replicas: u16,
+    /// The range within which an autoscaler or a user may scale a Gateway. Each bound defaults to
+    /// `replicas`.
+    pub min_replicas: Option<u16>,
+    pub max_replicas: Option<u16>,
+    /// `requests` and `limits`, by resource name.
+    pub resources: BTreeMap<String, BTreeMap<String, Value>>,
+    pub service_type: ServiceType,
+    pub service_annotations: BTreeMap<String, String>,
+    /// The annotations that are copied from a Gateway to its Service.
+    pub copied_annotations: Vec<String>,
+    pub node_selector: BTreeMap<String, String>,
+    pub tolerations: Vec<Toleration>,
+}
+
+/// The type of a Gateway's Service.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+pub enum ServiceType {
+    #[default]
+    LoadBalancer,
+    NodePort,
+    #[serde(rename = "ClusterIP")]
+    ClusterIp,
+}
+
+impl Default for GatewayApi {
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            class_names: vec!["lictor".to_owned(), "consul".to_owned()],
+            replicas: 1,
+            min_replicas: None,
+            max_replicas: None,
+            resources: BTreeMap::new(),
+            service_type: ServiceType::default(),
+            service_annotations: BTreeMap::new(),
+            copied_annotations: Vec::new(),
+            node_selector: BTreeMap::new(),
+            tolerations: Vec::new(),
+        }
+    }
+}

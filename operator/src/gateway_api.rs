@@ -1,0 +1,24 @@
+//! Translates the objects of the Kubernetes Gateway API into server records, workloads and
+//! statuses. Performs no I/O.
+//!
+//! INVARIANT: a record refers to another namespace's Service or Secret only if a ReferenceGrant
+//! allows it.
+
+mod certificate;
+mod inputs;
+pub mod objects;
+mod outputs;
+mod route;
+mod status;
+mod translate;
+mod workload;
+
+pub use self::{
+    certificate::read_certificate,
+    inputs::{BackendService, Inputs, ObjectMap},
+    outputs::{BackendUse, Outputs},
+    route::Route,
+    status::{class_status_update, gateway_status_update, route_status_update},
+    translate::translate,
+    workload::{WorkloadProblem, WorkloadSpec, WorkloadState},
+};

@@ -1,0 +1,46 @@
+//! The cluster state from which gateways are computed.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use k8s_openapi::api::core::v1::Service;
+use lictor_api::types::gateway_api::Record;
+
+use super::{
+    objects::{Gateway, GatewayClass, ReferenceGrant},
+    route::Route,
+    workload::WorkloadState,
+};
+
+/// Objects by namespace and name. The namespace is empty for cluster-scoped objects.
+pub type ObjectMap<V> = BTreeMap<(String, String), V>;
+
+#[derive(Clone, Copy)]
+pub struct Inputs<'a> {
+    /// The objects of all controllers.
+    pub classes: &'a ObjectMap<GatewayClass>,
+    pub gateways: &'a ObjectMap<Gateway>,
+    pub http_routes: &'a ObjectMap<Route>,
+    pub grpc_routes: &'a ObjectMap<Route>,
+    pub tcp_routes: &'a ObjectMap<Route>,
+    pub grants: &'a ObjectMap<ReferenceGrant>,
+    pub services: &'a ObjectMap<BackendService>,
+    pub namespace_labels: &'a ObjectMap<BTreeMap<String, String>>,
+    /// The results of [`read_certificate`](super::read_certificate) for
+    /// [`Outputs::secrets`](super::Outputs::secrets). A Secret that is absent here does not exist,
+    /// or does not have the type `kubernetes.io/tls`.
+    pub certificates: &'a ObjectMap<Result<Arc<Record>, String>>,
+    /// By Gateway. A new Gateway has no state yet.
+    pub workloads: &'a ObjectMap<WorkloadState>,
+    /// The reason why the servers cannot store records. No Gateway is programmed then.
+    pub server_problem: Option<&'a str>,
+}
+
+/// The parts of a Service that routes depend on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackendService {}
+
+impl BackendService {
+    pub fn of(service: Service) -> Self {
+        todo!()
+    }
+}
