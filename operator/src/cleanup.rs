@@ -35,7 +35,7 @@ use crate::{
     controllers::{
         config_entries,
         coredns::{self, CorednsError},
-        pods, roots, routes,
+        gateways, pods, roots, routes,
     },
     release::{self, NamedObject},
     servers::http::HttpServers,
@@ -178,8 +178,8 @@ async fn remove_server_keys(client: &Client, secret: &NamedObject) -> Result<(),
     }
 }
 
-/// Removes this cluster's instances, routes and config entries from external servers. Failures are
-/// logged.
+/// Removes this cluster's instances, gateways, routes and config entries from external servers.
+/// Failures are logged.
 async fn clear_servers(config: &Arc<Config>, mut mesh_roots: watch::Receiver<Option<String>>) {
     let servers = HttpServers::new(Arc::clone(config), mesh_roots.clone());
     let work = async {
@@ -190,6 +190,7 @@ async fn clear_servers(config: &Arc<Config>, mut mesh_roots: watch::Receiver<Opt
         // such as a JWT provider, and the servers then reject that deletion.
         let clear_catalog = async {
             let cleared = pods::clear(&servers, config).await;
+            let cleared = cleared.and(gateways::clear(&servers, config).await);
             cleared.and(routes::clear(&servers, config).await)
         };
         // Run concurrently, because entry deletions wait for an unreachable primary datacenter.

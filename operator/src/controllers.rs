@@ -4,10 +4,12 @@
 //! a pass runs after each change, and at least every [`RESYNC_INTERVAL`]. A failed pass is counted,
 //! logged and retried.
 
+mod batches;
 pub mod catalog_sync;
 pub mod config_entries;
 pub mod coredns;
 mod exposure;
+pub mod gateways;
 pub mod ownership;
 pub mod pods;
 mod protection;

@@ -45,14 +45,27 @@ pub fn follow<K>(
     tasks: &Tasks,
     api: Api<K>,
     config: watcher::Config,
-    mut handle: impl FnMut(watcher::Event<K>) + Send + 'static,
+    handle: impl FnMut(watcher::Event<K>) + Send + 'static,
 ) where
     K: Resource + Clone + Debug + DeserializeOwned + Send + 'static,
     K::DynamicType: Default,
 {
+    let kind = K::kind(&K::DynamicType::default()).into_owned();
+    follow_kind(tasks, api, kind, config, handle);
+}
+
+/// Like [`follow`], for a type that does not know its kind.
+pub fn follow_kind<K>(
+    tasks: &Tasks,
+    api: Api<K>,
+    kind: String,
+    config: watcher::Config,
+    mut handle: impl FnMut(watcher::Event<K>) + Send + 'static,
+) where
+    K: Resource + Clone + Debug + DeserializeOwned + Send + 'static,
+{
     let events = events(api, config).default_backoff();
     tasks.spawn_until_shutdown("watch", async move {
-        let kind = K::kind(&K::DynamicType::default()).into_owned();
         let mut events = std::pin::pin!(events);
         while let Some(event) = events.next().await {
             match event {

@@ -5,6 +5,7 @@ use lictor_api::{
     types::{
         catalog::{NodeService, ServiceKind},
         config_entry::{API_GATEWAY, INGRESS_GATEWAY},
+        gateway_api::PodGateway,
     },
 };
 use lictor_core::state::{State, Topic, WatchSet, catalog::fold};
@@ -37,6 +38,27 @@ pub(super) fn unsupported_status(gateway: &NodeService) -> Status {
     ))
 }
 
+/// Checks that `requester` may receive the routes and private keys of `target`, if it is a gateway.
+///
+/// # Errors
+/// PERMISSION_DENIED unless a Kubernetes Gateway is requested by its own pod. For other gateways,
+/// see [`authorize_entry`].
+pub(super) fn authorize(
+    agent: &Agent,
+    requester: &Requester,
+    state: &State,
+    target: &Target,
+) -> Result<(), Status> {
+    let Some((kind, registration)) = find(target) else { return Ok(()) };
+    match (PodGateway::of(registration), target) {
+        (Some(_), Target::Pod { .. }) => Ok(()),
+        (Some(_), _) => Err(Status::permission_denied(
+            "only its own pods can act as a Kubernetes Gateway",
+        )),
+        (None, _) => authorize_entry(agent, requester, state, kind, &registration.service),
+    }
+}
+
 /// Checks that `requester` may use the config entry of the gateway `name`, if there is one.
 ///
 /// Entries are found regardless of case, but ACL rules grant only the name as written. Without this
@@ -52,7 +74,7 @@ pub(super) fn authorize_entry(
     name: &str,
 ) -> Result<(), Status> {
     if requester.pod().is_some() {
-        return Err(Status::permission_denied("a pod's token cannot act as a gateway"));
+        return Err(Status::permission_denied("a pod's token cannot use a gateway's config entry"));
     }
     let Some(entry) = state.config_entries.get(kind, name) else { return Ok(()) };
     identity::authorize(agent, requester, entry.name()).map(drop)

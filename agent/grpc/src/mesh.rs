@@ -351,9 +351,7 @@ impl Watch {
     fn authorize(&self, state: &State) -> Result<Option<Caller>, Status> {
         let subject = self.target.subject();
         let viewer = identity::authorize(&self.agent, &self.requester, subject.service())?;
-        if let Some((kind, _)) = gateway::find(&self.target) {
-            gateway::authorize_entry(&self.agent, &self.requester, state, kind, subject.service())?;
-        }
+        gateway::authorize(&self.agent, &self.requester, state, &self.target)?;
         Ok(viewer)
     }
 }

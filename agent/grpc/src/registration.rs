@@ -1,5 +1,6 @@
 //! Finds the service instance and the proxy that the operator registered for a pod. An
-//! identity-only pod, such as a Job, has a proxy but no service instance.
+//! identity-only pod, such as a Job, has a proxy but no service instance. The pod of a Kubernetes
+//! Gateway has one instance, which is also its proxy.
 //!
 //! INVARIANT: a catalog entry belongs to a pod only if the pod's namespace owns the service name
 //! and the entry's metadata matches the token's pod UID, namespace and pod name. An entry on an
@@ -19,15 +20,18 @@ use lictor_api::{
     namespace::qualify,
     types::{
         catalog::{Node, NodeService, ServiceKind},
+        gateway_api::PodGateway,
         kubernetes::is_identity_only,
     },
 };
 use lictor_auth::kubernetes::{Identity, Pod};
 use lictor_core::state::{State, catalog::Instance};
 
-/// Logged when a catalog entry with the pod's UID is ignored because it is neither a regular
-/// service instance nor a proxy.
+/// Logged when a catalog entry with the pod's UID is ignored because it is not a regular
+/// service instance, a proxy or an API gateway.
 const IGNORE_REASON_WRONG_KIND: &str = "kind";
+/// Logged when a gateway with the pod's UID is ignored because it has another ServiceAccount.
+const IGNORE_REASON_WRONG_ACCOUNT: &str = "account";
 /// Logged when a proxy with the pod's UID is ignored because its destination service is not
 /// registered for that pod.
 const IGNORE_REASON_WRONG_DESTINATION: &str = "destination";
@@ -40,12 +44,13 @@ const IGNORE_REASON_WRONG_CLAIM: &str = "claim";
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PodRegistrations<'a> {
     namespace: &'a str,
+    account: &'a str,
     pod: &'a Pod,
 }
 
 impl<'a> PodRegistrations<'a> {
     pub(super) fn new(identity: &'a Identity, pod: &'a Pod) -> Self {
-        Self { namespace: &identity.namespace, pod }
+        Self { namespace: &identity.namespace, account: &identity.service_account, pod }
     }
 
     /// Returns the service name for the pod's certificate. If the pod has several names, the
@@ -67,7 +72,7 @@ impl<'a> PodRegistrations<'a> {
         service: Option<&str>,
     ) -> Option<(NodeName, Arc<NodeService>)> {
         let has_destination = |proxy: &NodeService| {
-            service.is_none_or(|it| self.is_name(&proxy.proxy.destination_service_name, it))
+            service.is_none_or(|it| self.is_name(proxy.proxy_identity().unwrap_or_default(), it))
         };
         self.newest_proxy(state, has_destination)
     }
@@ -84,7 +89,7 @@ impl<'a> PodRegistrations<'a> {
     ) -> Option<(NodeName, Arc<NodeService>)> {
         self.owned_entries(state)
             .filter(|entry| {
-                entry.service.kind == ServiceKind::ConnectProxy && matches(entry.service)
+                entry.service.kind != ServiceKind::Typical && matches(entry.service)
             })
             .max_by_key(|entry| (entry.service.create_index, entry.service.id.as_str()))
             .map(|entry| (entry.node.name.clone(), entry.service.clone()))
@@ -143,6 +148,13 @@ impl<'a> PodRegistrations<'a> {
             ServiceKind::ConnectProxy => {
                 self.claim_mismatch(state, &entry.proxy.destination_service_name)
             }
+            // The name of the gateway's record selects its private keys.
+            ServiceKind::ApiGateway => match PodGateway::of(entry) {
+                Some(gateway) if gateway.name.name == self.account => {
+                    self.claim_mismatch(state, &entry.service)
+                }
+                _ => Some(IGNORE_REASON_WRONG_ACCOUNT),
+            },
             _ => Some(IGNORE_REASON_WRONG_KIND),
         })
     }
@@ -183,13 +195,13 @@ impl<'a> PodRegistrations<'a> {
 }
 
 /// Returns the service name that a pod may use in its certificate because of the catalog entry
-/// `entry`. A service instance grants its own name, and the proxy of an identity-only pod grants
+/// `entry`. A service instance or a gateway grants its own name, and the proxy of an identity-only pod grants
 /// its destination's name. Returns `None` for all other entries.
 fn identity_granted_by_entry(entry: &NodeService) -> Option<&str> {
     if is_identity_only(entry) {
         return Some(entry.proxy.destination_service_name.as_str());
     }
-    (entry.kind == ServiceKind::Typical).then_some(entry.service.as_str())
+    matches!(entry.kind, ServiceKind::Typical | ServiceKind::ApiGateway).then_some(entry.service.as_str())
 }
 
 #[cfg(test)]

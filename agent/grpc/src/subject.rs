@@ -9,7 +9,7 @@
 //! stream, which continues with the new proxy.
 //!
 //! INVARIANT: the registration of a [`Target`] is a sidecar, an ingress gateway or an API gateway.
-//! A pod's is always a sidecar. A change of the registration's kind ends the stream.
+//! A pod's is a sidecar or a Kubernetes Gateway. A change of the registration's kind ends the stream.
 
 use std::sync::Arc;
 
@@ -81,7 +81,7 @@ impl Target {
                 let now = PodRegistrations::new(identity, pod).follow(state, node, registration);
                 let (node, registration) =
                     now.ok_or_else(|| identity::not_registered_status(identity, pod))?;
-                let destination = registration.proxy.destination_service_name.as_str();
+                let destination = registration.proxy_identity().unwrap_or_default();
                 topics.add(Topic::Claim(fold(&destination.into())));
                 topics.add(Topic::Service(fold(&registration.service)));
                 Self::Pod { identity: identity.clone(), pod: pod.clone(), node, registration }

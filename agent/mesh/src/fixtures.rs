@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lictor_api::{types::config_entry::ConfigEntry, wire};
+use lictor_api::{types::{catalog::NodeService, config_entry::ConfigEntry}, wire};
 use lictor_core::{
     acl::{Caller, DefaultPolicy, Permissions, Principal, Rules},
     fsm::{self, Command, ConfigEntryCommand},
@@ -55,6 +55,15 @@ pub(crate) fn register(state: &mut State, service: &str, version: &str, status: 
             "Check": {"CheckID": "node", "Name": "node", "Status": status}});
         apply(state, Command::Register(Box::new(wire::from_value(request).unwrap())));
     }
+}
+
+/// Returns the operator's registration of a gateway's pod in the cluster `kubernetes`.
+pub(crate) fn pod_gateway_instance(namespace: &str, name: &str) -> NodeService {
+    let meta = json!({"pod-uid": "uid", "k8s-cluster": "kubernetes", "k8s-namespace": namespace,
+        "k8s-service-name": name});
+    let instance = json!({"Kind": "api-gateway", "ID": format!("{name}-0"), "Service": name,
+        "Address": "10.1.0.200", "Meta": meta});
+    wire::from_value(instance).unwrap()
 }
 
 fn apply(state: &mut State, command: Command) {

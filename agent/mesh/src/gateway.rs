@@ -8,6 +8,7 @@ mod catalog;
 mod exports;
 mod host_table;
 mod ingress_routes;
+pub(crate) mod kubernetes;
 mod model;
 mod route_entry;
 mod status;
@@ -32,13 +33,14 @@ use self::{builder::RouteBuilder, route_entry::RouteEntry};
 pub use self::{
     catalog::{GatewayService, ServiceReference, ingress, services},
     exports::{Consumers, ServiceExport, exported},
+    kubernetes::pod_gateway,
     model::GatewayRoutes,
     status::{has_status, watch_status, with_status, with_visible_status},
 };
-pub(crate) use self::{model::Backend, tls::MESH_CERTIFICATE};
+pub(crate) use self::{model::{Backend, ServiceBackend}, tls::MESH_CERTIFICATE};
 
 /// Compiles the listeners and routes of the gateway `name`, and adds what they depend on to
-/// `topics`. The result is empty without a config entry, and is not filtered by ACLs.
+/// `topics`. The result is not filtered by ACLs.
 pub fn routes(
     state: &State,
     topics: &mut WatchSet,
@@ -50,6 +52,20 @@ pub fn routes(
 
 /// Like [`routes`], but an ingress wildcard covers only the services that `viewer` may read.
 pub(crate) fn visible_routes(
+    state: &State,
+    topics: &mut WatchSet,
+    kind: ServiceKind,
+    name: &str,
+    viewer: Option<&Caller>,
+) -> GatewayRoutes {
+    match pod_gateway(state, name).filter(|_| kind == ServiceKind::ApiGateway) {
+        Some(gateway) => kubernetes::compile(state, topics, &gateway),
+        None => routes_from_entries(state, topics, kind, name, viewer),
+    }
+}
+
+/// Compiles a gateway that config entries define. The result is empty without its entry.
+pub(crate) fn routes_from_entries(
     state: &State,
     topics: &mut WatchSet,
     kind: ServiceKind,
@@ -80,8 +96,9 @@ pub(crate) fn visible_routes(
     compiled.unwrap_or_default()
 }
 
-/// Returns the catalog names of the services to which a gateway's routes lead.
+/// Returns the catalog names of the mesh services to which a gateway's routes lead.
 pub fn backend_services(state: &State, kind: ServiceKind, name: &str) -> BTreeSet<String> {
     let backends = routes(state, &mut WatchSet::default(), kind, name).backends.into_values();
-    backends.filter(|backend| backend.rejection.is_none()).map(|backend| backend.service).collect()
+    let in_mesh = backends.filter(|it| it.rejection.is_none() && !it.is_outside_mesh());
+    in_mesh.map(|backend| backend.service).collect()
 }

@@ -40,13 +40,13 @@ use self::{
     registrar::{Claims, Registrar},
     view::{MANUAL_SLICES_SELECTOR, View},
 };
-use super::{MAX_RETRY_INTERVAL, protection, routes};
+use super::{MAX_RETRY_INTERVAL, gateways, protection, routes};
 use crate::{
     annotations,
     claims::Owners,
     cluster,
     context::Context,
-    contract::injected_pods,
+    contract::registered_pods,
     metrics::{LAST_SYNC_TIMESTAMP, RECONCILE_DURATION},
     plan,
     registration::Notice,
@@ -68,12 +68,13 @@ const MAX_QUEUED_EVENTS: usize = 1024;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Starts the pod controller, and the route and protection controllers, which get their Services
-/// and pods from it.
+/// and pods from it. Also starts the gateway controller, which needs the route controller.
 pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     let shared = Arc::new(SharedView::default());
     lock(&shared.view).ignores_consul = context.config.inject.ignore_consul_annotations;
     let (events, mut queue) = mpsc::channel::<Notice>(MAX_QUEUED_EVENTS);
     let routes = routes::start(tasks, context, events.clone());
+    gateways::start(tasks, context, &routes);
     let protection = protection::start(tasks, context);
     start_watches(tasks, &context.client, &shared, Arc::clone(&routes), protection);
     tasks.spawn_until_shutdown(
@@ -124,9 +125,11 @@ fn start_watches(
     routes: Arc<routes::RouteControllerHandle>,
     protection: Arc<protection::InjectedPods>,
 ) {
-    let injected = watcher::Config::default().labels(&injected_pods()).page_size(PAGE_SIZE);
+    let injected = watcher::Config::default().labels(&registered_pods()).page_size(PAGE_SIZE);
     let (pods, view) = (Api::<Pod>::all(client.clone()), Arc::clone(shared));
+    let pod_routes = Arc::clone(&routes);
     follow(tasks, pods, injected, move |event| {
+        pod_routes.apply_pod_event(&event);
         protection.apply(event.clone());
         view.update(|view| view.pod(event));
     });

@@ -1,4 +1,5 @@
-//! Stores Services and their EndpointSlices on the servers as routes for transparent proxies.
+//! Stores Services and their EndpointSlices on the servers as routes for transparent proxies and
+//! gateways.
 //!
 //! ```text
 //! compact  reduces Kubernetes objects to the fields of a route
@@ -20,10 +21,12 @@ mod compact;
 mod fixtures;
 mod join;
 pub(crate) mod mesh_pod;
+mod sidecar_pods;
 mod view;
 mod writer;
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -31,11 +34,11 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
+use k8s_openapi::api::{core::v1::{Pod, Service}, discovery::v1::EndpointSlice};
 use kube::{Api, runtime::watcher};
 use lictor_runtime::Tasks;
 use tokio::{
-    sync::{Notify, mpsc},
+    sync::{Notify, mpsc, watch},
     time::{Instant, sleep, sleep_until},
 };
 
@@ -48,13 +51,14 @@ use crate::{
     contract::SERVICE_NAME_LABEL,
     registration::Notice,
     servers::{Servers, ServersError},
-    watch::follow,
+    watch::{cache::Key, follow},
 };
 
 /// Page size of the initial EndpointSlice list. Kept small, because a full slice takes about 80 KiB
 /// until its unused fields are dropped.
 const SLICE_LIST_PAGE_SIZE: u32 = 50;
-/// The label that Kubernetes puts on the EndpointSlices of headless Services, which have no route.
+/// The label that Kubernetes puts on the EndpointSlices of headless Services. Only gateways need their
+/// routes.
 const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
 /// Retry interval of the route controller while the servers are too old to store routes.
 const ROUTE_SUPPORT_RETRY_INTERVAL: Duration = Duration::from_secs(3);
@@ -66,7 +70,10 @@ pub(super) fn start<S: Servers>(
     events: mpsc::Sender<Notice>,
 ) -> Arc<RouteControllerHandle> {
     let handle = Arc::new(RouteControllerHandle::new(&context.config));
-    let labels = format!("{SERVICE_NAME_LABEL},!{HEADLESS_LABEL}");
+    let labels = match context.config.gateway_api.enabled {
+        true => SERVICE_NAME_LABEL.to_owned(),
+        false => format!("{SERVICE_NAME_LABEL},!{HEADLESS_LABEL}"),
+    };
     let selection = watcher::Config::default().labels(&labels).page_size(SLICE_LIST_PAGE_SIZE);
     let (slices, shared) = (Api::<EndpointSlice>::all(context.client.clone()), Arc::clone(&handle));
     follow(tasks, slices, selection, move |event| {
@@ -84,6 +91,8 @@ pub(super) struct RouteControllerHandle {
     view: Mutex<RouteInputs>,
     changed: Notify,
     has_former_routes: AtomicBool,
+    /// The revision of the gateways' backends whose routes the servers have.
+    stored_revision: watch::Sender<u64>,
 }
 
 impl RouteControllerHandle {
@@ -92,12 +101,37 @@ impl RouteControllerHandle {
             view: Mutex::new(RouteInputs::new(config)),
             changed: Notify::new(),
             has_former_routes: AtomicBool::new(config.former_cluster.is_some()),
+            stored_revision: watch::Sender::new(0),
         }
     }
 
     /// Applies a watch event for Services.
     pub(super) fn apply_service_event(&self, event: watcher::Event<Service>) {
         self.update_inputs(|view| view.apply_service_event(event));
+    }
+
+    pub(super) fn apply_pod_event(&self, event: &watcher::Event<Pod>) {
+        self.update_inputs(|view| view.apply_pod_event(event));
+    }
+
+    /// Replaces the Services that gateways forward to. The future completes when the servers have
+    /// their routes.
+    pub(super) fn set_gateway_backends(
+        &self,
+        services: BTreeSet<Key>,
+    ) -> impl Future<Output = ()> + use<> {
+        let (mut stored, mut inputs) = (self.stored_revision.subscribe(), self.lock_inputs());
+        inputs.set_gateway_backends(services);
+        let wanted = inputs.backend_revision;
+        if *stored.borrow() < wanted {
+            self.changed.notify_one();
+        }
+        async move { drop(stored.wait_for(|revision| *revision >= wanted).await) }
+    }
+
+    /// Returns the lowercase names of the mesh services that a Service leads to.
+    pub(super) fn mesh_services_of(&self, service: &Key) -> BTreeSet<String> {
+        self.lock_inputs().mesh_services_of(service)
     }
 
     pub(super) fn set_mesh_pods(&self, pods: MeshPods) {
@@ -186,8 +220,12 @@ async fn reconcile_routes<S: Servers>(
     if writer.reload_routes_if_stale().await? {
         handle.lock_inputs().mark_all_dirty(writer.stored_routes().keys().cloned());
     }
-    let desired = handle.lock_inputs().take_changed_routes(writer.stored_routes());
+    let (desired, revision) = {
+        let mut inputs = handle.lock_inputs();
+        (inputs.take_changed_routes(writer.stored_routes()), inputs.backend_revision)
+    };
     writer.write_routes(desired).await?;
+    handle.stored_revision.send_replace(revision);
     if let Some(former) = config.former_cluster.as_deref().filter(|_| handle.has_former_routes()) {
         writer::remove_cluster_routes(servers, former).await?;
         handle.has_former_routes.store(false, Ordering::Relaxed);

@@ -51,13 +51,23 @@ impl IntentionTable {
         Self { rules: rules.collect(), owners }
     }
 
-    /// Returns whether `source` may connect to `destination`. Both names must be lowercase. The
-    /// narrowest destination decides, and then the narrowest source.
-    fn allows(&self, source: &str, destination: &str) -> bool {
+    /// Returns advice for the user if `source` may not connect to `destination`. Both names must be
+    /// lowercase.
+    pub fn explain_denial(&self, source: &str, destination: &str, inject: &Inject) -> Option<String> {
+        let is_allowed = self.decide(source, destination).unwrap_or(inject.allow_by_default);
+        (!is_allowed).then(|| {
+            let remedy = self.suggest_fix(source, destination);
+            format!("no intention lets {source} connect to {destination}: {remedy}")
+        })
+    }
+
+    /// Returns whether the intention for this pair allows it, if there is one. The narrowest
+    /// destination decides, and then the narrowest source.
+    fn decide(&self, source: &str, destination: &str) -> Option<bool> {
         let mut entries = patterns_matching(destination).filter_map(|it| self.rules.get(&*it));
         let rule =
             entries.find_map(|sources| patterns_matching(source).find_map(|it| sources.get(&*it)));
-        rule.is_some_and(|allows| *allows)
+        rule.copied()
     }
 
     /// Returns the catalog name of an upstream of a pod in `namespace`, in lowercase.
@@ -84,10 +94,14 @@ impl IntentionTable {
     /// `destination`.
     fn suggest_fix(&self, source: &str, destination: &str) -> String {
         let (short, destination_namespace) = self.split(destination);
+        let is_denied = self.rules.get(destination).is_some_and(|it| it.contains_key(source));
         let source = match self.split(source) {
             (name, namespace) if namespace == destination_namespace => name.to_owned(),
             (name, namespace) => format!("{name}, namespace: {namespace}"),
         };
+        if is_denied {
+            return format!("change its intentions' source to {{name: {source}, action: allow}}");
+        }
         if self.rules.contains_key(destination) {
             return format!("add {{name: {source}, action: allow}} to its intentions' sources");
         }
@@ -127,12 +141,7 @@ impl Intentions {
         // Only the servers know which service a prepared query resolves to.
         let services = upstreams.iter().filter(|upstream| upstream.query().is_none());
         let names = services.filter_map(|upstream| allowed.resolve(&upstream.service, namespace));
-        let refused = names.filter(|destination| !allowed.allows(&source, destination));
-        let warning = |destination: String| {
-            let remedy = allowed.suggest_fix(&source, &destination);
-            format!("no intention lets {source} connect to {destination}: {remedy}")
-        };
-        refused.map(warning).collect()
+        names.filter_map(|name| allowed.explain_denial(&source, &name, inject)).collect()
     }
 }
 

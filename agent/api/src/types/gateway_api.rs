@@ -250,12 +250,7 @@ impl RouteRecord {
 impl BackendReference {
     /// Returns the ID of the backend's upstream, such as `shop/web:80:http`.
     pub fn id(&self) -> String {
-        let protocol = match self.protocol {
-            PortProtocol::Http => "http",
-            PortProtocol::Http2 => "http2",
-            PortProtocol::Grpc => "grpc",
-            PortProtocol::Tcp => "tcp",
-        };
+        let protocol = self.protocol.as_str();
         format!("{}/{}:{}:{protocol}", self.service.namespace, self.service.name, self.port)
     }
 }

@@ -185,6 +185,18 @@ pub enum PortProtocol {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortProtocols(pub BTreeMap<u16, PortProtocol>);
 
+impl PortProtocol {
+    /// Returns the protocol's name in config entries.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Http => "http",
+            Self::Http2 => "http2",
+            Self::Grpc => "grpc",
+            Self::Tcp => "tcp",
+        }
+    }
+}
+
 impl From<PortProtocol> for v1::Protocol {
     fn from(protocol: PortProtocol) -> Self {
         match protocol {

@@ -154,7 +154,7 @@ async fn private_keys_need_write_access_to_the_name_of_the_entry() {
 }
 
 #[tokio::test]
-async fn pod_cannot_act_as_a_gateway() {
+async fn sidecar_pod_cannot_act_as_a_gateway() {
     let agent = TestAgent::start().await;
     let shared = agent.running.agent();
     claim_web(shared, "shop").await;
@@ -174,6 +174,37 @@ async fn pod_cannot_act_as_a_gateway() {
     assert_eq!(ended.code(), Code::Unavailable);
     let names = crate::gateway::authorize_entry(shared, &pod(), &state, "ingress-gateway", "web");
     assert_eq!(names.unwrap_err().code(), Code::PermissionDenied);
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn only_a_pod_with_its_service_account_acts_as_a_kubernetes_gateway() {
+    let agent = TestAgent::start().await;
+    let shared = agent.running.agent();
+    claim_web(shared, "shop").await;
+    let identity::Requester::Pod { identity, pod: own } = pod() else { unreachable!() };
+    for (account, is_own) in [("other", false), ("web-account", true)] {
+        let mut gateway = crate::registration::tests::instance("web");
+        gateway["Service"]["Kind"] = json!("api-gateway");
+        gateway["Service"]["Meta"]["k8s-service-name"] = json!(account);
+        let command = Command::Register(Box::new(wire::from_value(gateway).unwrap()));
+        agent.raft_server().propose(command).await.unwrap();
+        let owner = crate::registration::PodRegistrations::new(&identity, &own);
+        let state = shared.store.snapshot();
+        assert_eq!(owner.proxy(&state, Some("web")).is_some(), is_own);
+        assert_eq!(owner.service_name(&state, "").is_some(), is_own);
+    }
+    let token = identity::Requester::Other(
+        lictor_cluster::acl::Credential::Verified,
+        lictor_cluster::acl::local(),
+    );
+    for (requester, expected) in [(pod(), Ok(())), (token, Err(Code::PermissionDenied))] {
+        let requested = Some(Subject::ProxyId("web-0-web".to_owned()));
+        let target = subject::find(shared, &requester, requested, "n1-virtual").await.unwrap();
+        let state = shared.store.snapshot();
+        let result = crate::gateway::authorize(shared, &requester, &state, &target);
+        assert_eq!(result.map_err(|status| status.code()), expected);
+    }
     agent.stop().await;
 }
 

@@ -1,6 +1,6 @@
 //! Arranges the routes of one API gateway listener into virtual hosts.
 
-use std::{cmp::Reverse, collections::BTreeMap, rc::Rc};
+use std::{borrow::Borrow, cmp::Reverse, collections::BTreeMap, rc::Rc};
 
 use lictor_api::mesh::v1::{self, text_match::Comparison};
 use prost::Message as _;
@@ -86,6 +86,7 @@ impl HostTable {
             port,
             hosts: vec![host],
             routes: routes.into_iter().map(with_jwt).collect(),
+            fallback: String::new(),
         };
         sort_by_precedence(&mut fallback_routes);
         virtual_hosts.reserve(self.specific_hosts.len() + 1);
@@ -111,10 +112,10 @@ impl HostTable {
 
 /// Puts exact paths first. Then prefers a longer path, a method, more headers and more query
 /// parameters, in this order. Equal routes keep their order.
-fn sort_by_precedence(routes: &mut [SharedRoute]) {
+pub(super) fn sort_by_precedence(routes: &mut [impl Borrow<v1::GatewayRoute>]) {
     let any_request = v1::HttpMatch::default();
     routes.sort_by_cached_key(|route| {
-        let conditions = route.r#match.as_ref().unwrap_or(&any_request);
+        let conditions = route.borrow().r#match.as_ref().unwrap_or(&any_request);
         let path = match conditions.path.as_ref().and_then(|path| path.comparison.as_ref()) {
             Some(Comparison::Exact(path)) => (true, path.len()),
             Some(

@@ -2,7 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use lictor_api::{go, mesh::v1, types::config_entry::IngressDefaults};
+use lictor_api::{
+    go,
+    mesh::v1,
+    types::{config_entry::IngressDefaults, kubernetes::PortProtocol},
+};
+use lictor_core::state::service_route::RouteKey;
 
 /// The listeners and routes of one gateway.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +25,11 @@ impl GatewayRoutes {
         let listener = self.listeners.iter().find(|listener| listener.port == port)?;
         self.backends.get(&listener.tcp_backend).map(|backend| backend.service.as_str())
     }
+
+    /// Returns whether the `service` of a split is a Kubernetes Service without mesh pods.
+    pub fn is_outside_mesh(&self, service: &str) -> bool {
+        self.backends.values().any(|it| it.is_outside_mesh() && it.service == service)
+    }
 }
 
 /// A service as the destination of routes. Routes with equal backends share connections.
@@ -32,9 +42,25 @@ pub(crate) struct Backend {
     pub(crate) limits: IngressDefaults,
     /// The reason why the name does not resolve.
     pub(crate) rejection: Option<String>,
+    /// If set, Kubernetes selects the endpoints, and `is_tcp` is unused.
+    pub(crate) kubernetes: Option<ServiceBackend>,
+}
+
+/// One port of a Kubernetes Service.
+#[derive(Debug, Clone)]
+pub(crate) struct ServiceBackend {
+    pub(crate) key: RouteKey,
+    pub(crate) port: u16,
+    pub(crate) protocol: PortProtocol,
+    /// The mesh services whose pods the gateway may use, in lower case.
+    pub(crate) mesh_services: Vec<String>,
 }
 
 impl Backend {
+    pub(super) fn is_outside_mesh(&self) -> bool {
+        self.kubernetes.as_ref().is_some_and(|it| it.mesh_services.is_empty())
+    }
+
     pub(super) fn id(&self) -> String {
         let id = [self.service.as_str(), if self.is_tcp { ":tcp" } else { ":http" }].concat();
         if self.limits == IngressDefaults::default() {

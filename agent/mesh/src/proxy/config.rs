@@ -154,6 +154,8 @@ pub struct Endpoint {
     /// The details of the endpoint's pod. Set only in the routes for Kubernetes Services and pod
     /// addresses.
     pub pod: Option<Box<PodEndpoint>>,
+    /// Whether this is a gateway's backend without a sidecar. It has no `spiffe_id`.
+    pub is_plaintext: bool,
 }
 
 /// The ports and addresses of an endpoint's pod.

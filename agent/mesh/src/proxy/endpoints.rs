@@ -161,6 +161,7 @@ fn endpoint(instance: Instance<'_>, trust_domain: &str, datacenter: &str) -> Opt
         node: instance.node.name.to_string(),
         weight,
         pod: None,
+        is_plaintext: false,
     })
 }
 

@@ -4,12 +4,13 @@
 mod addresses;
 mod backends;
 mod certificates;
+mod service_backends;
 
 use std::collections::BTreeMap;
 
 use lictor_api::{
     mesh::v1,
-    types::{catalog::NodeService, config_entry::MESH},
+    types::{catalog::NodeService, config_entry::MESH, gateway_api::PodGateway},
 };
 use lictor_core::state::{CertificateAuthority, ConfigEntries, State, Topic, WatchSet};
 use prost::Message as _;
@@ -25,7 +26,7 @@ use super::{
 };
 use crate::{
     central,
-    gateway::{GatewayRoutes, visible_routes},
+    gateway::{GatewayRoutes, kubernetes, routes_from_entries},
     locality::Locality,
     normalization::request_normalization,
 };
@@ -59,16 +60,22 @@ pub(super) fn compile(
     let (entries, service) = (&state.config_entries, registered.service.as_str());
     let merged = central::merged_config(entries, service, Some(&registered.proxy.config));
     let config = OpaqueConfig(&merged);
-    let addresses = addresses::listen_addresses(registered, config);
-    let GatewayRoutes { mut listeners, virtual_hosts, backends } = if addresses.is_empty() {
-        GatewayRoutes::default()
-    } else {
-        visible_routes(state, topics, registered.kind, service, options.viewer)
+    let pod_gateway = PodGateway::of(registered);
+    let addresses = match pod_gateway {
+        Some(_) => addresses::pod_addresses(),
+        None => addresses::listen_addresses(registered, config),
+    };
+    // INVARIANT: the registration selects the routes and keys, not the name. A gateway on a VM may
+    // have the name of one in Kubernetes.
+    let GatewayRoutes { mut listeners, virtual_hosts, backends } = match &pod_gateway {
+        Some(gateway) => kubernetes::compile(state, topics, gateway),
+        None if addresses.is_empty() => GatewayRoutes::default(),
+        None => routes_from_entries(state, topics, registered.kind, service, options.viewer),
     };
     listeners.iter_mut().for_each(|listener| listener.addresses.clone_from(&addresses));
     topics.add(Topic::ConfigKind(MESH.into()));
     let settings = v1::Gateway {
-        certificates: certificates::referenced_by(entries, &listeners),
+        certificates: certificates::referenced_by(state, pod_gateway.as_ref(), &listeners),
         listeners,
         mesh_certificate_names: Vec::new(),
         jwt_providers: compile_jwt_providers(entries, topics, &virtual_hosts),

@@ -34,7 +34,7 @@ use crate::{
 const DEFAULT_SOCKET_MODE: u32 = 0o600;
 /// Maximum total encoded size of the HTTP routes that one proxy's upstreams get from discovery
 /// chains. Without this limit, thousands of upstreams could each copy the same large router.
-const MAX_ROUTE_BYTES: usize = 16 << 20;
+pub(super) const MAX_ROUTE_BYTES: usize = 16 << 20;
 
 /// An upstream as it was declared, before its endpoints and limits are resolved.
 struct DeclaredUpstream<'a> {

@@ -1,6 +1,7 @@
 //! Selects the endpoints of a Kubernetes Service for one caller, with the rules of kube-proxy.
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
 };
@@ -16,11 +17,15 @@ use lictor_api::{
         },
     },
 };
+use lictor_core::state::Instance;
 
-use super::config::{Endpoint, PodEndpoint, ServicePort};
+use super::{
+    config::{Endpoint, PodEndpoint, ServicePort},
+    endpoints::{Candidates, TargetSelector},
+};
 
-/// The cluster, node and zone of a calling pod.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The cluster, node and zone of a calling pod. The default is near no endpoint.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct CallerLocation {
     pub(super) cluster: String,
     node: String,
@@ -39,10 +44,15 @@ pub(super) struct RouteOptions<'a> {
     pub(super) allows_plaintext: bool,
 }
 
-/// The route for one port of a Service.
-pub(super) struct PortRoute<'a> {
+/// The route of a transparent proxy for some addresses of one Service port.
+pub(super) struct AddressedPort<'a> {
     pub(super) id: String,
     pub(super) matches: ServicePort,
+    pub(super) port: PortRoute<'a>,
+}
+
+/// The endpoints of one IP family behind one port of a Service.
+pub(super) struct PortRoute<'a> {
     /// Whether all traffic goes to the default port of a pod with a sidecar. This is also true for
     /// a Service without endpoints.
     pub(super) leads_to_default_port: bool,
@@ -72,6 +82,21 @@ impl CallerLocation {
 }
 
 impl<'a> PortRoute<'a> {
+    pub(super) fn new(
+        service: &'a ServiceRoute,
+        port: &NamedPort,
+        is_ipv6: bool,
+        options: RouteOptions<'a>,
+    ) -> Self {
+        let mut backends = backends_for_port(service, port, is_ipv6);
+        // A pod that denies the caller would reset its share of the connections.
+        backends.retain(|backend| {
+            proxy_for_backend(backend).is_none_or(|it| options.allowed.contains(&*fold(&it.service)))
+        });
+        let leads_to_default_port = leads_to_default_port(service, port, options);
+        Self { leads_to_default_port, backends, is_node_local: false, options }
+    }
+
     pub(super) fn backend_count(&self) -> usize {
         self.backends.len()
     }
@@ -102,7 +127,32 @@ impl<'a> PortRoute<'a> {
         }
     }
 
-    fn select_plaintext_endpoints(&self) -> Vec<SocketAddr> {
+    /// Returns the pods that belong to `target`. Subset filters and localities need the pod's
+    /// catalog registration, which is found among `instances` by the proxy's address.
+    pub(super) fn find_candidates<'i, I: Iterator<Item = Instance<'i>>>(
+        &self,
+        target: &TargetSelector<'_>,
+        instances: impl FnOnce() -> I,
+    ) -> Candidates {
+        let registered = LazyCell::new(|| index_by_address(instances()));
+        let registration =
+            |proxy: &EndpointProxy| registered.get(&(proxy.address, proxy.port)).copied();
+        let selected = self.select_pods(|proxy| {
+            !target.subset.is_selective()
+                || registration(proxy).is_some_and(|instance| target.subset.includes(&instance))
+        });
+        let mut candidates = Candidates {
+            are_terminating: selected.are_terminating,
+            examined: self.backend_count(),
+            ..Candidates::default()
+        };
+        for (proxy, endpoint) in selected.pods {
+            candidates.tiers[target.tier(|| registration(proxy))].push(endpoint);
+        }
+        candidates
+    }
+
+    pub(super) fn select_plaintext_endpoints(&self) -> Vec<SocketAddr> {
         let is_plaintext = |backend: &Backend<'_>| backend.0.proxies.is_empty();
         if !self.has_plaintext_backend() {
             return Vec::new();
@@ -115,11 +165,18 @@ impl<'a> PortRoute<'a> {
     }
 }
 
+pub(super) fn index_by_address<'i>(
+    instances: impl Iterator<Item = Instance<'i>>,
+) -> BTreeMap<(IpAddr, u16), Instance<'i>> {
+    let with_key = |it: Instance<'i>| Some(((it.address().parse().ok()?, it.service.port), it));
+    instances.filter_map(with_key).collect()
+}
+
 /// Returns a route for each port, kind of address and IP family of a Service.
 pub(super) fn compile_port_routes<'a>(
     service: &'a ServiceRoute,
     options: RouteOptions<'a>,
-) -> Vec<PortRoute<'a>> {
+) -> Vec<AddressedPort<'a>> {
     let mut routes = Vec::new();
     for (is_cluster_ip, is_ipv6) in [(true, false), (true, true), (false, false), (false, true)] {
         let all = if is_cluster_ip { &service.cluster_ips } else { &service.external_ips };
@@ -133,28 +190,18 @@ pub(super) fn compile_port_routes<'a>(
         // `internalTrafficPolicy` does not apply to external addresses.
         let is_node_local = service.is_node_local && is_cluster_ip;
         for port in &service.ports {
-            let mut backends = backends_for_port(service, port, is_ipv6);
-            // A pod that denies the caller would reset its share of the connections.
-            backends.retain(|backend| {
-                proxy_for_backend(backend)
-                    .is_none_or(|it| options.allowed.contains(&*fold(&it.service)))
-            });
-            let mut route = PortRoute {
+            let route = PortRoute { is_node_local, ..PortRoute::new(service, port, is_ipv6, options) };
+            routes.push(AddressedPort {
                 id: format!("{}/{}:{}:{kind}-{family}", service.namespace, service.name, port.port),
                 matches: ServicePort {
                     addresses: addresses.clone(),
                     port: port.port,
                     is_cluster_ip,
-                    plaintext_endpoints: Vec::new(),
+                    plaintext_endpoints: route.select_plaintext_endpoints(),
                     affinity_seconds: service.affinity_seconds,
                 },
-                leads_to_default_port: leads_to_default_port(service, port, options),
-                backends,
-                is_node_local,
-                options,
-            };
-            route.matches.plaintext_endpoints = route.select_plaintext_endpoints();
-            routes.push(route);
+                port: route,
+            });
         }
     }
     routes
@@ -263,6 +310,7 @@ fn mesh_endpoint<'a>(
         node: endpoint.node.clone(),
         weight: 1,
         pod: Some(Box::new(pod)),
+        is_plaintext: false,
     };
     Some((proxy, endpoint))
 }

@@ -6,6 +6,7 @@ mod inbound_http;
 mod ingress_gateways;
 mod kubernetes;
 mod kubernetes_chains;
+mod kubernetes_gateways;
 mod namespaces;
 mod resolvers;
 mod routes;
@@ -177,6 +178,7 @@ fn compiles_listener_application_and_upstreams() {
             node: "n1".to_owned(),
             weight: 1,
             pod: None,
+            is_plaintext: false,
         }]
     );
     assert_eq!(compiled.roots.roots_der.len(), 1);

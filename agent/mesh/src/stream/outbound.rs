@@ -111,9 +111,9 @@ fn cluster_message(id: String, cluster: Cluster) -> v1::Upstream {
 }
 
 fn endpoint_message(endpoint: Endpoint) -> v1::Endpoint {
-    let Endpoint { address, port, spiffe_id, node, weight, pod } = endpoint;
+    let Endpoint { address, port, spiffe_id, node, weight, pod, is_plaintext } = endpoint;
     let pod = pod.map(|pod| pod_endpoint_message(*pod));
-    v1::Endpoint { address, port: port.into(), spiffe_id, node, weight, pod }
+    v1::Endpoint { address, port: port.into(), spiffe_id, node, weight, pod, is_plaintext }
 }
 
 fn pod_endpoint_message(pod: PodEndpoint) -> v1::PodEndpoint {

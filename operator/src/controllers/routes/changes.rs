@@ -11,8 +11,8 @@ use lictor_api::types::kubernetes::{
 };
 use serde::Serialize;
 
-/// Maximum JSON size of the route changes in one request. The servers accept a body of 512 KiB.
-const MAX_REQUEST_BYTES: usize = 384 << 10;
+use crate::controllers::batches::{MAX_REQUEST_BYTES, group_by_json_size, json_size};
+
 /// Maximum JSON size of the endpoints in one stored EndpointSlice. Larger slices are split.
 const MAX_SLICE_BYTES: usize = 128 << 10;
 
@@ -105,25 +105,3 @@ pub(super) fn build_request(cluster: &str, batch: &[RouteChange]) -> RouteChange
     request
 }
 
-/// Splits `items` into consecutive groups whose JSON has at most `limit` bytes. An item above the
-/// limit gets a group of its own.
-fn group_by_json_size<T: Serialize>(items: Vec<T>, limit: usize) -> Vec<Vec<T>> {
-    let (mut groups, mut total) = (Vec::<Vec<T>>::new(), 0);
-    for item in items {
-        // One byte is for the comma.
-        let size = json_size(&item) + 1;
-        total += size;
-        match groups.last_mut() {
-            Some(group) if total <= limit => group.push(item),
-            _ => {
-                groups.push(vec![item]);
-                total = size;
-            }
-        }
-    }
-    groups
-}
-
-fn json_size(value: &impl Serialize) -> usize {
-    serde_json::to_vec(value).expect("routes serialize to JSON").len()
-}

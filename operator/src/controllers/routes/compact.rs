@@ -23,7 +23,7 @@ const SERVICE_PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name
 /// The Kubernetes default for the timeout of `sessionAffinity: ClientIP`.
 const DEFAULT_AFFINITY_SECONDS: u32 = 10_800;
 
-/// The routing fields of a Kubernetes Service that kube-proxy handles.
+/// The routing fields of a Kubernetes Service. One that kube-proxy ignores has no addresses.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct CompactService {
     pub(super) uid: Option<String>,
@@ -42,7 +42,7 @@ pub(super) struct CompactSlice {
 }
 
 impl CompactService {
-    /// Extracts the routing fields of a Service. Returns `None` if kube-proxy ignores the Service.
+    /// Extracts the routing fields of a Service. Returns `None` if it has no spec.
     pub(super) fn from_service(
         mut service: Service,
         naming: Naming,
@@ -52,22 +52,23 @@ impl CompactService {
             service.metadata.labels.iter_mut().for_each(remove_consul_keys);
         }
         let spec = service.spec.as_ref()?;
-        let cluster_ips =
-            parse_addresses(spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip));
-        // Headless and ExternalName Services have no cluster IP.
-        if cluster_ips.is_empty() || service.labels().contains_key(SERVICE_PROXY_NAME_LABEL) {
-            return None;
-        }
         let ports =
             spec.ports.iter().flatten().filter_map(|port| {
                 tcp_port(port.name.as_deref(), port.protocol.as_deref(), port.port)
             });
         let external_ips = spec.external_ips.iter().flatten().chain(load_balancer_ips(&service));
+        let cluster_ips =
+            parse_addresses(spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip));
+        // Headless and ExternalName Services have no cluster IP.
+        let is_ignored =
+            cluster_ips.is_empty() || service.labels().contains_key(SERVICE_PROXY_NAME_LABEL);
+        let (cluster_ips, external_ips) =
+            if is_ignored { Default::default() } else { (cluster_ips, parse_addresses(external_ips)) };
         let settings = ServiceRoute {
             namespace: service.namespace().unwrap_or_default(),
             name: service.name_any(),
             cluster_ips,
-            external_ips: parse_addresses(external_ips),
+            external_ips,
             ports: sort_ports_by_name(ports),
             affinity_seconds: affinity_seconds(spec),
             is_node_local: spec.internal_traffic_policy.as_deref() == Some("Local"),

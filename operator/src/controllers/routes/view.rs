@@ -7,11 +7,11 @@ use std::{
     sync::Arc,
 };
 
-use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
+use k8s_openapi::api::{core::v1::{Pod, Service}, discovery::v1::EndpointSlice};
 use kube::runtime::watcher::Event;
 use lictor_api::{
     names::fold,
-    types::kubernetes::{RouteName, ServiceRoute},
+    types::kubernetes::{EndpointState, RouteName, ServiceRoute},
 };
 
 use super::{
@@ -19,6 +19,7 @@ use super::{
     compact::{CompactService, CompactSlice},
     join::ProxyLookup,
     mesh_pod::MeshPods,
+    sidecar_pods::{PodReference, SidecarPods},
 };
 use crate::{
     claims::Naming,
@@ -32,7 +33,7 @@ type MeshServicesByNamespace = BTreeMap<String, BTreeSet<String>>;
 pub(super) struct RouteInputs {
     naming: Naming,
     ignores_consul: bool,
-    /// The cached Kubernetes Services. The value is `None` for a Service that kube-proxy ignores.
+    /// The value is `None` for a Service without a spec.
     services: ObjectCache<Option<CompactService>>,
     /// The cached EndpointSlices. The value is `None` for a slice that belongs to no Service or
     /// cannot receive a TCP connection.
@@ -42,6 +43,12 @@ pub(super) struct RouteInputs {
     /// The registered mesh pods. `None` until the pod controller has read the catalog.
     pods: Option<MeshPods>,
     mesh_services: MeshServicesByNamespace,
+    /// `None` unless the Gateway API is enabled.
+    sidecar_pods: Option<SidecarPods>,
+    /// The Services that gateways forward to. While this is unknown, every stored route counts.
+    gateway_backends: Option<BTreeSet<Key>>,
+    /// Counts the changes of `gateway_backends`.
+    pub(super) backend_revision: u64,
     /// The Services whose routes must be recomputed.
     dirty: BTreeSet<Key>,
 }
@@ -52,8 +59,7 @@ pub(super) struct DesiredRoute {
     pub(super) name: RouteName,
     /// The Service's UID, for Events.
     pub(super) uid: Option<String>,
-    /// The route to store. `None` if the Service was deleted, or has neither a mesh service nor an
-    /// endpoint with a sidecar.
+    /// The route to store. `None` if the Service was deleted, or if no proxy needs its route.
     pub(super) route: Option<ServiceRoute>,
 }
 
@@ -67,6 +73,9 @@ impl RouteInputs {
             slices_by_service: BTreeMap::new(),
             pods: None,
             mesh_services: MeshServicesByNamespace::new(),
+            sidecar_pods: config.gateway_api.enabled.then(SidecarPods::default),
+            gateway_backends: (!config.gateway_api.enabled).then(BTreeSet::new),
+            backend_revision: 0,
             dirty: BTreeSet::new(),
         }
     }
@@ -75,6 +84,7 @@ impl RouteInputs {
     /// a computed route may be incomplete.
     pub(super) fn is_synced(&self) -> bool {
         self.services.is_synced && self.slices.is_synced && self.pods.is_some()
+ && self.sidecar_pods.as_ref().is_none_or(SidecarPods::is_synced)
     }
 
     pub(super) fn has_dirty_services(&self) -> bool {
@@ -107,6 +117,45 @@ impl RouteInputs {
                 self.dirty.insert(service);
             }
         }
+    }
+
+    /// Applies a watch event for injected pods, and queues the affected backends of gateways.
+    pub(super) fn apply_pod_event(&mut self, event: &Event<Pod>) {
+        let Some(pods) = &mut self.sidecar_pods else { return };
+        let changed = pods.apply(event.clone());
+        if changed.is_empty() {
+            return;
+        }
+        let is_affected = |key: &&Key| {
+            let mut endpoints = self.slices_of(key).flat_map(|it| &it.slice.endpoints);
+            endpoints.any(|endpoint| changed.contains(&PodReference::of(endpoint)))
+        };
+        let affected = self.gateway_backends.iter().flatten().filter(is_affected);
+        let affected: Vec<Key> = affected.cloned().collect();
+        self.dirty.extend(affected);
+    }
+
+    /// Replaces the Services that gateways forward to, and queues the difference.
+    pub(super) fn set_gateway_backends(&mut self, services: BTreeSet<Key>) {
+        match &self.gateway_backends {
+            Some(before) if *before == services => return,
+            Some(before) => self.dirty.extend(before.symmetric_difference(&services).cloned()),
+            None => self.dirty.extend(self.services.known.keys().chain(&services).cloned()),
+        }
+        self.gateway_backends = Some(services);
+        self.backend_revision += 1;
+    }
+
+    /// Returns the lowercase names of the mesh services that a Service leads to.
+    pub(super) fn mesh_services_of(&self, key: &Key) -> BTreeSet<String> {
+        let service = self.services.known.get(key).and_then(Option::as_ref);
+        let route = service.and_then(|service| self.build_route(key, service, None));
+        route.map(|route| route.mesh_services()).unwrap_or_default()
+    }
+
+    fn slices_of(&self, service: &Key) -> impl Iterator<Item = &CompactSlice> {
+        let keys = self.slices_by_service.get(service).into_iter().flatten();
+        keys.filter_map(|key| self.slices.known.get(key)?.as_ref())
     }
 
     /// Replaces the mesh pods, and queues the Services whose routes the difference affects.
@@ -160,8 +209,8 @@ impl RouteInputs {
         changed.collect()
     }
 
-    /// Builds the route of a Service. Returns `None` if the Service has neither a mesh service nor
-    /// an endpoint with a sidecar.
+    /// Builds the route of a Service. Returns `None` unless it is the backend of a gateway, or has
+    /// a cluster IP and leads to a mesh service.
     fn build_route(
         &self,
         key: &Key,
@@ -169,17 +218,33 @@ impl RouteInputs {
         stored: Option<&ServiceRoute>,
     ) -> Option<ServiceRoute> {
         let proxies = ProxyLookup::new(self.pods.as_ref()?, stored);
-        let keys = self.slices_by_service.get(key).into_iter().flatten();
-        let mut slices: Vec<_> = keys
-            .filter_map(|key| self.slices.known.get(key)?.as_ref())
-            .flat_map(|compact| split_oversized_slice(proxies.attach_proxies(&compact.slice)))
+        let is_backend =
+            self.gateway_backends.as_ref().map_or(stored.is_some(), |all| all.contains(key));
+        if !is_backend && service.settings.cluster_ips.is_empty() {
+            return None;
+        }
+        let sidecar_pods = self.sidecar_pods.as_ref().filter(|_| is_backend);
+        let join = |compact: &CompactSlice| {
+            let mut slice = proxies.attach_proxies(&compact.slice);
+            // INVARIANT: a gateway never reaches a pod with a sidecar without mTLS, not even if the
+            // pod has no registration.
+            for endpoint in slice.endpoints.iter_mut().filter(|it| it.proxies.is_empty()) {
+                if sidecar_pods.is_some_and(|pods| pods.contains(PodReference::of(endpoint))) {
+                    endpoint.state = EndpointState::NotReady;
+                }
+            }
+            slice
+        };
+        let mut slices: Vec<_> = self
+            .slices_of(key)
+            .flat_map(|compact| split_oversized_slice(join(compact)))
             .map(Arc::new)
             .collect();
         slices.sort_by(|a, b| a.name.cmp(&b.name));
         let mesh_service =
             find_mesh_service(service, &self.mesh_services).cloned().unwrap_or_default();
         let route = ServiceRoute { mesh_service, slices, ..service.settings.clone() };
-        (!route.mesh_services().is_empty()).then_some(route)
+        (is_backend || !route.mesh_services().is_empty()).then_some(route)
     }
 }
 

@@ -127,8 +127,8 @@ fn route_rejected_notice(name: &RouteName, uid: Option<String>, reason: &str) ->
         ..ObjectReference::default()
     };
     let note = format!(
-        "transparent proxies do not follow changes to this Service until you correct the Service \
-         or its EndpointSlices; the servers rejected its route: {reason}"
+        "transparent proxies and gateways do not follow changes to this Service until you correct \
+         the Service or its EndpointSlices; the servers rejected its route: {reason}"
     );
     Notice { about, reason: "RouteRejected", note }
 }

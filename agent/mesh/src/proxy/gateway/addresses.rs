@@ -46,6 +46,11 @@ pub(super) fn listen_addresses(registered: &NodeService, config: OpaqueConfig<'_
     addresses.iter().take(MAX_ADDRESSES).map(IpAddr::to_string).collect()
 }
 
+/// A pod also listens on loopback, for `kubectl port-forward`.
+pub(super) fn pod_addresses() -> Vec<String> {
+    vec![ANY_IPV6.to_string()]
+}
+
 fn parse_address(text: &str) -> Option<IpAddr> {
     match text {
         "" => Some(ANY_IPV4),

@@ -4,10 +4,12 @@ use std::{collections::BTreeMap, time::Duration};
 
 use lictor_api::types::{
     catalog::NodeService,
+    kubernetes::PortProtocol,
     config_entry::{IngressDefaults, ServiceDefaults},
 };
 use lictor_core::state::{CertificateAuthority, ConfigEntries, State, WatchSet};
 
+use super::service_backends::ServiceResolver;
 use crate::{
     chain::{self, is_http},
     gateway::Backend,
@@ -42,18 +44,22 @@ pub(super) fn compile(
     let (entries, trust_domain) = (&state.config_entries, ca.trust_domain());
     let options = CompileOptions { supports_http: true, ..options };
     let mut compiler = UpstreamCompiler::new(state, &trust_domain, locality, options);
+    let mut services = ServiceResolver::new(state, &trust_domain, registered, locality, options);
     let defaults = entries.find::<ServiceDefaults>(&registered.service);
     let connect_timeout = OpaqueConfig(&registered.proxy.config).milliseconds("connect_timeout_ms");
     let connect_timeout = connect_timeout.filter(|timeout| *timeout > Duration::ZERO);
     let mut compiled = BTreeMap::new();
-    for (id, Backend { service, is_tcp, limits, rejection }) in backends {
+    for (id, Backend { service, is_tcp, limits, rejection, kubernetes }) in backends {
         let mut settings = UpstreamSettings::read(&service, None, defaults);
         settings.connect_timeout = connect_timeout.or(settings.connect_timeout);
         override_limits(&mut settings.limits, &limits);
-        let protocol = if is_tcp { "tcp" } else { http_override(entries, &service, &settings) };
-        let resolved = match rejection {
-            Some(reason) => Err(reason),
-            None => compiler.resolve_service(topics, &service, None, protocol),
+        let wanted = if is_tcp { PortProtocol::Tcp } else { PortProtocol::Http };
+        let wanted = kubernetes.as_ref().map_or(wanted, |backend| backend.protocol);
+        let protocol = protocol_override(entries, &service, &settings, wanted);
+        let resolved = match (rejection, &kubernetes) {
+            (Some(reason), _) => Err(reason),
+            (None, Some(backend)) => services.resolve(topics, backend, &service, protocol),
+            (None, None) => compiler.resolve_service(topics, &service, None, protocol),
         };
         let resolved = resolved.unwrap_or_else(ResolvedUpstream::rejected);
         let (cluster, http) = resolved.into_clusters(&id, &service, options.datacenter, &settings);
@@ -62,14 +68,16 @@ pub(super) fn compile(
     compiled
 }
 
-/// Returns the protocol override that makes `service` an HTTP service. It is empty if the service
-/// already is one, so that the targets of its chain keep their own protocols.
-fn http_override<'a>(
+/// Returns the protocol override for the chain of `service`. For HTTP, it is empty if the service
+/// already has an HTTP protocol, so that the targets of its chain keep their own protocols.
+fn protocol_override<'a>(
     entries: &ConfigEntries,
     service: &str,
     settings: &'a UpstreamSettings,
+    wanted: PortProtocol,
 ) -> &'a str {
     match settings.protocol() {
+        _ if wanted != PortProtocol::Http => wanted.as_str(),
         configured if is_http(configured) => configured,
         _ if is_http(&chain::protocol(entries, service)) => "",
         _ => "http",

@@ -6,24 +6,37 @@ use std::collections::BTreeSet;
 
 use lictor_api::{
     mesh::v1::{self, gateway_certificate::Source},
-    types::config_entry::ConfigEntry,
+    types::{config_entry::ConfigEntry, gateway_api::PodGateway},
 };
-use lictor_core::state::ConfigEntries;
+use lictor_core::state::{ConfigEntries, State};
 
-use crate::gateway::MESH_CERTIFICATE;
+use crate::gateway::{MESH_CERTIFICATE, kubernetes::secret_of};
 
 /// Returns the certificates of `listeners`, sorted by ID. Compiling the listeners has already added
-/// their entries to the watch set.
+/// them to the watch set.
 pub(super) fn referenced_by(
-    entries: &ConfigEntries,
+    state: &State,
+    pod_gateway: Option<&PodGateway>,
     listeners: &[v1::GatewayListener],
 ) -> Vec<v1::GatewayCertificate> {
     let references = listeners.iter().flat_map(|it| &it.tls).flat_map(|tls| &tls.certificates);
     let ids = BTreeSet::from_iter(references.map(|reference| reference.id.as_str()));
     let certificate = |id: &str| {
-        Some(v1::GatewayCertificate { id: id.to_owned(), source: Some(find_source(entries, id)?) })
+        let source = match pod_gateway {
+            Some(gateway) => find_secret(state, &gateway.cluster, id),
+            None => find_source(&state.config_entries, id),
+        };
+        Some(v1::GatewayCertificate { id: id.to_owned(), source: Some(source?) })
     };
     ids.into_iter().filter_map(certificate).collect()
+}
+
+fn find_secret(state: &State, cluster: &str, id: &str) -> Option<Source> {
+    let record = state.gateway_records.certificate(cluster, &secret_of(id)?)?;
+    Some(Source::Inline(v1::InlineKeyPair {
+        certificate_pem: record.certificate.clone(),
+        private_key_pem: record.private_key.expose().to_owned(),
+    }))
 }
 
 fn find_source(entries: &ConfigEntries, id: &str) -> Option<Source> {

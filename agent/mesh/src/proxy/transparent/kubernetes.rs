@@ -4,17 +4,16 @@
 //! Kubernetes still decides which pods of that service are candidates, and at which target port.
 
 use std::{
-    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
 
 use lictor_api::{
     ServiceName, names,
-    types::kubernetes::{EndpointProxy, PortProtocol, PortProtocols},
+    types::kubernetes::{PortProtocol, PortProtocols},
 };
 use lictor_core::state::{
-    Folded, Instance,
+    Folded,
     service_route::{RouteKey, StoredRoute},
 };
 
@@ -25,7 +24,7 @@ use crate::{
         config::{PodEndpoint, RouteMatch, TransparentRoute},
         endpoints::{Candidates, TargetSelector},
         failover::ResolvedUpstream,
-        service_route::{CallerLocation, PortRoute, RouteOptions, compile_port_routes},
+        service_route::{AddressedPort, CallerLocation, PortRoute, RouteOptions, compile_port_routes, index_by_address},
     },
     routing::service_key,
 };
@@ -57,11 +56,11 @@ impl TransparentListener {
         };
         let name = service.as_str();
         let allowed = BTreeSet::from([name]);
-        let route = |port: PortRoute<'_>| {
+        let route = |AddressedPort { id, matches, port }: AddressedPort<'_>| {
             let declared = self.find_declared_protocol(&port, service);
             let is_default = port.leads_to_default_port;
             let find_candidates = |target: &TargetSelector<'_>| match declared {
-                _ if target.service == name => Ok(self.find_service_pods(&port, service, target)),
+                _ if target.service == name => Ok(port.find_candidates(target, || self.mesh.endpoints(service))),
                 Some((number, _)) if !is_default => self.find_candidates_at_port(target, number),
                 _ => self.find_catalog_candidates(target),
             };
@@ -77,8 +76,8 @@ impl TransparentListener {
             let chain = adapted.as_ref().unwrap_or(&chain);
             let resolved =
                 ResolvedUpstream::resolve(chain, self.locality.as_ref(), &find_candidates);
-            let matches = RouteMatch::ServicePort(port.matches);
-            self.build_route(port.id, matches, name, resolved, &settings)
+            let matches = RouteMatch::ServicePort(matches);
+            self.build_route(id, matches, name, resolved, &settings)
         };
         let options = self.route_options(location, &allowed);
         compile_port_routes(&stored.route, options).into_iter().map(route).collect()
@@ -120,7 +119,7 @@ impl TransparentListener {
     ) -> Result<Candidates, String> {
         let mut candidates = self.find_catalog_candidates(target)?;
         let service = service_key(target.service);
-        let registered = self.index_instances_by_address(&service);
+        let registered = index_by_address(self.mesh.endpoints(&service));
         for endpoint in candidates.tiers.iter_mut().flatten() {
             let address = endpoint.address.parse().ok();
             let instance = address.and_then(|address| registered.get(&(address, endpoint.port)));
@@ -147,13 +146,13 @@ impl TransparentListener {
         // Logs, metrics and limits use the name of a mesh service. Prefer the Service's own name.
         let name = allowed.get(&*names::fold(&stored.route.mesh_service)).unwrap_or(first);
         let settings = self.settings_for(name);
-        let route = |port: PortRoute<'_>| {
+        let route = |AddressedPort { id, matches, port }: AddressedPort<'_>| {
             let pods = port.select_pods(|_| true).pods;
             let endpoints = pods.into_iter().map(|(_, endpoint)| endpoint).collect();
             let resolved = ResolvedUpstream::from_endpoints(endpoints, None);
             self.build_route(
-                port.id,
-                RouteMatch::ServicePort(port.matches),
+                id,
+                RouteMatch::ServicePort(matches),
                 name,
                 resolved,
                 &settings,
@@ -175,44 +174,5 @@ impl TransparentListener {
             allowed,
             allows_plaintext: !self.mesh_destinations_only,
         }
-    }
-
-    /// Returns the pods behind a Service port that belong to `target`. Subset filters and
-    /// localities need the pod's catalog registration, which is found by the proxy's address.
-    fn find_service_pods(
-        &self,
-        port: &PortRoute<'_>,
-        service: &Folded<ServiceName>,
-        target: &TargetSelector<'_>,
-    ) -> Candidates {
-        let registered = LazyCell::new(|| self.index_instances_by_address(service));
-        let registration =
-            |proxy: &EndpointProxy| registered.get(&(proxy.address, proxy.port)).copied();
-        let selected = port.select_pods(|proxy| {
-            !target.subset.is_selective()
-                || registration(proxy).is_some_and(|instance| target.subset.includes(&instance))
-        });
-        let mut candidates = Candidates {
-            are_terminating: selected.are_terminating,
-            examined: port.backend_count(),
-            ..Candidates::default()
-        };
-        for (proxy, endpoint) in selected.pods {
-            candidates.tiers[target.tier(|| registration(proxy))].push(endpoint);
-        }
-        candidates
-    }
-
-    fn index_instances_by_address(
-        &self,
-        service: &Folded<ServiceName>,
-    ) -> BTreeMap<(IpAddr, u16), Instance<'_>> {
-        let mut index = BTreeMap::new();
-        for instance in self.mesh.endpoints(service) {
-            if let Ok(address) = instance.address().parse::<IpAddr>() {
-                index.insert((address, instance.service.port), instance);
-            }
-        }
-        index
     }
 }

@@ -70,13 +70,13 @@ fn reads_session_affinity_and_traffic_policy() {
 }
 
 #[test]
-fn skips_services_that_kube_proxy_does_not_route() {
+fn services_that_kube_proxy_does_not_route_have_no_addresses() {
     for patch in [
         json!({"spec": {"clusterIP": "None", "clusterIPs": ["None"]}}),
         json!({"spec": {"type": "ExternalName", "externalName": "db.example", "clusterIPs": null}}),
         json!({"metadata": {"labels": {"service.kubernetes.io/service-proxy-name": "other"}}}),
     ] {
-        assert_eq!(route_settings_json(&patch), Value::Null, "{patch}");
+        assert_eq!(route_settings_json(&patch)["ClusterIPs"], json!([]), "{patch}");
     }
 }
 

@@ -166,3 +166,65 @@ fn new_list_removes_objects_whose_deletion_was_missed() {
     assert!(fixture.endpoints("web").is_empty());
     assert!(fixture.view.slices_by_service.is_empty());
 }
+
+impl Fixture {
+    /// Restarts the view with the Gateway API enabled. The stored routes stay.
+    fn restart_with_gateways(&mut self, services: Vec<Service>, slices: Vec<EndpointSlice>) {
+        let mut config = Config::for_tests();
+        config.gateway_api.enabled = true;
+        self.view = RouteInputs::new(&config);
+        list_events(services).into_iter().for_each(|event| self.view.apply_service_event(event));
+        list_events(slices).into_iter().for_each(|event| self.view.apply_slice_event(event));
+        self.view.set_mesh_pods(mesh_pods("web", [1]));
+        assert!(!self.view.is_synced());
+        list_events([]).iter().for_each(|event| self.view.apply_pod_event(event));
+        assert!(self.view.is_synced());
+        self.recompute();
+    }
+
+    fn set_gateway_backends(&mut self, names: &[&str]) -> Vec<&str> {
+        let keys = names.iter().map(|name| ("shop".to_owned(), (*name).to_owned()));
+        self.view.set_gateway_backends(keys.collect());
+        self.recompute();
+        self.stored.values().map(|route| route.name.as_str()).collect()
+    }
+}
+
+#[test]
+fn backends_of_gateways_have_routes_that_survive_a_restart() {
+    let headless = patched_service("headless", &json!({"spec": {"clusterIPs": ["None"]}}));
+    let services = vec![headless, service("plain"), service("web")];
+    let slices = vec![slice("a", "headless", [1]), slice("b", "plain", [2])];
+    let mut fixture = Fixture::new(Vec::new(), Vec::new(), MeshPods::new());
+    fixture.restart_with_gateways(services.clone(), slices.clone());
+    assert_eq!(fixture.set_gateway_backends(&[]), ["web"]);
+    assert_eq!(fixture.set_gateway_backends(&["headless", "plain"]), ["headless", "plain", "web"]);
+    assert_eq!(fixture.endpoints("headless"), [(EndpointState::Ready, vec!["web"])]);
+
+    fixture.restart_with_gateways(services, slices);
+    assert_eq!(fixture.stored.len(), 3);
+    assert_eq!(fixture.set_gateway_backends(&["plain"]), ["plain", "web"]);
+}
+
+#[test]
+fn unregistered_pod_with_a_sidecar_is_no_plaintext_backend() {
+    let by_address = json!({"endpoints": [{"addresses": [address(2)]}]});
+    let slices = vec![slice("a", "api", [2, 3]), patched_slice("b", "api", &by_address)];
+    let mut fixture = Fixture::new(Vec::new(), Vec::new(), MeshPods::new());
+    fixture.restart_with_gateways(vec![service("api")], slices);
+    fixture.set_gateway_backends(&["api"]);
+    let pod: Pod = serde_json::from_value(json!({
+        "metadata": {"namespace": "shop", "name": "api-2", "uid": "00000000-0000-0002-8000-000000000000"},
+        "spec": {"containers": [], "initContainers": [{"name": "lictor-sidecar"}]},
+        "status": {"podIPs": [{"ip": address(2)}]},
+    }))
+    .unwrap();
+    let mut states_after = |event| {
+        fixture.view.apply_pod_event(&event);
+        fixture.recompute();
+        Vec::from_iter(fixture.endpoints("api").into_iter().map(|(state, _)| state))
+    };
+    let (ready, not_ready) = (EndpointState::Ready, EndpointState::NotReady);
+    assert_eq!(states_after(Event::Apply(pod.clone())), [not_ready, ready, not_ready]);
+    assert_eq!(states_after(Event::Delete(pod)), [ready; 3]);
+}

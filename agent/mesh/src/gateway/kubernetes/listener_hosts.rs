@@ -1,0 +1,63 @@
+//! Arranges the routes of one listener of a Kubernetes Gateway into virtual hosts.
+
+use std::collections::BTreeMap;
+
+use lictor_api::{mesh::v1, types::gateway_api::ListenerRecord};
+
+use crate::gateway::{api_listeners::ANY_HOST, host_table::sort_by_precedence};
+
+pub(super) struct ListenerHosts {
+    port: u32,
+    own_host: String,
+    /// By host, in the order in which they were added.
+    routes: BTreeMap<String, Vec<v1::GatewayRoute>>,
+}
+
+impl ListenerHosts {
+    pub(super) fn new(listener: &ListenerRecord) -> Self {
+        let mut routes = BTreeMap::new();
+        let own_host = match listener.hostname.as_str() {
+            "" => ANY_HOST,
+            host => {
+                // An empty virtual host keeps its requests away from the port's other listeners.
+                routes.insert(host.to_owned(), Vec::new());
+                host
+            }
+        };
+        Self { port: listener.port.into(), own_host: own_host.to_owned(), routes }
+    }
+
+    pub(super) fn own_host(&self) -> &str {
+        &self.own_host
+    }
+
+    /// Adds routes to one host, or to all hosts of the listener if `host` is `None`.
+    pub(super) fn add(&mut self, host: Option<&str>, added: &[v1::GatewayRoute]) {
+        let routes = self.routes.entry(host.unwrap_or(&self.own_host).to_owned()).or_default();
+        for mut route in added.iter().cloned() {
+            let keeps_port = |it: &&mut v1::Redirect| it.port == 0 && it.scheme.is_empty();
+            if let Some(redirect) = route.redirect.as_mut().filter(keeps_port) {
+                redirect.port = self.port;
+            }
+            routes.push(route);
+        }
+    }
+
+    pub(super) fn into_virtual_hosts(self) -> impl Iterator<Item = v1::VirtualHost> {
+        let port = self.port;
+        let id = move |host: &str| format!("{port}/{host}");
+        let fallback = |host: &String| self.find_fallback(host).map(id).unwrap_or_default();
+        let fallbacks = Vec::from_iter(self.routes.keys().map(fallback));
+        self.routes.into_iter().zip(fallbacks).map(move |((host, mut routes), fallback)| {
+            sort_by_precedence(&mut routes);
+            v1::VirtualHost { id: id(&host), port, hosts: vec![host], routes, fallback }
+        })
+    }
+
+    /// Returns the listener's most specific other host that covers `host`.
+    fn find_fallback(&self, host: &str) -> Option<&str> {
+        let wildcards = host.match_indices('.').map(|(at, _)| format!("*{}", &host[at..]));
+        let mut broader = wildcards.chain([ANY_HOST.to_owned()]).filter(|it| it != host);
+        broader.find_map(|it| Some(self.routes.get_key_value(&it)?.0.as_str()))
+    }
+}

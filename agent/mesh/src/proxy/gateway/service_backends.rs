@@ -1,0 +1,179 @@
+//! Selects the endpoints of a gateway's backends that are Kubernetes Services.
+//!
+//! INVARIANT: only an endpoint without a sidecar is reached without mTLS. A Service has no such
+//! endpoints while an intention denies the gateway one of its mesh services.
+
+use std::{collections::BTreeSet, net::Ipv6Addr};
+
+use lictor_api::{
+    namespace::patterns_matching,
+    types::{catalog::NodeService, kubernetes::ServiceRoute},
+};
+use lictor_core::state::{State, Topic, WatchSet};
+use prost::Message as _;
+
+use crate::{
+    chain::Location,
+    gateway::ServiceBackend,
+    intention,
+    locality::Locality,
+    proxy::{
+        CompileOptions,
+        config::Endpoint,
+        endpoints::{CatalogReader, TargetSelector},
+        failover::{MAX_ENDPOINTS, ResolvedUpstream},
+        outbound::MAX_ROUTE_BYTES,
+        service_route::{CallerLocation, PortRoute, RouteOptions},
+        upstream_chain::{ChainContext, UpstreamChain},
+    },
+    routing::{add_chain_targets, route_to_service, service_key},
+};
+
+/// The working state for resolving the Services of one gateway.
+pub(super) struct ServiceResolver<'a> {
+    state: &'a State,
+    reader: CatalogReader<'a>,
+    gateway: &'a NodeService,
+    locality: Option<&'a Locality>,
+    default_allow: bool,
+    /// The totals so far, limited by [`MAX_ENDPOINTS`] and [`MAX_ROUTE_BYTES`].
+    endpoints: usize,
+    route_bytes: usize,
+}
+
+impl<'a> ServiceResolver<'a> {
+    pub(super) fn new(
+        state: &'a State,
+        trust_domain: &'a str,
+        gateway: &'a NodeService,
+        locality: Option<&'a Locality>,
+        options: CompileOptions<'a>,
+    ) -> Self {
+        let CompileOptions { datacenter, viewer, default_allow, .. } = options;
+        let reader = CatalogReader { trust_domain, datacenter, viewer };
+        Self { state, reader, gateway, locality, default_allow, endpoints: 0, route_bytes: 0 }
+    }
+
+    /// Returns the routes and endpoints of `backend`, whose name is `service`. `chain_protocol` is
+    /// the protocol override for the default port of a mesh service.
+    ///
+    /// # Errors
+    /// The reason for rejecting the backend's traffic.
+    pub(super) fn resolve(
+        &mut self,
+        topics: &mut WatchSet,
+        backend: &ServiceBackend,
+        service: &str,
+        chain_protocol: &str,
+    ) -> Result<ResolvedUpstream, String> {
+        self.check_limits()?;
+        let stored = self.state.service_routes.get(&backend.key);
+        let route = &stored.ok_or("the endpoints of the Service are not known yet")?.route;
+        let allowed = BTreeSet::from_iter(backend.mesh_services.iter().map(String::as_str));
+        let options = RouteOptions {
+            caller: &CallerLocation::default(),
+            trust_domain: self.reader.trust_domain,
+            datacenter: self.reader.datacenter,
+            allowed: &allowed,
+            allows_plaintext: self.may_send_to_all(topics, &allowed),
+        };
+        let port = self.find_port(route, backend.port, options)?;
+        let own_route = route_to_service(service, backend.protocol.as_str());
+        let resolved = if allowed.len() == 1 {
+            let mut chain = self.compile_chain(topics, service, chain_protocol);
+            // Routers, splitters and failover describe only the default port.
+            if !port.leads_to_default_port {
+                let routes = own_route.into_iter().collect();
+                chain = UpstreamChain { routes, ..chain.confined_to(service) };
+            }
+            self.resolve_chain(&chain, &port, service)
+        } else {
+            let pods = port.select_pods(|_| true).pods.into_iter().map(|(_, endpoint)| endpoint);
+            let endpoints = pods.chain(plaintext_endpoints(&port)).collect();
+            ResolvedUpstream::from_endpoints(endpoints, own_route)
+        };
+        self.endpoints += resolved.endpoint_count();
+        self.route_bytes += resolved.routes().iter().map(|it| it.encoded_len()).sum::<usize>();
+        self.check_limits().map(|()| resolved)
+    }
+
+    fn check_limits(&self) -> Result<(), String> {
+        if self.endpoints < MAX_ENDPOINTS && self.route_bytes <= MAX_ROUTE_BYTES {
+            return Ok(());
+        }
+        Err(format!(
+            "the backends of a gateway have at most {MAX_ENDPOINTS} endpoints and \
+             {MAX_ROUTE_BYTES} bytes of routers; use several Gateways"
+        ))
+    }
+
+    fn may_send_to_all(&self, topics: &mut WatchSet, services: &BTreeSet<&str>) -> bool {
+        let source = self.gateway.service.as_str();
+        if !services.is_empty() {
+            patterns_matching(source).for_each(|it| topics.add(Topic::intentions_from(&it)));
+        }
+        let entries = &self.state.config_entries;
+        services.iter().all(|it| intention::may_send(entries, source, it, self.default_allow))
+    }
+
+    /// A dual-stack Service lists each pod twice. The family of the gateway's address is preferred.
+    fn find_port<'r>(
+        &self,
+        route: &'r ServiceRoute,
+        number: u16,
+        options: RouteOptions<'r>,
+    ) -> Result<PortRoute<'r>, String> {
+        let port = route.ports.iter().find(|port| port.port == number);
+        let port = port.ok_or_else(|| format!("the Service has no TCP port {number}"))?;
+        let is_ipv6 = self.gateway.address.parse::<Ipv6Addr>().is_ok();
+        let preferred = PortRoute::new(route, port, is_ipv6, options);
+        Ok(match preferred.backend_count() {
+            0 => PortRoute::new(route, port, !is_ipv6, options),
+            _ => preferred,
+        })
+    }
+
+    fn compile_chain(&self, topics: &mut WatchSet, service: &str, protocol: &str) -> UpstreamChain {
+        let entries = &self.state.config_entries;
+        let mut services = BTreeSet::from([service_key(service)]);
+        add_chain_targets(entries, &mut services);
+        services.into_iter().for_each(|it| topics.add(Topic::Connect(it)));
+        let CatalogReader { trust_domain, datacenter, .. } = self.reader;
+        let location = Location { datacenter, trust_domain };
+        let context = ChainContext { entries, location, supports_http: true };
+        UpstreamChain::compile(context, service, protocol)
+    }
+
+    /// Kubernetes selects the pods of `service`. The other targets come from the catalog.
+    fn resolve_chain(
+        &self,
+        chain: &UpstreamChain,
+        port: &PortRoute<'_>,
+        service: &str,
+    ) -> ResolvedUpstream {
+        let find_candidates = |target: &TargetSelector<'_>| {
+            let instances = || self.state.catalog.connect_instances(target.service);
+            if target.service != service {
+                return self.reader.find_candidates(target, instances());
+            }
+            let mut candidates = port.find_candidates(target, instances);
+            if !target.subset.is_selective() {
+                candidates.tiers[target.tier(|| None)].extend(plaintext_endpoints(port));
+            }
+            Ok(candidates)
+        };
+        ResolvedUpstream::resolve(chain, self.locality, &find_candidates)
+    }
+}
+
+fn plaintext_endpoints(port: &PortRoute<'_>) -> impl Iterator<Item = Endpoint> + use<> {
+    port.select_plaintext_endpoints().into_iter().map(|address| Endpoint {
+        address: address.ip().to_string(),
+        port: address.port(),
+        spiffe_id: String::new(),
+        node: String::new(),
+        weight: 1,
+        pod: None,
+        is_plaintext: true,
+    })
+}

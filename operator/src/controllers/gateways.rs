@@ -1,0 +1,227 @@
+//! Implements the Kubernetes Gateway API. The rules are in [`crate::gateway_api`].
+//!
+//! ```text
+//! discovery  watches each kind once its CRD exists, and creates the GatewayClasses
+//! view       caches the watched objects
+//! secrets    reads the certificates that listeners use
+//! records    stores gateways, routes and certificates on the servers
+//! workloads  runs a Deployment, Service and ServiceAccount for each Gateway
+//! statuses   writes the statuses
+//! denials    publishes Events about backends that deny their gateway
+//! ```
+//!
+//! INVARIANTS: nothing is written or removed before every kind has been listed. A backend's
+//! endpoints are stored before the first route to it, and removed after the last. A status is
+//! written only after its record.
+
+mod denials;
+mod discovery;
+mod records;
+mod secrets;
+mod statuses;
+mod view;
+mod workloads;
+
+use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+
+use lictor_api::contract::POD_ADMIN_PORT;
+use lictor_runtime::Tasks;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+pub use self::records::clear;
+use self::{records::RecordWriter, secrets::Certificates, view::SharedView};
+use super::{LastError, backoff, count_failure, routes::RouteControllerHandle};
+use crate::{
+    config::{Config, Lifecycle},
+    context::Context,
+    contract::READY_PORT,
+    gateway_api::{Inputs, ObjectMap, Outputs, WorkloadSpec, WorkloadState, translate},
+    servers::{Servers, ServersError},
+    watch::cache::Key,
+};
+
+/// Minimum time between the starts of two passes. The first change after an idle period is
+/// processed at once.
+const BATCH_INTERVAL: Duration = Duration::from_millis(25);
+/// Maximum time that routes wait for the endpoints of new backends.
+const BACKEND_TIMEOUT: Duration = Duration::from_secs(5);
+const OLD_SERVERS: &str =
+    "the lictor servers cannot store Gateways yet: upgrade all of them to the operator's version";
+
+type Workloads<T> = Option<ObjectMap<T>>;
+/// The result of the last pass that the servers have stored, without its records and workloads.
+type Published = Option<Arc<Outputs>>;
+
+#[derive(Debug, thiserror::Error)]
+enum PassError {
+    #[error(transparent)]
+    Servers(#[from] ServersError),
+    #[error("failed to read the Secret of a listener")]
+    Secret(#[from] kube::Error),
+}
+
+/// Starts the controller. If the Gateway API is disabled, only removes the stored records.
+pub(super) fn start<S: Servers>(
+    tasks: &Tasks,
+    context: &Arc<Context<S>>,
+    routes: &Arc<RouteControllerHandle>,
+) {
+    let (context, routes) = (Arc::clone(context), Arc::clone(routes));
+    if !context.config.gateway_api.enabled {
+        tasks.spawn_until_shutdown("controllers.gateways", async move {
+            let mut backoff = backoff();
+            // The other controllers already report unreachable servers.
+            while clear(&context.servers, &context.config).await.is_err() {
+                sleep(backoff.next_pause()).await;
+            }
+            std::future::pending().await
+        });
+        return;
+    }
+    let view = SharedView::start(tasks, &context.client);
+    let discover = discovery::run(tasks.clone(), Arc::clone(&context), Arc::clone(&view));
+    tasks.spawn_until_shutdown("controllers.gateways.discovery", discover);
+
+    let (published, outputs) = watch::channel(None);
+    let write = statuses::run(context.client.clone(), Arc::clone(&view), outputs.clone());
+    tasks.spawn_until_shutdown("controllers.gateways.statuses", write);
+    let report = denials::run(Arc::clone(&context), Arc::clone(&routes), outputs);
+    tasks.spawn_until_shutdown("controllers.gateways.denials", report);
+
+    let (wanted_workloads, wanted) = watch::channel(None);
+    let workloads = workloads::start(tasks, &context, wanted);
+    tasks.spawn_until_shutdown("controllers.gateways", async move {
+        let controller = Controller {
+            context: &context,
+            view: &view,
+            routes: &routes,
+            writer: RecordWriter::new(&context.servers, &context.config),
+            certificates: Certificates::default(),
+            backends: BTreeSet::new(),
+            server_problem: None,
+            workloads,
+            knows_workloads: false,
+            wanted_workloads,
+            published,
+        };
+        controller.run().await;
+    });
+}
+
+struct Controller<'a, S> {
+    context: &'a Context<S>,
+    view: &'a SharedView,
+    routes: &'a RouteControllerHandle,
+    writer: RecordWriter<'a, S>,
+    certificates: Certificates,
+    /// The Services that the stored routes may refer to.
+    backends: BTreeSet<Key>,
+    server_problem: Option<&'static str>,
+    workloads: watch::Receiver<Workloads<WorkloadState>>,
+    /// Whether the last translation had the states of the workloads.
+    knows_workloads: bool,
+    wanted_workloads: watch::Sender<Workloads<WorkloadSpec>>,
+    published: watch::Sender<Published>,
+}
+
+impl<S: Servers> Controller<'_, S> {
+    async fn run(mut self) {
+        while !self.view.lock().is_synced() {
+            self.view.changed.notified().await;
+        }
+        let (mut backoff, mut last_error) = (backoff(), LastError::default());
+        loop {
+            let started = Instant::now();
+            if let Err(error) = self.reconcile().await {
+                count_failure("gateways");
+                let pause = backoff.next_pause();
+                if last_error.is_new(&error) {
+                    let error: &dyn std::error::Error = &error;
+                    tracing::warn!(error, "failed to configure gateways");
+                }
+                sleep(pause).await;
+                continue;
+            }
+            backoff.reset_delay();
+            last_error = LastError::default();
+            tokio::select! {
+                () = self.view.changed.notified() => {}
+                Ok(()) = self.workloads.changed() => {}
+                () = sleep_until(self.writer.next_reload_time()) => {}
+            }
+            sleep_until(started + BATCH_INTERVAL).await;
+        }
+    }
+
+    async fn reconcile(&mut self) -> Result<(), PassError> {
+        let reloaded = self.writer.reload_if_stale().await;
+        let is_unsupported = reloaded.as_ref().is_err_and(ServersError::is_unsupported);
+        self.server_problem = is_unsupported.then_some(OLD_SERVERS);
+        let mut outputs = self.translate();
+        while self.certificates.refresh(&self.context.client, self.view, &outputs.secrets).await? {
+            outputs = self.translate();
+        }
+        let (records, wanted) = (mem::take(&mut outputs.records), mem::take(&mut outputs.workloads));
+        self.wanted_workloads.send_if_modified(|known| {
+            known.replace(wanted).as_ref() != known.as_ref()
+        });
+        if is_unsupported {
+            self.publish(outputs);
+            return Ok(reloaded?);
+        }
+        reloaded?;
+
+        let services = outputs.backend_uses.iter().flat_map(|it| &it.services);
+        let backends: BTreeSet<Key> =
+            services.map(|it| (it.namespace.clone(), it.name.clone())).collect();
+        if !backends.is_subset(&self.backends) {
+            self.backends.extend(backends.iter().cloned());
+            let stored = self.routes.set_gateway_backends(self.backends.clone());
+            if timeout(BACKEND_TIMEOUT, stored).await.is_err() {
+                tracing::warn!("storing routes before the endpoints of their new backends");
+            }
+        }
+        self.writer.write(records).await?;
+        self.backends.clone_from(&backends);
+        drop(self.routes.set_gateway_backends(backends));
+        self.publish(outputs);
+        Ok(())
+    }
+
+    fn translate(&mut self) -> Outputs {
+        let no_workloads = ObjectMap::new();
+        let workloads = self.workloads.borrow_and_update();
+        self.knows_workloads = workloads.is_some();
+        let reserved_ports = reserved_ports(&self.context.config);
+        let view = self.view.lock();
+        translate(Inputs {
+            classes: &view.classes.known,
+            gateways: &view.gateways.known,
+            http_routes: &view.http_routes.known,
+            grpc_routes: &view.grpc_routes.known,
+            tcp_routes: &view.tcp_routes.known,
+            grants: &view.grants.known,
+            services: &view.services.known,
+            namespace_labels: &view.namespace_labels.known,
+            certificates: &self.certificates.contents,
+            workloads: workloads.as_ref().unwrap_or(&no_workloads),
+            server_problem: self.server_problem,
+            reserved_ports: &reserved_ports,
+        })
+    }
+
+    /// A new leader must not report working Gateways as pending before it has seen their workloads.
+    fn publish(&self, outputs: Outputs) {
+        if self.knows_workloads {
+            self.published.send_replace(Some(Arc::new(outputs)));
+        }
+    }
+}
+
+/// Returns the ports that the proxy in a gateway's pod uses for itself.
+fn reserved_ports(config: &Config) -> [u16; 4] {
+    [POD_ADMIN_PORT, READY_PORT, Lifecycle::default().graceful_port, config.sidecar.metrics.port]
+}

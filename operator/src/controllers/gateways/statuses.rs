@@ -1,0 +1,153 @@
+//! Writes the statuses of classes, Gateways and routes. This runs apart from the records, so that a
+//! thousand statuses do not delay a change of the traffic.
+//!
+//! INVARIANT: each write requires the resource version that its status was computed from, so it
+//! never loses the entries of another controller.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt as _, stream};
+use k8s_openapi::jiff::Timestamp;
+use kube::{
+    Api, Client,
+    api::{Patch, PatchParams},
+    core::{ApiResource, DynamicObject},
+};
+use lictor_api::types::gateway_api::RecordKind;
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+use super::{
+    Published,
+    discovery::CLASS_KIND,
+    view::{SharedView, View},
+};
+use crate::{
+    controllers::{DEBOUNCE_INTERVAL, LastError, MAX_RETRY_INTERVAL, count_failure},
+    gateway_api::{Outputs, class_status_update, gateway_status_update, route_status_update},
+    watch::cache::Key,
+};
+
+/// Maximum number of writes before the statuses are compared again.
+const MAX_WRITES_PER_PASS: usize = 64;
+const MAX_CONCURRENT_WRITES: usize = 4;
+
+/// The kind, key and resource version of an object.
+type ObjectVersion = (&'static str, Key, String);
+
+struct StatusWrite {
+    resource: ApiResource,
+    key: Key,
+    patch: Value,
+}
+
+/// Collects the writes of one pass.
+struct Planner<'a> {
+    view: &'a View,
+    /// When each version was last written. The watch needs a moment to report the result.
+    attempts: &'a mut BTreeMap<ObjectVersion, Instant>,
+    writes: Vec<StatusWrite>,
+}
+
+pub(super) async fn run(
+    client: Client,
+    view: Arc<SharedView>,
+    mut published: watch::Receiver<Published>,
+) {
+    let (mut attempts, mut last_error) = (BTreeMap::new(), LastError::default());
+    loop {
+        attempts.retain(|_, at: &mut Instant| at.elapsed() < MAX_RETRY_INTERVAL);
+        let outputs = published.borrow_and_update().clone();
+        let writes = outputs.map(|it| plan(&view.lock(), &it, &mut attempts)).unwrap_or_default();
+        let has_more = writes.len() == MAX_WRITES_PER_PASS;
+        let sent = stream::iter(writes).map(|it| it.send(client.clone()));
+        let results: Vec<_> = sent.buffer_unordered(MAX_CONCURRENT_WRITES).collect().await;
+        if let Some(error) = results.into_iter().find_map(Result::err) {
+            count_failure("gateways");
+            if last_error.is_new(&error) {
+                let error: &dyn std::error::Error = &error;
+                tracing::warn!(error, "failed to write the status of a Gateway API object");
+            }
+        }
+        if has_more {
+            continue;
+        }
+        tokio::select! {
+            Ok(()) = published.changed() => {}
+            () = view.touched.notified() => {}
+            () = sleep(MAX_RETRY_INTERVAL), if !attempts.is_empty() => {}
+        }
+        sleep(DEBOUNCE_INTERVAL).await;
+    }
+}
+
+fn plan(
+    view: &View,
+    outputs: &Outputs,
+    attempts: &mut BTreeMap<ObjectVersion, Instant>,
+) -> Vec<StatusWrite> {
+    let (mut planner, now) = (Planner { view, attempts, writes: Vec::new() }, Timestamp::now());
+    for (key, status) in &outputs.class_statuses {
+        let Some(class) = view.classes.known.get(key) else { continue };
+        let version = class.metadata.resource_version.as_deref();
+        planner.add(CLASS_KIND, key, version, || class_status_update(class, status, now));
+    }
+    for (key, status) in &outputs.gateway_statuses {
+        let Some(gateway) = view.gateways.known.get(key) else { continue };
+        let version = gateway.metadata.resource_version.as_deref();
+        let update = || gateway_status_update(gateway, status, now);
+        planner.add(RecordKind::Gateway.as_str(), key, version, update);
+    }
+    for (record, parents) in &outputs.route_statuses {
+        let routes = match record.kind {
+            RecordKind::HttpRoute => &view.http_routes,
+            RecordKind::GrpcRoute => &view.grpc_routes,
+            RecordKind::TcpRoute => &view.tcp_routes,
+            RecordKind::Secret | RecordKind::Gateway => continue,
+        };
+        let key = (record.name.namespace.clone(), record.name.name.clone());
+        let Some(route) = routes.known.get(&key) else { continue };
+        let update = || route_status_update(route, parents, now);
+        planner.add(record.kind.as_str(), &key, route.resource_version(), update);
+    }
+    planner.writes
+}
+
+impl Planner<'_> {
+    fn add<S: Serialize>(
+        &mut self,
+        kind: &'static str,
+        key: &Key,
+        version: Option<&str>,
+        update: impl FnOnce() -> Option<S>,
+    ) {
+        let has_room = self.writes.len() < MAX_WRITES_PER_PASS;
+        let Some((version, resource)) = version.zip(self.view.resources.get(kind)) else { return };
+        let Some(status) = has_room.then(update).flatten() else { return };
+        let attempt = (kind, key.clone(), version.to_owned());
+        if !self.attempts.contains_key(&attempt) {
+            self.attempts.insert(attempt, Instant::now());
+            let patch = json!({"metadata": {"resourceVersion": version}, "status": status});
+            self.writes.push(StatusWrite { resource: resource.clone(), key: key.clone(), patch });
+        }
+    }
+}
+
+impl StatusWrite {
+    async fn send(self, client: Client) -> Result<(), kube::Error> {
+        let Self { resource, key: (namespace, name), patch } = self;
+        let api: Api<DynamicObject> = match namespace.as_str() {
+            "" => Api::all_with(client, &resource),
+            namespace => Api::namespaced_with(client, namespace, &resource),
+        };
+        match api.patch_status(&name, &PatchParams::default(), &Patch::Merge(patch)).await {
+            // The object has changed, and its watch starts another pass.
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
+            written => written.map(drop),
+        }
+    }
+}

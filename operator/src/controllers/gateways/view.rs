@@ -1,0 +1,128 @@
+//! Caches the objects from which gateways are computed.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use k8s_openapi::api::core::v1::{Namespace, Secret, Service};
+use kube::{
+    Api, Client, Resource,
+    core::{ApiResource, PartialObjectMeta},
+    runtime::watcher::{self, Event},
+};
+use lictor_runtime::Tasks;
+use tokio::sync::Notify;
+
+use crate::{
+    gateway_api::{
+        BackendService, Route,
+        objects::{Gateway, GatewayClass, ReferenceGrant},
+    },
+    watch::{cache::ObjectCache, follow},
+};
+
+#[derive(Default)]
+pub(super) struct View {
+    pub(super) classes: ObjectCache<GatewayClass>,
+    pub(super) gateways: ObjectCache<Gateway>,
+    pub(super) http_routes: ObjectCache<Route>,
+    pub(super) grpc_routes: ObjectCache<Route>,
+    pub(super) tcp_routes: ObjectCache<Route>,
+    pub(super) grants: ObjectCache<ReferenceGrant>,
+    pub(super) services: ObjectCache<BackendService>,
+    pub(super) namespace_labels: ObjectCache<BTreeMap<String, String>>,
+    /// The resource version of each TLS Secret. Only the Secrets of listeners are ever read.
+    pub(super) secret_versions: ObjectCache<Option<String>>,
+    /// The API version in which each kind is watched, by kind.
+    pub(super) resources: BTreeMap<&'static str, ApiResource>,
+}
+
+/// Selects the cache of one kind.
+pub(super) type CacheOf<V> = fn(&mut View) -> &mut ObjectCache<V>;
+
+#[derive(Default)]
+pub(super) struct SharedView {
+    view: Mutex<View>,
+    /// Signals a change that may affect gateways.
+    pub(super) changed: Notify,
+    /// Signals any change, including that of a status.
+    pub(super) touched: Notify,
+}
+
+impl View {
+    pub(super) fn is_synced(&self) -> bool {
+        [
+            self.classes.is_synced,
+            self.gateways.is_synced,
+            self.http_routes.is_synced,
+            self.grpc_routes.is_synced,
+            self.tcp_routes.is_synced,
+            self.grants.is_synced,
+            self.services.is_synced,
+            self.namespace_labels.is_synced,
+            self.secret_versions.is_synced,
+        ]
+        .into_iter()
+        .all(|is_synced| is_synced)
+    }
+}
+
+impl SharedView {
+    /// Starts the watches of the kinds that every cluster has.
+    pub(super) fn start(tasks: &Tasks, client: &Client) -> Arc<Self> {
+        let (shared, all) = (Arc::new(Self::default()), watcher::Config::default());
+        let view = Arc::clone(&shared);
+        follow(tasks, Api::<Service>::all(client.clone()), all.clone(), move |event| {
+            view.apply(|it| &mut it.services, event, BackendService::of, PartialEq::eq);
+        });
+        let (namespaces, view) = (Api::all(client.clone()), Arc::clone(&shared));
+        follow(tasks, namespaces, all.clone(), move |event| {
+            let labels = |it: PartialObjectMeta<Namespace>| it.metadata.labels.unwrap_or_default();
+            view.apply(|it| &mut it.namespace_labels, event, labels, PartialEq::eq);
+        });
+        let (secrets, view) = (Api::all(client.clone()), Arc::clone(&shared));
+        follow(tasks, secrets, all.fields("type=kubernetes.io/tls"), move |event| {
+            let version = |it: PartialObjectMeta<Secret>| it.metadata.resource_version;
+            view.apply(|it| &mut it.secret_versions, event, version, PartialEq::eq);
+        });
+        shared
+    }
+
+    /// Mutex poisoning is ignored, because a panic stops the operator.
+    pub(super) fn lock(&self) -> MutexGuard<'_, View> {
+        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Applies a watch event. `is_equivalent` tells whether two values give the same gateways.
+    pub(super) fn apply<K: Resource, V: PartialEq>(
+        &self,
+        cache: CacheOf<V>,
+        event: Event<K>,
+        keep: fn(K) -> V,
+        is_equivalent: fn(&V, &V) -> bool,
+    ) {
+        let mut view = self.lock();
+        let cache = cache(&mut view);
+        let is_listed = matches!(event, Event::InitDone);
+        let changes = cache.apply(event, keep);
+        let is_minor = changes.iter().all(|(key, before)| {
+            before.as_ref().zip(cache.known.get(key)).is_some_and(|(a, b)| is_equivalent(a, b))
+        });
+        if is_listed || !is_minor {
+            self.changed.notify_one();
+        }
+        if !changes.is_empty() {
+            self.touched.notify_one();
+        }
+    }
+
+    /// Records that the cluster has no CRD for a kind.
+    pub(super) fn clear<V>(&self, cache: CacheOf<V>) {
+        let mut view = self.lock();
+        let cache = cache(&mut view);
+        cache.known.clear();
+        cache.is_synced = true;
+        self.changed.notify_one();
+    }
+}
