@@ -76,10 +76,22 @@ assign_to_lictor() {
   kubectl annotate --overwrite crd "$1" "meta.helm.sh/release-name=$lictor" "meta.helm.sh/release-namespace=$lictor_namespace"
 }
 
+# A class's controllerName is immutable, so lictor cannot take over Consul's class. The user deletes the class, because
+# Gateways may still refer to it.
+report_gateway_classes() {
+  local classes name controller
+  classes=$(kubectl get "$1" -o 'jsonpath={range .items[*]}{.metadata.name} {.spec.controllerName}{"\n"}{end}')
+  while read -r name controller; do
+    [ "$controller" = "$group/gateway-controller" ] || continue
+    echo "The GatewayClass $name still names Consul's controller. To use the name with lictor, run: kubectl delete gatewayclass $name"
+  done <<< "$classes"
+}
+
 check_preconditions
 remove_consul
 definitions=$(kubectl get crd -o 'jsonpath={.items[*].metadata.name}')
 for definition in $definitions; do
+  [ "$definition" != gatewayclasses.gateway.networking.k8s.io ] || report_gateway_classes "$definition"
   [[ $definition == *".$group" ]] || continue
   remove_finalizers "$definition"
   [[ " $adopted " != *" ${definition%".$group"} "* ]] || assign_to_lictor "$definition"

@@ -39,6 +39,8 @@ annotations:
       description: Values for a CNI plugin, a Secret with the first ACL token and a Kubernetes auth method.
     - kind: added
       description: Harmless values of Consul's chart are accepted with a note. The notes list the defaults that differ.
+    - kind: added
+      description: The Gateway API, off by default. Consul's apiGateway values turn it on, and the operator can then read all Secrets.
     - kind: removed
       description: The install and uninstall Jobs. The operator does their work.
   artifacthub.io/crds: |

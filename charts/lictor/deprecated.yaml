@@ -34,3 +34,5 @@ connectInject.audience: {use: the default audience, schema: {type: string, minLe
 global.bootstrapACLs: {use: global.acls.manageSystemACLs, default: null, schema: {type: [boolean, "null"]}}
 global.dualStack.defaultEnabled: {use: global.dualStack.enabled, default: false, schema: {type: [boolean, "null"]}}
 fullnameOverride: {use: global.name, default: "", schema: {$ref: "#/definitions/name"}}
+connectInject.apiGateway: {use: gatewayAPI, schema: {$ref: "#/definitions/consulGateway"}}
+apiGateway: {use: gatewayAPI, schema: {$ref: "#/definitions/consulGateway"}}

@@ -62,8 +62,8 @@ rejected:
   connectInject.cni.multus: Multus is not supported; remove the value to chain the plugin to the default network
   connectInject.metricsAddress: use connectInject.metrics.address
   connectInject.networkPolicy.ports: use connectInject.networkPolicy.ingress
-  apiGateway.enabled: gateways are not supported on Kubernetes; use an ingress controller with a sidecar
-  ingressGateways.enabled: gateways are not supported on Kubernetes; use an ingress controller with a sidecar
+  apiGateway.managedGatewayClass.useHostPorts: pods of the Gateway API cannot use host ports; set gatewayAPI.service.type to NodePort or LoadBalancer
+  ingressGateways.enabled: the chart has no ingress gateways; use the Gateway API instead, with gatewayAPI.enabled, a Gateway and its routes
   meshGateway.enabled: mesh gateways are not supported; remove the value if no traffic crosses datacenters
   terminatingGateways.enabled: terminating gateways are not supported; let pods call external services directly
 
@@ -113,7 +113,15 @@ ignored:
   connectInject.imageEnvoy: lictor uses its own sidecar instead of Envoy
   connectInject.envoyExtraArgs: lictor uses its own sidecar instead of Envoy
   connectInject.logLevel: use global.logLevel
-  connectInject.apiGateway: gateways are not supported on Kubernetes, so Gateway resources get no pods; use an ingress controller with a sidecar
+  connectInject.apiGateway.manageExternalCRDs: lictor installs no Gateway API CRDs; install them before or after lictor
+  connectInject.apiGateway.manageNonStandardCRDs: lictor installs no Gateway API CRDs; install them before or after lictor
+  connectInject.apiGateway.managedGatewayClass.mapPrivilegedContainerPorts: gateway pods listen on the listeners' own ports, and need no privileges for that
+  connectInject.apiGateway.managedGatewayClass.metrics.enabled: {except: ["-"], reason: gateway pods follow connectInject.metrics.defaultEnabled}
+  connectInject.apiGateway.managedGatewayClass.metrics.path: gateway pods follow connectInject.metrics.defaultPrometheusScrapePath
+  connectInject.apiGateway.managedGatewayClass.metrics.port: gateway pods follow connectInject.metrics.defaultPrometheusScrapePort
+  connectInject.apiGateway.managedGatewayClass.openshiftSCCName: {except: ["", restricted-v2], reason: gateway pods meet the Pod Security level "restricted" and need no other SCC}
+  connectInject.apiGateway.managedGatewayClass.scaling.enabled: the operator creates no autoscalers; set gatewayAPI.maxReplicas, and create a HorizontalPodAutoscaler for the Gateway's Deployment
+  connectInject.apiGateway.serviceAccount.annotations: use spec.infrastructure.annotations of each Gateway
   connectInject.centralConfig: use a ProxyDefaults resource to set the default protocol and proxy configuration
   connectInject.certs: the operator issues the webhook's certificate
   connectInject.caBundle: the operator issues the webhook's certificate
@@ -127,6 +135,12 @@ ignored:
   connectInject.serviceAccount.annotations: annotate the operator's ServiceAccount with kubectl
   connectInject.sidecarProxy.lifecycle.defaultEnabled: {except: [true], reason: a sidecar always starts before its application and stops after it}
   connectInject.sidecarProxy.lifecycle.defaultStartupGracePeriodSeconds: the application always waits until its sidecar is ready
+  apiGateway.consulNamespaces: gateways have the same naming as other services; see global.enableConsulNamespaces
+  apiGateway.controller: the operator implements the Gateway API; use the pod settings in connectInject
+  apiGateway.image: gateway pods run the sidecar image; use global.imageConsulDataplane for a lictor image
+  apiGateway.imageEnvoy: lictor uses its own proxy instead of Envoy
+  apiGateway.logLevel: use global.logLevel
+  apiGateway.serviceAccount.annotations: use spec.infrastructure.annotations of each Gateway
   prometheus.enabled: the chart does not install Prometheus; use monitoring.monitors with your own Prometheus
   grafana.enabled: the chart does not install Grafana; use monitoring.dashboards with your own Grafana
 
@@ -163,6 +177,7 @@ unneeded:
   - syncCatalog.k8sPrefix
   - syncCatalog.metrics
   - connectInject.aclInjectToken
+  - connectInject.apiGateway.managedGatewayClass.resourceJob
   - connectInject.cleanupController
   - connectInject.cni.autorotateToken
   - connectInject.cni.resourceQuota
@@ -173,4 +188,5 @@ unneeded:
   - connectInject.metrics.defaultMergedMetricsPort
   - connectInject.overrideAuthMethodName
   - connectInject.prepareDataplanesUpgrade
+  - apiGateway.initCopyConsulContainer
   - webhookCertManager

@@ -194,7 +194,8 @@ server:
     # Allows only servers to reach the servers' RPC and gossip ports.
     enabled: false
     # NetworkPolicy peers that may reach the HTTPS, gRPC and DNS ports, in addition to the release's own pods. An empty
-    # list allows all clients. Include the injected pods, cluster DNS and the controller for ui.ingress.
+    # list allows all clients. Include the injected pods, cluster DNS and the controller for ui.ingress. With
+    # gatewayAPI.enabled, gateway pods in all namespaces may always reach the gRPC port.
     # @schema objects
     from: []
     # NetworkPolicy egress rules for the servers. An empty list allows all destinations. Other servers and port 53 are
@@ -479,6 +480,45 @@ mesh:
   # @schema [deny, allow]
   defaultIntention: deny
 
+# The Kubernetes Gateway API. The operator creates a Deployment, a Service and a ServiceAccount for each Gateway. The
+# chart installs no Gateway API CRDs, so install them before or after lictor. Gateway pods use the sidecar's image and
+# its settings for metrics and logging.
+gatewayAPI:
+  # If true, the operator may read all Secrets in the cluster, and manage all Deployments, Services and ServiceAccounts.
+  # If null, the Gateway API is on only if Consul's values connectInject.apiGateway or apiGateway are set.
+  # @schema [true, false, null]
+  enabled: null
+  # GatewayClasses that the operator creates if they do not exist. It does not change a class of another controller.
+  # @schema {items: {type: string, maxLength: 253, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$"}}
+  classNames: [lictor, consul]
+  # Number of pods of a new Gateway. The Gateway's annotation lictor.dev/gateway-replicas overrides it.
+  # @schema {minimum: 1, maximum: 65535}
+  replicas: 1
+  # Minimum number of pods when an autoscaler or a user scales a Gateway. 0 means the value of `replicas`.
+  # @schema {maximum: 65535}
+  minReplicas: 0
+  # Maximum number of pods when an autoscaler or a user scales a Gateway. 0 means the value of `replicas`.
+  # @schema {maximum: 65535}
+  maxReplicas: 0
+  # CPU and memory of each gateway pod. Connections and requests may use half of the memory limit; see
+  # docs/reference/gateways.md. The Gateway's annotations override these values.
+  # @schema resources
+  resources: {requests: {cpu: 100m, memory: 64Mi}, limits: {memory: 256Mi}}
+  service:
+    # Type of each Gateway's Service. The Gateway's annotation lictor.dev/gateway-service-type overrides it.
+    # @schema [LoadBalancer, NodePort, ClusterIP]
+    type: LoadBalancer
+    # Annotations of each Gateway's Service, for example to configure a cloud load balancer.
+    # @schema yaml
+    annotations: null
+  # Names of the annotations that are copied from a Gateway to its Service, such as
+  # external-dns.alpha.kubernetes.io/hostname.
+  copiedAnnotations: []
+  # @schema yaml
+  nodeSelector: null
+  # @schema list
+  tolerations: null
+
 # Catalog sync registers Kubernetes Services in the catalog, even if their pods have no sidecar. See
 # docs/kubernetes/sync.md.
 syncCatalog:
@@ -522,7 +562,7 @@ monitoring:
   # Labels for all monitoring objects. Use the labels that your Prometheus and Grafana select.
   # @schema texts
   labels: {grafana_dashboard: "1"}
-  # Creates a ServiceMonitor and PodMonitors for the servers, the operator and the sidecars.
+  # Creates a ServiceMonitor and PodMonitors for the servers, the operator, the sidecars and the gateways.
   monitors: false
   # Creates a PrometheusRule with alerts.
   rules: false

@@ -26,5 +26,6 @@ fn accepts_configuration_rendered_by_chart() {
         let config = Config::read(file.path(), "operator-0".to_owned());
         let config = config.unwrap_or_else(|error| panic!("{render}: {error:?}"));
         assert!(!config.servers.https.is_empty() && !config.sidecar.image.is_empty(), "{render}");
+        assert_eq!(config.gateway_api.enabled, render.ends_with("everything.yaml"), "{render}");
     }
 }

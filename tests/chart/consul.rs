@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Values that must not change any rendered object, with the key that their note names.
-const HARMLESS_VALUES: [(&str, &str); 22] = [
+const HARMLESS_VALUES: [(&str, &str); 21] = [
     ("global.image", "hashicorp/consul:1.19.2"),
     ("global.imageK8S", "mirror.example:5000/consul-k8s-control-plane-fips@sha256:00"),
     ("global.imageConsulDataplane", "envoyproxy/envoy-distroless:v1.23.1"),
@@ -33,7 +33,6 @@ const HARMLESS_VALUES: [(&str, &str); 22] = [
     ("connectInject.logLevel", "trace"),
     ("connectInject.envoyExtraArgs", "--log-level debug"),
     ("connectInject.centralConfig", "{enabled: true, defaultProtocol: http}"),
-    ("connectInject.apiGateway", "{manageExternalCRDs: true}"),
 ];
 
 /// Returns the pod template of the servers.
@@ -86,7 +85,8 @@ connectInject:
   cni: {enabled: true, multus: true}
 syncCatalog: {enabled: true, toConsul: false}
 ui: {ingress: {enabled: true}}
-apiGateway: {enabled: true}
+apiGateway: {enabled: true, managedGatewayClass: {useHostPorts: true}}
+ingressGateways: {enabled: true}
 "#;
     let rejection = render_values(&helm, values).expect_err("the values are not supported");
     for line in [
@@ -104,7 +104,8 @@ apiGateway: {enabled: true}
         "connectInject.cni.multus: Multus is not supported",
         "syncCatalog.toConsul: ",
         "ui.ingress.enabled needs ui.ingress.hosts",
-        "apiGateway.enabled: gateways are not supported",
+        "apiGateway.managedGatewayClass.useHostPorts: pods of the Gateway API cannot",
+        "ingressGateways.enabled: the chart has no ingress gateways; use the Gateway API",
     ] {
         assert!(rejection.contains(line), "{line:?} is not in {rejection}");
     }
@@ -133,6 +134,7 @@ fn disabled_features_need_no_note() {
     let values = "
 client: {enabled: false, grpc: true}
 meshGateway: {enabled: false, replicas: 2}
+apiGateway: {enabled: false, managedGatewayClass: {useHostPorts: true}}
 syncCatalog: {enabled: false, toK8S: true}
 server: {image: null}
 global: {tls: {enabled: true}}

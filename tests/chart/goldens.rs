@@ -74,7 +74,9 @@ fn templates_use_no_nondeterministic_functions() {
         for action in text.split("{{").skip(1).filter_map(|rest| rest.split("}}").next()) {
             for word in action.split(|c: char| !c.is_alphanumeric()) {
                 // The scale-down check can reject an upgrade, but renders nothing.
-                let is_exempt = word == "lookup" && path.ends_with("/_scale-down.tpl");
+                // The install notes are not part of the manifests.
+                let is_exempt = (word == "lookup" && path.ends_with("/_scale-down.tpl"))
+                    || (word == "Capabilities" && path.ends_with("/NOTES.txt"));
                 let is_allowed = is_exempt || !forbidden.contains(&word);
                 assert!(is_allowed, "{path} uses {word} in {{{{{action}}}}}");
             }

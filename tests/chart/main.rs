@@ -7,6 +7,7 @@
 mod consistency;
 mod consul;
 mod docs;
+mod gateway_api;
 mod goldens;
 mod lifecycle;
 mod monitoring;

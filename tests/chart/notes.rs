@@ -16,7 +16,13 @@ const NOTES_AS_OBJECT: &str = concat!(
 
 /// Returns the install notes for `--set` settings.
 fn install_notes(helm: &Path, settings: &str) -> String {
-    let render = run(helm, "template", "default", &[NOTES_AS_OBJECT, &format!("--set={settings}")]);
+    install_notes_with_api(helm, settings, "v1")
+}
+
+/// Returns the install notes in a cluster that also serves `api`.
+fn install_notes_with_api(helm: &Path, settings: &str, api: &str) -> String {
+    let (set, api) = (format!("--set={settings}"), format!("--api-versions={api}"));
+    let render = run(helm, "template", "default", &[NOTES_AS_OBJECT, &set, &api]);
     let objects = objects(&render.expect(settings));
     let notes = objects.iter().find(|object| title(object) == "Notes/all");
     text(&notes.expect("the notes are rendered")["text"]).to_owned()
@@ -96,4 +102,16 @@ fn notes_name_the_traffic_that_the_network_policy_blocks() {
     let (helm, says) = (helm(), "connectInject.networkPolicy.ingress");
     assert!(install_notes(&helm, "connectInject.networkPolicy.namespaces={shop}").contains(says));
     assert!(!install_notes(&helm, "ui.enabled=true").contains(says));
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn notes_report_missing_gateway_api_crds() {
+    let (helm, on) = (helm(), "gatewayAPI.enabled=true");
+    let (next_step, missing) = ("gatewayClassName: lictor", "CRDs are missing");
+    let notes = install_notes(&helm, on);
+    assert!(notes.contains(next_step) && notes.contains(missing), "{notes}");
+    let notes = install_notes_with_api(&helm, on, "gateway.networking.k8s.io/v1/Gateway");
+    assert!(notes.contains(next_step) && !notes.contains(missing), "{notes}");
+    assert!(!install_notes(&helm, "ui.enabled=true").contains("Gateway"));
 }

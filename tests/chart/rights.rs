@@ -7,6 +7,26 @@ use serde_yaml::Value;
 
 use crate::objects::{shipped, text, title};
 
+/// The operator's additional permissions with `gatewayAPI.enabled`.
+const GATEWAY_API_PERMISSIONS: [&str; 16] = [
+    "deployments: create delete get list patch watch",
+    "gatewayclasses: create",
+    "gatewayclasses: get list watch",
+    "gatewayclasses/status: patch",
+    "gateways: get list watch",
+    "gateways/status: patch",
+    "grpcroutes: get list watch",
+    "grpcroutes/status: patch",
+    "httproutes: get list watch",
+    "httproutes/status: patch",
+    "referencegrants: get list watch",
+    "secrets: get list watch",
+    "serviceaccounts: create delete get list patch watch",
+    "services: create delete get list patch watch",
+    "tcproutes: get list watch",
+    "tcproutes/status: patch",
+];
+
 /// Returns the RBAC permissions of one component, as one line per resource and resource name. `set`
 /// names the values file that the chart was rendered with.
 fn rbac_permissions(shipped: &[(String, Value)], set: &str, component: &str) -> BTreeSet<String> {
@@ -125,6 +145,7 @@ fn operator_has_exactly_required_permissions() {
         "configmaps kube-dns: get list update watch",
     ];
     lines.extend(more.map(str::to_owned));
+    lines.extend(GATEWAY_API_PERMISSIONS.map(str::to_owned));
     assert_permissions(
         "everything",
         "mesh-operator",

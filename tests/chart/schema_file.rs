@@ -53,11 +53,11 @@ fn collect_blocks(
     path: &str,
     blocks: &mut BTreeMap<String, Vec<String>>,
 ) {
+    let schema = schema["anyOf"].get(1).unwrap_or(schema);
     let schema = match schema["$ref"].as_str() {
         Some(name) => root.pointer(name.trim_start_matches('#')).expect(name),
         None => schema,
     };
-    let schema = schema["anyOf"].get(1).unwrap_or(schema);
     let Some(properties) = schema["properties"].as_object() else { return };
     blocks.insert(path.to_owned(), properties.keys().cloned().collect());
     for (key, child) in properties {

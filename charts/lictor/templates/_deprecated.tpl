@@ -13,7 +13,8 @@ template reads a value. */}}
 {{- end }}
 {{- /* server.networkPolicy is deprecated as a boolean only. */}}
 {{- $isCurrent := and (eq $path "server.networkPolicy") (kindIs "map" $value) }}
-{{- if not (or $isCurrent (has (toJson $value) (list "null" "\"\"" "[]"))) }}
+{{- $isDisabled := and (kindIs "map" $value) (eq (toString $value.enabled) "false") }}
+{{- if not (or $isCurrent $isDisabled (has (toJson $value) (list "null" "\"\"" "[]"))) }}
 {{- $_ := set $given $path $value }}
 {{- end }}
 {{- end }}

@@ -69,9 +69,12 @@
     "loadBalancerEndpoints" $sync.syncLoadBalancerEndpoints
     "allowedNamespaces" (include "lictor.allowed" (list $sync.k8sAllowNamespaces true) | fromYamlArray)
     "deniedNamespaces" $sync.k8sDenyNamespaces) }}
-{{- /* Older operators reject this key, so it is omitted unless it is needed. */}}
+{{- /* Older operators reject these keys, so they are omitted unless they are needed. */}}
 {{- if and $global.enableConsulNamespaces $inject.enabled }}
 {{- $_ := set $config.inject "qualifiedNames" true }}
+{{- end }}
+{{- if .Values.gatewayAPI.enabled }}
+{{- $_ := set $config "gatewayApi" (include "lictor.gatewayConfig" . | fromJson) }}
 {{- end }}
 {{- if not (include "lictor.replacesPods" .) }}
 {{- $_ := set $config.inject "keepUnprotectedPods" true }}

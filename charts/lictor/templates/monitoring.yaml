@@ -47,7 +47,8 @@ metadata:
 spec:
   namespaceSelector: {any: true}
   selector:
-    matchLabels: {lictor.dev/connect-inject-status: injected}
+    matchExpressions:
+      - {key: lictor.dev/connect-inject-status, operator: In, values: [injected, gateway]}
   podMetricsEndpoints:
     - {port: prometheus, path: {{ $inject.metrics.defaultPrometheusScrapePath }}}
 {{- end }}

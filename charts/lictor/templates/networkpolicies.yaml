@@ -23,6 +23,14 @@ spec:
         - podSelector: {matchLabels: {{ omit $server "app.kubernetes.io/component" | toJson }}}
         {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- if and .from $.Values.gatewayAPI.enabled }}
+    # A Gateway can be in any namespace.
+    - ports:
+        - {port: grpc-tls}
+      from:
+        - namespaceSelector: {}
+          podSelector: {matchLabels: {lictor.dev/connect-inject-status: gateway}}
+    {{- end }}
     - ports:
         - {port: server-rpc}
         - {port: gossip-tcp}

@@ -51,6 +51,19 @@ rules:
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   # Report problems as Events.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
+  {{- if .Values.gatewayAPI.enabled }}
+  # Read the Gateway API's resources and update their status. A ReferenceGrant has no status.
+  {{- $gatewayKinds := list "gatewayclasses" "gateways" "httproutes" "grpcroutes" "tcproutes" }}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join ", " $gatewayKinds }}, referencegrants], verbs: [get, list, watch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join "/status, " $gatewayKinds }}/status], verbs: [patch]}
+  # Create the classes in gatewayAPI.classNames. resourceNames cannot restrict an ordinary create request.
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [create]}
+  # A listener's certificate can be in any namespace.
+  - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch]}
+  # Manage each Gateway's workload in the Gateway's namespace.
+  - {apiGroups: [apps], resources: [deployments], verbs: [get, list, watch, create, patch, delete]}
+  - {apiGroups: [""], resources: [services, serviceaccounts], verbs: [get, list, watch, create, patch, delete]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -84,6 +84,17 @@ connectInject:
   annotations: {example.com/a: b}
 mesh:
   defaultIntention: allow
+gatewayAPI:
+  enabled: true
+  classNames: [edge]
+  replicas: 2
+  minReplicas: 1
+  maxReplicas: 8
+  resources: {limits: {cpu: 2}}
+  service: {type: NodePort, annotations: {example.com/internal: true}}
+  copiedAnnotations: [external-dns.alpha.kubernetes.io/hostname]
+  nodeSelector: {pool: 1}
+  tolerations: [{key: edge, value: true, effect: NoExecute, tolerationSeconds: 30}]
 syncCatalog:
   enabled: true
   consulPrefix: k8s-

@@ -27,6 +27,12 @@ spec:
         - podSelector: {matchLabels: {"app.kubernetes.io/instance":"lictor","app.kubernetes.io/name":"lictor"}}
         - ipBlock:
             cidr: 10.0.0.0/8
+    # A Gateway can be in any namespace.
+    - ports:
+        - {port: grpc-tls}
+      from:
+        - namespaceSelector: {}
+          podSelector: {matchLabels: {lictor.dev/connect-inject-status: gateway}}
     - ports:
         - {port: server-rpc}
         - {port: gossip-tcp}
@@ -326,6 +332,43 @@ data:
       },
       "domain": "mesh.example",
       "fullname": "mesh",
+      "gatewayApi": {
+        "classNames": [
+          "edge"
+        ],
+        "copiedAnnotations": [
+          "external-dns.alpha.kubernetes.io/hostname"
+        ],
+        "enabled": true,
+        "maxReplicas": 8,
+        "minReplicas": 1,
+        "nodeSelector": {
+          "pool": "1"
+        },
+        "replicas": 2,
+        "resources": {
+          "limits": {
+            "cpu": "2",
+            "memory": "256Mi"
+          },
+          "requests": {
+            "cpu": "100m",
+            "memory": "64Mi"
+          }
+        },
+        "serviceAnnotations": {
+          "example.com/internal": "true"
+        },
+        "serviceType": "NodePort",
+        "tolerations": [
+          {
+            "effect": "NoExecute",
+            "key": "edge",
+            "tolerationSeconds": 30,
+            "value": "true"
+          }
+        ]
+      },
       "inject": {
         "adminNamespaces": [],
         "allowByDefault": true,
@@ -657,6 +700,16 @@ rules:
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   # Report problems as Events.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
+  # Read the Gateway API's resources and update their status. A ReferenceGrant has no status.
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses, gateways, httproutes, grpcroutes, tcproutes, referencegrants], verbs: [get, list, watch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status, tcproutes/status], verbs: [patch]}
+  # Create the classes in gatewayAPI.classNames. resourceNames cannot restrict an ordinary create request.
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [create]}
+  # A listener's certificate can be in any namespace.
+  - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch]}
+  # Manage each Gateway's workload in the Gateway's namespace.
+  - {apiGroups: [apps], resources: [deployments], verbs: [get, list, watch, create, patch, delete]}
+  - {apiGroups: [""], resources: [services, serviceaccounts], verbs: [get, list, watch, create, patch, delete]}
 ---
 # Source: lictor/templates/server-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1129,7 +1182,7 @@ spec:
         team: "platform"
         tier: "1"
       annotations:
-        lictor.dev/config-checksum: 2a87532c773c2514e7197b775eb194629365d6f14b3297e1e3372d51589f1c85
+        lictor.dev/config-checksum: 52262e10dc42e218e45518525cc1a57d65fbe5c783b09fb9b7e49479c28a6544
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
         prometheus.io/path: /metrics
@@ -1675,7 +1728,8 @@ metadata:
 spec:
   namespaceSelector: {any: true}
   selector:
-    matchLabels: {lictor.dev/connect-inject-status: injected}
+    matchExpressions:
+      - {key: lictor.dev/connect-inject-status, operator: In, values: [injected, gateway]}
   podMetricsEndpoints:
     - {port: prometheus, path: /metrics}
 ---
