@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::de::{
     self, DeserializeSeed, IntoDeserializer, MapAccess, SeqAccess, Visitor,
-    value::StringDeserializer,
+    value::{MapAccessDeserializer, StringDeserializer},
 };
 use serde_json::{Map, Value};
 
@@ -175,6 +175,13 @@ impl<'a> Decoder<'a> {
     }
 }
 
+/// Returns whether `value` has the form `{"Variant": {...}}` of an enum variant with fields.
+fn is_tagged_object(value: &Value, variants: &[&str]) -> bool {
+    let Value::Object(members) = value else { return false };
+    members.len() == 1
+        && members.iter().all(|(tag, inner)| variants.contains(&tag.as_str()) && inner.is_object())
+}
+
 /// Passes a scalar value to the visitor.
 fn visit_scalar<'de, V: Visitor<'de>>(value: Value, visitor: V) -> Result<V::Value, DecodeError> {
     match value {
@@ -294,9 +301,12 @@ impl<'de> de::Deserializer<'de> for Decoder<'_> {
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _name: &'static str,
-        _variants: &'static [&'static str],
+        variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
+        if is_tagged_object(&self.value, variants) {
+            return visitor.visit_enum(MapAccessDeserializer::new(self.members(None)?));
+        }
         let text = match &self.value {
             Value::Null => String::new(),
             Value::String(text) => text.clone(),

@@ -28,6 +28,29 @@ fn keys_ignore_case_and_underscores() {
 }
 
 #[test]
+fn decodes_enum_variant_with_fields() {
+    #[derive(Debug, PartialEq, serde::Deserialize)]
+    enum Choice {
+        Plain,
+        Weighted(Weights),
+    }
+    let decode = |value| from_value::<Choice>(value).map_err(|error| error.to_string());
+    assert_eq!(decode(json!("Plain")), Ok(Choice::Plain));
+    let weights = json!({"passing": 2, "warning": 1});
+    let expected = Choice::Weighted(from_value(weights.clone()).unwrap());
+    assert_eq!(decode(json!({"Weighted": weights})), Ok(expected));
+    for invalid in [
+        json!({"Weighted": {"Passing": 2, "Warning": 1, "Unknown": 1}}),
+        json!({"Weighted": weights, "Plain": {}}),
+        json!({"Plain": null}),
+        json!({"Plain": {}}),
+        json!("Weighted"),
+    ] {
+        assert!(decode(invalid.clone()).is_err(), "{invalid}");
+    }
+}
+
+#[test]
 fn reports_unknown_key_as_written() {
     assert_eq!(
         service(r#"{"Name":"web","Prot":80}"#).unwrap_err().to_string(),
