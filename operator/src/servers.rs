@@ -1,5 +1,5 @@
 //! The operator's interface to the lictor servers. It covers the catalog, config entries, Service
-//! routes, and claims, which record the namespace that owns each service name.
+//! routes, Gateway API records, and claims, which record the namespace that owns each service name.
 //!
 //! [`http`] is the real implementation of [`Servers`]. Controller tests use an in-memory
 //! implementation.
@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use lictor_api::types::{
     catalog::Node,
     claim::{Claim, ClaimChanges},
+    gateway_api::{RecordChanges, RecordDigest},
     kubernetes::{RouteChanges, ServiceRoute},
     txn::{TxnError, TxnOp},
 };
@@ -132,6 +133,19 @@ pub trait Servers: Send + Sync + 'static {
     fn change_routes(
         &self,
         changes: &RouteChanges,
+    ) -> impl Future<Output = Result<(), ServersError>> + Send;
+
+    /// Reads the digests of a Kubernetes cluster's Gateway API records. With older servers, the
+    /// error is [unsupported](ServersError::is_unsupported).
+    fn gateway_records(
+        &self,
+        cluster: &str,
+    ) -> impl Future<Output = Result<Vec<RecordDigest>, ServersError>> + Send;
+
+    /// Updates and removes Gateway API records atomically.
+    fn change_gateway_records(
+        &self,
+        changes: &RecordChanges,
     ) -> impl Future<Output = Result<(), ServersError>> + Send;
 
     /// Reads all config entries of a kind, or the instances of Registration objects.

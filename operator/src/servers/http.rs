@@ -26,6 +26,7 @@ use lictor_api::{
     types::{
         catalog::{Node, NodeServiceList},
         claim::{Claim, ClaimChanges},
+        gateway_api::{GATEWAY_RECORDS_PATH, RecordChanges, RecordDigest},
         health::HealthCheck,
         kubernetes::{RouteChanges, ServiceRoute},
         txn::{TxnError, TxnOp},
@@ -53,7 +54,7 @@ const PROBE_CLUSTER: &str = "lictor-support-probe";
 const CLAIMS_WAIT: &str = "4s";
 /// Timeout of one request to one server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout of catalog transactions, route changes, and cluster IP assignments.
+/// Timeout of catalog transactions, route and record changes, and cluster IP assignments.
 ///
 /// The timeout is longer than the time that a server waits for a leader. Otherwise a pending
 /// transaction would be resent to another server and conflict with its own writes. A server waits
@@ -305,6 +306,14 @@ impl Servers for HttpServers {
         self.put(ROUTES_PATH, changes).await
     }
 
+    async fn gateway_records(&self, cluster: &str) -> Result<Vec<RecordDigest>, ServersError> {
+        self.get(GATEWAY_RECORDS_PATH, &[("cluster", cluster)]).await
+    }
+
+    async fn change_gateway_records(&self, changes: &RecordChanges) -> Result<(), ServersError> {
+        self.put(GATEWAY_RECORDS_PATH, changes).await
+    }
+
     async fn entries(&self, kind: &'static str) -> Result<Vec<Entry>, ServersError> {
         entries::list(self, kind).await
     }
@@ -321,7 +330,9 @@ impl Servers for HttpServers {
 fn request_timeout(method: &Method, path: &str) -> Duration {
     if *method != Method::GET && path.starts_with(CONFIG_PATH) {
         CONFIG_WRITE_TIMEOUT
-    } else if *method == Method::PUT && matches!(path, TXN_PATH | VIRTUAL_IP_PATH | ROUTES_PATH) {
+    } else if *method == Method::PUT
+        && matches!(path, TXN_PATH | VIRTUAL_IP_PATH | ROUTES_PATH | GATEWAY_RECORDS_PATH)
+    {
         TRANSACTION_TIMEOUT
     } else {
         REQUEST_TIMEOUT

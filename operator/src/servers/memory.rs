@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use lictor_api::{
         catalog::NodeService,
         claim::{EndedPod, MACHINES},
         config_entry::{JWT_PROVIDER, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER},
+        gateway_api::{Record, RecordKey, RecordUpdate},
         health::HealthCheck,
         kubernetes::RouteName,
         txn::{CheckTxnOp, NodeTxnOp, ServiceTxnOp},
@@ -50,7 +51,9 @@ pub(crate) struct State {
     pub(crate) routes: BTreeMap<String, BTreeMap<RouteName, ServiceRoute>>,
     /// The route changes that were applied, in order.
     pub(crate) route_changes: Vec<RouteChanges>,
-    /// Names of the Services whose route updates are rejected as invalid.
+    /// The Gateway API records of each cluster.
+    pub(crate) gateway_records: BTreeMap<String, BTreeMap<RecordKey, RecordUpdate>>,
+    /// Names of the Services and Gateway API records whose updates are rejected as invalid.
     pub(crate) invalid_routes: BTreeSet<String>,
     lacks_routes: bool,
     /// Config entries by kind and name.
@@ -64,7 +67,8 @@ pub(crate) struct State {
     /// requests fail. `panic` makes catalog reads panic. `ipv6` and `transparent` reject IPv6
     /// addresses and transparent proxies, as older servers do. `route response` applies route
     /// changes but loses the response. `tcp` rejects intentions with L7 rules. `in use` rejects the
-    /// deletion of resolvers.
+    /// deletion of resolvers. `gateway records` makes those requests fail, and `route response`
+    /// also applies to their changes.
     pub(crate) broken: BTreeSet<String>,
     /// Log of writes: `VERB NODE`, `VERB ID` or `VERB CHECK` for each applied operation, `refused`
     /// for a rolled-back transaction, `entry KIND/NAME` and `addresses SERVICE`.
@@ -77,9 +81,15 @@ impl MemoryServers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets whether the servers store Service routes. By default, they do.
+    /// Sets whether the servers store Service routes and Gateway API records. By default, they do.
     pub(crate) fn set_supports_routes(&self, is_supported: bool) {
         self.state().lacks_routes = !is_supported;
+    }
+
+    pub(crate) fn stored_gateway_records(&self, cluster: &str) -> BTreeMap<RecordKey, Arc<Record>> {
+        let state = self.state();
+        let rows = state.gateway_records.get(cluster).into_iter().flatten();
+        rows.map(|(key, row)| (key.clone(), row.record.clone())).collect()
     }
 }
 
@@ -98,6 +108,28 @@ impl State {
         }
         let (what, body) = ("routes".to_owned(), "the feature level is too low".to_owned());
         Err(ServersError::Refused { what, status: 501, body })
+    }
+
+    /// Checks a request that changes Service routes or Gateway API records. `names` are those of
+    /// the updated objects.
+    fn check_route_changes<'a>(
+        &self,
+        body: &impl serde::Serialize,
+        mut names: impl Iterator<Item = &'a String>,
+    ) -> Result<(), ServersError> {
+        self.require_route_support()?;
+        let rejection = |status, body: &str| ServersError::Refused {
+            what: "routes".to_owned(),
+            status,
+            body: body.to_owned(),
+        };
+        if serde_json::to_vec(body).map_or(0, |text| text.len()) > MAX_BODY_BYTES {
+            return Err(rejection(413, "the body is too large"));
+        }
+        if names.any(|name| self.invalid_routes.contains(name)) {
+            return Err(rejection(400, "the route is invalid"));
+        }
+        Ok(())
     }
 
     /// Applies one transaction operation and returns its log line. Supports only the verbs that the
@@ -311,18 +343,7 @@ impl Servers for MemoryServers {
 
     async fn change_routes(&self, changes: &RouteChanges) -> Result<(), ServersError> {
         let mut state = self.state();
-        state.require_route_support()?;
-        let rejection = |status, body: &str| ServersError::Refused {
-            what: "routes".to_owned(),
-            status,
-            body: body.to_owned(),
-        };
-        if serde_json::to_vec(changes).map_or(0, |text| text.len()) > MAX_BODY_BYTES {
-            return Err(rejection(413, "the body is too large"));
-        }
-        if changes.updated.iter().any(|update| state.invalid_routes.contains(&update.route.name)) {
-            return Err(rejection(400, "the route is invalid"));
-        }
+        state.check_route_changes(changes, changes.updated.iter().map(|it| &it.route.name))?;
         let routes = state.routes.entry(changes.cluster.clone()).or_default();
         for name in &changes.removed {
             routes.remove(name);
@@ -333,6 +354,26 @@ impl Servers for MemoryServers {
             routes.insert(name, route);
         }
         state.route_changes.push(changes.clone());
+        state.fail_if_broken("route response")
+    }
+
+    async fn gateway_records(&self, cluster: &str) -> Result<Vec<RecordDigest>, ServersError> {
+        let state = self.state();
+        state.fail_if_broken("gateway records")?;
+        state.require_route_support()?;
+        let rows = state.gateway_records.get(cluster).into_iter().flat_map(BTreeMap::values);
+        Ok(rows.map(|it| RecordDigest { key: it.key.clone(), digest: it.digest.clone() }).collect())
+    }
+
+    async fn change_gateway_records(&self, changes: &RecordChanges) -> Result<(), ServersError> {
+        let mut state = self.state();
+        state.fail_if_broken("gateway records")?;
+        state.check_route_changes(changes, changes.updated.iter().map(|it| &it.key.name.name))?;
+        let rows = state.gateway_records.entry(changes.cluster.clone()).or_default();
+        for key in &changes.removed {
+            rows.remove(key);
+        }
+        rows.extend(changes.updated.iter().map(|update| (update.key.clone(), update.clone())));
         state.fail_if_broken("route response")
     }
 

@@ -205,6 +205,22 @@ async fn reads_and_changes_routes_of_one_cluster() {
     assert_eq!(requests[1], ("PUT /v1/internal/service-routes".to_owned(), body));
 }
 
+#[tokio::test]
+async fn reads_and_changes_gateway_records_of_one_cluster() {
+    let key = json!({"Kind": "HTTPRoute", "Name": {"Namespace": "shop", "Name": "web"}});
+    let stored = json!([{"Key": key, "Digest": "d1"}]);
+    let fixture = fixture(&[(200, stored), (200, json!(true)), (501, json!("too old"))]).await;
+    let digests = fixture.servers.gateway_records("east").await.unwrap();
+    let removed = digests.into_iter().map(|digest| digest.key).collect();
+    let changes = RecordChanges { cluster: "east".to_owned(), updated: Vec::new(), removed };
+    fixture.servers.change_gateway_records(&changes).await.unwrap();
+    assert!(fixture.servers.gateway_records("east").await.unwrap_err().is_unsupported());
+    let requests = fixture.script.requests.lock().unwrap();
+    assert_eq!(requests[0].0, "GET /v1/internal/gateway-records?cluster=east");
+    let body = json!({"Cluster": "east", "Updated": [], "Removed": [key]});
+    assert_eq!(requests[1], ("PUT /v1/internal/gateway-records".to_owned(), body));
+}
+
 fn registration(node: &str, id: &str, meta: Value, request: Value) -> Entry {
     Entry::Registration(crate::servers::RegisteredInstance {
         node: node.to_owned(),
