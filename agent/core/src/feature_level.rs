@@ -87,7 +87,8 @@ pub const REPLICATION_LEVEL: u32 = 12;
 /// The feature level that adds JWT requirements, redirects, CORS, host rewrites, segment prefixes
 /// and client settings to the config entries of gateways and their routes.
 pub const GATEWAY_OPTIONS_LEVEL: u32 = 13;
-/// The feature level that adds the records of the Kubernetes Gateway API.
+/// The feature level that adds the records of the Kubernetes Gateway API. From this level,
+/// registering a gateway's pod cancels its revocation.
 pub const GATEWAY_API_LEVEL: u32 = 14;
 
 /// The highest feature level supported by a release that loads data without checking its feature

@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod config_entry;
 pub mod coordinate;
 mod disk_usage;
+pub mod gateway_record;
 pub mod kv;
 pub mod observed_calls;
 pub mod prepared_query;
@@ -30,6 +31,7 @@ use lictor_api::{
     ServiceName,
     types::{
         catalog::{DeregisterRequest, RegisterRequest},
+        gateway_api::RecordChanges,
         kubernetes::RouteChanges,
         replication::DETACH_COMMAND,
     },
@@ -39,8 +41,8 @@ use serde::{Deserialize, Serialize};
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
     feature_level::{
-        ACL_AND_CLUSTER_ID_LEVEL, OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL, REPLICATION_LEVEL,
-        SERVICE_ROUTES_LEVEL,
+        ACL_AND_CLUSTER_ID_LEVEL, GATEWAY_API_LEVEL, OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL,
+        REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL,
     },
     msgpack::{self, DecodeError},
     state::{
@@ -105,6 +107,8 @@ pub enum Command {
     ObservedCalls(ObservedCallsCommand),
     /// Copy the primary datacenter's config entries, or change the relation to it.
     Replication(Box<ReplicationCommand>),
+    /// Update and remove the records of the Kubernetes Gateway API.
+    GatewayRecords(Box<RecordChanges>),
 }
 
 /// Result of a command.
@@ -247,6 +251,7 @@ impl Command {
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
             Self::ObservedCalls(_) => OBSERVED_CALLS_LEVEL,
             Self::Replication(_) => REPLICATION_LEVEL,
+            Self::GatewayRecords(_) => GATEWAY_API_LEVEL,
             Self::ConfigEntry(command) => command.feature_level(),
             Self::Intention(command) => command.feature_level(),
             Self::VirtualAddress(command) => command.feature_level(),
@@ -324,6 +329,7 @@ pub fn apply(
         Command::PreparedQuery(command) => prepared_query::apply(state, change, command),
         Command::VirtualAddress(command) => virtual_address::apply(state, change, command),
         Command::ServiceRoutes(changes) => service_route::apply(state, change, *changes),
+        Command::GatewayRecords(changes) => gateway_record::apply(state, change, *changes),
         Command::ObservedCalls(command) => observed_calls::apply(state, &command),
     };
     state.catalog.propagate_node_changes(change);

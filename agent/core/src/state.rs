@@ -17,6 +17,7 @@ mod cluster;
 pub mod config_entry;
 pub mod coordinate;
 mod folded;
+pub mod gateway_record;
 pub mod kv;
 pub mod observed_calls;
 pub mod prepared_query;
@@ -38,6 +39,7 @@ pub use cluster::Cluster;
 pub use config_entry::ConfigEntries;
 pub use coordinate::Coordinates;
 pub use folded::Folded;
+pub use gateway_record::GatewayRecords;
 pub use kv::Kv;
 pub use observed_calls::ObservedCalls;
 pub use prepared_query::PreparedQueries;
@@ -87,6 +89,8 @@ pub struct State {
     pub claims: Claims,
     /// The routes of Kubernetes Services.
     pub service_routes: ServiceRoutes,
+    /// The gateways, routes and certificates of the Kubernetes Gateway API.
+    pub gateway_records: GatewayRecords,
     /// The pairs of services that have called each other.
     pub observed_calls: ObservedCalls,
     pub replication: Arc<Replication>,
@@ -208,6 +212,8 @@ impl State {
             }
             Topic::Claims | Topic::Claim(_) => self.claims.index,
             Topic::Replication => self.replication.modify_index,
+            // No blocking query returns these objects, so they have no modification index.
+            Topic::KubernetesObject(_) => 0,
             Topic::Roots => self.ca.as_ref().map_or(0, |ca| ca.roots_index),
         };
         index.max(self.index_floor).max(1)

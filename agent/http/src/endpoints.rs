@@ -13,6 +13,7 @@ mod coordinate;
 mod discovery_chain;
 mod empty_targets;
 mod event;
+mod gateway_record;
 mod gateways;
 mod health;
 mod keyring;

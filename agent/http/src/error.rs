@@ -9,6 +9,7 @@
 //! - Intentions: `agent/mesh/src/intention/validate.rs`.
 //! - Rejected commands: `agent/core/src/fsm.rs`.
 //! - Service routes: `agent/core/src/fsm/service_route/validate.rs`.
+//! - Gateway API records: `agent/core/src/fsm/gateway_record/validate.rs`.
 //! - Certificates and archives: `ca.rs` and `archive.rs` in `agent/server/src`.
 //! - Events: `agent/node/src/events.rs`.
 //! - Log streaming: `agent/runtime/src/log.rs`.
@@ -45,7 +46,7 @@ use lictor_cluster::{
 };
 use lictor_core::{
     acl::{PermissionDenied, RulesError, identity::InvalidIdentity},
-    fsm::service_route::InvalidRoute,
+    fsm::{gateway_record::InvalidRecord, service_route::InvalidRoute},
 };
 use lictor_filter::FilterError;
 use lictor_local::RegistrationError;
@@ -371,7 +372,7 @@ errors! {
     QualifiedNamesUnsupported { wanted: u32, level: u32 } = NOT_IMPLEMENTED(
         "qualified names need feature level {wanted} and the cluster has {level}: run the newest version on every server"
     );
-    /// A request to list Service routes has no `?cluster=`.
+    /// A request to list Service routes or Gateway API records has no `?cluster=`.
     MissingCluster = BAD_REQUEST("Missing cluster name: add ?cluster=NAME");
     /// A change to Service routes is invalid.
     InvalidRoute(#[from] InvalidRoute) = BAD_REQUEST("Invalid route: {0}");
@@ -379,6 +380,12 @@ errors! {
     // detects this case by the HTTP status 501.
     RoutesUnsupported { wanted: u32, level: u32 } = NOT_IMPLEMENTED(
         "Service routes need feature level {wanted} and the cluster has {level}: run the newest version on every server"
+    );
+    /// A change to Gateway API records is invalid.
+    InvalidGatewayRecord(#[from] InvalidRecord) = BAD_REQUEST("Invalid gateway record: {0}");
+    /// At least one server is too old to store Gateway API records.
+    GatewayRecordsUnsupported { wanted: u32, level: u32 } = NOT_IMPLEMENTED(
+        "Gateway API records need feature level {wanted} and the cluster has {level}: run the newest version on every server"
     );
     /// At least one server is too old to store observed calls.
     ObservedCallsUnsupported { wanted: u32, level: u32 } = NOT_IMPLEMENTED(

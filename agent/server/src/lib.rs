@@ -551,6 +551,7 @@ fn command_latency_metric(command: &Command) -> Option<&'static Sample> {
         | Command::Restore(_)
         | Command::Autopilot(_)
         | Command::Coordinate(_)
+        | Command::GatewayRecords(_)
         | Command::ObservedCalls(_)
         | Command::Replication(_)
         | Command::VirtualAddress(_)

@@ -10,6 +10,7 @@ mod claim;
 mod config_entry;
 mod connect;
 mod forward;
+mod gateway_record;
 mod gossip;
 mod health;
 mod kv;

@@ -151,7 +151,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        feature_level::IDENTITY_ONLY_PODS_LEVEL,
+        feature_level::{GATEWAY_API_LEVEL, IDENTITY_ONLY_PODS_LEVEL},
         fsm::{self, Command},
         state::watch::ChangedTopics,
     };
@@ -311,6 +311,21 @@ mod tests {
             apply_claim_command(&mut state, ClaimCommand::Update(ended.unwrap()));
             assert_eq!(state.catalog.revoked().len(), 1);
             register(&mut state, "k0-virtual", &proxy);
+            assert_eq!(state.catalog.revoked().len(), still_revoked, "feature level {level}");
+        }
+    }
+
+    #[test]
+    fn gateway_pod_is_reinstated_when_registered_again() {
+        let uid = "0d1b2ad7-8e6e-4a3c-9a59-0f0c0f3b2a11";
+        let gateway =
+            json!({"Kind": "api-gateway", "ID": "g", "Service": "edge", "Meta": {"pod-uid": uid}});
+        for (level, still_revoked) in [(GATEWAY_API_LEVEL - 1, 1), (GATEWAY_API_LEVEL, 0)] {
+            let mut state = State::default();
+            state.cluster.feature_level = level;
+            let ended = wire::from_value(json!({"Ended": [{"Service": "edge", "UID": uid}]}));
+            apply_claim_command(&mut state, ClaimCommand::Update(ended.unwrap()));
+            register(&mut state, "k0-virtual", &gateway);
             assert_eq!(state.catalog.revoked().len(), still_revoked, "feature level {level}");
         }
     }

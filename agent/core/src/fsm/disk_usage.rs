@@ -3,6 +3,7 @@
 
 use lictor_api::types::{
     catalog::RegisterRequest,
+    gateway_api::{RecordChanges, RecordUpdate},
     kubernetes::{RouteChanges, RouteUpdate, ServiceRoute},
 };
 
@@ -71,6 +72,7 @@ impl Command {
                 effects.max().unwrap_or(Removes)
             }
             Self::ServiceRoutes(changes) => classify_route_disk_usage(changes, state),
+            Self::GatewayRecords(changes) => classify_record_disk_usage(changes, state),
             Self::Register(request) if is_registered(request, state) => Updates,
             Self::Kv(KvCommand::Unlock { .. })
             | Self::Ca(_)
@@ -112,6 +114,14 @@ fn classify_route_disk_usage(changes: &RouteChanges, state: &State) -> DiskUsage
         // An update that only removes slices repeats the stored settings.
         let settings = ServiceRoute { slices: Vec::new(), ..stored.clone() };
         if update.route == settings { DiskUsageClass::Removes } else { DiskUsageClass::Updates }
+    };
+    changes.updated.iter().map(classify).max().unwrap_or(DiskUsageClass::Removes)
+}
+
+fn classify_record_disk_usage(changes: &RecordChanges, state: &State) -> DiskUsageClass {
+    let classify = |update: &RecordUpdate| {
+        let is_stored = state.gateway_records.get(&changes.cluster, &update.key).is_some();
+        if is_stored { DiskUsageClass::Updates } else { DiskUsageClass::Adds }
     };
     changes.updated.iter().map(classify).max().unwrap_or(DiskUsageClass::Removes)
 }

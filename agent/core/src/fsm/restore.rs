@@ -24,12 +24,12 @@ use serde::{Deserialize, Serialize};
 use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
-        CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL,
-        PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL,
-        VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, GATEWAY_API_LEVEL, LARGE_STATE_LEVEL,
+        OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL, REPLICATION_LEVEL,
+        SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
-        ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
+        GatewayRecords, ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
         config_entry::feature_level::entry_feature_level,
         snapshot::SnapshotError,
         watch::{Change, ChangedTopics},
@@ -192,6 +192,9 @@ fn commit_restore(
     }
     if state.cluster.feature_level < REPLICATION_LEVEL {
         saved.replication = Arc::default();
+    }
+    if state.cluster.feature_level < GATEWAY_API_LEVEL {
+        saved.gateway_records = GatewayRecords::default();
     }
     if state.cluster.feature_level < WRITTEN_FORM_LEVEL
         && let Some(ca) = &mut saved.ca

@@ -30,7 +30,8 @@ pub struct StoredRoute {
 /// The routes of all Kubernetes clusters.
 ///
 /// A change wakes the watchers of [`Topic::Connect`] for each mesh service of the old and the new
-/// route. The table has no modification index, because no blocking query returns routes.
+/// route, and those of the Service's [`Topic::kubernetes_object`]. The table has no modification
+/// index, because no blocking query returns routes.
 #[derive(Debug, Clone, Default)]
 pub struct ServiceRoutes {
     rows: OrdMap<RouteKey, Arc<StoredRoute>>,
@@ -85,14 +86,14 @@ impl ServiceRoutes {
             return;
         }
         let (key, new) = (RouteKey::of(cluster, &route), StoredRoute::new(route));
-        new.wake_watchers(change);
+        new.wake_watchers(change, &key);
         self.remove(change, &key);
         self.insert(key, Arc::new(new));
     }
 
     pub(crate) fn remove(&mut self, change: &mut Change<'_>, key: &RouteKey) {
         let Some(old) = self.rows.remove(key) else { return };
-        old.wake_watchers(change);
+        old.wake_watchers(change, key);
         for service in &old.mesh_services {
             let Some(keys) = self.by_service.get_mut(service) else { continue };
             keys.remove(key);
@@ -135,7 +136,8 @@ impl StoredRoute {
         Self { route, mesh_services }
     }
 
-    fn wake_watchers(&self, change: &mut Change<'_>) {
+    fn wake_watchers(&self, change: &mut Change<'_>, key: &RouteKey) {
+        change.touch(Topic::kubernetes_object(&key.cluster, "Service", &key.name));
         for service in &self.mesh_services {
             change.touch(Topic::Connect(service.clone()));
         }

@@ -42,10 +42,12 @@ pub use self::{
     records::NamedRecord,
 };
 use super::{
-    Acl, Catalog, CertificateAuthority, Claims, Cluster, ConfigEntries, Coordinates, Folded, Kv,
-    ObservedCalls, PreparedQueries, Replication, RestoreBuffer, ServiceRoutes, Sessions, State,
+    Acl, Catalog, CertificateAuthority, Claims, Cluster, ConfigEntries, Coordinates, Folded,
+    GatewayRecords, Kv, ObservedCalls, PreparedQueries, Replication, RestoreBuffer, ServiceRoutes,
+    Sessions, State,
     acl::StoredToken,
     catalog::{ModificationIndexes, fold, revoked::RevokedPods, virtual_address::VirtualAddress},
+    gateway_record::SnapshotRow,
     kv::LockDelay,
     observed_calls::ObservedCallsRecord,
     service_route::RouteRecord,
@@ -152,6 +154,9 @@ struct SnapshotBody {
     /// Omitted while it has its default value, like `service_routes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replication: Option<Arc<Replication>>,
+    /// Omitted if empty, like `service_routes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    gateway_records: Vec<SnapshotRow>,
 }
 
 impl State {
@@ -210,6 +215,7 @@ impl State {
             service_routes: self.service_routes.to_records(),
             observed_calls: self.observed_calls.to_record(),
             replication: Some(self.replication.clone()).filter(|it| **it != Replication::default()),
+            gateway_records: self.gateway_records.to_rows(),
         }
     }
 
@@ -413,6 +419,7 @@ impl SnapshotBody {
             acl,
             claims: Claims::from_records(self.claims, self.claims_index),
             service_routes: ServiceRoutes::from_records(self.service_routes),
+            gateway_records: GatewayRecords::from_rows(self.gateway_records),
             observed_calls: self.observed_calls.map(ObservedCalls::from_record).unwrap_or_default(),
             replication: self.replication.unwrap_or_default(),
             cluster: self.cluster,

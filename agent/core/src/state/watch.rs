@@ -9,6 +9,7 @@ use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 use lictor_api::{
     NodeName, ServiceName,
     namespace::{namespace_of, wildcard},
+    types::gateway_api::ObjectName,
 };
 
 use super::{Folded, State};
@@ -73,6 +74,8 @@ pub enum Topic {
     Revoked,
     /// The terminated pods whose certificates are revoked, for one service or for `*.NAMESPACE`.
     RevokedOf(Folded<ServiceName>),
+    /// One Kubernetes object. See [`Topic::kubernetes_object`].
+    KubernetesObject(Arc<str>),
 }
 
 impl Topic {
@@ -86,6 +89,14 @@ impl Topic {
     /// service. The name's case is ignored.
     pub fn intentions_from(source: &str) -> Self {
         Self::IntentionsFrom(Folded::from_mixed_case(source))
+    }
+
+    /// Returns the `Topic` of a Kubernetes object. `kind` is `Gateway`, `Secret` or `Service`. The
+    /// topic of a Gateway also covers its attached routes.
+    ///
+    /// These topics have no modification index, so a watcher must not compare indexes.
+    pub fn kubernetes_object(cluster: &str, kind: &str, name: &ObjectName) -> Self {
+        Self::KubernetesObject(format!("{cluster}/{kind}/{}/{}", name.namespace, name.name).into())
     }
 }
 

@@ -12,8 +12,8 @@ use lictor_runtime::metrics::Sample;
 
 use super::{
     acl, agent, catalog, claim, config_entry, connect, coordinate, discovery_chain, empty_targets,
-    event, gateways, health, keyring, kv, operator, pprof, prepared_query, service_route, session,
-    snapshot, status, traffic, txn, ui,
+    event, gateway_record, gateways, health, keyring, kv, operator, pprof, prepared_query,
+    service_route, session, snapshot, status, traffic, txn, ui,
 };
 use crate::routes::{Action, Route};
 
@@ -135,6 +135,9 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/claims/" { PUT claim::set, DELETE claim::release }
     "/v1/internal/empty-targets" { GET empty_targets::list }
     "/v1/internal/explain" { GET connect::explain::explain_traffic }
+    "/v1/internal/gateway-records" {
+        GET gateway_record::list_digests, PUT gateway_record::update_records
+    }
     "/v1/internal/gateways" { GET gateways::report }
     "/v1/internal/intentions/plan" { POST connect::observed::plan }
     "/v1/internal/intentions/suggest" { GET connect::observed::suggest }

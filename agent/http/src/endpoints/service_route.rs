@@ -31,18 +31,21 @@ pub(super) async fn update_routes(cx: Context, request: Request) -> Result<Respo
     Response::json(&cx.propose(Command::ServiceRoutes(changes)).await?)
 }
 
-/// Checks that the caller may manage Kubernetes Service routes and that the feature level of the
-/// cluster supports them. Returns the current state.
 async fn authorize_and_check_feature_level(cx: &Context) -> Result<Arc<State>, HttpError> {
-    // A route decides which pods receive a Service's connections. It therefore requires the same
-    // permission as registering the service instances of pods.
-    let name = ServiceName::default();
-    cx.authorize(&Access::Service { name: &name, write: true, of_pod: true })?;
-    // The local state of a server that is catching up may still have an outdated feature level.
-    let state = cx.current().await?;
+    let state = authorize_routing_access(cx).await?;
     let level = state.cluster.feature_level;
     if level < SERVICE_ROUTES_LEVEL {
         return Err(HttpError::RoutesUnsupported { wanted: SERVICE_ROUTES_LEVEL, level });
     }
     Ok(state)
+}
+
+/// Checks that the caller may manage the routing data of Kubernetes. Returns the current state.
+pub(super) async fn authorize_routing_access(cx: &Context) -> Result<Arc<State>, HttpError> {
+    // A route decides which pods receive a Service's connections. It therefore requires the same
+    // permission as registering the service instances of pods.
+    let name = ServiceName::default();
+    cx.authorize(&Access::Service { name: &name, write: true, of_pod: true })?;
+    // The local state of a server that is catching up may still have an outdated feature level.
+    cx.current().await
 }

@@ -16,8 +16,9 @@ impl Subcommand for DecodeCommand {
     const PATH: &'static str = "snapshot decode";
     const ABOUT: &'static str = "Print the contents of a snapshot as JSON lines";
     const DETAILS: &'static str = "\
-Does not need a running agent. The CA's private key, token secrets and the configuration of auth
-methods are not printed. For a snapshot that Consul saved, prints what a restore would store.
+Does not need a running agent. The private keys of the CA and of Kubernetes Secrets, token secrets
+and the configuration of auth methods are not printed. For a snapshot that Consul saved, prints what
+a restore would store.
 
 Examples:
   lictor snapshot decode backup.snap | jq 'select(.Type == \"KVS\") | .Data.Key'";

@@ -68,22 +68,31 @@ async fn invalid_request_leaves_routes_unchanged() {
 #[tokio::test]
 async fn service_routes_return_501_below_feature_level() {
     let agent = TestAgent::start().await;
-    let store = agent.running.agent().store.clone();
     let expected = "Service routes need feature level 9 and the cluster has 8: run the newest \
                     version on every server";
     for request in [GET_SERVICE_ROUTES, PUT_SERVICE_ROUTES] {
-        // Every log entry publishes the real feature level again, so repeat the request if a
-        // background write has replaced the lowered level.
-        let response = loop {
-            let mut state = State::clone(&store.snapshot());
-            state.cluster.feature_level = SERVICE_ROUTES_LEVEL - 1;
-            store.replace(state);
-            let response = agent.send(request, "").await;
-            if store.snapshot().cluster.feature_level < SERVICE_ROUTES_LEVEL {
-                break response;
-            }
-        };
+        let response = send_at_feature_level(&agent, SERVICE_ROUTES_LEVEL - 1, request).await;
         assert_eq!((response.status, response.text()), (501, expected), "{request}");
     }
     agent.stop().await;
+}
+
+/// Sends a request without a body while the cluster appears to have a lower feature level.
+pub(super) async fn send_at_feature_level(
+    agent: &TestAgent,
+    level: u32,
+    request: &str,
+) -> TestResponse {
+    let store = agent.running.agent().store.clone();
+    // Every log entry publishes the real feature level again, so repeat the request if a background
+    // write has replaced the lowered level.
+    loop {
+        let mut state = State::clone(&store.snapshot());
+        state.cluster.feature_level = level;
+        store.replace(state);
+        let response = agent.send(request, "").await;
+        if store.snapshot().cluster.feature_level == level {
+            return response;
+        }
+    }
 }

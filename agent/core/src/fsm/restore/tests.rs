@@ -432,6 +432,24 @@ fn newer_check_fields_require_feature_level() {
 }
 
 #[test]
+fn gateway_records_require_feature_level() {
+    let key = json!({"Kind": "Gateway", "Name": {"Namespace": "shop", "Name": "edge"}});
+    let update = json!({"Key": key, "Digest": "d1", "Record": {"Gateway": {}}});
+    let changes = json!({"Cluster": "east", "Updated": [update]});
+    let command = Command::GatewayRecords(serde_json::from_value(changes).unwrap());
+    assert_eq!(command.feature_level(), GATEWAY_API_LEVEL);
+    let mut newer = TestServer::default();
+    assert_eq!(newer.apply(command), Response::Done);
+    let bytes = newer.state.to_snapshot().unwrap();
+    for (feature_level, kept) in [(GATEWAY_API_LEVEL - 1, 0), (GATEWAY_API_LEVEL, 1)] {
+        let mut replica = TestServer::default();
+        replica.state.cluster.feature_level = feature_level;
+        assert_eq!(replica.restore("r", &bytes), Response::Done);
+        assert_eq!(replica.state.gateway_records.digests("east").len(), kept);
+    }
+}
+
+#[test]
 fn service_routes_require_feature_level() {
     let route = json!({"Namespace": "shop", "Name": "web"});
     let changes = json!({"Cluster": "east", "Updated": [{"Route": route}]});

@@ -66,6 +66,19 @@ fn change_wakes_services_of_old_and_new_route() {
 }
 
 #[test]
+fn change_touches_topic_of_service_without_mesh_pods() {
+    let state = &mut State::default();
+    let name = serde_json::from_value(json!({"Namespace": "shop", "Name": "web"})).unwrap();
+    let topic = Topic::kubernetes_object("east", "Service", &name);
+    let web = || update("web", &[], &[]);
+    for (changes, is_touched) in [(web(), true), (web(), false), (removal("web"), true)] {
+        let mut touched = ChangedTopics::default();
+        fsm::apply(state, 1, command(changes), &mut touched);
+        assert_eq!(touched.topics().any(|it| *it == topic), is_touched);
+    }
+}
+
+#[test]
 fn change_without_effect_wakes_nothing() {
     let state = &mut State::default();
     let web = update("web", &[slice("a", "web")], &[]);

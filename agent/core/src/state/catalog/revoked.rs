@@ -89,6 +89,19 @@ impl Catalog {
         }
     }
 
+    /// Like [`Self::cancel_pod_revocation`], for the pod of a Kubernetes Gateway.
+    pub(super) fn cancel_gateway_pod_revocation(
+        &mut self,
+        change: &mut Change<'_>,
+        gateway: &NodeService,
+    ) {
+        let uid =
+            gateway.meta.get(META_POD_UID).filter(|_| gateway.kind == ServiceKind::ApiGateway);
+        if let Some(id) = uid.and_then(|uid| PodId::of_uid(uid)) {
+            self.set_pod_revoked(change, fold(&gateway.service), id, false);
+        }
+    }
+
     /// Copies the pod certificate revocations from `other` into this catalog. A snapshot restore
     /// uses this to keep the revocations of the catalog that it replaces.
     pub(crate) fn merge_revocations(&mut self, other: &Self) {

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use super::Catalog;
 use crate::{
     feature_level::{
-        IDENTITY_ONLY_PODS_LEVEL, IPV6_ADDRESSES_LEVEL, RESERVED_ROUTED_ADDRESS_LEVEL,
-        VIRTUAL_ADDRESS_LEVEL,
+        GATEWAY_API_LEVEL, IDENTITY_ONLY_PODS_LEVEL, IPV6_ADDRESSES_LEVEL,
+        RESERVED_ROUTED_ADDRESS_LEVEL, VIRTUAL_ADDRESS_LEVEL,
     },
     state::{ConfigEntries, Folded, State, watch::Change},
 };
@@ -227,6 +227,9 @@ impl State {
         }
         if self.cluster.feature_level >= IDENTITY_ONLY_PODS_LEVEL {
             self.catalog.cancel_identity_only_pod_revocation(change, &service);
+        }
+        if self.cluster.feature_level >= GATEWAY_API_LEVEL {
+            self.catalog.cancel_gateway_pod_revocation(change, &service);
         }
         let reserving = self.config_entries.reserving_addresses(self.cluster.feature_level);
         self.catalog.tag_with_virtual_address(&mut service, reserving);

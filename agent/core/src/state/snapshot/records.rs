@@ -5,6 +5,7 @@ use lictor_api::{
     types::{
         acl::{AuthMethod, AuthMethodConfig, Token},
         connect::BuiltinCaConfig,
+        gateway_api::{CertificateRecord, Record},
         prepared_query::PreparedQuery,
     },
 };
@@ -12,7 +13,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::SnapshotBody;
-use crate::state::{State, observed_calls::PairRecord};
+use crate::state::{State, gateway_record::SnapshotRow, observed_calls::PairRecord};
 
 /// A record as JSON, with the name of its type. Types that Consul has use Consul's name.
 pub type NamedRecord = (&'static str, Value);
@@ -21,7 +22,7 @@ type Table = Box<dyn Iterator<Item = NamedRecord>>;
 
 impl State {
     /// Lists all records. The CA's key and credentials, token secrets, the configuration of auth
-    /// methods and the tokens of prepared queries are omitted.
+    /// methods, the tokens of prepared queries and the keys of Kubernetes Secrets are omitted.
     pub fn records(&self) -> impl Iterator<Item = NamedRecord> + use<> {
         // The pattern names every field, so that the compiler reports a table that is not listed.
         let SnapshotBody {
@@ -46,6 +47,7 @@ impl State {
             revoked_pods,
             virtual_addresses,
             service_routes,
+            gateway_records,
             observed_calls,
             replication,
             index: _,
@@ -89,6 +91,7 @@ impl State {
             table("ServiceClaim", claims, to_json),
             table("RevokedPods", revoked_pods, service_record),
             table("ServiceRoute", service_routes, to_json),
+            table("GatewayRecord", gateway_records, gateway_record_without_key),
             table("ObservedCall", observed_pairs, observed_pair_record),
             table("Replication", replication.filter(|it| it.primary.is_some()), to_json),
         ];
@@ -126,6 +129,20 @@ fn observed_pair_record((source, destination, history): PairRecord) -> Value {
 fn ca_config_without_credentials(config: &BuiltinCaConfig) -> Value {
     let vault = config.vault.as_ref().map(|vault| Box::new(vault.with_hidden_credentials()));
     to_json(BuiltinCaConfig { vault, ..config.clone() })
+}
+
+fn gateway_record_without_key((cluster, row): SnapshotRow) -> Value {
+    let record = match &*row.record {
+        Record::Certificate(record) => {
+            let certificate = record.certificate.clone();
+            to_json(Record::Certificate(CertificateRecord {
+                certificate,
+                private_key: Secret::default(),
+            }))
+        }
+        record @ (Record::Gateway(_) | Record::Route(_)) => to_json(record),
+    };
+    json!({ "Cluster": cluster, "Key": row.key, "Digest": row.digest, "Record": record })
 }
 
 fn query_without_token(query: &PreparedQuery) -> Value {

@@ -55,6 +55,7 @@ variants! { command, COMMANDS, Command:
     Command::ServiceRoutes(_) => "ServiceRoutes",
     Command::ObservedCalls(_) => "ObservedCalls",
     Command::Replication(_) => "Replication",
+    Command::GatewayRecords(_) => "GatewayRecords",
 }
 variants! { replication, REPLICATION, ReplicationCommand:
     ReplicationCommand::Copy(_) => "Replication.Copy",
@@ -169,6 +170,7 @@ fn variant_names(whole: &Command) -> Vec<&'static str> {
         | Command::Autopilot(_)
         | Command::Cluster(_)
         | Command::VirtualAddress(_)
+        | Command::GatewayRecords(_)
         | Command::ServiceRoutes(_) => {}
         Command::Kv(part) => names.push(kv(part)),
         Command::ConfigEntry(part) => names.push(config_entry(part)),

@@ -90,7 +90,40 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_vault_ca_samples(&mut script);
     push_observed_calls_sample(&mut script);
     push_replication_samples(&mut script);
+    push_gateway_record_samples(&mut script);
     script.commands
+}
+
+/// Stores a record of every kind with every field set, then removes one.
+fn push_gateway_record_samples(script: &mut SampleCommandList) {
+    let name = |name: &str| json!({"Namespace": "shop", "Name": name});
+    let key = |kind: &str, object: &str| json!({"Kind": kind, "Name": name(object)});
+    let update = |key: Value, record: Value| json!({"Key": key, "Digest": "d1", "Record": record});
+    let certificate = json!({"Certificate": "the certificate", "PrivateKey": "the key"});
+    let listeners = json!([
+        {"Name": "http", "Port": 80, "Protocol": "HTTP"},
+        {"Name": "https", "Port": 443, "Protocol": "HTTPS", "Hostname": "*.example.com",
+            "Certificates": [name("tls")]},
+        {"Name": "tcp", "Port": 5432, "Protocol": "TCP"}
+    ]);
+    // The rule sends the path prefix `/` to `shop/web:80:http`.
+    let route = json!({"Route": {
+        "Created": 1_700_000_000,
+        "Attachments": [{"Gateway": name("edge"), "Listener": "https",
+            "Hostnames": ["a.example.com"]}],
+        "Rules": [{"Matches": ["CgMSAS8="], "Actions": "OhQKEHNob3Avd2ViOjgwOmh0dHAYAQ=="}],
+        "Backends": [{"Service": name("web"), "Port": 80, "Protocol": "http"}]
+    }});
+    let updated = [
+        update(key("Secret", "tls"), json!({"Certificate": certificate})),
+        update(key("Gateway", "edge"), json!({"Gateway": {"Listeners": listeners}})),
+        update(key("HTTPRoute", "web"), route),
+        update(key("GRPCRoute", "api"), json!({"Route": {}})),
+        update(key("TCPRoute", "gone"), json!({"Route": {}})),
+    ];
+    script.push(Command::GatewayRecords(from_json(json!({"Cluster": "east", "Updated": updated}))));
+    let removal = json!({"Cluster": "east", "Removed": [key("TCPRoute", "gone")]});
+    script.push(Command::GatewayRecords(from_json(removal)));
 }
 
 fn push_replication_samples(script: &mut SampleCommandList) {

@@ -199,6 +199,10 @@ mod tests {
             (r#"{"Node":"K1-Virtual","SkipNodeUpdate":true}"#, false),
             (r#"{"Node":"vm","Address":"10.0.0.2","NodeMeta":{"synthetic-node":""}}"#, false),
             (r#"{"Node":"vm","Service":{"ID":"x","Service":"x","Meta":{"pod-uid":""}}}"#, false),
+            (
+                r#"{"Node":"vm","Service":{"Kind":"api-gateway","Service":"x","Meta":{"pod-uid":"u"}}}"#,
+                false,
+            ),
             (r#"{"Node":"vm","Service":{"ID":"m","Service":"other"}}"#, false),
             (r#"{"Node":"vm","Service":{"Service":"m"}}"#, false),
             (r#"{"Node":"vm","Check":{"CheckID":"new","ServiceID":"m"}}"#, false),
