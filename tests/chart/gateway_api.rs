@@ -74,6 +74,7 @@ fn disabled_feature_changes_no_object() {
         &*format!("{CONSUL_DEFAULTS}gatewayAPI: {{enabled: false}}"),
         "apiGateway: {enabled: false, managedGatewayClass: {serviceType: NodePort}}",
         "{connectInject: {apiGateway: {manageExternalCRDs: null}}, gatewayAPI: {replicas: 2}}",
+        "connectInject: {apiGateway: {manageExternalCRDs: false}}",
     ] {
         assert!(render(values) == expected, "{values}");
     }

@@ -52,9 +52,9 @@ pub(super) fn authorize(
     let Some((kind, registration)) = find(target) else { return Ok(()) };
     match (PodGateway::of(registration), target) {
         (Some(_), Target::Pod { .. }) => Ok(()),
-        (Some(_), _) => Err(Status::permission_denied(
-            "only its own pods can act as a Kubernetes Gateway",
-        )),
+        (Some(_), _) => {
+            Err(Status::permission_denied("only its own pods can act as a Kubernetes Gateway"))
+        }
         (None, _) => authorize_entry(agent, requester, state, kind, &registration.service),
     }
 }

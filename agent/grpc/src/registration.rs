@@ -88,9 +88,7 @@ impl<'a> PodRegistrations<'a> {
         matches: impl Fn(&NodeService) -> bool,
     ) -> Option<(NodeName, Arc<NodeService>)> {
         self.owned_entries(state)
-            .filter(|entry| {
-                entry.service.kind != ServiceKind::Typical && matches(entry.service)
-            })
+            .filter(|entry| entry.service.kind != ServiceKind::Typical && matches(entry.service))
             .max_by_key(|entry| (entry.service.create_index, entry.service.id.as_str()))
             .map(|entry| (entry.node.name.clone(), entry.service.clone()))
     }
@@ -201,7 +199,8 @@ fn identity_granted_by_entry(entry: &NodeService) -> Option<&str> {
     if is_identity_only(entry) {
         return Some(entry.proxy.destination_service_name.as_str());
     }
-    matches!(entry.kind, ServiceKind::Typical | ServiceKind::ApiGateway).then_some(entry.service.as_str())
+    matches!(entry.kind, ServiceKind::Typical | ServiceKind::ApiGateway)
+        .then_some(entry.service.as_str())
 }
 
 #[cfg(test)]

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use lictor_api::{types::{catalog::NodeService, config_entry::ConfigEntry}, wire};
+use lictor_api::{
+    types::{catalog::NodeService, config_entry::ConfigEntry},
+    wire,
+};
 use lictor_core::{
     acl::{Caller, DefaultPolicy, Permissions, Principal, Rules},
     fsm::{self, Command, ConfigEntryCommand},

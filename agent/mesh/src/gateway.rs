@@ -37,7 +37,10 @@ pub use self::{
     model::GatewayRoutes,
     status::{has_status, watch_status, with_status, with_visible_status},
 };
-pub(crate) use self::{model::{Backend, ServiceBackend}, tls::MESH_CERTIFICATE};
+pub(crate) use self::{
+    model::{Backend, ServiceBackend},
+    tls::MESH_CERTIFICATE,
+};
 
 /// Compiles the listeners and routes of the gateway `name`, and adds what they depend on to
 /// `topics`. The result is not filtered by ACLs.

@@ -14,6 +14,9 @@
 {{- if or (not $block) (eq (toString $block.enabled) "false") }}
 {{- else if eq (toString $api.enabled) "false" }}
 {{- include "lictor.note" (list $root (printf "%s is ignored: gatewayAPI.enabled is false" $path)) }}
+{{- else if not (or $api.enabled $block.manageExternalCRDs (omit $block "manageExternalCRDs" "manageNonStandardCRDs")) }}
+{{- /* Releases without gateways often have this block only to keep Consul from installing the CRDs. */}}
+{{- include "lictor.note" (list $root (printf "%s configures no gateway, so the Gateway API stays off; to use it, set gatewayAPI.enabled=true" $path)) }}
 {{- else if and (ne $path "apiGateway") (not $values.connectInject.enabled) }}
 {{- include "lictor.note" (list $root (printf "%s is ignored: it needs connectInject.enabled" $path)) }}
 {{- else }}

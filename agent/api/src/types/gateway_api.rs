@@ -263,7 +263,8 @@ impl<M: Message> Serialize for Encoded<M> {
 
 impl<'de, M: Message + Default> Deserialize<'de> for Encoded<M> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let bytes = STANDARD.decode(String::deserialize(deserializer)?).map_err(D::Error::custom)?;
+        let bytes =
+            STANDARD.decode(String::deserialize(deserializer)?).map_err(D::Error::custom)?;
         M::decode(bytes.as_slice()).map(Self).map_err(D::Error::custom)
     }
 }

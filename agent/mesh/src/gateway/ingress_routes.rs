@@ -127,7 +127,8 @@ impl IngressCompiler<'_, '_> {
             let limits = merge_limits(service, &self.defaults);
             self.builder.set_backend(split, Backend { limits, ..backend });
         }
-        let virtual_host = v1::VirtualHost { id, port, hosts, routes: vec![route], ..Default::default() };
+        let virtual_host =
+            v1::VirtualHost { id, port, hosts, routes: vec![route], ..Default::default() };
         self.builder.routes.virtual_hosts.push(virtual_host);
     }
 }

@@ -140,7 +140,8 @@ impl<'a> Compiler<'a> {
             }
             // A host belongs to the listener with the most specific hostname on its port.
             let owners = &self.owners[&record.port];
-            for host in attachment.hostnames.iter().filter(|it| owners.find(it) == Some(&position)) {
+            for host in attachment.hostnames.iter().filter(|it| owners.find(it) == Some(&position))
+            {
                 listener.hosts.add(Some(host), rules);
             }
         }

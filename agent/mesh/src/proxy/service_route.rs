@@ -91,7 +91,8 @@ impl<'a> PortRoute<'a> {
         let mut backends = backends_for_port(service, port, is_ipv6);
         // A pod that denies the caller would reset its share of the connections.
         backends.retain(|backend| {
-            proxy_for_backend(backend).is_none_or(|it| options.allowed.contains(&*fold(&it.service)))
+            proxy_for_backend(backend)
+                .is_none_or(|it| options.allowed.contains(&*fold(&it.service)))
         });
         let leads_to_default_port = leads_to_default_port(service, port, options);
         Self { leads_to_default_port, backends, is_node_local: false, options }
@@ -190,7 +191,8 @@ pub(super) fn compile_port_routes<'a>(
         // `internalTrafficPolicy` does not apply to external addresses.
         let is_node_local = service.is_node_local && is_cluster_ip;
         for port in &service.ports {
-            let route = PortRoute { is_node_local, ..PortRoute::new(service, port, is_ipv6, options) };
+            let route =
+                PortRoute { is_node_local, ..PortRoute::new(service, port, is_ipv6, options) };
             routes.push(AddressedPort {
                 id: format!("{}/{}:{}:{kind}-{family}", service.namespace, service.name, port.port),
                 matches: ServicePort {

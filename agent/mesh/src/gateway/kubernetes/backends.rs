@@ -22,7 +22,8 @@ pub(super) fn resolve(
     let stored = state.service_routes.get(&key);
     let mesh_services = stored.map(|it| find_mesh_services(state, topics, it)).unwrap_or_default();
     let preferred = stored.map(|stored| &stored.route.mesh_service);
-    let service = match preferred.filter(|it| mesh_services.contains(it)).or(mesh_services.first()) {
+    let service = match preferred.filter(|it| mesh_services.contains(it)).or(mesh_services.first())
+    {
         Some(service) => service.clone(),
         None => {
             let ObjectName { namespace, name } = &key.name;

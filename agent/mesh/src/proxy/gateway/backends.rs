@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use lictor_api::types::{
     catalog::NodeService,
-    kubernetes::PortProtocol,
     config_entry::{IngressDefaults, ServiceDefaults},
+    kubernetes::PortProtocol,
 };
 use lictor_core::state::{CertificateAuthority, ConfigEntries, State, WatchSet};
 

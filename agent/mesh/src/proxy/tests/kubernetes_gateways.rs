@@ -66,7 +66,8 @@ fn route(name: &str, listener: &str, hostnames: &[&str], prefix: &str) -> RouteR
     let actions = v1::GatewayRoute { name: name.to_owned(), splits: vec![split], ..<_>::default() };
     let comparison = Some(Comparison::Prefix(prefix.to_owned()));
     let path = Some(v1::TextMatch { comparison, ignore_case: false });
-    let conditions = (!prefix.is_empty()).then(|| Encoded(v1::HttpMatch { path, ..<_>::default() }));
+    let conditions =
+        (!prefix.is_empty()).then(|| Encoded(v1::HttpMatch { path, ..<_>::default() }));
     RouteRecord {
         created: 10,
         attachments: vec![Attachment {
@@ -167,7 +168,11 @@ fn keys_reach_only_the_gateways_own_pods() {
     assert_eq!(without_key.virtual_hosts, []);
 
     let pair = CertificateRecord { certificate: "chain".to_owned(), private_key: "key".into() };
-    assert_wakes(&mut state, &edge(), store_command(RecordKind::Secret, "tls", Record::Certificate(pair)));
+    assert_wakes(
+        &mut state,
+        &edge(),
+        store_command(RecordKind::Secret, "tls", Record::Certificate(pair)),
+    );
     register(&mut state, "node1-virtual", edge(), CheckStatus::Passing);
     assert_eq!(describe_hosts(&state), ["443/*: r > "]);
     let count = |gateway| snapshot(&state, &gateway, None).gateway.unwrap().certificates.len();
@@ -185,7 +190,10 @@ fn tcp_listener_opens_for_its_oldest_route() {
     apply(&mut state, route_command(RouteRecord { created: 1, ..route("b", "5432", &[], "") }));
     let response = snapshot(&state, &edge(), None);
     let listener = &listeners(&response)[0];
-    assert_eq!((listener.tcp_backend.as_str(), listener.tcp_splits[0].weight), ("shop/api:80:tcp", 1));
+    assert_eq!(
+        (listener.tcp_backend.as_str(), listener.tcp_splits[0].weight),
+        ("shop/api:80:tcp", 1)
+    );
     assert_eq!(response.routings, []);
 }
 

@@ -24,7 +24,10 @@ use crate::{
         config::{PodEndpoint, RouteMatch, TransparentRoute},
         endpoints::{Candidates, TargetSelector},
         failover::ResolvedUpstream,
-        service_route::{AddressedPort, CallerLocation, PortRoute, RouteOptions, compile_port_routes, index_by_address},
+        service_route::{
+            AddressedPort, CallerLocation, PortRoute, RouteOptions, compile_port_routes,
+            index_by_address,
+        },
     },
     routing::service_key,
 };
@@ -60,7 +63,9 @@ impl TransparentListener {
             let declared = self.find_declared_protocol(&port, service);
             let is_default = port.leads_to_default_port;
             let find_candidates = |target: &TargetSelector<'_>| match declared {
-                _ if target.service == name => Ok(port.find_candidates(target, || self.mesh.endpoints(service))),
+                _ if target.service == name => {
+                    Ok(port.find_candidates(target, || self.mesh.endpoints(service)))
+                }
                 Some((number, _)) if !is_default => self.find_candidates_at_port(target, number),
                 _ => self.find_catalog_candidates(target),
             };
@@ -150,13 +155,7 @@ impl TransparentListener {
             let pods = port.select_pods(|_| true).pods;
             let endpoints = pods.into_iter().map(|(_, endpoint)| endpoint).collect();
             let resolved = ResolvedUpstream::from_endpoints(endpoints, None);
-            self.build_route(
-                id,
-                RouteMatch::ServicePort(matches),
-                name,
-                resolved,
-                &settings,
-            )
+            self.build_route(id, RouteMatch::ServicePort(matches), name, resolved, &settings)
         };
         let options = self.route_options(location, &allowed);
         compile_port_routes(&stored.route, options).into_iter().map(route).collect()
