@@ -19,5 +19,5 @@ pub use self::{
     matches::RouteMatches,
     path_change::{PathChange, has_dot_segment},
     redirect::Redirect,
-    route::{Route, Split, check_route},
+    route::{Route, Split, check_route, check_usable_route},
 };

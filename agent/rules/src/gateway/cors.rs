@@ -45,7 +45,7 @@ impl Cors {
     /// Compiles a policy.
     ///
     /// # Errors
-    /// An item is invalid, or the policy allows credentials from every origin.
+    /// An item is invalid.
     pub fn compile(policy: &v1::Cors) -> Result<Self, InvalidRule> {
         let origins = &policy.allow_origins;
         if !(1..=MAX_LIST_ITEMS).contains(&origins.len()) {
@@ -55,13 +55,6 @@ impl Cors {
             )));
         }
         let allows_all = origins.iter().any(|origin| origin == "*");
-        if allows_all && policy.allow_credentials {
-            return Err(InvalidRule(
-                "CORS.AllowCredentials with the origin \"*\" would let every website act for \
-                 your users: list the origins"
-                    .to_owned(),
-            ));
-        }
         let named = origins.iter().filter(|origin| *origin != "*").map(|it| parse_origin(it));
         let named = named.collect::<Result<_, _>>()?;
         let methods = policy.allow_methods.iter().map(|method| method.to_ascii_uppercase());
@@ -87,6 +80,7 @@ impl Cors {
         let fields = [
             (header::ACCESS_CONTROL_ALLOW_METHODS, methods),
             (header::ACCESS_CONTROL_ALLOW_HEADERS, headers),
+            (header::ACCESS_CONTROL_EXPOSE_HEADERS, self.exposed.clone()),
             (header::ACCESS_CONTROL_MAX_AGE, self.max_age.clone()),
         ];
         response.extend(fields.into_iter().filter_map(|(name, value)| Some((name, value?))));
@@ -112,6 +106,8 @@ impl Cors {
     fn allow_origin(&self, origin: Option<&HeaderValue>, response: &mut HeaderMap) -> bool {
         let Some(origin) = origin else { return false };
         let allowed = match &self.origins {
+            // Browsers ignore `*` if credentials are sent.
+            None if self.allows_credentials => origin.clone(),
             None => HeaderValue::from_static("*"),
             Some(origins) if is_listed(origins, origin) => origin.clone(),
             Some(_) => return false,
@@ -123,6 +119,18 @@ impl Cors {
         }
         true
     }
+}
+
+/// Rejects a policy that allows credentials from every origin.
+pub(super) fn check_credentials(policy: &v1::Cors) -> Result<(), InvalidRule> {
+    if policy.allow_credentials && policy.allow_origins.iter().any(|origin| origin == "*") {
+        return Err(InvalidRule(
+            "CORS.AllowCredentials with the origin \"*\" would let every website act for your \
+             users: list the origins"
+                .to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 fn is_listed(origins: &[(String, HostPattern)], origin: &HeaderValue) -> bool {

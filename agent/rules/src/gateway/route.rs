@@ -6,7 +6,10 @@ use http::{HeaderValue, StatusCode};
 use lictor_api::mesh::v1;
 
 use super::{
-    cors::Cors, hosts::is_authority, matches::RouteMatches, path_change::PathChange,
+    cors::{Cors, check_credentials},
+    hosts::is_authority,
+    matches::RouteMatches,
+    path_change::PathChange,
     redirect::Redirect,
 };
 use crate::{
@@ -42,11 +45,21 @@ pub struct Split {
     cumulative_weight: u64,
 }
 
-/// Checks that a gateway can use a new route, and that the route can match a request.
+/// Checks a new route of a config entry. Unlike a route of the Kubernetes Gateway API, it may not
+/// allow credentials from every origin.
 ///
 /// # Errors
 /// The first invalid condition or action.
 pub fn check_route(route: &v1::GatewayRoute) -> Result<(), InvalidRule> {
+    check_usable_route(route)?;
+    route.cors.as_ref().map_or(Ok(()), check_credentials)
+}
+
+/// Checks that a gateway can use a new route, and that the route can match a request.
+///
+/// # Errors
+/// The first invalid condition or action.
+pub fn check_usable_route(route: &v1::GatewayRoute) -> Result<(), InvalidRule> {
     RouteMatches::compile([route])?.conditions().check_paths(PathForm::Normalized)?;
     Route::compile(route).map(drop)
 }

@@ -72,6 +72,7 @@ fn preflight_response_lists_what_the_policy_allows() {
     let listed = v1::Cors {
         allow_methods: strings(&["get", "DELETE"]),
         allow_headers: strings(&["x-a"]),
+        expose_headers: strings(&["x-e"]),
         max_age_seconds: 600,
         ..allowing(&["https://a.test"])
     };
@@ -81,6 +82,7 @@ fn preflight_response_lists_what_the_policy_allows() {
         (
             listed,
             " | access-control-allow-origin: https://a.test | access-control-max-age: 600 \
+             | access-control-expose-headers: x-e \
              | access-control-allow-methods: GET, DELETE | access-control-allow-headers: x-a",
         ),
         (
@@ -97,6 +99,17 @@ fn preflight_response_lists_what_the_policy_allows() {
 }
 
 #[test]
+fn credentials_from_every_origin_repeat_the_origin_and_are_not_for_config_entries() {
+    let policy = v1::Cors { allow_credentials: true, ..allowing(&["*"]) };
+    let response = response_for(&policy, Some("https://a.test"));
+    assert_eq!(response["access-control-allow-origin"], "https://a.test");
+    assert_eq!(response["access-control-allow-credentials"], "true");
+    let route = v1::GatewayRoute { cors: Some(policy), ..Default::default() };
+    assert_eq!(check_usable_route(&route), Ok(()));
+    assert!(check_route(&route).unwrap_err().0.contains("AllowCredentials"));
+}
+
+#[test]
 fn rejects_invalid_policies() {
     let error = |policy: v1::Cors| Cors::compile(&policy).unwrap_err().0;
     for origin in
@@ -106,7 +119,6 @@ fn rejects_invalid_policies() {
     }
     for (policy, problem) in [
         (allowing(&[]), "AllowOrigins has 0 items"),
-        (v1::Cors { allow_credentials: true, ..allowing(&["*"]) }, "AllowCredentials"),
         (v1::Cors { allow_methods: strings(&["GET, PUT"]), ..allowing(&["*"]) }, "AllowMethods"),
         (v1::Cors { allow_headers: strings(&["a"; 1001]), ..allowing(&["*"]) }, "at most 1000"),
     ] {
