@@ -21,7 +21,10 @@ use std::{
 };
 
 use lictor_api::{error::chain, mesh::v1};
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 use self::supervisor::Supervisor;
@@ -87,7 +90,7 @@ impl Sidecar {
     }
 
     /// Runs until `shutdown` is canceled or the process is replaced, and then drains the
-    /// connections.
+    /// connections. A gateway first keeps serving for its shutdown delay.
     ///
     /// # Errors
     /// A server rejected the sidecar with a final status, the admin or metrics port is in use, or a
@@ -118,16 +121,24 @@ impl Sidecar {
                 (_, failed) = first_completed(&mut proxies) => failed,
                 never = run_until_replaced(&state, admin) => match never {},
                 never = handle.report_start() => match never {},
+                never = warn_about_unused_delay(&state, limits.shutdown_delay) => match never {},
             }
         };
         let mut running = pin!(running);
-        let result = tokio::select! {
+        let mut result = tokio::select! {
             Err(failed) = &mut running => Err(failed),
             failed = drain.tasks.failed() => Err(failed.into()),
             () = shutdown.cancelled() => Ok(()),
             () = state.replaced.cancelled() => Ok(()),
         };
         state.is_shutting_down.store(true, Relaxed);
+        if result.is_ok() {
+            result = tokio::select! {
+                biased;
+                () = wait_for_shutdown_delay(&state, limits.shutdown_delay) => Ok(()),
+                Err(failed) = &mut running => Err(failed),
+            };
+        }
         let mut drained = pin!(async {
             if state.replaced.is_cancelled() {
                 let ended = timeout(HOT_RESTART_DRAIN, drain.close());
@@ -154,6 +165,31 @@ impl Sidecar {
         drained.await;
         result
     }
+}
+
+/// Kubernetes removes a pod from its Service only after SIGTERM, so new clients still reach a
+/// gateway for a while. After a hot restart, the new process serves them.
+async fn wait_for_shutdown_delay(state: &State, delay: Duration) {
+    let is_gateway = state.snapshot.borrow().gateway.is_some();
+    if is_gateway && !delay.is_zero() && !state.replaced.is_cancelled() {
+        tracing::info!(?delay, "serving until the shutdown delay ends");
+        state.replaced.run_until_cancelled(sleep(delay)).await;
+    }
+}
+
+/// Only the first configuration tells whether the proxy is a gateway. Never returns.
+async fn warn_about_unused_delay(state: &State, delay: Duration) -> Infallible {
+    if !delay.is_zero() {
+        drop(state.policy.subscribe().wait_for(Option::is_some).await);
+        if state.snapshot.borrow().gateway.is_none() {
+            tracing::warn!(
+                ?delay,
+                "ignoring --shutdown-delay, because this proxy is not a gateway; for a sidecar, use \
+                 --drain with --drain-listeners=false"
+            );
+        }
+    }
+    pending().await
 }
 
 /// Runs the proxy of one service, and returns only on error. With `redirects`, this proxy handles

@@ -204,6 +204,8 @@ pub struct Limits {
     pub connect_timeout: Duration,
     /// How long open connections may last after shutdown begins. Default 5 s.
     pub drain: Duration,
+    /// How long a gateway keeps accepting connections before its drain. Default 0.
+    pub shutdown_delay: Duration,
     /// Whether new inbound connections are accepted during a graceful shutdown. Default false.
     pub accepts_while_draining: bool,
     /// Whether handshakes with other sidecars offer a post-quantum key exchange. Default true.
@@ -219,6 +221,7 @@ impl Default for Limits {
             handshake_timeout: Duration::from_secs(10),
             connect_timeout: Duration::from_secs(5),
             drain: Duration::from_secs(5),
+            shutdown_delay: Duration::ZERO,
             accepts_while_draining: false,
             post_quantum: true,
         }

@@ -31,8 +31,8 @@ use lictor_api::{
     GoDuration,
     contract::{
         ANNOTATIONS_FILE, ENV_DRAIN, ENV_DRAIN_LISTENERS, ENV_METRICS, ENV_METRICS_MERGE,
-        ENV_METRICS_PATH, ENV_POD_UID, ENV_POST_QUANTUM, ENV_THREADS, POD_ADMIN_PORT, POD_FILES,
-        POD_METRICS_PORT, POD_PROXY_PORT,
+        ENV_METRICS_PATH, ENV_POD_UID, ENV_POST_QUANTUM, ENV_SHUTDOWN_DELAY, ENV_THREADS,
+        POD_ADMIN_PORT, POD_FILES, POD_METRICS_PORT, POD_PROXY_PORT,
     },
     error::refusal,
     upstream::{self, Upstream},
@@ -174,6 +174,10 @@ struct ProxyFlags {
     /// Time that open connections get to finish after SIGTERM [default: 5s; in a pod 30s]
     #[arg(long, env = ENV_DRAIN, value_name = "DURATION")]
     drain: Option<GoDuration>,
+    /// Time that a gateway keeps accepting connections after SIGTERM, before the drain; has no
+    /// effect on a sidecar [default: 0s]
+    #[arg(long, env = ENV_SHUTDOWN_DELAY, value_name = "DURATION")]
+    shutdown_delay: Option<GoDuration>,
     /// Whether to reject new inbound connections during the drain
     #[arg(
         long,
@@ -268,6 +272,7 @@ impl Flags {
         };
         let limits = Limits {
             drain: self.proxy.drain.map_or(drain, |given| given.0),
+            shutdown_delay: self.proxy.shutdown_delay.map_or(Duration::ZERO, |given| given.0),
             accepts_while_draining: !self.proxy.drain_listeners,
             max_connections: max_connections
                 .unwrap_or_else(|| connection_limit_for_memory(self.memory_bytes())),
@@ -515,6 +520,13 @@ mod tests {
         let has_them = |args: &[&str]| parse(args).unwrap().limits.post_quantum;
         assert!(has_them(&["--service", "a"]));
         assert!(!has_them(&["--service", "a", "--post-quantum", "false"]));
+    }
+
+    #[test]
+    fn shutdown_delay_is_off_by_default() {
+        let delay = |args: &[&str]| parse(args).unwrap().limits.shutdown_delay;
+        assert_eq!(delay(&["--proxy-id", "a"]), Duration::ZERO);
+        assert_eq!(delay(&["--proxy-id", "a", "--shutdown-delay", "5s"]), Duration::from_secs(5));
     }
 
     #[test]

@@ -205,7 +205,7 @@ impl Gateway {
     fn compile_listeners(&mut self) {
         (self.listener_settings, self.listener_error) = (BTreeMap::new(), None);
         for message in &self.settings.listeners {
-            let is_http = message.tcp_backend.is_empty();
+            let is_http = !listener::is_tcp(message);
             let tls =
                 message.tls.as_ref().map(|tls| self.tls.build(tls, &self.certificates, is_http));
             match tls.transpose().and_then(|tls| ListenerSettings::compile(message, tls)) {

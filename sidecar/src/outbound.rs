@@ -14,6 +14,7 @@
 
 mod destination;
 mod forward;
+mod gateway_stream;
 mod http;
 mod passthrough;
 pub(crate) mod redirected;
@@ -49,8 +50,9 @@ use crate::{
     traffic::Labels,
     upstream::{
         self, ClusterHandle, EstablishedStream,
-        cluster::{Instance, Selection},
-        connection,
+        cluster::{Attempt, Instance, Selection},
+        connection::{self, Connected},
+        pool::Connection,
     },
 };
 
@@ -228,7 +230,10 @@ impl Outbound {
         let found =
             Box::pin(self.connect_to_instance(Some(application), record, destination)).await;
         let established = match found {
-            Ok(established) => established,
+            Ok((Connected::Mesh(upstream), attempt)) => (upstream, attempt),
+            Ok((Connected::Plaintext(_), _)) => {
+                return Outcome::because(Class::Unsupported, "the endpoint has no identity");
+            }
             Err(NotEstablished::Failed(outcome)) => return outcome,
             // COMPAT: an older caller reaches this port without mTLS, so upgrading the caller must
             // not break the connection. A transparent pod refuses it.
@@ -240,25 +245,6 @@ impl Outbound {
         // Apply no idle timeout here, because the destination's sidecar enforces it.
         let client = ClientStream::Application(application);
         self.copy(client, established, record, Duration::MAX).await
-    }
-
-    /// Opens a TCP stream to an instance for a gateway's client. The guard counts the stream toward
-    /// the upstream's limit.
-    pub(crate) async fn connect_for_gateway(
-        &self,
-        record: &mut Record,
-    ) -> Result<(EstablishedStream, ConnectionGuard<'_>), Outcome> {
-        (record.service, record.is_pending_call) = (self.cluster.service(), true);
-        let counted = self
-            .admit_connection(self.cluster.max_connections())
-            .inspect_err(|refused| self.count_connection(record, None, refused.class))?;
-        match self.connect_to_instance(None, record, Destination::Any).await {
-            Ok(established) => Ok((established, counted)),
-            Err(NotEstablished::Failed(outcome)) => Err(outcome),
-            Err(NotEstablished::NoTargetPorts(..)) => {
-                Err(Outcome::because(Class::Unsupported, "the sidecar cannot reach this port"))
-            }
-        }
     }
 
     fn admit_connection(&self, limit: usize) -> Result<ConnectionGuard<'_>, Outcome> {
@@ -274,10 +260,10 @@ impl Outbound {
     }
 
     /// Copies until both directions have ended, or until `idle_timeout` has passed without data.
-    pub(crate) async fn copy(
+    async fn copy(
         &self,
         mut client: ClientStream<'_>,
-        (mut upstream, attempt): EstablishedStream,
+        (mut upstream, attempt): (Box<Connection>, Attempt),
         record: &Record,
         idle_timeout: Duration,
     ) -> Outcome {

@@ -150,10 +150,11 @@ pub struct ServerErrorEjection {
 pub struct Endpoint {
     /// IP address or host name.
     pub host: String,
-    /// The public port of the instance's sidecar.
+    /// The public port of the instance's sidecar, or the application's port if it has none.
     pub port: u16,
-    /// The identity that the instance's certificate must have.
-    pub spiffe_id: SpiffeId,
+    /// The identity that the instance's certificate must have. `None` for a gateway's backend
+    /// without a sidecar, which is reached in plaintext.
+    pub spiffe_id: Option<SpiffeId>,
     /// Relative share of connections. An endpoint with weight 0 gets none.
     pub weight: u32,
     /// The details of the endpoint's pod. Set only in upstreams for Kubernetes Services and pod
@@ -204,7 +205,7 @@ impl fmt::Display for Bind {
 impl Endpoint {
     /// Returns an endpoint with weight 1 that is reached at its default port.
     pub fn new(host: String, port: u16, spiffe_id: SpiffeId) -> Self {
-        Self { host, port, spiffe_id, weight: 1, pod: None }
+        Self { host, port, spiffe_id: Some(spiffe_id), weight: 1, pod: None }
     }
 }
 

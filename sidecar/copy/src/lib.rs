@@ -17,7 +17,7 @@
 //!
 //! This is a separate crate so that it can have its own optimization profile. Generic and `async`
 //! functions are compiled in the crate that uses them. [`Bidirectional`] therefore implements
-//! `Future` only for the sidecar's four pairs of stream types, and `poll` is neither generic nor
+//! `Future` only for the sidecar's five pairs of stream types, and `poll` is neither generic nor
 //! inlined.
 #![forbid(unsafe_code)]
 
@@ -148,7 +148,17 @@ impl Future for Bidirectional<'_, PublicTlsStream, TlsStream> {
     }
 }
 
-/// Copies an outbound connection, from the local application to a destination outside the mesh.
+/// Copies a gateway's connection, from a TLS client to a backend without a sidecar.
+impl Future for Bidirectional<'_, PublicTlsStream, TcpStream> {
+    type Output = io::Result<()>;
+
+    #[inline(never)]
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        poll_both_directions(self.get_mut(), cx)
+    }
+}
+
+/// Copies from the local application, or from a gateway's client, to a destination outside the mesh.
 impl Future for Bidirectional<'_, TcpStream, TcpStream> {
     type Output = io::Result<()>;
 

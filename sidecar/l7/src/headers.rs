@@ -177,6 +177,15 @@ pub fn remove_hop_by_hop_headers(headers: &mut HeaderMap) {
     remove_matching(headers, is_hop_by_hop);
 }
 
+/// Removes the headers from an application's response that only a sidecar may send.
+pub fn remove_sidecar_markers(headers: &mut HeaderMap) {
+    if headers.keys().any(|name| name.as_str().starts_with("x-lictor-")) {
+        for marker in [UNREACHED, LICTOR_PEER, REASON] {
+            headers.remove(marker);
+        }
+    }
+}
+
 /// Removes the headers of a request that HTTP/2 forbids. A route may have added them.
 pub(crate) fn remove_illegal_http2_headers(headers: &mut HeaderMap) {
     remove_matching(headers, |name| is_hop_by_hop(name) && name != header::TE);

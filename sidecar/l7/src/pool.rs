@@ -27,6 +27,9 @@ use lictor_sidecar_base::{
 
 use crate::{request_body::RequestBody, transport::Socket};
 
+/// Maximum number of HTTP/2 connections to an application that one request tries. A server that
+/// limits the requests per connection refuses many at once.
+pub const MAX_HTTP2_CONNECTIONS: u32 = 32;
 /// Maximum number of idle HTTP/1.1 connections in the process. Each holds up to 24 KiB.
 const MAX_IDLE_TOTAL: usize = 512;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);

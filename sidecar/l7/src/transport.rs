@@ -19,9 +19,10 @@ use lictor_copy::TlsStream;
 use rustls::AlertDescription;
 use socket2::SockRef;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
     net::TcpStream,
     sync::oneshot,
+    time::timeout,
 };
 
 use lictor_sidecar_base::race::BoxFuture;
@@ -31,8 +32,13 @@ use crate::{
     splice::Splice,
 };
 
+/// How long a failed request waits for the reset that follows an application's FIN. It must exceed
+/// the round-trip time to a gateway's backend.
+const RESET_WAIT: Duration = Duration::from_millis(50);
+
 /// A socket that this proxy has opened.
 pub enum Socket {
+    /// To the local application, or to a gateway's backend without a sidecar.
     Application(TcpStream),
     Instance(Box<InstanceSocket>),
 }
@@ -156,7 +162,7 @@ impl Transport {
 
     /// After a failed request, returns whether the request provably reached no application.
     /// `is_lictor_peer` is true if the peer is known to follow the sidecar protocol's retry rule.
-    pub(crate) fn proves_unreached(&self, is_lictor_peer: bool) -> bool {
+    fn proves_unreached(&self, is_lictor_peer: bool) -> bool {
         let Progress {
             writes,
             has_read,
@@ -185,6 +191,21 @@ impl Transport {
                     && error.is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
             }
         }
+    }
+
+    /// Like [`Self::proves_unreached`], but waits for a reset that is still on its way. It arrives
+    /// one round trip after the request, whereas the application's FIN can arrive at once.
+    pub(crate) async fn confirm_unreached(self, is_lictor_peer: bool) -> bool {
+        let Progress { writes, has_read, has_body, is_reused, has_ended, .. } = &*self.progress;
+        let may_cross_fin = writes.load(Relaxed) > 0
+            && is_reused.load(Relaxed)
+            && has_ended.load(Relaxed)
+            && !has_read.load(Relaxed)
+            && !has_body.load(Relaxed);
+        if may_cross_fin && let Socket::Application(tcp) = &self.socket {
+            _ = timeout(RESET_WAIT, tcp.ready(Interest::ERROR)).await;
+        }
+        self.proves_unreached(is_lictor_peer)
     }
 
     /// Fails if the application has just closed a reused connection, and a request with a body is
@@ -402,6 +423,19 @@ mod tests {
         let Socket::Application(tcp) = &transport.socket else { unreachable!() };
         tcp.ready(tokio::io::Interest::ERROR).await.unwrap();
         assert!(transport.proves_unreached(false));
+    }
+
+    #[tokio::test]
+    async fn request_that_crosses_the_fin_is_unreached_once_the_reset_arrives() {
+        let (mut transport, mut there) = application(false).await;
+        there.shutdown().await.unwrap();
+        transport.write_all(b"request").await.unwrap();
+        assert_eq!(transport.read(&mut [0]).await.unwrap(), 0);
+        assert!(!transport.proves_unreached(false));
+        there.readable().await.unwrap();
+        let (is_unreached, ()) =
+            tokio::join!(transport.confirm_unreached(false), async move { drop(there) });
+        assert!(is_unreached);
     }
 
     #[tokio::test]

@@ -204,6 +204,11 @@ impl Supervisor {
 
     /// Opens the public listener, moving it if the registration's address has changed.
     fn open_public(&mut self, snapshot: &Snapshot) -> Option<Result<Bind, String>> {
+        if snapshot.gateway.is_some() {
+            // A pod opens the listener before it knows that it is a gateway.
+            self.open_public = None;
+            return None;
+        }
         let before = self.inbound.state.listeners.borrow().public.clone().and_then(Result::err);
         let registered = snapshot.proxy.as_ref().and_then(|proxy| {
             let address = match proxy.bind_address.as_str() {
@@ -212,7 +217,7 @@ impl Supervisor {
             };
             bind_address(address, proxy.bind_port)
         });
-        let Some(wanted) = self.public.or(registered).filter(|_| snapshot.gateway.is_none()) else {
+        let Some(wanted) = self.public.or(registered) else {
             self.open_public = None;
             let proxy = snapshot.proxy.as_ref().filter(|proxy| proxy.bind_port != 0)?;
             let (address, port) = (&proxy.bind_address, proxy.bind_port);

@@ -25,7 +25,7 @@ use crate::{
     routes::Routes,
     target::Target,
     tls::material::Roots,
-    virtual_host::VirtualHost,
+    virtual_host::{VirtualHost, VirtualHosts},
 };
 
 /// How long older configurations are rejected. This is long enough to try each of five servers.
@@ -56,8 +56,8 @@ pub(crate) struct Snapshot {
     pub(crate) clusters: BTreeMap<String, Arc<Target>>,
     /// `None` for a sidecar.
     pub(crate) gateway: Option<Arc<v1::Gateway>>,
-    /// The routes of a gateway, by ID.
-    pub(crate) virtual_hosts: Arc<BTreeMap<Arc<str>, Arc<VirtualHost>>>,
+    /// The routes of a gateway.
+    pub(crate) virtual_hosts: Arc<VirtualHosts>,
 }
 
 impl StaleFilter {
@@ -121,12 +121,14 @@ impl Snapshot {
         if let Some(policy) = self.policy.as_mut().filter(|_| changes_policy) {
             *policy = Arc::new((**policy).clone().with_revoked(self.revoked.clone()));
         }
+        self.gateway = message.gateway.map(Arc::new).or(self.gateway.take());
+        let is_gateway = self.gateway.is_some();
         for id in &message.removed_upstreams {
             self.targets.remove(id);
         }
         for upstream in message.upstreams {
             let id = upstream.id.clone();
-            match parse_target(upstream, &mut rejected) {
+            match parse_target(upstream, is_gateway, &mut rejected) {
                 Ok(target) => {
                     self.rename_routes(&id, &target.service);
                     self.targets.insert(id, Arc::new(target));
@@ -138,8 +140,8 @@ impl Snapshot {
             self.clusters.remove(id);
         }
         for cluster in message.clusters {
-            self.clusters
-                .insert(cluster.id.clone(), Arc::new(parse_cluster(cluster, &mut rejected)));
+            let id = cluster.id.clone();
+            self.clusters.insert(id, Arc::new(parse_cluster(cluster, is_gateway, &mut rejected)));
         }
         for id in &message.removed_routings {
             Arc::make_mut(&mut self.routes).remove(id);
@@ -147,7 +149,6 @@ impl Snapshot {
         for routing in message.routings {
             rejected.extend(self.apply_routing(routing, previous_routes.as_deref()).err());
         }
-        self.gateway = message.gateway.map(Arc::new).or(self.gateway.take());
         self.apply_virtual_hosts(
             message.virtual_hosts,
             &message.removed_virtual_hosts,
@@ -308,6 +309,47 @@ mod tests {
             assert_eq!(target.key(), key);
             assert_eq!(Arc::ptr_eq(&before, routes), keeps_routes);
         }
+    }
+
+    #[test]
+    fn only_the_backends_of_a_gateway_have_plaintext_endpoints() {
+        for (is_gateway, is_gateway_backend, is_plaintext, spiffe_id, accepted) in [
+            (true, true, true, "", 1),
+            (false, true, true, "", 0),
+            (true, false, true, "", 0),
+            (true, true, false, "", 0),
+            (true, true, true, WEB_SPIFFE_ID, 0),
+        ] {
+            let mut backend = v1::Upstream { is_gateway_backend, ..upstream("a", 1, &[spiffe_id]) };
+            backend.endpoints[0].is_plaintext = is_plaintext;
+            backend.backup_endpoints = backend.endpoints.clone();
+            let first = v1::WatchResponse {
+                gateway: is_gateway.then(v1::Gateway::default),
+                upstreams: vec![backend.clone()],
+                ..initial_snapshot()
+            };
+            let delta = v1::WatchResponse { clusters: vec![backend], ..<_>::default() };
+            let (snapshot, rejected) = apply_messages(vec![first, delta]);
+            for target in [&snapshot.targets["a"], &snapshot.clusters["a"]] {
+                assert_eq!([target.endpoints.len(), target.backup_endpoints.len()], [accepted; 2]);
+            }
+            assert_eq!(rejected.len(), 4 * (1 - accepted), "{rejected:?}");
+        }
+    }
+
+    #[test]
+    fn changed_fallback_does_not_recompile_other_hosts() {
+        let host = |id: &str, fallback: &str| v1::VirtualHost {
+            id: id.into(),
+            fallback: fallback.into(),
+            ..<_>::default()
+        };
+        let message = |virtual_hosts| v1::WatchResponse { virtual_hosts, ..<_>::default() };
+        let (mut snapshot, _) = apply_messages(vec![message(vec![host("a", "b"), host("b", "")])]);
+        let before = Arc::clone(&snapshot.virtual_hosts);
+        snapshot.apply(message(vec![host("b", "")]));
+        let is_kept = |id: &str| Arc::ptr_eq(&before[id], &snapshot.virtual_hosts[id]);
+        assert!(is_kept("a") && !is_kept("b"));
     }
 
     #[test]

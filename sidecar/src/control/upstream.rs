@@ -34,6 +34,11 @@ pub(crate) enum InvalidConfigItem {
     Endpoint { id: String, host: String, port: u32 },
     #[error("upstream {id:?}: endpoint {host}:{port} has no usable identity")]
     Identity { id: String, host: String, port: u32, source: lictor_api::spiffe::InvalidSpiffeId },
+    #[error(
+        "upstream {id:?}: endpoint {host}:{port} is marked as plaintext, which is valid only for a \
+         gateway's backend without an identity"
+    )]
+    Plaintext { id: String, host: String, port: u32 },
     #[error("upstream {id:?}: the Service's addresses or ports are not valid")]
     ServicePort { id: String },
     #[error("upstream {id:?}: the routes are not valid, so the previous routes stay in effect")]
@@ -47,6 +52,7 @@ pub(crate) enum InvalidConfigItem {
 /// Converts an upstream that the application reaches through a listener or through redirection.
 pub(super) fn parse_target(
     mut upstream: v1::Upstream,
+    is_gateway: bool,
     rejected: &mut Vec<InvalidConfigItem>,
 ) -> Result<Target, InvalidConfigItem> {
     let bind = parse_bind(&upstream)?;
@@ -66,7 +72,7 @@ pub(super) fn parse_target(
     }
     let (dialed_directly, routes_pod_addresses) =
         (upstream.dialed_directly, upstream.pod_addresses);
-    let mut cluster = parse_cluster(upstream, rejected);
+    let mut cluster = parse_cluster(upstream, is_gateway, rejected);
     if routes_pod_addresses {
         // The application chooses the pod, so there is no load balancing to eject it from.
         cluster.ejection.max_percent = 0;
@@ -86,10 +92,13 @@ pub(super) fn parse_target(
 /// listener or address of its own.
 pub(super) fn parse_cluster(
     upstream: v1::Upstream,
+    is_gateway: bool,
     rejected: &mut Vec<InvalidConfigItem>,
 ) -> Target {
-    let endpoints = parse_endpoints(&upstream.id, upstream.endpoints, rejected);
-    let backup_endpoints = parse_endpoints(&upstream.id, upstream.backup_endpoints, rejected);
+    let (id, allows_plaintext) = (&upstream.id, is_gateway && upstream.is_gateway_backend);
+    let endpoints = parse_endpoints(id, upstream.endpoints, allows_plaintext, rejected);
+    let backup_endpoints =
+        parse_endpoints(id, upstream.backup_endpoints, allows_plaintext, rejected);
     let timeout = Duration::from_millis(upstream.connect_timeout_ms.into());
     let check = upstream.passive_health_check.unwrap_or_default();
     let (service, written_name) = if upstream.resolved_service.is_empty() {
@@ -121,11 +130,12 @@ fn parse_subset(wire: v1::ServiceSubset) -> Arc<ServiceSubset> {
 fn parse_endpoints(
     id: &str,
     messages: Vec<v1::Endpoint>,
+    allows_plaintext: bool,
     rejected: &mut Vec<InvalidConfigItem>,
 ) -> Vec<Endpoint> {
     let mut endpoints = Vec::with_capacity(messages.len());
     for wire in messages {
-        match endpoint(id, wire) {
+        match endpoint(id, wire, allows_plaintext) {
             Ok(endpoint) => endpoints.push(endpoint),
             Err(error) => rejected.push(error),
         }
@@ -232,15 +242,26 @@ pub(crate) fn bind_address(address: &str, port: u32) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, port_number(port)?))
 }
 
-fn endpoint(id: &str, wire: v1::Endpoint) -> Result<Endpoint, InvalidConfigItem> {
+fn endpoint(
+    id: &str,
+    wire: v1::Endpoint,
+    allows_plaintext: bool,
+) -> Result<Endpoint, InvalidConfigItem> {
     let (id, host) = (id.to_owned(), wire.address);
     let pod = wire.pod.map_or(Some(None), |pod| parse_pod_endpoint(pod).map(Some));
     let (port, pod) = match (port_number(wire.port), pod) {
         (Some(port), Some(pod)) if !host.is_empty() => (port, pod.map(Arc::new)),
         _ => return Err(InvalidConfigItem::Endpoint { id, host, port: wire.port }),
     };
+    let weight = wire.weight;
+    if wire.is_plaintext {
+        return match allows_plaintext && wire.spiffe_id.is_empty() {
+            true => Ok(Endpoint { host, port, spiffe_id: None, weight, pod: None }),
+            false => Err(InvalidConfigItem::Plaintext { id, host, port: wire.port }),
+        };
+    }
     match wire.spiffe_id.parse() {
-        Ok(spiffe_id) => Ok(Endpoint { host, port, spiffe_id, weight: wire.weight, pod }),
+        Ok(spiffe_id) => Ok(Endpoint { host, port, spiffe_id: Some(spiffe_id), weight, pod }),
         Err(source) => Err(InvalidConfigItem::Identity { id, host, port: wire.port, source }),
     }
 }
@@ -264,7 +285,7 @@ mod tests {
             ..<_>::default()
         };
         let mut rejected = Vec::new();
-        let target = parse_cluster(upstream, &mut rejected);
+        let target = parse_cluster(upstream, false, &mut rejected);
         assert_eq!((target.endpoints[0].port, target.backup_endpoints[0].port), (1, 2));
         assert_eq!((target.backup_endpoints.len(), rejected.len()), (1, 1));
         assert_eq!(

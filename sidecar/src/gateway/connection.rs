@@ -14,11 +14,12 @@ use lictor_l7::{
 };
 use lictor_rules::gateway::Client;
 use lictor_sidecar_base::capacity::{Charge, Phase, Share};
+use rand::RngExt as _;
 use socket2::SockRef;
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{
-    listener::{Environment, Listener, ListenerSettings},
+    listener::{Environment, Listener, ListenerConfig, ListenerSettings},
     requests::GatewayRequests,
     watchdog::{Watchdog, follow_tunnel},
 };
@@ -28,6 +29,7 @@ use crate::{
         listener::{Accepted, prepare_accepted},
         race::{BoxFuture, poll_when_woken},
     },
+    outbound::Outbound,
     outcome::{Class, Outcome, Side},
     protocol::proxy_protocol,
 };
@@ -170,10 +172,22 @@ fn proxy<'a>(
     charge: &'a Charge,
     record: &'a mut Record,
 ) -> BoxFuture<'a, Result<(), Outcome>> {
-    match listener.config().settings.tcp_backend {
+    match listener.config().settings.tcp_route {
         Some(_) => Box::pin(proxy_tcp(listener, client, charge, record)),
         None => Box::pin(proxy_http(listener, client, addresses, charge, record)),
     }
+}
+
+fn draw_tcp_backend(config: &ListenerConfig) -> Result<Arc<Outbound>, Outcome> {
+    let drawn = config.settings.tcp_route.as_ref().and_then(|route| {
+        Some(&route.splits[route.draw_split(|total| rand::rng().random_range(0..total))?])
+    });
+    let Some(split) = drawn.filter(|split| split.error_status.is_none()) else {
+        let reason = "the route has no valid backend for this connection; see its status";
+        return Err(Outcome::because(Class::InvalidRoute, reason));
+    };
+    let backend = config.backends.get(&split.backend).cloned();
+    backend.ok_or_else(|| Outcome::because(Class::NoEndpoints, "the listener has no backend"))
 }
 
 async fn proxy_tcp(
@@ -182,17 +196,12 @@ async fn proxy_tcp(
     charge: &Charge,
     record: &mut Record,
 ) -> Result<(), Outcome> {
-    let backend = {
-        let config = listener.config();
-        config.settings.tcp_backend.as_deref().and_then(|id| config.backends.get(id).cloned())
-    };
-    let backend = backend
-        .ok_or_else(|| Outcome::because(Class::NoEndpoints, "the listener has no backend"))?;
+    let backend = draw_tcp_backend(&listener.config())?;
     let (established, _counted) = Box::pin(backend.connect_for_gateway(record)).await?;
     charge.connection().record_progress(Phase::Waiting, Instant::now());
     let outcome = tokio::select! {
         biased;
-        outcome = backend.copy(client, established, record, SILENCE_TIMEOUT) => outcome,
+        outcome = backend.copy_for_gateway(client, established, record, SILENCE_TIMEOUT) => outcome,
         never = follow_tunnel(charge.connection(), &record.bytes) => match never {},
     };
     if outcome.class == Class::Ok { Ok(()) } else { Err(outcome) }
@@ -213,6 +222,7 @@ async fn proxy_http(
     let requests = GatewayRequests::new(
         listener,
         charge.connection(),
+        &session,
         client,
         addresses.peer,
         &record.service,

@@ -1,15 +1,11 @@
 //! The configuration of a gateway's listener, as its connections see it.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    net::SocketAddr,
-    sync::Arc,
-};
+use std::{collections::HashMap, net::SocketAddr, sync::Arc};
 
 use lictor_api::mesh::v1;
 use lictor_rules::{
     InvalidRule,
-    gateway::{ForwardingTrust, HostMap, Redirect},
+    gateway::{ForwardingTrust, HostMap, Redirect, Route},
 };
 use lictor_sidecar_base::capacity::Capacity;
 use rustls::ServerConfig;
@@ -22,7 +18,7 @@ use crate::{
     control::{snapshot::Snapshot, state::State, upstream::bind_address},
     net::drain::Drain,
     outbound::Outbound,
-    virtual_host::VirtualHost,
+    virtual_host::{VirtualHost, VirtualHosts},
 };
 
 /// The upstreams of a gateway, by ID.
@@ -49,7 +45,7 @@ pub(super) struct ListenerConfig {
     pub(super) settings: Arc<ListenerSettings>,
     pub(super) hosts: Arc<HostMap<Arc<VirtualHost>>>,
     /// The virtual hosts of all ports, from which `hosts` was built.
-    pub(super) hosts_source: Arc<BTreeMap<Arc<str>, Arc<VirtualHost>>>,
+    pub(super) hosts_source: Arc<VirtualHosts>,
     pub(super) backends: Arc<Backends>,
     pub(super) policies: Arc<Policies>,
 }
@@ -66,7 +62,8 @@ pub(super) struct ListenerSettings {
     pub(super) addresses: Vec<SocketAddr>,
     /// Whether the listener only answers health checks.
     pub(super) is_for_health: bool,
-    pub(super) tcp_backend: Option<String>,
+    /// The weighted backends of a TCP listener. `None` for an HTTP listener.
+    pub(super) tcp_route: Option<Route>,
     pub(super) tls: Option<Arc<ServerConfig>>,
     pub(super) proxy_protocol: bool,
     pub(super) trust: ForwardingTrust,
@@ -96,7 +93,7 @@ impl ListenerSettings {
         Ok(Self {
             addresses: message.addresses.iter().map(parse).collect::<Result<_, _>>()?,
             is_for_health: false,
-            tcp_backend: Some(message.tcp_backend.clone()).filter(|id| !id.is_empty()),
+            tcp_route: is_tcp(message).then(|| compile_tcp_route(message)).transpose()?,
             tls,
             proxy_protocol: message.proxy_protocol,
             trust: ForwardingTrust::compile(message)?,
@@ -114,9 +111,22 @@ impl ListenerSettings {
         if self.is_for_health {
             return Mode::Health;
         }
-        let (is_tcp, has_tls) = (self.tcp_backend.is_some(), self.tls.is_some());
+        let (is_tcp, has_tls) = (self.tcp_route.is_some(), self.tls.is_some());
         Mode::Clients { is_tcp, has_tls, proxy_protocol: self.proxy_protocol }
     }
+}
+
+pub(super) fn is_tcp(message: &v1::GatewayListener) -> bool {
+    !(message.tcp_backend.is_empty() && message.tcp_splits.is_empty())
+}
+
+fn compile_tcp_route(message: &v1::GatewayListener) -> Result<Route, InvalidRule> {
+    let mut splits = message.tcp_splits.clone();
+    if splits.is_empty() {
+        let backend = message.tcp_backend.clone();
+        splits.push(v1::GatewaySplit { backend, weight: 1, ..<_>::default() });
+    }
+    Route::compile(&v1::GatewayRoute { splits, ..<_>::default() })
 }
 
 impl Listener {

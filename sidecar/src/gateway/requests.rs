@@ -3,10 +3,14 @@
 //! INVARIANT: a request is normalized, and loses the headers that only proxies may send, before any
 //! route or JWT requirement sees it.
 
-use std::{net::SocketAddr, sync::Arc, time::Instant};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Instant,
+};
 
-use http::{HeaderName, HeaderValue, Response, StatusCode, header, request::Parts};
-use lictor_l7::server::Handler;
+use http::{HeaderName, HeaderValue, Response, StatusCode, Version, header, request::Parts};
+use lictor_l7::{server::Handler, session::Session};
 use lictor_rules::{
     Variables,
     gateway::{Client, Redirect, Split, preflight_method},
@@ -24,7 +28,7 @@ use crate::{
     outcome::{Class, Outcome, Side},
     telemetry::{RequestSource, RouteMetrics},
     traffic::SeriesHint,
-    virtual_host::{MeteredRoute, VirtualHost},
+    virtual_host::{HostChain, MeteredRoute},
 };
 
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -36,6 +40,7 @@ const REQUEST_BYTES: usize = 48 << 10;
 pub(super) struct GatewayRequests {
     listener: Arc<Listener>,
     connection: Arc<Connection>,
+    session: Arc<Session>,
     source: Arc<RequestSource>,
     /// The client of the connection, which may be an HTTP proxy.
     sender: Client,
@@ -88,7 +93,7 @@ fn bad_request(error: lictor_rules::InvalidRule) -> Reply {
 #[derive(Clone, Copy)]
 struct Routed<'a> {
     config: &'a ListenerConfig,
-    host: &'a VirtualHost,
+    hosts: HostChain<'a>,
     route: &'a MeteredRoute,
     client: Client,
 }
@@ -109,7 +114,7 @@ impl Handler<TrackedRequest> for GatewayRequests {
             let config = self.listener.config();
             let routed = match self.find_route(&config, &mut head, &mut exchange) {
                 Ok(routed) => routed,
-                Err(reply) => return reply.send(exchange),
+                Err(reply) => return self.announce_shutdown(head.version, reply.send(exchange)),
             };
             let actions = &routed.route.actions;
             let origin =
@@ -141,7 +146,7 @@ impl Handler<TrackedRequest> for GatewayRequests {
             if let Some(cors) = &actions.cors {
                 cors.apply(origin.as_ref(), response.headers_mut());
             }
-            response
+            self.announce_shutdown(head.version, response)
         })
     }
 }
@@ -150,6 +155,7 @@ impl GatewayRequests {
     pub(super) fn new(
         listener: &Arc<Listener>,
         connection: &Arc<Connection>,
+        session: &Arc<Session>,
         sender: Client,
         peer: SocketAddr,
         gateway_name: &str,
@@ -169,11 +175,32 @@ impl GatewayRequests {
         Self {
             listener: Arc::clone(listener),
             connection: Arc::clone(connection),
+            session: Arc::clone(session),
             source: Arc::new(source),
             sender,
             sender_address: sender_address.expect("an IP address is a valid header value"),
             peer,
         }
+    }
+
+    /// Tells the client to use a new connection for its next request, if the gateway is shutting
+    /// down. Only a response can say so without a race against that request.
+    fn announce_shutdown(
+        &self,
+        version: Version,
+        mut response: Response<ResponseBody>,
+    ) -> Response<ResponseBody> {
+        if !self.listener.environment.state.is_shutting_down.load(Relaxed) {
+            return response;
+        }
+        if version == Version::HTTP_2 {
+            self.session.close();
+        } else if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            // hyper would add `keep-alive` to an HTTP/1.1 response for an HTTP/1.0 client.
+            *response.version_mut() = version;
+        }
+        response
     }
 
     /// Admits and normalizes a request, and returns its route.
@@ -204,16 +231,17 @@ impl GatewayRequests {
         // `resolve` has checked that the header is a host, so the messages can quote it.
         let name =
             head.headers.get(header::HOST).and_then(|it| it.to_str().ok()).unwrap_or_default();
-        let Some(host) = config.hosts.find(name) else {
+        let Some(first) = config.hosts.find(name) else {
             let reason = format_args!("the listener has no routes for the host {name:?}");
             return Err(Outcome::because(Class::NoRoute, reason).into());
         };
-        if let Some(reply) = answer_preflight(host, head) {
+        let hosts = HostChain { first, all: &config.hosts_source };
+        if let Some(reply) = answer_preflight(hosts, head) {
             return Err(reply);
         }
         let no_route =
             || Outcome::because(Class::NoRoute, "no route of the host matches the request");
-        Ok(Routed { config, host, route: host.find(head).ok_or_else(no_route)?, client })
+        Ok(Routed { config, hosts, route: hosts.find(head).ok_or_else(no_route)?, client })
     }
 
     /// The response names no reason, because the port may be public.
@@ -266,7 +294,7 @@ impl<'a> Routed<'a> {
         exchange.record.telemetry.set_route(metrics);
         exchange.record.telemetry.is_call = drawn.is_some();
         let policies = &self.config.policies;
-        let requirements = self.host.jwt_requirements(head, &policies.normalization);
+        let requirements = self.hosts.jwt_requirements(head, &policies.normalization);
         if !requirements.is_empty() {
             let refuse = |problems: &str| {
                 Outcome::because(
@@ -302,10 +330,10 @@ impl<'a> Routed<'a> {
 
 /// Answers a preflight request if the route of the announced request has a CORS policy. Browsers
 /// send no credentials with it, so it needs no JWT.
-fn answer_preflight(host: &VirtualHost, head: &mut Parts) -> Option<Reply> {
+fn answer_preflight(hosts: HostChain<'_>, head: &mut Parts) -> Option<Reply> {
     let announced = preflight_method(head)?;
     let own = std::mem::replace(&mut head.method, announced);
-    let found = host.find(head);
+    let found = hosts.find(head);
     head.method = own;
     let mut response = Reply::with_status(StatusCode::NO_CONTENT);
     *response.headers_mut() = found?.actions.cors.as_ref()?.answer_preflight(&head.headers);

@@ -16,8 +16,8 @@ use http::{HeaderValue, Response, request::Parts};
 use lictor_api::mesh::v1;
 use lictor_l7::{
     deadlines::{Deadlines, RequestTimeouts},
-    headers::{CLIENT_CERTIFICATE, LICTOR_PEER, REASON, UNREACHED, build_request},
-    pool::{Lease, UpstreamBody},
+    headers::{CLIENT_CERTIFICATE, LICTOR_PEER, UNREACHED, build_request, remove_sidecar_markers},
+    pool::{Lease, MAX_HTTP2_CONNECTIONS, UpstreamBody},
     request_body::ClientBody,
     server::Handler,
     transport::Socket,
@@ -34,10 +34,8 @@ use crate::{
 
 /// Timeout for getting an HTTP/2 connection to the application, including its first frame.
 const HTTP2_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of connections to the application that one request tries.
+/// Maximum number of HTTP/1.1 connections to the application that one request tries.
 const MAX_HTTP1_CONNECTIONS: u32 = 3;
-/// The same for HTTP/2. A server that limits the requests per connection refuses many at once.
-const MAX_HTTP2_CONNECTIONS: u32 = 32;
 const MARKER: HeaderValue = HeaderValue::from_static("1");
 
 /// The requests of one inbound connection.
@@ -124,11 +122,7 @@ impl InboundRequests {
             Err(outcome) => return self.reject(exchange, outcome),
         };
         let headers = response.headers_mut();
-        if headers.keys().any(|name| name.as_str().starts_with("x-lictor-")) {
-            for marker in [UNREACHED, LICTOR_PEER, REASON] {
-                headers.remove(marker);
-            }
-        }
+        remove_sidecar_markers(headers);
         for (name, value) in added.iter().flat_map(|added| added.iter()) {
             headers.append(name, value.clone());
         }

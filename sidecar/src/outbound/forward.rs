@@ -2,6 +2,8 @@
 //!
 //! INVARIANT: a request that may have reached an application is sent again only if its route has a
 //! matching retry condition.
+//!
+//! INVARIANT: a plaintext instance is an application, so its responses lose the sidecars' markers.
 
 use std::{
     net::SocketAddr,
@@ -11,8 +13,8 @@ use std::{
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, request::Parts};
 use lictor_l7::{
-    headers::{REASON, UNREACHED, build_request},
-    pool::{Lease, SendError, UpstreamBody},
+    headers::{REASON, UNREACHED, build_request, remove_sidecar_markers},
+    pool::{Lease, MAX_HTTP2_CONNECTIONS, SendError, UpstreamBody},
     request_body::ClientBody,
     transport::{InstanceSocket, Socket},
 };
@@ -35,7 +37,7 @@ use crate::{
     upstream::{
         Failover,
         cluster::{Attempt, Instance, Selection},
-        connection::{self, Purpose, Timeouts},
+        connection::{self, Connected, Purpose, Timeouts},
         pool::Connection,
     },
 };
@@ -108,8 +110,12 @@ impl Forwarding<'_> {
             self.record.set_destination(lease.address());
             self.record.set_peer(handle.peer(Some(&attempt.instance)));
             *self.attempt = Some(attempt);
-            let sent = lease.send(request).await;
+            let mut sent = lease.send(request).await;
             let Some(attempt) = self.attempt.take() else { break };
+            let is_plaintext = attempt.instance.is_plaintext();
+            if is_plaintext && let Ok(response) = &mut sent {
+                remove_sidecar_markers(response.headers_mut());
+            }
             match sent {
                 Ok(response) if response.headers().contains_key(UNREACHED) => {
                     let reason = response.headers().get(REASON).and_then(|it| it.to_str().ok());
@@ -135,7 +141,11 @@ impl Forwarding<'_> {
                         break;
                     }
                     attempt.instance.http_pool.drop_idle_connections();
-                    if is_reused && stale_connections < MAX_STALE_CONNECTIONS {
+                    let is_stale = match is_plaintext && self.is_http2 {
+                        true => stale_connections + 1 < MAX_HTTP2_CONNECTIONS,
+                        false => is_reused && stale_connections < MAX_STALE_CONNECTIONS,
+                    };
+                    if is_stale {
                         stale_connections += 1;
                         failover.allow_again(&attempt);
                     } else {
@@ -239,7 +249,13 @@ impl Dialer<'_> {
         let (dns, timeouts) = (&self.state.dns, self.timeouts);
         let connected =
             connection::connect(dns, &self.identity, instance, timeouts, purpose).await?;
-        let Connection { mut stream, peer, address, opens, .. } = *connected;
+        let Connection { mut stream, peer, address, opens, .. } = match connected {
+            Connected::Mesh(connected) => *connected,
+            Connected::Plaintext(socket) => {
+                let (tcp, address) = *socket;
+                return Ok((Socket::Application(tcp), address));
+            }
+        };
         if opens.is_none() && other_port.is_some() {
             // The requests would reach the default port.
             return Err(connection::Error::NoApplication);

@@ -74,7 +74,8 @@ impl Cluster {
             if was_vacant { before.vacant_since } else { Some(now) }
         });
         let primary_peer = target.active_target.clone().unwrap_or_else(|| {
-            let first = target.endpoints.first().and_then(|it| it.spiffe_id.service_name());
+            let first =
+                target.endpoints.iter().find_map(|it| it.spiffe_id.as_ref()?.service_name());
             whole_service(first.unwrap_or(&target.service))
         });
         let ejection_lock = Mutex::default();
@@ -87,7 +88,7 @@ impl Cluster {
         let Some(instance) = instance else { return Arc::clone(&self.primary_peer) };
         let backup = self.target.backup_target.as_ref().filter(|_| self.backup.contains(instance));
         let peer = backup.unwrap_or(&self.primary_peer);
-        match instance.spiffe_id.service_name() {
+        match instance.spiffe_id.as_ref().and_then(|id| id.service_name()) {
             // A Kubernetes Service can select the pods of several services.
             Some(service) if !service.eq_ignore_ascii_case(&peer.service) => whole_service(service),
             _ => Arc::clone(peer),

@@ -12,7 +12,7 @@ use tokio::time::timeout_at;
 
 use super::{
     cluster::{Attempt, Instance, Selection},
-    connection::{self, Purpose},
+    connection::{self, Connected, Purpose},
     failover::Failover,
     handle::ClusterHandle,
     pool::Connection,
@@ -22,12 +22,9 @@ use crate::{
     outcome::{Class, Outcome},
 };
 
-/// A TLS connection that an instance has accepted, and the `Attempt` that counts it toward that
+/// A connection that an instance has accepted, and the `Attempt` that counts it toward that
 /// instance's load.
-///
-/// The connection is boxed, because an async function reserves space in its future for every place
-/// that the value is moved to.
-pub(crate) type EstablishedStream = (Box<Connection>, Attempt);
+pub(crate) type EstablishedStream = (Connected, Attempt);
 
 /// Asks the remote sidecar to accept an application connection, on the TLS connection that
 /// [`connect()`] has chosen.
@@ -82,14 +79,22 @@ pub(crate) async fn connect(
         let connecting = failover.connect(None, |instance| {
             Box::pin(connection::connect(dns, identity, instance, timeouts, purpose))
         });
-        let Some((mut connected, attempt)) = connecting.await else {
+        let Some((connected, attempt)) = connecting.await else {
             record.dst_addr = failover.last_address();
             *last_instance = failover.last_instance().cloned();
             return Err(failover.into_failure());
         };
         *last_instance = Some(Arc::clone(&attempt.instance));
+        record.identity.clone_from(&attempt.instance.spiffe_id);
+        let mut connected = match connected {
+            Connected::Mesh(connected) => connected,
+            Connected::Plaintext(socket) => {
+                record.dst_addr = Some(socket.1);
+                attempt.succeeded(Instant::now());
+                return Ok((Connected::Plaintext(socket), attempt));
+            }
+        };
         record.dst_addr = Some(connected.address);
-        record.identity = Some(attempt.instance.spiffe_id.clone());
         let opened = timeout_at(failover.deadline, opener.open(&mut connected, &attempt.instance));
         let opened = opened.await.unwrap_or_else(|_| {
             let reason = format_args!("no response within {:?}", timeouts.total());
@@ -98,7 +103,7 @@ pub(crate) async fn connect(
         match opened {
             Ok(()) => {
                 attempt.succeeded(Instant::now());
-                return Ok((connected, attempt));
+                return Ok((Connected::Mesh(connected), attempt));
             }
             Err(OpenError::Unsupported) => {
                 attempt.instance.refuses_reuse.store(true, Relaxed);

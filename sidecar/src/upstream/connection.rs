@@ -1,5 +1,7 @@
 //! Connects to one instance. Takes a connection from the [`super::pool`], or dials TCP and
 //! completes mutual TLS with the instance's expected identity.
+//!
+//! INVARIANT: an instance with an identity is never reached in plaintext.
 
 use std::{
     io,
@@ -64,6 +66,14 @@ pub(crate) enum Purpose {
     HttpInStream,
 }
 
+/// An open connection to an instance. The variants are boxed, because an async function reserves
+/// space in its future for every place that a value is moved to.
+pub(crate) enum Connected {
+    Mesh(Box<Connection>),
+    /// To a gateway's backend without a sidecar, with the backend's address.
+    Plaintext(Box<(TcpStream, SocketAddr)>),
+}
+
 /// A failure to connect to one instance.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -103,18 +113,22 @@ impl Error {
 }
 
 /// Returns a pooled connection if `purpose` allows it and one is available. Otherwise waits for a
-/// handshake permit, connects, and completes TLS.
+/// handshake permit, connects, and completes TLS. An instance without a sidecar gets only TCP.
 pub(crate) async fn connect(
     dns: &DnsCache,
     identity: &Arc<Identity>,
     instance: Arc<Instance>,
     timeouts: Timeouts,
     purpose: Purpose,
-) -> Result<Box<Connection>, Error> {
+) -> Result<Connected, Error> {
+    let Some(spiffe_id) = &instance.spiffe_id else {
+        let dialed = dial_tcp(dns, &instance, timeouts.connect).await?;
+        return Ok(Connected::Plaintext(Box::new(dialed)));
+    };
     if matches!(purpose, Purpose::Stream { use_pool: true })
         && let Some(connected) = instance.pool.take(identity)
     {
-        return Ok(connected);
+        return Ok(Connected::Mesh(connected));
     }
     let limit = timeouts.response;
     let permit = timeout(limit, instance.handshakes.wait()).await;
@@ -128,18 +142,18 @@ pub(crate) async fn connect(
         dial_and_handshake(dns, identity, &instance, expected, timeouts, purpose, offers)
     };
     let former_id = instance.pod.as_ref().and_then(|pod| pod.former_id.as_deref());
-    let (expected, offers) = match (dial(&instance.spiffe_id, offers).await, former_id) {
+    let (expected, offers) = match (dial(spiffe_id, offers).await, former_id) {
         // COMPAT: other proxies may reject a handshake that offers only an unknown ALPN protocol.
         (Err(Error::Handshake(ref error)), _) if !offers.is_empty() && is_alpn_rejection(error) => {
             instance.refuses_alpn.store(true, Relaxed);
-            (&instance.spiffe_id, &[][..])
+            (spiffe_id, &[][..])
         }
         (Err(error), Some(former_id)) if error.class() == Class::IdentityRefused => {
             (former_id, offers)
         }
-        (other, _) => return other,
+        (other, _) => return other.map(Connected::Mesh),
     };
-    dial(expected, offers).await
+    dial(expected, offers).await.map(Connected::Mesh)
 }
 
 /// Returns a TLS connection to the instance's pool after its application connection has closed
@@ -153,6 +167,17 @@ pub(crate) fn keep(mut connected: Box<Connection>, instance: &Instance, drain: &
     }
 }
 
+async fn dial_tcp(
+    dns: &DnsCache,
+    instance: &Instance,
+    limit: Duration,
+) -> Result<(TcpStream, SocketAddr), Error> {
+    let dialed = timeout(limit, dns.dial(&instance.host, instance.port)).await;
+    let tcp = dialed.map_err(|_| Error::TimedOut(limit))??;
+    let address = configure_socket(&tcp).map_err(DialError::from)?;
+    Ok((tcp, address))
+}
+
 async fn dial_and_handshake(
     dns: &DnsCache,
     identity: &Arc<Identity>,
@@ -163,9 +188,7 @@ async fn dial_and_handshake(
     offers: &[Alpn],
 ) -> Result<Box<Connection>, Error> {
     let Timeouts { connect, handshake, .. } = timeouts;
-    let dialed = timeout(connect, dns.dial(&instance.host, instance.port)).await;
-    let tcp = dialed.map_err(|_| Error::TimedOut(connect))??;
-    let address = configure_socket(&tcp).map_err(DialError::from)?;
+    let (tcp, address) = dial_tcp(dns, instance, connect).await?;
     // rustls requires a server name, but the certificate verifier ignores it and checks the SPIFFE
     // ID. Pass an IP address, so that no SNI is sent.
     let name = ServerName::IpAddress(address.ip().into());

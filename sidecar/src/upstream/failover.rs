@@ -171,10 +171,10 @@ impl<'a> Failover<'a> {
     }
 
     /// Counts a failure against the instance, which may eject it from load balancing. Does nothing
-    /// if this sidecar's own certificate has expired, because every instance would reject that
+    /// if this sidecar's own certificate has expired, because every sidecar would reject that
     /// certificate.
     pub(super) fn count_failure_toward_ejection(&self, attempt: &Attempt, reason: &str) {
-        if self.identity.leaf().not_after <= SystemTime::now() {
+        if !attempt.instance.is_plaintext() && self.identity.leaf().not_after <= SystemTime::now() {
             return;
         }
         let Some(pause) = attempt.failed(Instant::now()) else { return };

@@ -9,6 +9,7 @@ mod control_plane;
 mod endpoints;
 mod expose;
 mod failover;
+mod gateway;
 mod handover;
 mod identity;
 mod intentions;

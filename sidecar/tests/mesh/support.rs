@@ -34,8 +34,8 @@ pub(crate) use self::{
     relay::TcpRelay,
     server::Server,
     sidecar::{
-        client_config, config, destination, local_upstream, start, start_multi_service_sidecar,
-        wait_until_ready,
+        Running, client_config, config, destination, local_upstream, start,
+        start_multi_service_sidecar, wait_until_ready,
     },
 };
 

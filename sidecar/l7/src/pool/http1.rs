@@ -216,19 +216,23 @@ impl Http1Connection {
             self.drive(cx);
             response.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         });
-        match response.await {
+        let reason = match response.await {
             Ok(mut response) => {
                 self.is_lictor_peer |= response.headers_mut().remove(LICTOR_PEER).is_some();
                 self.has_error_status = response.status().as_u16() >= 400;
-                Ok(response)
+                return Ok(response);
             }
-            Err(error) => {
-                let is_unreached = self
-                    .take_transport()
-                    .is_some_and(|(transport, _)| transport.proves_unreached(self.is_lictor_peer));
-                Err(SendError { is_unreached, reason: chain(&error) })
-            }
-        }
+            Err(error) => chain(&error),
+        };
+        let is_lictor_peer = self.is_lictor_peer;
+        let confirming = self
+            .take_transport()
+            .map(|(transport, _)| Box::pin(transport.confirm_unreached(is_lictor_peer)));
+        let is_unreached = match confirming {
+            Some(confirming) => confirming.await,
+            None => false,
+        };
+        Err(SendError { is_unreached, reason })
     }
 
     /// Returns the socket, and the bytes that were read after a 101 response.

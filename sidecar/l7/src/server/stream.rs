@@ -3,6 +3,7 @@
 use std::io;
 
 use lictor_copy::{Bytes, Group, PublicTlsStream, TlsStream, bidirectional};
+use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -52,5 +53,28 @@ impl ClientStream<'_> {
             Self::Public(tls) => bidirectional(*tls, instance, counts, group).await,
             Self::Mesh(_) => Err(io::Error::other("both sockets are in the mesh")),
         }
+    }
+
+    /// Copies between this client and an application, until both directions have ended. After an
+    /// error or a cancellation, dropping `application` resets it.
+    ///
+    /// # Errors
+    /// See [`bidirectional`].
+    pub async fn copy_to_application(
+        &mut self,
+        application: &mut TcpStream,
+        counts: &Bytes,
+        group: Group,
+    ) -> io::Result<()> {
+        drop(application.set_zero_linger());
+        // The timeout would also close the connection to a slow reader.
+        drop(SockRef::from(&*application).set_tcp_user_timeout(None));
+        match self {
+            Self::Application(tcp) => bidirectional(*tcp, &mut *application, counts, group).await?,
+            Self::Mesh(tls) => bidirectional(*tls, &mut *application, counts, group).await?,
+            Self::Public(tls) => bidirectional(*tls, &mut *application, counts, group).await?,
+        }
+        drop(SockRef::from(&*application).set_linger(None));
+        Ok(())
     }
 }

@@ -1,7 +1,6 @@
 //! Copies the bytes of a connection that has switched to WebSocket.
 
 use bytes::Bytes;
-use lictor_copy::bidirectional;
 use lictor_sidecar_base::outcome::{Class, Outcome};
 use tokio::io::AsyncWriteExt as _;
 
@@ -20,23 +19,19 @@ impl<C: ConnectionRecord, R> HttpServer<'_, C, R> {
     /// read from it.
     pub(super) async fn copy_websocket(
         &self,
-        (client, from_client): (ClientStream<'_>, Bytes),
+        (mut client, from_client): (ClientStream<'_>, Bytes),
         Tunnel { socket, unread: from_destination, idle_timeout }: Tunnel,
     ) -> Result<(), Outcome> {
         let (counts, group) = (self.record.bytes(), self.session.group);
         let copying = async {
-            match (client, socket) {
-                (ClientStream::Mesh(client), Socket::Application(mut application)) => {
-                    send_early_bytes(&mut *client, &from_destination).await?;
+            match socket {
+                Socket::Application(mut application) => {
+                    send_early_bytes(client.io(), &from_destination).await?;
                     send_early_bytes(&mut application, &from_client).await?;
-                    // With zero linger, dropping the socket after an error sends a reset.
-                    drop(application.set_zero_linger());
-                    let copied = bidirectional(client, &mut application, counts, group).await;
-                    copied.map_err(Outcome::copy_failed)?;
-                    drop(socket2::SockRef::from(&application).set_linger(None));
-                    Ok(())
+                    let copied = client.copy_to_application(&mut application, counts, group).await;
+                    copied.map_err(Outcome::copy_failed)
                 }
-                (mut client, Socket::Instance(instance)) => {
+                Socket::Instance(instance) => {
                     let InstanceSocket { mut stream, mut trust } = *instance;
                     send_early_bytes(client.io(), &from_destination).await?;
                     send_early_bytes(&mut stream, &from_client).await?;
@@ -50,7 +45,6 @@ impl<C: ConnectionRecord, R> HttpServer<'_, C, R> {
                         }
                     }
                 }
-                _ => Err(Outcome::because(Class::Unsupported, "neither socket is in the mesh")),
             }
         };
         let of_route = idle_timeout.filter(|of_route| *of_route < self.idle_timeout);

@@ -27,7 +27,8 @@ pub(crate) const PARALLEL_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 pub(crate) struct Instance {
     pub(crate) host: String,
     pub(crate) port: u16,
-    pub(crate) spiffe_id: SpiffeId,
+    /// `None` for an application without a sidecar.
+    pub(crate) spiffe_id: Option<SpiffeId>,
     pub(crate) pod: Option<Arc<PodEndpoint>>,
     pub(crate) handshakes: HandshakeLimit,
     /// Whether the instance has rejected a handshake that offered ALPN.
@@ -50,8 +51,10 @@ pub(crate) struct Attempt {
     pub(super) began: Instant,
 }
 
-/// Identifies an instance across endpoint updates.
-pub(super) type InstanceKey<'a> = (&'a str, u16, &'a SpiffeId, &'a Option<Arc<PodEndpoint>>);
+/// Identifies an instance across endpoint updates. The key includes the identity, so mTLS and
+/// plaintext never share an instance or its pools.
+pub(super) type InstanceKey<'a> =
+    (&'a str, u16, &'a Option<SpiffeId>, &'a Option<Arc<PodEndpoint>>);
 
 pub(super) fn endpoint_key(endpoint: &Endpoint) -> InstanceKey<'_> {
     (&endpoint.host, endpoint.port, &endpoint.spiffe_id, &endpoint.pod)
@@ -76,6 +79,10 @@ impl Instance {
             attempts: AtomicUsize::new(0),
             health: Mutex::default(),
         }
+    }
+
+    pub(crate) fn is_plaintext(&self) -> bool {
+        self.spiffe_id.is_none()
     }
 
     pub(super) fn key(&self) -> InstanceKey<'_> {

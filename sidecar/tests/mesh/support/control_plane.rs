@@ -125,7 +125,7 @@ impl Mesh {
             spiffe_id: self.ca.id(service).to_string(),
             node: "n".into(),
             weight: 1,
-            pod: None,
+            ..<_>::default()
         }
     }
 

@@ -49,7 +49,8 @@ impl HttpApplication {
                 let head = read_head(&mut stream).await;
                 let response = respond(&head, address.port());
                 asked.lock().unwrap().push(head);
-                stream.write_all(response.as_bytes()).await.unwrap();
+                // A sidecar resets the connection if an intention changes meanwhile.
+                drop(stream.write_all(response.as_bytes()).await);
             }
         });
         pages
@@ -64,7 +65,7 @@ impl HttpApplication {
 async fn read_head(stream: &mut TcpStream) -> String {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
-        if stream.read_buf(&mut head).await.unwrap() == 0 {
+        if stream.read_buf(&mut head).await.unwrap_or(0) == 0 {
             break;
         }
     }
