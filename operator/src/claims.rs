@@ -32,6 +32,7 @@
 //! INVARIANT: creating a Service, a ServiceAccount or a pod never takes a name from the namespace
 //! that owns it.
 
+mod gateway;
 mod naming;
 
 use std::{
@@ -49,7 +50,10 @@ use lictor_api::{
     types::claim::{self, Claim, ClaimedBy, check_owner},
 };
 
-pub use self::naming::{Naming, is_qualified};
+pub use self::{
+    gateway::gateway_name_conflict,
+    naming::{Naming, is_qualified},
+};
 use crate::{
     annotations,
     contract::{APP_NAME_LABEL, KUBERNETES_SERVICE, SERVICE_IGNORE, SERVICE_PORT},

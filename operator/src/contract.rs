@@ -8,7 +8,7 @@
 
 use lictor_api::contract::{
     LICTOR_PREFIX, META_K8S_CLUSTER, META_K8S_NAMESPACE, META_K8S_SERVICE_NAME, META_MANAGED_BY,
-    META_POD_NAME, META_POD_UID, POD_ADMIN_PORT, POD_PROXY_PORT,
+    META_POD_NAME, META_POD_UID, OPERATOR, POD_ADMIN_PORT, POD_PROXY_PORT,
 };
 
 // === Pod annotations that users set ===
@@ -72,6 +72,11 @@ pub fn injected_pods() -> String {
     format!("{LICTOR_PREFIX}{INJECT_STATUS}={INJECTED}")
 }
 
+/// Returns the label selector of injected pods and gateway pods.
+pub fn registered_pods() -> String {
+    format!("{LICTOR_PREFIX}{INJECT_STATUS} in ({INJECTED},{GATEWAY_POD})")
+}
+
 // === Objects that the operator creates ===
 
 /// Full key of an annotation on each copy of the root CA ConfigMap. Its value is the Helm release
@@ -85,6 +90,8 @@ pub const CA_BUNDLE_MANAGER: &str = "lictor-operator-webhook";
 
 /// Name of the sidecar's container.
 pub const SIDECAR: &str = "lictor-sidecar";
+/// Path of the program in the sidecar image.
+pub const SIDECAR_PROGRAM: &str = "/lictor-sidecar";
 /// Name of the init container that installs the redirect rules, or checks that the CNI plugin did.
 pub const REDIRECT: &str = "lictor-redirect";
 /// Name of the volume with the sidecar's token, the root CA certificates, and the pod's annotations
@@ -110,6 +117,24 @@ pub const GATEWAY_CONTROLLER: &str = "lictor.dev/gateway-controller";
 pub const GATEWAY_POD: &str = "gateway";
 /// Name of the only container in the pod of a Gateway.
 pub const GATEWAY_CONTAINER: &str = "lictor-gateway";
+/// Full key of the standard label for the Gateway that an object belongs to.
+pub const GATEWAY_NAME_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
+/// Gateway annotation: a fixed number of pods.
+pub const GATEWAY_REPLICAS: &str = "gateway-replicas";
+/// Gateway annotation: the type of the Service.
+pub const GATEWAY_SERVICE_TYPE: &str = "gateway-service-type";
+/// Full key of an annotation on a Gateway's objects. Its value is the Gateway's name, which may be
+/// too long for [`GATEWAY_NAME_LABEL`].
+pub const GATEWAY_OWNER: &str = "lictor.dev/gateway";
+/// Full key of an annotation with a digest of the fields that the operator applied to the object.
+pub const GATEWAY_DIGEST: &str = "lictor.dev/gateway-digest";
+/// Full key of an annotation on gateway pods. Its value is the UID of their ServiceAccount.
+pub const GATEWAY_ACCOUNT_UID: &str = "lictor.dev/gateway-account-uid";
+
+/// Returns the label selector of the Deployments, Services and ServiceAccounts of Gateways.
+pub fn gateway_objects() -> String {
+    format!("{MANAGED_BY_LABEL}={OPERATOR},{GATEWAY_NAME_LABEL}")
+}
 
 // === catalog ===
 

@@ -4,6 +4,7 @@
 //! them at admission. Registration validates the pod again, because annotations can be edited
 //! later.
 
+pub mod gateway;
 pub mod intentions;
 pub mod mutate;
 pub mod namespace;

@@ -17,7 +17,7 @@ use k8s_openapi::{
 };
 use kube::ResourceExt as _;
 use lictor_api::{
-    contract::{ANNOTATION_SERVICE, POD_PROXY_PORT},
+    contract::{ANNOTATION_SERVICE, LICTOR_PREFIX, POD_PROXY_PORT},
     names::fold,
     types::catalog::ServicePort,
 };
@@ -25,7 +25,10 @@ use serde_json::Value;
 
 use crate::{
     annotations,
-    contract::{PROXY_CONFIG, REDIRECT, SERVICE_DEFAULT_PORT, SERVICE_PORT, SIDECAR},
+    contract::{
+        GATEWAY_CONTAINER, GATEWAY_POD, INJECT_STATUS, PROXY_CONFIG, REDIRECT,
+        SERVICE_DEFAULT_PORT, SERVICE_PORT, SIDECAR, SIDECAR_PROGRAM,
+    },
 };
 
 /// Label whose value is the suffix that a ReplicaSet adds to its Deployment's name.
@@ -76,6 +79,27 @@ pub fn sidecar(pod: &Pod) -> Option<&Container> {
 /// Returns whether the pod has a sidecar already.
 pub fn is_injected(pod: &Pod) -> bool {
     sidecar(pod).is_some()
+}
+
+/// Returns whether the pod has the label of gateway pods. Any pod can set it, so only
+/// [`is_gateway`] justifies an exemption.
+pub fn has_gateway_label(pod: &Pod) -> bool {
+    let status = pod.labels().get(&format!("{LICTOR_PREFIX}{INJECT_STATUS}"));
+    status.is_some_and(|status| status == GATEWAY_POD)
+}
+
+/// Returns whether the pod has the gateway label and runs nothing but the gateway.
+///
+/// The image is not compared, because it differs during an upgrade and other webhooks rewrite it.
+pub fn is_gateway(pod: &Pod) -> bool {
+    let Some(spec) = &pod.spec else { return false };
+    let [container] = &spec.containers[..] else { return false };
+    container.name == GATEWAY_CONTAINER
+        && matches!(container.command.as_deref(), Some([program]) if program == SIDECAR_PROGRAM)
+        && container.args.as_ref().is_none_or(Vec::is_empty)
+        && init_containers(pod).next().is_none()
+        && spec.host_network != Some(true)
+        && has_gateway_label(pod)
 }
 
 /// Returns whether the pod uses the transparent proxy. This cannot change after the pod is created.

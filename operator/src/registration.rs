@@ -1,13 +1,15 @@
-//! Computes the desired catalog state of an injected pod. Performs no I/O.
+//! Computes the desired catalog state of an injected pod or a gateway pod. Performs no I/O.
 //!
 //! IDs, metadata keys, node names and check fields match Consul on Kubernetes, so that its tools
 //! work. Only `managed-by` and `k8s-cluster` are specific to lictor. Each service of a pod has one
 //! instance and one proxy, each with a readiness check. An identity-only pod has only the proxy
-//! ([`identity`]). Finished pods and pods without an IP address are not registered.
+//! ([`identity`]). A gateway pod has only an instance ([`gateway`]). Finished pods and pods without
+//! an IP address are not registered.
 //!
 //! INVARIANT: an invalid edit of a running pod never takes it out of service. The pod keeps its
 //! registration for as long as it may use the name.
 
+mod gateway;
 mod identity;
 mod settings;
 
@@ -128,6 +130,23 @@ pub fn desired_state(
         }
         return desired;
     }
+    if pod::is_gateway(pod) {
+        return gateway_state(pod, held_name, place, context, owners);
+    }
+    sidecar_state(pod, registered, held_name, place, context, owners)
+}
+
+/// Computes the desired catalog state of a running injected pod. `held_name` is `registered` if the
+/// pod's namespace still owns that name.
+fn sidecar_state(
+    pod: &Pod,
+    registered: Option<&str>,
+    held_name: Option<&str>,
+    place: Placement,
+    context: PodContext<'_>,
+    owners: &mut Owners,
+) -> DesiredState {
+    let (mut desired, namespace) = (DesiredState::default(), pod.namespace().unwrap_or_default());
     let identity = PodIdentity::resolve(
         pod,
         held_name,
@@ -197,6 +216,43 @@ pub fn desired_state(
         desired.node = Some(place.into_node(context.cluster));
     }
     desired
+}
+
+/// Computes the desired catalog state of a running gateway pod. Annotations have no effect on it.
+fn gateway_state(
+    pod: &Pod,
+    held_name: Option<&str>,
+    place: Placement,
+    context: PodContext<'_>,
+    owners: &mut Owners,
+) -> DesiredState {
+    let name = match gateway::service_name(pod, held_name, owners, context.naming) {
+        Ok(name) => name,
+        Err(note) => {
+            let notice = Notice { about: pod.object_ref(&()), reason: "ServiceNameTaken", note };
+            return DesiredState { notices: vec![notice], ..DesiredState::default() };
+        }
+    };
+    let (namespace, pod_name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+    owners.entry(fold(&name).into_owned()).or_insert_with(|| namespace.clone());
+    let uid = pod.uid().filter(|_| context.has_id_conflict);
+    let service = NodeService {
+        kind: ServiceKind::ApiGateway,
+        id: instance_id(&pod_name, &name, uid.as_deref()).into(),
+        service: name.as_str().into(),
+        address: place.address.clone(),
+        port: gateway::lowest_port(pod, context.services),
+        meta: operator_meta(pod, pod::service_account(pod), context.cluster).into(),
+        locality: context.locality.cloned().map(Box::new),
+        ..NodeService::default()
+    };
+    let check = readiness((&namespace, &pod_name), &place.node, &service.id, place.status);
+    DesiredState {
+        wanted: DesiredInstances::Instances(vec![Instance { service, check }]),
+        node: Some(place.into_node(context.cluster)),
+        services: vec![name],
+        notices: Vec::new(),
+    }
 }
 
 /// Returns the reason and the text of each warning that does not affect the registration.
@@ -480,16 +536,20 @@ fn instance_meta(
     let namespace = pod.namespace().unwrap_or_default();
     let short = Naming::Qualified.without_suffix(&name.service, &namespace);
     let kubernetes_service = name.kubernetes_service.as_deref().or(short).unwrap_or(&name.service);
+    // Add the operator's metadata keys last, so that annotations cannot override them.
+    given.chain(named).chain(operator_meta(pod, kubernetes_service, cluster)).collect()
+}
+
+fn operator_meta(pod: &Pod, kubernetes_service: &str, cluster: &str) -> [(String, String); 6] {
     let own = [
-        (META_POD_NAME, pod_name.clone()),
+        (META_POD_NAME, pod.name_any()),
         (META_POD_UID, pod.uid().unwrap_or_default()),
-        (META_K8S_NAMESPACE, namespace.clone()),
+        (META_K8S_NAMESPACE, pod.namespace().unwrap_or_default()),
         (META_K8S_SERVICE_NAME, kubernetes_service.to_owned()),
         (META_MANAGED_BY, OPERATOR.to_owned()),
         (META_K8S_CLUSTER, cluster.to_owned()),
     ];
-    // Add the operator's metadata keys last, so that annotations cannot override them.
-    given.chain(named).chain(own.map(|(key, value)| (key.to_owned(), value))).collect()
+    own.map(|(key, value)| (key.to_owned(), value))
 }
 
 #[cfg(test)]

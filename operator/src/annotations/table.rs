@@ -142,12 +142,24 @@ pub const OTHERS: &[[&str; 3]] = &[
     ["service-meta-*", "Service", "metadata of the synced service"],
     ["service-weight", "Service", "DNS weight of the synced service"],
     ["migrate-entry", "custom resource", "if `true`, the object adopts an existing config entry"],
+    ["gateway-replicas", "Gateway",
+        "fixed number of pods, from 0 to 1000; without it, an autoscaler may scale within the \
+         chart's range"],
+    ["gateway-service-type", "Gateway",
+        "type of the Service: `LoadBalancer`, `NodePort` or `ClusterIP`; the chart sets the \
+         default"],
+    ["sidecar-proxy-cpu-request", "Gateway", "CPU request of each gateway pod"],
+    ["sidecar-proxy-cpu-limit", "Gateway", "CPU limit of each gateway pod"],
+    ["sidecar-proxy-memory-request", "Gateway", "memory request of each gateway pod"],
+    ["sidecar-proxy-memory-limit", "Gateway", "memory limit of each gateway pod"],
 ];
 
-/// Annotations and labels that the webhook sets on pods.
+/// Annotations and labels that the operator sets.
 #[rustfmt::skip]
 pub const WRITTEN: &[[&str; 2]] = &[
-    ["connect-inject-status", "annotation and label of pods with a sidecar: `injected`"],
+    ["connect-inject-status",
+        "annotation and label of pods with a sidecar: `injected`; label of gateway pods: \
+         `gateway`"],
     ["connect-inject-managed-by", "label of pods with a sidecar: `lictor-operator`"],
     ["transparent-proxy-status", "annotation of pods that have `transparent-proxy`: `enabled`"],
     ["container-ports", "numbers of the named container ports that upstreams refer to"],
@@ -157,6 +169,11 @@ pub const WRITTEN: &[[&str; 2]] = &[
     ["prometheus-status",
         "label of transparent pods with `prometheus.io/scrape`: `merged`, or the reason why \
          Prometheus cannot scrape the pod"],
+    ["gateway",
+        "annotation of a Gateway's Deployment, Service and ServiceAccount: the Gateway's name"],
+    ["gateway-digest", "digest of the fields that the operator applied to these objects"],
+    ["gateway-account-uid",
+        "UID of a gateway pod's ServiceAccount; a new account replaces the pods"],
 ];
 
 /// Annotations that Consul on Kubernetes sets. Manifests copied from its pods contain them.
@@ -180,7 +197,7 @@ pub const WITHOUT_EFFECT: &[[&str; 3]] = &[
     ["connect-inject-mount-volume", "", "lictor provides no files to other containers"],
     ["consul-sidecar-access-log-*", "", "the sidecar already logs each connection"],
     ["envoy-extra-args", "", "the sidecar is not Envoy"],
-    ["gateway-*", "", "gateways are not supported on Kubernetes"],
+    ["gateway-*", "", "create a Gateway resource, and set the gateway annotations on it"],
     ["mesh-gateway-container-port", "", "mesh gateways are not supported"],
     ["consul-namespace", "", "a pod's [namespace](namespaces.md) in the mesh follows from its Kubernetes namespace"],
     ["dual-stack", "", "the sidecar listens on IPv4 and IPv6"],
@@ -206,6 +223,9 @@ pub fn ignored_annotation_warnings(pairs: &Pairs) -> Vec<String> {
     let given = pairs.iter().filter(|(_, value)| !value.is_empty());
     let warnings = given.filter_map(|(key, value)| {
         let name = key.strip_prefix(LICTOR_PREFIX).or_else(|| key.strip_prefix(CONSUL_PREFIX))?;
+        if WRITTEN.iter().any(|[row, _]| *row == name) {
+            return None;
+        }
         if let Some([_, anyway, why]) =
             WITHOUT_EFFECT.iter().find(|[row, ..]| matches_pattern(row, name))
         {
@@ -214,7 +234,6 @@ pub fn ignored_annotation_warnings(pairs: &Pairs) -> Vec<String> {
             return (!is_so).then(|| format!("{key} has no effect here: {why}"));
         }
         let is_known = PODS.iter().any(|row| matches_pattern(row.name, name))
-            || WRITTEN.iter().any(|[row, _]| *row == name)
             || CONSUL_WRITTEN_ANNOTATIONS.contains(&name);
         (!is_known).then(|| format!("{key} is unknown on pods and has no effect"))
     });

@@ -37,7 +37,7 @@ use crate::{
     claims::Owners,
     config::Config,
     context::Context,
-    contract::injected_pods,
+    contract::registered_pods,
     plan::{self, Change, DesiredInstances, Instance, InstanceSummary},
     registration::Notice,
     servers::{Servers, ServersError},
@@ -96,12 +96,12 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     }
     let (changed, client) = (Arc::new(Notify::new()), &context.client);
     let all = watcher::Config::default;
-    let injected = all().labels(&injected_pods());
+    let registered = all().labels(&registered_pods());
     let stores = WatchedObjects {
         services: reflect(tasks, Api::all(client.clone()), all(), &changed),
         slices: reflect(tasks, Api::all(client.clone()), all(), &changed),
         nodes: reflect(tasks, Api::all(client.clone()), all(), &changed),
-        meshed: reflect(tasks, Api::all(client.clone()), injected, &changed),
+        meshed: reflect(tasks, Api::all(client.clone()), registered, &changed),
     };
     let run = run(Arc::clone(context), stores, changed);
     tasks.spawn_until_shutdown("controllers.catalog_sync", run);

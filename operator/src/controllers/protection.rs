@@ -37,6 +37,7 @@ use crate::{
     config::Config,
     context::Context,
     metrics::UNINJECTED_PODS,
+    pod,
     servers::Servers,
     watch::cache::{Key, ObjectCache},
 };
@@ -59,7 +60,11 @@ pub(super) struct InjectedPods {
 impl InjectedPods {
     pub(super) fn apply(&self, event: watcher::Event<Pod>) {
         let mut pods = self.lock();
-        let changed = pods.apply(event, |pod| UnprotectedPod::of(pod, &self.config).map(Box::new));
+        let changed = pods.apply(event, |pod| match pod::has_gateway_label(&pod) {
+            // The search covers these pods, like all others that are not injected.
+            true => None,
+            false => UnprotectedPod::of(pod, &self.config).map(Box::new),
+        });
         let has_gap = |key: &Key| pods.known.get(key).is_some_and(Option::is_some);
         if changed.into_iter().any(|(key, before)| before.flatten().is_some() || has_gap(&key)) {
             self.changed.notify_one();

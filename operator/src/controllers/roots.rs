@@ -1,4 +1,4 @@
-//! Copies the mesh's root CA certificates to every namespace that is not excluded from injection.
+//! Copies the mesh's root CA certificates to namespaces that allow injection or have a gateway.
 //!
 //! The servers write the ConfigMap `lictor-roots` in the release namespace. This controller
 //! maintains a copy wherever a pod may mount it, as Kubernetes does for `kube-root-ca.crt`. A pod
@@ -23,7 +23,7 @@ use futures_util::{StreamExt as _, stream};
 use k8s_openapi::{
     api::{
         admissionregistration::v1::MutatingWebhookConfiguration,
-        core::v1::{ConfigMap, Namespace, Pod},
+        core::v1::{ConfigMap, Namespace, Pod, ServiceAccount},
     },
     apimachinery::pkg::apis::meta::v1::OwnerReference,
 };
@@ -41,7 +41,7 @@ use super::{DEBOUNCE_INTERVAL, backoff, count_failure};
 use crate::{
     config::Config,
     context::{Context, permanent_rejection},
-    contract::{MANAGED_BY_LABEL, RELEASE, injected_pods},
+    contract::{MANAGED_BY_LABEL, RELEASE, gateway_objects, registered_pods},
     release::NamedObject,
     watch::{named, reflect},
 };
@@ -57,6 +57,7 @@ const MAX_NOTIFIED_PODS: u32 = 20;
 const MAX_CONCURRENT_REMOVALS: usize = 16;
 
 type NamespaceMeta = PartialObjectMeta<Namespace>;
+type AccountMeta = PartialObjectMeta<ServiceAccount>;
 type WebhookConfigurationMeta = PartialObjectMeta<MutatingWebhookConfiguration>;
 
 pub fn start<S: Send + Sync + 'static>(tasks: &Tasks, context: &Arc<Context<S>>) {
@@ -68,9 +69,13 @@ pub fn start<S: Send + Sync + 'static>(tasks: &Tasks, context: &Arc<Context<S>>)
     let namespaces = reflect(tasks, namespaces, watcher::Config::default(), &changed);
     let owner = Api::<WebhookConfigurationMeta>::all(client.clone());
     let owner = reflect(tasks, owner, named(&context.config.webhook.configuration), &changed);
+    let gateway_accounts = context.config.gateway_api.enabled.then(|| {
+        let labeled = watcher::Config::default().labels(&gateway_objects());
+        reflect(tasks, Api::<AccountMeta>::all(client.clone()), labeled, &changed)
+    });
     tasks.spawn_until_shutdown(
         "controllers.roots",
-        run(Arc::clone(context), copies, namespaces, owner, changed),
+        run(Arc::clone(context), copies, namespaces, owner, gateway_accounts, changed),
     );
 }
 
@@ -79,6 +84,7 @@ async fn run<S: Send + Sync + 'static>(
     copies: Store<ConfigMap>,
     namespaces: Store<NamespaceMeta>,
     owner: Store<WebhookConfigurationMeta>,
+    gateway_accounts: Option<Store<AccountMeta>>,
     changed: Arc<Notify>,
 ) {
     if copies.wait_until_ready().await.is_err()
@@ -90,8 +96,12 @@ async fn run<S: Send + Sync + 'static>(
     let (mut backoff, mut notified) = (backoff(), BTreeSet::new());
     loop {
         let owner = owner.state().first().and_then(|owner| owner.owner_ref(&()));
+        let accounts = gateway_accounts.as_ref().map(Store::state).unwrap_or_default();
+        let with_gateway: BTreeSet<String> =
+            accounts.iter().filter_map(|it| it.namespace()).collect();
+        let (namespaces, copies) = (namespaces.state(), copies.state());
         let complete =
-            reconcile(&context, &namespaces.state(), &copies.state(), owner, &mut notified).await;
+            reconcile(&context, &namespaces, &with_gateway, &copies, owner, &mut notified).await;
         let pause = if complete {
             backoff.reset_delay();
             RECONCILE_INTERVAL
@@ -113,6 +123,7 @@ async fn run<S: Send + Sync + 'static>(
 async fn reconcile<S>(
     context: &Context<S>,
     namespaces: &[Arc<NamespaceMeta>],
+    with_gateway: &BTreeSet<String>,
     copies: &[Arc<ConfigMap>],
     owner: Option<OwnerReference>,
     notified: &mut BTreeSet<String>,
@@ -123,7 +134,7 @@ async fn reconcile<S>(
     let Some(roots) = source.and_then(|source| roots_pem(source)) else { return true };
     let (wanted, before) = (build_roots_copy(roots, config, owner), std::mem::take(notified));
     let mut complete = true;
-    for namespace in outdated_namespaces(config, namespaces, copies, &wanted) {
+    for namespace in outdated_namespaces(config, namespaces, with_gateway, copies, &wanted) {
         let name = namespace.name_any();
         let Err(error) = write_copy(client, &name, &wanted).await else { continue };
         if let Some(reason) = permanent_rejection(&error) {
@@ -155,8 +166,8 @@ async fn reconcile<S>(
 }
 
 /// Reports that the API server rejected the root CA ConfigMap in a namespace. Publishes an Event on
-/// each pending injected pod there. Also publishes an Event on the namespace itself, if it has such
-/// pods or an outdated ConfigMap.
+/// each pending injected pod or gateway pod there. Also publishes an Event on the namespace itself,
+/// if it has such pods or an outdated ConfigMap.
 ///
 /// Objects whose UIDs are in `before` already have an Event and are skipped. Returns the UIDs of
 /// all affected objects.
@@ -173,7 +184,7 @@ async fn report_rejected_copy<S>(
          {ROOTS_CONFIG_MAP}, which they mount: {reason}"
     );
     let waiting = ListParams::default()
-        .labels(&injected_pods())
+        .labels(&registered_pods())
         .fields("status.phase=Pending")
         .limit(MAX_NOTIFIED_PODS);
     let pods = Api::<PartialObjectMeta<Pod>>::namespaced(context.client.clone(), &name);
@@ -247,6 +258,7 @@ fn build_roots_copy(roots: &str, config: &Config, owner: Option<OwnerReference>)
 pub fn outdated_namespaces<'a>(
     config: &Config,
     namespaces: &'a [Arc<NamespaceMeta>],
+    with_gateway: &BTreeSet<String>,
     copies: &[Arc<ConfigMap>],
     wanted: &ConfigMap,
 ) -> Vec<&'a NamespaceMeta> {
@@ -255,8 +267,10 @@ pub fn outdated_namespaces<'a>(
     let needs_one = |namespace: &&NamespaceMeta| {
         let name = namespace.name_any();
         let copy = known.get(&name);
-        let has_one = copy.is_some_and(|copy| is_copy(copy)) && name != config.namespace;
-        (has_one || !config.excludes(&name))
+        let has_one = copy.is_some_and(|copy| is_copy(copy));
+        // The release namespace has the original.
+        name != config.namespace
+            && (has_one || with_gateway.contains(&name) || !config.excludes(&name))
             && namespace.metadata.deletion_timestamp.is_none()
             && copy.is_none_or(|copy| !is_fresh(copy, wanted))
     };

@@ -120,9 +120,7 @@ pub fn mutate(
 /// containers, unlike a new pod or a copy of a pod with other settings.
 fn record_digest(pod: &mut Value, sidecar: &Sidecar) -> bool {
     let redirect = sidecar.redirect.as_ref().map(Redirect::container);
-    let hash = digest(&SHA256, json!([sidecar.container, redirect]).to_string().as_bytes());
-    let hash = hash.as_ref().first_chunk().copied().map(u64::from_be_bytes).unwrap_or_default();
-    let hash = Value::from(format!("{hash:016x}"));
+    let hash = Value::from(short_digest(&json!([sidecar.container, redirect])));
     let pairs = object_field(object_field(pod, "metadata"), "annotations");
     let is_same =
         pairs.insert(format!("{LICTOR_PREFIX}{SIDECAR_DIGEST}"), hash.clone()) == Some(hash);
@@ -131,6 +129,13 @@ fn record_digest(pod: &mut Value, sidecar: &Sidecar) -> bool {
         && has("volumes", VOLUME)
         && has("initContainers", SIDECAR)
         && has("initContainers", REDIRECT) == redirect.is_some()
+}
+
+/// Returns the first 16 hexadecimal digits of the SHA-256 hash of `value`.
+pub fn short_digest(value: &Value) -> String {
+    let hash = digest(&SHA256, value.to_string().as_bytes());
+    let hash = hash.as_ref().first_chunk().copied().map(u64::from_be_bytes).unwrap_or_default();
+    format!("{hash:016x}")
 }
 
 fn find_named<'a>(list: &'a Value, name: &str) -> Option<&'a Value> {
@@ -221,7 +226,7 @@ pub fn patch(before: &Value, after: &Value) -> Patch {
     Patch(changed.collect())
 }
 
-fn sidecar_volume(audience: &str) -> Value {
+pub(super) fn sidecar_volume(audience: &str) -> Value {
     let field = |path: &str, field: &str| json!({"path": path, "fieldRef": {"fieldPath": field}});
     // Mode 0444 lets the sidecar's user read the token when the pod has no `fsGroup`.
     json!({"name": VOLUME, "projected": {"defaultMode": 0o444, "sources": [

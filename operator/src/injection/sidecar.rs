@@ -35,7 +35,7 @@ use crate::{
     config::{self, Config},
     contract::{
         ENABLED, FIXED_PORTS, READY_PORT, REDIRECTING_USER, SIDECAR, SIDECAR_IMAGE_UID,
-        TRANSPARENT_PROXY, TRANSPARENT_STATUS, VOLUME,
+        SIDECAR_PROGRAM, TRANSPARENT_PROXY, TRANSPARENT_STATUS, VOLUME,
     },
     pod,
 };
@@ -123,27 +123,24 @@ pub fn sidecar(
     warnings.extend(missing_name_warning(pod, &settings, has_optional_identity));
     warnings.extend(setting_warnings(pod, upstreams, &settings, config));
 
-    let mut env = non_default_variables(&settings);
+    let mut env = Vec::new();
     env.extend(merged.map(|(port, path)| {
         (ENV_METRICS_MERGE, format!("http://{}:{port}{path}", Ipv4Addr::LOCALHOST))
     }));
     if has_http_probes {
-        env.push((ENV_READY, SocketAddr::new(UNSPECIFIED_ADDRESS, READY_PORT).to_string()));
+        env.push(ready_variable());
     }
     if has_optional_identity {
         env.push((ENV_OPTIONAL_IDENTITY, "true".to_owned()));
-    }
-    if config.inject.ignore_consul_annotations {
-        env.push((ENV_IGNORE_CONSUL_ANNOTATIONS, "true".to_owned()));
     }
     let spec = pod.spec.as_ref();
     let mut container = json!({
         "name": SIDECAR,
         "image": settings.image,
         "restartPolicy": "Always",
-        "env": container_env(context.servers, &config.servers.name, env),
+        "env": container_env(context.servers, &settings, config, env),
         "ports": prometheus::ports(&settings.metrics),
-        "volumeMounts": [{"name": VOLUME, "mountPath": POD_FILES, "readOnly": true}],
+        "volumeMounts": volume_mounts(),
         "resources": resources::resources(pairs, &settings.resources, spec)?,
         "securityContext": security_context(settings.run_as_user, spec),
     });
@@ -379,8 +376,30 @@ fn non_default_variables(sidecar: &config::Sidecar) -> Vec<(&'static str, String
     values.filter(|(value, plain)| value != plain).map(|(value, _)| value).collect()
 }
 
+/// Returns the variable that enables the endpoint of [`ready_action`].
+pub(super) fn ready_variable() -> (&'static str, String) {
+    (ENV_READY, SocketAddr::new(UNSPECIFIED_ADDRESS, READY_PORT).to_string())
+}
+
+/// Returns the `httpGet` action of a probe.
+pub(super) fn ready_action() -> Value {
+    json!({"path": "/ready", "port": READY_PORT})
+}
+
+pub(super) fn volume_mounts() -> Value {
+    json!([{"name": VOLUME, "mountPath": POD_FILES, "readOnly": true}])
+}
+
 /// Returns the container's complete `env` list.
-fn container_env(servers: &str, server_name: &str, more: Vec<(&'static str, String)>) -> Value {
+pub(super) fn container_env(
+    servers: &str,
+    settings: &config::Sidecar,
+    config: &Config,
+    mut more: Vec<(&'static str, String)>,
+) -> Value {
+    if config.inject.ignore_consul_annotations {
+        more.push((ENV_IGNORE_CONSUL_ANNOTATIONS, "true".to_owned()));
+    }
     let of_pod = [
         ("POD_NAME", "metadata.name"),
         ("POD_NAMESPACE", "metadata.namespace"),
@@ -391,8 +410,9 @@ fn container_env(servers: &str, server_name: &str, more: Vec<(&'static str, Stri
     let of_pod = of_pod
         .into_iter()
         .map(|(name, path)| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}));
-    let servers = [(ENV_SERVERS, servers.to_owned()), (ENV_SERVER_NAME, server_name.to_owned())];
-    let given = servers.into_iter().chain(more);
+    let servers =
+        [(ENV_SERVERS, servers.to_owned()), (ENV_SERVER_NAME, config.servers.name.clone())];
+    let given = servers.into_iter().chain(non_default_variables(settings)).chain(more);
     of_pod.chain(given.map(|(name, value)| json!({"name": name, "value": value}))).collect()
 }
 
@@ -421,9 +441,9 @@ fn sidecar_probes(
             "periodSeconds": period, "timeoutSeconds": timeout, "failureThreshold": threshold,
         });
         if has_http_probes {
-            probe["httpGet"] = json!({"path": "/ready", "port": READY_PORT});
+            probe["httpGet"] = ready_action();
         } else {
-            probe["exec"] = json!({"command": ["/lictor-sidecar", "probe"]});
+            probe["exec"] = json!({"command": [SIDECAR_PROGRAM, "probe"]});
         }
         probe
     };
@@ -450,7 +470,7 @@ fn sidecar_probes(
 ///
 /// If the chart sets no user, the cluster (as on OpenShift) or the image chooses one. If the pod
 /// runs as root, the image's user is set explicitly, because the sidecar must not inherit root.
-fn security_context(user: Option<u32>, spec: Option<&PodSpec>) -> Value {
+pub(super) fn security_context(user: Option<u32>, spec: Option<&PodSpec>) -> Value {
     let pod = spec.and_then(|spec| spec.security_context.as_ref());
     let inherits_root = pod.is_some_and(|context| context.run_as_user == Some(0));
     let mut context = json!({

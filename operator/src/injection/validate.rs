@@ -21,7 +21,7 @@ use super::probes::MAX_RELAYS;
 use crate::{
     annotations::{self, InvalidValue, Pairs},
     contract::{
-        INJECT, INJECT_STATUS, PROXY_CONFIG, REDIRECT, REDIRECTING_USER, RESERVED_META,
+        INJECT, INJECT_STATUS, INJECTED, PROXY_CONFIG, REDIRECT, REDIRECTING_USER, RESERVED_META,
         SERVICE_DEFAULT_PORT, SERVICE_META, SERVICE_PORT, SIDECAR, TRANSPARENT_PROXY,
         UNPRIVILEGED_PORT_SYSCTL, VOLUME,
     },
@@ -157,6 +157,9 @@ impl InjectionError {
 /// Decides whether and how to inject a pod. `default_inject` applies to pods without the
 /// annotation. Returns the first problem found.
 pub fn validate(pod: &Pod, default_inject: bool) -> Result<Verdict, InjectionError> {
+    if pod::is_gateway(pod) {
+        return Ok(Verdict::Skip);
+    }
     let none = Pairs::new();
     let pairs = pod.metadata.annotations.as_ref().unwrap_or(&none);
     let wanted = annotations::boolean(pairs, INJECT)?;
@@ -193,7 +196,7 @@ fn check_pod_spec(pod: &Pod) -> Result<(), InjectionError> {
     let has_volume = spec.volumes.iter().flatten().any(|volume| volume.name == VOLUME);
     let labels = pod.metadata.labels.as_ref();
     let is_ours = has_volume
-        || labels.is_some_and(|labels| annotations::get(labels, INJECT_STATUS).is_some());
+        || labels.is_some_and(|labels| annotations::get(labels, INJECT_STATUS) == Some(INJECTED));
     let others = spec.init_containers.iter().flatten().filter(|_| !is_ours);
     let mut names = spec.containers.iter().chain(others).map(|container| &container.name);
     if let Some(name) = names.find(|name| [SIDECAR, REDIRECT].contains(&name.as_str())) {

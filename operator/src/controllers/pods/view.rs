@@ -30,7 +30,7 @@ use self::{labels::LabelHashes, manual_endpoints::ManualSlice};
 use crate::{
     annotations::{self, InvalidValue, remove_consul_keys},
     chains::Chains,
-    contract::{REGION_LABEL, ZONE_LABEL},
+    contract::{GATEWAY_CONTAINER, REDIRECT, REGION_LABEL, ZONE_LABEL},
     injection::prometheus::{PORT_ANNOTATION, SCRAPE_ANNOTATION},
     pod,
     protocols::ServiceProtocols,
@@ -133,8 +133,14 @@ impl View {
         self.dirty.pods.first().is_some_and(|(age, _)| *age == URGENT_SORT_KEY)
     }
 
-    /// Applies a watch event for injected pods.
+    /// Applies a watch event for injected pods and gateway pods. Ignores other pods with the
+    /// gateway label.
     pub(super) fn pod(&mut self, event: Event<Pod>) {
+        let is_ignored = |pod: &Pod| pod::has_gateway_label(pod) && !pod::is_gateway(pod);
+        let event = match event {
+            Event::Apply(pod) | Event::InitApply(pod) if is_ignored(&pod) => Event::Delete(pod),
+            other => other,
+        };
         let ignores_consul = self.ignores_consul;
         for (key, before) in self.pods.apply(event, |pod| CompactPod::of(pod, ignores_consul)) {
             let now = self.pods.known.get(&key);
@@ -395,7 +401,11 @@ impl CompactPod {
     fn of(pod: Pod, ignores_consul: bool) -> Self {
         let created = pod.creation_timestamp().map_or(0, |time| time.0.as_second());
         let (is_ready, is_transparent) = (pod::is_ready(&pod), pod::is_transparent(&pod));
-        let labels = LabelHashes::from_labels(pod.labels());
+        // A Service that selects a gateway pod is not part of the mesh, and claims no name.
+        let labels = match pod::is_gateway(&pod) {
+            true => LabelHashes::default(),
+            false => LabelHashes::from_labels(pod.labels()),
+        };
         let account = pod::service_account(&pod).into();
         let pod = strip_pod(pod, ignores_consul);
         let json = serde_json::to_vec(&pod).expect("a pod serializes to JSON");
@@ -414,7 +424,9 @@ impl CachedService {
 fn strip_pod(pod: Pod, ignores_consul: bool) -> Pod {
     let containers = |containers: Vec<Container>| -> Vec<Container> {
         let strip = |container: Container| Container {
-            command: container.command.filter(|_| container.name == crate::contract::REDIRECT),
+            command: container
+                .command
+                .filter(|_| [REDIRECT, GATEWAY_CONTAINER].contains(&container.name.as_str())),
             name: container.name,
             ports: container.ports,
             restart_policy: container.restart_policy,

@@ -60,6 +60,9 @@ pub(super) struct UnprotectedPod {
 
 impl Gap {
     fn of(pod: &Pod) -> Option<Self> {
+        if pod::is_gateway(pod) {
+            return None;
+        }
         if !pod::is_injected(pod) {
             let wanted = annotations::boolean(pod.annotations(), INJECT);
             return Some(match validate(pod, true) {

@@ -14,7 +14,7 @@ use crate::{
     annotations,
     config::Config,
     context::Context,
-    contract::{INJECT, INJECT_STATUS},
+    contract::{INJECT, INJECT_STATUS, INJECTED},
     controllers::next_page_token,
     watch::cache::{Key, object_key},
 };
@@ -41,17 +41,18 @@ impl Search {
         self.pods.remove(key);
     }
 
-    /// Lists the metadata of all pods without the injection label. Fetches each pod that may need
-    /// a sidecar once.
+    /// Lists the metadata of all pods that are not labeled as injected. Fetches each pod that may
+    /// need a sidecar once.
     pub(super) async fn run<S>(
         &mut self,
         context: &Context<S>,
         namespaces: &Namespaces,
     ) -> Result<(), kube::Error> {
         let pods = Api::<PartialObjectMeta<Pod>>::all(context.client.clone());
-        let status = format!("!{LICTOR_PREFIX}{INJECT_STATUS},!{CONSUL_PREFIX}{INJECT_STATUS}");
+        let status =
+            [LICTOR_PREFIX, CONSUL_PREFIX].map(|it| format!("{it}{INJECT_STATUS}!={INJECTED}"));
         let mut page = ListParams::default()
-            .labels(&status)
+            .labels(&status.join(","))
             .fields("status.phase!=Succeeded,status.phase!=Failed")
             .limit(PAGE_SIZE);
         let (mut listed, mut injecting_since, mut fetched) = (BTreeMap::new(), BTreeMap::new(), 0);

@@ -72,8 +72,11 @@ impl Cluster {
             }
             "pods" => {
                 let name = query.split("metadata.name%3D").nth(1);
-                let is_asked =
-                    |pod: &&Value| name.is_none_or(|name| pod["metadata"]["name"] == name);
+                let lists_other_statuses = query.contains("inject-status%21%3Dinjected");
+                let is_asked = |pod: &&Value| match name {
+                    Some(name) => pod["metadata"]["name"] == name,
+                    None => lists_other_statuses || pod["metadata"]["labels"].is_null(),
+                };
                 list(self.pods.iter().filter(is_asked).cloned().collect())
             }
             _ if last.ends_with("-injection-history") => {
@@ -229,4 +232,18 @@ fn gap_counts_only_where_protection_is_asked_for() {
     assert_eq!(missing.in_namespace(labeled), Some(Gap::InjectionOff));
     let annotated = Gap::NoSidecar { is_annotated: true };
     assert_eq!(annotated.in_namespace(excluded), Some(Gap::ExcludedNamespace));
+}
+
+#[tokio::test]
+async fn gateway_label_exempts_only_a_gateway() {
+    let gateway = json!({"name": "lictor-gateway", "command": ["/lictor-sidecar"]});
+    let labeled = |name, containers: Value| {
+        let metadata = json!({"labels": {"lictor.dev/connect-inject-status": "gateway"}});
+        pod(name, AFTER, json!({"metadata": metadata, "spec": {"containers": containers}}))
+    };
+    let pods =
+        vec![labeled("edge", json!([gateway])), labeled("web", json!([gateway, {"name": "app"}]))];
+    let (pods, writes) = run_passes(Cluster { pods, ..Cluster::default() }).await;
+    assert_eq!(pods.keys().map(|key| key.1.as_str()).collect::<Vec<_>>(), ["web"]);
+    assert_eq!(writes, ["shop/events", "shop/pods/web/eviction", "shop/events"]);
 }

@@ -7,6 +7,8 @@ use serde_json::json;
 use super::*;
 use crate::{controllers::api_server, metrics};
 
+static NO_GATEWAYS: BTreeSet<String> = BTreeSet::new();
+
 fn namespace(name: &str) -> Arc<NamespaceMeta> {
     Arc::new(serde_json::from_value(json!({"metadata": {"name": name, "uid": name}})).unwrap())
 }
@@ -30,8 +32,13 @@ fn namespaces_to_write(
     namespaces: &[Arc<NamespaceMeta>],
     copies: &[Arc<ConfigMap>],
 ) -> Vec<String> {
-    let written =
-        outdated_namespaces(config, namespaces, copies, &build_roots_copy("R2", config, None));
+    let written = outdated_namespaces(
+        config,
+        namespaces,
+        &NO_GATEWAYS,
+        copies,
+        &build_roots_copy("R2", config, None),
+    );
     written.into_iter().map(|namespace| namespace.name_any()).collect()
 }
 
@@ -56,13 +63,24 @@ fn updates_copies_including_newly_excluded_namespaces() {
 }
 
 #[test]
+fn copies_to_excluded_namespace_with_gateway_but_keeps_the_original() {
+    let mut config = Config::for_tests();
+    config.inject.excluded_namespaces = ["ci", "edge"].map(str::to_owned).to_vec();
+    let namespaces = ["ci", "edge", "lictor"].map(namespace);
+    let with_gateway = BTreeSet::from(["edge", "lictor"].map(str::to_owned));
+    let wanted = build_roots_copy("R2", &config, None);
+    let written = outdated_namespaces(&config, &namespaces, &with_gateway, &[], &wanted);
+    assert_eq!(written.iter().map(|it| it.name_any()).collect::<Vec<_>>(), ["edge"]);
+}
+
+#[test]
 fn rewrites_copy_with_old_owner_or_release() {
     let (config, shop) = (Config::for_tests(), [namespace("shop")]);
     let owner = |uid: &str| OwnerReference { uid: uid.to_owned(), ..OwnerReference::default() };
     let wanted = build_roots_copy("R1", &config, Some(owner("new")));
     let is_written = |mut copy: ConfigMap| {
         copy.metadata.namespace = Some("shop".to_owned());
-        !outdated_namespaces(&config, &shop, &[Arc::new(copy)], &wanted).is_empty()
+        !outdated_namespaces(&config, &shop, &NO_GATEWAYS, &[Arc::new(copy)], &wanted).is_empty()
     };
     assert!(!is_written(wanted.clone()));
     assert!(is_written(build_roots_copy("R1", &config, Some(owner("old")))));
@@ -83,7 +101,9 @@ async fn nothing_happens_before_the_servers_wrote_roots() {
     let (context, _stop) = api_server::context(|_| (500, json!({}))).await;
     let copies = [copy("lictor", "", "Helm"), copy("shop", "R1", OPERATOR)];
     let namespaces = ["lictor", "shop"].map(namespace);
-    assert!(reconcile(&context, &namespaces, &copies, None, &mut BTreeSet::new()).await);
+    assert!(
+        reconcile(&context, &namespaces, &NO_GATEWAYS, &copies, None, &mut BTreeSet::new()).await
+    );
 }
 
 #[test]
@@ -98,7 +118,10 @@ fn tries_all_namespaces_and_counts_one_failure() {
         .await;
         let (namespaces, copies) =
             (["lictor", "bank", "shop"].map(namespace), [copy("lictor", "R1", "Helm")]);
-        assert!(!reconcile(&context, &namespaces, &copies, None, &mut BTreeSet::new()).await);
+        assert!(
+            !reconcile(&context, &namespaces, &NO_GATEWAYS, &copies, None, &mut BTreeSet::new())
+                .await
+        );
         let path = |namespace| format!("/api/v1/namespaces/{namespace}/configmaps/lictor-roots");
         assert_eq!(*paths.lock().unwrap(), ["bank", "shop"].map(path));
     });
@@ -118,11 +141,14 @@ async fn rejected_config_map_is_ignored_if_no_pod_needs_it() {
     .await;
     let (namespaces, roots) = ([namespace("managed")], copy("lictor", "R2", "Helm"));
     let mut notified = BTreeSet::new();
-    assert!(reconcile(&context, &namespaces, &[Arc::clone(&roots)], None, &mut notified).await);
+    assert!(
+        reconcile(&context, &namespaces, &NO_GATEWAYS, &[Arc::clone(&roots)], None, &mut notified)
+            .await
+    );
     assert_eq!(notified, BTreeSet::new());
     let copies = [roots, copy("managed", "R1", OPERATOR)];
     assert!(
-        !reconcile(&context, &namespaces, &copies, None, &mut notified).await,
+        !reconcile(&context, &namespaces, &NO_GATEWAYS, &copies, None, &mut notified).await,
         "pods run with R1"
     );
     assert_eq!(notified, ["managed".to_owned()].into());
@@ -153,7 +179,9 @@ async fn reports_quota_error_to_pending_pod_once() {
     let (namespaces, copies) = ([namespace("shop")], [copy("lictor", "R1", "Helm")]);
     let mut notified = BTreeSet::new();
     for _ in 0..2 {
-        assert!(!reconcile(&context, &namespaces, &copies, None, &mut notified).await);
+        assert!(
+            !reconcile(&context, &namespaces, &NO_GATEWAYS, &copies, None, &mut notified).await
+        );
         assert_eq!(*events.lock().unwrap(), 2, "the pod's and the namespace's");
     }
 }

@@ -199,3 +199,29 @@ fn rejects_oversized_annotations() {
     let text = "x".repeat(MAX_ANNOTATION_BYTES);
     assert!(matches!(inject("service-tags", &text), Err(InjectionError::TooLarge(_))));
 }
+
+#[test]
+fn gateway_label_skips_only_a_gateway() {
+    let verdict = |spec: Value| {
+        let gateway = json!({"name": "lictor-gateway", "command": ["/lictor-sidecar"]});
+        let mut pod = json!({
+            "metadata": {"labels": {"lictor.dev/connect-inject-status": "gateway"}},
+            "spec": {"containers": [gateway]},
+        });
+        json_patch::merge(&mut pod["spec"], &spec);
+        validate(&serde_json::from_value(pod).unwrap(), true)
+    };
+    assert_eq!(verdict(json!({})), Ok(Verdict::Skip));
+    let command = json!(["/lictor-sidecar"]);
+    for spec in [
+        json!({"containers": [{"name": "app", "command": command}]}),
+        json!({"containers": [{"name": "lictor-gateway"}]}),
+        json!({"containers": [{"name": "lictor-gateway", "command": command, "args": ["probe"]}]}),
+        json!({"containers": [{"name": "lictor-gateway", "command": command}, {"name": "app"}]}),
+        json!({"initContainers": [{"name": "app"}]}),
+    ] {
+        assert!(matches!(verdict(spec.clone()), Ok(Verdict::Inject(_))), "{spec}");
+    }
+    let reserved = verdict(json!({"initContainers": [{"name": SIDECAR}]}));
+    assert_eq!(reserved, Err(InjectionError::Container(SIDECAR.to_owned())));
+}

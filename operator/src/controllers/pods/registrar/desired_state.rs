@@ -149,7 +149,8 @@ impl<S: Servers> Registrar<'_, S> {
     }
 
     fn plan_pod(&mut self, view: &View, key: Key, planned: &mut PlannedBatch) {
-        let pod = view.get(&key);
+        let pod =
+            view.get(&key).filter(|pod| self.config.gateway_api.enabled || !pod::is_gateway(pod));
         let uid = pod.as_ref().and_then(|pod| pod.uid()).unwrap_or_default();
         let known = self.pods.get(&key);
         let names = known.map(RegisteredPod::names).unwrap_or_default();

@@ -1,0 +1,109 @@
+//! Tests of the objects that a Gateway gets.
+
+use k8s_openapi::api::core::v1::Service;
+
+use super::{
+    super::fixtures::{decode, gateway, spec},
+    *,
+};
+use crate::{claims::Naming, pod};
+
+fn pairs(key: &str, value: &str) -> Pairs {
+    Pairs::from([(key.to_owned(), value.to_owned())])
+}
+
+fn annotated(name: &str, value: &str) -> WorkloadSpec {
+    WorkloadSpec {
+        gateway_annotations: pairs(&format!("lictor.dev/{name}"), value),
+        ..spec("edge")
+    }
+}
+
+fn build(spec: &WorkloadSpec) -> Workload {
+    Workload::build(&gateway("edge"), spec, &Config::for_tests()).unwrap()
+}
+
+#[test]
+fn service_selects_a_restricted_gateway_pod_and_stays_outside_the_mesh() {
+    let workload = build(&annotated("sidecar-proxy-cpu-limit", "2"));
+    let mut template = workload.deployment(&Objects::default())["spec"]["template"].clone();
+    let container = &template["spec"]["containers"][0];
+    assert_eq!(container["resources"]["limits"]["cpu"], "2");
+    assert_eq!(container["securityContext"]["runAsNonRoot"], true);
+    let delay = json!({"name": "LICTOR_SHUTDOWN_DELAY", "value": "5s"});
+    assert!(container["env"].as_array().unwrap().contains(&delay));
+    assert_eq!(template["spec"]["terminationGracePeriodSeconds"], 40);
+
+    template["metadata"]["namespace"] = "shop".into();
+    let (pod, service) = (decode::<Pod>(template), decode::<Service>(workload.service));
+    assert!(pod::is_gateway(&pod) && pod::matches_selector(&service, &pod));
+    assert_eq!(pod::target_ports(&pod, &service).collect::<Vec<_>>(), [80, 443]);
+    assert_eq!(Naming::Plain.addressed_name_and_namespace(&service), None);
+}
+
+#[test]
+fn only_a_new_account_restarts_the_pods() {
+    let template = |spec: &WorkloadSpec, uid: &str| {
+        let account = Some(decode(json!({"metadata": {"uid": uid}})));
+        build(spec).deployment(&Objects { account, ..Objects::default() })["spec"]["template"]
+            .clone()
+    };
+    let changed = WorkloadSpec { ports: vec![8080], ..annotated("gateway-replicas", "3") };
+    assert_eq!(template(&spec("edge"), "a"), template(&changed, "a"));
+    assert_ne!(template(&spec("edge"), "a"), template(&spec("edge"), "b"));
+}
+
+#[test]
+fn replicas_stay_within_the_range_unless_annotated() {
+    let mut config = Config::for_tests();
+    (config.gateway_api.replicas, config.gateway_api.max_replicas) = (2, Some(5));
+    for (annotation, existing, expected) in
+        [("", None, 2), ("", Some(4), 4), ("", Some(1), 2), ("", Some(9), 5), ("7", Some(4), 7)]
+    {
+        let spec = annotated("gateway-replicas", annotation);
+        let workload = Workload::build(&gateway("edge"), &spec, &config).unwrap();
+        let deployment = Some(decode(json!({"spec": {"replicas": existing}})));
+        let deployment = workload.deployment(&Objects { deployment, ..Objects::default() });
+        assert_eq!(deployment["spec"]["replicas"], expected, "{annotation:?} {existing:?}");
+    }
+}
+
+#[test]
+fn infrastructure_reaches_every_object_but_keeps_the_selector() {
+    let mut labels = pairs("team", "web");
+    labels.extend(pairs(GATEWAY_NAME_LABEL, "other"));
+    let annotations = pairs("lictor.dev/service-sync", "false");
+    let workload = build(&WorkloadSpec { labels, annotations, ..spec("edge") });
+    let deployment = workload.deployment(&Objects::default());
+    let template = &deployment["spec"]["template"];
+    for object in [&workload.account, &workload.service, &deployment, template] {
+        let meta = &object["metadata"];
+        assert_eq!(meta["labels"]["team"], "web");
+        assert_eq!(meta["labels"][GATEWAY_NAME_LABEL], "edge");
+        assert_eq!(meta["annotations"]["lictor.dev/service-sync"], "false");
+    }
+}
+
+#[test]
+fn long_gateway_name_is_no_label_value() {
+    let workload = Workload::build(&gateway(&"a".repeat(64)), &spec("a-1f"), &Config::for_tests());
+    assert_eq!(workload.unwrap().service["spec"]["selector"][GATEWAY_NAME_LABEL], "a-1f");
+}
+
+#[test]
+fn invalid_settings_are_named() {
+    let identity = pairs("consul.hashicorp.com/connect-service", "payments");
+    let status = pairs("lictor.dev/connect-inject-status", "injected");
+    for (spec, expected) in [
+        (annotated("gateway-replicas", "1001"), "gateway-replicas: \"1001\""),
+        (annotated("gateway-service-type", "Headless"), "gateway-service-type: \"Headless\""),
+        (annotated("sidecar-proxy-cpu-limit", "fast"), "cpu-limit: \"fast\""),
+        (WorkloadSpec { annotations: identity, ..spec("edge") }, "connect-service\" is reserved"),
+        (WorkloadSpec { labels: status, ..spec("edge") }, "inject-status\" is reserved"),
+        (WorkloadSpec { ports: vec![80, 20200], ..spec("edge") }, "port 20200"),
+    ] {
+        let problem = Workload::build(&gateway("edge"), &spec, &Config::for_tests()).unwrap_err();
+        let WorkloadProblem::InvalidParameters(message) = &problem else { panic!("{problem:?}") };
+        assert!(message.contains(expected), "{message}");
+    }
+}

@@ -1,0 +1,26 @@
+//! Test inputs for the workload controller.
+
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::{gateway_api::WorkloadSpec, watch::cache::Key};
+
+pub(super) fn gateway(name: &str) -> Key {
+    ("shop".to_owned(), name.to_owned())
+}
+
+pub(super) fn spec(name: &str) -> WorkloadSpec {
+    WorkloadSpec {
+        name: name.to_owned(),
+        gateway_uid: "uid-1".to_owned(),
+        api_version: "gateway.networking.k8s.io/v1".to_owned(),
+        ports: vec![80, 443],
+        ..WorkloadSpec::default()
+    }
+}
+
+pub(super) fn decode<K: DeserializeOwned>(object: Value) -> Arc<K> {
+    Arc::new(serde_json::from_value(object).unwrap())
+}

@@ -1,0 +1,214 @@
+//! Tests of the workload controller, with a fake API server.
+
+use std::{collections::BTreeMap, hash::Hash, mem, sync::Mutex};
+
+use kube::{
+    Resource,
+    runtime::{
+        reflector::{self, Store},
+        watcher::Event,
+    },
+};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio_util::sync::DropGuard;
+
+use super::{
+    fixtures::{gateway, spec},
+    objects::Objects,
+    *,
+};
+use crate::controllers::api_server;
+
+const ACCOUNT: &str = "serviceaccounts/edge";
+const SERVICE: &str = "services/edge";
+const DEPLOYMENT: &str = "deployments/edge";
+
+/// The state of the fake API server. A write does not change the objects.
+#[derive(Default)]
+struct Cluster {
+    /// By `RESOURCE/NAME`.
+    objects: BTreeMap<String, Value>,
+    /// `METHOD RESOURCE/NAME` of each write.
+    writes: Vec<String>,
+}
+
+impl Cluster {
+    /// Returns a cluster that has the objects of the Gateway `edge`.
+    fn with_workload() -> Self {
+        let workload = Workload::build(&gateway("edge"), &spec("edge"), &Config::for_tests());
+        let workload = workload.unwrap();
+        let deployment = workload.deployment(&Objects::default());
+        let all =
+            [(ACCOUNT, workload.account), (SERVICE, workload.service), (DEPLOYMENT, deployment)];
+        Self { objects: all.map(|(path, it)| (path.to_owned(), it)).into(), writes: Vec::new() }
+    }
+
+    fn edited(mut self, path: &str, patch: Value) -> Self {
+        json_patch::merge(self.objects.entry(path.to_owned()).or_default(), &patch);
+        self
+    }
+
+    fn respond(&mut self, method: &str, path: &str) -> (u16, Value) {
+        let path = path.split("/namespaces/shop/").nth(1).unwrap();
+        let object = self.objects.get(path).cloned();
+        if method == "GET" {
+            return object.map_or_else(api_server::not_found, |object| (200, object));
+        }
+        self.writes.push(format!("{method} {path}"));
+        match path.ends_with("/rejected") {
+            true => api_server::forbidden(),
+            false => (200, object.unwrap_or_else(|| json!({"metadata": {}}))),
+        }
+    }
+
+    fn store<K>(&self, path: &str) -> Store<K>
+    where
+        K: Resource + Clone + DeserializeOwned + 'static,
+        K::DynamicType: Default + Eq + Hash + Clone,
+    {
+        let (store, mut writer) = reflector::store::<K>();
+        if let Some(object) = self.objects.get(path) {
+            writer.apply_watcher_event(&Event::Apply(
+                serde_json::from_value(object.clone()).unwrap(),
+            ));
+        }
+        store
+    }
+}
+
+struct Harness {
+    controller: Controller,
+    cluster: Arc<Mutex<Cluster>>,
+    owners: Owners,
+    _server: DropGuard,
+}
+
+impl Harness {
+    async fn start(cluster: Cluster) -> Self {
+        let stores = Stores {
+            accounts: cluster.store(ACCOUNT),
+            services: cluster.store(SERVICE),
+            deployments: cluster.store(DEPLOYMENT),
+        };
+        let cluster = Arc::new(Mutex::new(cluster));
+        let served = Arc::clone(&cluster);
+        let (context, server) = api_server::context(move |request| {
+            served.lock().unwrap().respond(request.method().as_str(), request.uri().path())
+        })
+        .await;
+        let controller = Controller::new(&*context, stores);
+        Self { controller, cluster, owners: Owners::new(), _server: server }
+    }
+
+    /// Runs the jobs that are due. Returns their writes, and the first Gateway's problem.
+    async fn pass(&mut self, specs: &[WorkloadSpec]) -> (Vec<String>, Option<WorkloadProblem>) {
+        let wanted: ObjectMap<WorkloadSpec> =
+            specs.iter().map(|spec| (gateway(&spec.name), spec.clone())).collect();
+        self.controller.reconcile(&wanted, Some(&self.owners));
+        while let Some(outcome) = self.controller.jobs.join_next().await {
+            self.controller.finish(outcome);
+        }
+        let states = self.controller.reconcile(&wanted, Some(&self.owners));
+        let problem = specs.first().and_then(|spec| states[&gateway(&spec.name)].problem.clone());
+        let writes = mem::take(&mut self.cluster.lock().unwrap().writes);
+        (writes, problem)
+    }
+}
+
+fn requests(method: &str, paths: &[&str]) -> Vec<String> {
+    paths.iter().map(|path| format!("{method} {path}")).collect()
+}
+
+fn assert_no_resources(problem: Option<WorkloadProblem>, expected: &str) {
+    let Some(WorkloadProblem::NoResources(message)) = &problem else { panic!("{problem:?}") };
+    assert!(message.contains(expected), "{message}");
+}
+
+#[tokio::test]
+async fn applies_only_outdated_objects_and_only_once() {
+    let foreign_fields = json!({"spec": {
+        "revisionHistoryLimit": 10,
+        "template": {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": "now"}}},
+    }});
+    let cases: [(&str, Value, &[&str]); 5] = [
+        (DEPLOYMENT, foreign_fields, &[]),
+        (DEPLOYMENT, json!({"spec": {"replicas": 9}}), &[DEPLOYMENT]),
+        (SERVICE, json!({"spec": {"selector": {"app": "web"}}}), &[SERVICE]),
+        (SERVICE, json!({"metadata": {"labels": null}}), &[SERVICE]),
+        (ACCOUNT, json!({"metadata": {"ownerReferences": null}}), &[ACCOUNT]),
+    ];
+    for (path, edit, expected) in cases {
+        let mut harness = Harness::start(Cluster::with_workload().edited(path, edit.clone())).await;
+        assert_eq!(harness.pass(&[spec("edge")]).await.0, requests("PATCH", expected), "{edit}");
+        // The response still differs, as if an admission webhook had changed the object.
+        assert_eq!(harness.controller.next_retry(Instant::now()), None, "{edit}");
+        assert!(harness.controller.jobs.is_empty(), "{edit}");
+    }
+}
+
+#[tokio::test]
+async fn removed_annotation_and_recreated_gateway_are_applied() {
+    let all = requests("PATCH", &[ACCOUNT, SERVICE, DEPLOYMENT]);
+    let recreated = WorkloadSpec { gateway_uid: "uid-2".to_owned(), ..spec("edge") };
+    assert_eq!(Harness::start(Cluster::with_workload()).await.pass(&[recreated]).await.0, all);
+
+    let annotations = BTreeMap::from([("team".to_owned(), "web".to_owned())]);
+    let former = WorkloadSpec { annotations, ..spec("edge") };
+    let former = Workload::build(&gateway("edge"), &former, &Config::for_tests()).unwrap();
+    let mut harness =
+        Harness::start(Cluster::with_workload().edited(SERVICE, former.service)).await;
+    assert_eq!(harness.pass(&[spec("edge")]).await.0, requests("PATCH", &[SERVICE]));
+}
+
+#[tokio::test]
+async fn object_of_another_owner_blocks_all_writes_and_is_never_deleted() {
+    let owner = json!({
+        "apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "name": "edge",
+        "uid": "uid-1", "controller": true,
+    });
+    for owners in [json!([]), json!([owner])] {
+        let metadata = json!({"name": "edge", "namespace": "shop", "ownerReferences": owners});
+        let cluster = Cluster::default().edited(DEPLOYMENT, json!({"metadata": metadata}));
+        let mut harness = Harness::start(cluster).await;
+        let (writes, problem) = harness.pass(&[spec("edge")]).await;
+        assert!(writes.is_empty(), "{writes:?}");
+        assert_no_resources(problem, "Deployment \"edge\" already exists");
+        assert!(harness.pass(&[]).await.0.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn deletes_unwanted_objects_unless_orphaned() {
+    let orphaned = json!({"metadata": {"ownerReferences": null}});
+    let mut harness = Harness::start(Cluster::with_workload().edited(ACCOUNT, orphaned)).await;
+    assert_eq!(harness.pass(&[]).await.0, requests("DELETE", &[SERVICE, DEPLOYMENT]));
+}
+
+#[tokio::test]
+async fn rejected_gateway_is_retried_and_blocks_no_other() {
+    let (mut harness, started) = (Harness::start(Cluster::default()).await, Instant::now());
+    let (mut writes, problem) = harness.pass(&[spec("rejected"), spec("edge")]).await;
+    assert_no_resources(problem, "ServiceAccount \"rejected\": this namespace is managed");
+    writes.retain(|write| write.ends_with("/edge"));
+    assert_eq!(writes, requests("PATCH", &[ACCOUNT, SERVICE, DEPLOYMENT]));
+
+    let due = harness.controller.progress[&gateway("rejected")].not_before.unwrap();
+    assert!(harness.controller.next_retry(started).is_some_and(|next| next <= due));
+    sleep_until(due).await;
+    let (writes, _) = harness.pass(&[spec("rejected")]).await;
+    assert!(writes.iter().any(|write| write == "PATCH serviceaccounts/rejected"), "{writes:?}");
+}
+
+#[tokio::test]
+async fn service_name_of_another_owner_creates_nothing() {
+    let mut harness = Harness::start(Cluster::default()).await;
+    for (owner, expected) in [("bank", "namespace \"bank\""), ("", "machines outside Kubernetes")] {
+        harness.owners.insert("edge".to_owned(), owner.to_owned());
+        let (writes, problem) = harness.pass(&[spec("edge")]).await;
+        assert!(writes.is_empty(), "{writes:?}");
+        assert_no_resources(problem, expected);
+    }
+    harness.owners.insert("*.shop".to_owned(), "shop".to_owned());
+    assert_eq!(harness.pass(&[spec("edge")]).await.0.len(), 3, "edge.shop is free");
+}
