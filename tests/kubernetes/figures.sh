@@ -6,14 +6,4 @@
 #
 # Prints rows for the table in docs/performance.md. Ends within three minutes and removes what it has made.
 set -euo pipefail
-here=$(cd "$(dirname "$0")" && pwd)
-source "$here/select-cluster.sh"
-work=$(mktemp -d)
-trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$work"' EXIT
-
-kubectl proxy --port=0 > "$work/api" &
-for _ in $(seq 100); do
-  api=$(grep -o '127\.0\.0\.1:[0-9]*' "$work/api") && break
-  sleep 0.1
-done
-timeout -k 30 150 python3 -B "$here/figures.py" "$api"
+exec "$(dirname "$0")/with-api.sh" 150 figures.py

@@ -27,11 +27,5 @@ cp --parents /usr/share/zoneinfo/UTC "$root"
 # initdb needs a name for its user ID.
 echo 'postgres:x:10001:10001::/tmp:/bin/sh' > "$root/etc/passwd"
 
-# The archive has the format of `docker save`. Writing it directly is several times faster than buildah.
-image=localhost/lictor-test-programs:1
-tar -c -f "$work/layer.tar" -C "$root" .
-jq -n --arg architecture "$(dpkg --print-architecture)" --arg path "PATH=/bin:${etcd%/*}:$postgres/bin" \
-  --arg layer "sha256:$(openssl dgst -sha256 -r "$work/layer.tar" | cut -d ' ' -f 1)" \
-  '{os: "linux", $architecture, config: {Env: [$path]}, rootfs: {type: "layers", diff_ids: [$layer]}}' > "$work/config.json"
-jq -n --arg image "$image" '[{Config: "config.json", RepoTags: [$image], Layers: ["layer.tar"]}]' > "$work/manifest.json"
-tar -c -f "$out" -C "$work" manifest.json config.json layer.tar
+config=$(jq -n --arg path "PATH=/bin:${etcd%/*}:$postgres/bin" '{Env: [$path]}')
+"$(dirname "$0")/pack-image.sh" "$root" localhost/lictor-test-programs:1 "$config" "$out"

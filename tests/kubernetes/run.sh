@@ -10,30 +10,7 @@
 # Arguments are the test program's: drills.sh names another test.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-if [ -z "${LICTOR_TEST_KUBECONFIG:-}${LICTOR_KEEP:-}${LICTOR_SANDBOX:-}" ]; then exec "$here/../sandbox" "$here/run.sh" "$@"; fi
-PATH=$("$here/tools.sh"):$PATH; export PATH
-export LICTOR_PROFILE=${LICTOR_PROFILE:-quick}
-host_parameters() { grep -s . /proc/sys/{vm/overcommit_*,vm/panic*,kernel/panic*,kernel/keys/*} || :; }
-
-if [ -z "${LICTOR_TEST_KUBECONFIG:-}" ]; then
-  [ -z "${KUBECONFIG:-}" ] || echo "run.sh: KUBECONFIG is not used; LICTOR_TEST_KUBECONFIG selects an existing cluster" >&2
-  work=$(mktemp -d)
-  export LICTOR_KUBE_DIR=$work/cluster
-  finish() {
-    if [ -n "${LICTOR_KEEP:-}" ]; then echo "kept: eval \"\$($here/cluster up $LICTOR_KUBE_DIR)\"; $here/cluster down $LICTOR_KUBE_DIR"; return; fi
-    "$here/cluster" down; rm -rf "$work"
-  }
-  trap finish EXIT
-  nice "$here/../../deploy/images.sh" "$work/images" & images=$!
-  before=$(host_parameters)
-  settings=$("$here/cluster" up) || { wait $images; exit 1; }
-  eval "$settings"
-  diff <(echo "$before") <(host_parameters) || { echo "run.sh: the cluster changed the host's kernel parameters" >&2; exit 1; }
-  wait $images
-  "$here/cluster" load "$work"/images/*.tar
-else
-  echo "run.sh: testing the images that the cluster of LICTOR_TEST_KUBECONFIG has or pulls; none are built" >&2
-fi
-source "$here/select-cluster.sh"
+# shellcheck source=tests/kubernetes/start-cluster.sh
+source "$here/start-cluster.sh"
 cd "$here/../.."
 cargo test --workspace --test kubernetes -- --nocapture "$@"

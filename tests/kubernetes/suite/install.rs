@@ -111,7 +111,11 @@ fn run_helm(cluster: &Cluster, arguments: &[&str]) {
 
 /// Runs `helm install` and waits for three ready servers.
 pub(crate) fn install(cluster: &Cluster) {
-    let values = format!("{CHART_VALUES},global.imageRegistry={}", cluster.registry);
+    let mut values = format!("{CHART_VALUES},global.imageRegistry={}", cluster.registry);
+    // Another cluster may have the Gateway API's CRDs, and would then keep lictor's GatewayClasses.
+    if cluster.is_test_cluster() {
+        values += ",gatewayAPI.enabled=true,gatewayAPI.service.type=ClusterIP";
+    }
     let arguments = ["install", "lictor", "charts/lictor", "--set", &values, "--wait"];
     run_helm(cluster, &[&arguments[..], &["--timeout=3m"]].concat());
     let ready = "jsonpath={.status.readyReplicas}";

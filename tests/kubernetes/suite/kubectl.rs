@@ -45,7 +45,9 @@ pub(crate) const PRODUCTION_NAMESPACE: &str = "lictor-production";
 pub(crate) const LEGACY_NAMESPACE: &str = "lictor-legacy";
 /// Qualified namespace that is created after an upgrade.
 pub(crate) const NEWCOMER_NAMESPACE: &str = "lictor-newcomer";
-pub(crate) const ALL_NAMESPACES: [&str; 16] = [
+/// Namespace of a Gateway and its backend. It enforces the Pod Security level `restricted`.
+pub(crate) const GATEWAY_NAMESPACE: &str = "lictor-gateway";
+pub(crate) const ALL_NAMESPACES: [&str; 17] = [
     PROTECTED_NAMESPACE,
     SYSTEM,
     DEMO,
@@ -62,6 +64,7 @@ pub(crate) const ALL_NAMESPACES: [&str; 16] = [
     PRODUCTION_NAMESPACE,
     LEGACY_NAMESPACE,
     NEWCOMER_NAMESPACE,
+    GATEWAY_NAMESPACE,
 ];
 
 /// The namespace labels that give every pod a transparent proxy.

@@ -22,6 +22,7 @@ mod cni;
 mod dns;
 mod docs;
 mod drills;
+mod gateway;
 mod identity;
 mod install;
 mod intentions;
@@ -249,6 +250,13 @@ const PHASES: &[Phase] = &[
         sequence![
             cni::restricted_pods_are_transparent =>
                 "with the CNI plugin, transparent pods pass the Pod Security level restricted",
+        ],
+        sequence![
+            gateway::serves_https_through_changes =>
+                "a Gateway follows intentions and Secrets, and restarts without a failed request",
+            gateway::other_class_removes_workload =>
+                "a Gateway of another class loses its workload",
+            gateway::delete_namespace_and_crds => "the Gateway's namespace and CRDs are deleted",
         ],
     ],
     &[sequence![

@@ -9,8 +9,8 @@ use std::{
 
 use crate::kubectl::Cluster;
 
-/// Modules whose steps need the second node or the images of `tests/kubernetes/cluster`.
-const TEST_CLUSTER_MODULES: [&str; 3] = ["cni", "programs", "services"];
+/// Modules whose steps need the nodes or the images of `tests/kubernetes/cluster`.
+const TEST_CLUSTER_MODULES: [&str; 4] = ["cni", "gateway", "programs", "services"];
 
 /// One step of the suite.
 pub(crate) struct Step {

@@ -30,7 +30,7 @@ impl Stream {
         Self::spawn("sh", &["-c", line])
     }
 
-    fn spawn(program: &str, arguments: &[&str]) -> Self {
+    pub(crate) fn spawn(program: &str, arguments: &[&str]) -> Self {
         let mut child = Command::new(program)
             .args(arguments)
             .stdin(Stdio::null())

@@ -1,0 +1,7 @@
+#!/bin/bash
+# Prints the directory of the Gateway API's standard CRDs. Downloads the Go module that conformance/go.mod pins.
+set -euo pipefail
+cd "$(dirname "$0")/conformance"
+module=sigs.k8s.io/gateway-api
+go mod download "$module"
+go list -m -f '{{.Dir}}/config/crd/standard' "$module"
