@@ -16,7 +16,9 @@ use lictor_api::types::config_entry::JwtRequirement;
 pub(crate) use self::{
     certificates::{check_certificate_files, check_inline_certificate},
     listeners::{check_api_gateway, check_ingress_gateway},
-    mistakes::{api_gateway_mistakes, http_route_mistakes, ingress_gateway_mistakes},
+    mistakes::{
+        api_gateway_mistakes, http_route_mistakes, ingress_gateway_mistakes, tcp_route_mistakes,
+    },
     routes::{check_http_route, check_tcp_route},
 };
 use crate::request_rules::check_jwt_requirement;

@@ -27,6 +27,7 @@ pub fn likely_mistakes(entry: &ConfigEntry) -> Vec<String> {
         ConfigEntry::ServiceDefaults(defaults) => rate_limit_mistakes(defaults),
         ConfigEntry::ServiceIntentions(intentions) => intention_mistakes(intentions),
         ConfigEntry::ServiceRouter(router) => router_mistakes(router),
+        ConfigEntry::TcpRoute(route) => gateway::tcp_route_mistakes(route),
         _ => Vec::new(),
     };
     warnings.truncate(MAX_WARNINGS);

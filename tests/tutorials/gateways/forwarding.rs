@@ -51,7 +51,8 @@ pub(super) fn only_trusted_hops_name_the_client(edge: &mut Edge) {
     let direct = edge.serve_blue("no-hops", json!({}));
     assert_eq!(forwarded(edge, direct.with_source(TRUSTED)), ["127.0.0.5", "http"]);
 
-    let any_proxy = edge.serve_blue("one-hop", json!({ "Clients": { "TrustedHops": 1 } }));
+    let clients = json!({ "TrustedHops": 1, "TrustedProxies": ["0.0.0.0/0"] });
+    let any_proxy = edge.serve_blue("one-hop", json!({ "Clients": clients }));
     let found = forwarded(edge, any_proxy.with_source(UNTRUSTED));
     assert_eq!(found, ["198.51.100.7, 127.0.0.6", "https"]);
 

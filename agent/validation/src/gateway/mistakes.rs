@@ -1,7 +1,8 @@
 //! Warnings about valid gateway settings that have no effect, or not the intended one.
 
 use lictor_api::types::config_entry::{
-    ApiGateway, HttpRoute, HttpRouteRule, IngressGateway, RetryFilter, SdsConfig,
+    ApiGateway, HttpRoute, HttpRouteRule, IngressGateway, ListenerClients, ParentReference,
+    RetryFilter, SdsConfig, TcpRoute,
 };
 
 use super::{listeners::ingress_has_tls, tls::TlsParameters};
@@ -12,8 +13,22 @@ pub(crate) fn api_gateway_mistakes(gateway: &ApiGateway) -> Vec<String> {
     for (index, listener) in gateway.listeners.iter().enumerate() {
         let parent = format!("Listeners[{index}].");
         warnings.extend(TlsParameters::of_api_listener(&listener.tls).warnings(&parent));
+        warnings.extend(open_trust_warning(index, listener.clients.as_ref()));
     }
     warnings
+}
+
+fn open_trust_warning(listener: usize, clients: Option<&ListenerClients>) -> Option<String> {
+    let clients = clients.filter(|clients| clients.trusted_proxies.is_empty())?;
+    let field = match (clients.proxy_protocol, clients.trusted_hops) {
+        (true, _) => "ProxyProtocol",
+        (false, 0) => return None,
+        (false, _) => "TrustedHops",
+    };
+    Some(format!(
+        "Listeners[{listener}].Clients.{field} trusts every peer, so clients can forge their \
+         address: list the load balancers in Clients.TrustedProxies"
+    ))
 }
 
 pub(crate) fn ingress_gateway_mistakes(gateway: &IngressGateway) -> Vec<String> {
@@ -25,6 +40,7 @@ pub(crate) fn ingress_gateway_mistakes(gateway: &IngressGateway) -> Vec<String> 
         warnings.push(plaintext_warning(""));
     }
     for (index, listener) in gateway.listeners.iter().enumerate() {
+        warnings.extend(open_trust_warning(index, listener.clients.as_ref()));
         let Some(tls) = listener.tls.as_ref().map(TlsParameters::of_ingress) else { continue };
         let parent = format!("Listeners[{index}].");
         warnings.extend(tls.warnings(&parent));
@@ -61,7 +77,18 @@ fn plaintext_warning(parent: &str) -> String {
 
 pub(crate) fn http_route_mistakes(route: &HttpRoute) -> Vec<String> {
     let rules = route.rules.iter().enumerate();
-    rules.flat_map(|(index, rule)| rule_mistakes(&format!("Rules[{index}]"), rule)).collect()
+    let of_rules = rules.flat_map(|(index, rule)| rule_mistakes(&format!("Rules[{index}]"), rule));
+    missing_parents_warning(&route.parents).into_iter().chain(of_rules).collect()
+}
+
+pub(crate) fn tcp_route_mistakes(route: &TcpRoute) -> Vec<String> {
+    Vec::from_iter(missing_parents_warning(&route.parents))
+}
+
+fn missing_parents_warning(parents: &[ParentReference]) -> Option<String> {
+    let warning =
+        "Parents is empty, so no gateway serves the route: add the name of an api-gateway";
+    parents.is_empty().then(|| warning.to_owned())
 }
 
 fn rule_mistakes(parent: &str, rule: &HttpRouteRule) -> Vec<String> {

@@ -63,6 +63,17 @@ fn shared_options_are_checked_for_both_kinds() {
 }
 
 #[test]
+fn trust_without_trusted_proxies_gets_a_warning() {
+    for (field, value) in [("ProxyProtocol", json!(true)), ("TrustedHops", json!(1))] {
+        let listener = json!({"Clients": {field: value}});
+        let expected = format!("Listeners[0].Clients.{field} trusts every peer");
+        assert_warned(&api(listener.clone()), &expected);
+        assert_warned(&ingress(listener), &expected);
+    }
+    assert_accepted(&api(json!({"Clients": {"MaxConnections": 10}})));
+}
+
+#[test]
 fn https_redirect_needs_a_plaintext_listener_and_no_services() {
     assert_accepted(&ingress(json!({"RedirectToHTTPS": {}, "Services": []})));
     for gateway in [

@@ -99,7 +99,8 @@ fn errors_name_the_invalid_service() {
 #[test]
 fn parents_hosts_and_tcp_services_need_valid_names() {
     for kind in ["http-route", "tcp-route"] {
-        assert_accepted(&entry(kind, json!({})));
+        assert_accepted(&entry(kind, json!({"Parents": [{"Name": "later"}]})));
+        assert_warned(&entry(kind, json!({})), "Parents is empty");
         assert_rejected(&entry(kind, json!({"Parents": [{}]})), "Parents[0].Name", "blank");
     }
     assert_rejected(&entry("tcp-route", json!({"Services": [{}]})), "Services[0].Name", "blank");
