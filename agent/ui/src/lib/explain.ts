@@ -3,7 +3,7 @@
 
 import { byVerdict, type Finding } from './findings';
 import { plural } from './format';
-import { gatewayFindings } from './gateway-findings';
+import { endpointFinding, gatewayFindings, isServiceBackend, outsideMeshFindings } from './gateway-findings';
 import { isPod, withoutIdentityOnly } from './instance';
 import { fold, type Decision } from './mesh';
 import { splitName, upstreamReference } from './namespace';
@@ -71,6 +71,7 @@ export function explain(facts: Facts): Finding[] {
       add('warning', 'upstream', text, `add destination_name = "${destination}" to its upstreams`);
     }
   }
+  if (routing?.Gateway?.IsOutsideMesh) return [...steps, ...outsideMeshFindings(routing, facts), ...trafficFindings(facts.traffic, source, destination)];
   const share = destinationShare(routing, destination);
   if (share === 'all') steps.push(...destinationFindings(facts));
   // A name that routes to other services needs no registration of its own, and those services can still respond.
@@ -91,7 +92,7 @@ export function explain(facts: Facts): Finding[] {
 
 /** Reports the instances of the destination name and their sidecars. */
 function destinationFindings(facts: Facts): Finding[] {
-  const { destination, instances } = facts;
+  const { destination, instances, routing } = facts;
   const endpoints = facts.endpoints && withoutIdentityOnly(facts.endpoints);
   const hasOnlyIdentityOnlyPods = !!facts.endpoints?.length && !endpoints?.length;
   const steps: Finding[] = [];
@@ -106,6 +107,7 @@ function destinationFindings(facts: Facts): Finding[] {
   else add('ok', 'destination', `${healthy} of ${plural(instances.length, 'instance')} of ${destination} ${healthy === 1 ? 'is' : 'are'} healthy`);
   const ready = endpoints?.filter(isHealthy).length;
   if (!endpoints) add('unknown', 'sidecars', HIDDEN);
+  else if (hasOnlyIdentityOnlyPods && routing && isServiceBackend(routing.Gateway, destination)) steps.push(endpointFinding(routing, destination));
   else if (hasOnlyIdentityOnlyPods) {
     const text = `the pods of ${destination} have its identity but are not instances, so upstreams and DNS do not lead to them; transparent pods can call them by pod or Service address`;
     const parts = splitName(destination);

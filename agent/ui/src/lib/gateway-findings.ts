@@ -3,9 +3,20 @@
 
 import type { Finding } from './findings';
 import { plural, word } from './format';
-import { describeJwt, describeMatch, ownResponse, protocolName, splitNote, type GatewayExplanation, type GatewayRoute } from './gateways';
+import {
+  backendName,
+  describeJwt,
+  describeMatch,
+  ownResponse,
+  protocolName,
+  splitNote,
+  type GatewayExplanation,
+  type GatewayRoute,
+  type ObjectName,
+} from './gateways';
 import { worstStatus } from './instance';
 import { fold } from './mesh';
+import { allSplits, type RouteExplanation } from './routes';
 import type { Instance } from './types';
 
 type Call = { source: string; destination: string };
@@ -15,6 +26,31 @@ const finding = (verdict: Finding['verdict'], subject: string, text: string, men
 export const startCommand = (kind: string, name: string) =>
   `lictor connect proxy -gateway ${kind === 'api-gateway' ? 'api' : 'ingress'} -register -service ${word(name)}`;
 
+export const describeCommand = (kind: string, { Namespace, Name }: ObjectName) =>
+  `kubectl -n ${word(Namespace)} describe ${kind.toLowerCase()} ${word(Name)}`;
+
+const forwardsTo = (route: GatewayRoute, service: string) =>
+  !ownResponse(route) && route.Splits.some((split) => fold(split.Service) === fold(service) && split.Percent > 0 && !split.ErrorStatus);
+
+/** Whether a route of a Kubernetes gateway forwards to `destination`, so that a Service selects the endpoints. */
+export const isServiceBackend = (gateway: GatewayExplanation | undefined, destination: string) =>
+  !!gateway?.KubernetesGateway && gateway.Routes.some((route) => forwardsTo(route, destination));
+
+export function endpointFinding(routing: RouteExplanation, destination: string) {
+  const targets = allSplits(routing).flatMap((split) => split.Targets);
+  const ready = targets.find((target) => fold(target.Service) === fold(destination))?.Healthy ?? null;
+  if (ready === null) return finding('unknown', 'endpoints', 'the token lacks node:read');
+  if (!ready) return finding('broken', 'endpoints', `${destination} has no ready endpoint`, "check the Service's selector and pods");
+  return finding('ok', 'endpoints', `${destination} has ${plural(ready, 'ready endpoint')}`);
+}
+
+/** Replaces the steps about sidecars and intentions for a backend outside the mesh. */
+export function outsideMeshFindings(routing: RouteExplanation, { source, destination }: Call) {
+  if (!isServiceBackend(routing.Gateway, destination)) return [];
+  const text = `${destination} is outside the mesh, so ${source} calls it without mTLS or intentions`;
+  return [finding('ok', 'destination', text), endpointFinding(routing, destination)];
+}
+
 /** `instances` is absent if ACLs hide them. */
 export function gatewayFindings(gateway: GatewayExplanation, instances: Instance[] | undefined, call: Call): Finding[] {
   const problems = gateway.Problems.map(({ Kind, Name, Condition: { Type, Status, Message } }) =>
@@ -23,36 +59,39 @@ export function gatewayFindings(gateway: GatewayExplanation, instances: Instance
   return [instanceFinding(gateway, instances, call), ...listenerFindings(gateway, call), ...problems];
 }
 
-function instanceFinding({ Kind }: GatewayExplanation, instances: Instance[] | undefined, { source }: Call) {
+function instanceFinding({ Kind, KubernetesGateway }: GatewayExplanation, instances: Instance[] | undefined, { source }: Call) {
   if (!instances) return finding('unknown', 'gateway', 'the token lacks service:read or node:read');
   const own = instances.filter((one) => one.Service.Kind === Kind);
   const healthy = own.filter((one) => worstStatus(one.Checks) !== 'critical').length;
-  if (!healthy) return finding('broken', 'gateway', `${source} has no healthy instance`, `start it: ${startCommand(Kind, source)}`);
+  const mend = KubernetesGateway ? `find out why no pod is ready: ${describeCommand('gateway', KubernetesGateway)}` : `start it: ${startCommand(Kind, source)}`;
+  if (!healthy) return finding('broken', 'gateway', `${source} has no healthy instance`, mend);
   return finding('ok', 'gateway', `${healthy} of ${plural(own.length, 'instance')} of ${source} ${healthy === 1 ? 'is' : 'are'} healthy`);
 }
 
 function listenerFindings(gateway: GatewayExplanation, call: Call) {
-  const { Kind, HasEntry, AreRoutesHidden, Rejection, Routes, ForwardedPath } = gateway;
+  const { Kind, HasEntry, KubernetesGateway, AreRoutesHidden, Rejection, Routes, ForwardedPath } = gateway;
   const { source, destination } = call;
-  if (!HasEntry) return [finding('broken', 'listener', `${source} has no listeners`, `write the config entry ${Kind}/${source}`)];
+  if (!HasEntry && !KubernetesGateway) return [finding('broken', 'listener', `${source} has no listeners`, `write the config entry ${Kind}/${source}`)];
   if (AreRoutesHidden) return [finding('unknown', 'listener', 'the token lacks mesh:read')];
   if (Rejection) return [finding('broken', 'listener', `${source} does not forward the request: ${Rejection}`, 'change the request')];
   if (!Routes.length) {
     const entry = Kind === 'api-gateway' ? `an http-route or tcp-route whose parent is ${source}` : `${Kind}/${source}`;
-    return [finding('broken', 'listener', `no listener of ${source} has a route to ${destination}`, `add ${destination} to ${entry}`)];
+    const mend = KubernetesGateway
+      ? `attach an HTTPRoute, GRPCRoute or TCPRoute with its Service in backendRefs; if one exists, check its status and ${describeCommand('gateway', KubernetesGateway)}`
+      : `add ${destination} to ${entry}`;
+    return [finding('broken', 'listener', `no listener of ${source} has a route to ${destination}`, mend)];
   }
   const rewrite = ForwardedPath ? [finding('ok', 'rewrite', `${source} forwards the request as ${ForwardedPath}`)] : [];
   return [...Routes.map((route) => routeFinding(route, call)), ...rewrite];
 }
 
 function routeFinding(route: GatewayRoute, { destination }: Call) {
-  const { Listener, Hosts, Name, Splits } = route;
+  const { Listener, Hosts, Name, KubernetesRoute, Splits } = route;
   const parts = [`port ${Listener.Port} (${protocolName(Listener)})`, Hosts.length && `host ${Hosts.join(' or ')}`, Name && `route ${Name}`];
   const place = parts.filter(Boolean).join(', ');
-  const mend = 'change the request or the routes';
+  const mend = `change the request or the routes${KubernetesRoute ? `: ${describeCommand(KubernetesRoute.Kind, KubernetesRoute.Name)}` : ''}`;
   if (ownResponse(route)) return finding('broken', 'listener', `${place}: the response is ${ownResponse(route)}`, mend);
-  const text = `${place}: ${describeMatch(route)} go to ${Splits.map((split) => split.Service + splitNote(split)).join(', ')}`;
-  const forwards = Splits.some((split) => fold(split.Service) === fold(destination) && split.Percent > 0 && !split.ErrorStatus);
-  if (!forwards) return finding('broken', 'listener', `${text}, so none reach ${destination}`, mend);
+  const text = `${place}: ${describeMatch(route)} go to ${Splits.map((split) => backendName(split) + splitNote(split, Listener)).join(', ')}`;
+  if (!forwardsTo(route, destination)) return finding('broken', 'listener', `${text}, so none reach ${destination}`, mend);
   return finding('ok', 'listener', describeJwt(route) ? `${text}; they need ${describeJwt(route)}` : text);
 }

@@ -6,13 +6,17 @@ export type GatewayKind = 'api-gateway' | 'ingress-gateway';
 
 export type Listener = { Port: number; IsHttp: boolean; HasTLS: boolean; RedirectsToHTTPS: boolean };
 
-export type GatewaySplit = { Service: string; Percent: number; ErrorStatus: number };
+export type ObjectName = { Namespace: string; Name: string };
+
+/** With an `ErrorStatus`, `Service` can be empty or name a service that does not exist. */
+export type GatewaySplit = { Service: string; Percent: number; ErrorStatus: number; IsOutsideMesh?: boolean };
 
 export type GatewayRoute = {
   Listener: Listener;
   Hosts: string[];
-  /** `ROUTE/RULE` for an `http-route` entry, otherwise empty. */
+  /** The label of an API gateway's HTTP rule, such as `ROUTE/RULE`. Empty for other routes. */
   Name: string;
+  KubernetesRoute?: { Kind: string; Name: ObjectName };
   Conditions: string;
   JWTProviders: string[][];
   RedirectStatus: number;
@@ -31,6 +35,8 @@ export type GatewaySummary = {
   Name: string;
   Kind: GatewayKind;
   HasEntry: boolean;
+  /** The Gateway object that defines the gateway instead of a config entry. */
+  KubernetesGateway?: ObjectName;
   AreRoutesHidden: boolean;
   Backends: { Service: string; DeniedTarget: string }[];
   Listeners: Listener[];
@@ -39,7 +45,8 @@ export type GatewaySummary = {
 
 export type GatewayReport = { Gateways: GatewaySummary[]; Problems: StatusProblem[]; IsTruncated: boolean };
 
-export type GatewayExplanation = Pick<GatewaySummary, 'Kind' | 'HasEntry' | 'AreRoutesHidden' | 'Routes'> & {
+export type GatewayExplanation = Pick<GatewaySummary, 'Kind' | 'HasEntry' | 'KubernetesGateway' | 'AreRoutesHidden' | 'Routes'> & {
+  IsOutsideMesh?: boolean;
   Rejection: string;
   ForwardedPath: string;
   Problems: StatusProblem[];
@@ -75,8 +82,10 @@ export function ownResponse({ RedirectStatus, Refusal }: GatewayRoute) {
   return REFUSALS[Refusal] ?? Refusal;
 }
 
+export const backendName = ({ Service }: GatewaySplit) => Service || 'an invalid backend';
+
 /** Returns the text that follows a backend's name. */
-export function splitNote({ Percent, ErrorStatus }: GatewaySplit) {
-  if (ErrorStatus) return ` (${Percent}%, status ${ErrorStatus})`;
+export function splitNote({ Percent, ErrorStatus }: GatewaySplit, { IsHttp }: Listener) {
+  if (ErrorStatus) return ` (${Percent}%, ${IsHttp ? `status ${ErrorStatus}` : 'reset'})`;
   return Percent < 100 ? ` (${Percent}%)` : '';
 }

@@ -26,6 +26,8 @@ export type Decision = {
   isPart: boolean;
   /** What decided; without one, the default. */
   by?: Intention;
+  /** Whether the destination is a gateway's backend without sidecars, to which no intention applies. */
+  isOutsideMesh?: boolean;
 };
 
 /** Names are one in any spelling, as at the servers: in ASCII. */
@@ -68,7 +70,8 @@ export function decide(
 }
 
 /** Returns the label of a decision. */
-export function outcome({ allows, isPart, by }: Decision) {
+export function outcome({ allows, isPart, by, isOutsideMesh }: Decision) {
+  if (isOutsideMesh) return 'outside mesh';
   if (isPart && by) return verdict(by);
   return allows === undefined ? 'unknown' : allows ? 'allow' : 'deny';
 }
@@ -89,7 +92,7 @@ export function sentence(one: Intention) {
 export const isOverflow = (name: string) => name === '(other)';
 
 /** Two services with traffic between them. `upstream` is the name that `from` has dialed. */
-export type ObservedPair = { from: string; to: string; upstream: string };
+export type ObservedPair = { from: string; to: string; upstream: string; isOutsideMesh?: boolean };
 
 /** Either end can be a namespace wildcard such as `*.prod`. */
 export type Edge = {
@@ -135,7 +138,10 @@ export function edges(
       for (const target of findTargets(upstream)) add(service.Name, target, true, upstream);
     }
   }
-  for (const { from, to, upstream } of observed) add(from, to, declared.has(keyOf(fold(from), fold(upstream))), upstream, true);
+  for (const { from, to, upstream, isOutsideMesh } of observed) {
+    if (!isOutsideMesh) add(from, to, declared.has(keyOf(fold(from), fold(upstream))), upstream, true);
+    else found.set(keyOf(fold(from), fold(to)), { from, to, isDeclared: true, upstream, decision: { allows: true, isPart: false, isOutsideMesh } });
+  }
   for (const one of intentions) {
     const { SourceName: from, DestinationName: to } = one;
     if (from === ANY || to === ANY || !decide([one], from, to, defaultAllow).allows) continue;
@@ -146,6 +152,9 @@ export function edges(
   }
   return [...found.values()];
 }
+
+/** Returns the lowercase names of the destinations that are outside the mesh. */
+export const outsideMesh = (edges: Edge[]) => new Set(edges.filter((edge) => edge.decision.isOutsideMesh).map((edge) => fold(edge.to)));
 
 /** Returns the services within `steps` connections of one, itself included. */
 export function neighborhood(edges: Edge[], name: string, steps: number): Set<string> {

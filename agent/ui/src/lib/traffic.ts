@@ -33,6 +33,8 @@ export type TrafficRow = TrafficCounts & {
   Route: string;
   Protocol: 'tcp' | 'http';
   CountedBy: 'source' | 'destination';
+  /** Whether a Kubernetes gateway calls a Service without mesh pods, which has no page. */
+  IsOutsideMesh?: boolean;
   Status: TrafficStatus;
   Recent: TrafficCounts;
   OpenConnections: number;
@@ -131,7 +133,7 @@ export function limitSubsets(subsets: SubsetTotals[], limit: number) {
 export function observedPairs(rows: TrafficRow[]): ObservedPair[] {
   return groupRows(rows, (row) => pairKey(row.Source, row.Destination)).map(([, group]) => {
     const row = group.find((row) => fold(row.Upstream) === fold(row.Destination)) ?? group[0]!;
-    return { from: row.Source, to: row.Destination, upstream: row.Upstream || row.Destination };
+    return { from: row.Source, to: row.Destination, upstream: row.Upstream || row.Destination, isOutsideMesh: row.IsOutsideMesh };
   });
 }
 
@@ -141,7 +143,8 @@ export const isInbound = (row: TrafficRow, service: string) => [row.Destination,
 export const isOutbound = (row: TrafficRow, service: string) => fold(row.Source) === fold(service);
 
 /** Returns the service whose page lists a row, or `undefined` if both ends are the overflow name. */
-export const owningService = (row: TrafficRow) => [row.Destination, row.Source].find((name) => !isOverflow(name));
+export const owningService = (row: TrafficRow) =>
+  row.IsOutsideMesh ? row.Source : [row.Destination, row.Source].find((name) => !isOverflow(name));
 
 /** Adds up the histories, aligned at the current minute. Percentiles cannot be added, so `P99Ms` is the maximum. */
 export function sumHistory(rows: TrafficRow[]): TrafficPoint[] {

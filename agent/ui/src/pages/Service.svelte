@@ -188,6 +188,8 @@
               <a href={toQuery('topology', { service: name, steps: '2' })}>Show {name} in the topology</a>
             {/if}
           </p>
+        {:else if isAvailable('gateway')}
+          <p class="quiet">{name} has no visible mesh backends or recent calls. <a href={to('services', name, 'gateway')}>See its routes</a></p>
         {:else}
           <Empty title="{name} has no upstreams or downstreams" command={SIDECAR}>
             Services connect through sidecar proxies, which encrypt traffic with mTLS. For example, to let {name} reach <code>db</code> at

@@ -3,7 +3,7 @@
   import { live } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { followTraffic, traffic } from '../lib/live-traffic.svelte';
-  import { edges, fold, isProxy, neighborhood, otherwise, outcome, SIDECAR, type Edge } from '../lib/mesh';
+  import { edges, fold, isProxy, neighborhood, otherwise, outcome, outsideMesh, SIDECAR, type Edge } from '../lib/mesh';
   import { QUERY, rate, traffic as sumMetrics, type Vector } from '../lib/metrics';
   import { countNodes, describePattern, listNamespaces, namespaceOf } from '../lib/namespace';
   import { selectedNamespace } from '../lib/namespace-lists';
@@ -49,9 +49,12 @@
   const totalsOf = (edge: Edge) => traffic.graph?.pairs.get(pairKey(edge.from, edge.to));
   const isDenied = (edge: Edge) => edge.decision.allows === false || totalsOf(edge)?.status === 'denied';
   const isFailing = (edge: Edge) => totalsOf(edge)?.status === 'failing';
-  const namespaces = $derived(listNamespaces([...applications.map((one) => one.Name), ...all.flatMap((edge) => [edge.from, edge.to])]));
+  const outside = $derived(outsideMesh(all));
+  // The last label of `NAME.NAMESPACE.svc` is not a namespace.
+  const meshEnds = ({ from, to, decision }: Edge) => (decision.isOutsideMesh ? [from] : [from, to]);
+  const namespaces = $derived(listNamespaces([...applications.map((one) => one.Name), ...all.flatMap(meshEnds)]));
   const namespace = $derived(selectedNamespace(query, namespaces));
-  const inNamespace = $derived(namespace ? all.filter(({ from, to }) => [from, to].map(namespaceOf).includes(namespace)) : all);
+  const inNamespace = $derived(namespace ? all.filter((edge) => meshEnds(edge).map(namespaceOf).includes(namespace)) : all);
   const near = $derived(focus ? neighborhood(all, focus, steps) : undefined);
   const shown = $derived(
     inNamespace.filter(
@@ -72,7 +75,7 @@
 
 <Page title={focus ? `Topology of ${focus}` : 'Topology'} above={focus ? [[to('topology'), 'Topology']] : []}>
   {#snippet acts()}
-    {#if focus}<a class="button" href={toService(focus)}>Open {focus}</a>{/if}
+    {#if focus && !outside.has(fold(focus))}<a class="button" href={toService(focus)}>Open {focus}</a>{/if}
   {/snippet}
   <Wait {answer}>
     {#snippet children(_all)}
@@ -145,7 +148,7 @@
             columns={[
               { title: 'Source' },
               { title: 'Destination' },
-              { title: 'Action', width: shown.some((edge) => edge.decision.isPart) ? '8rem' : 'min(8rem, 19vw)' },
+              { title: 'Action', width: shown.some(({ decision }) => decision.isPart || decision.isOutsideMesh) ? '8rem' : 'min(8rem, 19vw)' },
               ...(traffic.graph ? [{ title: 'Traffic in the last minute', width: '24%', class: 'wide' }] : []),
               ...(flows ? [{ title: 'All calls to the destination', width: '16%', class: 'wide' }] : []),
               { title: 'Decided by', width: '18%', class: 'wide' },
@@ -165,10 +168,11 @@
                 <td class="wide small">{flow ? rate(flow.all) : '–'}{#if flow?.denied}<span class="bad">, {rate(flow.denied)} denied</span>{/if}</td>
               {/if}
               <td class="wide cut quiet small">
-                {edge.decision.by ? `intention, precedence ${edge.decision.by.Precedence}` : edge.decision.allows === undefined ? '–' : 'default policy'}
+                {edge.decision.by ? `intention, precedence ${edge.decision.by.Precedence}` : edge.decision.allows === undefined || edge.decision.isOutsideMesh ? '–' : 'default policy'}
               </td>
+              {const verb = $derived(edge.decision.isOutsideMesh ? 'Show' : 'Change')}
               <td class="acts">
-                <button type="button" class="link small" onclick={() => choose(edge)} aria-label="Change {describePattern(edge.from)} to {describePattern(edge.to)}">Change</button>
+                <button type="button" class="link small" onclick={() => choose(edge)} aria-label="{verb} {describePattern(edge.from)} to {describePattern(edge.to)}">{verb}</button>
               </td>
             {/snippet}
           </Table>

@@ -36,6 +36,13 @@
   /** The intention is between exactly these two. */
   const isExact = $derived(!!decision.by && fold(decision.by.SourceName) === fold(source) && fold(decision.by.DestinationName) === fold(destination));
 
+  function describeDecision() {
+    if (decision.isOutsideMesh) return 'The gateway calls this Service without mTLS or intentions';
+    if (decision.by) return `Matching intention: ${sentence(decision.by)}`;
+    if (hasOverflow) return 'Sum of the calls beyond the limit on traffic rows';
+    return decision.allows === undefined ? 'ACLs may hide a matching intention' : 'Default policy (no intention matches)';
+  }
+
   async function decide(action: Action) {
     const pair = path`source=${source}&destination=${destination}`;
     // The servers keep a JWT requirement, because it belongs to the destination's config entry.
@@ -54,16 +61,10 @@
 <section class="connection" id={keyOf(source, destination)} aria-label="{sourceText} to {destinationText}">
   <div class="line spread">
     <p>
-      <strong><ServiceLink name={source} href={toService(source)} /> → <ServiceLink name={destination} href={toService(destination)} /></strong>
+      <strong><ServiceLink name={source} href={toService(source)} /> → <ServiceLink name={destination} href={toService(destination)} isOutsideMesh={decision.isOutsideMesh} /></strong>
       <State state={outcome(decision)} />
       <span class="quiet small">
-        {decision.by
-          ? `Matching intention: ${sentence(decision.by)}`
-          : hasOverflow
-            ? 'Sum of the calls beyond the limit on traffic rows'
-            : decision.allows === undefined
-              ? 'ACLs may hide a matching intention'
-              : 'Default policy (no intention matches)'}
+        {describeDecision()}
       </span>
     </p>
     <div class="line">
@@ -71,7 +72,7 @@
       {#if decision.by?.Permissions?.length && isExact}
         <!-- To allow or deny would delete its rules. -->
         <a class="button" href={to('config', 'service-intentions', destination)}>Edit L7 permissions</a>
-      {:else if !hasOverflow}
+      {:else if !hasOverflow && !decision.isOutsideMesh}
         {#if isAllowedByDefault}
           <button type="button" title="Create an intention, so that this connection also works under default deny" onclick={allow}>Allow</button>
         {:else if !decision.allows && !decision.isPart}

@@ -2,8 +2,9 @@
 <script lang="ts">
   import { path } from '../lib/api';
   import { keyOf } from '../lib/format';
-  import { startCommand } from '../lib/gateway-findings';
+  import { describeCommand, startCommand } from '../lib/gateway-findings';
   import {
+    backendName,
     describeJwt,
     describeMatch,
     GATEWAYS_PATH,
@@ -23,6 +24,7 @@
   import { to, toInstance, toService } from '../lib/router.svelte';
   import type { Instance } from '../lib/types';
   import Conditions from './Conditions.svelte';
+  import Copy from './Copy.svelte';
   import Empty from './Empty.svelte';
   import SidecarReport from './SidecarReport.svelte';
   import State from './State.svelte';
@@ -50,7 +52,9 @@
   <tr>
     <td>{route.Hosts.join(', ') || '–'}</td>
     <td>
-      {#if route.Name}<div><a href={to('config', 'http-route', routeEntry(route))}>{route.Name}</a></div>{/if}
+      {#if route.Name}
+        <div>{#if gateway?.KubernetesGateway}{route.Name}{:else}<a href={to('config', 'http-route', routeEntry(route))}>{route.Name}</a>{/if}</div>
+      {/if}
       <p>{describeMatch(route)}</p>
       {#if describeJwt(route)}<p class="quiet small">Requires {describeJwt(route)}</p>{/if}
     </td>
@@ -60,7 +64,8 @@
       {:else}
         {#each route.Splits as split, index (index)}
           <p>
-            <a href={toService(split.Service)}>{split.Service}</a>{splitNote(split)}
+            {#if split.IsOutsideMesh || split.ErrorStatus}{backendName(split)}{:else}<a href={toService(split.Service)}>{split.Service}</a>{/if}{splitNote(split, route.Listener)}
+            {#if split.IsOutsideMesh && !split.ErrorStatus}<State state="outside mesh" word="outside the mesh: no mTLS or intentions" />{/if}
             {#if denied.has(fold(split.Service))}<State state="deny" word="denied" />{/if}
           </p>
         {/each}
@@ -73,7 +78,13 @@
   {#snippet children({ IsTruncated: isTruncated })}
     {#if gateway}
       <div class="stack">
-        {#if gateway.HasEntry}
+        {#if gateway.KubernetesGateway}
+          {const { Namespace: namespace, Name: object } = $derived(gateway.KubernetesGateway)}
+          <div>
+            <p>The Kubernetes Gateway {namespace}/{object} defines the listeners. Its HTTPRoute, GRPCRoute and TCPRoute objects define the routes. To see its status, run:</p>
+            <Copy text={describeCommand('gateway', gateway.KubernetesGateway)} />
+          </div>
+        {:else if gateway.HasEntry}
           <p>This {kindName(gateway.Kind)} has the config entry <a href={to('config', gateway.Kind, name)}>{gateway.Kind}/{name}</a>.</p>
         {:else}
           <p>{name} has no listeners. <a href={to('config', gateway.Kind, 'new')}>Write an {gateway.Kind} entry</a> with this name.</p>
@@ -104,7 +115,7 @@
         {/each}
         {#if own && own.length > MAX_REPORTS}
           <p><a href={to('services', name, 'instances')}>See the other instances and their reports</a></p>
-        {:else if own && !own.length}
+        {:else if own && !own.length && !gateway.KubernetesGateway}
           <Empty title="No instance of {name} is visible" command={startCommand(gateway.Kind, name)}>To start the gateway, run:</Empty>
         {/if}
       </div>

@@ -14,7 +14,7 @@
   import { curvePath, LABEL_SIZE, placeLabels, type Curve } from '../lib/edge-labels';
   import { keyOf, plural } from '../lib/format';
   import { layout, singleColumn, widen } from '../lib/layout';
-  import { fold, isOverflow, outcome, worst, type Edge } from '../lib/mesh';
+  import { fold, isOverflow, outcome, outsideMesh, worst, type Edge } from '../lib/mesh';
   import { rate, type Traffic } from '../lib/metrics';
   import { countNodes, describePattern, isWildcard } from '../lib/namespace';
   import { toTopology } from '../lib/router.svelte';
@@ -63,6 +63,7 @@
     if (focus) names.set(fold(focus), focus);
     return names;
   });
+  const outside = $derived(outsideMesh(edges));
   const isMany = $derived(names.size > MANY);
   const wideSize = $derived(
     isMany
@@ -175,7 +176,7 @@
     const from = own.filter((edge) => fold(edge.to) === name).map((edge) => `${describePattern(edge.from)} (${how(edge)})`);
     return [
       describePattern(title),
-      service ? `${plural(service.InstanceCount, 'instance')}, ${worst(service)}` : !isWildcard(name) && !isOverflow(name) && 'not registered',
+      service ? `${plural(service.InstanceCount, 'instance')}, ${worst(service)}` : !isWildcard(name) && !isOverflow(name) && (outside.has(name) ? 'outside the mesh' : 'not registered'),
       to.length && `connects to ${to.join(', ')}`,
       from.length && `receives connections from ${from.join(', ')}`,
       ...subsetsOf(name).map((subset) =>
@@ -243,7 +244,7 @@
       <rect x={place.x} y={place.y - size.height / 2} width={size.width} {height} rx="4" />
       <path class="rod" d="M{place.x + 9} {place.y - size.height / 2 + inset}v{height - 2 * inset}" />
       <text x={place.x + 18} y={place.y + (metrics ? -3 : 4.5)}>{short(title)}</text>
-      {#if metrics && !isWildcard(name) && !isOverflow(name)}
+      {#if metrics && !isWildcard(name) && !isOverflow(name) && !outside.has(name)}
         <text class="figures" x={place.x + 18} y={place.y + 13}>
           {figures ? rate(figures.all) : 'no traffic'}{#if figures?.denied}<tspan class="refused">, {rate(figures.denied)} denied</tspan>{/if}
         </text>

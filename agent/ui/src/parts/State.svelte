@@ -16,6 +16,7 @@
     maintenance: 'warn',
     left: 'none',
     'identity only': 'none',
+    'outside mesh': 'none',
     none: 'none',
   };
   const kind = $derived(KINDS[state] ?? 'bad');

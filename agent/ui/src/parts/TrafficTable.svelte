@@ -15,7 +15,8 @@
 
   const shown = $derived([...rows].sort(bySeverity).slice(0, MAX_ROWS));
 
-  function routingNote({ Upstream, Destination }: TrafficRow) {
+  function routingNote({ Upstream, Destination, IsOutsideMesh }: TrafficRow) {
+    if (IsOutsideMesh) return 'outside the mesh';
     if (!Upstream || fold(Upstream) === fold(Destination)) return '';
     return direction === 'Inbound' && fold(Destination) !== fold(service) ? `routed to ${Destination}` : `via ${Upstream}`;
   }
@@ -41,7 +42,7 @@
         {const failure = $derived(counts.Failures[0])}
         <tr>
           <td class="cut">
-            <ServiceLink name={peer} href={to('services', peer, 'traffic')} />
+            <ServiceLink name={peer} href={to('services', peer, 'traffic')} isOutsideMesh={direction === 'Outbound' && row.IsOutsideMesh} />
             <span class="quiet small">{routingNote(row)}</span>
           </td>
           <td class="cut">{row.Subset || (row.CountedBy === 'destination' ? 'unknown' : '–')}</td>
