@@ -15,6 +15,7 @@ mod pods;
 mod replication;
 mod routing;
 mod rows;
+mod service_backend;
 mod traffic;
 
 use std::{collections::BTreeMap, process::ExitCode, sync::Arc};
@@ -84,6 +85,8 @@ Examples:
       Shows the route, the targets, the timeouts and the deciding permission of one HTTP request.
   lictor explain edge api -path /v2/orders -header 'host: shop.example.com'
       Starts at the listeners and routes of the gateway edge. Without a host, it tries those of api.
+  lictor explain edge legacy.shop.svc
+      Checks the routes of a Kubernetes gateway to the Service shop/legacy, which has no sidecars.
   lictor explain -sidecar 127.0.0.1:19000 web db
       Also shows recent failures of a sidecar started with -admin-bind 127.0.0.1:19000.
   lictor explain web.prod db

@@ -8,6 +8,7 @@ pub mod gateway_report;
 mod gateway_stage;
 mod gateway_view;
 mod header_changes;
+mod service_backends;
 
 use http::request::Parts;
 use lictor_api::{
@@ -30,10 +31,12 @@ use self::{
     conditions::describe_conditions,
     gateway_stage::{ClientRequest, explain_gateway},
     header_changes::change_headers,
+    service_backends::{count_identity_only_pods, explain_outside_backend},
 };
 pub use self::{
     decision::{Traffic, explain_decision},
     gateway_view::GatewayView,
+    service_backends::is_call_outside_mesh,
 };
 use crate::{
     chain::{self, CompiledChain, Location},
@@ -82,7 +85,16 @@ pub fn explain_routes(
     let stage = explain_gateway(view, query.destination, request.as_ref())
         .map_err(|error| InvalidEntry::Rule(error.0))?;
     let forwarded = RouteQuery { request: stage.forwarded.as_ref().or(query.request), ..query };
-    let mut explanation = explain_chain(state, forwarded, stage.protocol_override)?;
+    let mut explanation = if stage.explanation.is_outside_mesh {
+        let sees_all_nodes = query.viewer.is_none_or(|viewer| viewer.may_read_all(Resource::Node));
+        let healthy = stage.ready_endpoints.filter(|_| sees_all_nodes);
+        explain_outside_backend(query.destination, stage.protocol_override != "tcp", healthy)
+    } else {
+        explain_chain(state, forwarded, stage.protocol_override)?
+    };
+    if let Some(ready) = stage.ready_endpoints {
+        count_identity_only_pods(state, &mut explanation, query.destination, ready);
+    }
     if let Some(split) = &stage.split {
         explanation.routes.iter_mut().for_each(|route| apply_gateway_settings(route, split));
     }

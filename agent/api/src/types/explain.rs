@@ -71,7 +71,7 @@ pub struct ExplainedSplit {
     pub local_request_timeout_ms: u64,
     /// Whether a `builtin/ext-authz` extension is configured for the target.
     pub has_external_authorization: bool,
-    /// `None` if the caller may not read the target's intentions.
+    /// `None` if the caller may not read the target's intentions, or if it is outside the mesh.
     pub decision: Option<IntentionDecision>,
 }
 

@@ -2,7 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{catalog::ServiceKind, config_entry::StatusCondition};
+use super::{
+    catalog::ServiceKind,
+    config_entry::StatusCondition,
+    gateway_api::{ObjectName, RecordKey},
+};
+use crate::namespace::is_namespace_name;
 
 /// Path of the endpoint that returns a [`GatewayReport`].
 pub const GATEWAYS_PATH: &str = "/v1/internal/gateways";
@@ -29,8 +34,11 @@ pub struct GatewayReport {
 pub struct GatewaySummary {
     pub name: String,
     pub kind: ServiceKind,
-    /// Whether a config entry has the gateway's kind and name.
+    /// Whether a config entry defines the gateway.
     pub has_entry: bool,
+    /// The Gateway object that defines the gateway instead of a config entry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kubernetes_gateway: Option<ObjectName>,
     /// Whether the caller lacks `mesh:read`, which the routes of an API gateway need.
     pub are_routes_hidden: bool,
     /// `None` if the caller may not read all nodes.
@@ -53,6 +61,8 @@ pub struct GatewayBackend {
     pub denied_target: String,
     /// Whether the default policy causes that denial, because no intention matches.
     pub is_denied_by_default: bool,
+    /// Whether it is a Kubernetes Service without mesh pods. No mTLS or intention applies to it.
+    pub is_outside_mesh: bool,
 }
 
 /// One port of a gateway.
@@ -73,8 +83,11 @@ pub struct GatewayListener {
 pub struct GatewayRoute {
     pub listener: GatewayListener,
     pub hosts: Vec<String>,
-    /// `ROUTE/RULE` for an `http-route` entry, otherwise empty.
+    /// The label of an API gateway's HTTP rule, such as `ROUTE/RULE`. Empty for other routes.
     pub name: String,
+    /// The HTTPRoute or GRPCRoute that has the rule. Set only in a [`GatewayExplanation`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kubernetes_route: Option<RecordKey>,
     /// The conditions in words. Empty if the route matches every request.
     pub conditions: String,
     /// The request needs a valid JWT from one provider of each list.
@@ -91,10 +104,13 @@ pub struct GatewayRoute {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct GatewaySplit {
+    /// With an `error_status`, it can be empty or name a service that does not exist.
     pub service: String,
     pub percent: f64,
-    /// If not 0, requests get this status instead of being forwarded.
+    /// If not 0, requests get this status instead of being forwarded, and connections are reset.
     pub error_status: u32,
+    /// See [`GatewayBackend::is_outside_mesh`].
+    pub is_outside_mesh: bool,
 }
 
 /// An unhealthy status condition of an `api-gateway`, `http-route` or `tcp-route` entry.
@@ -113,6 +129,12 @@ pub struct GatewayExplanation {
     pub kind: ServiceKind,
     /// See [`GatewaySummary::has_entry`].
     pub has_entry: bool,
+    /// See [`GatewaySummary::kubernetes_gateway`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kubernetes_gateway: Option<ObjectName>,
+    /// Whether the backend's name is that of a Service outside the mesh. It then has one route,
+    /// without a decision.
+    pub is_outside_mesh: bool,
     /// See [`GatewaySummary::are_routes_hidden`].
     pub are_routes_hidden: bool,
     /// The routes that forward to the backend. If none does, the routes that name it or that take
@@ -142,4 +164,12 @@ impl GatewayRoute {
 /// Returns whether services of this kind forward external traffic into the mesh.
 pub fn is_gateway(kind: ServiceKind) -> bool {
     matches!(kind, ServiceKind::IngressGateway | ServiceKind::ApiGateway)
+}
+
+/// Parses `NAME.NAMESPACE.svc`, the name of a backend outside the mesh. A mesh service can have a
+/// name of this form too.
+pub fn parse_service_host(backend: &str) -> Option<ObjectName> {
+    let (name, namespace) = backend.strip_suffix(".svc")?.split_once('.')?;
+    (is_namespace_name(name) && is_namespace_name(namespace))
+        .then(|| ObjectName { namespace: namespace.to_owned(), name: name.to_owned() })
 }

@@ -44,6 +44,9 @@ pub struct TrafficRow {
     pub route: String,
     pub protocol: TrafficProtocol,
     pub counted_by: CountedBy,
+    /// Whether a Kubernetes gateway calls a Service without mesh pods, and so without mTLS.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_outside_mesh: bool,
     pub status: TrafficStatus,
     /// The totals of the whole period.
     #[serde(flatten)]

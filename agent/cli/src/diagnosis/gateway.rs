@@ -4,6 +4,7 @@ use lictor_api::types::{
     catalog::ServiceKind,
     config_entry::{API_GATEWAY, INGRESS_GATEWAY, StatusCondition},
     gateway::StatusProblem,
+    gateway_api::ObjectName,
 };
 
 use super::{Finding, Verdict, one_line, shell_quote};
@@ -14,6 +15,21 @@ pub(crate) const GATEWAY: &str = "gateway";
 /// Returns the kind of a gateway's config entry.
 pub(crate) fn entry_kind(kind: ServiceKind) -> &'static str {
     if kind == ServiceKind::ApiGateway { API_GATEWAY } else { INGRESS_GATEWAY }
+}
+
+/// Returns the noun for a gateway in findings.
+pub(crate) fn gateway_label(kind: ServiceKind, is_kubernetes: bool) -> &'static str {
+    if is_kubernetes { "Kubernetes gateway" } else { entry_kind(kind) }
+}
+
+/// Returns the command that shows the status and the events of a Kubernetes object.
+pub(crate) fn describe_command(kind: &str, object: &ObjectName) -> String {
+    let (namespace, name) = (shell_quote(&object.namespace), shell_quote(&object.name));
+    format!("kubectl -n {namespace} describe {} {name}", kind.to_ascii_lowercase())
+}
+
+pub(crate) fn missing_pods_advice(gateway: &ObjectName) -> String {
+    format!("find out why no pod is ready: {}", describe_command("gateway", gateway))
 }
 
 pub(crate) fn read_command(kind: &str, name: &str) -> String {

@@ -11,7 +11,7 @@ use lictor_api::{
     upstream::split_namespace_label,
 };
 
-use super::{check_status, decode, is_filtered, send};
+use super::{check_status, decode, is_filtered, send, shell_quote};
 
 /// Path of the endpoint that records which Kubernetes namespace owns each service name.
 pub(crate) const CLAIMS_API_PATH: &str = "/v1/internal/claims";
@@ -128,6 +128,34 @@ impl NameOwners {
             None => "kubectl get serviceintentions -A".to_owned(),
         }
     }
+
+    /// Returns the `ServiceIntentions` fields that allow `source`, because they differ from
+    /// qualified names. Returns `None` if neither name is qualified, or if `service` has no owner.
+    pub(crate) fn resource_advice(&self, source: &str, service: &str) -> Option<String> {
+        let namespace = self.qualified_namespace_of(service).or_else(|| {
+            self.owner(service).filter(|_| self.qualified_namespace_of(source).is_some())
+        })?;
+        let source = match self.short_name_and_namespace(source) {
+            Some((short, own)) if own == namespace => yaml_scalar(short),
+            Some((short, other)) => {
+                format!("{}, namespace: {}", yaml_scalar(short), yaml_scalar(other))
+            }
+            None => yaml_scalar(source),
+        };
+        let destination =
+            self.short_name_and_namespace(service).map_or(service, |(short, _)| short);
+        Some(format!(
+            "to allow it, set the source {{name: {source}, action: allow}} in a ServiceIntentions \
+             resource with the destination {{name: {}}}: kubectl -n {} get serviceintentions",
+            yaml_scalar(destination),
+            shell_quote(namespace)
+        ))
+    }
+}
+
+/// Quotes a wildcard, because a leading `*` starts a YAML alias.
+fn yaml_scalar(name: &str) -> String {
+    if name.starts_with('*') { format!("{name:?}") } else { name.to_owned() }
 }
 
 /// Returns the commands that give `namespace` qualified names.
@@ -201,6 +229,7 @@ mod tests {
             assert_eq!(owners.resolve_upstream(written, source), service);
         }
         assert_eq!(owners.resolve_upstream("vm.default", "web.prod"), "vm");
+        assert_eq!(owners.resolve_upstream("old.shop.svc", "edge.prod"), "old.shop.svc");
     }
 
     #[test]

@@ -100,8 +100,8 @@ pub(crate) fn describe_path(row: &TrafficRow) -> String {
 /// Describes the errors of the last minute, and the calls among them that had one reason.
 pub(crate) fn describe_errors(row: &TrafficRow, failure: Option<&FailureCount>) -> String {
     let (errors, requests, path) = (row.recent.errors, row.recent.requests, describe_path(row));
-    let reason =
-        failure.map(|it| format!(", {} of them with {}", it.count, describe_reason(&it.reason)));
+    let reason = failure
+        .map(|it| format!(", {} of them with {}", it.count, describe_reason(row, &it.reason)));
     format!(
         "{errors} of {requests} calls {path} failed in the last minute{}",
         reason.unwrap_or_default()
@@ -111,7 +111,8 @@ pub(crate) fn describe_errors(row: &TrafficRow, failure: Option<&FailureCount>) 
 /// Describes a row without calls in the last minute, whose last call failed.
 pub(crate) fn describe_idle_failure(row: &TrafficRow) -> String {
     let reason = row.total.failures.first();
-    let reason = reason.map(|it| format!("; most common reason: {}", describe_reason(&it.reason)));
+    let reason =
+        reason.map(|it| format!("; most common reason: {}", describe_reason(row, &it.reason)));
     let (path, age) = (describe_path(row), last_failure_age(row));
     format!("the last call {path} failed {age} ago{}", reason.unwrap_or_default())
 }
@@ -129,8 +130,9 @@ pub(crate) fn is_application_error(reason: &str) -> bool {
     reason.starts_with("http_") || reason.starts_with("grpc_")
 }
 
-fn describe_reason(reason: &str) -> String {
+fn describe_reason(row: &TrafficRow, reason: &str) -> String {
     let meaning = match reason {
+        "connect_failed" | "dial_failed" if row.is_outside_mesh => "the endpoint is unreachable",
         "jwt_refused" => "a required JWT is missing or invalid",
         "external_denied" => "the ext-authz service denied the call or failed",
         "no_endpoints" => "no healthy instance",

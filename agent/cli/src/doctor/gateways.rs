@@ -4,7 +4,8 @@ use lictor_api::types::gateway::{GatewayBackend, GatewayReport, GatewaySummary};
 
 use crate::diagnosis::{
     FetchError, Finding, Verdict,
-    gateway::{GATEWAY, entry_kind, start_command, status_finding},
+    gateway::{GATEWAY, gateway_label, missing_pods_advice, start_command, status_finding},
+    owners::NameOwners,
     shell_quote,
     traffic::Evidence,
 };
@@ -12,7 +13,7 @@ use crate::diagnosis::{
 /// Maximum number of findings for each kind of problem.
 const MAX_LISTED: usize = 5;
 
-pub(super) fn findings(evidence: &Evidence<GatewayReport>) -> Vec<Finding> {
+pub(super) fn findings(evidence: &Evidence<GatewayReport>, owners: &NameOwners) -> Vec<Finding> {
     let incomplete = |text: String| {
         Finding::new(Verdict::Unknown, GATEWAY, text, "check each route with lictor explain")
     };
@@ -28,7 +29,7 @@ pub(super) fn findings(evidence: &Evidence<GatewayReport>) -> Vec<Finding> {
     let mut findings = limit(gateways.iter().filter_map(stopped_finding), "gateways do not run");
     findings.extend(limit(report.problems.iter().map(status_finding), "statuses are unhealthy"));
     let denials = gateways.iter().flat_map(|gateway| {
-        gateway.backends.iter().filter_map(move |backend| denial_finding(gateway, backend))
+        gateway.backends.iter().filter_map(move |backend| denial_finding(gateway, backend, owners))
     });
     findings.extend(limit(denials, "backends deny their gateway"));
     if let Some(gateway) = gateways.iter().find(|gateway| gateway.are_routes_hidden) {
@@ -67,17 +68,25 @@ fn limit(mut findings: impl Iterator<Item = Finding>, problem: &str) -> Vec<Find
 }
 
 fn stopped_finding(gateway: &GatewaySummary) -> Option<Finding> {
-    let GatewaySummary { name, kind, healthy_instances, .. } = gateway;
+    let GatewaySummary { name, kind, healthy_instances, kubernetes_gateway, .. } = gateway;
     (*healthy_instances == Some(0)).then(|| {
-        let text = format!("{} {name} has no healthy instance", entry_kind(*kind));
-        // Entries are replicated, so the gateway may run in another datacenter.
-        let mend = format!("if it should run in this datacenter: {}", start_command(*kind, name));
+        let label = gateway_label(*kind, kubernetes_gateway.is_some());
+        let text = format!("{label} {name} has no healthy instance");
+        let mend = match kubernetes_gateway {
+            Some(object) => missing_pods_advice(object),
+            // Entries are replicated, so the gateway may run in another datacenter.
+            None => format!("if it should run in this datacenter: {}", start_command(*kind, name)),
+        };
         Finding::new(Verdict::Warning, GATEWAY, text, mend)
     })
 }
 
 /// Behind a wildcard, intentions select the exposed services, so a denial is no problem.
-fn denial_finding(gateway: &GatewaySummary, backend: &GatewayBackend) -> Option<Finding> {
+fn denial_finding(
+    gateway: &GatewaySummary,
+    backend: &GatewayBackend,
+    owners: &NameOwners,
+) -> Option<Finding> {
     let GatewayBackend { service, denied_target: target, .. } = backend;
     if target.is_empty() || backend.is_from_wildcard {
         return None;
@@ -85,7 +94,10 @@ fn denial_finding(gateway: &GatewaySummary, backend: &GatewayBackend) -> Option<
     let (name, quoted) = (&gateway.name, shell_quote(&gateway.name));
     let text = format!("{name} exposes {service}, but intentions deny its calls to {target}");
     let mend = if backend.is_denied_by_default {
-        format!("to allow them: lictor intention create {quoted} {}", shell_quote(target))
+        let is_kubernetes = gateway.kubernetes_gateway.is_some();
+        owners.resource_advice(name, target).filter(|_| is_kubernetes).unwrap_or_else(|| {
+            format!("to allow them: lictor intention create {quoted} {}", shell_quote(target))
+        })
     } else {
         format!("change the intention that lictor explain {quoted} {} shows", shell_quote(service))
     };
@@ -101,7 +113,8 @@ mod tests {
 
     fn check(report: Value) -> Vec<Finding> {
         let value = serde_json::from_value(report).unwrap();
-        findings(&Ok(Some(Visible { value, is_filtered: false })))
+        let owners = NameOwners::from_pairs(&[("*.shop", "shop")]);
+        findings(&Ok(Some(Visible { value, is_filtered: false })), &owners)
     }
 
     #[test]
@@ -123,6 +136,18 @@ mod tests {
         assert!(status.text.starts_with("http-route shop has the status Bound=False"));
         assert!(status.mend.ends_with("lictor config read -kind http-route -name shop"));
         assert!(denial.mend.ends_with("lictor intention create edge web-v2"));
+    }
+
+    #[test]
+    fn kubernetes_gateway_is_fixed_with_kubernetes_objects() {
+        let backend =
+            json!({"Service": "web.shop", "DeniedTarget": "web.shop", "IsDeniedByDefault": true});
+        let gateway = json!({"Name": "edge.shop", "Kind": "api-gateway", "HealthyInstances": 0,
+            "KubernetesGateway": {"Namespace": "shop", "Name": "edge"}, "Backends": [backend]});
+        let found = check(json!({"Gateways": [gateway]}));
+        let [stopped, denial] = &found[..] else { panic!("{found:?}") };
+        assert!(stopped.mend.ends_with("kubectl -n shop describe gateway edge"), "{stopped:?}");
+        assert!(denial.mend.contains("{name: edge, action: allow}"), "{denial:?}");
     }
 
     #[test]

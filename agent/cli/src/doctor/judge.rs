@@ -106,7 +106,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     let (replication, other_datacenters) = facts.federation.findings();
     findings.extend(replication);
     findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
-    findings.extend(gateways::findings(&facts.gateways));
+    findings.extend(gateways::findings(&facts.gateways, &facts.namespace_wildcards.owners));
     findings.extend(critical_services_finding(facts));
     findings.extend(advertised_address_finding(facts));
     findings.extend(clock_skew_findings(facts));

@@ -25,7 +25,7 @@ pub(super) struct NamespaceWildcards {
     intentions: Vec<Intention>,
     /// All catalog names. `None` if the token may not read all of them.
     services: Option<Vec<String>>,
-    owners: NameOwners,
+    pub(super) owners: NameOwners,
 }
 
 impl NamespaceWildcards {

@@ -146,7 +146,10 @@ fn denial_advice(facts: &ExplainFacts, service: &str, decision: &IntentionDecisi
         }
         Some(intention) if intention.is_from_kubernetes => {
             // An allow source would replace or bypass all of the permissions.
-            let allow = resource_advice(facts, service).filter(|_| decision.detail.is_empty());
+            let allow = facts
+                .owners
+                .resource_advice(source, service)
+                .filter(|_| decision.detail.is_empty());
             allow.unwrap_or_else(|| {
                 let list = facts.owners.list_resources_command(&intention.destination_name);
                 format!("edit its ServiceIntentions resource: {list}")
@@ -165,38 +168,10 @@ fn denial_advice(facts: &ExplainFacts, service: &str, decision: &IntentionDecisi
             create("-replace ")
         }
         None if pod_proxies(&facts.destination).next().is_some() => {
-            resource_advice(facts, service).unwrap_or_else(|| create(""))
+            facts.owners.resource_advice(source, service).unwrap_or_else(|| create(""))
         }
         _ => create(""),
     }
-}
-
-/// Returns the `ServiceIntentions` fields that allow the source, because they differ from qualified
-/// names. Returns `None` if neither name is qualified, or if no namespace owns `service`.
-fn resource_advice(facts: &ExplainFacts, service: &str) -> Option<String> {
-    let (owners, source) = (&facts.owners, facts.source.name.as_str());
-    let namespace = owners.qualified_namespace_of(service).or_else(|| {
-        owners.owner(service).filter(|_| owners.qualified_namespace_of(source).is_some())
-    })?;
-    let source = match owners.short_name_and_namespace(source) {
-        Some((short, own)) if own == namespace => yaml_scalar(short),
-        Some((short, other)) => {
-            format!("{}, namespace: {}", yaml_scalar(short), yaml_scalar(other))
-        }
-        None => yaml_scalar(source),
-    };
-    let destination = owners.short_name_and_namespace(service).map_or(service, |(short, _)| short);
-    Some(format!(
-        "to allow it, set the source {{name: {source}, action: allow}} in a ServiceIntentions \
-         resource with the destination {{name: {}}}: kubectl -n {} get serviceintentions",
-        yaml_scalar(destination),
-        shell_quote(namespace)
-    ))
-}
-
-/// Quotes a wildcard, because a leading `*` starts a YAML alias.
-fn yaml_scalar(name: &str) -> String {
-    if name.starts_with('*') { format!("{name:?}") } else { name.to_owned() }
 }
 
 /// Describes an intention with its scope, precedence and origin.

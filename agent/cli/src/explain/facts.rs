@@ -11,6 +11,7 @@ use lictor_api::{
         connect::CaRootList,
         explain::RouteExplanation,
         gateway::{GatewayExplanation, is_gateway},
+        gateway_api::{ObjectName, PodGateway},
         health::{CheckServiceNode, CheckStatus},
         intention::Intention,
         replication::ReplicationReport,
@@ -83,6 +84,18 @@ impl ExplainFacts {
     pub(super) fn gateway_kind(&self) -> Option<ServiceKind> {
         let mut registered = self.source.instances.iter().flatten().map(|row| row.service.kind);
         self.gateway().map(|it| it.kind).or_else(|| registered.find(|kind| is_gateway(*kind)))
+    }
+
+    /// Returns the Gateway object of the source, if it is a Kubernetes gateway.
+    pub(super) fn kubernetes_gateway(&self) -> Option<ObjectName> {
+        let explained = self.gateway().and_then(|it| it.kubernetes_gateway.clone());
+        let mut rows = self.source.instances.iter().flatten();
+        explained.or_else(|| Some(rows.find_map(|row| PodGateway::of(&row.service))?.name))
+    }
+
+    /// Returns whether the destination is a gateway's backend without sidecars and intentions.
+    pub(super) fn is_outside_mesh(&self) -> bool {
+        self.gateway().is_some_and(|gateway| gateway.is_outside_mesh)
     }
 
     /// Returns the proxies that make the source's calls.

@@ -16,7 +16,10 @@ use super::{
 };
 use crate::diagnosis::{
     FetchError, Finding, Verdict,
-    gateway::{GATEWAY, entry_kind, read_command, start_command, status_finding},
+    gateway::{
+        GATEWAY, describe_command, entry_kind, gateway_label, missing_pods_advice, read_command,
+        start_command, status_finding,
+    },
     shell_quote,
 };
 
@@ -52,13 +55,17 @@ pub(super) fn misses_destination(facts: &ExplainFacts) -> bool {
 }
 
 fn instance_finding(facts: &ExplainFacts, kind: ServiceKind) -> Finding {
-    let (name, label) = (&facts.source.name, entry_kind(kind));
+    let object = facts.kubernetes_gateway();
+    let (name, label) = (&facts.source.name, gateway_label(kind, object.is_some()));
     let mut rows = match &facts.source.instances {
         Err(missing) => return Finding::unknown(GATEWAY, missing),
         Ok(rows) => rows.clone(),
     };
     rows.retain(|row| row.service.kind == kind);
-    let start = format!("start it: {}", start_command(kind, name));
+    let start = match &object {
+        Some(object) => missing_pods_advice(object),
+        None => format!("start it: {}", start_command(kind, name)),
+    };
     if rows.is_empty() {
         let text = format!("no instance of the {label} {name} is registered");
         return Finding::new(Verdict::Broken, GATEWAY, text, start);
@@ -80,7 +87,7 @@ fn listener_findings(facts: &ExplainFacts, gateway: &GatewayExplanation) -> Vec<
     let (source, destination) = (&facts.source.name, &facts.destination.name);
     let broken =
         |text: String, mend: String| vec![Finding::new(Verdict::Broken, LISTENER, text, mend)];
-    if !gateway.has_entry {
+    if !gateway.has_entry && gateway.kubernetes_gateway.is_none() {
         let kind = entry_kind(gateway.kind);
         let text = format!("{source} has no listeners, because no {kind} entry has its name");
         return broken(text, expose_advice(facts, gateway));
@@ -126,6 +133,14 @@ fn listener_findings(facts: &ExplainFacts, gateway: &GatewayExplanation) -> Vec<
 
 fn expose_advice(facts: &ExplainFacts, gateway: &GatewayExplanation) -> String {
     let (source, destination) = (&facts.source.name, &facts.destination.name);
+    if let Some(object) = &gateway.kubernetes_gateway {
+        return format!(
+            "to expose it, attach an HTTPRoute, GRPCRoute or TCPRoute with its Service in \
+             backendRefs; if one exists, check its status and {}; this command names a Service \
+             with mesh pods by their service, and any other Service as NAME.NAMESPACE.svc",
+            describe_command("gateway", object)
+        );
+    }
     if gateway.kind == ServiceKind::IngressGateway {
         return format!(
             "to expose it: lictor connect expose -ingress-gateway {} -service {} -port PORT \
@@ -148,14 +163,12 @@ fn route_finding(
 ) -> Finding {
     let destination = &facts.destination.name;
     let (place, selection) = (describe_place(route), describe_selection(route, facts.has_request));
-    let splits = Vec::from_iter(route.splits.iter().map(describe_split)).join(", ");
+    let splits = route.splits.iter().map(|split| describe_split(split, route.listener.is_http));
+    let splits = Vec::from_iter(splits).join(", ");
     if route.forwards_to(destination) {
         return Finding::ok(LISTENER, format!("{place}: {selection} to {splits}"));
     }
-    let read = match route.name.rsplit_once('/') {
-        Some((name, _)) => read_command(HTTP_ROUTE, name),
-        None => read_command(entry_kind(gateway.kind), &facts.source.name),
-    };
+    let read = read_route_command(facts, gateway, route);
     let see_routes = format!(
         "change the request, or add a route for it; lictor explain {} {} lists the routes",
         shell_quote(&facts.source.name),
@@ -178,7 +191,9 @@ fn route_finding(
                 .to_owned(),
             format!("correct the route: {read}"),
         ),
-        "" if route.splits.iter().any(|split| facts.is_destination(&split.service)) => {
+        "" if route.splits.iter().any(|split| facts.is_destination(&split.service))
+            || route.splits.iter().all(|split| split.error_status != 0) =>
+        {
             (format!("{selection} to {splits}"), format!("correct the route: {read}"))
         }
         "" => (format!("{selection} to {splits}, not to {destination}"), see_routes),
@@ -188,6 +203,20 @@ fn route_finding(
         ),
     };
     Finding::new(Verdict::Broken, LISTENER, format!("{place}: {text}"), mend)
+}
+
+/// Returns the command that shows the definition of `route`.
+fn read_route_command(
+    facts: &ExplainFacts,
+    gateway: &GatewayExplanation,
+    route: &GatewayRoute,
+) -> String {
+    match (&route.kubernetes_route, &gateway.kubernetes_gateway, route.name.rsplit_once('/')) {
+        (Some(key), _, _) => describe_command(key.kind.as_str(), &key.name),
+        (None, Some(object), _) => describe_command("gateway", object),
+        (None, None, Some((name, _))) => read_command(HTTP_ROUTE, name),
+        (None, None, None) => read_command(entry_kind(gateway.kind), &facts.source.name),
+    }
 }
 
 /// Returns a phrase such as `port 443 (HTTPS), host shop.example.com, route shop/1`.
@@ -220,11 +249,13 @@ fn describe_selection(route: &GatewayRoute, has_request: bool) -> String {
     }
 }
 
-fn describe_split(split: &GatewaySplit) -> String {
-    let GatewaySplit { service, percent, error_status } = split;
+fn describe_split(split: &GatewaySplit, is_http: bool) -> String {
+    let GatewaySplit { service, percent, error_status, .. } = split;
+    let service = if service.is_empty() { "an invalid backend" } else { service.as_str() };
     match error_status {
-        0 if *percent >= 100.0 => service.clone(),
+        0 if *percent >= 100.0 => service.to_owned(),
         0 => format!("{service} ({percent} %)"),
-        status => format!("{service} ({percent} %, which get status {status})"),
+        status if is_http => format!("{service} ({percent} %, which get status {status})"),
+        _ => format!("{service} ({percent} %, which are reset)"),
     }
 }

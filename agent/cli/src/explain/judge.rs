@@ -16,7 +16,7 @@ use super::{
     naming, pods,
     replication::replication_finding,
     routing::{self, DestinationShare},
-    traffic,
+    service_backend, traffic,
 };
 use crate::diagnosis::{
     DiagnosisReport, FetchError, Finding, Verdict, gateway::GATEWAY, traffic::TRAFFIC,
@@ -81,6 +81,9 @@ fn has_failed(findings: &[Finding], subject: &str) -> bool {
 
 /// Returns the findings from the destination's name to its sidecars.
 fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
+    if facts.is_outside_mesh() {
+        return service_backend::outside_mesh_findings(facts);
+    }
     let mut findings = Vec::new();
     let share = DestinationShare::from_facts(facts);
     let destination = catalog::destination_service_finding(facts);
@@ -99,7 +102,9 @@ fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
         return findings;
     }
     findings.extend(catalog::duplicate_instance_finding(facts));
-    findings.push(share.limit_severity(catalog::sidecar_health_finding(facts)));
+    let health = service_backend::identity_only_finding(facts)
+        .unwrap_or_else(|| catalog::sidecar_health_finding(facts));
+    findings.push(share.limit_severity(health));
     findings.extend(authorization::authorization_findings(facts));
     findings.extend(pods::open_ports_finding(facts));
     let certificates = connection::certificate_findings(facts).into_iter();

@@ -220,7 +220,7 @@ fn describe_target(target: &ExplainedTarget) -> String {
 }
 
 /// Reports the timeouts of a route, and which sidecar enforces each.
-fn timeout_finding(facts: &ExplainFacts, route: &ExplainedRoute) -> Finding {
+pub(super) fn timeout_finding(facts: &ExplainFacts, route: &ExplainedRoute) -> Finding {
     let is_gateway = facts.gateway().is_some();
     let caller = if is_gateway { "the gateway" } else { "the calling sidecar" };
     let mut limits = Vec::new();

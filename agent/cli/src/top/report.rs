@@ -90,6 +90,10 @@ fn coverage_notes(summary: &TrafficSummary, is_partial: bool) -> Vec<String> {
     if summary.rows.iter().any(|row| row.involves(OVERFLOW_NAME)) {
         notes.push(format!("{OVERFLOW_NAME}: all calls beyond the limit on rows."));
     }
+    if summary.rows.iter().any(|row| row.is_outside_mesh) {
+        let note = "NAME.NAMESPACE.svc: outside the mesh. Calls use no mTLS and no intentions.";
+        notes.push(note.to_owned());
+    }
     notes.extend(describe_silent_proxies(&summary.coverage));
     if is_partial {
         notes.push(
@@ -172,6 +176,15 @@ mod tests {
         assert!(lines[0].ends_with("UTC: last minute"), "{lines:?}");
         assert_eq!(lines[3], "web api v2 2 1.0/s 10.0% - - - failing http_500");
         assert!(lines[5].ends_with("unknown* 0/s - - - 0 idle -"), "{lines:?}");
+    }
+
+    #[test]
+    fn backend_outside_the_mesh_gets_a_row_and_a_note() {
+        let row = json!({"Source": "edge", "Destination": "old.shop.svc", "IsOutsideMesh": true});
+        let summary = serde_json::from_value(json!({"Rows": [row]})).unwrap();
+        let lines = lines(&Report::new(summary, None, Period::Total, false));
+        assert!(lines[3].starts_with("edge old.shop.svc "), "{lines:?}");
+        assert!(lines[5].contains("outside the mesh"), "{lines:?}");
     }
 
     #[test]

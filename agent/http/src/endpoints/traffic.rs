@@ -11,6 +11,7 @@ use lictor_core::{
     acl::{Access, Caller, Resource},
     state::State,
 };
+use lictor_mesh::explain::is_call_outside_mesh;
 use lictor_server::traffic::{RowSelection, TrafficReading};
 
 use crate::{
@@ -47,6 +48,9 @@ async fn read_traffic(
     }
     let mut reading = cx.server()?.read_traffic(rows).await?;
     reading.summary.coverage = coverage(&state, &caller, &reading.reporting);
+    for row in &mut reading.summary.rows {
+        row.is_outside_mesh = is_call_outside_mesh(&state, row);
+    }
     Ok(Some(reading))
 }
 

@@ -1,6 +1,6 @@
 //! Lists gateways with their instances, backends, routes and unhealthy statuses.
 
-use std::collections::BTreeSet;
+use std::{cell::LazyCell, collections::BTreeSet};
 
 use lictor_api::{
     names::fold,
@@ -11,7 +11,7 @@ use lictor_api::{
         health::CheckStatus,
     },
 };
-use lictor_core::acl::Resource;
+use lictor_core::{acl::Resource, state::State};
 
 use super::{
     RouteQuery, explain_chain,
@@ -19,7 +19,10 @@ use super::{
         GatewayView, describe_listener, readable_routes, status_problems, tcp_routes, virtual_hosts,
     },
 };
-use crate::{gateway::GatewayRoutes, inspection::Inspection};
+use crate::{
+    gateway::{GatewayRoutes, pod_gateway},
+    inspection::Inspection,
+};
 
 /// Maximum number of problems in a report, and of routes or backends of one gateway.
 const MAX_LISTED: usize = 1_000;
@@ -27,7 +30,7 @@ const MAX_LISTED: usize = 1_000;
 /// The subject of a report.
 #[derive(Debug, Clone, Copy)]
 pub enum Selection<'a> {
-    /// All gateways that have an entry, and the problems of all entries.
+    /// All gateways that have an entry or Kubernetes pods, and the problems of all entries.
     All,
     /// One gateway with its listeners, routes and problems.
     Gateway(&'a str),
@@ -48,14 +51,10 @@ pub fn report_gateways(
         is_filtered = !inspection.may_read_service(name);
         views.extend(GatewayView::find(state, viewer, name));
     } else {
-        for (entry_kind, kind) in
-            [(API_GATEWAY, ServiceKind::ApiGateway), (INGRESS_GATEWAY, ServiceKind::IngressGateway)]
-        {
-            for entry in state.config_entries.list(entry_kind) {
-                let view = GatewayView::new(state, viewer, kind, entry.name());
-                is_filtered |= view.is_none();
-                views.extend(view);
-            }
+        for (kind, name) in all_gateways(state) {
+            let view = GatewayView::new(state, viewer, kind, name);
+            is_filtered |= view.is_none();
+            views.extend(view);
         }
     }
     let mut reporter = Reporter { inspection, default_allow, selection, is_truncated: false };
@@ -63,6 +62,15 @@ pub fn report_gateways(
     reporter.limit(&mut problems);
     let gateways = views.into_iter().filter_map(|view| reporter.summarize(view)).collect();
     (GatewayReport { gateways, problems, is_truncated: reporter.is_truncated }, is_filtered)
+}
+
+fn all_gateways(state: &State) -> Vec<(ServiceKind, &str)> {
+    let is_kubernetes = |name: &&str| pod_gateway(state, name).is_some();
+    let entries = |kind: &'static str| state.config_entries.list(kind).map(|entry| entry.name());
+    let of_pods = state.catalog.service_names().map(|name| name.as_str()).filter(is_kubernetes);
+    let api = entries(API_GATEWAY).filter(|name| !is_kubernetes(name)).chain(of_pods);
+    let ingress = entries(INGRESS_GATEWAY).map(|name| (ServiceKind::IngressGateway, name));
+    api.map(|name| (ServiceKind::ApiGateway, name)).chain(ingress).collect()
 }
 
 struct Reporter<'a> {
@@ -90,7 +98,9 @@ impl Reporter<'_> {
             Selection::Backend(_) => Vec::new(),
             Selection::Gateway(_) => views.iter().flat_map(|it| it.problems(|_| true)).collect(),
             Selection::All => {
-                let gateways = views.iter().filter(|view| view.kind == ServiceKind::ApiGateway);
+                let gateways = views
+                    .iter()
+                    .filter(|it| it.kind == ServiceKind::ApiGateway && !it.is_kubernetes);
                 let gateways =
                     gateways.filter_map(|it| state.config_entries.get(API_GATEWAY, it.name));
                 let entries = gateways.map(|entry| &**entry).chain(readable_routes(state, viewer));
@@ -103,7 +113,13 @@ impl Reporter<'_> {
         if self.is_expired() {
             return None;
         }
+        let routes = LazyCell::new(|| view.routes());
         let mut services = view.backends();
+        if view.is_kubernetes
+            && let Some(routes) = &*routes
+        {
+            services.extend(view.outside_backends(routes));
+        }
         if let Selection::Backend(wanted) = self.selection {
             services.retain(|service| service.eq_ignore_ascii_case(wanted));
             if services.is_empty() {
@@ -120,17 +136,18 @@ impl Reporter<'_> {
             name: view.name.to_owned(),
             kind: view.kind,
             has_entry: view.has_entry(),
+            kubernetes_gateway: view.pod_gateway().map(|gateway| gateway.name),
             are_routes_hidden: view.are_routes_hidden(),
             healthy_instances: sees_all_nodes.then(|| healthy.count()),
             ..GatewaySummary::default()
         };
-        let Some(routes) = view.routes() else { return Some(summary) };
+        let Some(routes) = &*routes else { return Some(summary) };
         if let Selection::Gateway(_) = self.selection {
             summary.listeners = routes.listeners.iter().map(describe_listener).collect();
-            summary.routes = list_routes(view, &routes);
+            summary.routes = list_routes(view, routes);
             self.limit(&mut summary.routes);
         }
-        summary.backends = self.check_backends(view, &routes, services);
+        summary.backends = self.check_backends(view, routes, services);
         Some(summary)
     }
 
@@ -147,14 +164,16 @@ impl Reporter<'_> {
         let mut backends = Vec::new();
         for service in services {
             let is_http = http_backends.contains(&*fold(&service));
-            let denial =
-                if self.is_expired() { None } else { self.denial(view, &service, is_http) };
+            let is_outside_mesh = routes.is_outside_mesh(&service);
+            let is_checked = !is_outside_mesh && !self.is_expired();
+            let denial = if is_checked { self.denial(view, &service, is_http) } else { None };
             let (denied_target, is_denied_by_default) = denial.unwrap_or_default();
             backends.push(GatewayBackend {
                 is_from_wildcard: is_from_wildcard(service.as_str()),
                 service,
                 denied_target,
                 is_denied_by_default,
+                is_outside_mesh,
             });
         }
         backends
@@ -189,7 +208,7 @@ impl Reporter<'_> {
 /// Lists one route beyond the limit, so that the caller notices the truncation.
 fn list_routes(view: GatewayView<'_>, routes: &GatewayRoutes) -> Vec<GatewayRoute> {
     let http = virtual_hosts(routes).flat_map(|(listener, host)| {
-        host.routes.iter().map(move |route| view.describe_route(listener, host, route))
+        host.routes.iter().map(move |route| view.describe_route(routes, listener, host, route))
     });
     let mut listed = Vec::from_iter(tcp_routes(routes).chain(http).take(MAX_LISTED + 1));
     listed.sort_by_key(|route| route.listener.port);

@@ -1,5 +1,7 @@
 //! Explains the first stage of a gateway's routing: from its listeners to one backend.
 
+use std::collections::BTreeMap;
+
 use http::{HeaderValue, header::HOST, request::Parts};
 use lictor_api::{
     mesh::v1,
@@ -16,6 +18,7 @@ use super::{
         GatewayView, describe_listener, tcp_routes, unconditional_redirect, virtual_hosts,
     },
     header_changes::change_headers,
+    service_backends::{count_ready_endpoints, find_route_objects, has_outside_name},
 };
 use crate::gateway::GatewayRoutes;
 
@@ -23,6 +26,8 @@ use crate::gateway::GatewayRoutes;
 const MAX_LISTED_ROUTES: usize = 10;
 /// Maximum number of virtual hosts whose conditions are compiled for one request.
 const MAX_SEARCHED_HOSTS: usize = 64;
+/// Maximum length of a chain of fallbacks. A hostname has at most 127 labels.
+const MAX_FALLBACKS: usize = 128;
 const MAX_LISTED_PROBLEMS: usize = 10;
 
 /// A request that a client sends to a gateway.
@@ -42,6 +47,8 @@ pub(super) struct GatewayStage {
     /// The split whose timeouts and retries apply, unless the traffic can take several.
     pub(super) split: Option<v1::GatewaySplit>,
     pub(super) protocol_override: &'static str,
+    /// The ready endpoints of the Kubernetes Services behind the backend, if it has any.
+    pub(super) ready_endpoints: Option<usize>,
 }
 
 /// A listener, and the virtual host for a request if one matches.
@@ -67,8 +74,15 @@ pub(super) fn explain_gateway(
     stage.explanation.kind = view.kind;
     stage.explanation.has_entry = view.has_entry();
     stage.explanation.are_routes_hidden = view.are_routes_hidden();
+    stage.explanation.is_outside_mesh = view.is_kubernetes && has_outside_name(view.state, backend);
     if let Some(routes) = view.routes() {
         Search { view, routes: &routes, backend }.fill(&mut stage, request)?;
+        stage.explanation.is_outside_mesh |= routes.is_outside_mesh(backend);
+        stage.ready_endpoints = count_ready_endpoints(view.state, &routes, backend);
+    }
+    if let Some(gateway) = view.pod_gateway() {
+        find_route_objects(view.state, &gateway, &mut stage.explanation.routes);
+        stage.explanation.kubernetes_gateway = Some(gateway.name);
     }
     let listed = &stage.explanation.routes;
     let mut problems = view.problems(|entry| {
@@ -80,6 +94,41 @@ pub(super) fn explain_gateway(
     problems.truncate(MAX_LISTED_PROBLEMS);
     stage.explanation.problems = problems;
     Ok(stage)
+}
+
+/// Finds the route of one request on several virtual hosts.
+struct RouteMatcher<'a, 'r> {
+    request: &'r Parts,
+    hosts: BTreeMap<&'a str, &'a v1::VirtualHost>,
+    /// By the ID of a virtual host. Many hosts can share a fallback, which is slow to compile.
+    results: BTreeMap<&'a str, Option<usize>>,
+}
+
+impl<'a, 'r> RouteMatcher<'a, 'r> {
+    fn new(routes: &'a GatewayRoutes, request: &'r Parts) -> Self {
+        let hosts = routes.virtual_hosts.iter().map(|host| (host.id.as_str(), host)).collect();
+        Self { request, hosts, results: BTreeMap::new() }
+    }
+
+    /// Searches the routes of `host`, and then those of its fallbacks.
+    fn find(
+        &mut self,
+        mut host: &'a v1::VirtualHost,
+    ) -> Result<Option<&'a v1::GatewayRoute>, InvalidRule> {
+        for _ in 0..=MAX_FALLBACKS {
+            let position = match self.results.get(host.id.as_str()) {
+                Some(position) => *position,
+                None => RouteMatches::compile(&host.routes)?.first_match(self.request),
+            };
+            self.results.insert(host.id.as_str(), position);
+            if let Some(position) = position {
+                return Ok(Some(&host.routes[position]));
+            }
+            let Some(&fallback) = self.hosts.get(host.fallback.as_str()) else { break };
+            host = fallback;
+        }
+        Ok(None)
+    }
 }
 
 struct Search<'a> {
@@ -110,7 +159,9 @@ impl<'a> Search<'a> {
                 }
             }
         };
-        let tcp = tcp_routes(self.routes).filter(|it| it.forwards_to(self.backend));
+        let tcp = tcp_routes(self.routes).filter(|route| {
+            route.splits.iter().any(|it| it.service.eq_ignore_ascii_case(self.backend))
+        });
         candidates.extend(tcp.map(|described| Candidate { described, route: None }));
         if candidates.iter().any(|it| it.described.forwards_to(self.backend)) {
             candidates.retain(|it| it.described.forwards_to(self.backend));
@@ -137,7 +188,7 @@ impl<'a> Search<'a> {
         for (listener, host) in virtual_hosts(self.routes) {
             let routes = host.routes.iter().filter(|route| self.has_backend(route));
             found.extend(routes.map(|route| Candidate {
-                described: self.view.describe_route(listener, host, route),
+                described: self.view.describe_route(self.routes, listener, host, route),
                 route: Some(route),
             }));
         }
@@ -159,12 +210,12 @@ impl<'a> Search<'a> {
                 .collect()
         };
         let mut found = Vec::new();
+        let mut matcher = RouteMatcher::new(self.routes, request);
         for (listener, host) in searched.into_iter().take(MAX_SEARCHED_HOSTS) {
             if let Some(host) = host
-                && let Some(position) = RouteMatches::compile(&host.routes)?.first_match(request)
+                && let Some(route) = matcher.find(host)?
             {
-                let route = &host.routes[position];
-                let described = self.view.describe_route(listener, host, route);
+                let described = self.view.describe_route(self.routes, listener, host, route);
                 found.push(Candidate { described, route: Some(route) });
                 continue;
             }

@@ -16,6 +16,7 @@ use lictor_api::{
             GatewayListener, GatewayRoute, GatewaySplit, INVALID_ROUTE_REASON, StatusProblem,
             is_gateway,
         },
+        gateway_api::PodGateway,
     },
 };
 use lictor_core::{
@@ -33,10 +34,12 @@ use crate::{
 /// A gateway that the viewer may read.
 #[derive(Clone, Copy)]
 pub struct GatewayView<'a> {
-    state: &'a State,
+    pub(super) state: &'a State,
     viewer: Option<&'a Caller>,
     pub(super) kind: ServiceKind,
     pub(super) name: &'a str,
+    /// Config entries with the name of a Kubernetes gateway do not apply to it.
+    pub(super) is_kubernetes: bool,
 }
 
 impl<'a> GatewayView<'a> {
@@ -47,12 +50,12 @@ impl<'a> GatewayView<'a> {
         kind: ServiceKind,
         name: &'a str,
     ) -> Option<Self> {
-        (is_gateway(kind) && may_read_service(viewer, name)).then_some(Self {
-            state,
-            viewer,
-            kind,
-            name,
-        })
+        if !is_gateway(kind) || !may_read_service(viewer, name) {
+            return None;
+        }
+        let is_kubernetes =
+            kind == ServiceKind::ApiGateway && gateway::pod_gateway(state, name).is_some();
+        Some(Self { state, viewer, kind, name, is_kubernetes })
     }
 
     /// Finds a gateway by its instances, or else by its entry. A service with sidecars is not a
@@ -76,20 +79,31 @@ impl<'a> GatewayView<'a> {
 
     pub(super) fn has_entry(self) -> bool {
         let kind = if self.kind == ServiceKind::ApiGateway { API_GATEWAY } else { INGRESS_GATEWAY };
-        self.state.config_entries.get(kind, self.name).is_some()
+        !self.is_kubernetes && self.state.config_entries.get(kind, self.name).is_some()
+    }
+
+    pub(super) fn pod_gateway(self) -> Option<PodGateway> {
+        self.is_kubernetes.then(|| gateway::pod_gateway(self.state, self.name))?
     }
 
     pub(super) fn are_routes_hidden(self) -> bool {
         self.kind == ServiceKind::ApiGateway && !may_read_routes(self.viewer)
     }
 
-    /// Returns the backends that the viewer may read.
+    /// Returns the mesh backends that the viewer may read.
     pub fn backends(self) -> Vec<String> {
         if self.are_routes_hidden() {
             return Vec::new();
         }
         let services = gateway::backend_services(self.state, self.kind, self.name).into_iter();
         services.filter(|service| may_read_service(self.viewer, service)).collect()
+    }
+
+    /// Returns the backends outside the mesh that the viewer may read.
+    pub(super) fn outside_backends(self, routes: &GatewayRoutes) -> BTreeSet<String> {
+        let names = routes.backends.values().map(|backend| &backend.service);
+        let outside = names.filter(|name| routes.is_outside_mesh(name));
+        outside.filter(|name| may_read_service(self.viewer, name)).cloned().collect()
     }
 
     /// Returns a test for the backends that only the wildcard of an ingress listener includes.
@@ -123,7 +137,7 @@ impl<'a> GatewayView<'a> {
 
     /// Compiles the routes. Returns `None` if they are hidden.
     pub(super) fn routes(self) -> Option<GatewayRoutes> {
-        let Self { state, viewer, kind, name } = self;
+        let Self { state, viewer, kind, name, .. } = self;
         (!self.are_routes_hidden())
             .then(|| gateway::visible_routes(state, &mut WatchSet::default(), kind, name, viewer))
     }
@@ -138,16 +152,11 @@ impl<'a> GatewayView<'a> {
 
     pub(super) fn describe_route(
         self,
+        routes: &GatewayRoutes,
         listener: &v1::GatewayListener,
         host: &v1::VirtualHost,
         route: &v1::GatewayRoute,
     ) -> GatewayRoute {
-        let total: f64 = route.splits.iter().map(|split| f64::from(split.weight)).sum();
-        let splits = route.splits.iter().map(|split| GatewaySplit {
-            service: split.service.clone(),
-            percent: percent(f64::from(split.weight), total),
-            error_status: split.error_status,
-        });
         let jwt_providers = Vec::from_iter(route.jwt.iter().map(|requirement| {
             Vec::from_iter(requirement.providers.iter().map(|it| it.name.clone()))
         }));
@@ -155,7 +164,7 @@ impl<'a> GatewayView<'a> {
         let redirect = unconditional_redirect(listener).or(route.redirect.as_ref());
         let refusal = if !jwt_providers.iter().all(|names| names.iter().any(exists)) {
             "jwt_refused"
-        } else if redirect.is_none() && total == 0.0 {
+        } else if redirect.is_none() && route.splits.iter().all(|split| split.weight == 0) {
             INVALID_ROUTE_REASON
         } else {
             ""
@@ -168,17 +177,18 @@ impl<'a> GatewayView<'a> {
             listener: describe_listener(listener),
             hosts: host.hosts.clone(),
             name: route.name.clone(),
+            kubernetes_route: None,
             conditions,
             jwt_providers,
             redirect_status: redirect.map_or(0, |it| if it.status == 0 { 302 } else { it.status }),
             refusal: refusal.to_owned(),
-            splits: splits.collect(),
+            splits: describe_splits(routes, &route.splits),
         }
     }
 
     /// Returns the problems of the gateway's entry, and of the selected routes that refer to it.
     pub(super) fn problems(self, is_selected: impl Fn(&ConfigEntry) -> bool) -> Vec<StatusProblem> {
-        if self.kind != ServiceKind::ApiGateway {
+        if self.kind != ServiceKind::ApiGateway || self.is_kubernetes {
             return Vec::new();
         }
         let is_own = |name: &str| name.eq_ignore_ascii_case(self.name);
@@ -268,13 +278,30 @@ pub(super) fn unconditional_redirect(listener: &v1::GatewayListener) -> Option<&
 /// Returns the only route of each TCP listener.
 pub(super) fn tcp_routes(routes: &GatewayRoutes) -> impl Iterator<Item = GatewayRoute> {
     routes.listeners.iter().filter_map(|listener| {
-        let service = routes.tcp_service(listener.port)?.to_owned();
+        let splits = if listener.tcp_splits.is_empty() {
+            let service = routes.tcp_service(listener.port)?.to_owned();
+            let only = v1::GatewaySplit { service, weight: 1, ..v1::GatewaySplit::default() };
+            describe_splits(routes, &[only])
+        } else {
+            describe_splits(routes, &listener.tcp_splits)
+        };
         Some(GatewayRoute {
             listener: describe_listener(listener),
-            splits: vec![GatewaySplit { service, percent: 100.0, error_status: 0 }],
+            splits,
             ..GatewayRoute::default()
         })
     })
+}
+
+fn describe_splits(routes: &GatewayRoutes, splits: &[v1::GatewaySplit]) -> Vec<GatewaySplit> {
+    let total: f64 = splits.iter().map(|split| f64::from(split.weight)).sum();
+    let described = splits.iter().map(|split| GatewaySplit {
+        service: split.service.clone(),
+        percent: percent(f64::from(split.weight), total),
+        error_status: split.error_status,
+        is_outside_mesh: routes.is_outside_mesh(&split.service),
+    });
+    described.collect()
 }
 
 pub(super) fn virtual_hosts(

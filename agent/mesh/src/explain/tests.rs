@@ -1,4 +1,5 @@
 mod gateways;
+mod kubernetes_gateways;
 
 use std::sync::Arc;
 

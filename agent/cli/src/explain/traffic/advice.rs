@@ -1,10 +1,15 @@
 //! Adds a sidecar's error message and a next step to failed calls.
 
-use lictor_api::types::traffic::{FailureCount, TrafficRow};
+use lictor_api::types::{
+    gateway::parse_service_host,
+    traffic::{FailureCount, TrafficRow},
+};
 
 use crate::{
     diagnosis::{
-        Finding, Verdict, one_line, shell_quote,
+        Finding, Verdict,
+        gateway::describe_command,
+        one_line, shell_quote,
         traffic::{
             TRAFFIC, describe_errors, describe_subset, dialed_service, is_application_error,
             last_failure_age,
@@ -31,7 +36,9 @@ pub(super) fn failure_finding(
     let reported = reported_error(facts, row, reason);
     if let Some(reported) = reported {
         let reporter = if reported.is_inbound() { &row.destination } else { &row.source };
-        text = format!("{text}; a sidecar of {reporter} reports: {}", one_line(&reported.error));
+        let is_gateway = !reported.is_inbound() && facts.gateway_kind().is_some();
+        let proxy = if is_gateway { "an instance" } else { "a sidecar" };
+        text = format!("{text}; {proxy} of {reporter} reports: {}", one_line(&reported.error));
     }
     let (reason, error) =
         reported.map_or((reason, ""), |it| (it.result.as_str(), it.error.as_str()));
@@ -78,6 +85,10 @@ fn reported_error<'a>(
 
 fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, error: &str) -> String {
     let (service, target) = (&row.destination, describe_subset(&row.destination, &row.subset));
+    if let Some(object) = parse_service_host(service).filter(|_| row.is_outside_mesh) {
+        let command = describe_command("service", &object);
+        return format!("check the Service's ports, and the log of its pods: {command}");
+    }
     let protocol = facts.explanation().map_or("", |explanation| explanation.protocol.as_str());
     // The protocol cannot be the cause if the sidecar fails to connect.
     let needs_http2 = matches!(protocol, "grpc" | "http2") && !error.starts_with("dialing");

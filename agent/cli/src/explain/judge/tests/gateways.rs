@@ -6,7 +6,7 @@ use super::{
     assert_fault_is_reported, explain_summary, from_json, healthy_facts, routing::allowed_split,
 };
 use crate::{
-    diagnosis::{Verdict, traffic::Visible},
+    diagnosis::{Finding, Verdict, traffic::Visible},
     explain::{facts::ExplainFacts, judge::evaluate_facts},
 };
 
@@ -27,6 +27,74 @@ fn use_gateway(facts: &mut ExplainFacts, routes: &[Value]) {
         "Routes": [{"Name": "default", "Splits": [split]}],
         "Gateway": {"Kind": "api-gateway", "HasEntry": true, "Routes": routes},
     }))));
+}
+
+/// Makes `web` a Kubernetes gateway whose destination has `ready` endpoints and no instances.
+fn kubernetes_facts(destination: &str, routes: &[Value], ready: usize) -> ExplainFacts {
+    let mut facts = healthy_facts();
+    use_gateway(&mut facts, routes);
+    destination.clone_into(&mut facts.destination.name);
+    facts.destination.instances = Ok(Vec::new());
+    facts.destination.endpoints = Ok(Vec::new());
+    let split = json!({"Percent": 100, "Targets": [{"Service": destination, "Healthy": ready}]});
+    facts.routing = Ok(Some(from_json(json!({
+        "Protocol": "http", "IsDefaultChain": true,
+        "Routes": [{"Name": "default", "Splits": [split]}],
+        "Gateway": {"Kind": "api-gateway", "Routes": routes, "IsOutsideMesh": destination != "db",
+            "KubernetesGateway": {"Namespace": "shop", "Name": "web"}},
+    }))));
+    facts
+}
+
+fn only_problem(facts: &ExplainFacts) -> Finding {
+    let mut findings = evaluate_facts(facts);
+    findings.retain(|finding| finding.verdict != Verdict::Ok);
+    assert_eq!(findings.len(), 1, "{findings:?}");
+    findings.remove(0)
+}
+
+#[test]
+fn backend_outside_the_mesh_needs_endpoints_but_no_intention() {
+    let routes = [route_to("old.shop.svc")];
+    let mut facts = kubernetes_facts("old.shop.svc", &routes, 2);
+    facts.allowed = Ok(from_json(json!({"Allowed": false})));
+    let findings = evaluate_facts(&facts);
+    assert!(findings.iter().all(|it| it.verdict == Verdict::Ok), "{findings:?}");
+    assert!(findings.iter().any(|it| it.text.ends_with("without mTLS or intentions")));
+
+    let empty = only_problem(&kubernetes_facts("old.shop.svc", &routes, 0));
+    assert!(empty.mend.ends_with("kubectl -n shop describe service old"), "{empty:?}");
+}
+
+#[test]
+fn kubernetes_gateway_is_fixed_with_kubernetes_objects() {
+    let unexposed = only_problem(&kubernetes_facts("old.shop.svc", &[], 0));
+    assert!(unexposed.mend.contains("kubectl -n shop describe gateway web"), "{unexposed:?}");
+
+    let mut stopped = kubernetes_facts("old.shop.svc", &[route_to("old.shop.svc")], 1);
+    stopped.source.instances = Ok(Vec::new());
+    assert!(only_problem(&stopped).mend.ends_with("kubectl -n shop describe gateway web"));
+
+    let mut route = route_to("");
+    route["Splits"][0]["ErrorStatus"] = 500.into();
+    route["KubernetesRoute"] =
+        json!({"Kind": "HTTPRoute", "Name": {"Namespace": "a", "Name": "b"}});
+    let mut facts = kubernetes_facts("db", &[route], 1);
+    facts.has_request = true;
+    let invalid = only_problem(&facts);
+    assert!(invalid.text.contains("to an invalid backend (100 %"), "{invalid:?}");
+    assert!(invalid.mend.ends_with("kubectl -n a describe httproute b"), "{invalid:?}");
+}
+
+#[test]
+fn kubernetes_gateway_reaches_identity_only_pods() {
+    let mut facts = kubernetes_facts("db", &[route_to("db")], 2);
+    let proxy = json!({"Kind": "connect-proxy", "ID": "p", "Service": "db-sidecar-proxy",
+        "Meta": {"pod-uid": "uid"}, "Proxy": {"DestinationServiceName": "db"}});
+    facts.destination.endpoints =
+        Ok(from_json(json!([{"Node": {"Node": "n1"}, "Service": proxy}])));
+    let findings = evaluate_facts(&facts);
+    assert!(findings.iter().any(|it| it.text == "db has 2 ready endpoints"), "{findings:?}");
 }
 
 #[test]
