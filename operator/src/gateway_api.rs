@@ -4,12 +4,24 @@
 //! INVARIANT: a record refers to another namespace's Service or Secret only if a ReferenceGrant
 //! allows it.
 
+mod attach;
+mod backends;
 mod certificate;
+mod class;
+mod conditions;
+mod gateway;
+mod grants;
+mod hostnames;
 mod inputs;
+mod listener;
+mod names;
 pub mod objects;
 mod outputs;
+mod problem;
 mod route;
 mod status;
+#[cfg(test)]
+mod tests;
 mod translate;
 mod workload;
 

@@ -93,7 +93,8 @@ fn parse_protocol(name: &str) -> Option<PortProtocol> {
     }
 }
 
-fn declared_protocol(port: &ServicePort) -> Option<PortProtocol> {
+/// Returns `None` if the port has no known `appProtocol`.
+pub fn declared_protocol(port: &ServicePort) -> Option<PortProtocol> {
     parse_protocol(port.app_protocol.as_deref()?)
 }
 

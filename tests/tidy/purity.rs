@@ -48,6 +48,7 @@ const DETERMINISTIC_MODULES: [(&str, &[&str]); 14] = [
             "claims",
             "controllers/pods/view",
             "corefile",
+            "gateway_api",
             "injection",
             "plan",
             "pod",

@@ -13,6 +13,7 @@ mod tls;
 
 use lictor_api::types::config_entry::JwtRequirement;
 
+pub use self::certificates::check_key_pair;
 pub(crate) use self::{
     certificates::{check_certificate_files, check_inline_certificate},
     listeners::{check_api_gateway, check_ingress_gateway},

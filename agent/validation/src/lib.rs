@@ -15,6 +15,7 @@ mod request_rules;
 use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry};
 
 pub use self::{
+    gateway::check_key_pair,
     mistakes::{MAX_WARNINGS, likely_mistakes},
     quote::quote,
     request_rules::check_source,

@@ -3,13 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use k8s_openapi::api::core::v1::Service;
-use lictor_api::types::gateway_api::Record;
+use lictor_api::types::{gateway_api::Record, kubernetes::PortProtocol};
 
 use super::{
     objects::{Gateway, GatewayClass, ReferenceGrant},
     route::Route,
     workload::WorkloadState,
 };
+use crate::{pod::tcp_service_ports, protocols::declared_protocol};
 
 /// Objects by namespace and name. The namespace is empty for cluster-scoped objects.
 pub type ObjectMap<V> = BTreeMap<(String, String), V>;
@@ -33,14 +34,23 @@ pub struct Inputs<'a> {
     pub workloads: &'a ObjectMap<WorkloadState>,
     /// The reason why the servers cannot store records. No Gateway is programmed then.
     pub server_problem: Option<&'a str>,
+    /// The ports that a gateway's pod needs for itself.
+    pub reserved_ports: &'a [u16],
 }
 
 /// The parts of a Service that routes depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BackendService {}
+pub struct BackendService {
+    pub(super) is_external_name: bool,
+    /// The TCP ports, with the protocols that they declare.
+    pub(super) ports: Vec<(u16, Option<PortProtocol>)>,
+}
 
 impl BackendService {
     pub fn of(service: Service) -> Self {
-        todo!()
+        let service_type = service.spec.as_ref().and_then(|spec| spec.type_.as_deref());
+        let ports = tcp_service_ports(&service)
+            .filter_map(|port| Some((u16::try_from(port.port).ok()?, declared_protocol(port))));
+        Self { is_external_name: service_type == Some("ExternalName"), ports: ports.collect() }
     }
 }

@@ -20,14 +20,21 @@ const INVALID_KEY: &str = "PrivateKey: failed to parse private key PEM: use one 
     without indentation or a passphrase, such as the output of `openssl pkey`";
 
 pub(crate) fn check_inline_certificate(entry: &InlineCertificate) -> Checked {
+    check_key_pair(&entry.certificate, &entry.private_key)
+}
+
+/// Checks that a gateway can serve a certificate chain with a private key, both in PEM format.
+///
+/// # Errors
+/// The message starts with the name of the invalid part: `Certificate` or `PrivateKey`.
+pub fn check_key_pair(certificate: &str, private_key: &str) -> Result<(), String> {
     let chain: Result<Vec<CertificateDer<'static>>, _> =
-        CertificateDer::pem_slice_iter(without_bom(&entry.certificate)).collect();
+        CertificateDer::pem_slice_iter(without_bom(certificate)).collect();
     let chain = chain.map_err(|_| INVALID_CERTIFICATE)?;
     if chain.is_empty() || chain.iter().any(|der| parse_x509_certificate(der).is_err()) {
         return Err(INVALID_CERTIFICATE.to_owned());
     }
-    let key =
-        PrivateKeyDer::from_pem_slice(without_bom(&entry.private_key)).map_err(|_| INVALID_KEY)?;
+    let key = PrivateKeyDer::from_pem_slice(without_bom(private_key)).map_err(|_| INVALID_KEY)?;
     certified_key(chain, key).map(drop).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             "PrivateKey: private key does not match public key: use the key of the first \

@@ -1,0 +1,54 @@
+//! Computes the desired state from all objects.
+
+use std::collections::BTreeMap;
+
+use lictor_validation::quote;
+
+use super::{
+    attach::attach_routes, class::class_status, gateway::ManagedGateway, grants::Grants,
+    inputs::Inputs, outputs::Outputs, problem::Problem,
+};
+use crate::contract::GATEWAY_CONTROLLER;
+
+/// Returns the records, workloads and statuses for the Gateways of this controller.
+pub fn translate(inputs: Inputs<'_>) -> Outputs {
+    let mut outputs = Outputs::default();
+    for (key, class) in inputs.classes {
+        if class.spec.controller_name == GATEWAY_CONTROLLER {
+            outputs.class_statuses.insert(key.clone(), class_status(class));
+        }
+    }
+    let grants = Grants::new(inputs.grants);
+    let mut gateways = managed_gateways(inputs, &grants);
+    attach_routes(inputs, &grants, &mut gateways, &mut outputs);
+    for gateway in gateways {
+        gateway.finish(inputs, &mut outputs);
+    }
+    outputs
+}
+
+/// Returns the Gateways of this controller, oldest first.
+fn managed_gateways<'a>(inputs: Inputs<'a>, grants: &'a Grants<'a>) -> Vec<ManagedGateway<'a>> {
+    let mut objects: Vec<_> = inputs.gateways.iter().collect();
+    objects.sort_by_key(|(_, object)| object.created());
+    let (mut gateways, mut owners) = (Vec::new(), BTreeMap::new());
+    for (key, object) in objects {
+        let class = inputs.classes.get(&(String::new(), object.spec.gateway_class_name.clone()));
+        let Some(class) = class.filter(|it| it.spec.controller_name == GATEWAY_CONTROLLER) else {
+            continue;
+        };
+        let mut gateway = ManagedGateway::new(key, object, class, inputs, grants);
+        // A rejected Gateway keeps its name, so that a typo does not pass its identity to another.
+        let owner = *owners.entry(gateway.name.clone()).or_insert(key.1.as_str());
+        if owner != key.1 {
+            let message = format!(
+                "the older Gateway {} has the same workload name, {}: rename this Gateway",
+                quote(owner),
+                quote(&gateway.name.name)
+            );
+            gateway.rejection = Some(Problem::new("NameConflict", message));
+        }
+        gateways.push(gateway);
+    }
+    gateways
+}
