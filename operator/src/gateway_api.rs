@@ -5,6 +5,7 @@
 //! allows it.
 
 mod attach;
+mod backend_tls;
 mod backends;
 mod certificate;
 mod class;

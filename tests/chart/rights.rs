@@ -8,22 +8,23 @@ use serde_yaml::Value;
 use crate::objects::{shipped, text, title};
 
 /// The operator's additional permissions with `gatewayAPI.enabled`.
-const GATEWAY_API_PERMISSIONS: [&str; 16] = [
+const GATEWAY_API_PERMISSIONS: [&str; 17] = [
+    "backendtlspolicies: list watch",
     "deployments: create delete get list patch watch",
     "gatewayclasses: create",
-    "gatewayclasses: get list watch",
+    "gatewayclasses: list watch",
     "gatewayclasses/status: patch",
-    "gateways: get list watch",
+    "gateways: list watch",
     "gateways/status: patch",
-    "grpcroutes: get list watch",
+    "grpcroutes: list watch",
     "grpcroutes/status: patch",
-    "httproutes: get list watch",
+    "httproutes: list watch",
     "httproutes/status: patch",
-    "referencegrants: get list watch",
+    "referencegrants: list watch",
     "secrets: get list watch",
     "serviceaccounts: create delete get list patch watch",
     "services: create delete get list patch watch",
-    "tcproutes: get list watch",
+    "tcproutes: list watch",
     "tcproutes/status: patch",
 ];
 

@@ -52,9 +52,9 @@ rules:
   # Report problems as Events.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
   {{- if .Values.gatewayAPI.enabled }}
-  # Read the Gateway API's resources and update their status. A ReferenceGrant has no status.
+  # Read the Gateway API's resources and update their status. Grants and policies get no status.
   {{- $gatewayKinds := list "gatewayclasses" "gateways" "httproutes" "grpcroutes" "tcproutes" }}
-  - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join ", " $gatewayKinds }}, referencegrants], verbs: [get, list, watch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join ", " $gatewayKinds }}, referencegrants, backendtlspolicies], verbs: [list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join "/status, " $gatewayKinds }}/status], verbs: [patch]}
   # Create the classes in gatewayAPI.classNames. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [create]}

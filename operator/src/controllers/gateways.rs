@@ -24,7 +24,6 @@ mod workloads;
 
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
-use lictor_api::contract::POD_ADMIN_PORT;
 use lictor_runtime::Tasks;
 use tokio::{
     sync::watch,
@@ -35,10 +34,9 @@ pub use self::records::clear;
 use self::{records::RecordWriter, secrets::Certificates, view::SharedView};
 use super::{LastError, backoff, count_failure, routes::RouteControllerHandle};
 use crate::{
-    config::{Config, Lifecycle},
     context::Context,
-    contract::READY_PORT,
     gateway_api::{Inputs, ObjectMap, Outputs, WorkloadSpec, WorkloadState, translate},
+    injection::gateway::reserved_ports,
     servers::{Servers, ServersError},
     watch::cache::Key,
 };
@@ -164,10 +162,10 @@ impl<S: Servers> Controller<'_, S> {
         while self.certificates.refresh(&self.context.client, self.view, &outputs.secrets).await? {
             outputs = self.translate();
         }
-        let (records, wanted) = (mem::take(&mut outputs.records), mem::take(&mut outputs.workloads));
-        self.wanted_workloads.send_if_modified(|known| {
-            known.replace(wanted).as_ref() != known.as_ref()
-        });
+        let (records, wanted) =
+            (mem::take(&mut outputs.records), mem::take(&mut outputs.workloads));
+        self.wanted_workloads
+            .send_if_modified(|known| known.replace(wanted).as_ref() != known.as_ref());
         if is_unsupported {
             self.publish(outputs);
             return Ok(reloaded?);
@@ -199,11 +197,13 @@ impl<S: Servers> Controller<'_, S> {
         let view = self.view.lock();
         translate(Inputs {
             classes: &view.classes.known,
+            default_classes: &self.context.config.gateway_api.class_names,
             gateways: &view.gateways.known,
             http_routes: &view.http_routes.known,
             grpc_routes: &view.grpc_routes.known,
             tcp_routes: &view.tcp_routes.known,
             grants: &view.grants.known,
+            tls_policies: &view.tls_policies.known,
             services: &view.services.known,
             namespace_labels: &view.namespace_labels.known,
             certificates: &self.certificates.contents,
@@ -219,9 +219,4 @@ impl<S: Servers> Controller<'_, S> {
             self.published.send_replace(Some(Arc::new(outputs)));
         }
     }
-}
-
-/// Returns the ports that the proxy in a gateway's pod uses for itself.
-fn reserved_ports(config: &Config) -> [u16; 4] {
-    [POD_ADMIN_PORT, READY_PORT, Lifecycle::default().graceful_port, config.sidecar.metrics.port]
 }

@@ -34,7 +34,10 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::{core::v1::{Pod, Service}, discovery::v1::EndpointSlice};
+use k8s_openapi::api::{
+    core::v1::{Pod, Service},
+    discovery::v1::EndpointSlice,
+};
 use kube::{Api, runtime::watcher};
 use lictor_runtime::Tasks;
 use tokio::{

@@ -12,6 +12,7 @@ use lictor_api::types::gateway_api::{Attachment, ObjectName, Record, RouteRecord
 
 use self::parent::{Parent, bind};
 use super::{
+    backend_tls::TlsBackends,
     backends::resolve_backends,
     gateway::ManagedGateway,
     grants::Grants,
@@ -42,6 +43,7 @@ pub(super) fn attach_routes<'a>(
     let kinds = [inputs.http_routes, inputs.grpc_routes, inputs.tcp_routes];
     let mut routes: Vec<&'a Route> = kinds.into_iter().flat_map(BTreeMap::values).collect();
     routes.sort_by_key(|&route| (route.created, &route.key.name));
+    let tls_backends = TlsBackends::new(inputs.tls_policies);
     for route in routes {
         let mut parents = find_parents(route, inputs, &positions, gateways);
         if parents.is_empty() {
@@ -50,7 +52,8 @@ pub(super) fn attach_routes<'a>(
             }
             continue;
         }
-        let (mut record, unresolved) = resolve_backends(route, inputs.services, grants);
+        let (mut record, unresolved) =
+            resolve_backends(route, inputs.services, grants, &tls_backends);
         if !record.rules.is_empty() {
             record.attachments = attachments(&bindings(&parents), gateways);
             limits::admit(&mut record, &mut parents, gateways);

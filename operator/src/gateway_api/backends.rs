@@ -8,6 +8,7 @@ use lictor_api::types::{
 };
 
 use super::{
+    backend_tls::TlsBackends,
     grants::Grants,
     inputs::{BackendService, ObjectMap},
     names::quote_object,
@@ -20,13 +21,14 @@ pub(super) fn resolve_backends(
     route: &Route,
     services: &ObjectMap<BackendService>,
     grants: &Grants<'_>,
+    tls_backends: &TlsBackends<'_>,
 ) -> (RouteRecord, Option<Problem>) {
     let (mut rules, mut backends, mut unresolved) = (Vec::new(), BTreeSet::new(), None);
     for rule in &route.rules {
         let mut template = rule.template.clone();
         for (index, backend) in rule.backends.iter().enumerate() {
             let resolved = match backend {
-                Ok(backend) => resolve(&route.key, backend, services, grants),
+                Ok(backend) => resolve(&route.key, backend, services, grants, tls_backends),
                 Err(problem) => Err(problem.clone()),
             };
             let split = template.as_mut().and_then(|it| it.actions.0.splits.get_mut(index));
@@ -56,6 +58,7 @@ fn resolve(
     Backend { service: name, port }: &Backend,
     services: &ObjectMap<BackendService>,
     grants: &Grants<'_>,
+    tls_backends: &TlsBackends<'_>,
 ) -> Result<BackendReference, Problem> {
     // The grant comes first, so that a status reveals nothing about another namespace's Services.
     grants.check((route.kind, route.name.namespace.as_str()), "Service", name)?;
@@ -69,11 +72,18 @@ fn resolve(
         let problem = "has the unsupported type ExternalName: use a Service with EndpointSlices";
         return Err(invalid("UnsupportedValue", problem));
     }
-    let Some((_, declared)) = service.ports.iter().find(|(number, _)| number == port) else {
+    let Some(found) = service.ports.iter().find(|it| it.number == *port) else {
         let problem = format!("has no TCP port {port}: use one of the ports in its spec");
         return Err(invalid("BackendNotFound", &problem));
     };
-    let protocol = match (route.kind, *declared) {
+    if tls_backends.contains(name, &found.name) {
+        let problem = format!(
+            "has a BackendTLSPolicy for port {port}, which is not supported: remove the policy, and \
+             add the pods to the mesh for mTLS"
+        );
+        return Err(invalid("UnsupportedProtocol", &problem));
+    }
+    let protocol = match (route.kind, found.declared) {
         (RecordKind::TcpRoute, _) => PortProtocol::Tcp,
         (_, Some(PortProtocol::Tcp)) => {
             let problem = format!(

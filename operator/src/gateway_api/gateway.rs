@@ -30,7 +30,7 @@ pub(super) struct ManagedGateway<'a> {
     pub(super) name: ObjectName,
     pub(super) listeners: Vec<Listener<'a>>,
     certificates: Certificates<'a>,
-    /// A rejected Gateway has no record and no workload.
+    /// A rejected Gateway has no record, and its workload has no ports.
     pub(super) rejection: Option<Problem>,
     /// The size of the attached routes.
     pub(super) route_bytes: usize,
@@ -64,6 +64,10 @@ impl<'a> ManagedGateway<'a> {
         outputs.gateway_statuses.insert(self.key.clone(), self.status(inputs));
         outputs.secrets.extend(self.certificates.permitted.iter().cloned());
         if self.rejection.is_some() {
+            // A mistake in the Gateway must not release the address of its load balancer.
+            if self.object.metadata.deletion_timestamp.is_none() {
+                outputs.workloads.insert(self.key.clone(), WorkloadSpec::default());
+            }
             return;
         }
         let accepted = self.listeners.iter().filter(|it| it.rejection.is_none());

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Service;
 use lictor_api::types::{gateway_api::Record, kubernetes::PortProtocol};
 
 use super::{
-    objects::{Gateway, GatewayClass, ReferenceGrant},
+    objects::{BackendTlsPolicy, Gateway, GatewayClass, ReferenceGrant},
     route::Route,
     workload::WorkloadState,
 };
@@ -19,11 +19,14 @@ pub type ObjectMap<V> = BTreeMap<(String, String), V>;
 pub struct Inputs<'a> {
     /// The objects of all controllers.
     pub classes: &'a ObjectMap<GatewayClass>,
+    /// The classes that the operator creates. Their Gateways keep working while they are absent.
+    pub default_classes: &'a [String],
     pub gateways: &'a ObjectMap<Gateway>,
     pub http_routes: &'a ObjectMap<Route>,
     pub grpc_routes: &'a ObjectMap<Route>,
     pub tcp_routes: &'a ObjectMap<Route>,
     pub grants: &'a ObjectMap<ReferenceGrant>,
+    pub tls_policies: &'a ObjectMap<BackendTlsPolicy>,
     pub services: &'a ObjectMap<BackendService>,
     pub namespace_labels: &'a ObjectMap<BTreeMap<String, String>>,
     /// The results of [`read_certificate`](super::read_certificate) for
@@ -42,15 +45,27 @@ pub struct Inputs<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackendService {
     pub(super) is_external_name: bool,
-    /// The TCP ports, with the protocols that they declare.
-    pub(super) ports: Vec<(u16, Option<PortProtocol>)>,
+    /// Only the TCP ports.
+    pub(super) ports: Vec<BackendPort>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct BackendPort {
+    pub(super) number: u16,
+    pub(super) name: String,
+    pub(super) declared: Option<PortProtocol>,
 }
 
 impl BackendService {
     pub fn of(service: Service) -> Self {
         let service_type = service.spec.as_ref().and_then(|spec| spec.type_.as_deref());
-        let ports = tcp_service_ports(&service)
-            .filter_map(|port| Some((u16::try_from(port.port).ok()?, declared_protocol(port))));
+        let ports = tcp_service_ports(&service).filter_map(|port| {
+            Some(BackendPort {
+                number: u16::try_from(port.port).ok()?,
+                name: port.name.clone().unwrap_or_default(),
+                declared: declared_protocol(port),
+            })
+        });
         Self { is_external_name: service_type == Some("ExternalName"), ports: ports.collect() }
     }
 }

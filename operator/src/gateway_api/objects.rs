@@ -22,6 +22,7 @@ use crate::contract::GATEWAY_CONTROLLER;
 pub type GatewayClass = Object<GatewayClassSpec, GatewayClassStatus>;
 pub type Gateway = Object<GatewaySpec, GatewayStatus>;
 pub type ReferenceGrant = Object<GrantSpec, Fields>;
+pub type BackendTlsPolicy = Object<PolicySpec, Fields>;
 pub type HttpRoute = Object<RouteSpec<HttpMatch>, RouteStatus>;
 pub type GrpcRoute = Object<RouteSpec<GrpcMatch>, RouteStatus>;
 pub type TcpRoute = Object<RouteSpec<Fields>, RouteStatus>;

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::{
     BackendService, Inputs, ObjectMap, Outputs, Route, WorkloadState,
     names::object_name,
-    objects::{Condition, Gateway, GatewayClass, GatewayStatus, ReferenceGrant, new_class},
+    objects::{BackendTlsPolicy, Condition, Gateway, GatewayClass, GatewayStatus, ReferenceGrant, new_class},
     translate,
 };
 
@@ -36,6 +36,7 @@ struct Cluster {
     grpc_routes: ObjectMap<Route>,
     tcp_routes: ObjectMap<Route>,
     grants: ObjectMap<ReferenceGrant>,
+    tls_policies: ObjectMap<BackendTlsPolicy>,
     services: ObjectMap<BackendService>,
     namespace_labels: ObjectMap<BTreeMap<String, String>>,
     certificates: ObjectMap<Result<Arc<Record>, String>>,
@@ -119,6 +120,8 @@ impl Cluster {
             grpc_routes: &self.grpc_routes,
             tcp_routes: &self.tcp_routes,
             grants: &self.grants,
+            default_classes: &["lictor".to_owned()],
+            tls_policies: &self.tls_policies,
             services: &self.services,
             namespace_labels: &self.namespace_labels,
             certificates: &self.certificates,

@@ -6,7 +6,7 @@ use lictor_validation::quote;
 
 use super::{
     attach::attach_routes, class::class_status, gateway::ManagedGateway, grants::Grants,
-    inputs::Inputs, outputs::Outputs, problem::Problem,
+    inputs::Inputs, objects::new_class, outputs::Outputs, problem::Problem,
 };
 use crate::contract::GATEWAY_CONTROLLER;
 
@@ -32,8 +32,11 @@ fn managed_gateways<'a>(inputs: Inputs<'a>, grants: &'a Grants<'a>) -> Vec<Manag
     let mut objects: Vec<_> = inputs.gateways.iter().collect();
     objects.sort_by_key(|(_, object)| object.created());
     let (mut gateways, mut owners) = (Vec::new(), BTreeMap::new());
+    let default_class = new_class("", "");
     for (key, object) in objects {
-        let class = inputs.classes.get(&(String::new(), object.spec.gateway_class_name.clone()));
+        let class_name = &object.spec.gateway_class_name;
+        let class = inputs.classes.get(&(String::new(), class_name.clone()));
+        let class = class.or(inputs.default_classes.contains(class_name).then_some(&default_class));
         let Some(class) = class.filter(|it| it.spec.controller_name == GATEWAY_CONTROLLER) else {
             continue;
         };

@@ -14,7 +14,8 @@ pub struct WorkloadSpec {
     /// From `spec.infrastructure`.
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
-    /// The ports of the accepted listeners: sorted, without duplicates, and never empty.
+    /// The ports of the accepted listeners: sorted and without duplicates. Without any, the
+    /// existing objects stay as they are, and the other fields are unused.
     pub ports: Vec<u16>,
 }
 

@@ -53,7 +53,12 @@ impl IntentionTable {
 
     /// Returns advice for the user if `source` may not connect to `destination`. Both names must be
     /// lowercase.
-    pub fn explain_denial(&self, source: &str, destination: &str, inject: &Inject) -> Option<String> {
+    pub fn explain_denial(
+        &self,
+        source: &str,
+        destination: &str,
+        inject: &Inject,
+    ) -> Option<String> {
         let is_allowed = self.decide(source, destination).unwrap_or(inject.allow_by_default);
         (!is_allowed).then(|| {
             let remedy = self.suggest_fix(source, destination);
@@ -189,7 +194,7 @@ mod tests {
             ("metrics", "db", true),
             ("web", "unheard-of", false),
         ] {
-            assert_eq!(allowed.allows(source, destination), expect, "{source} {destination}");
+            assert_eq!(allowed.decide(source, destination).unwrap_or(false), expect, "{source} {destination}");
         }
     }
 

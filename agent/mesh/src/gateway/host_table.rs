@@ -118,11 +118,10 @@ pub(super) fn sort_by_precedence(routes: &mut [impl Borrow<v1::GatewayRoute>]) {
         let conditions = route.borrow().r#match.as_ref().unwrap_or(&any_request);
         let path = match conditions.path.as_ref().and_then(|path| path.comparison.as_ref()) {
             Some(Comparison::Exact(path)) => (true, path.len()),
+            // A gRPC method of any service ranks below every service.
+            Some(Comparison::Suffix(_)) => (false, "/".len() + 1),
             Some(
-                Comparison::Prefix(path)
-                | Comparison::Suffix(path)
-                | Comparison::Contains(path)
-                | Comparison::Regex(path),
+                Comparison::Prefix(path) | Comparison::Contains(path) | Comparison::Regex(path),
             ) => (false, path.len()),
             None => (false, "/".len()),
         };

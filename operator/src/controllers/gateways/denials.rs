@@ -89,7 +89,8 @@ async fn find_denials<'a, S: Servers>(
         for gateway in gateways {
             let naming = Naming::configured(inject).in_namespace(&owners, &gateway.namespace);
             let source = naming.service(&gateway.name, &gateway.namespace);
-            let notes = destinations.iter().filter_map(|it| table.explain_denial(&source, it, inject));
+            let notes =
+                destinations.iter().filter_map(|it| table.explain_denial(&source, it, inject));
             denials.extend(notes.map(|note| (route, note)));
         }
     }

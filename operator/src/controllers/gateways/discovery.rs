@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// From newest to oldest.
-const VERSIONS: [&str; 3] = ["v1", "v1beta1", "v1alpha2"];
+const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A kind counts as absent only after this many polls. An API server that is starting may not list
 /// it yet, and the Gateways would lose their load balancers.
@@ -35,6 +35,7 @@ const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
 /// Kept small, because a route takes several KiB until it is converted.
 const PAGE_SIZE: u32 = 100;
 pub(super) const CLASS_KIND: &str = "GatewayClass";
+const TLS_POLICY: &str = "BackendTLSPolicy";
 
 type Resources = BTreeMap<String, ApiResource>;
 type StartWatch = Box<dyn Fn(&Tasks, &ApiResource) + Send + Sync>;
@@ -55,6 +56,7 @@ pub(super) async fn run<S>(tasks: Tasks, context: Arc<Context<S>>, view: Arc<Sha
         WatchedKind::new(with, CLASS_KIND, |it| &mut it.classes, identity, PartialEq::eq),
         WatchedKind::new(with, "Gateway", |it| &mut it.gateways, identity, PartialEq::eq),
         WatchedKind::new(with, "ReferenceGrant", |it| &mut it.grants, identity, PartialEq::eq),
+        WatchedKind::new(with, TLS_POLICY, |it| &mut it.tls_policies, identity, PartialEq::eq),
         WatchedKind::new(with, "HTTPRoute", |it| &mut it.http_routes, Route::from_http, same_spec),
         WatchedKind::new(with, "GRPCRoute", |it| &mut it.grpc_routes, Route::from_grpc, same_spec),
         WatchedKind::new(with, "TCPRoute", |it| &mut it.tcp_routes, Route::from_tcp, same_spec),

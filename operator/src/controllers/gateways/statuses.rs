@@ -4,7 +4,7 @@
 //! INVARIANT: each write requires the resource version that its status was computed from, so it
 //! never loses the entries of another controller.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::{BTreeMap, btree_map::Entry}, sync::Arc};
 
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::jiff::Timestamp;
@@ -129,8 +129,8 @@ impl Planner<'_> {
         let Some((version, resource)) = version.zip(self.view.resources.get(kind)) else { return };
         let Some(status) = has_room.then(update).flatten() else { return };
         let attempt = (kind, key.clone(), version.to_owned());
-        if !self.attempts.contains_key(&attempt) {
-            self.attempts.insert(attempt, Instant::now());
+        if let Entry::Vacant(attempt) = self.attempts.entry(attempt) {
+            attempt.insert(Instant::now());
             let patch = json!({"metadata": {"resourceVersion": version}, "status": status});
             self.writes.push(StatusWrite { resource: resource.clone(), key: key.clone(), patch });
         }

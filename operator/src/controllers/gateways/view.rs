@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use crate::{
     gateway_api::{
         BackendService, Route,
-        objects::{Gateway, GatewayClass, ReferenceGrant},
+        objects::{BackendTlsPolicy, Gateway, GatewayClass, ReferenceGrant},
     },
     watch::{cache::ObjectCache, follow},
 };
@@ -30,6 +30,7 @@ pub(super) struct View {
     pub(super) grpc_routes: ObjectCache<Route>,
     pub(super) tcp_routes: ObjectCache<Route>,
     pub(super) grants: ObjectCache<ReferenceGrant>,
+    pub(super) tls_policies: ObjectCache<BackendTlsPolicy>,
     pub(super) services: ObjectCache<BackendService>,
     pub(super) namespace_labels: ObjectCache<BTreeMap<String, String>>,
     /// The resource version of each TLS Secret. Only the Secrets of listeners are ever read.
@@ -59,6 +60,7 @@ impl View {
             self.grpc_routes.is_synced,
             self.tcp_routes.is_synced,
             self.grants.is_synced,
+            self.tls_policies.is_synced,
             self.services.is_synced,
             self.namespace_labels.is_synced,
             self.secret_versions.is_synced,

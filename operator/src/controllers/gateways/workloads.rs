@@ -164,7 +164,7 @@ impl Controller {
             self.schedule(&gateway, None, Some(Job::Delete(objects)));
         }
         let mut states = ObjectMap::new();
-        for (gateway, spec) in wanted {
+        for (gateway, spec) in wanted.iter().filter(|(_, spec)| !spec.ports.is_empty()) {
             let objects = self.stores.objects(gateway, &spec.name);
             let conflict =
                 owners.and_then(|it| name_conflict(&gateway.0, &spec.name, it, &self.config));

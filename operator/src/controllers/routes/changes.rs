@@ -104,4 +104,3 @@ pub(super) fn build_request(cluster: &str, batch: &[RouteChange]) -> RouteChange
     }
     request
 }
-

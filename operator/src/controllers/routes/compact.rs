@@ -62,8 +62,11 @@ impl CompactService {
         // Headless and ExternalName Services have no cluster IP.
         let is_ignored =
             cluster_ips.is_empty() || service.labels().contains_key(SERVICE_PROXY_NAME_LABEL);
-        let (cluster_ips, external_ips) =
-            if is_ignored { Default::default() } else { (cluster_ips, parse_addresses(external_ips)) };
+        let (cluster_ips, external_ips) = if is_ignored {
+            Default::default()
+        } else {
+            (cluster_ips, parse_addresses(external_ips))
+        };
         let settings = ServiceRoute {
             namespace: service.namespace().unwrap_or_default(),
             name: service.name_any(),

@@ -7,7 +7,10 @@ use std::{
     sync::Arc,
 };
 
-use k8s_openapi::api::{core::v1::{Pod, Service}, discovery::v1::EndpointSlice};
+use k8s_openapi::api::{
+    core::v1::{Pod, Service},
+    discovery::v1::EndpointSlice,
+};
 use kube::runtime::watcher::Event;
 use lictor_api::{
     names::fold,
@@ -83,8 +86,10 @@ impl RouteInputs {
     /// Returns whether the Services, EndpointSlices and mesh pods have all been loaded. Until then,
     /// a computed route may be incomplete.
     pub(super) fn is_synced(&self) -> bool {
-        self.services.is_synced && self.slices.is_synced && self.pods.is_some()
- && self.sidecar_pods.as_ref().is_none_or(SidecarPods::is_synced)
+        self.services.is_synced
+            && self.slices.is_synced
+            && self.pods.is_some()
+            && self.sidecar_pods.as_ref().is_none_or(SidecarPods::is_synced)
     }
 
     pub(super) fn has_dirty_services(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The specs of GatewayClasses, Gateways and ReferenceGrants.
+//! The specs of GatewayClasses, Gateways, ReferenceGrants and policies.
 
 use std::collections::BTreeMap;
 
@@ -168,4 +168,22 @@ pub struct GrantTarget {
     pub name: Option<String>,
     #[serde(flatten)]
     pub unknown: Fields,
+}
+
+/// Only the targets of a policy.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PolicySpec {
+    pub target_refs: Vec<PolicyTarget>,
+    /// The only target in the version `v1alpha2`.
+    pub target_ref: Option<PolicyTarget>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PolicyTarget {
+    pub group: String,
+    pub kind: String,
+    pub name: String,
+    pub section_name: Option<String>,
 }

@@ -85,3 +85,20 @@ fn the_route_and_the_port_select_the_protocol() {
         assert_eq!(splits(&cluster.translate(), "pay"), [format!("shop/web:80:{expected}*1")]);
     }
 }
+
+#[test]
+fn a_port_with_a_tls_policy_gets_no_plaintext() {
+    for (policy, target, split) in [
+        ("a", "name: api", "500*1"),
+        ("a", "name: api, sectionName: web", "500*1"),
+        ("a", "name: api, sectionName: admin", "shop/api:80:http*1"),
+        ("bank/a", "name: api", "shop/api:80:http*1"),
+    ] {
+        let mut cluster = Cluster::with_listeners(HTTP);
+        cluster.add_service("api", "ports: [{name: web, port: 80}, {name: admin, port: 81}]");
+        let object = cluster.object(policy, &format!("targetRefs: [{{kind: Service, {target}}}]"));
+        cluster.tls_policies.insert(super::key(policy), object);
+        cluster.add_route(HttpRoute, "pay", "rules: [{backendRefs: [{name: api, port: 80}]}]");
+        assert_eq!(splits(&cluster.translate(), "pay"), [split], "{policy} {target}");
+    }
+}

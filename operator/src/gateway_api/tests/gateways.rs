@@ -65,7 +65,8 @@ fn a_rejected_gateway_has_no_record_and_no_workload() {
         let conditions = &gateway_status(&outputs, "edge").conditions;
         assert_condition(conditions, "Accepted", &format!("False {reason}"));
         assert_condition(conditions, "Programmed", "False Invalid");
-        assert!(outputs.records.is_empty() && outputs.workloads.is_empty(), "{spec}");
+        assert!(outputs.records.is_empty(), "{spec}");
+        assert!(outputs.workloads[&key("edge")].ports.is_empty(), "{spec}");
     }
 }
 
@@ -196,7 +197,7 @@ fn the_older_gateway_keeps_a_workload_name() {
     let conditions = &gateway_status(&outputs, "1.edge").conditions;
     assert_condition(conditions, "Accepted", "False NameConflict");
     assert!(outputs.workloads.contains_key(&key(&name)));
-    assert!(!outputs.workloads.contains_key(&key("1.edge")));
+    assert!(outputs.workloads[&key("1.edge")].ports.is_empty());
     assert_eq!(route_record(&outputs, "pay"), None);
 }
 
@@ -223,4 +224,14 @@ fn a_secret_needs_a_matching_key_and_errors_do_not_quote_it() {
         assert!(error.starts_with(start), "{error}");
         assert!(!error.contains(other_key.lines().nth(1).unwrap()), "{error}");
     }
+}
+
+#[test]
+fn a_gateway_survives_the_deletion_of_a_default_class() {
+    let mut cluster = Cluster::with_listeners(HTTP);
+    cluster.classes.clear();
+    assert_eq!(listener_records(&cluster.translate()).len(), 1);
+    cluster.gateways.get_mut(&key("edge")).unwrap().spec.gateway_class_name = "other".to_owned();
+    let outputs = cluster.translate();
+    assert!(outputs.records.is_empty() && outputs.gateway_statuses.is_empty());
 }
