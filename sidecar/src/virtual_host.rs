@@ -89,7 +89,9 @@ impl VirtualHost {
             let metrics =
                 |service| RouteMetrics::new(Side::Outbound, service, &route.name, service);
             let metrics = match forwards {
-                true => route.splits.iter().map(|split| metrics(&split.service)).collect(),
+                true => {
+                    route.splits.iter().map(|split| metrics(backend_name(split, gateway))).collect()
+                }
                 false => [metrics(gateway)].into(),
             };
             MeteredRoute { actions, metrics }
@@ -162,6 +164,11 @@ impl<'a> HostChain<'a> {
         })
         .take(MAX_CHAIN_LENGTH)
     }
+}
+
+/// An invalid backend has no name, so its requests count under the gateway's own.
+fn backend_name<'a>(split: &'a v1::GatewaySplit, gateway: &'a str) -> &'a str {
+    if split.service.is_empty() { gateway } else { &split.service }
 }
 
 /// Halves a list of valid routes until each part compiles. `start` is the position of the list.

@@ -8,7 +8,8 @@ use super::{
     problem::{Problem, check_fields},
 };
 
-/// The conformance suite's names, sorted as the specification requires.
+/// The conformance suite's names, sorted as the specification requires. Retries are omitted,
+/// because the standard CRDs drop their field.
 const SUPPORTED_FEATURES: &[&str] = &[
     "GRPCRoute",
     "GRPCRouteNamedRouteRule",
@@ -37,7 +38,6 @@ const SUPPORTED_FEATURES: &[&str] = &[
     "HTTPRouteQueryParamMatching",
     "HTTPRouteRequestTimeout",
     "HTTPRouteResponseHeaderModification",
-    "HTTPRouteRetry",
     "HTTPRouteSchemeRedirect",
     "ReferenceGrant",
     "TCPRoute",

@@ -18,7 +18,10 @@ use serde_json::{Value, json};
 use super::{
     BackendService, Inputs, ObjectMap, Outputs, Route, WorkloadState,
     names::object_name,
-    objects::{BackendTlsPolicy, Condition, Gateway, GatewayClass, GatewayStatus, ReferenceGrant, new_class},
+    objects::{
+        BackendTlsPolicy, Condition, Gateway, GatewayClass, GatewayStatus, ReferenceGrant,
+        new_class,
+    },
     translate,
 };
 

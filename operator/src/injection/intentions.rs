@@ -194,7 +194,11 @@ mod tests {
             ("metrics", "db", true),
             ("web", "unheard-of", false),
         ] {
-            assert_eq!(allowed.decide(source, destination).unwrap_or(false), expect, "{source} {destination}");
+            assert_eq!(
+                allowed.decide(source, destination).unwrap_or(false),
+                expect,
+                "{source} {destination}"
+            );
         }
     }
 

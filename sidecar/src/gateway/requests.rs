@@ -292,7 +292,8 @@ impl<'a> Routed<'a> {
         let drawn = drawn.filter(|_| actions.redirect.is_none());
         let metrics = &metrics[drawn.unwrap_or(0)];
         exchange.record.telemetry.set_route(metrics);
-        exchange.record.telemetry.is_call = drawn.is_some();
+        exchange.record.telemetry.is_call =
+            drawn.is_some_and(|at| !actions.splits[at].backend.is_empty());
         let policies = &self.config.policies;
         let requirements = self.hosts.jwt_requirements(head, &policies.normalization);
         if !requirements.is_empty() {

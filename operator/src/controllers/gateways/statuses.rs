@@ -4,7 +4,10 @@
 //! INVARIANT: each write requires the resource version that its status was computed from, so it
 //! never loses the entries of another controller.
 
-use std::{collections::{BTreeMap, btree_map::Entry}, sync::Arc};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
 
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::jiff::Timestamp;

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, net::Ipv6Addr};
 
 use lictor_api::{
     namespace::patterns_matching,
-    types::{catalog::NodeService, kubernetes::ServiceRoute},
+    types::{catalog::NodeService, claim::MACHINES, kubernetes::ServiceRoute},
 };
 use lictor_core::state::{State, Topic, WatchSet};
 use prost::Message as _;
@@ -86,7 +86,7 @@ impl<'a> ServiceResolver<'a> {
                 let routes = own_route.into_iter().collect();
                 chain = UpstreamChain { routes, ..chain.confined_to(service) };
             }
-            self.resolve_chain(&chain, &port, service)
+            self.resolve_chain(&chain, &port, service, &route.namespace)
         } else {
             let pods = port.select_pods(|_| true).pods.into_iter().map(|(_, endpoint)| endpoint);
             let endpoints = pods.chain(plaintext_endpoints(&port)).collect();
@@ -137,7 +137,10 @@ impl<'a> ServiceResolver<'a> {
         let entries = &self.state.config_entries;
         let mut services = BTreeSet::from([service_key(service)]);
         add_chain_targets(entries, &mut services);
-        services.into_iter().for_each(|it| topics.add(Topic::Connect(it)));
+        for service in services {
+            topics.add(Topic::Claim(service.clone()));
+            topics.add(Topic::Connect(service));
+        }
         let CatalogReader { trust_domain, datacenter, .. } = self.reader;
         let location = Location { datacenter, trust_domain };
         let context = ChainContext { entries, location, supports_http: true };
@@ -150,10 +153,12 @@ impl<'a> ServiceResolver<'a> {
         chain: &UpstreamChain,
         port: &PortRoute<'_>,
         service: &str,
+        namespace: &str,
     ) -> ResolvedUpstream {
         let find_candidates = |target: &TargetSelector<'_>| {
             let instances = || self.state.catalog.connect_instances(target.service);
             if target.service != service {
+                self.check_owner(target.service, namespace)?;
                 return self.reader.find_candidates(target, instances());
             }
             let mut candidates = port.find_candidates(target, instances);
@@ -163,6 +168,18 @@ impl<'a> ServiceResolver<'a> {
             Ok(candidates)
         };
         ResolvedUpstream::resolve(chain, self.locality, &find_candidates)
+    }
+
+    /// On a shared Gateway, a redirect could otherwise expose the services of another namespace
+    /// without a ReferenceGrant. Services outside Kubernetes cannot have grants.
+    fn check_owner(&self, target: &str, namespace: &str) -> Result<(), String> {
+        match self.state.claims.owner(target) {
+            Some(owner) if owner != namespace && owner != MACHINES => Err(format!(
+                "the discovery chain leads to {target:?} in another namespace: add its Service to \
+                 the route's backendRefs, with a ReferenceGrant"
+            )),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -230,3 +230,13 @@ fn resolver_applies_to_the_default_port_and_to_a_service_without_pods() {
         assert_eq!(describe_backend(&state), expected);
     }
 }
+
+#[test]
+fn resolver_cannot_expose_a_service_of_another_namespace() {
+    let mut state = state_with_backend(api_service_route(vec![ready_endpoint(1, "api")]));
+    register(&mut state, "vault", sidecar_for_service("vault", 21000), CheckStatus::Passing);
+    write_resolver(&mut state, "api", json!({"Redirect": {"Service": "vault"}}));
+    assert_eq!(describe_backend(&state), "api: ");
+    let reason = snapshot(&state, &edge(), None).upstreams.remove(0).unsupported;
+    assert!(reason.contains("ReferenceGrant"), "{reason}");
+}

@@ -186,6 +186,14 @@ async fn deletes_unwanted_objects_unless_orphaned() {
 }
 
 #[tokio::test]
+async fn gateway_without_ports_keeps_its_objects() {
+    let mut harness = Harness::start(Cluster::with_workload()).await;
+    let wanted = ObjectMap::from([(gateway("edge"), WorkloadSpec::default())]);
+    assert_eq!(harness.controller.reconcile(&wanted, None), ObjectMap::new());
+    assert!(harness.controller.jobs.is_empty());
+}
+
+#[tokio::test]
 async fn rejected_gateway_is_retried_and_blocks_no_other() {
     let (mut harness, started) = (Harness::start(Cluster::default()).await, Instant::now());
     let (mut writes, problem) = harness.pass(&[spec("rejected"), spec("edge")]).await;

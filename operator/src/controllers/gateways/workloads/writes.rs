@@ -173,7 +173,12 @@ impl Writer<'_> {
             Preconditions { uid: object.uid(), resource_version: object.resource_version() };
         let (name, parameters) =
             (object.name_any(), DeleteParams::background().preconditions(unchanged));
-        let deleted = self.api::<K>().delete_opt(&name, &parameters).await;
-        deleted.map(drop).map_err(|error| WriteError::request::<K>("delete", &name, &error))
+        match self.api::<K>().delete_opt(&name, &parameters).await {
+            // The watch reports the new version, which starts another job.
+            Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+            deleted => {
+                deleted.map(drop).map_err(|it| WriteError::request::<K>("delete", &name, &it))
+            }
+        }
     }
 }
