@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use lictor_api::types::{
     catalog::Node,
     claim::{Claim, ClaimChanges},
+    gateway::GatewayReport,
     gateway_api::{RecordChanges, RecordDigest},
     kubernetes::{RouteChanges, ServiceRoute},
     txn::{TxnError, TxnOp},
@@ -141,6 +142,9 @@ pub trait Servers: Send + Sync + 'static {
         &self,
         cluster: &str,
     ) -> impl Future<Output = Result<Vec<RecordDigest>, ServersError>> + Send;
+
+    /// Reads the registered gateways, with the targets that deny them.
+    fn gateway_report(&self) -> impl Future<Output = Result<GatewayReport, ServersError>> + Send;
 
     /// Updates and removes Gateway API records atomically.
     fn change_gateway_records(

@@ -22,7 +22,7 @@ const SPAWN_APIS: [&str; 8] = [
 ];
 /// Modules that may start a task or thread without `Tasks`. Each entry has the crate, the module
 /// and the reason.
-const EXEMPT_MODULES: [(&str, &str, &str); 7] = [
+const EXEMPT_MODULES: [(&str, &str, &str); 8] = [
     ("agent/consensus/src", "log_store/open", "the thread reports its own failure and is joined"),
     ("agent/node/src", "lib", "tracks in-flight calls, which run in other tasks"),
     ("agent/node/src", "gauges", "writes to stderr, which may block indefinitely"),
@@ -30,6 +30,7 @@ const EXEMPT_MODULES: [(&str, &str, &str); 7] = [
     ("agent/auth/src", "kubernetes/api_server", "a failed connection fails its request"),
     ("agent/template-runner/src", "local_host", "the threads of a plugin end with the plugin"),
     ("operator/src", "controllers/api_server", "a mock API server for tests"),
+    ("operator/src", "controllers/gateways/workloads", "joins its writes, and panics with them"),
 ];
 
 /// Lists the modules that start a task or thread without going through `Tasks`.

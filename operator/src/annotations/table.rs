@@ -217,6 +217,21 @@ pub fn example(name: &str) -> Option<String> {
     Some(format!("{LICTOR_PREFIX}{name}: {quote}{value}{quote}"))
 }
 
+/// Returns a warning for the first of lictor's annotations that has no effect on a Gateway. Those of
+/// Services count as known, because the chart can copy them to the Gateway's Service.
+pub fn ignored_gateway_annotation(pairs: &Pairs) -> Option<String> {
+    let rows =
+        |kind: &'static str| OTHERS.iter().filter(move |row| row[1] == kind).map(|row| row[0]);
+    let mut names = pairs.keys().filter_map(|key| key.strip_prefix(LICTOR_PREFIX));
+    let unknown = names.find(|name| {
+        !rows("Gateway").chain(rows("Service")).any(|row| matches_pattern(row, name))
+    })?;
+    let known = Vec::from_iter(rows("Gateway")).join(", ");
+    Some(format!(
+        "the annotation {LICTOR_PREFIX}{unknown} has no effect on a Gateway: use one of {known}"
+    ))
+}
+
 /// Returns a warning for each pod annotation that has no effect.
 pub fn ignored_annotation_warnings(pairs: &Pairs) -> Vec<String> {
     // Skip empty values, because Helm templates often render them for unset options.

@@ -13,13 +13,14 @@ pub fn gateway_name_conflict(
     namespace: &str,
     owner: Option<&str>,
 ) -> Option<String> {
-    let reassign = format!("let an administrator run: lictor claims set {service} {namespace}");
+    let reassign =
+        format!("if the name is no longer in use, run: lictor claims set {service} {namespace}");
     let problem = match owner.filter(|owner| *owner != namespace)? {
         MACHINES if service == CONSUL_SERVICE => "the servers: rename the Gateway".to_owned(),
-        MACHINES => format!("machines outside Kubernetes: rename the Gateway, or {reassign}"),
+        MACHINES => format!("machines outside Kubernetes: rename the Gateway; {reassign}"),
         owner => format!(
-            "namespace {owner:?}: rename the Gateway, create it in a namespace with the label \
-             {LICTOR_PREFIX}{QUALIFIED_NAMES_LABEL}=true, or {reassign}"
+            "namespace {owner:?}: rename the Gateway, or create it in a namespace with the label \
+             {LICTOR_PREFIX}{QUALIFIED_NAMES_LABEL}=true; {reassign}"
         ),
     };
     Some(format!("the gateway's service name {service:?} belongs to {problem}"))

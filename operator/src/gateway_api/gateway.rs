@@ -17,6 +17,7 @@ use super::{
     problem::{Problem, check_fields},
     workload::{WorkloadProblem, WorkloadSpec, WorkloadState},
 };
+use crate::annotations::table::ignored_gateway_annotation;
 
 const MAX_ADDRESSES: usize = 16;
 const IP_ADDRESS: &str = "IPAddress";
@@ -109,7 +110,10 @@ impl<'a> ManagedGateway<'a> {
             conditions.report(ACCEPTED, self.rejection.as_ref(), "the Gateway is accepted");
         }
         conditions.report(PROGRAMMED, unprogrammed.as_ref(), "the Gateway is ready");
-        conditions.warn(UNSUPPORTED_FIELD, check_skipped_fields(&self.object.spec).err().as_ref());
+        let annotations = self.object.metadata.annotations.as_ref();
+        let ignored = annotations.and_then(ignored_gateway_annotation).map(Problem::unsupported);
+        let skipped = check_skipped_fields(&self.object.spec).err().or(ignored);
+        conditions.warn(UNSUPPORTED_FIELD, skipped.as_ref());
         let listeners =
             self.listeners.iter().map(|it| it.status(generation, unprogrammed.as_ref()));
         GatewayStatus { addresses, conditions: conditions.list, listeners: listeners.collect() }

@@ -14,13 +14,16 @@ use lictor_api::{
     contract::ANNOTATION_SERVICE,
     names::fold,
     namespace::{self, patterns_matching, qualify_reference},
-    types::intention::{IntentionAction, ServiceIntentions},
+    types::{
+        claim::MACHINES,
+        intention::{IntentionAction, ServiceIntentions},
+    },
     upstream::{Upstream, split_namespace_label},
 };
 
 use crate::{
     annotations,
-    claims::{Naming, Owners, is_qualified},
+    claims::{self, Naming, Owners, is_qualified},
     config::Inject,
     contract::KUBERNETES_SERVICE,
     pod,
@@ -111,9 +114,15 @@ impl IntentionTable {
             return format!("add {{name: {source}, action: allow}} to its intentions' sources");
         }
         let object = short.replace('_', "-");
+        let namespace = match claims::owner(&self.owners, destination) {
+            Some(MACHINES) => "in lictor's namespace".to_owned(),
+            Some(owner) => format!("in namespace {owner}"),
+            None => "in its namespace".to_owned(),
+        };
+        // `kubectl apply` would replace the sources of an object that was created in the meantime.
         format!(
-            "apply in its namespace {{apiVersion: consul.hashicorp.com/v1alpha1, kind: \
-             ServiceIntentions, metadata: {{name: {object}}}, spec: {{destination: {{name: \
+            "run kubectl create {namespace} with {{apiVersion: consul.hashicorp.com/v1alpha1, \
+             kind: ServiceIntentions, metadata: {{name: {object}}}, spec: {{destination: {{name: \
              {short}}}, sources: [{{name: {source}, action: allow}}]}}}}"
         )
     }
@@ -227,8 +236,10 @@ mod tests {
         let allowed = Arc::new(IntentionTable::new(&entries(), Owners::new()));
         shared.share(&allowed);
         let [cache, new] = &warnings("web", &inject)[..] else { panic!("two are refused") };
-        let remedy = "add {name: web, action: allow} to its intentions' sources";
+        let remedy = "change its intentions' source to {name: web, action: allow}";
         assert_eq!(*cache, format!("no intention lets web connect to cache: {remedy}"));
+        let of_other = allowed.explain_denial("api", "db", &inject).unwrap();
+        assert!(of_other.ends_with("add {name: api, action: allow} to its intentions' sources"));
         assert!(new.contains("metadata: {name: new-one}, spec: {destination: {name: new_one}, "));
         assert!(warnings("default", &inject).is_empty(), "the service name is unknown");
         inject.allow_by_default = true;

@@ -26,6 +26,7 @@ use lictor_api::{
     types::{
         catalog::{Node, NodeServiceList},
         claim::{Claim, ClaimChanges},
+        gateway::{GATEWAYS_PATH, GatewayReport},
         gateway_api::{GATEWAY_RECORDS_PATH, RecordChanges, RecordDigest},
         health::HealthCheck,
         kubernetes::{RouteChanges, ServiceRoute},
@@ -308,6 +309,10 @@ impl Servers for HttpServers {
 
     async fn gateway_records(&self, cluster: &str) -> Result<Vec<RecordDigest>, ServersError> {
         self.get(GATEWAY_RECORDS_PATH, &[("cluster", cluster)]).await
+    }
+
+    async fn gateway_report(&self) -> Result<GatewayReport, ServersError> {
+        self.get(GATEWAYS_PATH, &[]).await
     }
 
     async fn change_gateway_records(&self, changes: &RecordChanges) -> Result<(), ServersError> {

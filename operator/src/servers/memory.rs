@@ -365,6 +365,10 @@ impl Servers for MemoryServers {
         Ok(rows.map(|it| RecordDigest { key: it.key.clone(), digest: it.digest.clone() }).collect())
     }
 
+    async fn gateway_report(&self) -> Result<GatewayReport, ServersError> {
+        Ok(GatewayReport::default())
+    }
+
     async fn change_gateway_records(&self, changes: &RecordChanges) -> Result<(), ServersError> {
         let mut state = self.state();
         state.fail_if_broken("gateway records")?;

@@ -135,6 +135,9 @@ pub struct GatewayExplanation {
     /// Whether the backend's name is that of a Service outside the mesh. It then has one route,
     /// without a decision.
     pub is_outside_mesh: bool,
+    /// The ports of the backend's pods that routes use besides the default port. The discovery chain
+    /// does not apply to them.
+    pub other_ports: Vec<u16>,
     /// See [`GatewaySummary::are_routes_hidden`].
     pub are_routes_hidden: bool,
     /// The routes that forward to the backend. If none does, the routes that name it or that take

@@ -124,6 +124,15 @@ fn listener_findings(facts: &ExplainFacts, gateway: &GatewayExplanation) -> Vec<
         let text = format!("{source} forwards the request as {}", gateway.forwarded_path);
         findings.push(Finding::ok("rewrite", text));
     }
+    for port in &gateway.other_ports {
+        let text = format!(
+            "a route leads to port {port} of {destination}, but the next steps describe only its \
+             default port"
+        );
+        let mend = "routers, splitters and failover do not apply to that port; for L7 intentions, \
+                    set its appProtocol in the Service";
+        findings.push(Finding::new(Verdict::Warning, LISTENER, text, mend));
+    }
     if gateway.is_truncated {
         let text = "more routes exist; -path and -header 'host: NAME' select one";
         findings.push(Finding::ok(LISTENER, text));
@@ -196,7 +205,15 @@ fn route_finding(
         {
             (format!("{selection} to {splits}"), format!("correct the route: {read}"))
         }
-        "" => (format!("{selection} to {splits}, not to {destination}"), see_routes),
+        "" => {
+            let is_meant = |name: &&str| {
+                name.strip_prefix(destination.as_str()).is_some_and(|it| it.starts_with('.'))
+            };
+            let meant = route.splits.iter().map(|split| split.service.as_str()).find(is_meant);
+            let mend =
+                meant.map_or(see_routes, |name| format!("if you mean {name}, use that name"));
+            (format!("{selection} to {splits}, not to {destination}"), mend)
+        }
         reason => (
             format!("a required JWT provider does not exist (x-lictor-reason: {reason})"),
             format!("write the jwt-provider entry, or correct its name: {read}"),

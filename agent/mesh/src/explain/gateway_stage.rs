@@ -18,7 +18,9 @@ use super::{
         GatewayView, describe_listener, tcp_routes, unconditional_redirect, virtual_hosts,
     },
     header_changes::change_headers,
-    service_backends::{count_ready_endpoints, find_route_objects, has_outside_name},
+    service_backends::{
+        count_ready_endpoints, find_other_ports, find_route_objects, has_outside_name,
+    },
 };
 use crate::gateway::GatewayRoutes;
 
@@ -78,6 +80,7 @@ pub(super) fn explain_gateway(
     if let Some(routes) = view.routes() {
         Search { view, routes: &routes, backend }.fill(&mut stage, request)?;
         stage.explanation.is_outside_mesh |= routes.is_outside_mesh(backend);
+        stage.explanation.other_ports = find_other_ports(view.state, &routes, backend);
         stage.ready_endpoints = count_ready_endpoints(view.state, &routes, backend);
     }
     if let Some(gateway) = view.pod_gateway() {

@@ -37,6 +37,26 @@ pub(super) fn count_ready_endpoints(
     (!keys.is_empty()).then(|| services.map(|stored| count_ready(&stored.route)).sum())
 }
 
+/// Returns the target ports of `backend` that are not the default ports of their pods.
+pub(super) fn find_other_ports(state: &State, routes: &GatewayRoutes, backend: &str) -> Vec<u16> {
+    let named = routes.backends.values().filter(|it| it.service.eq_ignore_ascii_case(backend));
+    let mut others = BTreeSet::new();
+    for service in named.filter_map(|it| it.kubernetes.as_ref()) {
+        let Some(stored) = state.service_routes.get(&service.key) else { continue };
+        let Some(port) = stored.route.ports.iter().find(|it| it.port == service.port) else {
+            continue;
+        };
+        for slice in &stored.route.slices {
+            let targets = slice.ports.iter().filter(|it| it.name == port.name).map(|it| it.port);
+            others.extend(targets.filter(|target| {
+                let mut pods = slice.endpoints.iter().filter(|it| !it.proxies.is_empty());
+                pods.any(|pod| pod.proxies.iter().all(|proxy| proxy.default_port != *target))
+            }));
+        }
+    }
+    others.into_iter().collect()
+}
+
 /// A dual-stack Service lists each pod twice. Terminating pods serve only if no pod is ready.
 fn count_ready(service: &ServiceRoute) -> usize {
     let count = |wanted: EndpointState, is_ipv6: bool| {

@@ -8,7 +8,9 @@ use std::{
 };
 
 use k8s_openapi::api::core::v1::ObjectReference;
-use lictor_api::types::config_entry::SERVICE_INTENTIONS;
+use lictor_api::types::{
+    config_entry::SERVICE_INTENTIONS, gateway::GatewayReport, gateway_api::ObjectName,
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -24,14 +26,17 @@ use crate::{
     servers::{Entry, Servers},
 };
 
-/// The pause after each check, which reads all intentions.
-const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Changes of intentions and pods are noticed within this time.
-const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// The pause after each check, for which the servers compile all gateways.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The additional pause while no route changes. Changes of intentions start no check.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Kubernetes deletes an Event after an hour.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(45 * 60);
 /// The remaining Events follow in later checks.
 const MAX_EVENTS_PER_CHECK: usize = 50;
+
+/// The lowercase names of the mesh services that each Service leads to.
+type MeshServices<'a> = BTreeMap<&'a ObjectName, BTreeSet<String>>;
 
 pub(super) async fn run<S: Servers>(
     context: Arc<Context<S>>,
@@ -61,7 +66,7 @@ pub(super) async fn run<S: Servers>(
         }
         drop(outputs);
         sleep(MIN_CHECK_INTERVAL).await;
-        drop(timeout(MAX_CHECK_INTERVAL, published.changed()).await);
+        drop(timeout(IDLE_CHECK_INTERVAL, published.changed()).await);
     }
 }
 
@@ -71,28 +76,93 @@ async fn find_denials<'a, S: Servers>(
     routes: &RouteControllerHandle,
     uses: &'a [BackendUse],
 ) -> Option<Vec<(&'a ObjectReference, String)>> {
-    let mut mesh_services = BTreeMap::new();
+    if uses.is_empty() {
+        return Some(Vec::new());
+    }
+    let mut mesh_services = MeshServices::new();
     for service in uses.iter().flat_map(|it| &it.services) {
         let find = || routes.mesh_services_of(&(service.namespace.clone(), service.name.clone()));
         mesh_services.entry(service).or_insert_with(find);
     }
-    if mesh_services.values().all(BTreeSet::is_empty) {
-        return Some(Vec::new());
-    }
     let owners = context.owners.borrow().clone()?;
     // The other controllers already report unreachable servers.
+    let report = context.servers.gateway_report().await.ok()?;
+    let inject = &context.config.inject;
+    let name_of = |object: &ObjectName| {
+        let naming = Naming::configured(inject).in_namespace(&owners, &object.namespace);
+        naming.service(&object.name, &object.namespace)
+    };
+    let suspects = find_suspects(uses, &mesh_services, &report, name_of);
+    if suspects.is_empty() {
+        return Some(Vec::new());
+    }
     let entries = context.servers.entries(SERVICE_INTENTIONS).await.ok()?;
-    let table = IntentionTable::new(entries.iter().filter_map(Entry::intentions), owners.clone());
-    let (inject, mut denials) = (&context.config.inject, Vec::new());
-    for BackendUse { route, gateways, services } in uses {
-        let destinations = BTreeSet::from_iter(services.iter().flat_map(|it| &mesh_services[it]));
-        for gateway in gateways {
-            let naming = Naming::configured(inject).in_namespace(&owners, &gateway.namespace);
-            let source = naming.service(&gateway.name, &gateway.namespace);
-            let notes =
-                destinations.iter().filter_map(|it| table.explain_denial(&source, it, inject));
-            denials.extend(notes.map(|note| (route, note)));
+    let table = IntentionTable::new(entries.iter().filter_map(Entry::intentions), owners);
+    let explain = |(route, source, destination): (_, String, String)| {
+        Some((route, table.explain_denial(&source, &destination, inject)?))
+    };
+    Some(suspects.into_iter().filter_map(explain).collect())
+}
+
+/// Returns each route with a gateway's service name and a destination that may deny it.
+///
+/// The servers' report follows discovery chains, but lists only one mesh service of a Service.
+fn find_suspects<'a>(
+    uses: &'a [BackendUse],
+    mesh_services: &MeshServices<'_>,
+    report: &GatewayReport,
+    name_of: impl Fn(&ObjectName) -> String,
+) -> Vec<(&'a ObjectReference, String, String)> {
+    let mut denied_targets = BTreeMap::new();
+    for gateway in &report.gateways {
+        for backend in &gateway.backends {
+            denied_targets.insert((&gateway.name, &backend.service), &backend.denied_target);
         }
     }
-    Some(denials)
+    let mut suspects = Vec::new();
+    for BackendUse { route, gateways, services } in uses {
+        for source in gateways.iter().map(&name_of) {
+            let mut destinations = BTreeSet::new();
+            for service in services {
+                let target = |name: &String| denied_targets.get(&(&source, name)).copied().cloned();
+                let of_pods = mesh_services.get(service).filter(|names| !names.is_empty());
+                match of_pods {
+                    Some(names) => destinations
+                        .extend(names.iter().map(|it| target(it).unwrap_or_else(|| it.clone()))),
+                    None => destinations.extend(target(&name_of(service))),
+                }
+            }
+            destinations.remove("");
+            suspects.extend(destinations.into_iter().map(|it| (route, source.clone(), it)));
+        }
+    }
+    suspects
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn suspects_are_the_reported_targets_and_the_unreported_services() {
+        let object =
+            |name: &str| ObjectName { namespace: "shop".to_owned(), name: name.to_owned() };
+        let services = Vec::from(["allowed", "plain", "shared", "virtual"].map(object));
+        let names = |names: &[&str]| names.iter().map(|it| (*it).to_owned()).collect();
+        let mesh_services =
+            [(&services[0], names(&["allowed"])), (&services[2], names(&["allowed", "second"]))];
+        let backends =
+            json!([{"Service": "allowed"}, {"Service": "virtual", "DeniedTarget": "api"}]);
+        let report = json!({"Gateways": [{"Name": "edge", "Backends": backends}]});
+        let report = serde_json::from_value(report).unwrap();
+        let uses = [BackendUse {
+            route: ObjectReference::default(),
+            gateways: vec![object("edge")],
+            services: services.clone(),
+        }];
+        let suspects = find_suspects(&uses, &mesh_services.into(), &report, |it| it.name.clone());
+        assert_eq!(Vec::from_iter(suspects.iter().map(|it| it.2.as_str())), ["api", "second"]);
+    }
 }

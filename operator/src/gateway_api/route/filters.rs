@@ -105,6 +105,10 @@ fn settings<'a, T>(filter: &Filter, own: Option<&'a T>) -> Result<&'a T, Problem
 
 fn header_changes(spec: &HeaderFilter) -> Result<v1::HeaderChanges, Problem> {
     check_fields("filters", &spec.unknown)?;
+    if spec.set.iter().chain(&spec.add).any(|it| it.name.eq_ignore_ascii_case("host")) {
+        let message = "a header filter cannot change Host: use the hostname of a URLRewrite filter";
+        return Err(Problem::unsupported(message));
+    }
     let (set, add) = (headers("set", &spec.set)?, headers("add", &spec.add)?);
     Ok(v1::HeaderChanges { remove: spec.remove.clone(), add, set })
 }

@@ -235,3 +235,15 @@ fn a_gateway_survives_the_deletion_of_a_default_class() {
     let outputs = cluster.translate();
     assert!(outputs.records.is_empty() && outputs.gateway_statuses.is_empty());
 }
+
+#[test]
+fn a_misspelled_annotation_is_reported() {
+    for (name, expected) in [("gateway-replicas", "absent"), ("gateway-replica", "True")] {
+        let mut cluster = Cluster::with_listeners(HTTP);
+        let annotations = [(format!("lictor.dev/{name}"), "2".to_owned())].into();
+        cluster.gateways.get_mut(&key("edge")).unwrap().metadata.annotations = Some(annotations);
+        let outputs = cluster.translate();
+        let conditions = &gateway_status(&outputs, "edge").conditions;
+        assert_condition(conditions, "lictor.dev/UnsupportedField", expected);
+    }
+}

@@ -21,7 +21,11 @@ use super::{
     transparent::{intention_command, state_with_services},
     *,
 };
-use crate::{fixtures::pod_gateway_instance, gateway::backend_services};
+use crate::{
+    explain::{RouteQuery, explain_routes},
+    fixtures::pod_gateway_instance,
+    gateway::backend_services,
+};
 
 fn in_shop(name: &str) -> ObjectName {
     ObjectName { namespace: "shop".to_owned(), name: name.to_owned() }
@@ -228,6 +232,18 @@ fn resolver_applies_to_the_default_port_and_to_a_service_without_pods() {
         let mut state = state_with_backend(service);
         write_resolver(&mut state, "api", json!({"Redirect": {"Service": "spare"}}));
         assert_eq!(describe_backend(&state), expected);
+        register(&mut state, "node1-virtual", edge(), CheckStatus::Passing);
+        let query = RouteQuery {
+            source: "edge",
+            destination: "api",
+            request: None,
+            has_host: false,
+            datacenter: "dc1",
+            default_allow: true,
+            viewer: None,
+        };
+        let other_ports = explain_routes(&state, query).unwrap().gateway.unwrap().other_ports;
+        assert_eq!(other_ports, Vec::from_iter(expected.ends_with("9090").then_some(9090)));
     }
 }
 

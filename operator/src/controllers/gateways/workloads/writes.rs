@@ -32,8 +32,7 @@ pub(super) enum Job {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WriteError {
     #[error(
-        "{kind} {name:?} already exists and does not belong to this Gateway: rename the Gateway, \
-         or delete that {kind}"
+        "{kind} {name:?} already exists and does not belong to this Gateway: rename the Gateway"
     )]
     Foreign { kind: &'static str, name: String },
     #[error("failed to {verb} {kind} {name:?}: {message}")]
