@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use lictor_api::types::config_entry::{ApiGateway, HttpRoute, TcpRoute};
+use lictor_api::types::config_entry::{ApiGateway, HttpRoute, HttpRouteRule, TcpRoute};
 use lictor_rules::gateway::HostPattern;
 
 use super::{
@@ -59,30 +59,51 @@ struct Binder<'a, 'b> {
 impl<'a> Binder<'a, '_> {
     fn bind_http(&mut self, route: &'a HttpRoute) {
         let (entry, gateway) = (RouteEntry::Http(route), self.builder.gateway);
-        let mut placements = Vec::new();
+        let (mut placements, mut exceeds_limit) = (Vec::new(), false);
         for (position, parent) in entry.parents_for(gateway) {
             match self.find_placements(route, &parent.section_name) {
-                Ok(found) => placements.extend(found),
+                Ok(Some(found)) => placements.extend(found),
+                Ok(None) => exceeds_limit = true,
                 Err(reason) => self.reject(entry, position, reason),
             }
         }
         placements.sort_unstable();
         placements.dedup();
-        if !placements.is_empty() && !self.add_rules(route, placements) {
-            for (position, _) in entry.parents_for(gateway) {
-                self.reject(entry, position, size_limit_reason());
+        if exceeds_limit || !placements.is_empty() && !self.add_rules(route, placements) {
+            self.reject_oversized(route);
+        }
+    }
+
+    /// INVARIANT: the requests of a route that requires a JWT never reach a broader route.
+    fn reject_oversized(&mut self, route: &'a HttpRoute) {
+        let (entry, mut reason) = (RouteEntry::Http(route), size_limit_reason());
+        let mut filters = route.rules.iter().flat_map(HttpRouteRule::all_filters);
+        let requires_jwt = filters.any(|filters| filters.jwt.is_some());
+        if requires_jwt {
+            reason.push_str("; until then its listeners serve no route, because it requires a JWT");
+        }
+        for (position, parent) in entry.parents_for(self.builder.gateway) {
+            self.reject(entry, position, reason.clone());
+            let selected = self.listeners.select(&parent.section_name, "http").unwrap_or_default();
+            for listener in selected.into_iter().filter(|_| requires_jwt) {
+                self.tables[listener].is_closed = true;
             }
         }
     }
 
-    /// Intersects the route's hosts with those of the listeners that `section` selects.
-    fn find_placements(&self, route: &HttpRoute, section: &str) -> Result<Vec<Placement>, String> {
+    /// Intersects the route's hosts with those of the listeners that `section` selects. Returns
+    /// `None` if the result cannot fit in a gateway.
+    fn find_placements(
+        &self,
+        route: &HttpRoute,
+        section: &str,
+    ) -> Result<Option<Vec<Placement>>, String> {
         let selected = self.listeners.select(section, "http")?;
         if route.hostnames.is_empty() {
-            return Ok(selected.into_iter().map(|position| (position, None)).collect());
+            return Ok(Some(selected.into_iter().map(|position| (position, None)).collect()));
         }
         if selected.len() * route.hostnames.len() > MAX_BYTES / OVERHEAD_BYTES {
-            return Err(size_limit_reason());
+            return Ok(None);
         }
         let mut placements = Vec::new();
         for host in &route.hostnames {
@@ -101,7 +122,7 @@ impl<'a> Binder<'a, '_> {
                         belongs to the listener with the most specific Hostname on its port"
                 .to_owned());
         }
-        Ok(placements)
+        Ok(Some(placements))
     }
 
     /// Returns false and adds nothing if the rules exceed the size limit.

@@ -22,6 +22,8 @@ pub(super) struct RouteSize {
 
 /// The routes of one listener. Each list is in the order in which its routes were added.
 pub(super) struct HostTable {
+    /// Whether the listener serves none of its routes.
+    pub(super) is_closed: bool,
     port: u32,
     own_host: String,
     own_routes: Vec<SharedRoute>,
@@ -37,6 +39,7 @@ pub(super) struct HostTable {
 impl HostTable {
     pub(super) fn new(listener: &Listener<'_>) -> Self {
         Self {
+            is_closed: false,
             port: listener.entry.port,
             own_host: listener.host.clone(),
             own_routes: Vec::new(),
@@ -70,7 +73,11 @@ impl HostTable {
         }
     }
 
-    pub(super) fn append_virtual_hosts(self, virtual_hosts: &mut Vec<v1::VirtualHost>) {
+    pub(super) fn append_virtual_hosts(mut self, virtual_hosts: &mut Vec<v1::VirtualHost>) {
+        if self.is_closed {
+            self.specific_hosts.clear();
+            self.own_routes.clear();
+        }
         let Self { port, override_jwt, default_jwt, mut fallback_routes, mut own_routes, .. } =
             self;
         let with_jwt = |route: SharedRoute| {

@@ -190,3 +190,22 @@ fn five_thousand_hosts_fit_in_the_size_limit() {
     let response = api_snapshot(&state);
     assert_eq!((response.virtual_hosts.len(), response.upstreams.len()), (5_001, 2));
 }
+
+#[test]
+fn oversized_route_with_a_jwt_requirement_closes_its_listener() {
+    let hosts = Vec::from_iter((0..2_000).map(|number| format!("host-{number}.test")));
+    let header = json!([{"Set": {"x-large": "x".repeat(10_000)}}]);
+    for (jwt, expected) in [
+        (Value::Null, &["80/*: open/1", "81/*: open/1"][..]),
+        (json!({"Providers": [{"Name": "sso"}]}), &["81/*: open/1"]),
+    ] {
+        let listeners = json!([http_listener("web", 80, ""), http_listener("other", 81, "")]);
+        let mut state = state_with_listeners(listeners);
+        store_route(&mut state, "open", "", &[], "a");
+        let mut rule = rule_to("b");
+        rule["Filters"] = json!({"Headers": header, "JWT": jwt});
+        let route = json!({"Parents": parents("web"), "Hostnames": hosts, "Rules": [rule]});
+        store(&mut state, "http-route", "large", route);
+        assert_eq!(describe_hosts(&state), expected);
+    }
+}
