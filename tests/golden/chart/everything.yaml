@@ -700,8 +700,8 @@ rules:
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   # Report problems as Events.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
-  # Read the Gateway API's resources and update their status. A ReferenceGrant has no status.
-  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses, gateways, httproutes, grpcroutes, tcproutes, referencegrants], verbs: [get, list, watch]}
+  # Read the Gateway API's resources and update their status. Grants and policies get no status.
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses, gateways, httproutes, grpcroutes, tcproutes, referencegrants, backendtlspolicies], verbs: [list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status, tcproutes/status], verbs: [patch]}
   # Create the classes in gatewayAPI.classNames. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [create]}
