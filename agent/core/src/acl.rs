@@ -38,7 +38,7 @@ pub enum ListedAs {
 }
 
 /// The identity of a caller, as reported in permission errors.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub enum Principal {
     /// A caller without a credential.
     #[default]

@@ -1,13 +1,16 @@
 //! Compiles the configuration of one mesh proxy from the replicated state.
 //!
-//! The result, a [`ProxyConfig`], is independent of any wire protocol. [`crate::stream`] translates
-//! it for lictor's sidecar.
+//! The configuration has two parts, because endpoints change far more often than anything else.
+//! [`compile`] returns the [`ProxyConfig`] and an [`UpstreamPlan`]. The plan compiles the
+//! [`ProxyUpstreams`], mostly from results that all proxies share. [`crate::stream`] translates
+//! both parts for lictor's sidecar.
 //!
 //! INVARIANT: equal states compile to equal configurations, so a stream sends nothing unless a
 //! relevant record changed.
 //!
 //! Consul pages: "Proxy configuration" (built-in proxy), "Upstream configuration".
 
+mod cache;
 mod config;
 mod endpoints;
 mod external_authorization;
@@ -16,14 +19,17 @@ mod gateway;
 mod inbound;
 mod inbound_config;
 mod jwt_providers;
+mod memo;
 mod outbound;
 mod policy;
 mod request_handling;
 mod service_route;
 mod settings;
+mod shared_list;
 mod transparent;
 mod upstream_chain;
 mod upstream_settings;
+mod view;
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
@@ -41,21 +47,28 @@ use lictor_core::{
     state::{ConfigEntries, State, Topic, WatchSet},
 };
 
-pub(crate) use self::external_authorization::ext_authz_extensions;
+use self::view::MeshView;
 pub use self::{
+    cache::CompileCache,
     config::{
-        Cluster, ClusterLimits, Endpoint, HttpRouting, ListenAddress, OutboundListener,
-        OutlierDetection, PodEndpoint, RouteMatch, ServicePort, TransparentRoute, TrustBundle,
+        Cluster, ClusterLimits, ClusterSettings, Endpoint, Entrance, ListenAddress,
+        OutlierDetection, PodEndpoint, ResolvedUpstream, RouteMatch, ServicePort, TrustBundle,
+        Upstream, Upstreams,
     },
-    gateway::{GatewayBackend, GatewayConfig},
+    gateway::GatewayConfig,
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
     policy::{Policy, Revocations, Rule},
     request_handling::RequestHandling,
-    transparent::{RouteChange, TransparentListener},
+    shared_list::SharedList,
+    transparent::{Redirection, TransparentListener},
+};
+pub(crate) use self::{
+    config::UpstreamHashes, external_authorization::ext_authz_extensions, shared_list::Role,
 };
 pub use crate::normalization::request_normalization;
 use crate::{
     central,
+    gateway::Backend,
     locality::{Locality, locality_of},
     upstream_name,
 };
@@ -63,7 +76,7 @@ use crate::{
 /// The default address of an upstream listener and of the local application.
 const LOOPBACK: &str = "127.0.0.1";
 
-/// The complete configuration of a proxy.
+/// The configuration of a proxy, without its upstreams.
 #[derive(Debug, Clone)]
 pub struct ProxyConfig {
     /// The service whose certificate the proxy presents.
@@ -75,15 +88,32 @@ pub struct ProxyConfig {
     /// Authorization of inbound connections.
     pub policy: Policy,
     pub request_handling: RequestHandling,
-    /// One listener for each upstream, by an ID such as `db:127.0.0.1:5000`.
-    pub listeners: BTreeMap<String, OutboundListener>,
-    /// The groups of upstream endpoints that `listeners` forward to, by cluster name.
-    pub clusters: BTreeMap<String, Cluster>,
     /// `None` unless the proxy is in transparent mode.
-    pub transparent: Option<TransparentListener>,
+    pub redirection: Option<Redirection>,
     /// `None` unless the proxy is an ingress gateway or an API gateway.
     pub gateway: Option<GatewayConfig>,
-    /// Whether routes, permissions or limits are left out because the proxy does not support HTTP.
+    /// Whether permissions or limits are left out because the proxy does not support HTTP.
+    pub omits_http_rules: bool,
+    /// Whether the server accepts traffic reports. The caller fills this in.
+    pub accepts_traffic_reports: bool,
+}
+
+/// The results of [`compile`] that a proxy's upstreams depend on.
+#[derive(Debug, Clone, Default)]
+pub struct UpstreamPlan {
+    redirection: Option<Redirection>,
+    /// The backends of a gateway's routes, by upstream ID. `None` for a sidecar.
+    backends: Option<BTreeMap<String, Backend>>,
+}
+
+/// The routes and endpoints of a proxy's upstreams.
+#[derive(Debug, Clone)]
+pub struct ProxyUpstreams {
+    /// The explicit upstreams of a sidecar, or the backends of a gateway.
+    pub declared: Upstreams,
+    /// `None` unless the proxy is in transparent mode.
+    pub transparent: Option<TransparentListener>,
+    /// Whether routes or limits are left out because the proxy does not support HTTP.
     pub omits_http_rules: bool,
 }
 
@@ -156,27 +186,24 @@ pub fn compile(
     topics: &mut WatchSet,
     subject: Subject<'_>,
     options: CompileOptions<'_>,
-) -> Option<ProxyConfig> {
+) -> Option<(ProxyConfig, UpstreamPlan)> {
     topics.add(Topic::Roots);
     let ca = state.ca.as_deref()?;
     let service = subject.service();
     topics.add(Topic::config_entry(SERVICE_DEFAULTS, service));
     topics.add(Topic::ConfigKind(PROXY_DEFAULTS.into()));
-    let locality = proxy_locality(state, subject, options.node);
-    let locality = locality.as_ref();
     if let Subject::Proxy(registered) = subject
         && is_gateway(registered.kind)
     {
-        return Some(gateway::compile(state, topics, ca, registered, locality, options));
+        let (config, backends) = gateway::compile(state, topics, ca, registered, options);
+        return Some((config, UpstreamPlan { redirection: None, backends: Some(backends) }));
     }
-    let (listeners, clusters) = outbound::compile(state, topics, ca, subject, locality, options);
-    let (mut inbound, mut transparent) = (None, None);
+    let (mut inbound, mut redirection) = (None, None);
     if let Subject::Proxy(registered) = subject {
         let mut merged = registered.proxy.clone();
         central::merge(&state.config_entries, service, &mut merged);
         inbound = Some(inbound::compile(&state.config_entries, registered, &merged));
-        transparent =
-            TransparentListener::compile(state, topics, ca, registered, &merged, locality, options);
+        redirection = Redirection::compile(&state.config_entries, topics, &merged, options);
     }
     let (policy, request_handling) = compile_inbound_rules(state, topics, subject, options);
     let mut config = ProxyConfig {
@@ -185,37 +212,74 @@ pub fn compile(
         inbound,
         policy,
         request_handling,
-        listeners,
-        clusters,
-        transparent,
+        redirection,
         gateway: None,
         omits_http_rules: false,
+        accepts_traffic_reports: false,
     };
     if !options.supports_http {
-        config.omits_http_rules = has_http_rules(&state.config_entries, &config);
+        config.omits_http_rules = has_inbound_http_rules(&config);
         config.request_handling.restrict_to_tcp(&mut config.policy);
     } else if !options.supports_authorization_body {
         let services = &mut config.request_handling.external_authorization;
         external_authorization::disable_body_checks(services);
     }
-    Some(config)
+    Some((config, UpstreamPlan { redirection, backends: None }))
 }
 
-/// Returns whether the proxy has routes, permissions or limits that need HTTP support.
-fn has_http_rules(entries: &ConfigEntries, config: &ProxyConfig) -> bool {
-    let has_routes = |service: &str| {
-        [SERVICE_ROUTER, SERVICE_SPLITTER].iter().any(|kind| entries.get(kind, service).is_some())
-    };
-    let has_upstream_rules = |cluster: &Cluster| {
-        let limit = cluster.limits.max_concurrent_requests.or(cluster.limits.max_pending_requests);
-        limit.is_some() || has_routes(&cluster.service)
-    };
+impl UpstreamPlan {
+    /// Compiles the upstreams of the proxy that the plan was made for. Call this again whenever
+    /// `topics` or the topics of [`compile`] change. Returns `None` until the CA is initialized.
+    pub fn compile(
+        &self,
+        state: &State,
+        topics: &mut WatchSet,
+        subject: Subject<'_>,
+        options: CompileOptions<'_>,
+        cache: &Arc<CompileCache>,
+    ) -> Option<ProxyUpstreams> {
+        let supports_http = options.supports_http || self.backends.is_some();
+        let options = CompileOptions { supports_http, ..options };
+        let locality = proxy_locality(state, subject, options.node);
+        let view = MeshView::new(cache, state, locality, options)?;
+        let declared = match (&self.backends, subject) {
+            (Some(backends), Subject::Proxy(gateway)) => {
+                let default_allow = options.default_allow;
+                gateway::compile_backends(state, topics, &view, gateway, default_allow, backends)
+            }
+            _ => outbound::compile(state, topics, &view, subject, options),
+        };
+        let transparent = match (self.redirection, subject) {
+            (Some(redirection), Subject::Proxy(proxy)) => {
+                Some(TransparentListener::compile(state, topics, view, proxy, redirection, options))
+            }
+            _ => None,
+        };
+        let mut upstreams = ProxyUpstreams { declared, transparent, omits_http_rules: false };
+        upstreams.omits_http_rules =
+            !supports_http && has_outbound_http_rules(&state.config_entries, &upstreams);
+        Some(upstreams)
+    }
+}
+
+/// Returns whether the proxy has permissions or limits that need HTTP support.
+fn has_inbound_http_rules(config: &ProxyConfig) -> bool {
     let handling = &config.request_handling;
     config.policy.rules.iter().any(|rule| rule.http.is_some())
         || !handling.external_authorization.is_empty()
         || handling.inbound_http.as_ref().is_some_and(|http| !http.rate_limits.is_empty())
-        || config.clusters.values().any(has_upstream_rules)
-        || config.transparent.as_ref().is_some_and(TransparentListener::reaches_router_or_splitter)
+}
+
+/// Returns whether the upstreams have routes or limits that need HTTP support.
+fn has_outbound_http_rules(entries: &ConfigEntries, upstreams: &ProxyUpstreams) -> bool {
+    let has_rules = |upstream: &Upstream| {
+        let limits = &upstream.settings.limits;
+        let has_entry = |kind: &&str| entries.get(kind, &upstream.service).is_some();
+        limits.max_concurrent_requests.or(limits.max_pending_requests).is_some()
+            || [SERVICE_ROUTER, SERVICE_SPLITTER].iter().any(has_entry)
+    };
+    upstreams.declared.values().any(has_rules)
+        || upstreams.transparent.iter().any(TransparentListener::reaches_router_or_splitter)
 }
 
 /// Compiles the authorization policy and the HTTP settings.

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod registry;
+mod subscription;
 
 use std::sync::Arc;
 
@@ -20,6 +21,7 @@ use lictor_core::{
 };
 
 pub use registry::{Registry, Waiter};
+pub use subscription::Subscription;
 
 /// Holds the latest replicated state, and the blocking queries that wait for it to change.
 #[derive(Debug, Default)]

@@ -17,7 +17,7 @@ use std::{
     mem,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -25,7 +25,21 @@ use lictor_core::state::watch::{ChangedTopics, Topic, WatchSet};
 use tokio::sync::Notify;
 
 /// Waiters in registration order, so that the oldest is woken first.
-type WaitQueue = BTreeMap<u64, Arc<Notify>>;
+type WaitQueue = BTreeMap<u64, Arc<Signal>>;
+
+/// Wakes one waiter.
+#[derive(Debug, Default)]
+pub(crate) struct Signal {
+    pub(crate) is_raised: AtomicBool,
+    pub(crate) notify: Notify,
+}
+
+impl Signal {
+    pub(crate) fn raise(&self) {
+        self.is_raised.store(true, Ordering::SeqCst);
+        self.notify.notify_one();
+    }
+}
 
 #[derive(Debug, Default)]
 struct WaiterTable {
@@ -48,7 +62,7 @@ pub struct Waiter<'a> {
     registry: &'a Registry,
     topics: &'a WatchSet,
     id: u64,
-    notify: Arc<Notify>,
+    signal: Arc<Signal>,
 }
 
 impl WaiterTable {
@@ -88,7 +102,7 @@ impl WaiterTable {
 /// Notifies waiters that were already removed from the registry.
 fn wake(waiters: impl IntoIterator<Item = WaitQueue>) {
     let woken = waiters.into_iter().flat_map(WaitQueue::into_values);
-    woken.for_each(|notify| notify.notify_one());
+    woken.for_each(|signal| signal.raise());
 }
 
 /// Removes a waiter. Returns whether it was the last waiter for `key`.
@@ -108,18 +122,32 @@ impl Registry {
     /// Read the state again after registering. Otherwise a change between the read and the
     /// registration is missed.
     pub fn register<'a>(&'a self, topics: &'a WatchSet) -> Waiter<'a> {
-        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let notify = Arc::new(Notify::new());
+        let (id, signal) = (self.new_id(), Arc::default());
+        self.insert(id, &signal, topics);
+        Waiter { registry: self, topics, id, signal }
+    }
+
+    pub(crate) fn new_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Registers the waiter `id` for `topics`. It may already be registered for some of them.
+    pub(crate) fn insert(&self, id: u64, signal: &Arc<Signal>, topics: &WatchSet) {
         let mut table = self.lock();
         for topic in topics.iter() {
             let waiters = match topic {
                 Topic::KvPrefix(prefix) => table.prefix_queue(prefix),
                 other => table.topics.entry(other.clone()).or_default(),
             };
-            waiters.insert(id, notify.clone());
+            waiters.entry(id).or_insert_with(|| signal.clone());
         }
-        drop(table);
-        Waiter { registry: self, topics, id, notify }
+    }
+
+    pub(crate) fn remove(&self, id: u64, topics: &WatchSet) {
+        let mut table = self.lock();
+        for topic in topics.iter() {
+            table.unregister(topic, id);
+        }
     }
 
     /// Wakes the waiters of the changed topics. Call this after the new state is published.
@@ -168,20 +196,16 @@ impl Waiter<'_> {
     /// # Cancel safety
     /// Cancel safe: an unobserved wake-up is stored.
     pub fn changed(&self) -> impl Future<Output = ()> {
-        self.notify.notified()
+        self.signal.notify.notified()
     }
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        // If the registry no longer references `notify`, this waiter was already woken and removed,
+        // If the registry no longer references `signal`, this waiter was already woken and removed,
         // so the lock is not needed.
-        if Arc::strong_count(&self.notify) == 1 {
-            return;
-        }
-        let mut table = self.registry.lock();
-        for topic in self.topics.iter() {
-            table.unregister(topic, self.id);
+        if Arc::strong_count(&self.signal) > 1 {
+            self.registry.remove(self.id, self.topics);
         }
     }
 }

@@ -152,3 +152,36 @@ async fn wake_up_is_not_lost_during_registration() {
     timeout(Duration::from_secs(30), requester).await.expect("a wake-up was lost");
     responder.await.unwrap();
 }
+
+#[test]
+fn subscription_reports_each_change_to_its_topics_once() {
+    let store = Arc::new(Store::default());
+    let mut subscription = Subscription::new(store.clone());
+    assert!(subscription.take_change());
+    subscription.follow(watch_set_for_key("a"), &store.snapshot());
+    for (key, expected) in [("b", false), ("a", true), ("b", false), ("a", true)] {
+        write_key(&store, key);
+        assert_eq!(subscription.take_change(), expected, "{key}");
+    }
+    store.replace(State::default());
+    assert!(subscription.take_change() && !subscription.take_change());
+    drop(subscription);
+    assert_eq!(store.waiter_count(), 0);
+}
+
+#[test]
+fn subscription_misses_no_write_during_a_computation() {
+    let store = Arc::new(Store::default());
+    let mut subscription = Subscription::new(store.clone());
+    subscription.take_change();
+    for (watched, written, expected) in
+        [("a", "a", true), ("a", "a", true), ("a", "other", false), ("b", "b", true)]
+    {
+        let state = store.snapshot();
+        write_key(&store, written);
+        subscription.follow(watch_set_for_key(watched), &state);
+        assert_eq!(subscription.take_change(), expected, "{watched}, {written}");
+    }
+    write_key(&store, "a");
+    assert!(!subscription.take_change(), "the replaced topic is still watched");
+}

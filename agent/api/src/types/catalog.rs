@@ -34,7 +34,7 @@ pub struct Node {
 
 /// The region and zone of a node or an instance, stored unchanged. Fields of this type are boxed
 /// because they are rarely set.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Locality {
     pub region: String,

@@ -136,7 +136,7 @@ pub struct RouteUpdate {
 }
 
 /// The namespace and name of a Kubernetes Service.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteName {
     pub namespace: String,

@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::{Folded, Topic, changed_keys, watch::Change};
 
 /// Identifies a Service among all Kubernetes clusters that share the servers.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RouteKey {
     pub cluster: String,
     pub name: RouteName,
@@ -43,8 +43,8 @@ pub struct ServiceRoutes {
 pub(super) type RouteRecord = (String, Arc<StoredRoute>);
 
 impl ServiceRoutes {
-    pub fn get(&self, key: &RouteKey) -> Option<&StoredRoute> {
-        self.rows.get(key).map(|stored| &**stored)
+    pub fn get(&self, key: &RouteKey) -> Option<&Arc<StoredRoute>> {
+        self.rows.get(key)
     }
 
     /// Returns the routes of one Kubernetes cluster, sorted by namespace and name.

@@ -104,7 +104,7 @@ impl Topic {
 ///
 /// This is a `Vec` instead of a `BTreeSet` to save memory. Thousands of queries may be waiting, and
 /// each watches only a few parts.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WatchSet(Vec<Topic>);
 
 impl WatchSet {
@@ -113,6 +113,11 @@ impl WatchSet {
         if let Err(place) = self.0.binary_search(&topic) {
             self.0.insert(place, topic);
         }
+    }
+
+    /// Frees unused capacity before the set is kept for a long time.
+    pub fn shrink_to_fit(&mut self) {
+        self.0.shrink_to_fit();
     }
 
     /// Returns the watched parts of the state, in sorted order.

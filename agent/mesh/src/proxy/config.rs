@@ -5,12 +5,16 @@
 
 use std::{
     collections::BTreeMap,
+    iter,
     net::{IpAddr, SocketAddr},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use lictor_api::mesh::v1;
 use lictor_core::state::CertificateAuthority;
+
+use super::shared_list::SharedList;
 
 /// The root certificates that a proxy trusts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,45 +35,82 @@ impl TrustBundle {
     }
 }
 
-/// A local port or socket through which the application reaches one upstream.
-#[derive(Debug, Clone, PartialEq)]
-pub struct OutboundListener {
-    pub address: ListenAddress,
-    /// The name of the cluster with the upstream's own endpoints.
-    pub cluster: String,
-    /// The catalog name of the upstream, if the proxy knows it by another name.
-    pub resolved_service: Option<String>,
-    /// `None` for an upstream that is proxied as TCP.
-    pub http: Option<HttpRouting>,
+/// Upstreams by an ID such as `db:127.0.0.1:5000`. An ID identifies an upstream across updates.
+pub type Upstreams = BTreeMap<String, Upstream>;
+
+/// A destination of one proxy's traffic.
+#[derive(Debug, Clone)]
+pub struct Upstream {
+    pub entrance: Entrance,
+    /// The name by which the proxy knows the upstream.
+    pub service: String,
+    pub settings: ClusterSettings,
+    pub resolved: Arc<ResolvedUpstream>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The way in which traffic enters an [`Upstream`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Entrance {
+    /// A local port or socket.
+    Listener {
+        address: ListenAddress,
+        /// The catalog name of the upstream, if the proxy knows it by another name.
+        resolved_service: Option<String>,
+    },
+    /// The listener of a transparent proxy.
+    Redirected(RouteMatch),
+    /// The routes of a gateway.
+    Gateway,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ListenAddress {
     Tcp { host: String, port: u32 },
     Unix { path: String, mode: u32 },
 }
 
-/// The HTTP routes of one upstream.
-#[derive(Debug, Clone, PartialEq)]
-pub struct HttpRouting {
-    pub routes: Vec<v1::Route>,
-    /// The clusters that the routes use besides the upstream's own, by ID.
-    pub clusters: BTreeMap<String, Cluster>,
+/// A proxy's own settings for all clusters of one upstream.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct ClusterSettings {
+    pub datacenter: String,
+    /// If set, overrides the timeout of each cluster.
+    pub connect_timeout: Option<Duration>,
+    pub limits: ClusterLimits,
 }
 
-/// A route of a transparent proxy, from the addresses that an application dials to a cluster.
-#[derive(Debug, Clone, PartialEq)]
-pub struct TransparentRoute {
-    /// Identifies the route across updates.
-    pub id: String,
-    pub matches: RouteMatch,
-    pub cluster: Cluster,
-    /// `None` for a route that is proxied as TCP.
-    pub http: Option<HttpRouting>,
+/// An upstream's routes and endpoints. Proxies share them, whatever their IDs and settings.
+#[derive(Debug, Default)]
+pub struct ResolvedUpstream {
+    pub own: Cluster,
+    /// Empty for TCP. `Split.cluster` is a key of `others`, or empty for `own`.
+    pub routes: SharedList<v1::Route>,
+    /// The other clusters that `routes` use, by the ID of their primary target.
+    pub others: BTreeMap<String, Cluster>,
+    /// Computed by the first stream that needs them.
+    pub(crate) hashes: OnceLock<Arc<UpstreamHashes>>,
 }
 
-/// The destinations that select a [`TransparentRoute`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The hashes of the parts of a [`ResolvedUpstream`]. Streams keep these instead of the parts.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct UpstreamHashes {
+    pub(crate) own: u64,
+    pub(crate) routes: Option<u64>,
+    /// Sorted by key.
+    pub(crate) others: Vec<(String, u64)>,
+}
+
+impl ResolvedUpstream {
+    pub(super) fn clusters(&self) -> impl Iterator<Item = &Cluster> {
+        iter::once(&self.own).chain(self.others.values())
+    }
+
+    pub(super) fn endpoint_count(&self) -> usize {
+        self.clusters().map(|it| it.endpoints.len() + it.backup_endpoints.len()).sum()
+    }
+}
+
+/// The destinations that select an upstream of a transparent proxy.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum RouteMatch {
     /// Any port of a service's virtual IPs.
     Virtual {
@@ -83,7 +124,7 @@ pub enum RouteMatch {
 }
 
 /// One port of a Kubernetes Service, for the addresses of one IP family.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ServicePort {
     pub addresses: Vec<IpAddr>,
     pub port: u16,
@@ -95,18 +136,18 @@ pub struct ServicePort {
     pub affinity_seconds: u32,
 }
 
-/// A set of equivalent endpoints, and the limits for connections to them.
-#[derive(Debug, Clone, PartialEq)]
+/// A set of equivalent endpoints.
+#[derive(Debug, Clone, Default)]
 pub struct Cluster {
+    /// The service of the primary target.
     pub service: String,
-    pub datacenter: String,
-    pub connect_timeout: Duration,
-    pub limits: ClusterLimits,
+    /// The timeout of the resolver, if there is one.
+    pub connect_timeout: Option<Duration>,
     /// `None` selects the proxy's default.
     pub load_balancer: Option<v1::LoadBalancer>,
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: SharedList<Endpoint>,
     /// The next locality tier or failover target, for connections that `endpoints` fail to accept.
-    pub backup_endpoints: Vec<Endpoint>,
+    pub backup_endpoints: SharedList<Endpoint>,
     /// The target that provides `endpoints`, or the primary target if there are none. `None` for
     /// endpoints that do not come from a discovery chain.
     pub active_target: Option<v1::ServiceSubset>,
@@ -117,7 +158,7 @@ pub struct Cluster {
     pub rejection: Option<String>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ClusterLimits {
     pub max_connections: Option<u32>,
     pub max_concurrent_requests: Option<u32>,
@@ -127,7 +168,7 @@ pub struct ClusterLimits {
 }
 
 /// Settings for temporarily ejecting endpoints that fail.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct OutlierDetection {
     /// Number of consecutive failures that ejects an endpoint. Zero selects the default.
     pub max_failures: u32,
@@ -140,7 +181,7 @@ pub struct OutlierDetection {
 }
 
 /// The public listener of another proxy, or a mesh-native application.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Endpoint {
     /// An IP address or a host name.
     pub address: String,
@@ -159,7 +200,7 @@ pub struct Endpoint {
 }
 
 /// The ports and addresses of an endpoint's pod.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct PodEndpoint {
     /// The application port to request. `None` requests the port that was dialed.
     pub target_port: Option<u16>,

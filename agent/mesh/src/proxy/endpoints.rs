@@ -4,7 +4,7 @@ use lictor_api::{
     ServiceName, SpiffeId,
     contract::POD_PROXY_PORT,
     types::{
-        catalog::NodeService, health::CheckStatus, kubernetes::PodSettings,
+        catalog::NodeService, config_entry::ResolverSubset, health::CheckStatus, kubernetes::PodSettings,
         prepared_query::PreparedQuery,
     },
 };
@@ -13,7 +13,10 @@ use lictor_core::{
     state::{Instance, prepared_query::matches_query},
 };
 
-use super::config::{Endpoint, PodEndpoint};
+use super::{
+    config::{Endpoint, PodEndpoint},
+    shared_list::SharedList,
+};
 use crate::{
     locality::{Locality, locality_of},
     routing::SubsetFilter,
@@ -27,16 +30,18 @@ const ELSEWHERE: usize = 2;
 pub(super) struct TargetSelector<'a> {
     /// In lower case.
     pub(super) service: &'a str,
+    pub(super) definition: &'a ResolverSubset,
+    /// The compiled `definition`.
     pub(super) subset: SubsetFilter,
     /// The caller's locality. Set only if nearby endpoints are preferred.
     pub(super) origin: Option<&'a Locality>,
 }
 
 /// The usable endpoints of one target.
-#[derive(Default)]
-pub(super) struct Candidates {
+#[derive(Clone, Default)]
+pub(super) struct Candidates<List = Vec<Endpoint>> {
     /// The endpoints in the caller's zone, those in its region, and all others.
-    pub(super) tiers: [Vec<Endpoint>; 3],
+    pub(super) tiers: [List; 3],
     /// Whether the endpoints are terminating pods, because no pod is ready.
     pub(super) are_terminating: bool,
     /// Number of instances that were examined to find the endpoints.
@@ -50,6 +55,13 @@ pub(super) struct CatalogReader<'a> {
     pub(super) datacenter: &'a str,
     /// `None` may see all instances.
     pub(super) viewer: Option<&'a Caller>,
+}
+
+impl Candidates {
+    pub(super) fn share(self) -> Candidates<SharedList<Endpoint>> {
+        let Self { tiers, are_terminating, examined } = self;
+        Candidates { tiers: tiers.map(SharedList::from), are_terminating, examined }
+    }
 }
 
 impl TargetSelector<'_> {
@@ -98,7 +110,7 @@ impl CatalogReader<'_> {
         instances: impl Iterator<Item = Instance<'i>>,
     ) -> Result<Candidates, String> {
         let visible = self.visible_instances(target.service, instances)?;
-        let mut candidates = Candidates { examined: visible.len(), ..Candidates::default() };
+        let mut candidates: Candidates = Candidates { examined: visible.len(), ..Candidates::default() };
         for instance in visible.into_iter().filter(|it| target.subset.includes_healthy(it)) {
             let endpoint = endpoint(instance, self.trust_domain, self.datacenter);
             candidates.tiers[target.tier(|| Some(instance))].extend(endpoint);

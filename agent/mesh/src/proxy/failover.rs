@@ -3,49 +3,24 @@
 //! The candidates are tried in this order: the locality tiers of the primary target, those of each
 //! failover target, and finally terminating pods.
 
-use std::{collections::BTreeMap, iter, time::Duration};
-
 use lictor_api::mesh::v1;
 
 use super::{
-    config::{Cluster, Endpoint, HttpRouting},
+    config::{Cluster, Endpoint, ResolvedUpstream},
     endpoints::{Candidates, TargetSelector},
+    shared_list::SharedList,
     upstream_chain::{UpstreamChain, UpstreamResolver, UpstreamTarget},
-    upstream_settings::UpstreamSettings,
 };
-use crate::{chain::DEFAULT_CONNECT_TIMEOUT, locality::Locality, routing::SubsetFilter};
+use crate::{locality::Locality, routing::SubsetFilter};
 
 /// Maximum total number of endpoints in all explicit upstreams of one proxy, and of instances that
 /// are examined for one discovery chain. This many endpoints take about 25 MiB. Without this limit,
 /// thousands of upstreams or subsets could each copy the endpoints of the same large service.
 pub(super) const MAX_ENDPOINTS: usize = 131_072;
-/// The default connect timeout of a TCP upstream without a resolver.
-const PLAIN_TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A function that finds the instances of a target. Its error is a message for the administrator.
-pub(super) type FindCandidates<'a> = &'a dyn Fn(&TargetSelector<'_>) -> Result<Candidates, String>;
-
-/// An upstream's routes and endpoints. Upstreams with different IDs and limits can share them.
-#[derive(Clone, Default)]
-pub(super) struct ResolvedUpstream {
-    own: EndpointGroup,
-    /// Empty for TCP. `Split.cluster` is a key of `others`, or empty for `own`.
-    routes: Vec<v1::Route>,
-    others: BTreeMap<String, EndpointGroup>,
-}
-
-#[derive(Clone, Default)]
-struct EndpointGroup {
-    /// The service of the primary target.
-    service: String,
-    connect_timeout: Option<Duration>,
-    load_balancer: Option<v1::LoadBalancer>,
-    endpoints: Vec<Endpoint>,
-    backup_endpoints: Vec<Endpoint>,
-    active_target: Option<v1::ServiceSubset>,
-    backup_target: Option<v1::ServiceSubset>,
-    rejection: Option<String>,
-}
+pub(super) type FindCandidates<'a> =
+    &'a dyn Fn(&TargetSelector<'_>) -> Result<Candidates<SharedList<Endpoint>>, String>;
 
 impl ResolvedUpstream {
     /// Selects the endpoints of all resolvers of `chain`. `origin` is the caller's locality.
@@ -55,9 +30,10 @@ impl ResolvedUpstream {
         find_candidates: FindCandidates<'_>,
     ) -> Self {
         let mut search = EndpointSearch { origin, find_candidates, examined: 0 };
-        let own = search.resolve_group(&chain.own);
-        let others = chain.others.iter().map(|(id, it)| (id.clone(), search.resolve_group(it)));
-        let mut resolved = Self { own, routes: chain.routes.clone(), others: others.collect() };
+        let own = search.resolve_cluster(&chain.own);
+        let others = chain.others.iter().map(|(id, it)| (id.clone(), search.resolve_cluster(it)));
+        let (routes, others) = (chain.routes.clone(), others.collect());
+        let mut resolved = Self { own, routes, others, ..Self::default() };
         if search.examined >= MAX_ENDPOINTS {
             let reason =
                 format!("the targets of an upstream have {MAX_ENDPOINTS} instances at most");
@@ -70,60 +46,13 @@ impl ResolvedUpstream {
     }
 
     pub(super) fn from_endpoints(endpoints: Vec<Endpoint>, route: Option<v1::Route>) -> Self {
-        let own = EndpointGroup { endpoints, ..EndpointGroup::default() };
-        Self { own, routes: route.into_iter().collect(), others: BTreeMap::new() }
+        let own = Cluster { endpoints: endpoints.into(), ..Cluster::default() };
+        Self { own, routes: Vec::from_iter(route).into(), ..Self::default() }
     }
 
     pub(super) fn rejected(reason: String) -> Self {
-        let own = EndpointGroup { rejection: Some(reason), ..EndpointGroup::default() };
+        let own = Cluster { rejection: Some(reason), ..Cluster::default() };
         Self { own, ..Self::default() }
-    }
-
-    pub(super) fn routes(&self) -> &[v1::Route] {
-        &self.routes
-    }
-
-    pub(super) fn endpoint_count(&self) -> usize {
-        let groups = iter::once(&self.own).chain(self.others.values());
-        groups.map(|group| group.endpoints.len() + group.backup_endpoints.len()).sum()
-    }
-
-    /// Returns the own cluster and the HTTP routing of the upstream `id`. The proxy knows the
-    /// upstream by the name `service`.
-    pub(super) fn into_clusters(
-        self,
-        id: &str,
-        service: &str,
-        datacenter: &str,
-        settings: &UpstreamSettings,
-    ) -> (Cluster, Option<HttpRouting>) {
-        let Self { own, mut routes, others } = self;
-        let default_timeout =
-            if routes.is_empty() { PLAIN_TCP_CONNECT_TIMEOUT } else { DEFAULT_CONNECT_TIMEOUT.0 };
-        let cluster = |group: EndpointGroup| Cluster {
-            service: group.service,
-            datacenter: datacenter.to_owned(),
-            connect_timeout: settings
-                .connect_timeout
-                .or(group.connect_timeout)
-                .unwrap_or(default_timeout),
-            limits: settings.limits.clone(),
-            load_balancer: group.load_balancer,
-            endpoints: group.endpoints,
-            backup_endpoints: group.backup_endpoints,
-            active_target: group.active_target,
-            backup_target: group.backup_target,
-            rejection: group.rejection,
-        };
-        let cluster_id = |target: &str| format!("{id}/{target}");
-        let splits = routes.iter_mut().flat_map(|route| &mut route.splits);
-        for split in splits.filter(|split| !split.cluster.is_empty()) {
-            split.cluster = cluster_id(&split.cluster);
-        }
-        let clusters = others.into_iter().map(|(target, it)| (cluster_id(&target), cluster(it)));
-        let http = HttpRouting { routes, clusters: clusters.collect() };
-        let own = Cluster { service: service.to_owned(), ..cluster(own) };
-        (own, Some(http).filter(|http| !http.routes.is_empty()))
     }
 
     /// A rejected upstream closes all of its connections. If only the service's own resolver is
@@ -132,11 +61,13 @@ impl ResolvedUpstream {
         if self.own.rejection.is_none() {
             return;
         }
-        let splits = self.routes.iter_mut().flat_map(|route| &mut route.splits);
+        let mut routes = self.routes.to_vec();
+        let splits = routes.iter_mut().flat_map(|route| &mut route.splits);
         for split in splits.filter(|split| split.cluster.is_empty()) {
             own_id.clone_into(&mut split.cluster);
             self.others.entry(own_id.to_owned()).or_insert_with(|| self.own.clone());
         }
+        self.routes = routes.into();
         self.own.rejection = None;
     }
 }
@@ -150,7 +81,7 @@ struct EndpointSearch<'a> {
 }
 
 impl EndpointSearch<'_> {
-    fn resolve_group(&mut self, resolver: &UpstreamResolver) -> EndpointGroup {
+    fn resolve_cluster(&mut self, resolver: &UpstreamResolver) -> Cluster {
         let mut rejection = resolver.rejection.clone();
         let (mut preferred, mut last_resort) = (Vec::new(), Vec::new());
         for target in resolver.targets.iter().filter(|target| target.is_local) {
@@ -178,7 +109,7 @@ impl EndpointSearch<'_> {
         let active_target = active.or(resolver.targets.first()).map(service_subset);
         let backup_target =
             backup.map(service_subset).filter(|it| Some(it) != active_target.as_ref());
-        EndpointGroup {
+        Cluster {
             service: resolver.targets.first().map(|it| it.service.clone()).unwrap_or_default(),
             connect_timeout: resolver.connect_timeout,
             load_balancer: resolver.load_balancer,
@@ -194,13 +125,13 @@ impl EndpointSearch<'_> {
         &self,
         target: &UpstreamTarget,
         prioritizes_locality: bool,
-    ) -> Result<Candidates, String> {
+    ) -> Result<Candidates<SharedList<Endpoint>>, String> {
         let UpstreamTarget { service, subset_name, .. } = target;
         let subset = SubsetFilter::compile(&target.subset).map_err(|error| {
             format!("the filter of the subset {subset_name:?} of {service:?} is invalid: {error}")
         })?;
         let origin = self.origin.filter(|_| prioritizes_locality);
-        (self.find_candidates)(&TargetSelector { service, subset, origin })
+        (self.find_candidates)(&TargetSelector { service, definition: &target.subset, subset, origin })
     }
 }
 

@@ -1,5 +1,5 @@
 //! Compiles the configuration of one instance of an ingress gateway or an API gateway. It adds
-//! addresses, keys and endpoints to the routes from [`crate::gateway`].
+//! addresses and keys to the routes from [`crate::gateway`].
 
 mod addresses;
 mod backends;
@@ -15,7 +15,7 @@ use lictor_api::{
 use lictor_core::state::{CertificateAuthority, ConfigEntries, State, Topic, WatchSet};
 use prost::Message as _;
 
-pub use self::backends::GatewayBackend;
+pub(super) use self::backends::compile as compile_backends;
 use super::{
     CompileOptions, ProxyConfig,
     config::TrustBundle,
@@ -26,8 +26,7 @@ use super::{
 };
 use crate::{
     central,
-    gateway::{GatewayRoutes, kubernetes, routes_from_entries},
-    locality::Locality,
+    gateway::{Backend, GatewayRoutes, kubernetes, routes_from_entries},
     normalization::request_normalization,
 };
 
@@ -44,19 +43,18 @@ pub struct GatewayConfig {
     /// The listeners and their keys. The caller fills in `mesh_certificate_names`.
     pub settings: v1::Gateway,
     pub virtual_hosts: Vec<v1::VirtualHost>,
-    /// By upstream ID.
-    pub backends: BTreeMap<String, GatewayBackend>,
 }
 
+/// Returns the configuration, and the backends of its routes by upstream ID.
+///
 /// The caller watches the roots, the gateway's `service-defaults` and `proxy-defaults`.
 pub(super) fn compile(
     state: &State,
     topics: &mut WatchSet,
     ca: &CertificateAuthority,
     registered: &NodeService,
-    locality: Option<&Locality>,
     options: CompileOptions<'_>,
-) -> ProxyConfig {
+) -> (ProxyConfig, BTreeMap<String, Backend>) {
     let (entries, service) = (&state.config_entries, registered.service.as_str());
     let merged = central::merged_config(entries, service, Some(&registered.proxy.config));
     let config = OpaqueConfig(&merged);
@@ -86,9 +84,8 @@ pub(super) fn compile(
         metrics_address: config.non_empty_string("envoy_prometheus_bind_addr"),
         settings,
         virtual_hosts,
-        backends: backends::compile(state, topics, ca, registered, locality, options, backends),
     };
-    ProxyConfig {
+    let config = ProxyConfig {
         service: service.to_owned(),
         trust_bundle: TrustBundle::new(ca, options.datacenter),
         inbound: None,
@@ -99,12 +96,12 @@ pub(super) fn compile(
             revocations: Revocations::new(),
         },
         request_handling: RequestHandling::outbound_only(entries, config),
-        listeners: BTreeMap::new(),
-        clusters: BTreeMap::new(),
-        transparent: None,
+        redirection: None,
         gateway: Some(gateway),
         omits_http_rules: false,
-    }
+        accepts_traffic_reports: false,
+    };
+    (config, backends)
 }
 
 /// Leaves out the providers above the size limit. The gateway rejects their tokens.

@@ -1,6 +1,6 @@
-//! Compiles a listener, clusters and HTTP routes for each of a proxy's explicit upstreams.
+//! Compiles a proxy's explicit upstreams.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::{
     ServiceName,
@@ -10,23 +10,19 @@ use lictor_api::{
 };
 use lictor_core::{
     acl::Access,
-    state::{CertificateAuthority, State, Topic, WatchSet},
+    state::{State, Topic, WatchSet},
 };
-use prost::Message as _;
 use serde_json::Value;
 
 use super::{
     CompileOptions, FoundQuery, LOOPBACK, Subject,
-    config::{Cluster, ListenAddress, OutboundListener},
-    endpoints::{CatalogReader, TargetSelector},
-    failover::{MAX_ENDPOINTS, ResolvedUpstream},
-    upstream_chain::{ChainContext, UpstreamChain},
+    config::{Entrance, ListenAddress, ResolvedUpstream, Upstream, Upstreams},
+    failover::MAX_ENDPOINTS,
     upstream_settings::UpstreamSettings,
+    view::MeshView,
 };
 use crate::{
-    chain::Location,
-    locality::Locality,
-    routing::{add_chain_targets, has_chain, route_to_service, service_key},
+    routing::{has_chain, service_key},
     upstream_name,
 };
 
@@ -51,71 +47,49 @@ struct DeclaredUpstream<'a> {
     query: Option<FoundQuery>,
 }
 
-/// Compiles a proxy's explicit upstreams. Returns one listener and one cluster of endpoints per
-/// upstream, both keyed by the upstream's ID. `locality` is that of the proxy.
 pub(super) fn compile(
     state: &State,
     topics: &mut WatchSet,
-    ca: &CertificateAuthority,
+    view: &MeshView,
     subject: Subject<'_>,
-    locality: Option<&Locality>,
     options: CompileOptions<'_>,
-) -> (BTreeMap<String, OutboundListener>, BTreeMap<String, Cluster>) {
+) -> Upstreams {
     let defaults = state.config_entries.find::<ServiceDefaults>(subject.service());
-    let (mut listeners, mut clusters) = (BTreeMap::new(), BTreeMap::<String, Cluster>::new());
-    let trust_domain = ca.trust_domain();
-    let mut compiler = UpstreamCompiler::new(state, &trust_domain, locality, options);
+    let (mut upstreams, mut compiler) = (Upstreams::new(), UpstreamCompiler::new(view));
     for upstream in collect_declared_upstreams(state, topics, subject, options) {
         // The same upstream may appear in both the registration and the proxy's command-line flags.
         // This loop sees the flag second. Use the service name from the flag, because the proxy
         // looks the upstream up by that name.
-        if let Some(duplicate) = clusters.get_mut(&upstream.id) {
+        if let Some(duplicate) = upstreams.get_mut(&upstream.id) {
             duplicate.service = upstream.service;
             continue;
         }
         let settings = UpstreamSettings::read(upstream.destination(), upstream.config, defaults);
         let resolved = compiler.resolve_upstream(topics, &upstream, &settings);
-        let resolved = resolved.unwrap_or_else(ResolvedUpstream::rejected);
         let DeclaredUpstream { id, service, resolved_service, datacenter, address, .. } = upstream;
-        let (cluster, http) = resolved.into_clusters(&id, &service, &datacenter, &settings);
-        let listener = OutboundListener { address, cluster: id.clone(), resolved_service, http };
-        listeners.insert(id.clone(), listener);
-        clusters.insert(id, cluster);
+        let upstream = Upstream {
+            entrance: Entrance::Listener { address, resolved_service },
+            service,
+            settings: settings.for_clusters(datacenter),
+            resolved: resolved.unwrap_or_else(|reason| ResolvedUpstream::rejected(reason).into()),
+        };
+        upstreams.insert(id, upstream);
     }
-    (listeners, clusters)
+    upstreams
 }
 
 /// The working state for compiling a sidecar's explicit upstreams or a gateway's backends.
 pub(super) struct UpstreamCompiler<'a> {
-    state: &'a State,
-    reader: CatalogReader<'a>,
-    locality: Option<&'a Locality>,
-    supports_http: bool,
+    view: &'a MeshView,
     /// Number of endpoints so far, limited by [`MAX_ENDPOINTS`].
     endpoints: usize,
     /// Size of the routes so far, limited by [`MAX_ROUTE_BYTES`].
     route_bytes: usize,
-    /// By service and protocol override. Several upstreams may name the same costly chain.
-    resolved_chains: BTreeMap<(String, String), ResolvedUpstream>,
 }
 
 impl<'a> UpstreamCompiler<'a> {
-    pub(super) fn new(
-        state: &'a State,
-        trust_domain: &'a str,
-        locality: Option<&'a Locality>,
-        options: CompileOptions<'a>,
-    ) -> Self {
-        let CompileOptions { datacenter, viewer, supports_http, .. } = options;
-        Self {
-            state,
-            reader: CatalogReader { trust_domain, datacenter, viewer },
-            locality,
-            supports_http,
-            endpoints: 0,
-            route_bytes: 0,
-            resolved_chains: BTreeMap::new(),
-        }
+    pub(super) fn new(view: &'a MeshView) -> Self {
+        Self { view, endpoints: 0, route_bytes: 0 }
     }
 
     fn resolve_upstream(
@@ -123,7 +97,7 @@ impl<'a> UpstreamCompiler<'a> {
         topics: &mut WatchSet,
         upstream: &DeclaredUpstream<'_>,
         settings: &UpstreamSettings,
-    ) -> Result<ResolvedUpstream, String> {
+    ) -> Result<Arc<ResolvedUpstream>, String> {
         if let Some(reason) = &upstream.rejection {
             return Err(reason.clone());
         }
@@ -147,29 +121,20 @@ impl<'a> UpstreamCompiler<'a> {
         service: &str,
         query: Option<&FoundQuery>,
         protocol: &str,
-    ) -> Result<ResolvedUpstream, String> {
-        let service = ServiceName::from(service);
-        let viewer = query.and_then(|found| found.bearer.as_ref()).or(self.reader.viewer);
+    ) -> Result<Arc<ResolvedUpstream>, String> {
+        let viewer = query.and_then(|found| found.bearer.as_ref()).or(self.view.reader().viewer);
         if let Some(viewer) = viewer {
             viewer
-                .authorize(&Access::read_service(&service))
+                .authorize(&Access::read_service(&ServiceName::from(service)))
                 .map_err(|denied| denied.to_string())?;
         }
         if self.endpoints < MAX_ENDPOINTS {
-            // This topic also covers the service's `service-defaults` and chain entries.
-            topics.add(Topic::Connect(service_key(&service)));
-            let resolved = if let Some(found) = query {
-                let instances = self.state.catalog.connect_instances(&service);
-                let reader = CatalogReader { viewer, ..self.reader };
-                let route = route_to_service(&service, protocol);
-                ResolvedUpstream::from_endpoints(
-                    reader.select_by_query(&found.query, instances)?,
-                    route.filter(|_| self.supports_http),
-                )
-            } else if has_chain(&self.state.config_entries, &service) {
-                self.resolve_configured_chain(topics, &service, protocol)?
-            } else {
-                self.resolve_chain(&service, protocol)
+            let resolved = match query {
+                Some(found) => {
+                    topics.add(Topic::Connect(service_key(service)));
+                    self.view.resolve_query(found, protocol)
+                }
+                None => self.resolve_chain(topics, service, protocol)?,
             };
             self.endpoints += resolved.endpoint_count();
             if self.endpoints < MAX_ENDPOINTS {
@@ -179,54 +144,28 @@ impl<'a> UpstreamCompiler<'a> {
         Err(format!("the upstreams of a proxy have {MAX_ENDPOINTS} instances at most"))
     }
 
-    /// Resolves the chain of a service that has a router, a splitter or a resolver.
-    fn resolve_configured_chain(
+    fn resolve_chain(
         &mut self,
         topics: &mut WatchSet,
         service: &str,
         protocol: &str,
-    ) -> Result<ResolvedUpstream, String> {
-        if self.route_bytes <= MAX_ROUTE_BYTES {
-            let key = (service.to_ascii_lowercase(), protocol.to_owned());
-            let resolved = match self.resolved_chains.get(&key) {
-                Some(known) => known.clone(),
-                None => {
-                    let mut services = BTreeSet::from([service_key(service)]);
-                    add_chain_targets(&self.state.config_entries, &mut services);
-                    services.into_iter().for_each(|it| topics.add(Topic::Connect(it)));
-                    let resolved = self.resolve_chain(service, protocol);
-                    self.resolved_chains.insert(key, resolved.clone());
-                    resolved
-                }
-            };
-            self.route_bytes += resolved.routes().iter().map(|it| it.encoded_len()).sum::<usize>();
-            if self.route_bytes <= MAX_ROUTE_BYTES {
-                return Ok(resolved);
+    ) -> Result<Arc<ResolvedUpstream>, String> {
+        if self.route_bytes <= MAX_ROUTE_BYTES || !has_chain(&self.view.entries, service) {
+            let chain = self.view.chain(service, protocol);
+            // These topics also cover each service's `service-defaults` and chain entries.
+            chain.services.iter().for_each(|it| topics.add(Topic::Connect(it.clone())));
+            if chain.is_configured {
+                self.route_bytes += chain.route_bytes;
+            }
+            if !chain.is_configured || self.route_bytes <= MAX_ROUTE_BYTES {
+                return Ok(self.view.resolve(&chain));
             }
         }
+        topics.add(Topic::Connect(service_key(service)));
         Err(format!(
             "the HTTP routes of a proxy's upstreams exceed {MAX_ROUTE_BYTES} bytes; declare fewer \
              upstreams or shorten their routers"
         ))
-    }
-
-    fn resolve_chain(&self, service: &str, protocol: &str) -> ResolvedUpstream {
-        let CatalogReader { trust_domain, datacenter, .. } = self.reader;
-        let context = ChainContext {
-            entries: &self.state.config_entries,
-            location: Location { datacenter, trust_domain },
-            supports_http: self.supports_http,
-        };
-        let find_candidates = |target: &TargetSelector<'_>| {
-            let instances = || self.state.catalog.connect_instances(target.service);
-            // The upstream's own service was authorized under the name in its declaration.
-            if !target.service.eq_ignore_ascii_case(service) {
-                self.reader.authorize_service(target.service, instances())?;
-            }
-            self.reader.find_candidates(target, instances())
-        };
-        let chain = UpstreamChain::compile(context, service, protocol);
-        ResolvedUpstream::resolve(&chain, self.locality, &find_candidates)
     }
 }
 

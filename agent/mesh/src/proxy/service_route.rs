@@ -25,7 +25,7 @@ use super::{
 };
 
 /// The cluster, node and zone of a calling pod. The default is near no endpoint.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct CallerLocation {
     pub(super) cluster: String,
     node: String,
@@ -78,6 +78,19 @@ impl CallerLocation {
     pub(super) fn from_pod_proxy(proxy: &NodeService) -> Option<Self> {
         let PodSettings { node, zone, .. } = PodSettings::of(proxy)?;
         Some(Self { cluster: proxy.meta.get(META_K8S_CLUSTER)?.clone(), node, zone })
+    }
+
+    /// Returns the part of this location that affects the endpoints of `service`. Callers with
+    /// equal results share the endpoints.
+    pub(super) fn relevant_to(&self, service: &ServiceRoute) -> Self {
+        let uses_node =
+            service.is_node_local || service.endpoints().any(|it| !it.for_nodes.is_empty());
+        let uses_zone = service.endpoints().any(|it| !it.for_zones.is_empty());
+        Self {
+            cluster: self.cluster.clone(),
+            node: if uses_node { self.node.clone() } else { String::new() },
+            zone: if uses_zone { self.zone.clone() } else { String::new() },
+        }
     }
 }
 
@@ -142,7 +155,7 @@ impl<'a> PortRoute<'a> {
             !target.subset.is_selective()
                 || registration(proxy).is_some_and(|instance| target.subset.includes(&instance))
         });
-        let mut candidates = Candidates {
+        let mut candidates: Candidates = Candidates {
             are_terminating: selected.are_terminating,
             examined: self.backend_count(),
             ..Candidates::default()

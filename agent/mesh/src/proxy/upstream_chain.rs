@@ -13,6 +13,7 @@ use lictor_api::{
 };
 use lictor_core::state::ConfigEntries;
 
+use super::shared_list::SharedList;
 use crate::{
     chain::{self, CompiledChain, DEFAULT_CONNECT_TIMEOUT, Location, Node},
     routing,
@@ -31,7 +32,7 @@ pub(super) struct UpstreamChain {
     /// The resolver of the upstream's service. It provides the upstream's own endpoints.
     pub(super) own: UpstreamResolver,
     /// Empty for TCP. `Split.cluster` is a key of `others`, or empty for `own`.
-    pub(super) routes: Vec<v1::Route>,
+    pub(super) routes: SharedList<v1::Route>,
     /// The other resolvers that `routes` use, by the ID of their primary target.
     pub(super) others: BTreeMap<String, UpstreamResolver>,
 }
@@ -90,9 +91,13 @@ impl UpstreamChain {
         Self::with_routes(entries, &chain, own)
     }
 
+    pub(super) fn resolvers(&self) -> impl Iterator<Item = &UpstreamResolver> {
+        iter::once(&self.own).chain(self.others.values())
+    }
+
     /// Returns the services of all targets in this datacenter.
     pub(super) fn local_services(&self) -> impl Iterator<Item = &str> {
-        let targets = iter::once(&self.own).chain(self.others.values()).flat_map(|it| &it.targets);
+        let targets = self.resolvers().flat_map(|it| &it.targets);
         targets.filter(|target| target.is_local).map(|target| target.service.as_str())
     }
 
@@ -113,7 +118,7 @@ impl UpstreamChain {
     /// Other services keep their protocol, unless the port needs HTTP/2. Their sidecars convert the
     /// requests, and HTTP/1.1 between the sidecars would lose the trailers of gRPC.
     pub(super) fn with_protocol(&self, service: &str, protocol: v1::Protocol) -> Self {
-        let mut routes = self.routes.clone();
+        let mut routes = self.routes.to_vec();
         for split in routes.iter_mut().flat_map(|route| &mut route.splits) {
             let resolver = self.others.get(&split.cluster).unwrap_or(&self.own);
             let is_own = resolver.targets.first().is_some_and(|it| it.service == service);
@@ -121,11 +126,11 @@ impl UpstreamChain {
                 split.set_protocol(protocol);
             }
         }
-        Self { own: self.own.clone(), routes, others: self.others.clone() }
+        Self { own: self.own.clone(), routes: routes.into(), others: self.others.clone() }
     }
 
     fn tcp(own: UpstreamResolver) -> Self {
-        Self { own, routes: Vec::new(), others: BTreeMap::new() }
+        Self { own, routes: SharedList::default(), others: BTreeMap::new() }
     }
 
     /// Builds the default chain directly. The chain compiler would be too slow for a proxy with
@@ -140,7 +145,7 @@ impl UpstreamChain {
             "" => routing::route_to_service(service, &chain::protocol(context.entries, service)),
             _ => routing::route_to_service(service, protocol),
         };
-        Self { routes: route.into_iter().collect(), ..Self::tcp(own) }
+        Self { routes: Vec::from_iter(route).into(), ..Self::tcp(own) }
     }
 
     fn with_routes(entries: &ConfigEntries, chain: &CompiledChain, own: UpstreamResolver) -> Self {
@@ -156,11 +161,16 @@ impl UpstreamChain {
             }
             split.cluster = id.unwrap_or_default();
         }
-        Self { own, routes, others }
+        Self { own, routes: routes.into(), others }
     }
 }
 
 impl UpstreamResolver {
+    pub(super) fn approximate_bytes(&self) -> usize {
+        let strings = self.targets.iter().map(|it| it.service.len() + it.subset.filter.len());
+        size_of::<Self>() + 2 * self.id.len() + size_of_val(&*self.targets) + strings.sum::<usize>()
+    }
+
     fn for_all_instances(service: &str) -> Self {
         let target = UpstreamTarget {
             service: fold(service).into_owned(),

@@ -11,7 +11,7 @@ use lictor_api::{
 use serde_json::Value;
 
 use super::{
-    config::{ClusterLimits, OutlierDetection},
+    config::{ClusterLimits, ClusterSettings, OutlierDetection},
     settings::{find_json_field, number},
 };
 
@@ -83,6 +83,11 @@ impl UpstreamSettings {
                 outlier_detection,
             },
         }
+    }
+
+    pub(super) fn for_clusters(&self, datacenter: String) -> ClusterSettings {
+        let (connect_timeout, limits) = (self.connect_timeout, self.limits.clone());
+        ClusterSettings { datacenter, connect_timeout, limits }
     }
 
     /// Returns the protocol that overrides that of the upstream's service, or an empty string.

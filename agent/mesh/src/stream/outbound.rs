@@ -1,75 +1,73 @@
 //! Converts a proxy's upstreams, HTTP routes and clusters to protobuf messages.
 
-use lictor_api::mesh::v1;
+use std::time::Duration;
 
-use super::{duration::saturating_millis, message_map::MessageMap};
-use crate::proxy::{
-    Cluster, Endpoint, GatewayBackend, HttpRouting, ListenAddress, OutboundListener, PodEndpoint,
-    RouteMatch, ServicePort, TransparentRoute,
+use lictor_api::mesh::v1;
+use prost::Message as _;
+
+use super::duration::saturating_millis;
+use crate::{
+    chain::DEFAULT_CONNECT_TIMEOUT,
+    proxy::{
+        Cluster, Endpoint, Entrance, ListenAddress, PodEndpoint, Role, RouteMatch, ServicePort,
+        Upstream,
+    },
 };
 
-/// The messages that describe a set of upstreams.
-#[derive(Default)]
-pub(super) struct OutboundMessages {
-    pub(super) upstreams: MessageMap<v1::Upstream>,
-    pub(super) routings: MessageMap<v1::Routing>,
-    pub(super) clusters: MessageMap<v1::Upstream>,
+/// The default connect timeout of a TCP upstream without a resolver.
+const PLAIN_TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns the ID of the cluster for a target of the upstream `id`.
+pub(super) fn cluster_id(id: &str, target: &str) -> String {
+    format!("{id}/{target}")
 }
 
-impl OutboundMessages {
-    pub(super) fn from_transparent_route(route: Option<TransparentRoute>) -> Self {
-        let mut messages = Self::default();
-        let Some(TransparentRoute { id, matches, cluster, http }) = route else { return messages };
-        let mut upstream = cluster_message(id, cluster);
-        match matches {
-            RouteMatch::Virtual { addresses, dialed_directly } => {
-                upstream.virtual_addresses = to_strings(&addresses);
-                upstream.dialed_directly = dialed_directly;
-            }
-            RouteMatch::PodAddresses => upstream.pod_addresses = true,
-            RouteMatch::ServicePort(port) => {
-                upstream.service_port = Some(service_port_message(&port));
-            }
-        }
-        messages.add_upstream(upstream, http);
-        messages
-    }
-
-    pub(super) fn add_listener(
-        &mut self,
-        id: String,
-        listener: OutboundListener,
-        cluster: Cluster,
-    ) {
-        let resolved_service = listener.resolved_service.unwrap_or_default();
-        let upstream = v1::Upstream { resolved_service, ..cluster_message(id, cluster) };
-        let upstream = match listener.address {
-            ListenAddress::Tcp { host, port } => {
-                v1::Upstream { bind_address: host, bind_port: port, ..upstream }
-            }
-            ListenAddress::Unix { path, mode } => {
-                v1::Upstream { bind_socket_path: path, bind_socket_mode: mode, ..upstream }
-            }
-        };
-        self.add_upstream(upstream, listener.http);
-    }
-
-    pub(super) fn add_backend(&mut self, id: String, backend: GatewayBackend) {
-        let upstream =
-            v1::Upstream { is_gateway_backend: true, ..cluster_message(id, backend.cluster) };
-        self.add_upstream(upstream, backend.http);
-    }
-
-    fn add_upstream(&mut self, upstream: v1::Upstream, http: Option<HttpRouting>) {
-        let id = upstream.id.clone();
-        if let Some(HttpRouting { routes, clusters }) = http {
-            self.routings.insert(id.clone(), v1::Routing { upstream: id.clone(), routes });
-            for (id, cluster) in clusters {
-                self.clusters.insert(id.clone(), cluster_message(id, cluster));
+/// Creates the message for an upstream and its own cluster, without the endpoints.
+pub(super) fn upstream_message(id: &str, upstream: &Upstream) -> v1::Upstream {
+    let mut message = cluster_message(id.to_owned(), upstream, &upstream.resolved.own);
+    message.service.clone_from(&upstream.service);
+    match &upstream.entrance {
+        Entrance::Listener { address, resolved_service } => {
+            message.resolved_service = resolved_service.clone().unwrap_or_default();
+            match address.clone() {
+                ListenAddress::Tcp { host, port } => {
+                    (message.bind_address, message.bind_port) = (host, port);
+                }
+                ListenAddress::Unix { path, mode } => {
+                    (message.bind_socket_path, message.bind_socket_mode) = (path, mode);
+                }
             }
         }
-        self.upstreams.insert(id, upstream);
+        Entrance::Redirected(RouteMatch::Virtual { addresses, dialed_directly }) => {
+            message.virtual_addresses = to_strings(addresses);
+            message.dialed_directly = *dialed_directly;
+        }
+        Entrance::Redirected(RouteMatch::PodAddresses) => message.pod_addresses = true,
+        Entrance::Redirected(RouteMatch::ServicePort(port)) => {
+            message.service_port = Some(service_port_message(port));
+        }
+        Entrance::Gateway => message.is_gateway_backend = true,
     }
+    message
+}
+
+pub(super) fn routing_message(id: &str, routes: &[v1::Route]) -> v1::Routing {
+    let mut routes = routes.to_vec();
+    let splits = routes.iter_mut().flat_map(|route| &mut route.splits);
+    for split in splits.filter(|split| !split.cluster.is_empty()) {
+        split.cluster = cluster_id(id, &split.cluster);
+    }
+    v1::Routing { upstream: id.to_owned(), routes }
+}
+
+/// Encodes an upstream message that has nothing but endpoints.
+pub(super) fn encode_endpoints(endpoints: &[Endpoint], role: Role) -> Vec<u8> {
+    let endpoints = endpoints.iter().cloned().map(endpoint_message).collect();
+    let message = match role {
+        Role::Primary => v1::Upstream { endpoints, ..v1::Upstream::default() },
+        Role::Backup => v1::Upstream { backup_endpoints: endpoints, ..v1::Upstream::default() },
+    };
+    message.encode_to_vec()
 }
 
 fn service_port_message(port: &ServicePort) -> v1::ServicePort {
@@ -82,16 +80,19 @@ fn service_port_message(port: &ServicePort) -> v1::ServicePort {
     }
 }
 
-/// Creates an upstream message that has no listener and no addresses.
-fn cluster_message(id: String, cluster: Cluster) -> v1::Upstream {
-    let limits = cluster.limits;
+/// Creates the message for a cluster of `upstream`, without a listener or endpoints.
+pub(super) fn cluster_message(id: String, upstream: &Upstream, cluster: &Cluster) -> v1::Upstream {
+    let (settings, is_tcp) = (&upstream.settings, upstream.resolved.routes.is_empty());
+    let default_timeout = if is_tcp { PLAIN_TCP_CONNECT_TIMEOUT } else { DEFAULT_CONNECT_TIMEOUT.0 };
+    let timeout = settings.connect_timeout.or(cluster.connect_timeout).unwrap_or(default_timeout);
+    let limits = settings.limits.clone();
     v1::Upstream {
         id,
-        service: cluster.service,
-        datacenter: cluster.datacenter,
-        unsupported: cluster.rejection.unwrap_or_default(),
+        service: cluster.service.clone(),
+        datacenter: settings.datacenter.clone(),
+        unsupported: cluster.rejection.clone().unwrap_or_default(),
         // Zero would select the sidecar's default.
-        connect_timeout_ms: saturating_millis(cluster.connect_timeout).max(1),
+        connect_timeout_ms: saturating_millis(timeout).max(1),
         max_connections: limits.max_connections,
         max_concurrent_requests: limits.max_concurrent_requests,
         max_pending_requests: limits.max_pending_requests,
@@ -102,10 +103,8 @@ fn cluster_message(id: String, cluster: Cluster) -> v1::Upstream {
             enforcing_percent: outliers.enforcing_percent,
         }),
         load_balancer: cluster.load_balancer,
-        endpoints: cluster.endpoints.into_iter().map(endpoint_message).collect(),
-        backup_endpoints: cluster.backup_endpoints.into_iter().map(endpoint_message).collect(),
-        active_target: cluster.active_target,
-        backup_target: cluster.backup_target,
+        active_target: cluster.active_target.clone(),
+        backup_target: cluster.backup_target.clone(),
         ..v1::Upstream::default()
     }
 }

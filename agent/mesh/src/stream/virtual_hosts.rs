@@ -1,9 +1,11 @@
 //! Finds the virtual hosts that a gateway does not have yet.
 
-use std::{collections::BTreeMap, hash::BuildHasher, mem};
+use std::{collections::BTreeMap, mem};
 
 use lictor_api::mesh::v1;
 use prost::Message as _;
+
+use crate::proxy::CompileCache;
 
 /// The hashes of the virtual hosts that a stream has sent, by ID.
 #[derive(Debug, Default)]
@@ -14,12 +16,12 @@ impl SentHosts {
     pub(super) fn update(
         &mut self,
         mut hosts: Vec<v1::VirtualHost>,
-        hasher: &impl BuildHasher,
+        cache: &CompileCache,
     ) -> (Vec<v1::VirtualHost>, Vec<String>) {
         let mut previous = mem::take(&mut self.0);
         let mut hashes = Vec::with_capacity(hosts.len());
         hosts.retain(|host| {
-            let hash = hasher.hash_one(host.encode_to_vec());
+            let hash = cache.hash(host.encode_to_vec());
             let (id, previous_hash) = previous.remove_entry(&host.id).unzip();
             hashes.push((id.unwrap_or_else(|| host.id.clone()), hash));
             previous_hash != Some(hash)

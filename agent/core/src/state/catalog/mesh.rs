@@ -15,6 +15,8 @@ use crate::state::{Folded, changed_keys};
 #[derive(Debug, Clone)]
 pub struct Mesh {
     endpoints: InstancesByName,
+    /// The index of the last change to each service in `endpoints`.
+    indexes: OrdMap<Folded<ServiceName>, u64>,
     /// Virtual addresses by service. May include services that are not in `endpoints`.
     addresses: OrdMap<Folded<ServiceName>, VirtualAddress>,
 }
@@ -23,16 +25,22 @@ impl Catalog {
     /// Returns a point-in-time view of the mesh that includes only `services`. If `services` is
     /// `None`, the view includes all mesh services.
     pub fn mesh(&self, services: Option<&BTreeSet<Folded<ServiceName>>>) -> Mesh {
-        let all = self.joined.endpoints_by_destination();
-        let endpoints: InstancesByName = match services {
-            Some(services) => {
-                let of = |name: &Folded<ServiceName>| Some((name.clone(), all.get(name)?.clone()));
-                services.iter().filter_map(of).collect()
-            }
-            None => all.clone(),
-        };
-        Mesh { endpoints, addresses: self.virtual_addresses.clone() }
+        let (endpoints, indexes) =
+            (self.joined.endpoints_by_destination(), &self.indexes.by_destination);
+        Mesh {
+            endpoints: select(endpoints, services),
+            indexes: select(indexes, services),
+            addresses: self.virtual_addresses.clone(),
+        }
     }
+}
+
+fn select<V: Clone>(
+    all: &OrdMap<Folded<ServiceName>, V>,
+    services: Option<&BTreeSet<Folded<ServiceName>>>,
+) -> OrdMap<Folded<ServiceName>, V> {
+    let Some(services) = services else { return all.clone() };
+    services.iter().filter_map(|name| Some((name.clone(), all.get(name)?.clone()))).collect()
 }
 
 impl Mesh {
@@ -43,6 +51,12 @@ impl Mesh {
     /// Returns the mesh endpoints of a service, sorted by node and ID.
     pub fn endpoints(&self, service: &Folded<ServiceName>) -> impl Iterator<Item = Instance<'_>> {
         read::instances(self.endpoints.get(service))
+    }
+
+    /// Returns the index of the last change to a service's mesh endpoints, their nodes or their
+    /// checks. Returns `None` if the service has no endpoints. A restore may repeat an index.
+    pub fn endpoints_index(&self, service: &Folded<ServiceName>) -> Option<u64> {
+        self.indexes.get(service).copied()
     }
 
     /// Returns the automatic virtual IP address of a service, followed by its manually assigned

@@ -1,69 +1,61 @@
 //! Compiles the discovery chains and endpoints of a gateway's backends.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use lictor_api::types::{
     catalog::NodeService,
     config_entry::{IngressDefaults, ServiceDefaults},
     kubernetes::PortProtocol,
 };
-use lictor_core::state::{CertificateAuthority, ConfigEntries, State, WatchSet};
+use lictor_core::state::{ConfigEntries, State, WatchSet};
 
-use super::service_backends::ServiceResolver;
+use super::service_backends::ServiceBackendCompiler;
 use crate::{
     chain::{self, is_http},
     gateway::Backend,
-    locality::Locality,
     proxy::{
-        CompileOptions,
-        config::{Cluster, ClusterLimits, HttpRouting},
-        failover::ResolvedUpstream,
+        config::{ClusterLimits, Entrance, ResolvedUpstream, Upstream, Upstreams},
         outbound::UpstreamCompiler,
         settings::OpaqueConfig,
         upstream_settings::{UpstreamSettings, outlier_detection},
+        view::MeshView,
     },
 };
 
-/// An upstream that a gateway's routes lead to.
-#[derive(Debug, Clone)]
-pub struct GatewayBackend {
-    pub cluster: Cluster,
-    /// `None` for a TCP backend. An HTTP backend lacks it only if `cluster` is rejected.
-    pub http: Option<HttpRouting>,
-}
-
-pub(super) fn compile(
+pub(in crate::proxy) fn compile(
     state: &State,
     topics: &mut WatchSet,
-    ca: &CertificateAuthority,
+    view: &MeshView,
     registered: &NodeService,
-    locality: Option<&Locality>,
-    options: CompileOptions<'_>,
-    backends: BTreeMap<String, Backend>,
-) -> BTreeMap<String, GatewayBackend> {
-    let (entries, trust_domain) = (&state.config_entries, ca.trust_domain());
-    let options = CompileOptions { supports_http: true, ..options };
-    let mut compiler = UpstreamCompiler::new(state, &trust_domain, locality, options);
-    let mut services = ServiceResolver::new(state, &trust_domain, registered, locality, options);
+    default_allow: bool,
+    backends: &BTreeMap<String, Backend>,
+) -> Upstreams {
+    let entries = &state.config_entries;
+    let mut compiler = UpstreamCompiler::new(view);
+    let mut services = ServiceBackendCompiler::new(state, view, registered, default_allow);
     let defaults = entries.find::<ServiceDefaults>(&registered.service);
     let connect_timeout = OpaqueConfig(&registered.proxy.config).milliseconds("connect_timeout_ms");
     let connect_timeout = connect_timeout.filter(|timeout| *timeout > Duration::ZERO);
-    let mut compiled = BTreeMap::new();
+    let mut compiled = Upstreams::new();
     for (id, Backend { service, is_tcp, limits, rejection, kubernetes }) in backends {
-        let mut settings = UpstreamSettings::read(&service, None, defaults);
+        let mut settings = UpstreamSettings::read(service, None, defaults);
         settings.connect_timeout = connect_timeout.or(settings.connect_timeout);
-        override_limits(&mut settings.limits, &limits);
-        let wanted = if is_tcp { PortProtocol::Tcp } else { PortProtocol::Http };
+        override_limits(&mut settings.limits, limits);
+        let wanted = if *is_tcp { PortProtocol::Tcp } else { PortProtocol::Http };
         let wanted = kubernetes.as_ref().map_or(wanted, |backend| backend.protocol);
-        let protocol = protocol_override(entries, &service, &settings, wanted);
-        let resolved = match (rejection, &kubernetes) {
-            (Some(reason), _) => Err(reason),
-            (None, Some(backend)) => services.resolve(topics, backend, &service, protocol),
-            (None, None) => compiler.resolve_service(topics, &service, None, protocol),
+        let protocol = protocol_override(entries, service, &settings, wanted);
+        let resolved = match (rejection, kubernetes) {
+            (Some(reason), _) => Err(reason.clone()),
+            (None, Some(it)) => services.resolve(topics, it, service, protocol).map(Arc::new),
+            (None, None) => compiler.resolve_service(topics, service, None, protocol),
         };
-        let resolved = resolved.unwrap_or_else(ResolvedUpstream::rejected);
-        let (cluster, http) = resolved.into_clusters(&id, &service, options.datacenter, &settings);
-        compiled.insert(id, GatewayBackend { cluster, http });
+        let upstream = Upstream {
+            entrance: Entrance::Gateway,
+            service: service.clone(),
+            settings: settings.for_clusters(view.datacenter.clone()),
+            resolved: resolved.unwrap_or_else(|reason| ResolvedUpstream::rejected(reason).into()),
+        };
+        compiled.insert(id.clone(), upstream);
     }
     compiled
 }

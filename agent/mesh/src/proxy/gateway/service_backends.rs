@@ -13,45 +13,39 @@ use lictor_core::state::{State, Topic, WatchSet};
 use prost::Message as _;
 
 use crate::{
-    chain::Location,
     gateway::ServiceBackend,
     intention,
-    locality::Locality,
     proxy::{
-        CompileOptions,
-        config::Endpoint,
-        endpoints::{CatalogReader, TargetSelector},
-        failover::{MAX_ENDPOINTS, ResolvedUpstream},
+        config::{Endpoint, ResolvedUpstream},
+        endpoints::TargetSelector,
+        failover::MAX_ENDPOINTS,
         outbound::MAX_ROUTE_BYTES,
         service_route::{CallerLocation, PortRoute, RouteOptions},
-        upstream_chain::{ChainContext, UpstreamChain},
+        upstream_chain::UpstreamChain,
+        view::MeshView,
     },
-    routing::{add_chain_targets, route_to_service, service_key},
+    routing::route_to_service,
 };
 
 /// The working state for resolving the Services of one gateway.
-pub(super) struct ServiceResolver<'a> {
+pub(super) struct ServiceBackendCompiler<'a> {
     state: &'a State,
-    reader: CatalogReader<'a>,
+    view: &'a MeshView,
     gateway: &'a NodeService,
-    locality: Option<&'a Locality>,
     default_allow: bool,
     /// The totals so far, limited by [`MAX_ENDPOINTS`] and [`MAX_ROUTE_BYTES`].
     endpoints: usize,
     route_bytes: usize,
 }
 
-impl<'a> ServiceResolver<'a> {
+impl<'a> ServiceBackendCompiler<'a> {
     pub(super) fn new(
         state: &'a State,
-        trust_domain: &'a str,
+        view: &'a MeshView,
         gateway: &'a NodeService,
-        locality: Option<&'a Locality>,
-        options: CompileOptions<'a>,
+        default_allow: bool,
     ) -> Self {
-        let CompileOptions { datacenter, viewer, default_allow, .. } = options;
-        let reader = CatalogReader { trust_domain, datacenter, viewer };
-        Self { state, reader, gateway, locality, default_allow, endpoints: 0, route_bytes: 0 }
+        Self { state, view, gateway, default_allow, endpoints: 0, route_bytes: 0 }
     }
 
     /// Returns the routes and endpoints of `backend`, whose name is `service`. `chain_protocol` is
@@ -72,28 +66,33 @@ impl<'a> ServiceResolver<'a> {
         let allowed = BTreeSet::from_iter(backend.mesh_services.iter().map(String::as_str));
         let options = RouteOptions {
             caller: &CallerLocation::default(),
-            trust_domain: self.reader.trust_domain,
-            datacenter: self.reader.datacenter,
+            trust_domain: &self.view.trust_domain,
+            datacenter: &self.view.datacenter,
             allowed: &allowed,
             allows_plaintext: self.may_send_to_all(topics, &allowed),
         };
         let port = self.find_port(route, backend.port, options)?;
         let own_route = route_to_service(service, backend.protocol.as_str());
         let resolved = if allowed.len() == 1 {
-            let mut chain = self.compile_chain(topics, service, chain_protocol);
-            // Routers, splitters and failover describe only the default port.
-            if !port.leads_to_default_port {
-                let routes = own_route.into_iter().collect();
-                chain = UpstreamChain { routes, ..chain.confined_to(service) };
+            let shared = self.view.chain(service, chain_protocol);
+            for service in &shared.services {
+                topics.add(Topic::Claim(service.clone()));
+                topics.add(Topic::Connect(service.clone()));
             }
-            self.resolve_chain(&chain, &port, service, &route.namespace)
+            // Routers, splitters and failover describe only the default port.
+            let confined = (!port.leads_to_default_port).then(|| UpstreamChain {
+                routes: Vec::from_iter(own_route).into(),
+                ..shared.chain.confined_to(service)
+            });
+            let chain = confined.as_ref().unwrap_or(&shared.chain);
+            self.resolve_chain(chain, &port, service, &route.namespace)
         } else {
             let pods = port.select_pods(|_| true).pods.into_iter().map(|(_, endpoint)| endpoint);
             let endpoints = pods.chain(plaintext_endpoints(&port)).collect();
             ResolvedUpstream::from_endpoints(endpoints, own_route)
         };
         self.endpoints += resolved.endpoint_count();
-        self.route_bytes += resolved.routes().iter().map(|it| it.encoded_len()).sum::<usize>();
+        self.route_bytes += resolved.routes.iter().map(|it| it.encoded_len()).sum::<usize>();
         self.check_limits().map(|()| resolved)
     }
 
@@ -133,20 +132,6 @@ impl<'a> ServiceResolver<'a> {
         })
     }
 
-    fn compile_chain(&self, topics: &mut WatchSet, service: &str, protocol: &str) -> UpstreamChain {
-        let entries = &self.state.config_entries;
-        let mut services = BTreeSet::from([service_key(service)]);
-        add_chain_targets(entries, &mut services);
-        for service in services {
-            topics.add(Topic::Claim(service.clone()));
-            topics.add(Topic::Connect(service));
-        }
-        let CatalogReader { trust_domain, datacenter, .. } = self.reader;
-        let location = Location { datacenter, trust_domain };
-        let context = ChainContext { entries, location, supports_http: true };
-        UpstreamChain::compile(context, service, protocol)
-    }
-
     /// Kubernetes selects the pods of `service`. The other targets come from the catalog.
     fn resolve_chain(
         &self,
@@ -159,15 +144,15 @@ impl<'a> ServiceResolver<'a> {
             let instances = || self.state.catalog.connect_instances(target.service);
             if target.service != service {
                 self.check_owner(target.service, namespace)?;
-                return self.reader.find_candidates(target, instances());
+                return self.view.find_candidates(target);
             }
             let mut candidates = port.find_candidates(target, instances);
             if !target.subset.is_selective() {
                 candidates.tiers[target.tier(|| None)].extend(plaintext_endpoints(port));
             }
-            Ok(candidates)
+            Ok(candidates.share())
         };
-        ResolvedUpstream::resolve(chain, self.locality, &find_candidates)
+        ResolvedUpstream::resolve(chain, self.view.locality.as_ref(), &find_candidates)
     }
 
     /// On a shared Gateway, a redirect could otherwise expose the services of another namespace

@@ -3,7 +3,7 @@
 //! INVARIANT: only the routes whose inputs may have changed are built, so the cost of a comparison
 //! follows the size of the change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use lictor_api::{
     ServiceName,
@@ -15,13 +15,9 @@ use lictor_core::state::{Folded, service_route::RouteKey};
 use super::TransparentListener;
 use crate::{
     intention::ANY,
-    proxy::{config::TransparentRoute, upstream_chain::prioritizes_locality},
+    proxy::{config::Upstreams, upstream_chain::prioritizes_locality},
     routing::{CHAIN_KINDS, add_chain_sources, has_chain, service_key},
 };
-
-/// The old and the new version of a route. An added route has no old version, and a removed route
-/// has no new version.
-pub type RouteChange = (Option<TransparentRoute>, Option<TransparentRoute>);
 
 /// The mesh services and Kubernetes Services whose routes must be compared.
 #[derive(Default)]
@@ -31,36 +27,28 @@ struct ServicesToCompare {
 }
 
 impl TransparentListener {
-    /// Returns the routes that differ between `old` and `new`.
-    pub fn changes(old: Option<&Self>, new: Option<&Self>) -> Vec<RouteChange> {
+    /// Returns the old and the new version of the routes that may differ between `old` and `new`.
+    pub fn possibly_changed_routes(old: Option<&Self>, new: Option<&Self>) -> [Upstreams; 2] {
         let candidates = match (old, new) {
             (Some(old), Some(new)) if new.has_same_inputs(old) => new.possibly_changed_since(old),
             _ => ServicesToCompare::from_listeners(old.into_iter().chain(new)),
         };
-        let mut changes = Vec::new();
-        let mut compare = |build: &dyn Fn(&Self) -> Vec<TransparentRoute>| {
-            let before = old.into_iter().flat_map(build).map(|route| (route.id.clone(), route));
-            let mut before: BTreeMap<_, _> = before.collect();
-            for route in new.into_iter().flat_map(build) {
-                let previous = before.remove(&route.id);
-                if previous.as_ref() != Some(&route) {
-                    changes.push((previous, Some(route)));
-                }
+        [old, new].map(|listener| {
+            let mut routes = Upstreams::new();
+            let Some(listener) = listener else { return routes };
+            for service in &candidates.services {
+                listener.add_mesh_service_routes(service, &mut routes);
             }
-            changes.extend(before.into_values().map(|route| (Some(route), None)));
-        };
-        for service in &candidates.services {
-            compare(&|listener| listener.build_mesh_service_routes(service));
-        }
-        for key in &candidates.kubernetes_services {
-            compare(&|listener| listener.build_kubernetes_service_routes(key));
-        }
-        changes
+            for key in &candidates.kubernetes_services {
+                listener.add_kubernetes_service_routes(key, &mut routes);
+            }
+            routes
+        })
     }
 
     fn possibly_changed_since(&self, before: &Self) -> ServicesToCompare {
         let mut configured = BTreeSet::new();
-        for (kind, name) in self.entries.changed_since(&before.entries) {
+        for (kind, name) in self.view.entries.changed_since(&before.view.entries) {
             let affects_all = match (&*kind, name.as_str()) {
                 (PROXY_DEFAULTS, _) | (SERVICE_INTENTIONS, ANY) => true,
                 (SERVICE_DEFAULTS, name) => name == self.service,
@@ -79,19 +67,19 @@ impl TransparentListener {
                 configured.insert(service_key(name.as_str()));
             }
         }
-        let mut services = self.mesh.changed_since(&before.mesh);
+        let mut services = self.view.mesh.changed_since(&before.view.mesh);
         services.extend(configured.iter().cloned());
         // The current entries suffice. If a chain has lost a target, one of its entries changed.
-        add_chain_sources(&self.entries, &mut services);
+        add_chain_sources(&self.view.entries, &mut services);
         let mut kubernetes_services: BTreeSet<_> =
             self.service_routes.changed_since(&before.service_routes).collect();
         if let Some(location) = &self.location {
             // Without a chain or locality tiers, the route of a Service does not read the catalog.
-            let uses_tiers = prioritizes_locality(&self.entries, None);
+            let uses_tiers = prioritizes_locality(&self.view.entries, None);
             for service in &services {
                 if uses_tiers
                     || configured.contains(service)
-                    || has_chain(&self.entries, service.as_str())
+                    || has_chain(&self.view.entries, service.as_str())
                     || self.uses_port_protocols(service.as_str())
                 {
                     let keys = self.service_routes.leading_to(service);
@@ -106,30 +94,22 @@ impl TransparentListener {
     /// Returns all mesh services that the listener may have a route for.
     fn known_services(&self) -> impl Iterator<Item = Folded<ServiceName>> {
         let unscoped = self.scope.is_none().then(|| {
-            let chains = CHAIN_KINDS.into_iter().flat_map(|kind| self.entries.list(kind));
-            self.mesh.services().cloned().chain(chains.map(|entry| service_key(entry.name())))
+            let chains = CHAIN_KINDS.into_iter().flat_map(|kind| self.view.entries.list(kind));
+            self.view.mesh.services().cloned().chain(chains.map(|entry| service_key(entry.name())))
         });
-        self.scope.iter().flatten().cloned().chain(unscoped.into_iter().flatten())
+        self.scope.iter().flat_map(|it| &it.services).cloned().chain(unscoped.into_iter().flatten())
     }
 
     /// Returns whether two versions of this listener agree on the settings that all upstreams
     /// depend on, such as the ACL permissions and the proxy's identity. If any of these settings
     /// differs, every upstream must be rebuilt.
     fn has_same_inputs(&self, other: &Self) -> bool {
-        let same_permissions = match (&self.viewer, &other.viewer) {
-            (Some(viewer), Some(other)) => viewer.has_same_permissions(other),
-            (viewer, other) => viewer.is_none() && other.is_none(),
-        };
-        same_permissions
+        self.view.has_same_perspective(&other.view)
             && self.service == other.service
-            && self.trust_domain == other.trust_domain
-            && self.datacenter == other.datacenter
             && self.default_allow == other.default_allow
             && self.mesh_destinations_only == other.mesh_destinations_only
             && self.location == other.location
-            && self.locality == other.locality
             && self.supports_target_ports == other.supports_target_ports
-            && self.supports_http == other.supports_http
             && self.supports_http_target_ports == other.supports_http_target_ports
     }
 }

@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    sync::Arc,
 };
 
 use lictor_api::{
@@ -21,76 +22,102 @@ use super::TransparentListener;
 use crate::{
     chain,
     proxy::{
-        config::{PodEndpoint, RouteMatch, TransparentRoute},
-        endpoints::{Candidates, TargetSelector},
-        failover::ResolvedUpstream,
+        cache::{ResolvedPort, ServicePortsKey, SharedCandidates, SharedChain},
+        config::{PodEndpoint, ResolvedUpstream, RouteMatch, Upstreams},
+        endpoints::TargetSelector,
         service_route::{
-            AddressedPort, CallerLocation, PortRoute, RouteOptions, compile_port_routes,
-            index_by_address,
+            AddressedPort, PortRoute, RouteOptions, compile_port_routes, index_by_address,
         },
     },
     routing::service_key,
 };
 
 impl TransparentListener {
-    /// Returns the routes for the ports of a Kubernetes Service. The result is empty unless the
-    /// Service leads to a mesh service that the proxy may connect to.
-    pub(super) fn build_kubernetes_service_routes(&self, key: &RouteKey) -> Vec<TransparentRoute> {
+    /// Adds the routes for the ports of a Kubernetes Service, if the Service leads to a mesh
+    /// service that the proxy may connect to.
+    pub(super) fn add_kubernetes_service_routes(&self, key: &RouteKey, routes: &mut Upstreams) {
         let location = self.location.as_ref().filter(|location| location.cluster == key.cluster);
-        let Some((location, stored)) = location.zip(self.service_routes.get(key)) else {
-            return Vec::new();
+        let Some((location, stored)) = location.zip(self.service_routes.get(key)) else { return };
+        let Some((allowed, chain)) = self.find_reachable_services(stored) else { return };
+        let Some(first) = allowed.first() else { return };
+        // Logs, metrics and limits use the name of a mesh service. Prefer the Service's own name.
+        let name = allowed.get(&*names::fold(&stored.route.mesh_service)).unwrap_or(first);
+        let key = ServicePortsKey {
+            service: key.clone(),
+            chain: chain.as_ref().map(|chain| chain.key.clone()),
+            allowed: allowed.iter().map(|&name| name.to_owned()).collect(),
+            location: location.relevant_to(&stored.route),
+            locality: chain.as_ref().and_then(|chain| self.view.locality_for(chain)),
+            allows_plaintext: !self.mesh_destinations_only,
+            supports_http_target_ports: self.supports_http_target_ports,
         };
-        match stored.mesh_services.first() {
-            Some(service) if stored.mesh_services.len() == 1 => {
-                self.build_routes_with_chain(stored, service, location)
-            }
-            _ => self.build_routes_to_several_services(stored, location),
+        let ports = self.view.resolve_service_ports(&key, stored, chain.as_ref(), || {
+            let options = RouteOptions {
+                caller: &key.location,
+                trust_domain: &self.view.trust_domain,
+                datacenter: &self.view.datacenter,
+                allowed: &allowed,
+                allows_plaintext: key.allows_plaintext,
+            };
+            let resolve = |AddressedPort { id, matches, port }: AddressedPort<'_>| {
+                let resolved = match &chain {
+                    Some(chain) => self.resolve_with_chain(&port, chain),
+                    None => resolve_all_pods(&port),
+                };
+                ResolvedPort { id, matches, resolved: Arc::new(resolved) }
+            };
+            compile_port_routes(&stored.route, options).into_iter().map(resolve).collect()
+        });
+        let settings = self.settings_for(name);
+        for ResolvedPort { id, matches, resolved } in &*ports {
+            let matches = RouteMatch::ServicePort(matches.clone());
+            routes.insert(id.clone(), self.build_route(matches, name, resolved.clone(), &settings));
         }
     }
 
-    fn build_routes_with_chain(
+    /// Returns the mesh services of a Service whose pods the proxy may use. Also returns the
+    /// discovery chain if the Service has only one mesh service.
+    fn find_reachable_services<'s>(
         &self,
-        stored: &StoredRoute,
-        service: &Folded<ServiceName>,
-        location: &CallerLocation,
-    ) -> Vec<TransparentRoute> {
-        let Some((chain, settings)) = self.compile_reachable_chain(service) else {
-            return Vec::new();
-        };
+        stored: &'s StoredRoute,
+    ) -> Option<(BTreeSet<&'s str>, Option<Arc<SharedChain>>)> {
+        let names = stored.mesh_services.iter().map(Folded::as_str);
+        match stored.mesh_services.first() {
+            Some(service) if stored.mesh_services.len() == 1 => {
+                Some((names.collect(), Some(self.find_reachable_chain(service)?.0)))
+            }
+            _ => Some((names.filter(|name| self.may_connect_to(name)).collect(), None)),
+        }
+    }
+
+    fn resolve_with_chain(&self, port: &PortRoute<'_>, shared: &SharedChain) -> ResolvedUpstream {
+        let (chain, service) = (&shared.chain, &shared.key.service);
         let name = service.as_str();
-        let allowed = BTreeSet::from([name]);
-        let route = |AddressedPort { id, matches, port }: AddressedPort<'_>| {
-            let declared = self.find_declared_protocol(&port, service);
-            let is_default = port.leads_to_default_port;
-            let find_candidates = |target: &TargetSelector<'_>| match declared {
-                _ if target.service == name => {
-                    Ok(port.find_candidates(target, || self.mesh.endpoints(service)))
-                }
-                Some((number, _)) if !is_default => self.find_candidates_at_port(target, number),
-                _ => self.find_catalog_candidates(target),
-            };
-            let adapted = match declared.map(|(_, protocol)| protocol) {
-                None if is_default => None,
-                Some(protocol) if protocol != PortProtocol::Tcp && !chain.routes.is_empty() => {
-                    Some(chain.with_protocol(name, protocol.into()))
-                }
-                // The protocol and the other targets of a chain describe only the HTTP ports and
-                // the default port.
-                _ => Some(chain.confined_to(name)),
-            };
-            let chain = adapted.as_ref().unwrap_or(&chain);
-            let resolved =
-                ResolvedUpstream::resolve(chain, self.locality.as_ref(), &find_candidates);
-            let matches = RouteMatch::ServicePort(matches);
-            self.build_route(id, matches, name, resolved, &settings)
+        let declared = self.find_declared_protocol(port, service);
+        let is_default = port.leads_to_default_port;
+        let find_candidates = |target: &TargetSelector<'_>| match declared {
+            _ if target.service == name => {
+                Ok(port.find_candidates(target, || self.view.mesh.endpoints(service)).share())
+            }
+            Some((number, _)) if !is_default => self.find_candidates_at_port(target, number),
+            _ => self.view.find_candidates(target),
         };
-        let options = self.route_options(location, &allowed);
-        compile_port_routes(&stored.route, options).into_iter().map(route).collect()
+        let adapted = match declared.map(|(_, protocol)| protocol) {
+            None if is_default => None,
+            Some(protocol) if protocol != PortProtocol::Tcp && !chain.routes.is_empty() => {
+                Some(chain.with_protocol(name, protocol.into()))
+            }
+            // The protocol and the other targets of a chain describe only the HTTP ports and the
+            // default port.
+            _ => Some(chain.confined_to(name)),
+        };
+        let chain = adapted.as_ref().unwrap_or(chain);
+        ResolvedUpstream::resolve(chain, self.view.locality.as_ref(), &find_candidates)
     }
 
     /// Returns whether the ports of `service` may have protocols of their own for this proxy.
     pub(super) fn uses_port_protocols(&self, service: &str) -> bool {
-        self.supports_http_target_ports && chain::is_http(&chain::protocol(&self.entries, service))
+        self.supports_http_target_ports && chain::is_http(&chain::protocol(&self.view.entries, service))
     }
 
     /// Returns the target port of a Service port, and the protocol that is declared for it. All
@@ -107,7 +134,7 @@ impl TransparentListener {
             .mesh_backends()
             .map(|(proxy, target)| ((proxy.address, proxy.port), target))
             .collect();
-        let (proxy, target) = self.mesh.endpoints(service).find_map(|instance| {
+        let (proxy, target) = self.view.mesh.endpoints(service).find_map(|instance| {
             let key = (instance.address().parse().ok()?, instance.service.port);
             Some((instance.service, *backends.get(&key)?))
         })?;
@@ -121,10 +148,11 @@ impl TransparentListener {
         &self,
         target: &TargetSelector<'_>,
         number: u16,
-    ) -> Result<Candidates, String> {
-        let mut candidates = self.find_catalog_candidates(target)?;
+    ) -> SharedCandidates {
         let service = service_key(target.service);
-        let registered = index_by_address(self.mesh.endpoints(&service));
+        let mut candidates =
+            self.view.reader().find_candidates(target, self.view.mesh.endpoints(&service))?;
+        let registered = index_by_address(self.view.mesh.endpoints(&service));
         for endpoint in candidates.tiers.iter_mut().flatten() {
             let address = endpoint.address.parse().ok();
             let instance = address.and_then(|address| registered.get(&(address, endpoint.port)));
@@ -137,41 +165,12 @@ impl TransparentListener {
                 }));
             }
         }
-        Ok(candidates)
+        Ok(candidates.share())
     }
+}
 
-    fn build_routes_to_several_services(
-        &self,
-        stored: &StoredRoute,
-        location: &CallerLocation,
-    ) -> Vec<TransparentRoute> {
-        let names = stored.mesh_services.iter().map(Folded::as_str);
-        let allowed: BTreeSet<&str> = names.filter(|name| self.may_connect_to(name)).collect();
-        let Some(first) = allowed.first() else { return Vec::new() };
-        // Logs, metrics and limits use the name of a mesh service. Prefer the Service's own name.
-        let name = allowed.get(&*names::fold(&stored.route.mesh_service)).unwrap_or(first);
-        let settings = self.settings_for(name);
-        let route = |AddressedPort { id, matches, port }: AddressedPort<'_>| {
-            let pods = port.select_pods(|_| true).pods;
-            let endpoints = pods.into_iter().map(|(_, endpoint)| endpoint).collect();
-            let resolved = ResolvedUpstream::from_endpoints(endpoints, None);
-            self.build_route(id, RouteMatch::ServicePort(matches), name, resolved, &settings)
-        };
-        let options = self.route_options(location, &allowed);
-        compile_port_routes(&stored.route, options).into_iter().map(route).collect()
-    }
-
-    fn route_options<'a>(
-        &'a self,
-        caller: &'a CallerLocation,
-        allowed: &'a BTreeSet<&'a str>,
-    ) -> RouteOptions<'a> {
-        RouteOptions {
-            caller,
-            trust_domain: &self.trust_domain,
-            datacenter: &self.datacenter,
-            allowed,
-            allows_plaintext: !self.mesh_destinations_only,
-        }
-    }
+/// Resolves a port of a Service that leads to several mesh services, and so has no chain.
+fn resolve_all_pods(port: &PortRoute<'_>) -> ResolvedUpstream {
+    let pods = port.select_pods(|_| true).pods;
+    ResolvedUpstream::from_endpoints(pods.into_iter().map(|(_, endpoint)| endpoint).collect(), None)
 }

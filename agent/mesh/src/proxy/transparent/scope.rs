@@ -1,0 +1,65 @@
+//! Finds the services that a transparent proxy may need routes for, if intentions deny by default.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use lictor_api::{
+    ServiceName,
+    namespace::{Pattern, namespace_of},
+};
+use lictor_core::state::{Folded, State, Topic};
+
+use crate::{
+    intention::{self, ANY},
+    proxy::{cache::Scope, memo::Computed, view::MeshView},
+    routing::{CHAIN_KINDS, add_chain_sources, add_chain_targets, service_key},
+};
+
+/// The approximate memory use of one name in a scope.
+const NAME_BYTES: usize = 96;
+
+/// Returns the services that the routes of `source` may depend on, or `None` for all services.
+pub(super) fn find(state: &State, view: &MeshView, source: &str) -> Option<Arc<Scope>> {
+    let (entries_index, services_index) =
+        (state.entries_index(), state.topic_index(&Topic::Services));
+    let is_current = |(): &(), inputs: &mut (u64, Option<u64>), _: &Option<Arc<Scope>>| {
+        inputs.0 == entries_index && inputs.1.is_none_or(|index| index == services_index)
+    };
+    let compute = |()| {
+        let scope = compute(state, source, view.supports_http);
+        // Only the members of a namespace depend on the catalog.
+        let reads_catalog = scope.as_ref().is_some_and(|scope| !scope.wildcards.is_empty());
+        Computed {
+            inputs: (entries_index, reads_catalog.then_some(services_index)),
+            bytes: scope.as_ref().map_or(0, |scope| scope.services.len() * NAME_BYTES),
+            value: scope.map(Arc::new),
+        }
+    };
+    view.cache.scopes.find((source.to_owned(), view.supports_http), (), is_current, compute)
+}
+
+fn compute(state: &State, source: &str, supports_http: bool) -> Option<Scope> {
+    let entries = &state.config_entries;
+    let mut services: BTreeSet<_> = if supports_http {
+        intention::possibly_reachable(entries, source).map(service_key).collect()
+    } else {
+        intention::reachable(entries, source).map(service_key).collect()
+    };
+    if services.contains(&service_key(ANY)) {
+        return None;
+    }
+    let wildcards: Vec<_> =
+        services.extract_if(.., |it| Pattern::parse(it.as_str()).is_wildcard()).collect();
+    if !wildcards.is_empty() {
+        let namespaces: BTreeSet<_> =
+            wildcards.iter().filter_map(|it| Pattern::parse(it.as_str()).namespace()).collect();
+        let mesh = state.catalog.mesh(None);
+        let chains = CHAIN_KINDS.into_iter().flat_map(|kind| entries.list(kind));
+        let chains = chains.map(|entry| service_key(entry.name()));
+        let is_member = |it: &Folded<ServiceName>| namespaces.contains(namespace_of(it.as_str()));
+        services.extend(mesh.services().filter(|it| is_member(it)).cloned());
+        services.extend(chains.filter(is_member));
+    }
+    add_chain_sources(entries, &mut services);
+    add_chain_targets(entries, &mut services);
+    Some(Scope { services, wildcards })
+}

@@ -1,0 +1,322 @@
+//! Resolves upstreams for one proxy at one point in time, through the [`CompileCache`].
+//!
+//! INVARIANT: a chain is compiled again only if one of its config entries has changed. The
+//! endpoints of a target are selected again only if one of its instances has changed.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use lictor_api::{
+    ServiceName,
+    mesh::v1,
+    types::config_entry::{ConfigEntry, GLOBAL, PROXY_DEFAULTS, SERVICE_DEFAULTS},
+};
+use lictor_core::{
+    acl::{Caller, Resource},
+    state::{
+        ConfigEntries, Folded, Instance, State, catalog::mesh::Mesh,
+        service_route::StoredRoute,
+    },
+};
+use prost::Message as _;
+
+use super::{
+    CompileOptions, FoundQuery,
+    cache::{
+        ChainInputs, ChainKey, CompileCache, ResolvedPort, RestrictedViewer, ServicePortsKey,
+        SharedCandidates, SharedChain, TargetInputs, TargetKey, UpstreamInputs, UpstreamKey,
+    },
+    config::{Endpoint, ResolvedUpstream},
+    endpoints::{Candidates, CatalogReader, TargetSelector, is_visible, pod_endpoint},
+    memo::{Computed, Identity},
+    upstream_chain::{ChainContext, UpstreamChain},
+};
+use crate::{
+    chain::Location,
+    locality::Locality,
+    routing::{CHAIN_KINDS, add_chain_targets, has_chain, route_to_service, service_key},
+};
+
+/// The approximate memory use of a cluster or a route, without its strings and lists.
+const STRUCT_BYTES: usize = 512;
+/// The approximate memory use of the record that identifies one input.
+const INPUT_BYTES: usize = 16;
+
+/// The config entries and mesh endpoints that one proxy sees.
+#[derive(Debug, Clone)]
+pub(super) struct MeshView {
+    pub(super) cache: Arc<CompileCache>,
+    pub(super) entries: ConfigEntries,
+    /// Includes the targets of all chains that the view resolves.
+    pub(super) mesh: Mesh,
+    pub(super) trust_domain: String,
+    pub(super) datacenter: String,
+    pub(super) supports_http: bool,
+    pub(super) locality: Option<Locality>,
+    /// `None` may see all instances.
+    viewer: Option<RestrictedViewer>,
+    entries_index: u64,
+    /// A hash of the inputs of all results: the trust domain, the datacenter and the last restore.
+    origin: u64,
+}
+
+impl MeshView {
+    /// Returns `None` until the CA is initialized.
+    pub(super) fn new(
+        cache: &Arc<CompileCache>,
+        state: &State,
+        locality: Option<Locality>,
+        options: CompileOptions<'_>,
+    ) -> Option<Self> {
+        let trust_domain = state.ca.as_ref()?.trust_domain();
+        Some(Self {
+            origin: cache.hash((&trust_domain, options.datacenter, state.restored_at())),
+            cache: cache.clone(),
+            entries: state.config_entries.clone(),
+            mesh: state.catalog.mesh(None),
+            trust_domain,
+            datacenter: options.datacenter.to_owned(),
+            supports_http: options.supports_http,
+            locality,
+            viewer: options.viewer.and_then(restricted),
+            entries_index: state.entries_index(),
+        })
+    }
+
+    /// Returns whether both views have the same results for the same entries and instances.
+    pub(super) fn has_same_perspective(&self, other: &Self) -> bool {
+        self.viewer == other.viewer
+            && self.trust_domain == other.trust_domain
+            && self.datacenter == other.datacenter
+            && self.locality == other.locality
+            && self.supports_http == other.supports_http
+    }
+
+    pub(super) fn reader(&self) -> CatalogReader<'_> {
+        let viewer = self.viewer.as_ref().map(|viewer| &viewer.0);
+        CatalogReader { trust_domain: &self.trust_domain, datacenter: &self.datacenter, viewer }
+    }
+
+    pub(super) fn visible_instances(
+        &self,
+        service: &Folded<ServiceName>,
+    ) -> impl Iterator<Item = Instance<'_>> {
+        self.mesh.endpoints(service).filter(|it| is_visible(self.reader().viewer, it))
+    }
+
+    /// Returns the chain of `service`. A non-empty `protocol` overrides that of the service.
+    pub(super) fn chain(&self, service: &str, protocol: &str) -> Arc<SharedChain> {
+        let key = self.chain_key(service, protocol);
+        let is_current = |(): &(), inputs: &mut ChainInputs, chain: &Arc<SharedChain>| {
+            if inputs.origin != self.origin {
+                return false;
+            }
+            if !inputs.confirmed_at.contains(&self.entries_index) {
+                if inputs.entries != self.chain_entries(&chain.services) {
+                    return false;
+                }
+                let newest = inputs.confirmed_at[0].max(inputs.confirmed_at[1]);
+                inputs.confirmed_at = [newest, self.entries_index];
+            }
+            true
+        };
+        let compile = |()| self.compile_chain(self.chain_key(service, protocol));
+        self.cache.chains.find(key, (), is_current, compile)
+    }
+
+    /// Returns the routes of a chain, and the catalog's endpoints for its targets. The caller
+    /// checks that the viewer may read the chain's own service.
+    pub(super) fn resolve(&self, chain: &Arc<SharedChain>) -> Arc<ResolvedUpstream> {
+        let (locality, viewer) = (self.locality_for(chain), self.viewer.clone());
+        let key = UpstreamKey::Chain { chain: chain.key.clone(), locality, viewer };
+        let find_candidates = |target: &TargetSelector<'_>| {
+            if target.service != chain.key.service.as_str() {
+                self.authorize_service(target.service)?;
+            }
+            self.find_candidates(target)
+        };
+        self.resolve_once(key, self.chain_inputs(chain), || {
+            ResolvedUpstream::resolve(&chain.chain, self.locality.as_ref(), &find_candidates)
+        })
+    }
+
+    /// Returns the endpoints that a prepared query selects.
+    pub(super) fn resolve_query(&self, found: &FoundQuery, protocol: &str) -> Arc<ResolvedUpstream> {
+        let FoundQuery { query, bearer } = found;
+        let chain = self.chain_key(&query.service.service, protocol);
+        let service = chain.service.clone();
+        let viewer = bearer.as_ref().map_or_else(|| self.viewer.clone(), restricted);
+        let key = UpstreamKey::PreparedQuery { id: query.id.clone(), chain, viewer: viewer.clone() };
+        let inputs = UpstreamInputs { query: Some(query.clone()), ..self.inputs([&service]) };
+        self.resolve_once(key, inputs, || {
+            let reader = CatalogReader { viewer: viewer.as_ref().map(|it| &it.0), ..self.reader() };
+            let route = route_to_service(service.as_str(), protocol).filter(|_| self.supports_http);
+            match reader.select_by_query(query, self.mesh.endpoints(&service)) {
+                Ok(endpoints) => ResolvedUpstream::from_endpoints(endpoints, route),
+                Err(reason) => ResolvedUpstream::rejected(reason),
+            }
+        })
+    }
+
+    /// Returns the pods of a service, as endpoints that are reached by their own addresses.
+    pub(super) fn resolve_pods(&self, service: &Folded<ServiceName>) -> Arc<ResolvedUpstream> {
+        let viewer = self.viewer.clone();
+        let key = UpstreamKey::PodAddresses { service: service.clone(), viewer };
+        self.resolve_once(key, self.inputs([service]), || {
+            let pod = |instance| pod_endpoint(instance, &self.trust_domain, &self.datacenter);
+            let pods = self.visible_instances(service).filter_map(pod).collect();
+            ResolvedUpstream::from_endpoints(pods, None)
+        })
+    }
+
+    /// Returns the upstreams for the ports of a Kubernetes Service. `resolve` may depend only on
+    /// the other arguments and on the instances of the chain's services.
+    pub(super) fn resolve_service_ports(
+        &self,
+        key: &ServicePortsKey,
+        stored: &Arc<StoredRoute>,
+        chain: Option<&Arc<SharedChain>>,
+        resolve: impl FnOnce() -> Vec<ResolvedPort>,
+    ) -> Arc<[ResolvedPort]> {
+        let inputs = chain.map_or_else(|| self.inputs([]), |chain| self.chain_inputs(chain));
+        let inputs = UpstreamInputs { kubernetes_service: Some(Identity::of(stored)), ..inputs };
+        let input_bytes = inputs.endpoints_indexes.len() * INPUT_BYTES;
+        self.cache.service_ports.get(key.clone(), inputs, || {
+            let ports = resolve();
+            let port_bytes = |port: &ResolvedPort| {
+                upstream_bytes(&port.resolved)
+                    + size_of_val(&*port.matches.plaintext_endpoints)
+                    + size_of_val(&*port.matches.addresses)
+            };
+            let bytes = ports.iter().map(port_bytes).sum::<usize>();
+            (ports.into(), input_bytes + bytes)
+        })
+    }
+
+    /// Checks that the viewer may read `service`.
+    pub(super) fn authorize_service(&self, service: &str) -> Result<(), String> {
+        if self.viewer.is_none() {
+            return Ok(());
+        }
+        self.reader().authorize_service(service, self.mesh.endpoints(&service_key(service)))
+    }
+
+    /// Returns the healthy catalog instances of a target that the viewer may see.
+    pub(super) fn find_candidates(&self, target: &TargetSelector<'_>) -> SharedCandidates {
+        let service = service_key(target.service);
+        let key = TargetKey {
+            service: service.clone(),
+            filter: target.definition.filter.clone(),
+            only_passing: target.definition.only_passing,
+            locality: target.origin.cloned(),
+            viewer: self.viewer.clone(),
+        };
+        let endpoints_index = self.mesh.endpoints_index(&service);
+        self.cache.targets.get(key, TargetInputs { origin: self.origin, endpoints_index }, || {
+            let found = self.reader().find_candidates(target, self.mesh.endpoints(&service));
+            let tiers = found.iter().flat_map(|candidates| &candidates.tiers);
+            let bytes = tiers.map(|tier| endpoint_bytes(tier)).sum::<usize>();
+            (found.map(Candidates::share), STRUCT_BYTES + bytes)
+        })
+    }
+
+    /// Returns the proxy's locality if the endpoints of `chain` depend on it.
+    pub(super) fn locality_for(&self, chain: &SharedChain) -> Option<Locality> {
+        self.locality.as_ref().filter(|_| chain.uses_locality).cloned()
+    }
+
+    fn resolve_once(
+        &self,
+        key: UpstreamKey,
+        inputs: UpstreamInputs,
+        resolve: impl FnOnce() -> ResolvedUpstream,
+    ) -> Arc<ResolvedUpstream> {
+        let input_bytes = inputs.endpoints_indexes.len() * INPUT_BYTES;
+        self.cache.upstreams.get(key, inputs, || {
+            let resolved = resolve();
+            let bytes = upstream_bytes(&resolved);
+            (Arc::new(resolved), input_bytes + bytes)
+        })
+    }
+
+    fn inputs<'s>(
+        &self,
+        services: impl IntoIterator<Item = &'s Folded<ServiceName>>,
+    ) -> UpstreamInputs {
+        let indexes = services.into_iter().map(|service| self.mesh.endpoints_index(service));
+        UpstreamInputs {
+            origin: self.origin,
+            endpoints_indexes: indexes.collect(),
+            ..UpstreamInputs::default()
+        }
+    }
+
+    fn chain_inputs(&self, chain: &Arc<SharedChain>) -> UpstreamInputs {
+        UpstreamInputs { chain: Some(Identity::of(chain)), ..self.inputs(&chain.services) }
+    }
+
+    fn chain_key(&self, service: &str, protocol: &str) -> ChainKey {
+        let (service, protocol) = (service_key(service), protocol.to_owned());
+        ChainKey { service, protocol, supports_http: self.supports_http }
+    }
+
+    fn chain_entries(
+        &self,
+        services: &[Folded<ServiceName>],
+    ) -> Vec<Option<Identity<ConfigEntry>>> {
+        let kinds = || CHAIN_KINDS.into_iter().chain([SERVICE_DEFAULTS]);
+        let names = services.iter().flat_map(|it| kinds().map(|kind| (kind, it.as_str())));
+        let names = names.chain([(PROXY_DEFAULTS, GLOBAL)]);
+        names.map(|(kind, name)| self.entries.get(kind, name).map(Identity::of)).collect()
+    }
+
+    fn compile_chain(&self, key: ChainKey) -> Computed<ChainInputs, Arc<SharedChain>> {
+        let context = ChainContext {
+            entries: &self.entries,
+            location: Location { datacenter: &self.datacenter, trust_domain: &self.trust_domain },
+            supports_http: key.supports_http,
+        };
+        let chain = UpstreamChain::compile(context, key.service.as_str(), &key.protocol);
+        let mut services = BTreeSet::from([key.service.clone()]);
+        add_chain_targets(&self.entries, &mut services);
+        let services = Vec::from_iter(services);
+        let entries = self.chain_entries(&services);
+        let bytes = route_bytes(&chain.routes)
+            + chain.resolvers().map(|it| it.approximate_bytes()).sum::<usize>()
+            + entries.len() * INPUT_BYTES;
+        let shared = SharedChain {
+            route_bytes: chain.routes.iter().map(|route| route.encoded_len()).sum(),
+            is_configured: has_chain(&self.entries, key.service.as_str()),
+            uses_locality: chain.resolvers().any(|resolver| resolver.prioritizes_locality),
+            key,
+            chain,
+            services,
+        };
+        let confirmed_at = [self.entries_index; 2];
+        let inputs = ChainInputs { origin: self.origin, entries, confirmed_at };
+        Computed { inputs, value: Arc::new(shared), bytes }
+    }
+}
+
+/// Returns `None` for a caller that may read every node and service, as a service identity may.
+fn restricted(caller: &Caller) -> Option<RestrictedViewer> {
+    let sees_all = caller.may_read_all(Resource::Node) && caller.may_read_all(Resource::Service);
+    (!sees_all).then(|| RestrictedViewer(caller.clone()))
+}
+
+/// Shared lists count for each of their holders, because each holder keeps them alive.
+fn upstream_bytes(resolved: &ResolvedUpstream) -> usize {
+    let lists = resolved.clusters().flat_map(|it| [&it.endpoints, &it.backup_endpoints]);
+    route_bytes(&resolved.routes)
+        + resolved.clusters().count() * STRUCT_BYTES
+        + lists.map(|list| endpoint_bytes(list)).sum::<usize>()
+}
+
+/// Counts the strings twice, for the endpoints and for their encoding.
+fn endpoint_bytes(endpoints: &[Endpoint]) -> usize {
+    let strings = endpoints.iter().map(|it| it.address.len() + it.spiffe_id.len() + it.node.len());
+    size_of_val(endpoints) + 2 * strings.sum::<usize>()
+}
+
+fn route_bytes(routes: &[v1::Route]) -> usize {
+    routes.iter().map(|route| STRUCT_BYTES + 4 * route.encoded_len()).sum()
+}

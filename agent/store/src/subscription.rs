@@ -1,0 +1,72 @@
+//! A long-lived watch that tells a stream whether a result must be computed again.
+//!
+//! To keep a result current, repeat these steps:
+//!
+//! 1. Wait for [`Subscription::changed`], and call [`Subscription::take_change`].
+//! 2. Take a snapshot, and compute the result and its topics.
+//! 3. Pass the topics and the snapshot to [`Subscription::follow`].
+//!
+//! INVARIANT: no change to the topics is missed. Unrelated writes during step 2 cause another round
+//! only if the topics have changed.
+
+use std::sync::{Arc, atomic::Ordering};
+
+use lictor_core::state::{State, WatchSet};
+
+use crate::{Store, registry::Signal};
+
+/// Watches a set of topics until it is dropped.
+#[derive(Debug)]
+pub struct Subscription {
+    store: Arc<Store>,
+    topics: WatchSet,
+    id: u64,
+    signal: Arc<Signal>,
+}
+
+impl Subscription {
+    /// Returns a subscription without topics. It reports a change, because nothing is computed yet.
+    pub fn new(store: Arc<Store>) -> Self {
+        let (id, signal) = (store.registry.new_id(), Arc::<Signal>::default());
+        signal.raise();
+        Self { store, topics: WatchSet::default(), id, signal }
+    }
+
+    /// Waits until [`Self::take_change`] would return true. Cancel safe.
+    pub async fn changed(&self) {
+        while !self.signal.is_raised.load(Ordering::SeqCst) {
+            self.signal.notify.notified().await;
+        }
+    }
+
+    /// Returns whether a topic has changed since the last call.
+    pub fn take_change(&mut self) -> bool {
+        let has_changed = self.signal.is_raised.swap(false, Ordering::SeqCst);
+        if has_changed {
+            // The registry removes the waiters of a changed topic.
+            self.store.registry.insert(self.id, &self.signal, &self.topics);
+        }
+        has_changed
+    }
+
+    /// Replaces the topics with those of a result that was computed from `state`.
+    pub fn follow(&mut self, mut topics: WatchSet, state: &Arc<State>) {
+        if topics == self.topics {
+            return;
+        }
+        topics.shrink_to_fit();
+        self.store.registry.remove(self.id, &self.topics);
+        self.store.registry.insert(self.id, &self.signal, &topics);
+        self.topics = topics;
+        // A newer state may have been published before the new topics were registered.
+        if !Arc::ptr_eq(state, &self.store.snapshot()) {
+            self.signal.raise();
+        }
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.store.registry.remove(self.id, &self.topics);
+    }
+}
