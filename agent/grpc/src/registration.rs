@@ -127,9 +127,7 @@ impl<'a> PodRegistrations<'a> {
     }
 
     fn entries_with_uid(self, state: &State) -> impl Iterator<Item = Instance<'_>> {
-        state.catalog.instances().filter(move |entry| {
-            entry.service.meta.get(META_POD_UID).is_some_and(|uid| *uid == self.pod.uid)
-        })
+        state.catalog.instances_with_pod_uid(&self.pod.uid)
     }
 
     /// Returns the reason why the catalog entry does not belong to the pod, or `None` if it does

@@ -2,7 +2,7 @@
 //!
 //! Each service instance is stored together with its node and health checks, grouped by service
 //! name. Reading a service therefore scans a single map. DNS also looks up records by IP address
-//! and by name suffix.
+//! and by name suffix. The mesh service looks up instances by pod UID.
 //!
 //! INVARIANT: the secondary indexes are derived only from nodes, instances and checks. Every change
 //! to a [`super::Catalog`] must also update [`CatalogLookups`], including a change to a client
@@ -13,6 +13,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use imbl::{OrdMap, OrdSet};
 use lictor_api::{
     CheckId, NodeName, ServiceId, ServiceName,
+    contract::META_POD_UID,
     types::{
         catalog::{Node, NodeService},
         health::{CheckStatus, HealthCheck},
@@ -67,6 +68,8 @@ pub(in crate::state) struct CatalogLookups {
     /// Pairs of a lower-case node ID and a node name, for finding nodes by ID. Several nodes may
     /// share an ID.
     by_node_id: OrdSet<(String, Folded<NodeName>)>,
+    /// Pairs of a pod UID and a service instance that has this UID in its metadata.
+    by_pod_uid: OrdSet<(Arc<str>, InstanceKey)>,
     pub(super) node_names: SuffixIndex,
 }
 
@@ -140,6 +143,16 @@ impl CatalogLookups {
         found.take_while(move |(known, _)| *known == id).map(|(_, name)| name)
     }
 
+    pub(super) fn keys_with_pod_uid<'a>(
+        &'a self,
+        uid: &str,
+    ) -> impl Iterator<Item = &'a InstanceKey> + use<'a> {
+        let uid: Arc<str> = Arc::from(uid);
+        let first: InstanceKey = (Folded::from_mixed_case(""), ServiceId::default());
+        let found = self.by_pod_uid.range((uid.clone(), first)..);
+        found.take_while(move |(known, _)| *known == uid).map(|(_, key)| key)
+    }
+
     /// Adds a node to the secondary indexes. If the node's address has changed, call
     /// [`CatalogLookups::remove_node_from_lookups`] first.
     pub(super) fn insert_node(&mut self, key: &Folded<NodeName>, node: &Node) {
@@ -166,7 +179,7 @@ impl CatalogLookups {
     }
 
     /// Adds a service instance to the secondary indexes, or updates it. If the instance's name,
-    /// destination or address has changed, call [`Self::remove_instance`] first.
+    /// destination, address or pod UID has changed, call [`Self::remove_instance`] first.
     ///
     /// `of_node` holds the node-level checks and their status, as returned by
     /// [`Self::checks_with_status`].
@@ -184,6 +197,12 @@ impl CatalogLookups {
             Arc::new(NodeAndChecks { node: node.clone(), checks: [of_node.0.clone(), checks] });
         let row = JoinedInstance { service: service.clone(), context, status, ips };
         self.index_address(&service.address, key);
+        // An insertion copies part of the set, so skip it after a mere change of health.
+        if let Some(entry) = pod_uid_entry(key, service)
+            && !self.by_pod_uid.contains(&entry)
+        {
+            self.by_pod_uid.insert(entry);
+        }
         if let Some(destination) = service.mesh_destination() {
             let name = Folded::from_mixed_case(destination);
             self.by_destination.entry(name).or_default().insert(key.clone(), row.clone());
@@ -195,6 +214,9 @@ impl CatalogLookups {
     /// checks separately, with [`CatalogLookups::update_checks`].
     pub(super) fn remove_instance(&mut self, key: &InstanceKey, service: &NodeService) {
         self.unindex_address(&service.address, key);
+        if let Some(entry) = pod_uid_entry(key, service) {
+            self.by_pod_uid.remove(&entry);
+        }
         remove_from_service_map(
             &mut self.by_service,
             &FoldedStr::from_mixed_case(&service.service),
@@ -262,6 +284,10 @@ pub(super) fn build_lookups(
         on_node.for_each(|(key, service)| joined.upsert_instance(key, node, &of_node, service));
     }
     joined
+}
+
+fn pod_uid_entry(key: &InstanceKey, service: &NodeService) -> Option<(Arc<str>, InstanceKey)> {
+    service.meta.get(META_POD_UID).map(|uid| (Arc::from(uid.as_str()), key.clone()))
 }
 
 /// Removes a service instance from `map`. Also removes the service name if that was its last

@@ -57,6 +57,16 @@ impl Catalog {
             .filter_map(move |(node, id)| self.instance(node.as_str(), id))
     }
 
+    /// Returns the service instances whose metadata has exactly this pod UID, sorted by node and
+    /// ID. The UID alone does not prove that an instance belongs to the pod.
+    pub fn instances_with_pod_uid<'a>(
+        &'a self,
+        uid: &str,
+    ) -> impl Iterator<Item = Instance<'a>> + use<'a> {
+        let keys = self.joined.keys_with_pod_uid(uid);
+        keys.filter_map(move |(node, id)| self.instance(node.as_str(), id))
+    }
+
     /// Returns the instances on a node, sorted by ID.
     pub fn node_services<'a>(
         &'a self,

@@ -4,6 +4,7 @@ use std::{net::Ipv4Addr, sync::Arc};
 
 use lictor_api::{
     CheckId, NodeName, ServiceId, ServiceName,
+    contract::META_POD_UID,
     types::{
         catalog::{Node, NodeService},
         health::{CheckStatus, HealthCheck},
@@ -17,6 +18,9 @@ use crate::state::{
     view::{View, ViewCursor},
     watch::{Change, ChangedTopics},
 };
+
+/// One UID is a prefix of the other, which a lookup must not confuse.
+const POD_UIDS: [&str; 2] = ["u-1", "u-10"];
 
 #[derive(Debug, Clone)]
 enum CatalogWrite {
@@ -95,6 +99,10 @@ fn apply_write(catalog: &mut Catalog, change: &mut Change<'_>, write: &CatalogWr
                 ..NodeService::default()
             };
             service.connect.native = *proxy;
+            // A new registration of an instance can change or remove its pod UID.
+            if let Some(uid) = POD_UIDS.get(usize::from(service.port % 3)) {
+                service.meta.insert(META_POD_UID.to_owned(), (*uid).to_owned());
+            }
             catalog.upsert_service(change, &node, service);
         }
         CatalogWrite::Checks(checks) => {
@@ -155,6 +163,9 @@ fn expected_lookup_results(catalog: &Catalog) -> Vec<String> {
             found.push(format!("at {} {} {id}", service.address, row.name));
         }
         found.push(format!("{name} {} {id} {} {status:?} {checks:?}", row.address, service.port));
+        if let Some(uid) = service.meta.get(META_POD_UID) {
+            found.push(format!("pod {uid} {} {id}", row.name));
+        }
         if service.connect.native {
             found.push(format!("mesh {name} {} {id} {} {status:?}", row.address, service.port));
         }
@@ -175,6 +186,10 @@ fn actual_lookup_results(catalog: &Catalog) -> Vec<String> {
         let instances = catalog.instances_with_address(ip.into());
         let instances = instances.map(|at| format!("at {ip} {} {}", at.node.name, at.service.id));
         found.extend(nodes.chain(instances));
+    }
+    for uid in POD_UIDS {
+        let instances = catalog.instances_with_pod_uid(uid);
+        found.extend(instances.map(|it| format!("pod {uid} {} {}", it.node.name, it.service.id)));
     }
     for name in (0..3).map(|name| format!("naME{name}")) {
         for instance in catalog.service_instances(&name) {
