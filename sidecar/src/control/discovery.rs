@@ -15,6 +15,7 @@
 
 use std::{
     convert::Infallible,
+    error::Error as _,
     ops::ControlFlow,
     pin::pin,
     time::{Duration, Instant, SystemTime},
@@ -22,7 +23,7 @@ use std::{
 
 use lictor_api::{
     error::chain,
-    mesh::{PROTOCOL_VERSION, v1},
+    mesh::{PROTOCOL_VERSION, pacing, v1},
 };
 use lictor_runtime::{Backoff, backoff::jittered_delay};
 use tokio::{
@@ -32,7 +33,7 @@ use tokio::{
 use tonic::{Streaming, transport::Channel};
 
 use crate::{
-    config::{Servers, Subject},
+    config::{ServerAddress, Servers, Subject},
     control::{
         servers,
         snapshot::{Snapshot, StaleFilter},
@@ -58,6 +59,14 @@ pub(crate) enum Error {
 impl Error {
     fn is_final(&self) -> bool {
         matches!(self, Self::Status(status) if servers::is_final(status.code()))
+    }
+
+    /// Returns whether the same cause may have ended thousands of streams. A local agent has few
+    /// sidecars, but it also forwards the failure of a server.
+    fn may_affect_many_sidecars(&self, addresses: &[ServerAddress]) -> bool {
+        // Only the status of a broken connection has a source.
+        let is_response = matches!(self, Self::Status(status) if status.source().is_none());
+        !self.is_final() && (is_response || !servers::are_local(addresses))
     }
 
     /// Returns a message for operators. If a server responded, this is the server's message.
@@ -87,7 +96,7 @@ pub(crate) async fn run(
     state: &State,
     connection: &watch::Sender<Option<Channel>>,
 ) -> Result<Infallible, error::Error> {
-    let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+    let mut backoff = Backoff::new(pacing::STREAM_RETRY.0, pacing::STREAM_RETRY.1);
     let mut served = false;
     let mut order = StaleFilter::default();
     let mut outage = OutageLogger::default();
@@ -115,7 +124,15 @@ pub(crate) async fn run(
         metrics::stream_failed();
         state.server_failure.send_replace(Some(failure.reason()));
         outage.report(&failure, state);
-        sleep(backoff.next_pause()).await;
+        let is_spread = received
+            && !state.has_no_identity()
+            && failure.may_affect_many_sidecars(&config.addresses);
+        let pause = if is_spread {
+            pacing::first_reconnect_delay(rand::random::<f64>())
+        } else {
+            backoff.next_pause()
+        };
+        sleep(pause).await;
     }
 }
 
@@ -276,5 +293,31 @@ fn request(config: &Servers, upstreams: &[lictor_api::upstream::Upstream]) -> v1
         supports_namespace_wildcards: true,
         supports_gateways: true,
         allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use tonic::Status;
+
+    use super::*;
+
+    #[test]
+    fn only_the_failure_of_a_server_spreads_reconnects() {
+        let reset = Status::from_error(Box::new(io::Error::from(io::ErrorKind::ConnectionReset)));
+        let statuses = [reset, Status::unavailable("no leader"), Status::permission_denied("no")];
+        let failures = statuses.map(|status| Error::Status(Box::new(status)));
+        let is_spread = |address: &str| {
+            let addresses = [address.parse::<ServerAddress>().unwrap()];
+            failures.each_ref().map(|failure| failure.may_affect_many_sidecars(&addresses))
+        };
+        for agent in ["http://127.0.0.1:8500", "http://[::1]", "http://localhost", "unix:///a"] {
+            assert_eq!(is_spread(agent), [false, true, false], "{agent}");
+        }
+        for server in ["https://10.96.0.7:8503", "https://server.mesh.svc:8503"] {
+            assert_eq!(is_spread(server), [true, true, false], "{server}");
+        }
     }
 }

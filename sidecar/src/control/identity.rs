@@ -23,7 +23,7 @@ use std::{
 
 use lictor_api::{
     error::chain,
-    mesh::{PROTOCOL_VERSION, v1},
+    mesh::{PROTOCOL_VERSION, pacing, v1},
 };
 use lictor_runtime::Backoff;
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
@@ -43,8 +43,6 @@ const SIGN_TIMEOUT: Duration = Duration::from_secs(15);
 const RENEW_AT_FRACTION: f64 = 0.7;
 /// Maximum random reduction of [`RENEW_AT_FRACTION`].
 const RENEW_JITTER: f64 = 0.05;
-/// Window over which the renewals of all sidecars are spread after a change of the roots.
-const MAX_ROOTS_JITTER: Duration = Duration::from_secs(30);
 /// Maximum sleep between reads of the wall clock, so that a suspended machine does not renew too
 /// late.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -129,7 +127,7 @@ async fn maintain(
                 }
                 issued = Some(summary);
                 outage = OutageLogger::default();
-                backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+                backoff = Backoff::new(pacing::SIGN_RETRY.0, pacing::SIGN_RETRY.1);
             }
             Err(Error::Status { source, .. })
                 if issued.is_none()
@@ -265,7 +263,7 @@ async fn wait_for_renewal(
         if roots.is_some() && roots != issued_with {
             let now = SystemTime::now();
             let left = leaf.not_after.duration_since(now).unwrap_or_default();
-            let soon = now + MAX_ROOTS_JITTER.min(left / 5).mul_f64(rand::random::<f64>());
+            let soon = now + pacing::rotation_delay(left, rand::random::<f64>());
             due = due.min(soon.max(begun + MIN_RENEWAL_INTERVAL));
         }
         let Some(pause) = next_renewal_sleep(due, begun, SystemTime::now()) else { return };

@@ -109,6 +109,15 @@ fn connection_order(addresses: &[ServerAddress]) -> Vec<&ServerAddress> {
     addresses
 }
 
+/// Returns whether all addresses are on this machine, as that of a client agent is.
+pub(crate) fn are_local(addresses: &[ServerAddress]) -> bool {
+    addresses.iter().all(|address| {
+        let ServerAddress::Tcp(uri) = address else { return true };
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    })
+}
+
 /// Wraps `message` in a request with `credential` in its metadata.
 ///
 /// # Errors
