@@ -244,7 +244,7 @@ async fn follow_source(source: Source, state: &State) -> Result<Infallible, Erro
             let connection = watch::Sender::new(None);
             tokio::select! {
                 ended = discovery::run(&servers, state, &connection) => ended,
-                ended = identity::run(&servers, state) => ended,
+                ended = identity::run(&servers, state, &connection) => ended,
                 never = report::run(&servers, state, &connection) => match never {},
             }
         }

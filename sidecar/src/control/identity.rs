@@ -8,6 +8,9 @@
 //! - immediately if it no longer chains to a root, as after a cluster is bootstrapped again;
 //! - immediately if the servers report a different service name.
 //!
+//! `Sign` uses the connection of the configuration stream, which saves a TLS handshake. Retries can
+//! use a new connection, so that one failing server cannot prevent a renewal.
+//!
 //! The old certificate stays in use while renewals fail. Peers reject it once it has expired.
 //!
 //! An ingress gateway gets a second certificate for its listeners, which is also renewed when its
@@ -28,6 +31,8 @@ use lictor_api::{
 use lictor_runtime::Backoff;
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use tokio::sync::watch;
+use tonic::{Code, transport::Channel};
 
 use crate::{
     config::{Servers, Subject},
@@ -63,6 +68,10 @@ pub(crate) enum Error {
 }
 
 impl Error {
+    fn is_rate_limited(&self) -> bool {
+        matches!(self, Self::Status { source, .. } if source.code() == Code::ResourceExhausted)
+    }
+
     /// Returns a message for operators. If a server responded, this is the server's message.
     fn reason(&self) -> String {
         match self {
@@ -72,16 +81,21 @@ impl Error {
     }
 }
 
-/// Maintains a valid certificate in `state`; returns only on error.
+/// Maintains a valid certificate in `state`; returns only on error. `connection` holds the
+/// connection of the configuration stream.
 ///
 /// # Errors
 /// The first certificate was rejected with a final status. Later failures are retried.
-pub(crate) async fn run(config: &Servers, state: &State) -> Result<Infallible, error::Error> {
+pub(crate) async fn run(
+    config: &Servers,
+    state: &State,
+    connection: &watch::Sender<Option<Channel>>,
+) -> Result<Infallible, error::Error> {
     tokio::select! {
-        ended = maintain(config, state, Purpose::Identity) => ended,
+        ended = maintain(config, state, connection, Purpose::Identity) => ended,
         ended = async {
             wait_for_other_names(state, &[]).await;
-            Box::pin(maintain(config, state, Purpose::GatewayListeners)).await
+            Box::pin(maintain(config, state, connection, Purpose::GatewayListeners)).await
         } => ended,
     }
 }
@@ -95,6 +109,7 @@ enum Purpose {
 async fn maintain(
     config: &Servers,
     state: &State,
+    connection: &watch::Sender<Option<Channel>>,
     purpose: Purpose,
 ) -> Result<Infallible, error::Error> {
     let is_for_listeners = purpose == Purpose::GatewayListeners;
@@ -103,11 +118,13 @@ async fn maintain(
     let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
     let mut issued: Option<LeafSummary> = None;
     let mut outage = OutageLogger::default();
+    let (mut failures, mut needs_new_connection) = (0_u32, false);
     loop {
         let service = service_name(config, state).await;
         let known = registered_service(&state.snapshot.borrow());
         let gateway_names = gateway_names(&state.snapshot.borrow()).to_vec();
-        match sign(config, &service, is_for_listeners).await {
+        let channel = connection.borrow().clone().filter(|_| !needs_new_connection);
+        match sign(config, channel, &service, is_for_listeners).await {
             Ok((leaf, roots)) => {
                 let summary = leaf.summary().clone();
                 tracing::info!(spiffe_id = %summary.spiffe_id, lifetime = ?lifetime(&summary),
@@ -126,6 +143,7 @@ async fn maintain(
                     () = wait_for_other_names(state, &gateway_names), if is_for_listeners => {}
                 }
                 issued = Some(summary);
+                (failures, needs_new_connection) = (0, false);
                 outage = OutageLogger::default();
                 backoff = Backoff::new(pacing::SIGN_RETRY.0, pacing::SIGN_RETRY.1);
             }
@@ -140,6 +158,9 @@ async fn maintain(
                 metrics::certificate_failed();
                 state.server_failure.send_replace(Some(failure.reason()));
                 outage.report(&failure, issued.as_ref());
+                failures = failures.wrapping_add(1);
+                needs_new_connection =
+                    pacing::retries_sign_on_new_connection(failures, failure.is_rate_limited());
                 tokio::time::sleep(backoff.next_pause()).await;
             }
         }
@@ -181,9 +202,11 @@ async fn service_name(config: &Servers, state: &State) -> String {
     }
 }
 
-/// Requests a certificate for a new key. Also returns the roots if the response includes them.
+/// Requests a certificate for a new key, over `channel` or else a new connection. Also returns the
+/// roots if the response includes them.
 async fn sign(
     config: &Servers,
+    channel: Option<Channel>,
     service: &str,
     includes_gateway_names: bool,
 ) -> Result<(Leaf, Option<Arc<Roots>>), Error> {
@@ -199,7 +222,10 @@ async fn sign(
         service: service.to_owned(),
         source: Box::new(source),
     };
-    let mut client = servers::mesh_client(servers::connect(config).await?);
+    let mut client = servers::mesh_client(match channel {
+        Some(channel) => channel,
+        None => servers::connect(config).await?,
+    });
     let request = servers::request(&config.credential, message).await?;
     let response = tokio::time::timeout(SIGN_TIMEOUT, client.sign(request))
         .await

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use tokio::{io::AsyncReadExt as _, time::timeout};
+use tonic::Status;
 
 use crate::support::{
-    Server, SidecarPair, TEST_TIMEOUT, config, eventually, round_trip, start, start_echo_server,
-    tls_echo, wait_until_ready,
+    HOUR, Server, SidecarPair, TEST_TIMEOUT, config, eventually, round_trip, start,
+    start_echo_server, tls_echo, wait_until_ready,
 };
 
 #[tokio::test]
@@ -43,6 +44,23 @@ async fn renamed_service_renews_exactly_once() {
     assert!(renewed, "no new certificate");
     assert!(pair.echoes().await);
     assert_eq!(*signed.borrow(), 3);
+}
+
+#[tokio::test]
+async fn renewal_shares_the_stream_connection_until_the_server_fails() {
+    let server = Server::start(HOUR);
+    let web = start(config(server.address, "web"));
+    wait_until_ready(&web).await;
+    let (mesh, first) = (&server.mesh, web.handle.certificate());
+    *mesh.sign_failures.lock().unwrap() =
+        vec![Status::unavailable("no leader"), Status::resource_exhausted("rate limit")];
+    mesh.update_sidecar_config("web", |response| {
+        response.proxy.as_mut().unwrap().service = "shop".to_owned();
+    });
+    eventually("it is renewed", || async { web.handle.certificate() != first }).await;
+    let calls = mesh.sign_calls.lock().unwrap().clone();
+    let is_shared: Vec<bool> = calls[1..].iter().map(|it| it.shares_watch_connection).collect();
+    assert_eq!(is_shared, [true, true, false]);
 }
 
 #[tokio::test]

@@ -40,11 +40,20 @@ pub(crate) struct Mesh {
     pub(crate) watched: AtomicUsize,
     /// The client addresses of the `Watch` requests.
     pub(crate) watch_clients: Mutex<Vec<SocketAddr>>,
+    /// The received `Sign` requests.
+    pub(crate) sign_calls: Mutex<Vec<SignCall>>,
+    /// The next `Sign` requests fail with these statuses, from the last to the first.
+    pub(crate) sign_failures: Mutex<Vec<Status>>,
     pub(crate) reports: Arc<Reports>,
     /// The requests of `Mesh.Report`.
     pub(crate) unary_reports: Mutex<Vec<v1::ReportRequest>>,
     services: Mutex<BTreeMap<String, watch::Sender<v1::WatchResponse>>>,
     signed: watch::Sender<usize>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct SignCall {
+    pub(crate) shares_watch_connection: bool,
 }
 
 impl Mesh {
@@ -60,6 +69,8 @@ impl Mesh {
             holds_streams: watch::Sender::default(),
             watched: AtomicUsize::default(),
             watch_clients: Mutex::default(),
+            sign_calls: Mutex::default(),
+            sign_failures: Mutex::default(),
             reports: Arc::default(),
             unary_reports: Mutex::default(),
             services: Mutex::default(),
@@ -223,6 +234,12 @@ impl mesh_server::Mesh for Mesh {
         request: Request<v1::SignRequest>,
     ) -> Result<Response<v1::SignResponse>, Status> {
         self.authenticate(&request)?;
+        let is_watching = |client| self.watch_clients.lock().unwrap().contains(&client);
+        let shares_watch_connection = request.remote_addr().is_some_and(is_watching);
+        self.sign_calls.lock().unwrap().push(SignCall { shares_watch_connection });
+        if let Some(status) = self.sign_failures.lock().unwrap().pop() {
+            return Err(status);
+        }
         let v1::SignRequest { csr_der, service, .. } = request.into_inner();
         if service == "forbidden" {
             return Err(Status::permission_denied("service \"forbidden\" is not yours"));
