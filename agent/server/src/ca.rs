@@ -13,6 +13,7 @@ pub mod at_rest;
 pub mod gateway_names;
 pub(crate) mod imported;
 pub mod leaf;
+pub mod limiter;
 pub mod prune;
 pub mod publish;
 mod renewal;
@@ -37,19 +38,19 @@ use lictor_api::{
         vault_ca::VaultCaConfig,
     },
 };
-use lictor_cluster::rate::{Bucket, Buckets};
 use lictor_core::{
     feature_level::WRITTEN_FORM_LEVEL,
     fsm::{CaCommand, Command},
     state::{CertificateAuthority, State, Topic, WatchSet},
 };
-use lictor_runtime::Backoff;
+use lictor_runtime::{Backoff, pool};
 use lictor_transport::tls::auto_encrypt::{SignRequest, SignedCertificate};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Server, ServerError};
 use at_rest::KeyEncryption;
 use leaf::LeafCache;
+use limiter::{Priority, SigningLimiter};
 use roots::NewRoot;
 use sign::{CertificateIdentity, CertificateRequestError, IssuedLeafCertificate};
 
@@ -59,12 +60,8 @@ const CA_INIT_TIMEOUT: Duration = Duration::from_secs(7);
 const MIN_CA_INIT_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_CA_INIT_RETRY_DELAY: Duration = Duration::from_secs(15);
 
-/// Fraction of the certificate signing rate limit (`CSRMaxPerSecond`) that one service or agent may
-/// use continuously.
-const PER_IDENTITY_SIGNING_RATE_SHARE: f64 = 0.1;
-/// Fraction of the certificate signing rate limit (`CSRMaxPerSecond`) that one service or agent may
-/// use in a burst.
-const PER_IDENTITY_SIGNING_BURST_SHARE: f64 = 0.5;
+/// A longer signing key is an RSA key. Its signatures take milliseconds, so they run in the pool.
+const MAX_EC_KEY_PEM_BYTES: usize = 1024;
 
 /// Error returned by CA operations.
 #[derive(Debug, thiserror::Error)]
@@ -168,8 +165,7 @@ pub struct SignedLeafCertificate {
 pub struct MeshCa {
     server: Arc<Server>,
     datacenter: String,
-    total_signing_limit: Bucket,
-    per_identity_signing_limits: Buckets,
+    signing_limiter: SigningLimiter,
     leaf_cache: LeafCache,
     encryption: Option<KeyEncryption>,
     vault_error: ArcSwapOption<String>,
@@ -182,8 +178,7 @@ impl MeshCa {
         Self {
             server,
             datacenter: datacenter.into(),
-            total_signing_limit: Bucket::default(),
-            per_identity_signing_limits: Buckets::default(),
+            signing_limiter: SigningLimiter::default(),
             leaf_cache: LeafCache::default(),
             encryption: None,
             vault_error: ArcSwapOption::empty(),
@@ -337,14 +332,25 @@ impl MeshCa {
         pod: Option<PodId>,
         names: &[String],
     ) -> Result<SignedLeafCertificate, CaError> {
+        self.sign_with_priority(csr_der, service, pod, names, Priority::Urgent).await
+    }
+
+    /// Like [`Self::sign_with_names`], with the request's priority under the rate limit.
+    pub async fn sign_with_priority(
+        &self,
+        csr_der: &[u8],
+        service: &str,
+        pod: Option<PodId>,
+        names: &[String],
+        priority: Priority,
+    ) -> Result<SignedLeafCertificate, CaError> {
         sign::check_service_name(service)?;
-        let ca = self.ca_with_decrypted_key().await?;
+        let ca = self.wait_for_signing_slot(&format!("service/{service}"), priority).await?;
         let spiffe_id = SpiffeId::service(&ca.trust_domain(), &self.datacenter, service);
         let key = sign::validate_csr_and_get_public_key(csr_der, &spiffe_id)?;
-        self.check_rate_limit(&ca, &spiffe_id)?;
         let identity =
             CertificateIdentity::Service { datacenter: &self.datacenter, service, pod, names };
-        let issued = sign::issue_identity_certificate(&ca, &key, identity, SystemTime::now())?;
+        let issued = issue(&ca, &key, identity).await?;
         Ok(SignedLeafCertificate { issued, spiffe_id, ca })
     }
 
@@ -352,10 +358,10 @@ impl MeshCa {
     /// the node name.
     pub async fn sign_agent(&self, request: &SignRequest) -> Result<SignedCertificate, CaError> {
         sign::check_agent_names(&request.node, &request.dns_san)?;
-        let ca = self.ca_with_decrypted_key().await?;
+        let limited_identity = format!("agent/{}", request.node);
+        let ca = self.wait_for_signing_slot(&limited_identity, Priority::Urgent).await?;
         let id = SpiffeId::agent(&ca.trust_domain(), &self.datacenter, &request.node);
         let key = sign::validate_csr_and_get_public_key(&request.csr, &id)?;
-        self.check_rate_limit(&ca, &id)?;
         let addresses = request.ip_san.iter().map(ToString::to_string);
         let names: Vec<String> = request.dns_san.iter().cloned().chain(addresses).collect();
         let identity = CertificateIdentity::Agent {
@@ -363,7 +369,7 @@ impl MeshCa {
             node: &request.node,
             names: &names,
         };
-        let issued = sign::issue_identity_certificate(&ca, &key, identity, SystemTime::now())?;
+        let issued = issue(&ca, &key, identity).await?;
         Ok(SignedCertificate {
             chain: issued.chain.iter().map(|certificate| certificate.to_vec()).collect(),
             not_after: issued.not_after,
@@ -384,28 +390,34 @@ impl MeshCa {
         self.leaf_cache.get_or_wait_for_newer(self, service, index, wait).await
     }
 
-    /// Enforces the per-identity rate limit, then `CSRMaxPerSecond`. A value of 0 disables both.
-    fn check_rate_limit(&self, ca: &CertificateAuthority, id: &SpiffeId) -> Result<(), CaError> {
-        let rate = f64::from(ca.config.csr_max_per_second);
-        if rate == 0.0 {
-            return Ok(());
+    /// Waits until `CSRMaxPerSecond` allows a certificate for `identity`. Returns the CA state with
+    /// a decrypted signing key.
+    async fn wait_for_signing_slot(
+        &self,
+        identity: &str,
+        priority: Priority,
+    ) -> Result<Arc<CertificateAuthority>, CaError> {
+        let per_second = self.current_ca().await?.config.csr_max_per_second;
+        if !self.signing_limiter.wait_for_slot(identity, priority, per_second).await {
+            return Err(CaError::RateLimited);
         }
-        // All replicas of a service share one identity. The per-identity limits let hundreds of
-        // replicas start within a minute, and still leave most of the signing capacity to other
-        // services.
-        let burst = (rate * PER_IDENTITY_SIGNING_BURST_SHARE).max(1.0);
-        let identity = id.to_string().to_ascii_lowercase();
-        let is_admitted = self.per_identity_signing_limits.take(
-            &identity,
-            rate * PER_IDENTITY_SIGNING_RATE_SHARE,
-            burst,
-        ) && self.total_signing_limit.take(rate, rate);
-        if is_admitted { Ok(()) } else { Err(CaError::RateLimited) }
+        // The root may have been rotated during the wait.
+        self.ca_with_decrypted_key().await
     }
 
     async fn propose(&self, command: CaCommand) -> Result<bool, ServerError> {
         self.server.propose(Command::Ca(Box::new(command))).await
     }
+}
+
+async fn issue(
+    ca: &CertificateAuthority,
+    key: &rcgen::SubjectPublicKeyInfo,
+    identity: CertificateIdentity<'_>,
+) -> Result<IssuedLeafCertificate, CaError> {
+    let is_rsa = ca.signing_key.expose().len() > MAX_EC_KEY_PEM_BYTES;
+    let work = || sign::issue_identity_certificate(ca, key, identity, SystemTime::now());
+    pool::run_if(is_rsa, work).await
 }
 
 #[cfg(test)]

@@ -123,8 +123,9 @@ async fn maintain(
         let service = service_name(config, state).await;
         let known = registered_service(&state.snapshot.borrow());
         let gateway_names = gateway_names(&state.snapshot.borrow()).to_vec();
+        let is_renewal = !is_for_listeners && has_usable_certificate(state, known.as_deref());
         let channel = connection.borrow().clone().filter(|_| !needs_new_connection);
-        match sign(config, channel, &service, is_for_listeners).await {
+        match sign(config, channel, &service, is_for_listeners, is_renewal).await {
             Ok((leaf, roots)) => {
                 let summary = leaf.summary().clone();
                 tracing::info!(spiffe_id = %summary.spiffe_id, lifetime = ?lifetime(&summary),
@@ -209,6 +210,7 @@ async fn sign(
     channel: Option<Channel>,
     service: &str,
     includes_gateway_names: bool,
+    is_renewal: bool,
 ) -> Result<(Leaf, Option<Arc<Roots>>), Error> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let csr = CertificateParams::default().serialize_request(&key)?;
@@ -217,6 +219,7 @@ async fn sign(
         csr_der: csr.der().to_vec(),
         service: service.to_owned(),
         includes_gateway_names,
+        is_renewal,
     };
     let status = |source: tonic::Status| Error::Status {
         service: service.to_owned(),
@@ -238,6 +241,15 @@ async fn sign(
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let roots = response.roots.map(Roots::try_from).transpose()?;
     Ok((Leaf::from_der(chain, key)?, roots.map(Arc::new)))
+}
+
+/// Returns whether peers accept the current certificate as that of the `registered` service.
+fn has_usable_certificate(state: &State, registered: Option<&str>) -> bool {
+    let current = state.certs.current().borrow().clone();
+    current.is_some_and(|now| {
+        let name = now.leaf().spiffe_id.service_name();
+        (registered.is_none() || registered == name) && now.is_trusted()
+    })
 }
 
 fn lifetime(leaf: &LeafSummary) -> Duration {

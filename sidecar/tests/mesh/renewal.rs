@@ -61,6 +61,7 @@ async fn renewal_shares_the_stream_connection_until_the_server_fails() {
     let calls = mesh.sign_calls.lock().unwrap().clone();
     let is_shared: Vec<bool> = calls[1..].iter().map(|it| it.shares_watch_connection).collect();
     assert_eq!(is_shared, [true, true, false]);
+    assert!(calls.iter().all(|it| !it.is_renewal), "a certificate for a new name is urgent");
 }
 
 #[tokio::test]
@@ -105,6 +106,8 @@ async fn check_renewal_after_root_rotation(waits_for_roots: bool) {
     server.mesh.holds_streams.send_replace(false);
     let renewed = timeout(Duration::from_secs(18), signed.wait_for(|count| *count == 2));
     assert!(renewed.await.is_ok(), "not renewed in time");
+    let calls = server.mesh.sign_calls.lock().unwrap().clone();
+    assert_eq!([calls[0].is_renewal, calls[1].is_renewal], [false, true]);
 }
 
 #[tokio::test]

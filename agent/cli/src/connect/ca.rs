@@ -111,6 +111,7 @@ are then rejected, and sidecars close open connections that were authenticated w
 The active root cannot be removed. Rotate it first with set-config and a new PrivateKey.
 
 Sidecars get new certificates within 30 seconds of a rotation, so wait before removing the old root.
+Thousands of sidecars need longer, because CSRMaxPerSecond limits signing.
 A client agent that uses auto_encrypt is rejected until it renews its certificate or restarts.
 
 Examples:

@@ -59,8 +59,9 @@ section! {
             default: "8760h", bounds: "with Vault, at least three times `leaf_cert_ttl`",
             reload: Restart, example: r#""4380h""#
         },
-        /// Maximum certificates signed per second. Excess requests are told to retry. A single
-        /// identity may use a tenth of this rate, with a burst of half this rate.
+        /// Maximum certificates that each server signs per second. Excess requests wait up to three
+        /// seconds or are told to retry. A single identity may use a tenth of this rate, with a
+        /// burst of half this rate.
         csr_max_per_second: Option<u32> {
             default: "50", bounds: "0 to 4294967295; 0 means no limit", reload: Restart,
             example: "20"

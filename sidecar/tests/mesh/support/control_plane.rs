@@ -54,6 +54,7 @@ pub(crate) struct Mesh {
 #[derive(Clone, Copy)]
 pub(crate) struct SignCall {
     pub(crate) shares_watch_connection: bool,
+    pub(crate) is_renewal: bool,
 }
 
 impl Mesh {
@@ -236,7 +237,8 @@ impl mesh_server::Mesh for Mesh {
         self.authenticate(&request)?;
         let is_watching = |client| self.watch_clients.lock().unwrap().contains(&client);
         let shares_watch_connection = request.remote_addr().is_some_and(is_watching);
-        self.sign_calls.lock().unwrap().push(SignCall { shares_watch_connection });
+        let is_renewal = request.get_ref().is_renewal;
+        self.sign_calls.lock().unwrap().push(SignCall { shares_watch_connection, is_renewal });
         if let Some(status) = self.sign_failures.lock().unwrap().pop() {
             return Err(status);
         }
