@@ -4,6 +4,7 @@
 //! fields are ignored, so old sidecars work with new servers.
 
 pub mod encoded;
+pub mod pacing;
 
 use std::time::Duration;
 

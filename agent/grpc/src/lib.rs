@@ -19,12 +19,13 @@ mod report;
 mod subject;
 mod traffic;
 mod unnamed_pod;
+mod watch;
 
 use std::sync::Arc;
 
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use lictor_api::{
-    mesh::v1::mesh_server::MeshServer,
+    mesh::{encoded::mesh_server::MeshServer, v1::mesh_server::MeshServer as RelayServer},
     server::v1::{
         auto_encrypt_server::AutoEncryptServer, forward_server::ForwardServer,
         replication_server::ReplicationServer,
@@ -93,7 +94,7 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
     if agent.server().is_none() {
         let relay = relay::Relay::new(agent, shutdown);
         let traffic = TrafficServer::new(relay.clone()).max_decoding_message_size(MAX_REPORT_BYTES);
-        let mesh = MeshServer::new(relay).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
+        let mesh = RelayServer::new(relay).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
         return Routes::new(mesh).add_service(traffic);
     }
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()));

@@ -102,12 +102,17 @@ impl Target {
         }
     }
 
+    pub(super) fn node(&self) -> Option<&str> {
+        match self {
+            Self::Proxy { node, .. } | Self::Pod { node, .. } => Some(node.as_str()),
+            Self::Service(_) => None,
+        }
+    }
+
     /// Returns the address of the proxy's node, or an empty string if there is no node.
     pub(super) fn node_address(&self, state: &State) -> String {
-        let (Self::Proxy { node, .. } | Self::Pod { node, .. }) = self else {
-            return String::new();
-        };
-        state.catalog.node(node).map(|node| node.address.clone()).unwrap_or_default()
+        let node = self.node().and_then(|node| state.catalog.node(node));
+        node.map(|node| node.address.clone()).unwrap_or_default()
     }
 
     /// Returns the proxy or service in the form that `proxy::compile` takes.

@@ -9,7 +9,10 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
     contract::REDIRECTED_PORT,
-    mesh::v1::{Proxy, WatchResponse},
+    mesh::{
+        encoded::EncodedWatchResponse,
+        v1::{Proxy, WatchResponse},
+    },
     types::config_entry::{MESH, MeshConfig},
 };
 use lictor_auth::kubernetes::{Identity, Pod};
@@ -32,7 +35,7 @@ pub(super) fn config_stream(
     (identity, pod): (Identity, Pod),
     shutdown: CancellationToken,
     slot: Slot,
-) -> ResponseStream<WatchResponse> {
+) -> ResponseStream<EncodedWatchResponse> {
     let state = agent.store.snapshot();
     let mesh_destinations_only = allows_only_mesh_destinations(&state);
     let proxy = Proxy {
@@ -56,7 +59,7 @@ pub(super) fn config_stream(
         shutdown.run_until_cancelled(timeout(MAX_STREAM_AGE, outdated)).await;
         Err(not_registered_status(&identity, &pod))
     };
-    stream::iter([Ok(config)]).chain(stream::once(end)).boxed()
+    stream::iter([Ok(config.into())]).chain(stream::once(end)).boxed()
 }
 
 fn allows_only_mesh_destinations(state: &State) -> bool {

@@ -8,6 +8,9 @@
 //! - immediately if it no longer chains to a root, as after a cluster is bootstrapped again;
 //! - immediately if the servers report a different service name.
 //!
+//! `Sign` uses the connection of the configuration stream, which saves a TLS handshake. Retries can
+//! use a new connection, so that one failing server cannot prevent a renewal.
+//!
 //! The old certificate stays in use while renewals fail. Peers reject it once it has expired.
 //!
 //! An ingress gateway gets a second certificate for its listeners, which is also renewed when its
@@ -23,11 +26,13 @@ use std::{
 
 use lictor_api::{
     error::chain,
-    mesh::{PROTOCOL_VERSION, v1},
+    mesh::{PROTOCOL_VERSION, pacing, v1},
 };
 use lictor_runtime::Backoff;
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use tokio::sync::watch;
+use tonic::{Code, transport::Channel};
 
 use crate::{
     config::{Servers, Subject},
@@ -43,8 +48,6 @@ const SIGN_TIMEOUT: Duration = Duration::from_secs(15);
 const RENEW_AT_FRACTION: f64 = 0.7;
 /// Maximum random reduction of [`RENEW_AT_FRACTION`].
 const RENEW_JITTER: f64 = 0.05;
-/// Window over which the renewals of all sidecars are spread after a change of the roots.
-const MAX_ROOTS_JITTER: Duration = Duration::from_secs(30);
 /// Maximum sleep between reads of the wall clock, so that a suspended machine does not renew too
 /// late.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -65,6 +68,10 @@ pub(crate) enum Error {
 }
 
 impl Error {
+    fn is_rate_limited(&self) -> bool {
+        matches!(self, Self::Status { source, .. } if source.code() == Code::ResourceExhausted)
+    }
+
     /// Returns a message for operators. If a server responded, this is the server's message.
     fn reason(&self) -> String {
         match self {
@@ -74,16 +81,21 @@ impl Error {
     }
 }
 
-/// Maintains a valid certificate in `state`; returns only on error.
+/// Maintains a valid certificate in `state`; returns only on error. `connection` holds the
+/// connection of the configuration stream.
 ///
 /// # Errors
 /// The first certificate was rejected with a final status. Later failures are retried.
-pub(crate) async fn run(config: &Servers, state: &State) -> Result<Infallible, error::Error> {
+pub(crate) async fn run(
+    config: &Servers,
+    state: &State,
+    connection: &watch::Sender<Option<Channel>>,
+) -> Result<Infallible, error::Error> {
     tokio::select! {
-        ended = maintain(config, state, Purpose::Identity) => ended,
+        ended = maintain(config, state, connection, Purpose::Identity) => ended,
         ended = async {
             wait_for_other_names(state, &[]).await;
-            Box::pin(maintain(config, state, Purpose::GatewayListeners)).await
+            Box::pin(maintain(config, state, connection, Purpose::GatewayListeners)).await
         } => ended,
     }
 }
@@ -97,6 +109,7 @@ enum Purpose {
 async fn maintain(
     config: &Servers,
     state: &State,
+    connection: &watch::Sender<Option<Channel>>,
     purpose: Purpose,
 ) -> Result<Infallible, error::Error> {
     let is_for_listeners = purpose == Purpose::GatewayListeners;
@@ -105,11 +118,14 @@ async fn maintain(
     let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
     let mut issued: Option<LeafSummary> = None;
     let mut outage = OutageLogger::default();
+    let (mut failures, mut needs_new_connection) = (0_u32, false);
     loop {
         let service = service_name(config, state).await;
         let known = registered_service(&state.snapshot.borrow());
         let gateway_names = gateway_names(&state.snapshot.borrow()).to_vec();
-        match sign(config, &service, is_for_listeners).await {
+        let is_renewal = !is_for_listeners && has_usable_certificate(state, known.as_deref());
+        let channel = connection.borrow().clone().filter(|_| !needs_new_connection);
+        match sign(config, channel, &service, is_for_listeners, is_renewal).await {
             Ok((leaf, roots)) => {
                 let summary = leaf.summary().clone();
                 tracing::info!(spiffe_id = %summary.spiffe_id, lifetime = ?lifetime(&summary),
@@ -128,8 +144,9 @@ async fn maintain(
                     () = wait_for_other_names(state, &gateway_names), if is_for_listeners => {}
                 }
                 issued = Some(summary);
+                (failures, needs_new_connection) = (0, false);
                 outage = OutageLogger::default();
-                backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+                backoff = Backoff::new(pacing::SIGN_RETRY.0, pacing::SIGN_RETRY.1);
             }
             Err(Error::Status { source, .. })
                 if issued.is_none()
@@ -142,6 +159,9 @@ async fn maintain(
                 metrics::certificate_failed();
                 state.server_failure.send_replace(Some(failure.reason()));
                 outage.report(&failure, issued.as_ref());
+                failures = failures.wrapping_add(1);
+                needs_new_connection =
+                    pacing::retries_sign_on_new_connection(failures, failure.is_rate_limited());
                 tokio::time::sleep(backoff.next_pause()).await;
             }
         }
@@ -183,11 +203,14 @@ async fn service_name(config: &Servers, state: &State) -> String {
     }
 }
 
-/// Requests a certificate for a new key. Also returns the roots if the response includes them.
+/// Requests a certificate for a new key, over `channel` or else a new connection. Also returns the
+/// roots if the response includes them.
 async fn sign(
     config: &Servers,
+    channel: Option<Channel>,
     service: &str,
     includes_gateway_names: bool,
+    is_renewal: bool,
 ) -> Result<(Leaf, Option<Arc<Roots>>), Error> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let csr = CertificateParams::default().serialize_request(&key)?;
@@ -196,12 +219,16 @@ async fn sign(
         csr_der: csr.der().to_vec(),
         service: service.to_owned(),
         includes_gateway_names,
+        is_renewal,
     };
     let status = |source: tonic::Status| Error::Status {
         service: service.to_owned(),
         source: Box::new(source),
     };
-    let mut client = servers::mesh_client(servers::connect(config).await?);
+    let mut client = servers::mesh_client(match channel {
+        Some(channel) => channel,
+        None => servers::connect(config).await?,
+    });
     let request = servers::request(&config.credential, message).await?;
     let response = tokio::time::timeout(SIGN_TIMEOUT, client.sign(request))
         .await
@@ -214,6 +241,15 @@ async fn sign(
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let roots = response.roots.map(Roots::try_from).transpose()?;
     Ok((Leaf::from_der(chain, key)?, roots.map(Arc::new)))
+}
+
+/// Returns whether peers accept the current certificate as that of the `registered` service.
+fn has_usable_certificate(state: &State, registered: Option<&str>) -> bool {
+    let current = state.certs.current().borrow().clone();
+    current.is_some_and(|now| {
+        let name = now.leaf().spiffe_id.service_name();
+        (registered.is_none() || registered == name) && now.is_trusted()
+    })
 }
 
 fn lifetime(leaf: &LeafSummary) -> Duration {
@@ -265,7 +301,7 @@ async fn wait_for_renewal(
         if roots.is_some() && roots != issued_with {
             let now = SystemTime::now();
             let left = leaf.not_after.duration_since(now).unwrap_or_default();
-            let soon = now + MAX_ROOTS_JITTER.min(left / 5).mul_f64(rand::random::<f64>());
+            let soon = now + pacing::rotation_delay(left, rand::random::<f64>());
             due = due.min(soon.max(begun + MIN_RENEWAL_INTERVAL));
         }
         let Some(pause) = next_renewal_sleep(due, begun, SystemTime::now()) else { return };

@@ -29,7 +29,7 @@ pub(super) async fn start_agent_with_acls() -> TestAgent {
 
 impl TestAgent {
     /// Stores the token `secret` with the service identity of `service`.
-    pub(super) async fn store_service_token(&self, secret: &str, service: &str, replaces: bool) {
+    pub(crate) async fn store_service_token(&self, secret: &str, service: &str, replaces: bool) {
         let token = Token {
             service_identities: vec![ServiceIdentity {
                 service_name: service.to_owned(),

@@ -7,9 +7,11 @@ mod ingress_gateways;
 mod kubernetes;
 mod kubernetes_chains;
 mod kubernetes_gateways;
+mod messages;
 mod namespaces;
 mod resolvers;
 mod routes;
+mod sharing;
 mod transparent;
 mod transparent_chains;
 
@@ -41,8 +43,8 @@ use lictor_core::{
 };
 use serde_json::{Value, json};
 
+use self::messages::{StreamMessages, TestStream, diff};
 use super::*;
-use crate::stream::{StreamMessages, diff};
 
 const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     datacenter: "dc1",
@@ -127,7 +129,7 @@ fn compile_messages(
     subject: Subject<'_>,
     options: CompileOptions<'_>,
 ) -> Option<StreamMessages> {
-    super::compile(state, topics, subject, options).map(StreamMessages::from)
+    StreamMessages::compile(state, topics, subject, options)
 }
 
 fn compile(state: &State, proxy: &NodeService) -> StreamMessages {
@@ -607,23 +609,4 @@ fn registration_limits_override_service_defaults() {
         assert_eq!(upstream.max_connections, Some(connections), "{id}");
         assert_eq!(upstream.passive_health_check, health, "{id}");
     }
-}
-
-#[test]
-fn each_upstream_has_a_listener_and_a_cluster() {
-    let mut state = state_with_ca();
-    register(&mut state, "n1", sidecar_for_service("db", 21001), CheckStatus::Passing);
-    let config = super::compile(
-        &state,
-        &mut WatchSet::default(),
-        Subject::Proxy(&web_proxy()),
-        TEST_OPTIONS,
-    );
-    let config = config.unwrap();
-    let listener = &config.listeners["db:127.0.0.1:5000"];
-    assert_eq!(listener.address, ListenAddress::Tcp { host: "127.0.0.1".to_owned(), port: 5000 });
-    let cluster = &config.clusters[&listener.cluster];
-    assert_eq!(cluster.rejection, None);
-    assert_eq!((cluster.service.as_str(), cluster.endpoints[0].port), ("db", 21001));
-    assert_eq!(config.inbound.unwrap().application.port, 8080);
 }

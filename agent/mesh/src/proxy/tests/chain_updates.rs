@@ -1,7 +1,5 @@
 //! Tests for the watch topics and the incremental updates of proxies with discovery chains.
 
-use std::hash::RandomState;
-
 use CheckStatus::{Critical, Passing};
 use IntentionAction::{Allow, Deny};
 use lictor_api::{mesh::v1::Routing, types::kubernetes::ServiceRoute};
@@ -17,18 +15,17 @@ use super::{
     },
     *,
 };
-use crate::stream::DeltaEncoder;
 
 /// The outbound configuration of a sidecar that applies each update.
 #[derive(Debug, Default, PartialEq)]
-struct AppliedUpdates {
+pub(super) struct AppliedUpdates {
     upstreams: BTreeMap<String, Upstream>,
     clusters: BTreeMap<String, Upstream>,
     routings: BTreeMap<String, Routing>,
 }
 
 impl AppliedUpdates {
-    fn apply(&mut self, update: WatchResponse) {
+    pub(super) fn apply(&mut self, update: WatchResponse) {
         self.upstreams.retain(|id, _| !update.removed_upstreams.contains(id));
         self.clusters.retain(|id, _| !update.removed_clusters.contains(id));
         self.routings.retain(|id, _| !update.removed_routings.contains(id));
@@ -36,17 +33,6 @@ impl AppliedUpdates {
         self.clusters.extend(update.clusters.into_iter().map(|it| (it.id.clone(), it)));
         self.routings.extend(update.routings.into_iter().map(|it| (it.upstream.clone(), it)));
     }
-}
-
-fn encode_update(
-    encoder: &mut DeltaEncoder<RandomState>,
-    state: &State,
-    proxy: &NodeService,
-    options: CompileOptions<'_>,
-) -> (Option<WatchResponse>, WatchSet) {
-    let mut topics = WatchSet::default();
-    let config = crate::proxy::compile(state, &mut topics, Subject::Proxy(proxy), options);
-    (encoder.encode(config.unwrap(), 0), topics)
 }
 
 #[test]
@@ -57,9 +43,9 @@ fn routes_and_endpoints_are_sent_only_when_they_change() {
         let mut state = http_mesh(&["a", "db"]);
         let route_to_a = |path| json!([prefix_route(path, json!({"Service": "a"}))]);
         write_router(&mut state, "db", route_to_a("/old"));
-        let mut encoder = DeltaEncoder::default();
+        let mut stream = TestStream::default();
         let mut sent = |state: &State| {
-            let update = encode_update(&mut encoder, state, &proxy, TEST_OPTIONS).0;
+            let update = stream.next_update(state, &proxy, TEST_OPTIONS).0;
             update.map(|update| (!update.routings.is_empty(), update.clusters.len()))
         };
         assert_eq!(sent(&state), Some((true, 1)));
@@ -112,7 +98,7 @@ fn service_defaults_wake_callers_only_for_settings_that_they_use() {
 }
 
 /// Returns a command that may change a chain or its endpoints. The chains may be invalid.
-fn generated_command(kind: u8, service: &str, other: &str, flag: bool) -> Command {
+pub(super) fn generated_command(kind: u8, service: &str, other: &str, flag: bool) -> Command {
     let entry = |kind: &str, mut fields: Value| {
         fields["Kind"] = kind.into();
         fields["Name"] = service.into();
@@ -162,14 +148,14 @@ proptest! {
     ) {
         let options = CompileOptions { default_allow, ..TEST_OPTIONS };
         let proxy = if is_transparent { caller_proxy() } else { web_proxy() };
-        let (mut state, mut encoder) = (http_mesh(&[]), DeltaEncoder::default());
-        let (first, mut topics) = encode_update(&mut encoder, &state, &proxy, options);
+        let (mut state, mut stream) = (http_mesh(&[]), TestStream::default());
+        let (first, mut topics) = stream.next_update(&state, &proxy, options);
         let mut applied = AppliedUpdates::default();
         applied.apply(first.unwrap());
         for (kind, service, other, flag) in commands {
             let command = generated_command(kind, &service, &other, flag);
             let touched = apply_command_and_list_changed_topics(&mut state, command);
-            let (update, watched) = encode_update(&mut encoder, &state, &proxy, options);
+            let (update, watched) = stream.next_update(&state, &proxy, options);
             let is_woken = topics.iter().any(|topic| touched.contains(topic));
             prop_assert!(is_woken || update.is_none(), "{:?}", update);
             applied.apply(update.unwrap_or_default());

@@ -1,7 +1,5 @@
 //! Tests for what both kinds of gateway share: identity, addresses, backends and updates.
 
-use std::hash::RandomState;
-
 use lictor_api::{
     mesh::v1::{self, Protocol},
     types::config_entry::{ApiGateway, HttpRoute, IngressGateway, InlineCertificate, TcpRoute},
@@ -15,7 +13,7 @@ use super::{
     },
     *,
 };
-use crate::{gateway::backend_services, stream::DeltaEncoder};
+use crate::gateway::backend_services;
 
 /// Returns a command that stores an entry without validation or defaults, like an older server.
 pub(super) fn store_command(kind: &str, name: &str, mut fields: Value) -> Command {
@@ -76,14 +74,12 @@ pub(super) fn registration(kind: ServiceKind) -> NodeService {
 }
 
 fn next_update(
-    encoder: &mut DeltaEncoder<RandomState>,
+    stream: &mut TestStream,
     state: &State,
     gateway: &NodeService,
     viewer: Option<&Caller>,
 ) -> Option<WatchResponse> {
-    let (options, topics) = (CompileOptions { viewer, ..TEST_OPTIONS }, &mut WatchSet::default());
-    let config = crate::proxy::compile(state, topics, Subject::Proxy(gateway), options);
-    encoder.encode(config.unwrap(), 0)
+    stream.next_update(state, gateway, CompileOptions { viewer, ..TEST_OPTIONS }).0
 }
 
 pub(super) fn snapshot(
@@ -91,7 +87,7 @@ pub(super) fn snapshot(
     gateway: &NodeService,
     viewer: Option<&Caller>,
 ) -> WatchResponse {
-    next_update(&mut DeltaEncoder::default(), state, gateway, viewer).unwrap()
+    next_update(&mut TestStream::default(), state, gateway, viewer).unwrap()
 }
 
 pub(super) fn api_snapshot(state: &State) -> WatchResponse {
@@ -222,8 +218,8 @@ fn update_has_only_the_changed_virtual_host_or_backend() {
     for host in ["one.test", "two.test", "three.test"] {
         store_route(&mut state, host, "", &[host], "a");
     }
-    let (gateway, mut encoder) = (registration(ServiceKind::ApiGateway), DeltaEncoder::default());
-    let mut update = |state: &State| next_update(&mut encoder, state, &gateway, None);
+    let (gateway, mut stream) = (registration(ServiceKind::ApiGateway), TestStream::default());
+    let mut update = |state: &State| next_update(&mut stream, state, &gateway, None);
     assert_eq!(update(&state).unwrap().virtual_hosts.len(), 3);
     assert_eq!(update(&state), None);
 
@@ -246,6 +242,6 @@ fn update_has_only_the_changed_virtual_host_or_backend() {
     assert_eq!(detached.removed_virtual_hosts, ["80/two.test"]);
     assert_eq!(detached.removed_upstreams, ["b:http"]);
 
-    let as_sidecar = next_update(&mut encoder, &state, &web_proxy(), None).unwrap();
+    let as_sidecar = next_update(&mut stream, &state, &web_proxy(), None).unwrap();
     assert!(listeners(&as_sidecar).is_empty());
 }

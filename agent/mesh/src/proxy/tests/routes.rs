@@ -222,8 +222,7 @@ fn omitted_routes_are_reported_for_sidecars_without_http_support() {
     let omits_rules = |state: &State, supports_http| {
         let (options, proxy) = (CompileOptions { supports_http, ..TEST_OPTIONS }, web_proxy());
         let topics = &mut WatchSet::default();
-        let config = crate::proxy::compile(state, topics, Subject::Proxy(&proxy), options);
-        config.unwrap().omits_http_rules
+        compile_messages(state, topics, Subject::Proxy(&proxy), options).unwrap().omits_http_rules
     };
     let mut state = http_mesh(&["a", "db"]);
     assert!(!omits_rules(&state, false));

@@ -1,0 +1,250 @@
+//! One stream of configuration updates to a sidecar or gateway.
+//!
+//! INVARIANT: a stream compiles an update only when its connection can take one. A slow client
+//! therefore receives the newest state in fewer, larger updates, and nothing is queued. A stream is
+//! polled by its connection and dropped with it.
+//!
+//! INVARIANT: the caller is authorized again before each update. A stream ends when its caller
+//! loses permission or its server loses contact with the leader.
+//!
+//! INVARIANT: responses are never logged, because those of a gateway contain private keys.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{StreamExt as _, stream};
+use lictor_api::{
+    mesh::{encoded::EncodedWatchResponse, v1::WatchRequest},
+    types::config_entry::INGRESS_GATEWAY,
+};
+use lictor_cluster::{
+    acl::{self, Acl},
+    prepared_query,
+};
+use lictor_core::state::{State, WatchSet};
+use lictor_mesh::{
+    proxy::{self, CompileCache, CompileOptions, FoundQuery, ProxyConfig, UpstreamPlan},
+    stream::DeltaEncoder,
+};
+use lictor_node::Agent;
+use lictor_runtime::accept::Slot;
+use lictor_server::Server;
+use lictor_store::Subscription;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use super::{
+    ResponseStream,
+    admission::not_a_server,
+    gateway,
+    identity::{self, Requester},
+    subject::Target,
+};
+
+/// Minimum time between two compilations for a stream. Changes within it are sent as one update.
+const COALESCE_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) struct Watch {
+    agent: Arc<Agent>,
+    server: Arc<Server>,
+    cache: Arc<CompileCache>,
+    requester: Requester,
+    target: Target,
+    request: WatchRequest,
+    /// The default intention policy of the last compilation.
+    default_allow: bool,
+    plan: UpstreamPlan,
+    /// Watches the credential, the registration and the inputs of [`proxy::compile`].
+    config_inputs: Subscription,
+    /// Watches the inputs of [`UpstreamPlan::compile`].
+    upstream_inputs: Subscription,
+    encoder: DeltaEncoder,
+    has_logged_omitted_rules: bool,
+    not_before: Instant,
+    _slot: Slot,
+}
+
+impl Watch {
+    pub(super) fn new(
+        agent: &Arc<Agent>,
+        cache: &Arc<CompileCache>,
+        requester: Requester,
+        target: Target,
+        mut request: WatchRequest,
+        slot: Slot,
+    ) -> Result<Box<Self>, Status> {
+        request.upstreams.shrink_to_fit();
+        Ok(Box::new(Self {
+            agent: agent.clone(),
+            server: agent.server().ok_or_else(not_a_server)?.clone(),
+            cache: cache.clone(),
+            requester,
+            target,
+            request,
+            default_allow: false,
+            plan: UpstreamPlan::default(),
+            config_inputs: Subscription::new(agent.store.clone()),
+            upstream_inputs: Subscription::new(agent.store.clone()),
+            encoder: DeltaEncoder::new(cache.clone()),
+            has_logged_omitted_rules: false,
+            not_before: Instant::now(),
+            _slot: slot,
+        }))
+    }
+
+    /// Returns the updates. The stream ends after its first error.
+    pub(super) fn into_stream(
+        self: Box<Self>,
+        shutdown: CancellationToken,
+    ) -> ResponseStream<EncodedWatchResponse> {
+        let next_item = |state: Option<(Box<Self>, CancellationToken)>| async move {
+            let (mut watch, shutdown) = state?;
+            let item = tokio::select! {
+                biased;
+                () = shutdown.cancelled() => Err(Status::unavailable("the server is stopping")),
+                item = watch.next() => item,
+            };
+            let state = item.is_ok().then_some((watch, shutdown));
+            Some((item, state))
+        };
+        stream::unfold(Some((self, shutdown)), next_item).boxed()
+    }
+
+    /// Waits until the proxy's configuration changes, and returns the changes.
+    ///
+    /// # Errors
+    /// The errors of [`Self::compile_changes`], or UNAVAILABLE if this server has lost contact with
+    /// the leader.
+    async fn next(&mut self) -> Result<EncodedWatchResponse, Status> {
+        let mut reloaded = self.agent.reloaded.subscribe();
+        loop {
+            tokio::select! {
+                () = self.config_inputs.changed() => {}
+                () = self.upstream_inputs.changed() => {}
+                // No other reloadable setting affects sidecars.
+                _ = reloaded.wait_for(|_| {
+                    self.agent.config.load().connect.default_allow != self.default_allow
+                }) => {}
+                () = self.server.wait_for_leader_loss() => {
+                    return Err(Status::unavailable("this server has lost contact with the leader"));
+                }
+            }
+            // A timer would add up to a millisecond even if its deadline has passed.
+            if self.not_before > Instant::now() {
+                tokio::time::sleep_until(self.not_before).await;
+            }
+            let changes = self.compile_changes()?;
+            self.not_before = Instant::now() + COALESCE_INTERVAL;
+            if let Some(changes) = changes {
+                return Ok(changes);
+            }
+        }
+    }
+
+    /// Returns the changes since the last call, if there are any.
+    ///
+    /// # Errors
+    /// The error of [`Target::follow`]. PERMISSION_DENIED if the requester may no longer act for
+    /// the service.
+    fn compile_changes(&mut self) -> Result<Option<EncodedWatchResponse>, Status> {
+        let (agent, settings) = (&*self.agent, self.agent.config.load());
+        let default_allow = std::mem::replace(&mut self.default_allow, settings.connect.default_allow);
+        let is_config_outdated =
+            self.config_inputs.take_change() || default_allow != self.default_allow;
+        self.upstream_inputs.take_change();
+        let state = &agent.store.snapshot();
+        let (mut config_topics, mut upstream_topics) = <(WatchSet, WatchSet)>::default();
+        let intentions = agent.require_intentions(state);
+        intentions.map_err(|missing| Status::unavailable(missing.to_string()))?;
+        if is_config_outdated {
+            if let Requester::Other(credential, _) = &self.requester
+                && let Some(hash) = credential.hash()
+            {
+                agent.acl.watch(state, &hash, &mut config_topics);
+            }
+            self.target = self.target.follow(state, &mut config_topics)?;
+        }
+        let subject = self.target.subject();
+        let viewer = identity::authorize(agent, &self.requester, subject.service())?;
+        gateway::authorize(agent, &self.requester, state, &self.target)?;
+        let find_query = |state: &State, topics: &mut WatchSet, name: &str| {
+            find_query(&agent.acl, state, topics, name)
+        };
+        let options = CompileOptions {
+            datacenter: &settings.datacenter,
+            default_allow: self.default_allow,
+            upstreams: &self.request.upstreams,
+            find_query: &find_query,
+            supports_transparent: self.request.protocol_version >= 2,
+            supports_target_ports: self.request.protocol_version >= 3,
+            supports_http: self.request.supports_http,
+            supports_http_target_ports: self.request.protocol_version >= 4,
+            supports_authorization_body: self.request.supports_authorization_body,
+            supports_namespace_wildcards: self.request.supports_namespace_wildcards,
+            node: self.target.node(),
+            viewer: viewer.as_ref(),
+        };
+        let mut config = None;
+        if is_config_outdated {
+            let compiled = proxy::compile(state, &mut config_topics, subject, options);
+            if let Some((mut compiled, plan)) = compiled {
+                add_agent_settings(agent, state, &mut config_topics, &self.target, &mut compiled);
+                (config, self.plan) = (Some(compiled), plan);
+            }
+            self.config_inputs.follow(config_topics, state);
+        }
+        let upstreams =
+            self.plan.compile(state, &mut upstream_topics, subject, options, &self.cache);
+        self.upstream_inputs.follow(upstream_topics, state);
+        let Some(upstreams) = upstreams else { return Ok(None) };
+        let omits_rules = upstreams.omits_http_rules || config.iter().any(|it| it.omits_http_rules);
+        if omits_rules && !std::mem::replace(&mut self.has_logged_omitted_rules, true) {
+            tracing::warn!(
+                service = subject.service(),
+                node = options.node,
+                "a sidecar or its client agent does not support HTTP, so its HTTP routes, L7 \
+                 permissions, limits and ext-authz are not applied; upgrade both"
+            );
+        }
+        Ok(self.encoder.encode(config, upstreams, state.index))
+    }
+}
+
+/// Fills in the parts of `config` that the replicated state alone does not determine.
+fn add_agent_settings(
+    agent: &Agent,
+    state: &State,
+    topics: &mut WatchSet,
+    target: &Target,
+    config: &mut ProxyConfig,
+) {
+    config.accepts_traffic_reports = true;
+    if let Some(inbound) = &mut config.inbound
+        && inbound.exposed_paths.iter().any(|path| path.agent_only)
+    {
+        inbound.agent_address = Some(target.node_address(state));
+    }
+    if let Some((INGRESS_GATEWAY, _)) = gateway::find(target)
+        && let Some(compiled) = config.gateway.as_mut()
+    {
+        compiled.settings.mesh_certificate_names =
+            gateway::certificate_names(agent, state, topics, &config.service);
+    }
+}
+
+fn find_query(
+    acl: &Acl,
+    state: &State,
+    topics: &mut WatchSet,
+    name: &str,
+) -> Result<FoundQuery, String> {
+    let query = prepared_query::resolve(state, name).map_err(|error| error.to_string())?;
+    if !query.token.is_empty() {
+        acl.watch(state, &acl::hash(query.token.expose()), topics);
+    }
+    let bearer = prepared_query::bearer(acl, &query).map_err(|error| error.to_string())?;
+    Ok(FoundQuery { query, bearer })
+}
+
+#[cfg(test)]
+mod tests;

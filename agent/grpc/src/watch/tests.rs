@@ -1,0 +1,101 @@
+use std::net::Ipv4Addr;
+
+use lictor_api::{
+    mesh::v1::{UpstreamRequest, WatchResponse},
+    types::config_entry::ConfigEntry,
+};
+use lictor_core::fsm::{Command, ConfigEntryCommand};
+use lictor_http::Peer;
+use lictor_runtime::accept::ConnectionLimiter;
+
+use super::*;
+use crate::tests::TestAgent;
+
+/// Returns a stream for the service `web` with the upstream `db`.
+fn web_service_watch(agent: &Arc<Agent>, requester: Requester) -> Box<Watch> {
+    let db = UpstreamRequest { service: "db".to_owned(), bind_port: 9191, ..<_>::default() };
+    let request = WatchRequest { protocol_version: 1, upstreams: vec![db], ..<_>::default() };
+    let slot = ConnectionLimiter::with_connection_limits(1, 0)
+        .try_take_connection_slot(Ipv4Addr::LOCALHOST.into())
+        .unwrap();
+    let (cache, target) = (Arc::new(CompileCache::new(0)), Target::Service("web".to_owned()));
+    Watch::new(agent, &cache, requester, target, request, slot).unwrap()
+}
+
+async fn local_watch(agent: &Arc<Agent>) -> Box<Watch> {
+    let requester = identity::identify(agent, &<_>::default(), Some(Peer::Unix)).await;
+    web_service_watch(agent, requester.unwrap())
+}
+
+async fn next_update(watch: &mut Watch) -> WatchResponse {
+    let update = tokio::time::timeout(Duration::from_secs(10), watch.next()).await;
+    update.expect("an update in time").unwrap().to_message().unwrap()
+}
+
+/// Compiles until no write, such as the server's own registration, has raced with the compilation.
+fn settle(watch: &mut Watch) {
+    while watch.config_inputs.take_change() | watch.upstream_inputs.take_change() {
+        watch.default_allow = !watch.default_allow;
+        watch.compile_changes().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn only_its_own_token_and_no_endpoint_outdates_the_config_of_a_stream() {
+    let test = TestAgent::start_with(|config| config.acl.enabled = true).await;
+    let agent = test.running.agent();
+    test.store_service_token("own", "web", false).await;
+    let (credential, caller) = agent.acl.caller(Some("own")).await.unwrap();
+    let mut watch = web_service_watch(agent, Requester::Other(credential, caller));
+    next_update(&mut watch).await;
+    settle(&mut watch);
+    test.store_service_token("other", "web", false).await;
+    test.register_db_proxy_on_node("node", "passing").await;
+    assert!(watch.upstream_inputs.take_change() && !watch.config_inputs.take_change());
+    test.store_service_token("own", "web", true).await;
+    assert!(watch.config_inputs.take_change());
+    drop(watch);
+    test.stop().await;
+}
+
+#[tokio::test]
+async fn required_authorization_denies_unless_the_request_declares_http_support() {
+    let test = TestAgent::start_with(|config| config.connect.default_allow = true).await;
+    let agent = test.running.agent();
+    let entry = r#"{"Kind": "service-defaults", "Name": "web", "EnvoyExtensions": [{
+        "Name": "builtin/ext-authz", "Required": true,
+        "Arguments": {"Config": {"GrpcService": {"Target": {"URI": "127.0.0.1:9191"}}}}}]}"#;
+    let entry = ConfigEntry::read(entry.parse().unwrap()).unwrap();
+    let command = Box::new(ConfigEntryCommand::Upsert { entry, expected: None });
+    agent.server().unwrap().propose(Command::ConfigEntry(command)).await.unwrap();
+    for supports_http in [false, true] {
+        let mut watch = local_watch(agent).await;
+        (watch.request.protocol_version, watch.request.supports_http) = (u32::MAX, supports_http);
+        let intentions = next_update(&mut watch).await.intentions.unwrap();
+        assert_eq!(intentions.default_allow, supports_http);
+        assert_eq!(watch.has_logged_omitted_rules, !supports_http);
+    }
+    test.stop().await;
+}
+
+#[tokio::test]
+async fn slow_stream_gets_the_newest_state_and_keeps_no_endpoints() {
+    let test = TestAgent::start().await;
+    let mut watch = local_watch(test.running.agent()).await;
+    let mut kept = Vec::new();
+    for nodes in [0..1, 1..100] {
+        for node in nodes.clone() {
+            test.register_db_proxy_on_node(&format!("node-{node}"), "passing").await;
+        }
+        assert_eq!(next_update(&mut watch).await.upstreams[0].endpoints.len(), nodes.end);
+        kept.push(format!("{:?}", watch.encoder).len());
+    }
+    assert!(kept[1] < kept[0] + 100, "{kept:?}");
+    test.register_db_proxy_on_node("node-0", "critical").await;
+    test.register_db_proxy_on_node("node-100", "passing").await;
+    let replaced = next_update(&mut watch).await;
+    assert!(replaced.upstreams[0].endpoints.iter().any(|it| it.node == "node-100"));
+    assert!(watch.compile_changes().unwrap().is_none(), "sent an update without a change");
+    drop(watch);
+    test.stop().await;
+}
