@@ -19,6 +19,7 @@ mod sandbox;
 pub mod systemd;
 pub mod tools;
 pub mod traffic;
+pub mod usage;
 pub mod vault;
 pub mod wait;
 

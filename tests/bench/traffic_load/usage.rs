@@ -1,13 +1,8 @@
-//! Reads the server's CPU time and memory from `/proc`.
+//! The server's CPU and memory use during a phase.
 
-use std::{fs, time::Instant};
+use std::time::Instant;
 
-use anyhow::Context;
-
-/// The unit of the times in `/proc/PID/stat`, which Linux calls `USER_HZ`.
-const TICKS_PER_SECOND: f64 = 100.0;
-/// The position of `utime` among the fields after the command name. `stime` follows it.
-const USER_TIME_FIELD: usize = 11;
+use harness::usage::{cpu_time, memory_kib};
 
 pub(crate) struct Sample {
     time: Instant,
@@ -18,20 +13,9 @@ pub(crate) struct Sample {
 
 impl Sample {
     pub(crate) fn take(pid: u32, reports: u64) -> anyhow::Result<Self> {
-        let read = |name: &str| {
-            let path = format!("/proc/{pid}/{name}");
-            fs::read_to_string(&path).with_context(|| format!("reading {path}"))
-        };
-        let (stat, status) = (read("stat")?, read("status")?);
-        let (_, fields) = stat.rsplit_once(") ").context("the process has no name")?;
-        let mut ticks = 0.0;
-        for field in fields.split(' ').skip(USER_TIME_FIELD).take(2) {
-            ticks += field.parse::<f64>()?;
-        }
-        let rss = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let rss = rss.context("the server has exited")?;
-        let rss_mib = rss.trim_end_matches("kB").trim().parse::<f64>()? / 1024.0;
-        Ok(Self { time: Instant::now(), reports, cpu_seconds: ticks / TICKS_PER_SECOND, rss_mib })
+        let cpu_seconds = cpu_time(pid)?.as_secs_f64();
+        let rss_mib = memory_kib(pid, "VmRSS")? as f64 / 1024.0;
+        Ok(Self { time: Instant::now(), reports, cpu_seconds, rss_mib })
     }
 }
 
