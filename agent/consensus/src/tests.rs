@@ -22,6 +22,7 @@ mod identity;
 mod levels;
 mod recovery;
 mod suspicion;
+mod ticks;
 mod transfer;
 
 use super::*;
