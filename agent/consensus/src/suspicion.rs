@@ -20,7 +20,7 @@ use lictor_transport::connections::ConnectError;
 use openraft::{
     ServerState, async_runtime::watch::WatchReceiver, errors::Fatal, raft::TransferLeaderRequest,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Consensus,
@@ -43,6 +43,8 @@ pub(super) struct DeadLeaderDetector {
     heartbeat: Duration,
     /// How long openraft blocks elections after contact with a leader.
     engine_lease: Duration,
+    /// When a stream from the leader last broke.
+    last_break: Option<Instant>,
 }
 
 /// The leader that this server follows.
@@ -66,11 +68,12 @@ impl DeadLeaderDetector {
             peers: consensus.peers.clone(),
             heartbeat: consensus.lease.length / 5,
             engine_lease: consensus.lease.length * 2,
+            last_break: None,
         }
     }
 
     /// Starts an election whenever the leader's process has exited. Never returns.
-    pub(super) async fn run(self) {
+    pub(super) async fn run(mut self) {
         loop {
             if let Some(leader) = self.wait_for_leader_silence().await
                 && self.refuses_connections(leader.address).await
@@ -81,17 +84,18 @@ impl DeadLeaderDetector {
         }
     }
 
-    /// Waits for one heartbeat interval, or until a stream from the leader breaks.
+    /// Waits until the next check is due, or until a stream from the leader breaks.
     ///
     /// Returns the leader if it may be dead, because its stream broke or it missed two heartbeats.
     /// Returns `None` otherwise, or if the silence is so long that openraft allows an election
     /// anyway.
-    async fn wait_for_leader_silence(&self) -> Option<CurrentLeader> {
+    async fn wait_for_leader_silence(&mut self) -> Option<CurrentLeader> {
         let broken = self.contact.broken.notified();
         // Wake up as soon as the leader's stream breaks. A restarted leader process soon reopens
         // its port, and its exit could then no longer be detected.
-        let is_broken = timeout(self.heartbeat, broken).await.is_ok();
+        let is_broken = timeout(self.time_until_next_check(), broken).await.is_ok();
         if is_broken {
+            self.last_break = Some(Instant::now());
             sleep(MAX_PROCESS_EXIT_TIME).await;
         }
         let silence = self
@@ -99,6 +103,19 @@ impl DeadLeaderDetector {
             .time_since_leader_request()
             .filter(|silence| *silence < self.engine_lease)?;
         if is_broken || silence >= self.heartbeat * 2 { self.leader() } else { None }
+    }
+
+    /// Returns one heartbeat interval while the leader is suspect, and up to four otherwise.
+    ///
+    /// A check after four intervals of silence delays no election, because this server withholds
+    /// its votes for six intervals.
+    fn time_until_next_check(&self) -> Duration {
+        if self.last_break.is_some_and(|at| at.elapsed() < self.engine_lease) {
+            return self.heartbeat;
+        }
+        let silence = self.promise.time_since_leader_request();
+        let silence = silence.filter(|silence| *silence < self.engine_lease).unwrap_or_default();
+        (self.heartbeat * 4).saturating_sub(silence).max(self.heartbeat)
     }
 
     /// Returns the leader, if this server is a voter and follows one.
