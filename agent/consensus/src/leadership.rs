@@ -56,6 +56,7 @@ impl LeaderMonitor {
             // Poll, because a partitioned leader keeps its role and term. No event fires when it
             // reaches a quorum again.
             let check_again = self.is_engine_leader() && !is_sole_voter(&self.engine);
+            let next_check = self.time_until_quorum_check(leader.as_ref());
             announced.publish_if_changed(leader);
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -64,7 +65,7 @@ impl LeaderMonitor {
                     break;
                 },
                 Ok(()) = self.is_cut_off.changed() => {}
-                () = time::sleep(self.lease / 4), if check_again => {}
+                () = time::sleep(next_check), if check_again => {}
                 () = self.compactor.snapshots.saved.notified() => self.compactor.purge().await,
                 () = self.compactor.growth.due.notified() => self.compactor.take_snapshot().await,
                 // A snapshot file is damaged. The in-memory state is intact, so write a new
@@ -126,10 +127,26 @@ impl LeaderMonitor {
     }
 
     fn has_quorum(&self) -> bool {
+        is_planted(Bug::LeaseWithoutBound)
+            || self.quorum_silence().is_some_and(|silence| silence < self.lease)
+    }
+
+    /// Returns the age of the newest request that a quorum has acknowledged.
+    fn quorum_silence(&self) -> Option<Duration> {
         let metrics = self.engine.metrics();
         let acked = metrics.borrow_watched().last_quorum_acked;
-        is_planted(Bug::LeaseWithoutBound)
-            || acked.is_some_and(|acked| acked.elapsed() < self.lease)
+        acked.map(|acked| acked.elapsed())
+    }
+
+    /// An announced leader needs no check until shortly after its lease would expire.
+    fn time_until_quorum_check(&self, announced: Option<&Leader>) -> Duration {
+        let leads = announced.is_some_and(|leader| leader.is_self);
+        match self.quorum_silence() {
+            Some(silence) if leads && silence < self.lease => {
+                (self.lease * 9 / 8).saturating_sub(silence)
+            }
+            _ => self.lease / 4,
+        }
     }
 
     fn record_raft_exit(&self) {
