@@ -34,7 +34,7 @@ use crate::{
 
 /// Capacity of the queue between openraft and the connection.
 const MAX_QUEUED_REQUESTS: usize = 1;
-/// Minimum interval between append requests that carry only a new commit index and no entries.
+/// Minimum time between any request with a new commit index and the next commit-only request.
 const COMMIT_INDEX_SEND_INTERVAL: Duration = Duration::from_millis(5);
 /// Lower limit for the response timeout.
 const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -133,6 +133,11 @@ where
                     Some(request) if request.entries.is_empty() => self.held = Some(request),
                     Some(request) => {
                         self.held = None;
+                        // During a series of writes, each request carries the commit index of the
+                        // previous write. The series then needs no commit-only requests.
+                        if commit_index(&request) > self.sent_commit {
+                            self.pause.as_mut().reset(Instant::now() + COMMIT_INDEX_SEND_INTERVAL);
+                        }
                         break request;
                     }
                     None => break self.held.take()?,

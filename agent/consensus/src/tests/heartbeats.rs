@@ -369,6 +369,41 @@ async fn rate_limits_commit_only_requests_unless_follower_waits() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn consecutive_writes_need_no_commit_only_requests() {
+    const WRITE_COUNT: u64 = 20;
+    let mut fixture = HeartbeatFixture::new().await;
+    let with_commit = |index| AppendEntriesRequest {
+        leader_commit: Some(log_id(index)),
+        ..heartbeat_request(1, None)
+    };
+    let requests = (1..=WRITE_COUNT).flat_map(move |index| {
+        let entries = vec![Entry::new_normal(log_id(index), Proposal(Bytes::new()))];
+        [AppendEntriesRequest { entries, ..with_commit(index - 1) }, with_commit(index)]
+    });
+    let requests = stream::iter(requests).then(|request| async move {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        request
+    });
+    let mut responses =
+        fixture.entries.stream_append(Box::pin(requests), rpc_options()).await.unwrap();
+    let mut sent_commits = Vec::new();
+    let follower = async {
+        while let Some(received) = fixture.received.recv().await {
+            sent_commits.extend(received.committed);
+            received.reply.send(flushed_outcome()).unwrap();
+        }
+    };
+    let leader = async { while responses.next().await.is_some() {} };
+    tokio::select! {
+        () = follower => {}
+        () = leader => {}
+    }
+    assert_eq!(sent_commits.last(), Some(&WRITE_COUNT), "the last commit index must be sent");
+    // Only the first and the last write are followed by a commit-only request.
+    assert!(sent_commits.len() as u64 <= WRITE_COUNT + 2, "{sent_commits:?}");
+}
+
 /// While a leader's lease may be valid, this server must not request votes. A granted pre-vote must
 /// be ignored during that time, because openraft would start a new term.
 #[tokio::test(start_paused = true)]
