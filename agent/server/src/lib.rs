@@ -20,6 +20,7 @@ pub mod consul_import;
 pub mod coordinates;
 pub mod kubernetes_acl;
 pub mod leader;
+mod leader_retry;
 pub mod no_leader;
 pub mod peer_service;
 pub mod reconcile;
@@ -59,8 +60,10 @@ use lictor_telemetry::metrics;
 use lictor_transport::MAX_COMMAND_BYTES;
 use tokio::{
     sync::{Mutex as AsyncMutex, Semaphore},
-    time::{Instant, sleep, sleep_until, timeout, timeout_at},
+    time::{Instant, sleep, sleep_until, timeout},
 };
+
+use leader_retry::{LEADER_RETRY_INTERVAL, LeaderRetry};
 
 /// A leader counts as present if this server heard from it within this time.
 const LEADER_CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -72,8 +75,6 @@ const FORWARDED_WRITE_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// COMPAT: Consul reports Go's maximum duration. Clients that limit staleness, such as
 /// consul-template, then query the leader.
 const NO_LEADER_CONTACT_AGE: Duration = Duration::from_millis(9_223_372_036_854);
-/// Delay between attempts to reach a leader.
-const LEADER_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// gRPC metadata key that marks a RESOURCE_EXHAUSTED status as caused by a full disk. Older servers
 /// ignore the key and report the error as an overload.
@@ -488,31 +489,16 @@ impl Server {
         F: Future<Output = Result<T, ConsensusError>>,
     {
         let deadline = Instant::now() + self.hold_timeout;
+        let mut retry = None;
         loop {
             match attempt().await {
-                Err(ConsensusError::NoLeader) => self.wait_for_leader(deadline).await?,
-                Err(ConsensusError::LeadershipLost) if is_planted(Bug::UnknownRetried) => {
-                    self.wait_for_leader(deadline).await?;
-                }
+                Err(ConsensusError::NoLeader) => {}
+                Err(ConsensusError::LeadershipLost) if is_planted(Bug::UnknownRetried) => {}
                 other => return Ok(other?),
             }
+            let retry = retry.get_or_insert_with(|| LeaderRetry::new(self.consensus.leader()));
+            retry.wait(deadline).await?;
         }
-    }
-
-    async fn wait_for_leader(&self, deadline: Instant) -> Result<(), ServerError> {
-        let mut leader = self.consensus.leader();
-        let known = timeout_at(deadline, leader.wait_for(Option::is_some))
-            .await
-            .map(|found| found.map(|_leader| ()));
-        let result = match known {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(ServerError::ShuttingDown),
-            Err(_) => Err(ServerError::NoLeader),
-        };
-        // Sleep briefly to avoid a busy loop. Requests can keep failing although a leader is known,
-        // because that leader may not be ready yet or may have stopped.
-        tokio::time::sleep_until(deadline.min(Instant::now() + LEADER_RETRY_INTERVAL)).await;
-        if Instant::now() >= deadline { Err(ServerError::NoLeader) } else { result }
     }
 }
 
