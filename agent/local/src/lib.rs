@@ -6,8 +6,10 @@
 //! INVARIANT: a registration is validated, then persisted ([`persist`]), then made visible. It
 //! takes effect completely or not at all, also across a restart.
 //!
-//! One lock serializes registrations and is held during fsync, so the registration methods block.
-//! Status updates take only the short-lived table lock.
+//! The registration methods block on fsync. One lock serializes their validation. An independent
+//! service registration (`pending`) releases that lock before it writes its file, so that
+//! concurrent fsyncs overlap. Any other change waits for those writes and holds the lock
+//! throughout. Status updates take only the short-lived table lock.
 
 #![forbid(unsafe_code)]
 
@@ -20,9 +22,11 @@ pub mod consul_import;
 mod declared;
 pub mod error;
 pub mod node;
+mod pending;
 pub mod persist;
 pub mod registrar;
 pub mod registration;
+mod service_change;
 pub mod sidecar;
 pub mod state;
 
@@ -52,7 +56,9 @@ pub use registration::{CheckPolicy, Source};
 pub use state::{Change, LocalCheck, LocalRegistrations, LocalService};
 
 use declared::Declared;
+use pending::PendingWrites;
 use persist::{FileOperation, PersistError, PersistedCheck, RegistrationFiles};
+use service_change::{Admit, ServiceChange};
 use state::Registration;
 
 /// Maximum time after a change for which requests wait until the catalog has it. The timeout can
@@ -74,12 +80,21 @@ struct LocalConfig {
     has_access_control: bool,
 }
 
+/// A service registration that is valid, authorized and within the limits.
+struct PlannedRegistration {
+    change: Arc<ServiceChange>,
+    steps: Vec<FileOperation>,
+    /// Whether the registration may overlap with other registrations.
+    is_independent: bool,
+}
+
 /// The services and checks of this agent.
 pub struct LocalState {
     settings: ArcSwap<LocalConfig>,
-    /// The persisted registration files, or `None` without persistence. The lock is held for the
-    /// whole of a registration, which serializes registrations.
+    /// The persisted registration files, or `None` without persistence. The lock serializes
+    /// changes of definitions.
     registering: Mutex<Option<RegistrationFiles>>,
+    pending: PendingWrites,
     table: Mutex<LocalRegistrations>,
     definitions: watch::Sender<u64>,
     changes: watch::Sender<u64>,
@@ -109,6 +124,7 @@ impl LocalState {
         let local = Self {
             settings: ArcSwap::from_pointee(LocalConfig::new(config, node_id)),
             registering: Mutex::new(files),
+            pending: PendingWrites::default(),
             table: Mutex::new(LocalRegistrations::new(NodeName::from(config.node_name.as_str()))),
             definitions: watch::Sender::new(0),
             changes: watch::Sender::new(0),
@@ -135,7 +151,7 @@ impl LocalState {
     /// # Errors
     /// Reports the first invalid definition and leaves the state unchanged.
     pub fn reload(&self, config: &RuntimeConfig) -> Result<(), RegistrationError> {
-        let files = lock(&self.registering);
+        let files = self.lock_exclusively();
         let settings = LocalConfig::new(config, &self.node_id);
         let (table, now) = (self.snapshot(), Instant::now());
         let declared = Declared::plan(&table, config, &settings, now)?;
@@ -169,51 +185,66 @@ impl LocalState {
         admit: impl Fn(Option<&NodeService>) -> Result<(), PermissionDenied>,
     ) -> Result<(), RegistrationError> {
         let files = lock(&self.registering);
-        let (settings, table) = (self.settings.load(), self.snapshot());
-        let mut registration =
-            table.plan_service(definition, source, settings.policy, &settings.sidecar_ports)?;
-        for written in [Some(&registration.service), registration.sidecar.as_ref()] {
-            let Some(written) = written else { continue };
-            admit(Some(&registration::node_service(written)))?;
-            table.service(&written.id).map_or(Ok(()), |local| admit(Some(&local.service)))?;
-        }
-        for check in registration.checks() {
-            let Some(taken) = table.check(&check.id) else { continue };
-            let owner = &taken.check.service_id;
-            if *owner != check.service_id {
-                admit(table.service(owner).map(|local| &local.service))?;
-            }
-        }
-        // Collect the IDs of the checks in this request now, before `keep_existing_checks` adds the
-        // existing checks.
-        let registered: Vec<CheckId> =
-            registration.checks().map(|check| check.id.clone()).collect();
-        let id = registration.service.id.clone();
-        let mut replaced = Vec::new();
-        if replace_existing_checks {
-            replaced.extend(
-                table
-                    .service_checks(&id)
-                    .filter(|old| !old.of_service && old.has_runner())
-                    .map(|old| old.check.check_id.clone()),
-            );
-        } else {
-            table.keep_existing_checks(&mut registration.service);
-        }
-        let apply = |table: &mut LocalRegistrations| {
-            for check in &replaced {
-                table.remove_check(check);
-            }
-            let now = Instant::now();
-            table.upsert(&registration, source, now);
-            // COMPAT: registering again restarts the check timers, so that a restarted service gets
-            // the full time to become healthy.
-            registered.iter().for_each(|check| table.restart_timers(check, now));
+        let plan = |definition: ServiceDefinition| {
+            self.plan_registration(definition, source, replace_existing_checks, &admit)
         };
-        settings.enforce_registration_limits(&table, apply)?;
-        persist_change(files.as_ref(), &table, apply)?;
-        self.modify_and_notify(apply);
+        let mut planned = plan(definition.clone());
+        // A plan assumes that the pending registrations succeed, and so does a rejection.
+        if !planned.as_ref().is_ok_and(|planned| planned.is_independent) && !self.pending.drain() {
+            planned = plan(definition);
+        }
+        let PlannedRegistration { change, steps, is_independent } = planned?;
+        let Some(writer) = Option::clone(&files) else {
+            self.modify_and_notify(|table| change.apply(table));
+            return Ok(());
+        };
+        if is_independent && let [step] = &steps[..] {
+            writer.replay_journal()?;
+            let write = self.pending.add(change.clone());
+            drop(files);
+            writer.apply(step)?;
+            self.modify_and_notify(|table| change.apply(table));
+            write.complete();
+        } else {
+            writer.commit(steps)?;
+            self.modify_and_notify(|table| change.apply(table));
+        }
         Ok(())
+    }
+
+    /// Plans a registration on top of the pending ones, so that their ports and checks count as
+    /// taken. The caller must hold the registration lock.
+    fn plan_registration(
+        &self,
+        definition: ServiceDefinition,
+        source: Source,
+        replace_existing_checks: bool,
+        admit: Admit<'_>,
+    ) -> Result<PlannedRegistration, RegistrationError> {
+        // Take the snapshot last. A registration that completes in between is then applied twice,
+        // which is harmless, instead of being missed.
+        let pending = self.pending.wait_for_capacity();
+        let (settings, mut table) = (self.settings.load(), self.snapshot());
+        pending.iter().for_each(|change| change.apply(&mut table));
+        let registration =
+            table.plan_service(definition, source, settings.policy, &settings.sidecar_ports)?;
+        let change =
+            ServiceChange::plan(&table, registration, source, replace_existing_checks, admit)?;
+        let mut after = table.clone();
+        change.apply(&mut after);
+        settings.enforce_registration_limits(&table, &after)?;
+        let steps = persist::steps(&table, &after);
+        let is_independent = steps.len() <= 1
+            && pending.iter().all(|other| other.id() != change.id())
+            && after.keeps_ports_and_checks_of(&table);
+        Ok(PlannedRegistration { change: Arc::new(change), steps, is_independent })
+    }
+
+    /// Takes the registration lock and waits for the pending registrations.
+    fn lock_exclusively(&self) -> MutexGuard<'_, Option<RegistrationFiles>> {
+        let files = lock(&self.registering);
+        self.pending.drain();
+        files
     }
 
     /// Registers a node or service check. Blocks on disk I/O.
@@ -222,7 +253,7 @@ impl LocalState {
         definition: CheckDefinition,
         source: Source,
     ) -> Result<(), RegistrationError> {
-        let files = lock(&self.registering);
+        let files = self.lock_exclusively();
         let (settings, table) = (self.settings.load(), self.snapshot());
         let check = table.plan_check(definition, source, settings.policy)?;
         let apply = |table: &mut LocalRegistrations| {
@@ -230,7 +261,9 @@ impl LocalState {
             table.upsert_check(&check, source, now);
             table.restart_timers(&check.id, now);
         };
-        settings.enforce_registration_limits(&table, apply)?;
+        let mut after = table.clone();
+        apply(&mut after);
+        settings.enforce_registration_limits(&table, &after)?;
         persist_change(files.as_ref(), &table, apply)?;
         self.modify_and_notify(apply);
         Ok(())
@@ -238,7 +271,7 @@ impl LocalState {
 
     /// Removes an instance with its checks and its sidecar. Blocks on disk I/O.
     pub fn deregister_service(&self, id: &ServiceId) -> Result<(), RegistrationError> {
-        let files = lock(&self.registering);
+        let files = self.lock_exclusively();
         let table = self.snapshot();
         if table.service(id).is_none() {
             return Err(RegistrationError::UnknownService(id.clone()));
@@ -252,7 +285,7 @@ impl LocalState {
     /// `deregister_critical_service_after`. Returns whether the instance was removed. Blocks on
     /// disk I/O.
     pub fn deregister_if_critical_too_long(&self, id: &CheckId) -> Result<bool, RegistrationError> {
-        let files = lock(&self.registering);
+        let files = self.lock_exclusively();
         let table = self.snapshot();
         let Some(check) =
             table.check(id).filter(|check| check.is_critical_too_long(Instant::now()))
@@ -267,7 +300,7 @@ impl LocalState {
 
     /// Removes a check. Blocks on disk I/O.
     pub fn deregister_check(&self, id: &CheckId) -> Result<(), RegistrationError> {
-        let files = lock(&self.registering);
+        let files = self.lock_exclusively();
         let table = self.snapshot();
         if table.check(id).is_none() {
             return Err(RegistrationError::UnknownCheck(id.clone()));
@@ -337,7 +370,7 @@ impl LocalState {
         service: Option<&ServiceId>,
         reason: Option<&str>,
     ) -> Result<(), RegistrationError> {
-        let files = lock(&self.registering);
+        let files = self.lock_exclusively();
         let table = self.snapshot();
         if let Some(id) = service.filter(|id| table.service(id).is_none()) {
             return Err(RegistrationError::UnknownService(id.clone()));
@@ -459,7 +492,7 @@ impl LocalState {
 
     /// Restores the checks registered over HTTP before the agent stopped, and maintenance mode.
     fn restore_checks(&self, checks: Vec<PersistedCheck>) -> Result<(), RegistrationError> {
-        let files = lock(&self.registering);
+        let files = self.lock_exclusively();
         let policy = self.settings.load().policy;
         let mut stale = Vec::new();
         for PersistedCheck { check, maintenance } in checks {
@@ -517,10 +550,8 @@ impl LocalConfig {
     fn enforce_registration_limits(
         &self,
         table: &LocalRegistrations,
-        apply: impl FnOnce(&mut LocalRegistrations),
+        after: &LocalRegistrations,
     ) -> Result<(), RegistrationError> {
-        let mut after = table.clone();
-        apply(&mut after);
         for id in after.changed_services(table) {
             after.duplicated_tag_size(id).check(table.duplicated_tag_size(id), id)?;
         }

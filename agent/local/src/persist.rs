@@ -76,7 +76,7 @@ pub struct PersistedCheck {
 }
 
 /// The paths where registrations are persisted: the service and check directories, and the journal.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct RegistrationFiles {
     services: PathBuf,
     checks: PathBuf,
@@ -127,7 +127,7 @@ impl RegistrationFiles {
 
     /// Applies the file operations in the journal, if there is a journal, and then removes the
     /// journal.
-    fn replay_journal(&self) -> Result<(), PersistError> {
+    pub(crate) fn replay_journal(&self) -> Result<(), PersistError> {
         let path = &self.journal;
         let bytes = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -157,7 +157,9 @@ impl RegistrationFiles {
         !removes || self.path(step).symlink_metadata().is_ok()
     }
 
-    fn apply(&self, step: &FileOperation) -> Result<(), PersistError> {
+    /// Durably changes one file. Operations on different files may run concurrently. The journal
+    /// must have been replayed, because a later replay could undo the operation.
+    pub(crate) fn apply(&self, step: &FileOperation) -> Result<(), PersistError> {
         let path = self.path(step);
         match step {
             FileOperation::StoreService(registration) => write(&path, registration),

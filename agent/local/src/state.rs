@@ -235,6 +235,26 @@ impl LocalRegistrations {
         BTreeSet::from_iter(services.chain(checks.map(|local| &local.check.service_id)))
     }
 
+    /// Returns whether every instance of the snapshot `before` still has its port and its parent,
+    /// and every check still has its owner.
+    pub(crate) fn keeps_ports_and_checks_of(&self, before: &Self) -> bool {
+        let keeps_ports = before.services.diff(&self.services).all(|change| match change {
+            DiffItem::Add(..) => true,
+            DiffItem::Update { old: (_, old), new: (_, new) } => {
+                old.service.port == new.service.port && old.sidecar_of == new.sidecar_of
+            }
+            DiffItem::Remove(..) => false,
+        });
+        let keeps_checks = before.checks.diff(&self.checks).all(|change| match change {
+            DiffItem::Add(..) => true,
+            DiffItem::Update { old: (_, old), new: (_, new) } => {
+                old.check.service_id == new.check.service_id && old.of_service == new.of_service
+            }
+            DiffItem::Remove(..) => false,
+        });
+        keeps_ports && keeps_checks
+    }
+
     /// Returns the checks whose postponed output must now be written to the catalog.
     pub fn checks_with_output_due(&self, now: Instant) -> impl Iterator<Item = &Arc<LocalCheck>> {
         let due = self.deferred.iter().take_while(move |(at, _)| *at <= now);

@@ -1,6 +1,7 @@
 //! Shared test helpers, and tests of service defaults.
 
 mod checks;
+mod concurrent;
 mod expose;
 mod gateway;
 mod generated;
