@@ -32,7 +32,7 @@ use lictor_core::{
 };
 use lictor_runtime::backoff::Backoff;
 use lictor_store::Store;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use written::CATALOG_VISIBILITY_DELAY;
@@ -43,6 +43,7 @@ use super::{
     registrar::{CatalogRegistrar, RegisterError},
 };
 
+/// Time to collect more changes before a sync, unless a request waits for the sync.
 const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(2);
 const FULL_SYNC_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -525,7 +526,7 @@ pub async fn run(
                 if changed.is_err() {
                     return;
                 }
-                sleep(DEBOUNCE_INTERVAL).await;
+                timeout(DEBOUNCE_INTERVAL, local.sync_requested.notified()).await.ok();
             }
             // The servers may be back long before the backoff ends, and the request expects to read
             // its own write.

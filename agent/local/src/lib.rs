@@ -101,7 +101,7 @@ pub struct LocalState {
     results: watch::Sender<()>,
     /// The last version of local state that was synced to the catalog.
     synced: watch::Sender<u64>,
-    /// Ends the backoff of anti-entropy when a request waits for a sync.
+    /// Ends the debounce or backoff of anti-entropy when a request waits for a sync.
     sync_requested: Notify,
     /// The error message with which the servers most recently rejected a local service or check.
     refusal: Mutex<Option<String>>,
