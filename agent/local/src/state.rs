@@ -48,6 +48,10 @@ pub struct LocalService {
     pub sidecar_of: Option<ServiceId>,
 }
 
+// With `Eq`, `Arc` compares pointers first, so a diff of two snapshots skips shared entries.
+impl Eq for LocalService {}
+impl Eq for LocalCheck {}
+
 /// A check registered on this agent.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LocalCheck {
