@@ -4,7 +4,11 @@
 //! The overlay keeps one entry per instance and check and never replays writes, so the cost of a
 //! comparison does not depend on the number of writes.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use lictor_api::{
     CheckId, ServiceId,
@@ -32,6 +36,14 @@ pub struct RecentWrites {
     /// Deregistered instances, including instances that were registered again afterwards.
     deregistered: HashMap<ServiceId, Instant>,
     last: Option<Instant>,
+    /// The writes in order of expiry, so that expiring them needs no scan of the maps.
+    expiries: VecDeque<(Instant, WrittenId)>,
+}
+
+#[derive(Debug)]
+enum WrittenId {
+    Service(ServiceId),
+    Check(CheckId),
 }
 
 /// This node's catalog entries with the recent writes applied on top.
@@ -50,9 +62,25 @@ impl RecentWrites {
         now: Instant,
     ) -> CatalogOverlay<'a> {
         self.node.take_if(|(_, visible_at)| *visible_at <= now);
-        self.services.retain(|_, (_, visible_at)| *visible_at > now);
-        self.checks.retain(|_, (_, visible_at)| *visible_at > now);
-        self.deregistered.retain(|_, visible_at| *visible_at > now);
+        let due = self.expiries.partition_point(|(visible_at, _)| *visible_at <= now);
+        // An entry that was written again has a later time and stays.
+        for (_, id) in self.expiries.drain(..due) {
+            match id {
+                WrittenId::Service(id) => {
+                    if self.services.get(&id).is_some_and(|(_, at)| *at <= now) {
+                        self.services.remove(&id);
+                    }
+                    if self.deregistered.get(&id).is_some_and(|at| *at <= now) {
+                        self.deregistered.remove(&id);
+                    }
+                }
+                WrittenId::Check(id) => {
+                    if self.checks.get(&id).is_some_and(|(_, at)| *at <= now) {
+                        self.checks.remove(&id);
+                    }
+                }
+            }
+        }
         self.last.take_if(|visible_at| *visible_at <= now);
         CatalogOverlay { catalog, written: self }
     }
@@ -64,24 +92,29 @@ impl RecentWrites {
         match step {
             SyncStep::Node => self.node = Some((node.clone(), visible_at)),
             SyncStep::Service(service, checks) => {
+                self.expiries.push_back((visible_at, WrittenId::Service(service.id.clone())));
                 self.services.insert(service.id.clone(), (*service, visible_at));
                 for check in checks {
-                    self.checks.insert(check.check_id.clone(), (Some(check), visible_at));
+                    self.add_check(check.check_id.clone(), Some(check), visible_at);
                 }
             }
             SyncStep::Check(check) => {
-                self.checks.insert(check.check_id.clone(), (Some(*check), visible_at));
+                self.add_check(check.check_id.clone(), Some(*check), visible_at);
             }
             SyncStep::DeregisterService(id) => {
                 let is_other = |check: &HealthCheck| check.service_id != id;
                 self.checks.retain(|_, (check, _)| check.as_ref().is_none_or(is_other));
                 self.services.remove(&id);
+                self.expiries.push_back((visible_at, WrittenId::Service(id.clone())));
                 self.deregistered.insert(id, visible_at);
             }
-            SyncStep::DeregisterCheck(id) => {
-                self.checks.insert(id, (None, visible_at));
-            }
+            SyncStep::DeregisterCheck(id) => self.add_check(id, None, visible_at),
         }
+    }
+
+    fn add_check(&mut self, id: CheckId, check: Option<HealthCheck>, visible_at: Instant) {
+        self.expiries.push_back((visible_at, WrittenId::Check(id.clone())));
+        self.checks.insert(id, (check, visible_at));
     }
 
     /// Returns the time by which all recorded writes should appear in this agent's copy of the
@@ -127,5 +160,30 @@ impl<'a> CatalogOverlay<'a> {
     pub(super) fn checks(self, node: &str) -> impl Iterator<Item = &'a Arc<HealthCheck>> {
         let stored = self.catalog.node_checks(node);
         stored.filter(move |stored| self.check(node, &stored.check_id).is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_expire_after_their_last_write() {
+        let (mut written, catalog) = (RecentWrites::default(), Catalog::default());
+        let (node, first) = (Node::default(), Instant::now());
+        let second = first + Duration::from_secs(1);
+        for now in [first, second] {
+            written.add(SyncStep::DeregisterService("old".into()), &node, now);
+            written.add(
+                SyncStep::Service(Box::default(), vec![HealthCheck::default()]),
+                &node,
+                now,
+            );
+        }
+        for (time, kept) in [(first, 1), (second, 0)] {
+            written.overlay(&catalog, time + CATALOG_VISIBILITY_DELAY);
+            let RecentWrites { services, checks, deregistered, .. } = &written;
+            assert_eq!([services.len(), checks.len(), deregistered.len()], [kept; 3]);
+        }
     }
 }
