@@ -35,6 +35,9 @@ pub trait ResponseExt: Sized {
     /// [`HttpError::Encode`] if the value cannot be serialized.
     fn json(value: &(impl Serialize + ?Sized)) -> Result<Self, HttpError>;
 
+    /// Returns a 200 response with a body that is already compact JSON.
+    fn encoded_json(body: Vec<u8>) -> Self;
+
     /// Returns a 301 redirect to `path` that keeps the query. COMPAT: matches Go's `http.Redirect`.
     fn moved(path: &str, request: &Request) -> Self;
 
@@ -55,8 +58,12 @@ impl ResponseExt for Response {
     fn json(value: &(impl Serialize + ?Sized)) -> Result<Self, HttpError> {
         let mut body = Vec::with_capacity(JSON_CAPACITY);
         serde_json::to_writer(&mut body, value).map_err(HttpError::Encode)?;
+        Ok(Self::encoded_json(body))
+    }
+
+    fn encoded_json(body: Vec<u8>) -> Self {
         let response = Self { body: body.into(), ..Self::empty(StatusCode::OK) };
-        Ok(response.with(CONTENT_TYPE, JSON_CONTENT_TYPE))
+        response.with(CONTENT_TYPE, JSON_CONTENT_TYPE)
     }
 
     fn moved(path: &str, request: &Request) -> Self {

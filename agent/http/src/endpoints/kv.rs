@@ -3,7 +3,7 @@
 //! The key is the percent-decoded rest of the path, including slashes and spaces. The value is the
 //! raw request body, regardless of its content type.
 
-use std::sync::Arc;
+mod json;
 
 use http::StatusCode;
 use lictor_api::types::kv::{KvPair, MAX_KEY_BYTES};
@@ -35,17 +35,17 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
         // Authorize again, because permissions may have changed while the request was blocked. Each
         // listed key is also checked individually.
         authorize(viewer, &access)?;
-        let mut pairs: Vec<Arc<KvPair>> = if recurse {
-            state.kv.list(key).cloned().collect()
+        let mut pairs: Vec<&KvPair> = if recurse {
+            state.kv.list(key).map(|pair| &**pair).collect()
         } else {
-            state.kv.get(key).cloned().into_iter().collect()
+            state.kv.get(key).map(|pair| &**pair).into_iter().collect()
         };
         let filtered =
             retain_visible(viewer, &mut pairs, |caller, pair| may_read(caller, &pair.key));
         let response = match pairs.first() {
             None => Response::empty(StatusCode::NOT_FOUND),
             Some(pair) if request.has("raw") && !recurse => raw_value_response(pair),
-            Some(_) => Response::json(&pairs)?,
+            Some(_) => Response::encoded_json(json::encode(&pairs).map_err(HttpError::Encode)?),
         };
         Ok(response.filtered(filtered))
     })
