@@ -122,6 +122,48 @@ async fn stream_ends_when_token_is_deleted_or_loses_permission() {
 }
 
 #[tokio::test]
+async fn streams_with_different_tokens_never_receive_each_others_view() {
+    let agent = start_agent_with_acls().await;
+    let set_policy = async |id: &str, node: &str, replaces| {
+        let rules = format!(
+            r#"service_prefix "" {{ policy = "write" }} node_prefix "{node}" {{ policy = "read" }}"#
+        );
+        let policy = Policy { id: id.to_owned(), name: id.to_owned(), rules, ..<_>::default() };
+        agent.apply_acl_command(AclCommand::SetPolicy { policy, replaces }).await;
+    };
+    let db = UpstreamRequest { service: "db".to_owned(), bind_port: 5000, ..<_>::default() };
+    let mut streams = Vec::new();
+    for (secret, node) in [("all", ""), ("east", "east"), ("west", "west")] {
+        set_policy(secret, node, false).await;
+        let policies = vec![Link { id: secret.to_owned(), name: String::new() }];
+        agent.store(secret, Token { policies, ..Token::default() }, false).await;
+        let mut stream = agent.watch_upstreams(secret, "web", vec![db.clone()]).await.unwrap();
+        assert!(next_message(&mut stream).await.snapshot);
+        streams.push(stream);
+    }
+    // Each stream's next message is checked, so a leak cannot hide in an intermediate update.
+    let mut expect = async |stream: usize, nodes: &[&str]| {
+        let upstream = next_message(&mut streams[stream]).await.upstreams.remove(0);
+        assert_eq!(Vec::from_iter(upstream.endpoints.iter().map(|it| &*it.node)), nodes);
+    };
+    agent.register_db_proxy_on_node("east-1", "passing").await;
+    expect(0, &["east-1"]).await;
+    expect(1, &["east-1"]).await;
+    expect(2, &[]).await;
+    agent.register_db_proxy_on_node("west-1", "passing").await;
+    expect(0, &["east-1", "west-1"]).await;
+    expect(2, &["west-1"]).await;
+    agent.register_db_proxy_on_node("east-1", "critical").await;
+    expect(0, &["west-1"]).await;
+    expect(1, &[]).await;
+    set_policy("west", "east", true).await;
+    expect(2, &[]).await;
+    set_policy("all", "east", true).await;
+    expect(0, &[]).await;
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn prepared_query_upstream_uses_query_token() {
     let agent = start_agent_with_acls().await;
     agent.register_db("passing").await;

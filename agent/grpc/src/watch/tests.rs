@@ -1,5 +1,6 @@
 use std::net::Ipv4Addr;
 
+use futures_util::FutureExt as _;
 use lictor_api::{
     mesh::v1::{UpstreamRequest, WatchResponse},
     types::config_entry::ConfigEntry,
@@ -32,14 +33,6 @@ async fn next_update(watch: &mut Watch) -> WatchResponse {
     update.expect("an update in time").unwrap().to_message().unwrap()
 }
 
-/// Compiles until no write, such as the server's own registration, has raced with the compilation.
-fn settle(watch: &mut Watch) {
-    while watch.config_inputs.take_change() | watch.upstream_inputs.take_change() {
-        watch.default_allow = !watch.default_allow;
-        watch.compile_changes().unwrap();
-    }
-}
-
 #[tokio::test]
 async fn only_its_own_token_and_no_endpoint_outdates_the_config_of_a_stream() {
     let test = TestAgent::start_with(|config| config.acl.enabled = true).await;
@@ -48,7 +41,10 @@ async fn only_its_own_token_and_no_endpoint_outdates_the_config_of_a_stream() {
     let (credential, caller) = agent.acl.caller(Some("own")).await.unwrap();
     let mut watch = web_service_watch(agent, Requester::Other(credential, caller));
     next_update(&mut watch).await;
-    settle(&mut watch);
+    // The server's own writes may have raced with the first compilation.
+    while watch.config_inputs.changed().now_or_never().is_some() {
+        watch.compile_changes().unwrap();
+    }
     test.store_service_token("other", "web", false).await;
     test.register_db_proxy_on_node("node", "passing").await;
     assert!(watch.upstream_inputs.take_change() && !watch.config_inputs.take_change());
