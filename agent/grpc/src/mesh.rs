@@ -22,12 +22,10 @@ use lictor_mesh::{
     stream::roots,
 };
 use lictor_node::Agent;
-use lictor_server::{
-    ca::{
-        CaError,
-        limiter::Priority,
-        sign::{CertificateRequestError, check_service_name},
-    },
+use lictor_server::ca::{
+    CaError,
+    limiter::Priority,
+    sign::{CertificateRequestError, check_service_name},
 };
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status};

@@ -148,7 +148,8 @@ impl Watch {
     /// the service.
     fn compile_changes(&mut self) -> Result<Option<EncodedWatchResponse>, Status> {
         let (agent, settings) = (&*self.agent, self.agent.config.load());
-        let default_allow = std::mem::replace(&mut self.default_allow, settings.connect.default_allow);
+        let default_allow =
+            std::mem::replace(&mut self.default_allow, settings.connect.default_allow);
         let is_config_outdated =
             self.config_inputs.take_change() || default_allow != self.default_allow;
         self.upstream_inputs.take_change();

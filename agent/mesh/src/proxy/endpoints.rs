@@ -4,8 +4,8 @@ use lictor_api::{
     ServiceName, SpiffeId,
     contract::POD_PROXY_PORT,
     types::{
-        catalog::NodeService, config_entry::ResolverSubset, health::CheckStatus, kubernetes::PodSettings,
-        prepared_query::PreparedQuery,
+        catalog::NodeService, config_entry::ResolverSubset, health::CheckStatus,
+        kubernetes::PodSettings, prepared_query::PreparedQuery,
     },
 };
 use lictor_core::{
@@ -110,7 +110,8 @@ impl CatalogReader<'_> {
         instances: impl Iterator<Item = Instance<'i>>,
     ) -> Result<Candidates, String> {
         let visible = self.visible_instances(target.service, instances)?;
-        let mut candidates: Candidates = Candidates { examined: visible.len(), ..Candidates::default() };
+        let mut candidates: Candidates =
+            Candidates { examined: visible.len(), ..Candidates::default() };
         for instance in visible.into_iter().filter(|it| target.subset.includes_healthy(it)) {
             let endpoint = endpoint(instance, self.trust_domain, self.datacenter);
             candidates.tiers[target.tier(|| Some(instance))].extend(endpoint);

@@ -131,7 +131,12 @@ impl EndpointSearch<'_> {
             format!("the filter of the subset {subset_name:?} of {service:?} is invalid: {error}")
         })?;
         let origin = self.origin.filter(|_| prioritizes_locality);
-        (self.find_candidates)(&TargetSelector { service, definition: &target.subset, subset, origin })
+        (self.find_candidates)(&TargetSelector {
+            service,
+            definition: &target.subset,
+            subset,
+            origin,
+        })
     }
 }
 

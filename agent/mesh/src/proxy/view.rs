@@ -13,8 +13,7 @@ use lictor_api::{
 use lictor_core::{
     acl::{Caller, Resource},
     state::{
-        ConfigEntries, Folded, Instance, State, catalog::mesh::Mesh,
-        service_route::StoredRoute,
+        ConfigEntries, Folded, Instance, State, catalog::mesh::Mesh, service_route::StoredRoute,
     },
 };
 use prost::Message as _;
@@ -140,12 +139,17 @@ impl MeshView {
     }
 
     /// Returns the endpoints that a prepared query selects.
-    pub(super) fn resolve_query(&self, found: &FoundQuery, protocol: &str) -> Arc<ResolvedUpstream> {
+    pub(super) fn resolve_query(
+        &self,
+        found: &FoundQuery,
+        protocol: &str,
+    ) -> Arc<ResolvedUpstream> {
         let FoundQuery { query, bearer } = found;
         let chain = self.chain_key(&query.service.service, protocol);
         let service = chain.service.clone();
         let viewer = bearer.as_ref().map_or_else(|| self.viewer.clone(), restricted);
-        let key = UpstreamKey::PreparedQuery { id: query.id.clone(), chain, viewer: viewer.clone() };
+        let key =
+            UpstreamKey::PreparedQuery { id: query.id.clone(), chain, viewer: viewer.clone() };
         let inputs = UpstreamInputs { query: Some(query.clone()), ..self.inputs([&service]) };
         self.resolve_once(key, inputs, || {
             let reader = CatalogReader { viewer: viewer.as_ref().map(|it| &it.0), ..self.reader() };
@@ -283,10 +287,11 @@ impl MeshView {
         let bytes = route_bytes(&chain.routes)
             + chain.resolvers().map(|it| it.approximate_bytes()).sum::<usize>()
             + entries.len() * INPUT_BYTES;
+        let uses_locality = chain.resolvers().any(|resolver| resolver.prioritizes_locality);
         let shared = SharedChain {
             route_bytes: chain.routes.iter().map(|route| route.encoded_len()).sum(),
             is_configured: has_chain(&self.entries, key.service.as_str()),
-            uses_locality: chain.resolvers().any(|resolver| resolver.prioritizes_locality),
+            uses_locality,
             key,
             chain,
             services,

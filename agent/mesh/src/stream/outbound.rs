@@ -83,7 +83,8 @@ fn service_port_message(port: &ServicePort) -> v1::ServicePort {
 /// Creates the message for a cluster of `upstream`, without a listener or endpoints.
 pub(super) fn cluster_message(id: String, upstream: &Upstream, cluster: &Cluster) -> v1::Upstream {
     let (settings, is_tcp) = (&upstream.settings, upstream.resolved.routes.is_empty());
-    let default_timeout = if is_tcp { PLAIN_TCP_CONNECT_TIMEOUT } else { DEFAULT_CONNECT_TIMEOUT.0 };
+    let default_timeout =
+        if is_tcp { PLAIN_TCP_CONNECT_TIMEOUT } else { DEFAULT_CONNECT_TIMEOUT.0 };
     let timeout = settings.connect_timeout.or(cluster.connect_timeout).unwrap_or(default_timeout);
     let limits = settings.limits.clone();
     v1::Upstream {

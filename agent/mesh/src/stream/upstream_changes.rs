@@ -89,9 +89,9 @@ impl Update<'_> {
     ) {
         let resolved = &*upstream.resolved;
         let reusable = old.filter(|old| old.settings == new.settings);
-        if reusable.is_none_or(|old| {
-            old.identity != new.identity || old.resolved.own != new.resolved.own
-        }) {
+        if reusable
+            .is_none_or(|old| old.identity != new.identity || old.resolved.own != new.resolved.own)
+        {
             self.add_cluster(UPSTREAMS_FIELD, &upstream_message(id, upstream), &resolved.own);
         }
         if let Some(hash) = new.resolved.routes

@@ -33,7 +33,8 @@ impl StreamMessages {
         let (config, upstreams) = stream.compile(state, topics, subject, options)?;
         let declared = ProxyUpstreams { transparent: None, ..upstreams.clone() };
         let snapshot = stream.encode((config.clone(), declared), 0)?;
-        let by_id = |all: Vec<v1::Upstream>| all.into_iter().map(|it| (it.id.clone(), it)).collect();
+        let by_id =
+            |all: Vec<v1::Upstream>| all.into_iter().map(|it| (it.id.clone(), it)).collect();
         Some(Self {
             roots: snapshot.roots?,
             proxy: snapshot.proxy?,
@@ -49,7 +50,11 @@ impl StreamMessages {
 }
 
 /// Returns the response that turns `old` into `new`. Without `old`, it is a complete snapshot.
-pub(super) fn diff(old: Option<&StreamMessages>, new: &StreamMessages, index: u64) -> WatchResponse {
+pub(super) fn diff(
+    old: Option<&StreamMessages>,
+    new: &StreamMessages,
+    index: u64,
+) -> WatchResponse {
     let mut stream = TestStream::default();
     if let Some(old) = old {
         stream.encode(old.compiled.clone(), 0);

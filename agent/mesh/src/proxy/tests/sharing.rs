@@ -13,9 +13,14 @@ use super::{
     *,
 };
 
-const READ_ALL: &str = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
+const READ_ALL: &str =
+    r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
 
-fn resolve_db(stream: &TestStream, state: &State, viewer: Option<&Caller>) -> Arc<ResolvedUpstream> {
+fn resolve_db(
+    stream: &TestStream,
+    state: &State,
+    viewer: Option<&Caller>,
+) -> Arc<ResolvedUpstream> {
     let (options, topics) = (CompileOptions { viewer, ..TEST_OPTIONS }, &mut WatchSet::default());
     let compiled = stream.compile(state, topics, Subject::Proxy(&web_proxy()), options);
     compiled.unwrap().1.declared[DB_UPSTREAM].resolved.clone()
@@ -106,7 +111,8 @@ fn generated_change(kind: u8, service: &str, other: &str, flag: bool) -> Command
             "Config": {"protocol": "http"},
             "PrioritizeByLocality": {"Mode": if flag { "failover" } else { "none" }}})),
         14 => {
-            let route = api_service_route(vec![ready_endpoint(1, service), ready_endpoint(2, other)]);
+            let route =
+                api_service_route(vec![ready_endpoint(1, service), ready_endpoint(2, other)]);
             store_route_command("east", ServiceRoute { is_node_local: flag, ..route })
         }
         _ => generated_command(kind, service, other, flag),

@@ -117,7 +117,8 @@ impl TransparentListener {
 
     /// Returns whether the ports of `service` may have protocols of their own for this proxy.
     pub(super) fn uses_port_protocols(&self, service: &str) -> bool {
-        self.supports_http_target_ports && chain::is_http(&chain::protocol(&self.view.entries, service))
+        self.supports_http_target_ports
+            && chain::is_http(&chain::protocol(&self.view.entries, service))
     }
 
     /// Returns the target port of a Service port, and the protocol that is declared for it. All
