@@ -297,7 +297,8 @@ impl Server {
                 Box::pin(self.serve_connection(Box::new(stream), Peer::Tcp(address), false, slot))
             }
             (Stream::Tls(stream, address, tls), Some(slot)) => Box::pin(async move {
-                if let Some(stream) = self.handshake(tls, stream).await {
+                // Boxed, so that the open connection does not keep the handshake's memory.
+                if let Some(stream) = Box::pin(self.handshake(tls, stream)).await {
                     self.serve_connection(stream, Peer::Tcp(address), true, slot).await;
                 }
             }),
