@@ -12,6 +12,7 @@ mod forward;
 mod gateway;
 mod identity;
 mod mesh;
+mod mesh_service;
 mod registration;
 mod relay;
 mod replication;
@@ -25,7 +26,7 @@ use std::sync::Arc;
 
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use lictor_api::{
-    mesh::{encoded::mesh_server::MeshServer, v1::mesh_server::MeshServer as RelayServer},
+    mesh::v1::mesh_server::MeshServer as RelayServer,
     server::v1::{
         auto_encrypt_server::AutoEncryptServer, forward_server::ForwardServer,
         replication_server::ReplicationServer,
@@ -62,10 +63,9 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
     let forward = ForwardServer::new(forward::Forward::new(api.clone()))
         .max_decoding_message_size(MAX_REQUEST_BYTES)
         .max_encoding_message_size(MAX_REQUEST_BYTES);
-    let mesh = MeshServer::new(mesh::Mesh::new(agent.clone(), shutdown.clone()));
+    let mesh = mesh_service::MeshService::new(mesh::Mesh::new(agent.clone(), shutdown.clone()));
     let auto_encrypt = AutoEncryptServer::new(auto_encrypt::AutoEncrypt::new(agent.clone()))
         .max_decoding_message_size(MAX_CONFIGURATION_BYTES);
-    let mesh = mesh.max_decoding_message_size(MAX_CONFIGURATION_BYTES);
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()))
         .max_decoding_message_size(MAX_REPORT_BYTES);
     let replication = replication::Replication::new(agent.clone(), server.clone());
@@ -98,9 +98,8 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
         return Routes::new(mesh).add_service(traffic);
     }
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()));
-    let mesh = MeshServer::new(mesh::Mesh::new(agent, shutdown));
-    Routes::new(mesh.max_decoding_message_size(MAX_CONFIGURATION_BYTES))
-        .add_service(traffic.max_decoding_message_size(MAX_REPORT_BYTES))
+    let mesh = mesh_service::MeshService::new(mesh::Mesh::new(agent, shutdown));
+    Routes::new(mesh).add_service(traffic.max_decoding_message_size(MAX_REPORT_BYTES))
 }
 
 /// Counts a call against the same rate limits as HTTP requests.
