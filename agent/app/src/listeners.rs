@@ -21,6 +21,9 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, UnixListener, UnixSocket, UnixStream};
 
 const UNIX_BACKLOG: u32 = 1024;
+/// Length of a TCP listener's accept queue. Thousands of sidecars connect at once when another
+/// server fails, and each dropped SYN costs a second. Linux caps it at `net.core.somaxconn`.
+const TCP_BACKLOG: i32 = 4096;
 /// TCP keepalive settings for accepted connections.
 ///
 /// Keepalives detect dead clients, which would otherwise hold their connection slots until a
@@ -158,6 +161,8 @@ async fn bind_tcp(protocol: &'static str, address: SocketAddr) -> Result<TcpList
     let bound = TcpListener::bind(address).await.and_then(|listener| {
         // Accepted connections inherit the keepalive setting from the listening socket.
         SockRef::from(&listener).set_tcp_keepalive(&KEEPALIVE)?;
+        // tokio listens with a backlog of 128. A second call changes only the backlog.
+        SockRef::from(&listener).listen(TCP_BACKLOG)?;
         Ok(listener)
     });
     bound.map_err(|cause| ListenError::Address { protocol, address, cause })
