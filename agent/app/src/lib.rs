@@ -12,6 +12,7 @@
 mod catalog_writer;
 mod config_entries;
 mod config_files;
+mod file_limit;
 mod last_seen;
 mod listeners;
 mod metrics;

@@ -29,7 +29,7 @@ use lictor_consensus::{BootClock, Consensus, LogWrites, PeerDirectory};
 use lictor_core::{acl::identity::InvalidIdentity, state::view::View};
 use lictor_http::{
     routes::Route,
-    server::{Listener, ServerLimits, serve},
+    server::{Grpc, Listener, ServerLimits, serve},
 };
 use lictor_local::{LocalState, RegistrationError};
 use lictor_node::{
@@ -58,7 +58,7 @@ use tokio::{
 use tokio_util::task::TaskTracker;
 
 use super::{
-    ListenError, Running, config_files, last_seen,
+    ListenError, Running, config_files, file_limit, last_seen,
     listeners::{self, BoundSockets},
     pid_file::PidFile,
     tasks::BackgroundTasks,
@@ -238,7 +238,7 @@ impl Running {
         background.start_metrics();
         background.start_config_reload(files);
         background.start_dns(dns);
-        background.start_http(http.into_iter().chain(grpc).collect());
+        background.start_http(http, grpc);
         let requests = Mutex::new(received);
         let BackgroundTasks { agent, tasks, cluster: _cluster, .. } = background;
         Ok(Self { agent, requests, exhausted, tasks, _cluster, _pid_file, _data_dir })
@@ -257,13 +257,14 @@ impl BackgroundTasks {
     }
 
     /// Starts serving the HTTP API and the public gRPC services.
-    fn start_http(&self, listeners: Vec<Listener>) {
+    fn start_http(&self, listeners: Vec<Listener>, grpc_listeners: Vec<Listener>) {
         let tasks = &self.tasks;
         if let Err(error) = start_watchdog(tasks, Some(self.cluster.handle().clone())) {
             tracing::warn!(%error, "failed to start the watchdog; a slow request may delay other requests");
         }
-        let grpc = lictor_grpc::service(self.agent.clone(), tasks.shutdown().clone());
-        let bounds = ServerLimits::default();
+        let routes = lictor_grpc::service(self.agent.clone(), tasks.shutdown().clone());
+        let grpc = Grpc { routes, listeners: grpc_listeners };
+        let bounds = ServerLimits::for_open_files(file_limit::raise());
         // If the accept task fails, the agent stops, because an agent is useless without an HTTP
         // listener. Each connection runs in its own task, so a panic in a connection does not stop
         // the agent.

@@ -1,19 +1,26 @@
 //! Limits the streams of one gRPC service for sidecars, and authenticates their callers.
 
-use std::{net::Ipv4Addr, sync::Arc};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+    time::Instant,
+};
 
 use lictor_api::query::Consistency;
-use lictor_http::Peer;
+use lictor_http::{Peer, server::StreamLimit};
 use lictor_node::Agent;
-use lictor_runtime::accept::{ConnectionLimiter, Slot};
+use lictor_runtime::{
+    accept::{ConnectionLimiter, Slot},
+    log_throttle::LogThrottle,
+    metrics::Gauge,
+};
 use lictor_server::Server;
+use lictor_telemetry::metrics::{STREAMS_OPEN, STREAMS_REJECTED};
 use lictor_transport::listener;
 use tonic::{Request, Status};
 
 use super::identity::{self, Requester};
 
-/// Maximum number of concurrent streams of one service.
-const MAX_STREAMS: usize = 16_384;
 /// Multiplier that turns the per-address connection limit into the per-address limit on
 /// streams. A sidecar needs one stream, and a second stream while it switches servers. The limit
 /// prevents one pod from using all of the server's streams.
@@ -21,12 +28,30 @@ const MAX_STREAMS_PER_CONNECTION: usize = 4;
 
 pub(super) struct Admission {
     agent: Arc<Agent>,
+    /// The value of the label `kind` in metrics and logs.
+    kind: &'static str,
+    /// Enforces the limit per address. It only counts the total, whose limit depends on the port.
     streams: Arc<ConnectionLimiter>,
+    open: &'static Gauge,
+    rejections: LogThrottle,
 }
 
 impl Admission {
+    /// Returns the admission of `Watch` streams.
     pub(super) fn new(agent: Arc<Agent>) -> Self {
-        Self { agent, streams: ConnectionLimiter::with_connection_limits(MAX_STREAMS, 0) }
+        Self::of_kind(agent, "watch")
+    }
+
+    pub(super) fn for_traffic(agent: Arc<Agent>) -> Self {
+        Self::of_kind(agent, "traffic")
+    }
+
+    fn of_kind(agent: Arc<Agent>, kind: &'static str) -> Self {
+        let open = STREAMS_OPEN.with(&[kind]);
+        // Export the gauge before the first stream.
+        open.add(0.0);
+        let streams = ConnectionLimiter::with_per_address_limit(0);
+        Self { agent, kind, streams, open, rejections: LogThrottle::default() }
     }
 
     /// Authenticates the caller. First waits until this server's state is current, because a
@@ -50,9 +75,36 @@ impl Admission {
         // For both the connection limit and the stream limit, 0 means unlimited. Unlimited
         // connections therefore result in unlimited streams.
         let connections = self.agent.config.load().limits.http_max_conns_per_client;
-        self.streams.set_max_per_address(connections.saturating_mul(MAX_STREAMS_PER_CONNECTION));
-        let full = || Status::resource_exhausted("too many streams, try again later");
-        self.streams.try_take_connection_slot(address).ok_or_else(full)
+        let per_address = connections.saturating_mul(MAX_STREAMS_PER_CONNECTION);
+        self.streams.set_max_per_address(per_address);
+        let Some(slot) = self.streams.try_take_connection_slot(address) else {
+            let reason = format!(
+                "{address} has reached its limit of {per_address}; raise limits.http_max_conns_per_client"
+            );
+            return Err(self.reject("address", address, &reason));
+        };
+        // The server RPC port sets no limit, because its streams share few connections.
+        let StreamLimit(total) =
+            request.extensions().get::<StreamLimit>().copied().unwrap_or_default();
+        if self.streams.open() > total {
+            drop(slot);
+            let advice = match total < StreamLimit::default().0 {
+                true => "raise its limit on open files or add servers",
+                false => "add servers",
+            };
+            let reason = format!("this server has reached its limit of {total}; {advice}");
+            return Err(self.reject("total", address, &reason));
+        }
+        Ok(slot.counted_in(self.open))
+    }
+
+    /// Counts and logs a rejected stream, and returns its status.
+    fn reject(&self, limit: &'static str, address: IpAddr, reason: &str) -> Status {
+        STREAMS_REJECTED.with(&[self.kind, limit]).increment();
+        if let Some(streams) = self.rejections.add(limit, Instant::now()) {
+            tracing::warn!(kind = self.kind, %address, streams, "too many streams: {reason}");
+        }
+        Status::resource_exhausted(format!("too many streams: {reason}"))
     }
 
     pub(super) fn server(&self) -> Result<&Arc<Server>, Status> {

@@ -2,6 +2,7 @@
 
 mod access;
 mod gateway;
+mod limits;
 mod policy;
 mod rights;
 mod traffic;
@@ -37,7 +38,7 @@ use lictor_core::{
 };
 use lictor_http::{
     Api,
-    server::{Listener, ServerLimits, serve},
+    server::{Grpc, Listener, ServerLimits, serve},
 };
 use lictor_local::registration;
 use rcgen::{CertificateParams, KeyPair};
@@ -48,6 +49,8 @@ use super::*;
 
 pub(super) struct TestAgent {
     pub(super) running: Running,
+    http_address: SocketAddr,
+    grpc_address: SocketAddr,
     channel: Channel,
     client: MeshClient<Channel>,
     shutdown: CancellationToken,
@@ -75,20 +78,23 @@ impl TestAgent {
         edit(&mut config);
         let running = Running::start(config, &[]).await.unwrap();
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let address: SocketAddr = listener.local_addr().unwrap();
+        let grpc_listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        let http_address = listener.local_addr().unwrap();
+        let grpc_address = grpc_listener.local_addr().unwrap();
         let shutdown = CancellationToken::new();
         let agent = running.agent().clone();
         let routes = service(agent.clone(), shutdown.clone());
         let serving = tokio::spawn(serve(
             Api { agent, routes: &[] },
             vec![Listener::Tcp(listener)],
-            Some(routes),
+            Some(Grpc { routes, listeners: vec![Listener::Tcp(grpc_listener)] }),
             limits,
             lictor_runtime::Tasks::until(shutdown.clone()),
         ));
-        let channel = Channel::from_shared(format!("http://{address}")).unwrap();
+        let channel = Channel::from_shared(format!("http://{grpc_address}")).unwrap();
         let channel = channel.connect().await.unwrap();
-        Self { running, client: MeshClient::new(channel.clone()), channel, shutdown, serving }
+        let client = MeshClient::new(channel.clone());
+        Self { running, http_address, grpc_address, client, channel, shutdown, serving }
     }
 
     pub(super) async fn stop(self) {
@@ -313,7 +319,9 @@ async fn limits_streams_per_address() {
     for _ in 0..4 {
         streams.push(watch().await.unwrap());
     }
-    assert_eq!(watch().await.unwrap_err().code(), Code::ResourceExhausted);
+    let rejected = watch().await.unwrap_err();
+    assert_eq!(rejected.code(), Code::ResourceExhausted);
+    assert!(rejected.message().contains("127.0.0.1 has reached its limit of 4"), "{rejected}");
     drop(streams);
     let again = async { while watch().await.is_err() {} };
     timeout(Duration::from_secs(10), again).await.expect("closed streams release their slots");

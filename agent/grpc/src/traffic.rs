@@ -34,7 +34,7 @@ pub(super) struct Traffic {
 
 impl Traffic {
     pub(super) fn new(agent: Arc<Agent>, shutdown: CancellationToken) -> Self {
-        Self { admission: Admission::new(agent.clone()), agent, shutdown }
+        Self { admission: Admission::for_traffic(agent.clone()), agent, shutdown }
     }
 
     fn handle_report(

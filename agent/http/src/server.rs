@@ -10,6 +10,8 @@
 //!
 //! HTTP/2 requests with the content type `application/grpc` go to the gRPC services.
 
+mod group;
+mod limits;
 mod receive;
 mod unread;
 
@@ -47,7 +49,7 @@ use lictor_config::runtime::Network;
 use lictor_node::Agent;
 use lictor_runtime::{
     Tasks,
-    accept::{self, Accepted, ConnectionLimiter, Connections, Slot, WhenFull},
+    accept::{self, Accepted, Connections, Slot},
 };
 use lictor_server::ServerError;
 use lictor_transport::{listener::Streams, tls::TlsConfig};
@@ -62,12 +64,14 @@ use tonic::service::Routes;
 
 use super::{
     Api, HttpError, Peer, Request, Response,
-    body::{self, BodyBudget, MAX_BODIES_BYTES},
+    body::{self, BodyBudget},
     dispatch::{find, handle_request},
     origin::{self, OriginHeaders, RequestInfo},
     routes::{Route, RouteMatch},
 };
 use crate::connection::{Body, HeaderLimits, ResponseFuture};
+use group::ListenerGroup;
+pub use limits::{ServerLimits, StreamLimit};
 use receive::will_send_body;
 use unread::{CHUNK_BYTES, UnreadBudget};
 
@@ -92,18 +96,12 @@ const NOT_HTTPS_RESPONSE: (StatusCode, &str) =
 const FIRST_READ_BYTES: usize = 16;
 /// HTTP/1: default maximum size of request headers. Each connection may buffer this much.
 const MAX_HEADER_BYTES: usize = 64 << 10;
-/// Maximum number of connections across all listeners, including Unix sockets. Sized for several
-/// thousand sidecars with one or two connections each.
-const MAX_CONNECTIONS: usize = 16_384;
 /// HTTP/2: maximum number of concurrent requests per connection. Clients open another connection
 /// for more. RFC 9113 section 6.5.2 recommends at least 100.
 pub const MAX_STREAMS: u32 = 100;
 /// HTTP/2: flow control windows, which limit the unread body bytes that hyper buffers.
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 256 << 10;
-/// HTTP/2: maximum total size of the large responses that the client of one connection has not read
-/// yet.
-const MAX_UNREAD_BYTES: u32 = 8 << 20;
 /// Time for in-flight requests to finish after shutdown starts.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// HTTP/2: interval between keep-alive pings.
@@ -119,25 +117,11 @@ pub enum Listener {
     Unix(UnixListener),
 }
 
-/// Resource limits of the HTTP server.
-pub struct ServerLimits {
-    /// Maximum number of connections across all listeners.
-    pub connections: usize,
-    /// Memory budget for all request bodies, excluding archives.
-    pub bodies_bytes: usize,
-    /// Maximum total size of the large responses that the client of one HTTP/2 connection has not
-    /// read yet.
-    pub unread_bytes: u32,
-}
-
-impl Default for ServerLimits {
-    fn default() -> Self {
-        Self {
-            connections: MAX_CONNECTIONS,
-            bodies_bytes: MAX_BODIES_BYTES,
-            unread_bytes: MAX_UNREAD_BYTES,
-        }
-    }
+/// The gRPC services. Every listener serves both them and the HTTP API.
+pub struct Grpc {
+    pub routes: Routes,
+    /// The listeners of the gRPC ports, which have their own connection limit.
+    pub listeners: Vec<Listener>,
 }
 
 /// Serves requests until `tasks` shuts down, then drains the connections. `grpc` handles gRPC
@@ -145,17 +129,19 @@ impl Default for ServerLimits {
 pub async fn serve(
     api: Api,
     listeners: Vec<Listener>,
-    grpc: Option<Routes>,
+    grpc: Option<Grpc>,
     bounds: ServerLimits,
     tasks: Tasks,
 ) {
     let Api { agent, routes } = api;
     let (shutdown, connections) = (tasks.shutdown().clone(), Connections::new(&tasks, "http"));
     let max_header_bytes = agent.config.load().http.max_header_bytes;
+    let (grpc, grpc_listeners) = grpc.map(|grpc| (grpc.routes, grpc.listeners)).unzip();
     let server = Arc::new(Server {
         agent,
         routes,
         grpc,
+        streams: bounds.streams,
         connections: connections.clone(),
         bodies: BodyBudget::new(bounds.bodies_bytes),
         unread_bytes: bounds.unread_bytes,
@@ -164,18 +150,20 @@ pub async fn serve(
         max_header_bytes,
         shutdown: shutdown.clone(),
     });
-    let slots = ConnectionLimiter::new(bounds.connections, WhenFull::Refuse);
-    let limited: Vec<_> = listeners
-        .into_iter()
-        .map(|listener| LimitedListener {
-            listener,
-            agent: server.agent.clone(),
-            slots: slots.clone(),
-        })
-        .collect();
+    let mut limited = Vec::new();
+    for (listeners, group) in [
+        (listeners, ListenerGroup::new("http", bounds.connections)),
+        (grpc_listeners.unwrap_or_default(), ListenerGroup::new("grpc", bounds.grpc_connections)),
+    ] {
+        for listener in listeners {
+            let (agent, group) = (server.agent.clone(), group.clone());
+            limited.push(LimitedListener { listener, agent, group });
+        }
+    }
     let accepting = limited.iter().map(|listener| {
-        connections
-            .accept(listener, &slots, |accepted| server.clone().serve_accepted_connection(accepted))
+        connections.accept(listener, &listener.group.slots, |accepted| {
+            server.clone().serve_accepted_connection(accepted)
+        })
     });
     shutdown.run_until_cancelled(join_all(accepting)).await;
     // If there are no listeners, accepting ends immediately, so wait for shutdown explicitly.
@@ -189,7 +177,7 @@ pub async fn serve(
 struct LimitedListener {
     listener: Listener,
     agent: Arc<Agent>,
-    slots: Arc<ConnectionLimiter>,
+    group: Arc<ListenerGroup>,
 }
 
 /// An accepted connection, before any TLS handshake.
@@ -200,10 +188,10 @@ enum Stream {
 }
 
 impl accept::Listener for LimitedListener {
-    type Stream = Stream;
+    type Stream = (Stream, Arc<ListenerGroup>);
 
-    async fn accept(&self) -> io::Result<(Stream, Option<SocketAddr>)> {
-        let accepted = match &self.listener {
+    async fn accept(&self) -> io::Result<(Self::Stream, Option<SocketAddr>)> {
+        let (stream, address) = match &self.listener {
             Listener::Unix(socket) => (Stream::Unix(socket.accept().await?.0), None),
             Listener::Tcp(socket) => {
                 let (stream, address) = socket.accept().await?;
@@ -216,8 +204,9 @@ impl accept::Listener for LimitedListener {
         };
         // Load the currently configured per-client connection limit before this connection is
         // counted. A limit of 0 means unlimited, as it does for server RPC connections.
-        self.slots.set_max_per_address(self.agent.config.load().limits.http_max_conns_per_client);
-        Ok(accepted)
+        let max_per_address = self.agent.config.load().limits.http_max_conns_per_client;
+        self.group.slots.set_max_per_address(max_per_address);
+        Ok(((stream, self.group.clone()), address))
     }
 }
 
@@ -245,6 +234,7 @@ struct Server {
     agent: Arc<Agent>,
     routes: &'static [Route],
     grpc: Option<Routes>,
+    streams: StreamLimit,
     connections: Connections,
     bodies: BodyBudget,
     unread_bytes: u32,
@@ -275,9 +265,12 @@ impl Server {
     /// future, so that a plain connection does not use the memory that the other kinds need.
     fn serve_accepted_connection(
         self: Arc<Self>,
-        accepted: Accepted<Stream>,
+        accepted: Accepted<(Stream, Arc<ListenerGroup>)>,
     ) -> BoxFuture<'static, ()> {
-        let Accepted { stream, slot, .. } = accepted;
+        let Accepted { stream: (stream, group), address, slot } = accepted;
+        if slot.is_none() {
+            group.record_rejection(address);
+        }
         if let Stream::Tcp(stream, _) | Stream::Tls(stream, ..) = &stream
             && let Err(error) = stream.set_nodelay(true)
         {

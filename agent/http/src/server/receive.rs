@@ -125,6 +125,7 @@ impl Server {
     ) -> http::Response<Body> {
         let (mut head, mut incoming) = request.into_parts();
         head.extensions.insert(peer);
+        head.extensions.insert(self.streams);
         let (body, _share) = if head.uri.path() == REPORT_PATH {
             (self.clone().report_stream_body(incoming, peer), None)
         } else {

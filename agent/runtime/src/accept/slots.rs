@@ -11,6 +11,8 @@ use std::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::metrics::Gauge;
+
 /// How to handle new connections once the total limit is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhenFull {
@@ -25,6 +27,7 @@ pub enum WhenFull {
 #[derive(Debug)]
 pub struct ConnectionLimiter {
     total: Arc<Semaphore>,
+    max_total: usize,
     when_full: WhenFull,
     /// Maximum number of connections from one IP address, or 0 for no limit.
     max_per_address: AtomicUsize,
@@ -36,14 +39,16 @@ pub struct ConnectionLimiter {
 pub struct Slot {
     _total: OwnedSemaphorePermit,
     address: Option<(Arc<ConnectionLimiter>, IpAddr)>,
+    gauge: Option<&'static Gauge>,
 }
 
 impl ConnectionLimiter {
     /// Creates a total limit of `max_total` connections, with no per-address limit.
     pub fn new(max_total: usize, when_full: WhenFull) -> Arc<Self> {
-        let total = Arc::new(Semaphore::new(max_total.min(Semaphore::MAX_PERMITS)));
+        let max_total = max_total.min(Semaphore::MAX_PERMITS);
+        let total = Arc::new(Semaphore::new(max_total));
         let (max_per_address, by_address) = (AtomicUsize::new(0), Mutex::default());
-        Arc::new(Self { total, when_full, max_per_address, by_address })
+        Arc::new(Self { total, max_total, when_full, max_per_address, by_address })
     }
 
     /// Creates a limit of `max` connections per address (0 means unlimited), with no total limit.
@@ -63,6 +68,11 @@ impl ConnectionLimiter {
     /// Changes the per-address limit (0 means unlimited). Open connections are not affected.
     pub fn set_max_per_address(&self, max: usize) {
         self.max_per_address.store(max, Ordering::Relaxed);
+    }
+
+    /// Returns the number of slots in use.
+    pub fn open(&self) -> usize {
+        self.max_total - self.total.available_permits()
     }
 
     /// Takes a permit for one phase of a connection, such as the handshake. Returns `None` if the
@@ -101,7 +111,8 @@ impl ConnectionLimiter {
             }
             *count += 1;
         }
-        Some(Slot { _total: total, address: address.map(|address| (Arc::clone(self), address)) })
+        let address = address.map(|address| (Arc::clone(self), address));
+        Some(Slot { _total: total, address, gauge: None })
     }
 
     fn lock_counts_by_address(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
@@ -109,8 +120,21 @@ impl ConnectionLimiter {
     }
 }
 
+impl Slot {
+    /// Counts this slot in `gauge` until it is dropped.
+    #[must_use]
+    pub fn counted_in(mut self, gauge: &'static Gauge) -> Self {
+        gauge.add(1.0);
+        self.gauge = Some(gauge);
+        self
+    }
+}
+
 impl Drop for Slot {
     fn drop(&mut self) {
+        if let Some(gauge) = self.gauge {
+            gauge.add(-1.0);
+        }
         let Some((slots, address)) = &self.address else { return };
         let mut by_address = slots.lock_counts_by_address();
         if let Some(count) = by_address.get_mut(address) {
@@ -190,6 +214,17 @@ mod tests {
                 .take_connection_slot(slots.reserve_connection_permit().await, SECOND_CLIENT_IP)
                 .is_some()
         );
+    }
+
+    #[test]
+    fn counts_slots_until_they_are_dropped() {
+        static OPEN: Gauge = Gauge::new();
+        let slots = ConnectionLimiter::with_per_address_limit(0);
+        let take = || slots.take_connection_slot(None, None).unwrap().counted_in(&OPEN);
+        let held = [take(), take()];
+        assert_eq!((slots.open(), OPEN.value()), (2, Some(2.0)));
+        drop(held);
+        assert_eq!((slots.open(), OPEN.value()), (0, Some(0.0)));
     }
 
     #[test]

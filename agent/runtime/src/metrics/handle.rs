@@ -82,6 +82,19 @@ impl Gauge {
         self.0.store(value.into().unwrap_or(f64::NAN).to_bits(), Relaxed);
     }
 
+    /// Adds `change` to the value. A gauge without a value starts at 0.
+    pub fn add(&self, change: f64) {
+        let mut old = self.0.load(Relaxed);
+        loop {
+            let value = Some(f64::from_bits(old)).filter(|value| !value.is_nan());
+            let new = (value.unwrap_or(0.0) + change).to_bits();
+            match self.0.compare_exchange_weak(old, new, Relaxed, Relaxed) {
+                Ok(_) => return,
+                Err(current) => old = current,
+            }
+        }
+    }
+
     pub fn value(&self) -> Option<f64> {
         Some(f64::from_bits(self.0.load(Relaxed))).filter(|value| !value.is_nan())
     }

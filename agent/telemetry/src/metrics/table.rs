@@ -97,6 +97,9 @@ metrics! {
     /// Whether the last attempt to replicate config entries and intentions succeeded. Leader of a
     /// waiting or following secondary only.
     gauge Flag "leader.replication.config-entries.status" => CONFIG_ENTRIES_STATUS [];
+    /// Connections rejected at a connection limit. `listener` is `http` or `grpc`, and `limit` is
+    /// `total` or `address`.
+    counter Count "lictor.connections.rejected" => CONNECTIONS_REJECTED ["listener", "limit"];
     /// UDP DNS responses that were dropped or sent empty because of
     /// `dns_config.response_rate_limit`.
     counter Count "lictor.dns.limited_answers" => DNS_LIMITED_ANSWERS [];
@@ -118,6 +121,11 @@ metrics! {
     gauge Count "lictor.replication.warnings" => REPLICATION_WARNINGS [];
     /// Packets that could not be sent to statsd or DogStatsD.
     counter Count "lictor.statsd.send_errors" => (statsd::SEND_ERRORS) [];
+    /// Open streams of sidecars. `kind` is `watch` for configuration or `traffic` for reports.
+    /// Servers only.
+    gauge Count "lictor.streams.open" => STREAMS_OPEN ["kind"];
+    /// Streams of sidecars rejected at a stream limit. `limit` is `total` or `address`.
+    counter Count "lictor.streams.rejected" => STREAMS_REJECTED ["kind", "limit"];
     /// Tasks restarted after an unexpected exit.
     counter Count "lictor.task.restarts" => (task::RESTARTS) ["task"];
     /// Live client agents in the datacenter. Servers only.
