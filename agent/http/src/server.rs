@@ -291,7 +291,7 @@ impl Server {
             }
             (Stream::Tls(stream, address, tls), Some(slot)) => Box::pin(async move {
                 // Boxed, so that the open connection does not keep the handshake's memory.
-                if let Some(stream) = Box::pin(self.handshake(tls, stream)).await {
+                if let Some(stream) = Box::pin(self.handshake(&group, tls, stream)).await {
                     self.serve_connection(stream, Peer::Tcp(address), true, slot).await;
                 }
             }),
@@ -301,6 +301,7 @@ impl Server {
     /// Performs the TLS handshake. The stream is boxed to keep the futures that hold it small.
     async fn handshake(
         &self,
+        group: &ListenerGroup,
         config: Option<Arc<rustls::ServerConfig>>,
         stream: TcpStream,
     ) -> Option<Box<tokio_rustls::server::TlsStream<TcpStream>>> {
@@ -313,6 +314,7 @@ impl Server {
             Box::pin(reject_connection(stream, NOT_HTTPS_RESPONSE)).await;
             return None;
         }
+        timeout(handshake_timeout, group.wait_for_handshake_turn()).await.ok()?;
         match timeout(handshake_timeout, acceptor.accept(stream).into_fallible()).await.ok()? {
             Ok(stream) => Some(Box::new(stream)),
             Err((error, mut stream)) => {
