@@ -53,6 +53,7 @@ mod traffic;
 
 // Lowest layer: modules that import no other module of this crate.
 pub mod bootstrap;
+mod memory;
 mod policy;
 mod target;
 mod tls;
@@ -64,8 +65,8 @@ pub use admin::{probe, readiness::Handle};
 pub use app::{Running, Sidecar};
 pub use config::Config;
 pub use error::Error;
-pub use lictor_copy::limit_memory;
 use lictor_sidecar_base::outcome;
+pub use memory::limit_memory;
 pub use net::{ports::raise_file_limit, redirect};
 pub use pod::{annotations, token};
 pub use policy::Policy;

@@ -1,6 +1,11 @@
 //! Fuzz target for the translation of Go's regular expressions.
 
-use lictor_api::pattern::Compiler;
+use lictor_api::{
+    mesh::v1::{self, text_match::Comparison},
+    pattern::{AnchoredParser, Compiler},
+};
+use lictor_rules::TextMatcher;
+use regex::{Regex, RegexBuilder};
 
 const MAX_COMPILED_BYTES: usize = 256 << 10;
 
@@ -8,6 +13,7 @@ const MAX_COMPILED_BYTES: usize = 256 << 10;
 ///
 /// - Errors have one line.
 /// - An anchored expression never matches only a part of the text.
+/// - An HTTP rule matches exactly if the `regex` crate does.
 /// - An expression whose punctuation is escaped matches exactly its own source.
 pub(crate) fn check_go_regex_translation(input: &[u8]) {
     let input = String::from_utf8_lossy(input);
@@ -16,8 +22,12 @@ pub(crate) fn check_go_regex_translation(input: &[u8]) {
     if let Err(error) = compiler.compile(source) {
         assert!(!error.to_string().contains('\n'), "{error}");
     }
-    if let Ok(anchored) = compiler.compile_anchored(source) {
+    if let Some(anchored) = compile_anchored(source) {
         assert!(anchored.find(text).is_none_or(|found| found.as_str() == text));
+        let comparison = Some(Comparison::Regex(source.to_owned()));
+        if let Ok(rule) = TextMatcher::compile(&v1::TextMatch { comparison, ignore_case: false }) {
+            assert_eq!(rule.matches(text.as_bytes()), anchored.is_match(text));
+        }
     }
     let mut escaped = String::new();
     for character in source.chars().take(256) {
@@ -27,8 +37,12 @@ pub(crate) fn check_go_regex_translation(input: &[u8]) {
         escaped.push(character);
     }
     let literal: String = source.chars().take(256).collect();
-    let regex = Compiler::new(MAX_COMPILED_BYTES).compile_anchored(&escaped);
-    let regex = regex.expect("escaped text is valid");
+    let regex = compile_anchored(&escaped).expect("escaped text is valid");
     assert!(regex.is_match(&literal));
     assert_eq!(regex.is_match(text), text == literal);
+}
+
+fn compile_anchored(source: &str) -> Option<Regex> {
+    let anchored = AnchoredParser::default().parse(source).ok()?;
+    RegexBuilder::new(&anchored.translation).size_limit(MAX_COMPILED_BYTES).build().ok()
 }

@@ -16,7 +16,10 @@ mod go_syntax;
 mod stored_rules;
 
 use regex::{Regex, RegexBuilder};
-use regex_syntax::ast::{Ast, parse::Parser};
+use regex_syntax::{
+    ast::{Ast, parse::Parser},
+    hir::{Hir, translate::Translator},
+};
 
 pub use error::PatternError;
 
@@ -48,33 +51,11 @@ impl Compiler {
 
     /// Compiles an expression and deducts its cost from the budget.
     pub fn compile(&mut self, pattern: &str) -> Result<Regex, PatternError> {
-        self.check_length(pattern)?;
+        check_length(pattern, self.max_length)?;
         match go_syntax::translate(pattern) {
             Ok(translated) => self.build(&translated),
             Err(error) => self.build(pattern).map_err(|other| prefer_go_error(error.0, other)),
         }
-    }
-
-    /// Like [`Self::compile`], but the expression must match a whole value, as in HTTP rules.
-    pub fn compile_anchored(&mut self, pattern: &str) -> Result<Regex, PatternError> {
-        self.check_length(pattern)?;
-        match go_syntax::translate(pattern) {
-            Ok(translated) => self.build(&format!("^(?:{translated})$")),
-            Err(error) => {
-                let rewritten = stored_rules::rewrite_escapes(pattern);
-                // Parsing without the anchors rejects `a)|(b`, which would escape from them.
-                parse(&rewritten)
-                    .and_then(|_| self.build(&format!("^(?:{rewritten})$")))
-                    .map_err(|other| prefer_go_error(error.0, other))
-            }
-        }
-    }
-
-    fn check_length(&self, pattern: &str) -> Result<(), PatternError> {
-        if pattern.len() > self.max_length {
-            return Err(PatternError::TooLong(self.max_length));
-        }
-        Ok(())
     }
 
     /// Compiles an expression in the syntax of the `regex` crate.
@@ -89,6 +70,64 @@ impl Compiler {
             PatternError::Invalid(problem.to_owned())
         })
     }
+}
+
+/// A valid expression that must match a whole value, as in HTTP rules.
+#[derive(Debug)]
+pub struct Anchored {
+    /// The expression in the syntax of the `regex` crate, with anchors at both ends.
+    pub translation: String,
+    /// The syntax tree of `translation`.
+    pub ast: Ast,
+    /// The syntax tree with its flags and character classes resolved.
+    pub hir: Hir,
+}
+
+/// Parses expressions within the same work budget as a [`Compiler`], but builds no automaton.
+#[derive(Debug)]
+pub struct AnchoredParser {
+    work_left: usize,
+}
+
+impl Default for AnchoredParser {
+    fn default() -> Self {
+        Self { work_left: MAX_WORK }
+    }
+}
+
+impl AnchoredParser {
+    /// Parses an expression and deducts its cost from the budget.
+    pub fn parse(&mut self, pattern: &str) -> Result<Anchored, PatternError> {
+        check_length(pattern, MAX_LENGTH)?;
+        match go_syntax::translate(pattern) {
+            Ok(translated) => self.anchor(&translated),
+            Err(error) => {
+                let rewritten = stored_rules::rewrite_escapes(pattern);
+                // Parsing without the anchors rejects `a)|(b`, which would escape from them.
+                parse(&rewritten)
+                    .and_then(|_| self.anchor(&rewritten))
+                    .map_err(|other| prefer_go_error(error.0, other))
+            }
+        }
+    }
+
+    /// Parses an expression in the syntax of the `regex` crate.
+    fn anchor(&mut self, pattern: &str) -> Result<Anchored, PatternError> {
+        let translation = format!("^(?:{pattern})$");
+        let ast = parse(&translation)?;
+        cost::deduct(&translation, &ast, &mut self.work_left)?;
+        let hir = Translator::new()
+            .translate(&translation, &ast)
+            .map_err(|error| PatternError::Invalid(error.kind().to_string()))?;
+        Ok(Anchored { translation, ast, hir })
+    }
+}
+
+fn check_length(pattern: &str, max_length: usize) -> Result<(), PatternError> {
+    if pattern.len() > max_length {
+        return Err(PatternError::TooLong(max_length));
+    }
+    Ok(())
 }
 
 fn parse(pattern: &str) -> Result<Ast, PatternError> {

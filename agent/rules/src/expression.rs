@@ -1,32 +1,49 @@
 //! Regular expressions that must match a whole value.
 //!
-//! Users write them in the RE2 syntax, as they do for Envoy.
+//! Users write them in the RE2 syntax, as they do for Envoy. A sidecar can hold thousands, and uses
+//! few of them. An expression therefore keeps only its source and a [`prefilter`]. A value that
+//! passes the prefilter goes to an [`automaton`], which is built on demand and kept in a [`cache`].
+//!
+//! INVARIANT: the memory budget affects only the speed of matching, never its result.
 
-use lictor_api::pattern::Compiler;
-use regex::Regex;
+mod alphabet;
+mod automaton;
+mod cache;
+mod prefilter;
+
+use std::sync::Arc;
+
+use lictor_api::pattern::{Anchored, AnchoredParser};
 use regex_syntax::ast::{Ast, parse::Parser};
 
+pub use self::cache::limit_regex_memory;
+use self::{automaton::Automaton, cache::PROCESS_CACHE, prefilter::Prefilter};
 use crate::error::InvalidRule;
 
 const MAX_SOURCE_BYTES: usize = 4 << 10;
-const MAX_COMPILED_BYTES: usize = 256 << 10;
 /// Maximum number of expressions in one list of routes or permissions.
 const MAX_EXPRESSIONS: usize = 2_000;
-/// The budget of a [`Compiler`] is too small for a large router, so each group of this many
-/// expressions gets its own.
-const EXPRESSIONS_PER_BUDGET: usize = 100;
+/// The work budget of an [`AnchoredParser`] is too small for a large router, so each group of this
+/// many expressions gets its own.
+const EXPRESSIONS_PER_PARSER: usize = 100;
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(crate) struct Expression {
-    regex: Regex,
-    literal_prefix: String,
+    /// The source in the syntax of the `regex` crate.
+    translation: Arc<str>,
+    literal_prefix: Box<str>,
+    prefilter: Prefilter,
 }
 
 impl Expression {
     pub(crate) fn matches(&self, text: &[u8]) -> bool {
+        if !self.prefilter.may_match(text) {
+            return false;
+        }
         // An invalid byte counts as one character. Otherwise a client could add such a byte to a
         // header to evade a deny rule like `.*admin.*`.
-        self.regex.is_match(&String::from_utf8_lossy(text))
+        let text = String::from_utf8_lossy(text);
+        PROCESS_CACHE.get_or_build(&self.translation).matches(&text)
     }
 
     /// Returns a text with which every matching ASCII value starts, if case is ignored.
@@ -36,19 +53,19 @@ impl Expression {
 
     /// Returns whether one of `characters` is a literal outside of all choices and repetitions.
     pub(crate) fn requires_any(&self, characters: &[char]) -> bool {
-        Parser::new().parse(self.regex.as_str()).is_ok_and(|tree| requires_any(&tree, characters))
+        Parser::new().parse(&self.translation).is_ok_and(|tree| requires_any(&tree, characters))
     }
 }
 
 /// Compiles the expressions of one list of rules, and bounds their total cost.
 pub(crate) struct ExpressionCompiler {
-    budget: Compiler,
+    parser: AnchoredParser,
     count: usize,
 }
 
 impl ExpressionCompiler {
     pub(crate) fn new() -> Self {
-        Self { budget: new_budget(), count: 0 }
+        Self { parser: AnchoredParser::default(), count: 0 }
     }
 
     pub(crate) fn compile(&mut self, source: &str) -> Result<Expression, InvalidRule> {
@@ -64,23 +81,27 @@ impl ExpressionCompiler {
                  matches instead"
             )));
         }
-        let regex = self.budget.compile_anchored(source).map_err(|error| {
-            InvalidRule(format!("invalid regular expression {source:?}: {error}"))
-        })?;
+        let invalid = |problem: String| {
+            InvalidRule(format!("invalid regular expression {source:?}: {problem}"))
+        };
+        let Anchored { translation, ast, hir } =
+            self.parser.parse(source).map_err(|error| invalid(error.to_string()))?;
+        if !Automaton::fits(&hir) {
+            let problem = "it is too large: use smaller counts, or nest fewer repetitions";
+            return Err(invalid(problem.to_owned()));
+        }
         self.count += 1;
-        if self.count.is_multiple_of(EXPRESSIONS_PER_BUDGET) {
-            self.budget = new_budget();
+        if self.count.is_multiple_of(EXPRESSIONS_PER_PARSER) {
+            self.parser = AnchoredParser::default();
         }
         let mut literal_prefix = String::new();
-        if let Ok(tree) = Parser::new().parse(regex.as_str()) {
-            collect_literal_prefix(&tree, &mut literal_prefix);
-        }
-        Ok(Expression { regex, literal_prefix })
+        collect_literal_prefix(&ast, &mut literal_prefix);
+        Ok(Expression {
+            translation: translation.into(),
+            literal_prefix: literal_prefix.into(),
+            prefilter: Prefilter::new(&hir),
+        })
     }
-}
-
-fn new_budget() -> Compiler {
-    Compiler::new(MAX_COMPILED_BYTES).with_max_length(MAX_SOURCE_BYTES)
 }
 
 /// Appends the ASCII characters with which every match of `tree` starts. Returns whether they are
@@ -108,58 +129,4 @@ fn requires_any(tree: &Ast, characters: &[char]) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn compile(source: &str) -> Result<Expression, InvalidRule> {
-        ExpressionCompiler::new().compile(source)
-    }
-
-    #[test]
-    fn expressions_match_whole_values_with_re2_syntax() {
-        for (source, matching, other) in [
-            ("a|b", "b", "ab"),
-            ("^/id/[0-9]+$", "/id/42", "/id/42/x"),
-            (r"\d+", "42", "٤٢"),
-            (r"[\w-.]{1,255}", "a-b.c", "ä"),
-            (r"[.-\w]+", "a-b.c", "/"),
-            (r"\\d", r"\d", "1"),
-            (r"\Q/a.b\E/\S", "/a.b/c", "/axb/c"),
-            (r"\<a\>", "<a>", "a"),
-        ] {
-            let expression = compile(source).unwrap();
-            assert!(expression.matches(matching.as_bytes()), "{source}");
-            assert!(!expression.matches(other.as_bytes()), "{source}");
-        }
-    }
-
-    #[test]
-    fn invalid_utf8_does_not_evade_a_wildcard() {
-        assert!(compile(".*admin.*").unwrap().matches(b"\xff admin"));
-    }
-
-    #[test]
-    fn rejects_malformed_and_costly_expressions_in_one_line() {
-        let (long, costly) = ("a".repeat(MAX_SOURCE_BYTES + 1), r"(?i)\p{Any}{0}".repeat(8));
-        for source in ["a)|(b", "(", "a\\", r"\p{Nothing}", "(.{999}){999}", &long, &costly] {
-            let message = compile(source).unwrap_err().0;
-            assert!(message.contains("regular expression") && !message.contains('\n'), "{message}");
-        }
-    }
-
-    #[test]
-    fn limits_the_number_of_expressions() {
-        let mut compiler = ExpressionCompiler { budget: new_budget(), count: MAX_EXPRESSIONS - 1 };
-        compiler.compile("a").unwrap();
-        assert!(compiler.compile("a").unwrap_err().0.contains("more than 2000"));
-    }
-
-    #[test]
-    fn the_literal_prefix_ends_at_the_first_choice() {
-        for (source, prefix) in
-            [(r"(?i)^/a\.(b)/\d", "/a.b/"), ("/ab?", "/a"), ("/a|/b", ""), ("/(a|b)c", "/")]
-        {
-            assert_eq!(compile(source).unwrap().literal_prefix(), prefix);
-        }
-    }
-}
+mod tests;

@@ -35,6 +35,7 @@ pub use self::{
         hash_policies, header_changes, jwt_requirement, permission, retry_policy, route_match,
     },
     error::InvalidRule,
+    expression::limit_regex_memory,
     fields::{cookie, query_parameter},
     hashing::{RequestHash, RequestHasher, stable_hash},
     header_editor::HeaderEditor,

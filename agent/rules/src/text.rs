@@ -1,5 +1,7 @@
 //! Comparisons of a path, a header value or a query parameter with a configured text.
 
+use std::sync::Arc;
+
 use lictor_api::mesh::v1::{self, text_match::Comparison};
 use memchr::memmem;
 
@@ -22,7 +24,7 @@ enum Operation {
     Suffix(Box<[u8]>),
     /// The text is in lower case if the matcher ignores case.
     Contains(Box<[u8]>),
-    Regex(Box<Expression>),
+    Regex(Arc<Expression>),
 }
 
 impl TextMatcher {
@@ -46,7 +48,7 @@ impl TextMatcher {
                 Operation::Contains(text.as_bytes().to_ascii_lowercase().into())
             }
             Some(Comparison::Contains(text)) => Operation::Contains(text.as_bytes().into()),
-            Some(Comparison::Regex(text)) => Operation::Regex(Box::new(expressions.compile(text)?)),
+            Some(Comparison::Regex(text)) => Operation::Regex(Arc::new(expressions.compile(text)?)),
             None => {
                 return Err(InvalidRule(
                     "a match has no comparison: set Exact, Prefix, Suffix, Contains or Regex"

@@ -164,12 +164,12 @@ fn stored_expressions_outside_go_syntax_keep_working() {
 
 #[test]
 fn anchored_expressions_match_whole_values() {
-    let mut compiler = Compiler::new(MAX_BYTES);
+    let mut parser = AnchoredParser::default();
     for (pattern, matching, other) in
         [("a|b", "b", "ab"), (r"\Qa)", "a)", "a))"), (r"[.-\w]+", "a-b.c", "é")]
     {
-        let regex = compiler.compile_anchored(pattern).unwrap();
+        let regex = Regex::new(&parser.parse(pattern).unwrap().translation).unwrap();
         assert!(regex.is_match(matching) && !regex.is_match(other), "{pattern}");
     }
-    assert!(compiler.compile_anchored("a)|(b").is_err());
+    assert!(parser.parse("a)|(b").is_err());
 }
