@@ -61,11 +61,28 @@ impl MatchList {
         Ok(Self { conditions, groups: PrefixIndex::new(groups) })
     }
 
-    /// Checks that the path of each rule can match. Only new rules must pass this check.
+    /// Checks that the conditions compile, and that the path of each can match. Only new rules must
+    /// pass the second check.
     ///
     /// # Errors
-    /// No path of this form matches one of the rules.
-    pub fn check_paths(&self, form: PathForm) -> Result<(), InvalidRule> {
+    /// Returns the position of the first rule that [`Self::compile`] rejects, or that no path of
+    /// this form matches.
+    pub fn check(
+        matches: &[Option<v1::HttpMatch>],
+        form: PathForm,
+    ) -> Result<(), (usize, InvalidRule)> {
+        let mut expressions = ExpressionCompiler::new();
+        for (position, rule) in matches.iter().enumerate() {
+            let Some(rule) = rule else { continue };
+            Condition::compile(rule, &mut expressions)
+                .and_then(|condition| condition.check_path(form))
+                .map_err(|error| (position, error))?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the path of each rule can match.
+    pub(crate) fn check_paths(&self, form: PathForm) -> Result<(), InvalidRule> {
         self.conditions.iter().try_for_each(|it| it.check_path(form))
     }
 

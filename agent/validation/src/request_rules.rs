@@ -15,7 +15,7 @@ use lictor_api::{
 };
 use lictor_filter::Filter;
 use lictor_rules::{
-    HeaderEditor, InvalidRule, MatchList, PathForm, PrefixRewrite, RequestHasher, RetryConditions,
+    HeaderEditor, MatchList, PathForm, PrefixRewrite, RequestHasher, RetryConditions,
     hash_policies, header_changes, permission, retry_policy, route_match,
 };
 
@@ -28,38 +28,10 @@ const MAX_CHOICE_COUNT: i64 = 100;
 /// Maximum rate and burst of a rate limit. Sidecars receive them as 32-bit numbers.
 const MAX_RATE: i64 = u32::MAX as i64;
 
-/// Compiles a list of rules. On failure, also returns the index of the first rule that cannot be
-/// compiled.
-///
-/// The regular expressions of one compilation share a work budget. Compiling each rule alone would
-/// multiply that budget, so the invalid rule is found by a binary search over prefixes of the list.
-pub(super) fn compile_list<T>(
-    rules: &[T],
-    compile: impl Fn(&[T]) -> Result<(), InvalidRule>,
-) -> Result<(), (usize, InvalidRule)> {
-    let Err(mut error) = compile(rules) else { return Ok(()) };
-    let (mut valid_length, mut invalid_length) = (0, rules.len());
-    while invalid_length - valid_length > 1 {
-        let length = usize::midpoint(valid_length, invalid_length);
-        match compile(&rules[..length]) {
-            Ok(()) => valid_length = length,
-            Err(earlier) => (invalid_length, error) = (length, earlier),
-        }
-    }
-    Err((valid_length, error))
-}
-
-pub(super) fn compile_matches(
-    matches: &[Option<v1::HttpMatch>],
-    form: PathForm,
-) -> Result<(), InvalidRule> {
-    MatchList::compile(matches.iter().map(Option::as_ref))?.check_paths(form)
-}
-
 pub(super) fn check_router(router: &ServiceRouter) -> Result<(), String> {
     let conditions = router.routes.iter().map(|route| route.matcher.as_ref()?.http.as_ref());
     let matches: Vec<_> = conditions.map(|http| http.map(route_match)).collect();
-    compile_list(&matches, |rules| compile_matches(rules, PathForm::Raw))
+    MatchList::check(&matches, PathForm::Raw)
         .map_err(|(index, error)| format!("Routes[{index}].Match.HTTP: {error}"))?;
     for (index, (route, conditions)) in router.routes.iter().zip(matches).enumerate() {
         let Some(destination) = &route.destination else { continue };
@@ -161,7 +133,7 @@ pub(super) fn check_rate_limits(defaults: &ServiceDefaults) -> Result<(), String
             .map_err(|problem| locate(format!("Routes[{index}].{problem}")))?;
         matches.push(Some(conditions));
     }
-    compile_list(&matches, |rules| compile_matches(rules, PathForm::Normalized))
+    MatchList::check(&matches, PathForm::Normalized)
         .map_err(|(index, error)| locate(format!("Routes[{index}]: {error}")))
 }
 
@@ -226,7 +198,7 @@ fn check_permissions(permissions: &[(String, &Permission)]) -> Result<(), String
         checked.map_err(|problem| format!("{path}.{problem}"))?;
         converted.push(permission(rule).r#match);
     }
-    compile_list(&converted, |rules| compile_matches(rules, PathForm::Normalized))
+    MatchList::check(&converted, PathForm::Normalized)
         .map_err(|(index, error)| format!("{}.HTTP: {error}", permissions[index].0))
 }
 

@@ -17,6 +17,18 @@ fn header_rule(headers: Vec<v1::FieldMatch>) -> v1::HttpMatch {
 }
 
 #[test]
+fn the_check_names_the_first_invalid_rule() {
+    let rule = |source: &str| Some(path_match(Regex, source));
+    let position = |rules: &[Option<v1::HttpMatch>]| {
+        MatchList::check(rules, PathForm::Raw).err().map(|(position, _)| position)
+    };
+    assert_eq!(position(&[None, rule("/files/.{1,255}")]), None);
+    assert_eq!(position(&[None, rule("no-slash"), rule("(")]), Some(1));
+    assert_eq!(position(&[None, rule("/a"), rule("(")]), Some(2));
+    assert_eq!(position(&vec![rule("/"); 2_002]), Some(2_000));
+}
+
+#[test]
 fn the_first_rule_whose_conditions_all_hold_wins() {
     let list = compile(&[
         v1::HttpMatch { methods: vec!["PUT".to_owned()], ..path_match(Prefix, "/api") },

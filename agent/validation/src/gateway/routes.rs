@@ -10,12 +10,12 @@ use lictor_api::{
     },
 };
 use lictor_rules::{
-    PathForm,
+    MatchList, PathForm,
     gateway::{check_route, convert::http_rule},
 };
 
 use super::{Checked, check_each, check_jwt, hosts::check_host};
-use crate::request_rules::{check_range, compile_list, compile_matches};
+use crate::request_rules::check_range;
 
 /// Maximum number of matches, services or header filters of one rule. A gateway gets a copy of the
 /// services and filters for each match.
@@ -69,7 +69,7 @@ fn check_conditions(rules: &[HttpRouteRule]) -> Checked {
     // The regular expressions of a list share one work budget. It also bounds the loop below, which
     // checks the exact path that a prefix of whole segments includes.
     let matches: Vec<Option<v1::HttpMatch>> = routes.iter().map(|it| it.r#match.clone()).collect();
-    compile_list(&matches, |rules| compile_matches(rules, PathForm::Normalized))
+    MatchList::check(&matches, PathForm::Normalized)
         .map_err(|(index, error)| format!("{}: {error}", paths[index]))?;
     for (route, path) in routes.iter().zip(&paths).filter(|(it, _)| it.matches_whole_segments) {
         check_route(route).map_err(|error| format!("{path}: {error}"))?;
