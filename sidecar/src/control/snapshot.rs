@@ -288,6 +288,23 @@ mod tests {
     }
 
     #[test]
+    fn endpoint_change_rebuilds_no_routes_or_permissions() {
+        let splits = vec![v1::Split { cluster: "c".into(), weight: 1, ..<_>::default() }];
+        let routes = vec![v1::Route { splits, ..<_>::default() }];
+        let routings = vec![v1::Routing { upstream: "a".into(), routes }];
+        let clusters = vec![upstream("c", 0, &[WEB_SPIFFE_ID])];
+        let (mut snapshot, _) =
+            apply_messages(vec![v1::WatchResponse { routings, clusters, ..initial_snapshot() }]);
+        let before = snapshot.clone();
+        let (upstreams, clusters) = (vec![upstream("a", 1, &[])], vec![upstream("c", 0, &[])]);
+        snapshot.apply(v1::WatchResponse { upstreams, clusters, ..<_>::default() });
+        assert!(snapshot.targets["a"].endpoints.is_empty());
+        assert!(snapshot.clusters["c"].endpoints.is_empty());
+        assert!(Arc::ptr_eq(&before.routes, &snapshot.routes));
+        assert!(Arc::ptr_eq(&before.policy.unwrap(), &snapshot.policy.unwrap()));
+    }
+
+    #[test]
     fn new_catalog_name_changes_route_metrics_but_not_the_listener_key() {
         let splits = vec![v1::Split { weight: 1, ..<_>::default() }];
         let routes = vec![v1::Route { splits, ..<_>::default() }];
