@@ -1,10 +1,11 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154 # run.sh sources this file and sets here, work and started.
-# HTTP through a pair of lictor sidecars and a pair of Envoys, in alternating rounds against the same
-# application. Prints a Markdown table, and fails if any request fails.
+# HTTP through pairs of lictor sidecars, Envoys, HAProxies and nginx servers, in alternating rounds
+# against the same application. Prints a Markdown table, and fails if any request fails.
 #
-# Every proxy has one worker thread and uses mTLS 1.3 with X25519 and certificates from the same
-# agent. http_config.py configures the agent and Envoy. Responses have a body of 1 KiB.
+# Every proxy has one worker thread and uses mTLS 1.3 with X25519. Responses have a body of 1 KiB.
+# http_config.py configures lictor and Envoy. http_peers.py configures HAProxy and nginx, and lists
+# the work that they omit.
 #
 # MODES selects the rows:
 #   http1     HTTP/1.1 on 32 connections, from h2load to nginx
@@ -14,11 +15,14 @@
 #   routes    like http1, with 10 and with 1,000 routes; the request matches the last route
 #   memory    one idle proxy with ten HTTP upstreams; no other process shares its executable
 #   idle      memory of 500 idle HTTP/1.1 connections, each after a response of 300 kB
-# One round of a row takes about twice SECONDS_EACH.
+# One round of a row takes about SECONDS_EACH for each pair.
 #
-# BEFORE=DIRECTORY replaces Envoy with another build of lictor, which gets its own agent.
-# PAIRS=lictor runs without Envoy. PROFILE_DIR=/absolute/path records the proxies with perf, and
-# keeps the last round of each series.
+# PAIRS selects the pairs. The first one is compared with the others. The pair `before` is another
+# build of lictor from the directory BEFORE, and gets its own agent. The default is
+# "lictor Envoy HAProxy nginx", or "lictor before" if BEFORE is set. This takes under a minute:
+#   BEFORE=DIR PAIRS="lictor before Envoy HAProxy nginx" MODES=http1 SECONDS_EACH=2 tests/bench/run.sh http
+#
+# PROFILE_DIR=/absolute/path records the proxies with perf, and keeps the last round of each series.
 
 HTTP_BODY_BYTES=1024
 # An agent also uses the two ports after its HTTP port. Envoy gets its certificates from lictor's agent.
@@ -26,7 +30,7 @@ declare -A HTTP_AGENT_PORT=([lictor]=28500 [before]=28600)
 HTTP_APP_PORT=28040
 # A pair's destination listens on its base port, and its caller on the next one. The caller's
 # upstreams start at the base port plus 10.
-declare -A HTTP_BASE_PORT=([lictor]=28100 [Envoy]=28200 [before]=28300)
+declare -A HTTP_BASE_PORT=([lictor]=28100 [Envoy]=28200 [before]=28300 [HAProxy]=28400 [nginx]=28800)
 
 http_fail() {
   printf '%s\n' "$@" "The last lines of the log:" "$(tail -n 10 "$work/log")" >&2
@@ -36,6 +40,8 @@ http_fail() {
 http_calculate() { awk "BEGIN { printf \"%.${2:-4}f\\n\", $1 }"; } # EXPRESSION [DECIMALS]
 
 http_upstream_port() { echo $((HTTP_BASE_PORT[$1] + 10 + ${2:-0})); } # PAIR [UPSTREAM-INDEX]
+
+http_has_pair() { [[ " ${pairs[*]} " == *" $1 "* ]]; } # PAIR
 
 http_start_nginx() {
   cat > nginx.conf <<EOF_NGINX
@@ -79,25 +85,33 @@ http_start_empty_agent() { # PAIR
   wait_for curl -sf "127.0.0.1:$agent_port/v1/agent/ready"
 }
 
-# Starts the agent of a lictor pair, registers the services and writes Envoy's configuration files.
-http_start_agent() { # PAIR HTTP-CONFIG-OPTION...
-  http_start_empty_agent "$1"
-  python3 "$here/http_config.py" --agent-port "${HTTP_AGENT_PORT[$1]}" --app-port "$HTTP_APP_PORT" \
-    --lictor-port "${HTTP_BASE_PORT[$1]}" --envoy-port "${HTTP_BASE_PORT[Envoy]}" "${@:2}"
+http_configure() { # SCRIPT PAIR HTTP-CONFIG-OPTION...
+  python3 "$here/$1" --pair "$2" --agent-port "${HTTP_AGENT_PORT[$2]:-${HTTP_AGENT_PORT[lictor]}}" \
+    --app-port "$HTTP_APP_PORT" --base-port "${HTTP_BASE_PORT[$2]}" "${@:3}"
 }
 
+# Starts the agents, and configures every pair.
 http_start_agents() { # HTTP-CONFIG-OPTION...
-  http_start_agent lictor "$@"
-  [ "${pairs[-1]}" != before ] || http_start_agent before "$@"
+  local pair
+  http_start_empty_agent lictor
+  http_configure http_config.py lictor "$@"
+  ! http_has_pair before || http_start_empty_agent before
+  for pair in "${pairs[@]}"; do
+    case $pair in
+      before | Envoy) http_configure http_config.py "$pair" "$@" ;;
+      HAProxy | nginx) http_configure http_peers.py "$pair" "$@" ;;
+    esac
+  done
 }
 
 http_start_proxy() { # PAIR SERVICE
-  if [ "$1" = Envoy ]; then
-    spawn "$ENVOY" --concurrency 1 -c "envoy-$2.json" -l error --disable-hot-restart
-  else
-    spawn "$(http_binaries "$1")/lictor-sidecar" --threads 1 \
-      --server "http://127.0.0.1:${HTTP_AGENT_PORT[$1]}" --sidecar-for "$2" --log-level error --drain 0s
-  fi
+  case $1 in
+    Envoy) spawn "$ENVOY" --concurrency 1 -c "envoy-$2.json" -l error --disable-hot-restart ;;
+    HAProxy) spawn haproxy -db -f "haproxy-$2.cfg" ;;
+    nginx) spawn nginx -p "$work" -e stderr -c "nginx-$2.conf" ;;
+    *) spawn "$(http_binaries "$1")/lictor-sidecar" --threads 1 \
+      --server "http://127.0.0.1:${HTTP_AGENT_PORT[$1]}" --sidecar-for "$2" --log-level error --drain 0s ;;
+  esac
 }
 
 http_start_pairs() { # HTTP-CONFIG-OPTION...
@@ -166,7 +180,7 @@ http_add_row() { # LABEL PREFIX SUFFIX DECIMALS
     medians+=("$middle")
   done
   # Two builds differ by a few percent at most.
-  [ "${pairs[-1]}" != before ] || ratio_format=' %.3f |'
+  ! http_has_pair before || ratio_format=' %.3f |'
   # Noise can make an added latency zero or negative.
   for middle in "${medians[@]:1}"; do
     row+=$(awk -v ours="${medians[0]}" -v peer="$middle" -v format="$ratio_format" \
@@ -195,10 +209,14 @@ http_compare_throughput() { # PREFIX LABEL
   done
   http_add_row "$2 requests/s" "$1" rate 0
   http_add_row "$2 CPU per request, both proxies, µs" "$1" cpu 1
-  [ "${pairs[-1]}" = before ] || return 0
+  http_has_pair before || return 0
   # The machine's speed drifts between rounds by more than two builds differ.
-  paste "$1-lictor.cpu" "$1-before.cpu" | awk '{ print $1 / $2 }' > "$1.ratio"
-  echo "| $2 CPU per request, median ratio within a round | | | $(median < "$1.ratio") |" >> rows
+  local row="| $2 CPU per request, median ratio within a round |"
+  for pair in "${pairs[@]}"; do row+=" |"; done
+  for pair in "${pairs[@]:1}"; do
+    row+=" $(paste "$1-${pairs[0]}.cpu" "$1-$pair.cpu" | awk '{ print $1 / $2 }' | median) |"
+  done
+  echo "$row" >> rows
 }
 
 http_mode_http1() {
@@ -232,6 +250,7 @@ http_paced_latency() { # PORT RATE [HTTP-LATENCY-OPTION...]; prints p50 and p99 
 http_mode_latency() {
   local request_path=/body h2load_options=(--h1 -c 32)
   local pair reference=${pairs[-1]} rate direct proxied
+  ! http_has_pair Envoy || reference=Envoy
   http_start_nginx
   http_start_pairs --protocol http
   http_warn_about_missing_headers
@@ -331,19 +350,28 @@ http_check_settings() { # MODE...
     declare -F "http_mode_$name" > /dev/null ||
       { echo "Unknown mode '$name'. Use http1, http2, grpc, latency, routes, memory or idle." >&2; exit 2; }
   done
-  [[ -n ${BEFORE:-} || ${pairs[*]} =~ ^(lictor|Envoy|lictor Envoy)$ ]] ||
-    { echo "Invalid PAIRS '${pairs[*]}'. Use 'lictor', 'Envoy' or 'lictor Envoy'." >&2; exit 2; }
-  http_require h2load nghttpd nginx ${PROFILE_DIR:+perf}
+  for name in "${pairs[@]}"; do
+    [ -n "${HTTP_BASE_PORT[$name]:-}" ] ||
+      { echo "Unknown pair '$name' in PAIRS. Use lictor, before, Envoy, HAProxy or nginx." >&2; exit 2; }
+  done
+  if http_has_pair before && [ -z "${BEFORE:-}" ]; then
+    echo "The pair 'before' needs another build. Set BEFORE to its directory." >&2
+    exit 2
+  fi
+  ! http_has_pair HAProxy || http_require haproxy
+  http_require h2load nghttpd nginx openssl ${PROFILE_DIR:+perf}
 }
 
 bench_http() {
-  local pairs modes mode
+  local pairs modes mode default_pairs="lictor Envoy HAProxy nginx"
   local -A pids=() last_rate=()
-  read -ra pairs <<< "${PAIRS:-lictor Envoy}"
-  [ -z "${BEFORE:-}" ] || pairs=(lictor before)
+  [ -z "${BEFORE:-}" ] || default_pairs="lictor before"
+  read -ra pairs <<< "${PAIRS:-$default_pairs}"
   read -ra modes <<< "${MODES:-http1 http2 grpc latency routes memory idle}"
   http_check_settings "${modes[@]}"
   [ -z "${PROFILE_DIR:-}" ] || mkdir -p "$PROFILE_DIR"
+  ! http_has_pair Envoy || find_envoy
+  TRUST=bench.consul certificates >> "$work/log" 2>&1 || http_fail "Failed to create the certificates."
   touch notes
   # Each row starts its own processes, so no figure depends on an earlier row.
   for mode in "${modes[@]}"; do

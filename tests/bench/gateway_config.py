@@ -16,6 +16,7 @@ from http_config import (
     Mesh,
     named,
     socket_address,
+    write_nginx_config,
 )
 
 GATEWAY = "gateway"
@@ -47,22 +48,6 @@ def write_leaf(agent: Agent, service: str) -> None:
     leaf = agent.request("GET", f"/v1/agent/connect/ca/leaf/{service}")
     Path(f"{service}.pem").write_text(leaf["CertPEM"])
     Path(f"{service}.key").write_text(leaf["PrivateKeyPEM"])
-
-
-def write_nginx_config(name: str, body: str) -> None:
-    Path(f"{name}.conf").write_text(f"""
-        daemon off;
-        master_process off;
-        pid {name}.pid;
-        events {{ worker_connections 2000; }}
-        http {{
-          access_log off;
-          keepalive_requests 2000000000;
-          ssl_protocols TLSv1.3;
-          ssl_ecdh_curve X25519;
-          ssl_conf_command Ciphersuites TLS_AES_128_GCM_SHA256;
-          {body}
-        }}""")
 
 
 def configure_backends(agent: Agent, first_port: int, count: int, body_bytes: int) -> None:

@@ -1,7 +1,8 @@
-"""Gives a lictor agent and two Envoys the same mesh, in which the service web calls the service api.
+"""Configures a lictor agent or two Envoys for a mesh in which the service web calls the service api.
 
-Writes envoy-web.json and envoy-api.json to the current directory. They follow the configuration
-that Consul sends to Envoy, but are static and have no admin listener and no gRPC statistics filter.
+For Envoy, it writes envoy-web.json and envoy-api.json to the current directory. They follow the
+configuration that Consul sends to Envoy, but are static and have no admin listener and no gRPC
+statistics filter.
 """
 
 import argparse
@@ -202,9 +203,36 @@ class EnvoyConfig:
         Path(path).write_text(json.dumps({"static_resources": resources}))
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("agent", "app", "lictor", "envoy"):
+def configure_envoy(agent: Agent, mesh: Mesh, base_port: int) -> None:
+    api = EnvoyConfig(agent, mesh, "api")
+    api.add_public_listener(base_port)
+    api.write("envoy-api.json")
+    web = EnvoyConfig(agent, mesh, "web")
+    web.add_public_listener(base_port + 1)
+    web.add_upstreams(base_port)
+    web.write("envoy-web.json")
+
+
+def write_nginx_config(name: str, body: str) -> None:
+    Path(f"{name}.conf").write_text(f"""
+        daemon off;
+        master_process off;
+        pid {name}.pid;
+        events {{ worker_connections 2000; }}
+        http {{
+          access_log off;
+          keepalive_requests 2000000000;
+          ssl_protocols TLSv1.3;
+          ssl_ecdh_curve X25519;
+          ssl_conf_command Ciphersuites TLS_AES_128_GCM_SHA256;
+          {body}
+        }}""")
+
+
+def parse_mesh_options(description: str | None) -> tuple[argparse.Namespace, Mesh]:
+    parser = argparse.ArgumentParser(description=description)
+    parser.add_argument("--pair", required=True)
+    for name in ("agent", "app", "base"):
         parser.add_argument(f"--{name}-port", type=int, required=True)
     parser.add_argument("--protocol", choices=("http", "http2", "grpc"), required=True)
     shape = parser.add_mutually_exclusive_group()
@@ -214,17 +242,13 @@ def main() -> None:
 
     upstreams = [Upstream(f"routed-{count}", count) for count in options.route_counts]
     upstreams += [Upstream(f"idle-{number}") for number in range(options.idle_upstreams)]
-    mesh = Mesh(options.protocol, options.app_port, upstreams or [Upstream("api")])
-    agent = Agent(options.agent_port)
-    configure_lictor(agent, mesh, options.lictor_port)
+    return options, Mesh(options.protocol, options.app_port, upstreams or [Upstream("api")])
 
-    api = EnvoyConfig(agent, mesh, "api")
-    api.add_public_listener(options.envoy_port)
-    api.write("envoy-api.json")
-    web = EnvoyConfig(agent, mesh, "web")
-    web.add_public_listener(options.envoy_port + 1)
-    web.add_upstreams(options.envoy_port)
-    web.write("envoy-web.json")
+
+def main() -> None:
+    options, mesh = parse_mesh_options(__doc__)
+    configure = configure_envoy if options.pair == "Envoy" else configure_lictor
+    configure(Agent(options.agent_port), mesh, options.base_port)
 
 
 if __name__ == "__main__":
