@@ -212,9 +212,20 @@ impl Http1Connection {
         let request = request.map(|body| PacedBody { body, progress: Arc::clone(&self.progress) });
         // Exempt the response from tokio's cooperative scheduling, which needs a real waker.
         let mut response = pin!(unconstrained(active.sender.send_request(request)));
+        let mut is_first_poll = true;
         let response = poll_fn(|cx| {
+            let without_waker = &mut Context::from_waker(Waker::noop());
+            // hyper leaves its waker in the response body, so taking the first frame would wake this
+            // task for nothing. Only an upload needs that waker, because a pending body drives the
+            // connection again.
+            if !mem::take(&mut is_first_poll) && !self.has_upload() {
+                self.drive(without_waker);
+                if let Poll::Ready(result) = response.as_mut().poll(without_waker) {
+                    return Poll::Ready(result);
+                }
+            }
             self.drive(cx);
-            response.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+            response.as_mut().poll(without_waker)
         });
         let reason = match response.await {
             Ok(mut response) => {
@@ -265,5 +276,64 @@ impl Http1Connection {
                 HttpPool::keep(self);
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        sync::{Weak, atomic::AtomicUsize},
+        task::Wake,
+        time::Duration,
+    };
+
+    use lictor_sidecar_base::drain::Drain;
+    use tokio::{
+        io::AsyncWriteExt as _,
+        net::{TcpListener, TcpStream},
+    };
+
+    use super::*;
+    use crate::{incoming::IncomingBody, request_body::ClientBody};
+
+    #[derive(Default)]
+    struct WakeCounter(AtomicUsize);
+
+    impl Wake for WakeCounter {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Relaxed);
+        }
+    }
+
+    #[tokio::test]
+    async fn reading_a_short_response_does_not_wake_the_task() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let socket = Socket::Application(TcpStream::connect(address).await.unwrap());
+        let (mut application, _) = listener.accept().await.unwrap();
+        let (generation, drain) = (Arc::new(()), Drain::default());
+        let origin = ConnectionOrigin { address, generation, pool: Weak::new(), drain };
+        let mut connection = Http1Connection::new(socket, origin);
+        let upload = ClientBody::new(IncomingBody::Ended, || unreachable!());
+        let mut sending = pin!(connection.send(Request::new(upload.begin_attempt().unwrap())));
+
+        let wakes = Arc::new(WakeCounter::default());
+        let waker = Waker::from(Arc::clone(&wakes));
+        let cx = &mut Context::from_waker(&waker);
+        assert!(sending.as_mut().poll(cx).is_pending());
+        application.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await.unwrap();
+        let receiving = async {
+            loop {
+                tokio::task::yield_now().await;
+                if let Poll::Ready(response) = sending.as_mut().poll(cx) {
+                    return response.unwrap();
+                }
+            }
+        };
+        let mut body = timeout(Duration::from_secs(20), receiving).await.unwrap().into_body();
+
+        let earlier_wakes = wakes.0.load(Relaxed);
+        assert!(matches!(Pin::new(&mut body).poll_frame(cx), Poll::Ready(Some(Ok(_)))));
+        assert_eq!(wakes.0.load(Relaxed), earlier_wakes);
     }
 }
