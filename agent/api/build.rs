@@ -17,14 +17,5 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .extern_path(".lictor.mesh.v1", "crate::mesh::v1")
         .codec_path("crate::traffic::SmallBufferCodec")
         .compile_fds(traffic)?;
-    // Generate the mesh server again, with another type for the responses of `Watch`.
-    let directory = std::path::Path::new(&std::env::var("OUT_DIR")?).join("encoded");
-    std::fs::create_dir_all(&directory)?;
-    tonic_prost_build::configure()
-        .build_client(false)
-        .out_dir(directory)
-        .extern_path(".lictor.mesh.v1", "crate::mesh::v1")
-        .extern_path(".lictor.mesh.v1.WatchResponse", "crate::mesh::encoded::EncodedWatchResponse")
-        .compile_fds(protox::compile(["lictor/mesh/v1/mesh.proto"], ["proto"])?)?;
     Ok(())
 }

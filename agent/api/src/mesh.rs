@@ -3,7 +3,6 @@
 //! Generated from `proto/lictor/mesh/v1/mesh.proto`. Field numbers are never reused and unknown
 //! fields are ignored, so old sidecars work with new servers.
 
-pub mod encoded;
 pub mod pacing;
 
 use std::time::Duration;

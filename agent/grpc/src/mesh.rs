@@ -6,11 +6,8 @@
 use std::sync::Arc;
 
 use lictor_api::{
-    mesh::{
-        encoded::{EncodedWatchResponse, mesh_server},
-        v1::{
-            ReportRequest, ReportResponse, SignRequest, SignResponse, UpstreamRequest, WatchRequest,
-        },
+    mesh::v1::{
+        ReportRequest, ReportResponse, SignRequest, SignResponse, UpstreamRequest, WatchRequest,
     },
     pod::PodId,
     types::config_entry::INGRESS_GATEWAY,
@@ -19,7 +16,7 @@ use lictor_api::{
 use lictor_core::state::WatchSet;
 use lictor_mesh::{
     proxy::{CompileCache, TrustBundle},
-    stream::roots,
+    stream::{EncodedWatchResponse, roots},
 };
 use lictor_node::Agent;
 use lictor_server::ca::{
@@ -58,7 +55,10 @@ impl Mesh {
         Self { admission: Admission::new(agent.clone()), agent, shutdown, cache }
     }
 
-    fn handle_sign(&self, request: Request<SignRequest>) -> ResponseFuture<'_, SignResponse> {
+    pub(super) fn handle_sign(
+        &self,
+        request: Request<SignRequest>,
+    ) -> ResponseFuture<'_, SignResponse> {
         Box::pin(async move {
             check_request_limits(&self.agent, false)?;
             let requester = self.admission.identify(&request).await?;
@@ -96,7 +96,7 @@ impl Mesh {
         Ok(gateway::certificate_names(&self.agent, &state, &mut WatchSet::default(), service))
     }
 
-    fn handle_watch(
+    pub(super) fn handle_watch(
         &self,
         request: Request<WatchRequest>,
     ) -> ResponseFuture<'_, ResponseStream<EncodedWatchResponse>> {
@@ -128,7 +128,10 @@ impl Mesh {
         })
     }
 
-    fn handle_report(&self, request: Request<ReportRequest>) -> ResponseFuture<'_, ReportResponse> {
+    pub(super) fn handle_report(
+        &self,
+        request: Request<ReportRequest>,
+    ) -> ResponseFuture<'_, ReportResponse> {
         Box::pin(async move {
             // Count a report as a read, so that reports cannot use up the write limit of `Sign`.
             check_request_limits(&self.agent, true)?;
@@ -137,31 +140,6 @@ impl Mesh {
             self.admission.server()?.submit_sidecar_report(report).await?;
             Ok(Response::new(ReportResponse {}))
         })
-    }
-}
-
-impl mesh_server::Mesh for Mesh {
-    type WatchStream = ResponseStream<EncodedWatchResponse>;
-
-    fn sign<'a: 'b, 'b>(
-        &'a self,
-        request: Request<SignRequest>,
-    ) -> ResponseFuture<'b, SignResponse> {
-        self.handle_sign(request)
-    }
-
-    fn watch<'a: 'b, 'b>(
-        &'a self,
-        request: Request<WatchRequest>,
-    ) -> ResponseFuture<'b, Self::WatchStream> {
-        self.handle_watch(request)
-    }
-
-    fn report<'a: 'b, 'b>(
-        &'a self,
-        request: Request<ReportRequest>,
-    ) -> ResponseFuture<'b, ReportResponse> {
-        self.handle_report(request)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Routes the calls of `lictor.mesh.v1.Mesh` on a server, and frames the responses of `Watch`.
 //!
-//! INVARIANT: an idle `Watch` stream holds no encode buffer. The generated server would keep a
-//! buffer as large as the first snapshot until the stream ends.
+//! The generated server cannot send responses that are already encoded. It would also keep a buffer
+//! as large as the first snapshot until a stream ends.
 
 use std::{
     convert::Infallible,
@@ -15,62 +15,85 @@ use http::{HeaderMap, header::CONTENT_TYPE};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use lictor_api::{
-    mesh::{
-        encoded::{
-            EncodedWatchResponse,
-            mesh_server::{self, MeshServer},
-        },
-        v1::{WatchRequest, WatchResponse},
-    },
+    mesh::v1::{WatchRequest, WatchResponse, mesh_server::SERVICE_NAME},
     traffic::SmallBufferCodec,
 };
-use prost::Message as _;
+use lictor_mesh::stream::EncodedWatchResponse;
+use prost::Message;
 use tonic::{
-    Request, Status, Streaming, body::Body, codec::Codec as _, codegen::Service,
-    metadata::GRPC_CONTENT_TYPE, server::NamedService,
+    Request, Status, Streaming,
+    body::Body,
+    codec::Codec as _,
+    codegen::Service,
+    metadata::GRPC_CONTENT_TYPE,
+    server::{Grpc, NamedService, UnaryService},
 };
 
-use super::{MAX_CONFIGURATION_BYTES, ResponseStream, mesh::Mesh};
+use super::{MAX_CONFIGURATION_BYTES, ResponseFuture, ResponseStream, mesh::Mesh};
 
-const WATCH_PATH: &str = "/lictor.mesh.v1.Mesh/Watch";
 /// Size of the compression flag and the length that precede a gRPC message.
 const PREFIX_BYTES: usize = 5;
 
 type Updates = ResponseStream<EncodedWatchResponse>;
+type HttpFuture = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
 type FrameResult = Result<Frame<Bytes>, Status>;
 
 #[derive(Clone)]
-pub(super) struct MeshService {
-    mesh: Arc<Mesh>,
-    generated: MeshServer<Mesh>,
-}
+pub(super) struct MeshService(Arc<Mesh>);
 
 impl MeshService {
     pub(super) fn new(mesh: Mesh) -> Self {
-        let mesh = Arc::new(mesh);
-        let generated = MeshServer::from_arc(mesh.clone());
-        Self { mesh, generated: generated.max_decoding_message_size(MAX_CONFIGURATION_BYTES) }
+        Self(Arc::new(mesh))
     }
 }
 
 impl NamedService for MeshService {
-    const NAME: &'static str = mesh_server::SERVICE_NAME;
+    const NAME: &'static str = SERVICE_NAME;
 }
 
 impl Service<http::Request<Body>> for MeshService {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+    type Future = HttpFuture;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        if request.uri().path() != WATCH_PATH {
-            return self.generated.call(request);
+        let mesh = self.0.clone();
+        match request.uri().path() {
+            "/lictor.mesh.v1.Mesh/Watch" => Box::pin(serve_watch(mesh, request)),
+            "/lictor.mesh.v1.Mesh/Sign" => Unary { mesh, handle: Mesh::handle_sign }.serve(request),
+            "/lictor.mesh.v1.Mesh/Report" => {
+                Unary { mesh, handle: Mesh::handle_report }.serve(request)
+            }
+            _ => Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http()))),
         }
-        Box::pin(serve_watch(self.mesh.clone(), request))
+    }
+}
+
+/// A method with one request and one response.
+struct Unary<In, Out> {
+    mesh: Arc<Mesh>,
+    handle: fn(&Mesh, Request<In>) -> ResponseFuture<'_, Out>,
+}
+
+impl<In: Message + Default + 'static, Out: Message + 'static> Unary<In, Out> {
+    fn serve(self, request: http::Request<Body>) -> HttpFuture {
+        let grpc = Grpc::new(SmallBufferCodec::<Out, In>::default());
+        let mut grpc = grpc.max_decoding_message_size(MAX_CONFIGURATION_BYTES);
+        Box::pin(async move { Ok(grpc.unary(self, request).await) })
+    }
+}
+
+impl<In: Send + 'static, Out: 'static> UnaryService<In> for Unary<In, Out> {
+    type Response = Out;
+    type Future = ResponseFuture<'static, Out>;
+
+    fn call(&mut self, request: Request<In>) -> Self::Future {
+        let (mesh, handle) = (self.mesh.clone(), self.handle);
+        Box::pin(async move { handle(&mesh, request).await })
     }
 }
 
@@ -82,7 +105,7 @@ async fn serve_watch(
         Ok(request) => request,
         Err(status) => return Ok(status.into_http()),
     };
-    Ok(match mesh_server::Mesh::watch(&*mesh, request).await {
+    Ok(match mesh.handle_watch(request).await {
         Ok(updates) => stream_response(updates.into_inner()),
         Err(status) => status.into_http(),
     })
@@ -121,14 +144,14 @@ async fn next_frame(updates: Option<Updates>) -> Option<(FrameResult, Option<Upd
 }
 
 fn message_frame(update: &EncodedWatchResponse) -> FrameResult {
-    let size = update.encoded_len();
+    let size = update.0.len();
     let length = u32::try_from(size).map_err(|_| {
         Status::resource_exhausted(format!("an update of {size} bytes exceeds 4 GiB"))
     })?;
     let mut bytes: Vec<u8> = Vec::with_capacity(PREFIX_BYTES + size);
     bytes.put_u8(0);
     bytes.put_u32(length);
-    update.encode_raw(&mut bytes);
+    bytes.put_slice(&update.0);
     Ok(Frame::data(Bytes::from(bytes)))
 }
 
@@ -143,7 +166,7 @@ mod tests {
     async fn stream_keeps_no_sent_message_and_ends_with_its_status() {
         for (error, code) in [(None, Code::Ok), (Some(Status::unavailable("")), Code::Unavailable)]
         {
-            let first = Ok(EncodedWatchResponse::from(vec![7_u8, 8]));
+            let first = Ok(EncodedWatchResponse(vec![7, 8]));
             let updates = stream::iter([first].into_iter().chain(error.map(Err)));
             let mut body = stream_response(updates.boxed()).into_body();
             let message = body.frame().await.unwrap().unwrap().into_data().unwrap();

@@ -9,14 +9,12 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
     contract::REDIRECTED_PORT,
-    mesh::{
-        encoded::EncodedWatchResponse,
-        v1::{Proxy, WatchResponse},
-    },
+    mesh::v1::{Proxy, WatchResponse},
     types::config_entry::{MESH, MeshConfig},
 };
 use lictor_auth::kubernetes::{Identity, Pod};
 use lictor_core::state::{State, Topic, WatchSet};
+use lictor_mesh::stream::EncodedWatchResponse;
 use lictor_node::Agent;
 use lictor_runtime::accept::Slot;
 use tokio::time::timeout;

@@ -12,10 +12,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
-use lictor_api::{
-    mesh::{encoded::EncodedWatchResponse, v1::WatchRequest},
-    types::config_entry::INGRESS_GATEWAY,
-};
+use lictor_api::{mesh::v1::WatchRequest, types::config_entry::INGRESS_GATEWAY};
 use lictor_cluster::{
     acl::{self, Acl},
     prepared_query,
@@ -23,7 +20,7 @@ use lictor_cluster::{
 use lictor_core::state::{State, WatchSet};
 use lictor_mesh::{
     proxy::{self, CompileCache, CompileOptions, FoundQuery, ProxyConfig, UpstreamPlan},
-    stream::DeltaEncoder,
+    stream::{DeltaEncoder, EncodedWatchResponse},
 };
 use lictor_node::Agent;
 use lictor_runtime::accept::Slot;

@@ -8,7 +8,7 @@ mod virtual_hosts;
 
 use std::sync::Arc;
 
-use lictor_api::mesh::{encoded::EncodedWatchResponse, v1};
+use lictor_api::mesh::v1;
 use lictor_core::state::{catalog::revoked::RevokedPods, changed_keys};
 use prost::Message;
 
@@ -21,6 +21,21 @@ use self::{
 use crate::proxy::{
     CompileCache, ProxyConfig, ProxyUpstreams, Revocations, TransparentListener, TrustBundle,
 };
+
+/// The bytes of a [`v1::WatchResponse`]. It has no `Debug`, because it may contain private keys.
+pub struct EncodedWatchResponse(pub Vec<u8>);
+
+impl EncodedWatchResponse {
+    pub fn to_message(&self) -> Result<v1::WatchResponse, prost::DecodeError> {
+        v1::WatchResponse::decode(&*self.0)
+    }
+}
+
+impl From<v1::WatchResponse> for EncodedWatchResponse {
+    fn from(response: v1::WatchResponse) -> Self {
+        Self(response.encode_to_vec())
+    }
+}
 
 /// Encodes the successive configurations of one stream as deltas.
 ///
@@ -85,7 +100,7 @@ impl DeltaEncoder {
         }
         response.index = index;
         encoded.extend(response.encode_to_vec());
-        Some(encoded.into())
+        Some(EncodedWatchResponse(encoded))
     }
 
     fn diff_config(&mut self, config: ProxyConfig) -> v1::WatchResponse {

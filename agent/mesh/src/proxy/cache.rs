@@ -43,8 +43,8 @@ pub struct CompileCache {
     pub(super) targets: Memo<TargetKey, TargetInputs, SharedCandidates>,
     pub(super) upstreams: Memo<UpstreamKey, UpstreamInputs, Arc<ResolvedUpstream>>,
     pub(super) service_ports: Memo<ServicePortsKey, UpstreamInputs, Arc<[ResolvedPort]>>,
-    /// By source service and HTTP support. The inputs are the indexes of the last changes.
-    pub(super) scopes: Memo<(String, bool), (u64, Option<u64>), Option<Arc<Scope>>>,
+    /// By source service and HTTP support.
+    pub(super) scopes: Memo<(String, bool), ScopeInputs, Option<Arc<Scope>>>,
     /// By upstream ID. The input is the hash of the routes.
     encoded_routes: Memo<String, u64, Arc<[u8]>>,
 }
@@ -200,4 +200,10 @@ pub(super) struct Scope {
     pub(super) services: BTreeSet<Folded<ServiceName>>,
     /// The `*.NAMESPACE` patterns whose members are among `services`.
     pub(super) wildcards: Vec<Folded<ServiceName>>,
+}
+
+pub(super) struct ScopeInputs {
+    pub(super) entries_index: u64,
+    /// `None` for a scope without wildcards, which does not depend on the catalog.
+    pub(super) services_index: Option<u64>,
 }

@@ -10,7 +10,11 @@ use lictor_core::state::{Folded, State, Topic};
 
 use crate::{
     intention::{self, ANY},
-    proxy::{cache::Scope, memo::Computed, view::MeshView},
+    proxy::{
+        cache::{Scope, ScopeInputs},
+        memo::Computed,
+        view::MeshView,
+    },
     routing::{CHAIN_KINDS, add_chain_sources, add_chain_targets, service_key},
 };
 
@@ -21,15 +25,18 @@ const NAME_BYTES: usize = 96;
 pub(super) fn find(state: &State, view: &MeshView, source: &str) -> Option<Arc<Scope>> {
     let (entries_index, services_index) =
         (state.entries_index(), state.topic_index(&Topic::Services));
-    let is_current = |(): &(), inputs: &mut (u64, Option<u64>), _: &Option<Arc<Scope>>| {
-        inputs.0 == entries_index && inputs.1.is_none_or(|index| index == services_index)
+    let is_current = |(): &(), inputs: &mut ScopeInputs, _: &Option<Arc<Scope>>| {
+        inputs.entries_index == entries_index
+            && inputs.services_index.is_none_or(|index| index == services_index)
     };
     let compute = |()| {
         let scope = compute(state, source, view.supports_http);
-        // Only the members of a namespace depend on the catalog.
         let reads_catalog = scope.as_ref().is_some_and(|scope| !scope.wildcards.is_empty());
         Computed {
-            inputs: (entries_index, reads_catalog.then_some(services_index)),
+            inputs: ScopeInputs {
+                entries_index,
+                services_index: reads_catalog.then_some(services_index),
+            },
             bytes: scope.as_ref().map_or(0, |scope| scope.services.len() * NAME_BYTES),
             value: scope.map(Arc::new),
         }
