@@ -439,14 +439,14 @@ async fn unnamed_pod_gets_an_empty_configuration_until_it_is_registered() {
     let slot = slots.try_take_connection_slot([127, 0, 0, 1].into()).unwrap();
     let mut stream =
         unnamed_pod::config_stream(shared.clone(), (identity, pod), <_>::default(), slot);
-    let config = stream.next().await.unwrap().unwrap();
+    let config = stream.next().await.unwrap().unwrap().to_message().unwrap();
     assert!(config.upstreams.is_empty() && config.intentions.is_none());
     assert!(config.proxy.is_some_and(|proxy| proxy.has_no_identity && proxy.bind_port == 0));
     assert!(stream.next().now_or_never().is_none());
     claim_web(shared, "shop").await;
     register_pod(shared).await;
     let end = stream.next().now_or_never().expect("the registration ends the stream");
-    assert_eq!(end.unwrap().unwrap_err().code(), Code::Unavailable);
+    assert_eq!(end.unwrap().err().unwrap().code(), Code::Unavailable);
     agent.stop().await;
 }
 

@@ -30,8 +30,9 @@ pub struct StoredRoute {
 /// The routes of all Kubernetes clusters.
 ///
 /// A change wakes the watchers of [`Topic::Connect`] for each mesh service of the old and the new
-/// route, and those of the Service's [`Topic::kubernetes_object`]. The table has no modification
-/// index, because no blocking query returns routes.
+/// route, and those of [`RouteKey::endpoints_topic`]. Some changes also wake the watchers of
+/// [`RouteKey::destination_topic`]. The table has no modification index, because no blocking query
+/// returns routes.
 #[derive(Debug, Clone, Default)]
 pub struct ServiceRoutes {
     rows: OrdMap<RouteKey, Arc<StoredRoute>>,
@@ -86,12 +87,22 @@ impl ServiceRoutes {
             return;
         }
         let (key, new) = (RouteKey::of(cluster, &route), StoredRoute::new(route));
+        if self.get(&key).is_none_or(|old| !old.has_same_destination(&new)) {
+            change.touch(key.destination_topic());
+        }
         new.wake_watchers(change, &key);
-        self.remove(change, &key);
+        self.remove_row(change, &key);
         self.insert(key, Arc::new(new));
     }
 
     pub(crate) fn remove(&mut self, change: &mut Change<'_>, key: &RouteKey) {
+        if self.rows.contains_key(key) {
+            change.touch(key.destination_topic());
+        }
+        self.remove_row(change, key);
+    }
+
+    fn remove_row(&mut self, change: &mut Change<'_>, key: &RouteKey) {
         let Some(old) = self.rows.remove(key) else { return };
         old.wake_watchers(change, key);
         for service in &old.mesh_services {
@@ -124,6 +135,16 @@ impl ServiceRoutes {
 }
 
 impl RouteKey {
+    /// Returns the topic for the route's existence, its mesh services, and whether it has endpoints.
+    pub fn destination_topic(&self) -> Topic {
+        Topic::kubernetes_object(&self.cluster, "Service", &self.name)
+    }
+
+    /// Returns the topic for all changes to the route.
+    pub fn endpoints_topic(&self) -> Topic {
+        Topic::kubernetes_object(&self.cluster, "Endpoints", &self.name)
+    }
+
     fn of(cluster: &str, route: &ServiceRoute) -> Self {
         Self { cluster: cluster.to_owned(), name: route.route_name() }
     }
@@ -136,8 +157,15 @@ impl StoredRoute {
         Self { route, mesh_services }
     }
 
+    fn has_same_destination(&self, other: &Self) -> bool {
+        let has_endpoints = |stored: &Self| stored.route.endpoints().next().is_some();
+        self.mesh_services == other.mesh_services
+            && self.route.mesh_service == other.route.mesh_service
+            && has_endpoints(self) == has_endpoints(other)
+    }
+
     fn wake_watchers(&self, change: &mut Change<'_>, key: &RouteKey) {
-        change.touch(Topic::kubernetes_object(&key.cluster, "Service", &key.name));
+        change.touch(key.endpoints_topic());
         for service in &self.mesh_services {
             change.touch(Topic::Connect(service.clone()));
         }

@@ -18,7 +18,7 @@ pub(super) fn resolve(
     reference: &BackendReference,
 ) -> Backend {
     let key = RouteKey { cluster: gateway.cluster.clone(), name: reference.service.clone() };
-    topics.add(Topic::kubernetes_object(&key.cluster, "Service", &key.name));
+    topics.add(key.destination_topic());
     let stored = state.service_routes.get(&key);
     let mesh_services = stored.map(|it| find_mesh_services(state, topics, it)).unwrap_or_default();
     let preferred = stored.map(|stored| &stored.route.mesh_service);

@@ -61,6 +61,7 @@ impl<'a> ServiceBackendCompiler<'a> {
         chain_protocol: &str,
     ) -> Result<ResolvedUpstream, String> {
         self.check_limits()?;
+        topics.add(backend.key.endpoints_topic());
         let stored = self.state.service_routes.get(&backend.key);
         let route = &stored.ok_or("the endpoints of the Service are not known yet")?.route;
         let allowed = BTreeSet::from_iter(backend.mesh_services.iter().map(String::as_str));

@@ -18,7 +18,7 @@ use super::{
     gateways::{assert_wakes, listeners, registration, snapshot},
     kubernetes::{api_service_route, endpoint_slice, ready_endpoint, store_route_command},
     resolvers::write_resolver,
-    transparent::{intention_command, state_with_services},
+    transparent::{apply_command_and_list_changed_topics, intention_command, state_with_services},
     *,
 };
 use crate::{
@@ -255,4 +255,22 @@ fn resolver_cannot_expose_a_service_of_another_namespace() {
     assert_eq!(describe_backend(&state), "api: ");
     let reason = snapshot(&state, &edge(), None).upstreams.remove(0).unsupported;
     assert!(reason.contains("ReferenceGrant"), "{reason}");
+}
+
+#[test]
+fn endpoint_change_wakes_the_backends_but_not_the_routes() {
+    let mut state = state_with_backend(api_service_route(vec![ready_endpoint(1, "")]));
+    for (endpoints, wakes_routes) in [
+        (vec![ready_endpoint(2, "")], false),
+        (vec![ready_endpoint(2, "api")], true),
+        (vec![ready_endpoint(2, "api"), ready_endpoint(3, "api")], false),
+        (Vec::new(), true),
+    ] {
+        let mut routes = WatchSet::default();
+        crate::proxy::compile(&state, &mut routes, Subject::Proxy(&edge()), TEST_OPTIONS).unwrap();
+        let command = store_route_command("kubernetes", api_service_route(endpoints));
+        let changed = apply_command_and_list_changed_topics(&mut state.clone(), command.clone());
+        assert_eq!(routes.iter().any(|it| changed.contains(it)), wakes_routes, "{changed:?}");
+        assert_wakes(&mut state, &edge(), command);
+    }
 }
