@@ -12,7 +12,9 @@ use lictor_core::state::{ConfigEntries, State};
 use lictor_rules::gateway::convert::timeout_millis;
 
 pub(crate) use self::{
-    references::{CHAIN_KINDS, add_chain_sources, add_chain_targets, has_chain, service_key},
+    references::{
+        CHAIN_KINDS, TARGET_KINDS, add_chain_sources, add_chain_targets, has_chain, service_key,
+    },
     subset::SubsetFilter,
 };
 use crate::chain::{self, CompiledChain, Node, Resolver, RouteDefinition, Target};

@@ -17,28 +17,40 @@ use std::{
     mem,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
 };
 
 use lictor_core::state::watch::{ChangedTopics, Topic, WatchSet};
 use tokio::sync::Notify;
 
-/// Waiters in registration order, so that the oldest is woken first.
+/// Waiters in registration order, so that the oldest is woken first. A key is the waiter's ID plus
+/// the group of its topic.
 type WaitQueue = BTreeMap<u64, Arc<Signal>>;
+
+/// A waiter's topics form this many groups by their position. Only the groups of the changed topics
+/// must be registered again after a wake-up. Waiter IDs are multiples of this number.
+const GROUPS: u64 = u64::BITS as u64;
+pub(crate) const ALL_GROUPS: u64 = u64::MAX;
 
 /// Wakes one waiter.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
-    pub(crate) is_raised: AtomicBool,
+    /// One bit for each group that has a changed topic.
+    pub(crate) changed_groups: AtomicU64,
     pub(crate) notify: Notify,
 }
 
 impl Signal {
-    pub(crate) fn raise(&self) {
-        self.is_raised.store(true, Ordering::SeqCst);
+    pub(crate) fn raise(&self, groups: u64) {
+        self.changed_groups.fetch_or(groups, Ordering::SeqCst);
         self.notify.notify_one();
     }
+}
+
+/// Pairs each topic with its group.
+fn grouped(topics: &WatchSet) -> impl Iterator<Item = (u64, &Topic)> {
+    (0..GROUPS).cycle().zip(topics.iter())
 }
 
 #[derive(Debug, Default)]
@@ -101,8 +113,7 @@ impl WaiterTable {
 
 /// Notifies waiters that were already removed from the registry.
 fn wake(waiters: impl IntoIterator<Item = WaitQueue>) {
-    let woken = waiters.into_iter().flat_map(WaitQueue::into_values);
-    woken.for_each(|signal| signal.raise());
+    waiters.into_iter().flatten().for_each(|(key, signal)| signal.raise(1 << (key % GROUPS)));
 }
 
 /// Removes a waiter. Returns whether it was the last waiter for `key`.
@@ -123,30 +134,30 @@ impl Registry {
     /// registration is missed.
     pub fn register<'a>(&'a self, topics: &'a WatchSet) -> Waiter<'a> {
         let (id, signal) = (self.new_id(), Arc::default());
-        self.insert(id, &signal, topics);
+        self.insert(id, &signal, topics, ALL_GROUPS);
         Waiter { registry: self, topics, id, signal }
     }
 
     pub(crate) fn new_id(&self) -> u64 {
-        self.next_id.fetch_add(1, Ordering::Relaxed)
+        self.next_id.fetch_add(GROUPS, Ordering::Relaxed)
     }
 
-    /// Registers the waiter `id` for `topics`. It may already be registered for some of them.
-    pub(crate) fn insert(&self, id: u64, signal: &Arc<Signal>, topics: &WatchSet) {
+    /// Registers the waiter `id` for the `topics` in `groups`. It may already have some of them.
+    pub(crate) fn insert(&self, id: u64, signal: &Arc<Signal>, topics: &WatchSet, groups: u64) {
         let mut table = self.lock();
-        for topic in topics.iter() {
+        for (group, topic) in grouped(topics).filter(|(group, _)| groups & (1 << group) != 0) {
             let waiters = match topic {
                 Topic::KvPrefix(prefix) => table.prefix_queue(prefix),
                 other => table.topics.entry(other.clone()).or_default(),
             };
-            waiters.entry(id).or_insert_with(|| signal.clone());
+            waiters.entry(id + group).or_insert_with(|| signal.clone());
         }
     }
 
     pub(crate) fn remove(&self, id: u64, topics: &WatchSet) {
         let mut table = self.lock();
-        for topic in topics.iter() {
-            table.unregister(topic, id);
+        for (group, topic) in grouped(topics) {
+            table.unregister(topic, id + group);
         }
     }
 

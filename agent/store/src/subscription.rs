@@ -13,7 +13,10 @@ use std::sync::{Arc, atomic::Ordering};
 
 use lictor_core::state::{State, WatchSet};
 
-use crate::{Store, registry::Signal};
+use crate::{
+    Store,
+    registry::{ALL_GROUPS, Signal},
+};
 
 /// Watches a set of topics until it is dropped.
 #[derive(Debug)]
@@ -28,25 +31,25 @@ impl Subscription {
     /// Returns a subscription without topics. It reports a change, because nothing is computed yet.
     pub fn new(store: Arc<Store>) -> Self {
         let (id, signal) = (store.registry.new_id(), Arc::<Signal>::default());
-        signal.raise();
+        signal.raise(ALL_GROUPS);
         Self { store, topics: WatchSet::default(), id, signal }
     }
 
     /// Waits until [`Self::take_change`] would return true. Cancel safe.
     pub async fn changed(&self) {
-        while !self.signal.is_raised.load(Ordering::SeqCst) {
+        while self.signal.changed_groups.load(Ordering::SeqCst) == 0 {
             self.signal.notify.notified().await;
         }
     }
 
     /// Returns whether a topic has changed since the last call.
     pub fn take_change(&mut self) -> bool {
-        let has_changed = self.signal.is_raised.swap(false, Ordering::SeqCst);
-        if has_changed {
+        let groups = self.signal.changed_groups.swap(0, Ordering::SeqCst);
+        if groups != 0 {
             // The registry removes the waiters of a changed topic.
-            self.store.registry.insert(self.id, &self.signal, &self.topics);
+            self.store.registry.insert(self.id, &self.signal, &self.topics, groups);
         }
-        has_changed
+        groups != 0
     }
 
     /// Replaces the topics with those of a result that was computed from `state`.
@@ -56,11 +59,11 @@ impl Subscription {
         }
         topics.shrink_to_fit();
         self.store.registry.remove(self.id, &self.topics);
-        self.store.registry.insert(self.id, &self.signal, &topics);
+        self.store.registry.insert(self.id, &self.signal, &topics, ALL_GROUPS);
         self.topics = topics;
         // A newer state may have been published before the new topics were registered.
         if !Arc::ptr_eq(state, &self.store.snapshot()) {
-            self.signal.raise();
+            self.signal.raise(ALL_GROUPS);
         }
     }
 }

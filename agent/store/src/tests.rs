@@ -158,10 +158,12 @@ fn subscription_reports_each_change_to_its_topics_once() {
     let store = Arc::new(Store::default());
     let mut subscription = Subscription::new(store.clone());
     assert!(subscription.take_change());
-    subscription.follow(watch_set_for_key("a"), &store.snapshot());
-    for (key, expected) in [("b", false), ("a", true), ("b", false), ("a", true)] {
-        write_key(&store, key);
-        assert_eq!(subscription.take_change(), expected, "{key}");
+    let mut topics = WatchSet::default();
+    (0..100).for_each(|key| topics.add(Topic::KvKey(key.to_string().into())));
+    subscription.follow(topics, &store.snapshot());
+    for key in (0..110).chain(0..110) {
+        write_key(&store, &key.to_string());
+        assert_eq!(subscription.take_change(), key < 100, "{key}");
     }
     store.replace(State::default());
     assert!(subscription.take_change() && !subscription.take_change());

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use lictor_api::{
     ServiceName,
     mesh::v1,
-    types::config_entry::{ConfigEntry, GLOBAL, PROXY_DEFAULTS, SERVICE_DEFAULTS},
+    types::config_entry::{ConfigEntry, GLOBAL, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_ROUTER},
 };
 use lictor_core::{
     acl::{Caller, Resource},
@@ -32,7 +32,7 @@ use super::{
 use crate::{
     chain::Location,
     locality::Locality,
-    routing::{CHAIN_KINDS, add_chain_targets, has_chain, route_to_service, service_key},
+    routing::{TARGET_KINDS, add_chain_targets, has_chain, route_to_service, service_key},
 };
 
 /// The approximate memory use of a cluster or a route, without its strings and lists.
@@ -110,7 +110,7 @@ impl MeshView {
                 return false;
             }
             if !inputs.confirmed_at.contains(&self.entries_index) {
-                if inputs.entries != self.chain_entries(&chain.services) {
+                if inputs.entries != self.chain_entries(&chain.key, &chain.services) {
                     return false;
                 }
                 let newest = inputs.confirmed_at[0].max(inputs.confirmed_at[1]);
@@ -265,11 +265,12 @@ impl MeshView {
 
     fn chain_entries(
         &self,
+        key: &ChainKey,
         services: &[Folded<ServiceName>],
     ) -> Vec<Option<Identity<ConfigEntry>>> {
-        let kinds = || CHAIN_KINDS.into_iter().chain([SERVICE_DEFAULTS]);
+        let kinds = || TARGET_KINDS.into_iter().chain([SERVICE_DEFAULTS]);
         let names = services.iter().flat_map(|it| kinds().map(|kind| (kind, it.as_str())));
-        let names = names.chain([(PROXY_DEFAULTS, GLOBAL)]);
+        let names = names.chain([(SERVICE_ROUTER, key.service.as_str()), (PROXY_DEFAULTS, GLOBAL)]);
         names.map(|(kind, name)| self.entries.get(kind, name).map(Identity::of)).collect()
     }
 
@@ -283,7 +284,7 @@ impl MeshView {
         let mut services = BTreeSet::from([key.service.clone()]);
         add_chain_targets(&self.entries, &mut services);
         let services = Vec::from_iter(services);
-        let entries = self.chain_entries(&services);
+        let entries = self.chain_entries(&key, &services);
         let bytes = route_bytes(&chain.routes)
             + chain.resolvers().map(|it| it.approximate_bytes()).sum::<usize>()
             + entries.len() * INPUT_BYTES;

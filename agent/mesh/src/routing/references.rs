@@ -1,4 +1,7 @@
 //! Finds the services that routers, splitters and resolvers link, without compiling their chains.
+//!
+//! A chain uses the router of its own service only. Following the routers of its targets too would
+//! link most services of a large mesh.
 
 use std::collections::BTreeSet;
 
@@ -10,6 +13,8 @@ use lictor_core::state::{ConfigEntries, Folded, catalog::fold};
 
 /// The config entry kinds that become nodes of a discovery chain.
 pub(crate) const CHAIN_KINDS: [&str; 3] = [SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER];
+/// The kinds that also apply to a service as the target of another chain.
+pub(crate) const TARGET_KINDS: [&str; 2] = [SERVICE_RESOLVER, SERVICE_SPLITTER];
 
 type ServiceSet = BTreeSet<Folded<ServiceName>>;
 
@@ -24,19 +29,27 @@ pub(crate) fn has_chain(entries: &ConfigEntries, service: &str) -> bool {
 
 /// Adds every service that the discovery chains of `services` may include.
 pub(crate) fn add_chain_targets(entries: &ConfigEntries, services: &mut ServiceSet) {
-    add_transitively(services, |service| {
-        let own = CHAIN_KINDS.iter().filter_map(|kind| entries.get(kind, service));
+    let destinations = |kinds: &[&str], service: &str| -> Vec<_> {
+        let own = kinds.iter().filter_map(|kind| entries.get(kind, service));
         own.flat_map(|entry| entry.destinations()).map(service_key).collect()
-    });
+    };
+    add_once(services, |service| destinations(&[SERVICE_ROUTER], service));
+    add_transitively(services, |service| destinations(&TARGET_KINDS, service));
 }
 
 /// Adds every service whose discovery chain may include one of `services`.
 pub(crate) fn add_chain_sources(entries: &ConfigEntries, services: &mut ServiceSet) {
-    add_transitively(services, |service| {
-        let sources = entries.entries_routing_to(service);
-        let sources = sources.filter(|entry| CHAIN_KINDS.contains(&entry.kind()));
+    let sources = |kinds: &[&str], service: &str| -> Vec<_> {
+        let sources = entries.entries_routing_to(service).filter(|it| kinds.contains(&it.kind()));
         sources.map(|entry| service_key(entry.name())).collect()
-    });
+    };
+    add_transitively(services, |service| sources(&TARGET_KINDS, service));
+    add_once(services, |service| sources(&[SERVICE_ROUTER], service));
+}
+
+fn add_once(services: &mut ServiceSet, neighbors: impl Fn(&str) -> Vec<Folded<ServiceName>>) {
+    let found: Vec<_> = services.iter().flat_map(|service| neighbors(service.as_str())).collect();
+    services.extend(found);
 }
 
 fn add_transitively(

@@ -61,6 +61,8 @@ fn routes_and_endpoints_are_sent_only_when_they_change() {
 fn proxy_wakes_only_for_the_services_of_its_chains() {
     let mut state = http_mesh(&["db"]);
     write_router(&mut state, "db", json!([prefix_route("/", json!({"Service": "future"}))]));
+    // The chain of `db` does not use the router of its target.
+    write_router(&mut state, "future", json!([prefix_route("/", json!({"Service": "unrelated"}))]));
     let resolver = |name: &str| {
         upsert_entry_command(
             json!({"Kind": "service-resolver", "Name": name, "ConnectTimeout": "1s"}),
