@@ -4,11 +4,12 @@
 #   SERVICES=2000, at most 4096, which is what an agent takes over HTTP (limits.max_checks)
 #   BEFORE=DIR may have Consul under the name of lictor
 register_agent() { # BIN NODE ADDRESS [FLAG]...
-  spawn "$1/lictor" agent -node "$2" -bind "$3" -client "$3" -data-dir "$work/register/$2" -log-level error "${@:4}"
+  spawn "$1/lictor" agent -node "$2" -bind "$3" -client "$3" -data-dir "$data/$2" -log-level error "${@:4}"
 }
 has_leader() { curl -sf "$1:8500/v1/status/leader" | grep -q :; }
 register_round() { # WHO BIN
-  rm -rf "$work/register"
+  # A new directory, because ext4 creates files slowly after many deletions.
+  local data; data=$(mktemp -d -p "$work")
   register_agent "$2" server 127.0.0.2 -server -bootstrap-expect 1
   wait_for has_leader 127.0.0.2
   register_agent "$2" http 127.0.0.3 -retry-join 127.0.0.2

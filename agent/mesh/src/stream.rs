@@ -22,6 +22,10 @@ use crate::proxy::{
     CompileCache, ProxyConfig, ProxyUpstreams, Revocations, TransparentListener, TrustBundle,
 };
 
+/// Larger than the buffers of an HTTP/2 connection. A growing buffer would leave used blocks of
+/// their sizes, and the idle connections that reuse those blocks would keep the pages resident.
+const INITIAL_BUFFER_BYTES: usize = 48 << 10;
+
 /// The bytes of a [`v1::WatchResponse`]. It has no `Debug`, because it may contain private keys.
 pub struct EncodedWatchResponse(pub Vec<u8>);
 
@@ -81,9 +85,10 @@ impl DeltaEncoder {
         upstreams: ProxyUpstreams,
         index: u64,
     ) -> Option<EncodedWatchResponse> {
-        let response = config.map(|config| self.diff_config(config)).unwrap_or_default();
-        let mut update = Update { cache: &self.cache, response, encoded: Vec::new() };
-        update.response.snapshot = !std::mem::replace(&mut self.has_started, true);
+        let mut response = config.map(|config| self.diff_config(config)).unwrap_or_default();
+        response.snapshot = !std::mem::replace(&mut self.has_started, true);
+        let encoded = Vec::with_capacity(INITIAL_BUFFER_BYTES);
+        let mut update = Update { cache: &self.cache, response, encoded };
         self.declared.update(upstreams.declared, &mut update);
         let transparent = upstreams.transparent.map(Box::new);
         let [before, now] = TransparentListener::possibly_changed_routes(
