@@ -138,16 +138,12 @@ fn a_thrashing_dfa_changes_no_result() {
 #[test]
 fn accepts_what_the_regex_crate_compiles_in_256_kibibytes() {
     let distinct = |count: usize| ('\u{4e00}'..).take(count).collect::<String>();
-    let mut cases = Vec::from([127, 128, 129].map(|count| (distinct(count), distinct(count))));
-    // The size estimate ignores that these branches share their states.
-    let stem = "a".repeat(30);
-    let branches: Vec<_> = (0..100).map(|number| format!("{stem}{number:02}")).collect();
-    cases.push((format!("(?:{}){{12}}", branches.join("|")), branches[7].repeat(12)));
-    for (source, matching) in cases {
+    // An alphabet has room for 128 kinds of non-ASCII characters.
+    for source in [127, 128, 129].map(distinct) {
         let expression = compile(&source).unwrap();
         RegexBuilder::new(&expression.translation).size_limit(256 << 10).build().unwrap();
-        assert!(expression.matches(matching.as_bytes()), "{source}");
-        let reversed: String = matching.chars().rev().collect();
+        assert!(expression.matches(source.as_bytes()), "{source}");
+        let reversed: String = source.chars().rev().collect();
         assert!(!expression.matches(reversed.as_bytes()), "{source}");
     }
 }

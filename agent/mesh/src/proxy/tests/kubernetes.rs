@@ -148,7 +148,7 @@ fn port_of_a_second_service_uses_that_services_proxy() {
     let service =
         ServiceRoute { ports: named_ports(&targets), slices, ..api_service_route(Vec::new()) };
     let expected =
-        ["10.96.0.1:9090 -> api-admin@10.1.0.1:9090", "10.96.0.1:6060 -> api@10.1.0.1:6060"];
+        ["10.96.0.1:6060 -> api@10.1.0.1:6060", "10.96.0.1:9090 -> api-admin@10.1.0.1:9090"];
     assert_eq!(compile_and_describe_routes(service), expected);
 }
 

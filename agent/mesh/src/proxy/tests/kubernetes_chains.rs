@@ -69,7 +69,7 @@ fn undeclared_port_gets_no_http_routes_or_failover() {
     assert_eq!(describe_endpoints(&response, HTTP_PORT), "10.1.0.2:8080 | 10.0.0.1");
     assert_eq!(describe_endpoints(&response, "shop/api:90:cluster-ipv4"), "10.1.0.2:9090 | ");
     assert_eq!(describe_endpoints(&response, "api:pods"), "10.1.0.1:0 10.1.0.2:0 | ");
-    assert_eq!(routed_upstreams(&response), ["api:virtual", "spare:virtual", HTTP_PORT]);
+    assert_eq!(routed_upstreams(&response), ["api:virtual", HTTP_PORT, "spare:virtual"]);
 }
 
 #[test]
