@@ -38,7 +38,7 @@ pub use tls::{HEADER_BYTES, TlsStream};
 use std::{
     cell::RefCell,
     io,
-    pin::{Pin, pin},
+    pin::Pin,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
@@ -49,7 +49,6 @@ use tls::MAX_RECORD_BYTES;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
-    task::yield_now,
 };
 
 /// Size of each thread's copy buffer. It is large enough to amortize system calls, and small enough
@@ -430,9 +429,7 @@ impl CopyDirection {
             // ended, shut down the destination without yielding, because rescheduling the task
             // would needlessly wake another thread.
             if self.phase == CopyPhase::Open {
-                // Unlike a direct wake-up, this keeps the task on its worker thread, whose CPU has
-                // the copy buffer and the sockets in its cache.
-                _ = pin!(yield_now()).poll(cx);
+                cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
         }
