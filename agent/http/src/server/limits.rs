@@ -7,6 +7,8 @@ const MAX_SIDECAR_STREAMS: usize = 16_384;
 /// Maximum number of connections of the HTTP listeners, and of the gRPC listeners. It exceeds the
 /// stream limit, so that other requests still get a connection when that limit is reached.
 const MAX_CONNECTIONS: usize = MAX_SIDECAR_STREAMS / 4 * 5;
+/// An idle server already has about 30 open files.
+const MIN_RESERVED_FILES: usize = 256;
 /// HTTP/2: maximum total size of the large responses that the client of one connection has not read
 /// yet.
 const MAX_UNREAD_BYTES: u32 = 8 << 20;
@@ -37,10 +39,11 @@ pub struct ServerLimits {
 }
 
 impl ServerLimits {
-    /// Returns the limits of a process that may open `files` files. The gRPC listeners leave a
-    /// quarter of them for the HTTP API, server RPC and the Raft log.
+    /// Returns the limits of a process that may open `files` files. The gRPC listeners leave at
+    /// least a quarter of them for the HTTP API, server RPC and the Raft log.
     pub fn for_open_files(files: usize) -> Self {
-        let grpc_connections = MAX_CONNECTIONS.min(files / 4 * 3);
+        let reserved = (files / 4).max(MIN_RESERVED_FILES.min(files / 3 * 2));
+        let grpc_connections = MAX_CONNECTIONS.min(files - reserved);
         Self {
             connections: MAX_CONNECTIONS,
             grpc_connections,
@@ -63,7 +66,7 @@ mod tests {
 
     #[test]
     fn sidecars_leave_spare_connections_and_files() {
-        for (files, expected) in [(1024, (768, 612)), (65_536, (20_480, 16_384))] {
+        for (files, expected) in [(100, (34, 24)), (1024, (768, 612)), (65_536, (20_480, 16_384))] {
             let limits = ServerLimits::for_open_files(files);
             assert_eq!((limits.grpc_connections, limits.streams.0), expected);
         }
