@@ -56,7 +56,11 @@ impl Mesh {
     /// Returns the index of the last change to a service's mesh endpoints, their nodes or their
     /// checks. Returns `None` if the service has no endpoints. A restore may repeat an index.
     pub fn endpoints_index(&self, service: &Folded<ServiceName>) -> Option<u64> {
-        self.indexes.get(service).copied()
+        // A service from a Consul snapshot has no index until its first change.
+        self.indexes
+            .get(service)
+            .copied()
+            .or_else(|| self.endpoints.contains_key(service).then_some(0))
     }
 
     /// Returns the automatic virtual IP address of a service, followed by its manually assigned

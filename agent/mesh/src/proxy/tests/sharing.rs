@@ -2,6 +2,7 @@
 
 use CheckStatus::{Critical, Passing};
 use lictor_api::types::{catalog::Locality, kubernetes::ServiceRoute};
+use lictor_core::state::snapshot::ImportedTables;
 use proptest::prelude::*;
 
 use super::{
@@ -61,6 +62,19 @@ fn only_tokens_that_read_the_whole_catalog_share_endpoints() {
         let resolved = resolve_db(&stream, &state, Some(&caller_with_rules(&rules)));
         assert_eq!(Arc::ptr_eq(&resolved, &unfiltered), is_shared, "{rules}");
     }
+}
+
+#[test]
+fn removing_the_only_imported_instance_removes_its_endpoint() {
+    let (mut state, stream) = (http_mesh(&["db"]), TestStream::default());
+    let instance = state.catalog.connect_instances("db").next().unwrap().to_check_service_node();
+    let gone = json!({"Node": instance.node.name, "ServiceID": instance.service.id});
+    let services = vec![(instance.node.name.clone(), instance.service)];
+    let imported = ImportedTables { nodes: vec![instance.node], services, ..<_>::default() };
+    state.catalog = imported.into_state().catalog;
+    assert_eq!(resolve_db(&stream, &state, None).own.endpoints.len(), 1);
+    apply(&mut state, Command::Deregister(wire::from_value(gone).unwrap()));
+    assert_eq!(resolve_db(&stream, &state, None).own.endpoints.len(), 0);
 }
 
 #[test]
