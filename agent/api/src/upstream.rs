@@ -16,10 +16,9 @@
 //! Limitations:
 //!
 //! - `destination_port` has no effect. Connections go to the service's default port.
-//! - Connections to other datacenters are closed immediately ([`unsupported_datacenter`]).
+//! - `mesh_gateway_mode` has no effect. Connections go directly to other datacenters.
 //! - Peers and admin partitions are rejected, each with a specific error.
-//! - A prepared query selects matching instances in the local datacenter. Its failover and its
-//!   sorting by distance are ignored.
+//! - A prepared query's sorting by distance is ignored.
 
 use std::{
     fmt,
@@ -128,15 +127,10 @@ pub enum Reason {
     Duplicate(SocketAddr, String),
 }
 
-/// Returns an error message if `datacenter` differs from the local datacenter `own`. Returns `None`
-/// if they are equal or either is empty.
-pub fn unsupported_datacenter(datacenter: &str, own: &str) -> Option<String> {
-    let is_given = !datacenter.is_empty() && !own.is_empty();
-    (is_given && !datacenter.eq_ignore_ascii_case(own)).then(|| {
-        format!(
-            "datacenter {datacenter} has certificates of its own, and no gateway connects to it"
-        )
-    })
+/// Returns whether `datacenter` differs from the local datacenter `own`. An empty name means the
+/// local datacenter.
+pub fn is_other_datacenter(datacenter: &str, own: &str) -> bool {
+    !datacenter.is_empty() && !own.is_empty() && !datacenter.eq_ignore_ascii_case(own)
 }
 
 /// Splits `SERVICE.svc.NAMESPACE.ns` into the service and the namespace.

@@ -21,6 +21,7 @@ use lictor_auth::{
 use lictor_cluster::{
     acl::{self, Acl, GlobalTokens},
     forward::Forwarder,
+    prepared_query::Executor,
     primary::Primary,
     views::{MAX_STREAM_AGE, Stream, ViewToken, Views},
 };
@@ -32,6 +33,7 @@ use lictor_http::{
     server::{Grpc, Listener, ServerLimits, serve},
 };
 use lictor_local::{LocalState, RegistrationError};
+use lictor_mesh::proxy::CompileCache;
 use lictor_node::{
     Agent, PoolError, Pools, ServerRole,
     data_dir::{self, DataDirError},
@@ -45,6 +47,7 @@ use lictor_server::{
         install_crypto_provider,
         server_tls::ListenerTls,
     },
+    remote_services::RemoteServices,
     replication::{Progress, Secondary},
     tokens::InitialTokens,
 };
@@ -200,7 +203,9 @@ impl Running {
             Arc::new(build_acl_resolver(&config, &store, &forwarder, primary.clone(), &tasks));
         let (role, views) = match config.server {
             true => {
-                let role = start_server(&config, &node_id, &store, &peers, &cluster).await?;
+                let remote = build_remote_services(&store, &acl, &forwarder, &pools, &tasks);
+                let role =
+                    start_server(&config, &node_id, &store, &peers, &cluster, remote).await?;
                 (Some(with_secondary(role, &config, primary, &acl)), None)
             }
             false => {
@@ -334,6 +339,7 @@ async fn start_server(
     store: &Arc<Store>,
     peers: &PeerDirectory,
     cluster: &DedicatedRuntime,
+    remote_services: Arc<RemoteServices>,
 ) -> Result<ServerRole, StartError> {
     let encryption = load_ca_key_encryption(config)?;
     let initial_tokens = match config.is_secondary_server() && config.acl.replicates_tokens {
@@ -362,6 +368,9 @@ async fn start_server(
     let hold_timeout = config.performance.rpc_hold_timeout;
     let server = Arc::new(Server::new(store.clone(), consensus, peers.clone(), hold_timeout));
     let authority = MeshCa::new(server.clone(), config.datacenter.clone())
+        .with_primary_datacenter(
+            config.is_secondary_server().then(|| config.primary_datacenter.clone()),
+        )
         .with_configured_vault(config.connect.ca.vault.clone());
     let authority = Arc::new(authority.with_key_encryption(encryption));
     let replication = Arc::new(Progress::default());
@@ -369,12 +378,26 @@ async fn start_server(
     Ok(ServerRole {
         server,
         authority,
+        compile_cache: Arc::new(CompileCache::new(rand::random())),
+        remote_services,
         initial_tokens,
         replication,
         secondary: None,
         reads,
         writes,
     })
+}
+
+fn build_remote_services(
+    store: &Arc<Store>,
+    acl: &Arc<Acl>,
+    forwarder: &Arc<Forwarder>,
+    pools: &Pools,
+    tasks: &Tasks,
+) -> Arc<RemoteServices> {
+    let (store, acl, forwarder) = (store.clone(), acl.clone(), forwarder.clone());
+    let queries = Executor { store, acl, forwarder, wan: pools.wan.clone() };
+    Arc::new(RemoteServices::new(queries, tasks.clone()))
 }
 
 fn build_peer_directory(config: &RuntimeConfig, tls: &ListenerTls) -> PeerDirectory {

@@ -200,6 +200,12 @@ impl BackgroundTasks {
             let (authority, settings) = (authority.clone(), settings.clone());
             async move { authority.maintain_ca(&settings, until).await }
         });
+        let remote_services = role.remote_services.clone();
+        // Safe to restart after a panic: the task reads the resolvers again.
+        self.tasks.restart_until_shutdown("mesh.remote_services", move || {
+            let remote_services = remote_services.clone();
+            async move { remote_services.maintain().await }
+        });
         if config.auto_encrypt.allow_tls {
             let (rpc, store) = (agent.tls.rpc.clone(), agent.store.clone());
             // Safe to restart after a panic: the task starts from the current CA roots.
@@ -441,6 +447,15 @@ impl LeaderTasks {
             let following = following.clone();
             async move { following.replicate_entries().await }
         });
+        let config = agent.config.load_full();
+        if config.connect.enabled {
+            let (following, authority) = (secondary.clone(), role.authority.clone());
+            term.restart_until_shutdown("leader.ca_replication", move || {
+                let (following, authority) = (following.clone(), authority.clone());
+                let config = config.clone();
+                async move { following.replicate_ca(&authority, &config.connect.ca).await }
+            });
+        }
         if agent.acl.is_enabled() {
             term.restart_until_shutdown("leader.replication", move || {
                 let following = secondary.clone();

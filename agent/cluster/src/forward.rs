@@ -115,7 +115,7 @@ impl Forwarder {
         &self.node_name
     }
 
-    pub(crate) fn connections(&self) -> &Connections {
+    pub fn connections(&self) -> &Connections {
         &self.connections
     }
 
@@ -234,7 +234,8 @@ impl Forwarder {
         self.connect_to_any_server(&self.connections, datacenter).await
     }
 
-    async fn connect_to_any_server(
+    /// Like [`Self::connect`], with another set of connections.
+    pub async fn connect_to_any_server(
         &self,
         connections: &Connections,
         datacenter: &str,

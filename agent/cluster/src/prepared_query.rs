@@ -313,7 +313,7 @@ impl Executor {
         let secret =
             if query.token.is_empty() { options.secret.as_ref() } else { Some(&query.token) };
         let kind = if options.connect || service.connect { "connect" } else { "service" };
-        for datacenter in failover_datacenters(&service.failover, &self.datacenters()) {
+        for datacenter in failover_datacenters(&service.failover, &self.nearest_datacenters()) {
             found.failovers += 1;
             let fetch = Box::pin(self.fetch_instances(&datacenter, kind, &service.service, secret));
             let result = timeout(DATACENTER_TIMEOUT, fetch).await;
@@ -368,7 +368,7 @@ impl Executor {
     }
 
     /// Returns the remote datacenters, nearest first. Datacenters without coordinates come last.
-    fn datacenters(&self) -> Vec<String> {
+    pub fn nearest_datacenters(&self) -> Vec<String> {
         let others = self.forwarder.servers().datacenters();
         let others = others.into_iter().filter(|name| name != self.forwarder.datacenter());
         let mut ranked: Vec<_> = others.map(|name| (self.seconds_to(&name), name)).collect();

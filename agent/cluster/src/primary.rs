@@ -312,6 +312,17 @@ impl ProbedServer {
         Ok(self.client().follow(request).await?.into_inner())
     }
 
+    pub async fn get_roots(&self, request: v1::RootsRequest) -> Result<v1::RootsResponse, Status> {
+        Ok(self.client().get_roots(request).await?.into_inner())
+    }
+
+    pub async fn sign_intermediate(
+        &self,
+        request: v1::IntermediateRequest,
+    ) -> Result<v1::IntermediateResponse, Status> {
+        Ok(self.client().sign_intermediate(request).await?.into_inner())
+    }
+
     /// Fetches a global token like [`Forwarder::resolve_token`].
     pub(crate) async fn resolve_token(&self, token: &SecretHash) -> Result<Option<Bytes>, Status> {
         let (protocol_version, secret_hash) = (PROTOCOL_VERSION, Bytes::copy_from_slice(token));

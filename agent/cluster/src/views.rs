@@ -30,7 +30,7 @@ use lictor_runtime::Tasks;
 use lictor_store::Store;
 use tokio::time::{Instant, interval, timeout};
 
-pub use stream::{LAST_CONTACT, MAX_STREAM_AGE, Stream, ViewToken};
+pub use stream::{LAST_CONTACT, MAX_STREAM_AGE, Stream, ViewToken, apply_message};
 
 use crate::{acl::Acl, forward::Forwarder};
 

@@ -14,7 +14,7 @@
 //! [`Command::feature_level`]: crate::fsm::Command::feature_level
 
 /// The highest feature level that this version of lictor supports.
-pub const FEATURE_LEVEL: u32 = GATEWAY_API_LEVEL;
+pub const FEATURE_LEVEL: u32 = SHARED_CA_LEVEL;
 
 /// Feature level 1, which adds:
 ///
@@ -90,6 +90,10 @@ pub const GATEWAY_OPTIONS_LEVEL: u32 = 13;
 /// The feature level that adds the records of the Kubernetes Gateway API. From this level,
 /// registering a gateway's pod cancels its revocation.
 pub const GATEWAY_API_LEVEL: u32 = 14;
+
+/// The feature level from which a secondary datacenter can sign with an intermediate of the primary,
+/// and the primary keeps the roots that its secondaries use.
+pub const SHARED_CA_LEVEL: u32 = 15;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

@@ -188,9 +188,10 @@ fn ca_error_status(error: &CaError) -> Status {
     match error {
         CaError::RateLimited => Status::resource_exhausted(text),
         CaError::Request(_) | CaError::AgentName(_) => Status::invalid_argument(text),
-        CaError::NotInitialized | CaError::NoIntermediate | CaError::Server(_) => {
-            Status::unavailable(text)
-        }
+        CaError::NotInitialized
+        | CaError::AwaitingPrimary(_)
+        | CaError::NoIntermediate
+        | CaError::Server(_) => Status::unavailable(text),
         _ => Status::internal(text),
     }
 }

@@ -13,10 +13,9 @@
 //! returned only for requests that certainly had no effect. For example, a server that is leaving
 //! the cluster returns it for new requests and for reads in progress.
 
-use std::{io, sync::Arc};
+use std::io;
 
 use bytes::{Bytes, BytesMut};
-use futures_util::{StreamExt as _, stream};
 use http::{HeaderName, HeaderValue, Method, Uri};
 use lictor_api::{
     Secret,
@@ -27,26 +26,18 @@ use lictor_api::{
 use lictor_cluster::{
     acl::{self, Acl, AclError},
     message::Origin,
-    views::LAST_CONTACT,
 };
-use lictor_core::{
-    acl::{Access, ListedAs},
-    state::{
-        State, WatchSet,
-        acl::SecretHash,
-        snapshot::SnapshotError,
-        view::{View, ViewCursor},
-    },
-};
+use lictor_core::state::{acl::SecretHash, view::View};
 use lictor_dns::truncate::Transport;
 use lictor_http::Api;
-use lictor_server::{Server, ServerError};
 use lictor_telemetry::metrics;
 use lictor_transport::{MAX_REQUEST_BYTES, listener::Caller, tls::Role};
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::{ResponseFuture, ResponseStream, check_request_limits};
+use super::{
+    ResponseFuture, ResponseStream, check_request_limits,
+    view_stream::{self, Subscriber},
+};
 
 /// The gRPC service that handles requests forwarded by other agents.
 pub(super) struct Forward {
@@ -123,18 +114,11 @@ impl Forward {
                 None => return Err(Status::invalid_argument("a view is required")),
             };
             let server = self.api.agent.server().ok_or_else(|| Status::unavailable("no server"))?;
-            let (acl, leaving) = (self.api.agent.acl.clone(), self.api.agent.leaving.clone());
-            let watch = ViewStream {
-                server: server.clone(),
-                acl,
-                leaving,
-                view,
-                token_hash,
-                follows_changes: request.follows_changes,
-                sent: None,
-                cursor: ViewCursor::default(),
-            };
-            Ok(Response::new(stream::unfold(Some(watch), next_view).boxed()))
+            let (agent, subscriber) = (&self.api.agent, Subscriber::Token(token_hash));
+            let is_incremental = request.follows_changes;
+            let updates =
+                view_stream::open(agent, server.clone(), view, subscriber, is_incremental);
+            Ok(Response::new(updates))
         })
     }
 
@@ -274,126 +258,6 @@ pub(super) fn secret_hash(bytes: &[u8]) -> Result<SecretHash, Status> {
     match bytes {
         [] => Ok(acl::ANONYMOUS),
         bytes => bytes.try_into().map_err(|_| Status::invalid_argument("hash must be 32 bytes")),
-    }
-}
-
-/// The server side of a client agent's subscription to a catalog view, such as the entries of one
-/// service. The updates are filtered by the permissions of one token.
-struct ViewStream {
-    server: Arc<Server>,
-    acl: Arc<Acl>,
-    leaving: CancellationToken,
-    view: View,
-    token_hash: SecretHash,
-    /// Whether the client supports incremental updates.
-    follows_changes: bool,
-    /// The index of the last message that was sent, and the permissions with which that message was
-    /// filtered.
-    sent: Option<(u64, lictor_core::acl::Caller)>,
-    /// The entries of the view that the client has received.
-    cursor: ViewCursor,
-}
-
-impl ViewStream {
-    /// Returns an update if the view or the token's permissions have changed since the last
-    /// message.
-    fn read(&self, state: &State, topics: &mut WatchSet) -> Option<Result<ViewUpdate, AclError>> {
-        let mut index = 0;
-        for topic in self.view.subscription_topics() {
-            index = state.topic_index(&topic).max(index);
-            topics.add(topic);
-        }
-        self.acl.watch(state, &self.token_hash, topics);
-        let caller = match self.acl.by_hash(&self.token_hash) {
-            Ok(caller) => caller,
-            Err(error) => return Some(Err(error)),
-        };
-        let is_unchanged =
-            |(sent, before): &(u64, _)| index <= *sent && caller.has_same_permissions(before);
-        if self.sent.as_ref().is_some_and(is_unchanged) {
-            return None;
-        }
-        Some(Ok((index, caller, state.clone())))
-    }
-
-    /// Builds the next message, normally an incremental update.
-    ///
-    /// The full view is sent in the first message, after the token's permissions have changed, and
-    /// to clients that do not support incremental updates.
-    fn message(&mut self, update: ViewUpdate) -> Result<v1::WatchResponse, SnapshotError> {
-        let (index, caller, state) = update;
-        let is_same = |(_, before): &(u64, _)| caller.has_same_permissions(before);
-        let is_change = self.follows_changes && self.sent.as_ref().is_some_and(is_same);
-        if !is_change {
-            self.cursor = ViewCursor::default();
-        }
-        let role = match self.view {
-            View::Connect(_) => ListedAs::MeshEndpoint,
-            View::Node(_) | View::Service(_) => ListedAs::Instance,
-        };
-        let change = self.cursor.update(&state, &self.view, &|node, service| match service {
-            Some(service) => caller.may_see_instance(&node.name, service, role),
-            None => caller.may(&Access::read_node(&node.name)),
-        });
-        let gone = change
-            .gone
-            .iter()
-            .map(|(node, id)| v1::GoneEntry { node: node.to_string(), service_id: id.to_string() });
-        let (gone, state) = (gone.collect(), change.state.to_snapshot()?.into());
-        self.sent = Some((index, caller));
-        Ok(v1::WatchResponse { index, state, is_change, gone })
-    }
-}
-
-/// The input for the next update of a catalog view: the view's index, the caller whose permissions
-/// filter the view, and the current state.
-type ViewUpdate = (u64, lictor_core::acl::Caller, State);
-
-type NextStreamItem = Option<(Result<v1::WatchResponse, Status>, Option<ViewStream>)>;
-
-/// Returns the status that ends a stream when this server loses contact with the leader. Its
-/// metadata has the milliseconds since the last contact.
-fn lost_leader_status(server: &Server) -> Status {
-    let mut status = Status::unavailable("this server has lost contact with the leader");
-    let age = server.consensus().last_contact().unwrap_or_default();
-    if let Ok(age) = age.as_millis().to_string().parse() {
-        status.metadata_mut().insert(LAST_CONTACT, age);
-    }
-    status
-}
-
-/// Waits for the catalog view to change. Returns the next message, and the stream's state for the
-/// following call.
-///
-/// If the client agent is slow, several changes are combined into one message instead of being
-/// queued. The first message is as fresh as a default-consistency read, so a client agent that
-/// switches servers does not receive an older state.
-async fn next_view(watch: Option<ViewStream>) -> NextStreamItem {
-    let mut watch = watch?;
-    let leaving = watch.leaving.clone();
-    let changed = async {
-        if watch.sent.is_none() {
-            watch.server.barrier(Consistency::Default).await?;
-        }
-        Ok(watch.server.store().wait_for(|state, topics| watch.read(state, topics)).await)
-    };
-    let changed: Result<_, ServerError> = tokio::select! {
-        () = leaving.cancelled() => {
-            return Some((Err(Status::unavailable("this server is leaving")), None));
-        }
-        () = watch.server.wait_for_leader_loss() => {
-            return Some((Err(lost_leader_status(&watch.server)), None));
-        }
-        changed = changed => changed,
-    };
-    let update = match changed {
-        Ok(Ok(update)) => update,
-        Ok(Err(error)) => return Some((Err(Status::permission_denied(error.to_string())), None)),
-        Err(error) => return Some((Err(Status::unavailable(error.to_string())), None)),
-    };
-    match watch.message(update) {
-        Ok(message) => Some((Ok(message), Some(watch))),
-        Err(error) => Some((Err(Status::internal(error.to_string())), None)),
     }
 }
 

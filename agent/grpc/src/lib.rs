@@ -20,6 +20,7 @@ mod report;
 mod subject;
 mod traffic;
 mod unnamed_pod;
+mod view_stream;
 mod watch;
 
 use std::sync::Arc;

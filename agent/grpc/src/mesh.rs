@@ -15,7 +15,7 @@ use lictor_api::{
 };
 use lictor_core::state::WatchSet;
 use lictor_mesh::{
-    proxy::{CompileCache, TrustBundle},
+    proxy::TrustBundle,
     stream::{EncodedWatchResponse, roots},
 };
 use lictor_node::Agent;
@@ -46,13 +46,11 @@ pub(super) struct Mesh {
     agent: Arc<Agent>,
     shutdown: CancellationToken,
     admission: Admission,
-    cache: Arc<CompileCache>,
 }
 
 impl Mesh {
     pub(super) fn new(agent: Arc<Agent>, shutdown: CancellationToken) -> Self {
-        let cache = Arc::new(CompileCache::new(rand::random()));
-        Self { admission: Admission::new(agent.clone()), agent, shutdown, cache }
+        Self { admission: Admission::new(agent.clone()), agent, shutdown }
     }
 
     pub(super) fn handle_sign(
@@ -123,7 +121,7 @@ impl Mesh {
             {
                 return Err(gateway::unsupported_status(registration));
             }
-            let watch = Watch::new(&self.agent, &self.cache, requester, target, request, slot)?;
+            let watch = Watch::new(&self.agent, requester, target, request, slot)?;
             Ok(Response::new(watch.into_stream(self.shutdown.clone())))
         })
     }
@@ -167,9 +165,10 @@ fn check_upstreams(upstreams: &[UpstreamRequest]) -> Result<(), Status> {
 /// Maps a CA error to a status. `UNAVAILABLE` and `RESOURCE_EXHAUSTED` are retryable.
 fn status(error: CaError) -> Status {
     match &error {
-        CaError::NotInitialized | CaError::NoIntermediate | CaError::Server(_) => {
-            Status::unavailable(error.to_string())
-        }
+        CaError::NotInitialized
+        | CaError::AwaitingPrimary(_)
+        | CaError::NoIntermediate
+        | CaError::Server(_) => Status::unavailable(error.to_string()),
         CaError::RateLimited => Status::resource_exhausted(error.to_string()),
         CaError::Request(CertificateRequestError::OtherIdentity(..)) => {
             Status::permission_denied(error.to_string())

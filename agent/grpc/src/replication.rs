@@ -7,11 +7,16 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
+    error::chain,
     query::Consistency,
     server::v1::{self, replication_server},
+    spiffe::is_service_name,
 };
 use lictor_cluster::acl;
-use lictor_core::state::{ConfigEntries, State, Topic, WatchSet, acl::SecretHash};
+use lictor_core::{
+    acl::Access,
+    state::{ConfigEntries, State, Topic, WatchSet, acl::SecretHash, view::View},
+};
 use lictor_node::Agent;
 use lictor_runtime::{
     accept::{ConnectionLimiter, Slot},
@@ -19,13 +24,18 @@ use lictor_runtime::{
 };
 use lictor_server::{
     Server,
-    replication::{entries::HEARTBEAT_INTERVAL, wire},
+    ca::{CaError, MeshCa, intermediate::roots_response},
+    replication::{ca::MAX_ROOTS_WAIT, entries::HEARTBEAT_INTERVAL, wire},
 };
 use lictor_transport::{listener::Caller, tls::Role};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Request, Response, Status};
 
-use super::{ResponseFuture, ResponseStream, forward::secret_hash};
+use super::{
+    ResponseFuture, ResponseStream,
+    forward::secret_hash,
+    view_stream::{self, Subscriber},
+};
 
 /// Maximum wait for a leader. It is below the caller's timeout, so that the caller keeps the
 /// connection.
@@ -67,6 +77,7 @@ impl Replication {
                 copied_entries_epoch: state
                     .cluster
                     .epoch_of(request.get_ref().copied_entries_index),
+                trust_domain: state.ca.as_ref().map(|ca| ca.trust_domain()).unwrap_or_default(),
                 copied_acl_epoch: state.cluster.epoch_of(request.get_ref().copied_acl_index),
             }))
         })
@@ -117,10 +128,96 @@ impl Replication {
             Ok(Response::new(v1::ResolveTokenResponse { state: encoded.map(Into::into) }))
         })
     }
+
+    fn handle_get_roots(
+        &self,
+        request: Request<v1::RootsRequest>,
+    ) -> ResponseFuture<'_, v1::RootsResponse> {
+        Box::pin(async move {
+            let caller = require_server(&request)?.clone();
+            let v1::RootsRequest { secret_hash, datacenter, known_index, wait_ms, in_use, .. } =
+                request.into_inner();
+            let authority = self.authorize_secondary(&caller, &datacenter, &secret_hash).await?;
+            if let Some(in_use) = in_use {
+                authority.record_intermediate(&datacenter, in_use).await.map_err(ca_status)?;
+            }
+            let changed = self.server.store().wait_for(|state: &State, topics: &mut WatchSet| {
+                topics.add(Topic::Roots);
+                (state.topic_index(&Topic::Roots) != known_index).then_some(())
+            });
+            let wait = Duration::from_millis(wait_ms.into()).min(MAX_ROOTS_WAIT);
+            tokio::select! {
+                _ = timeout(wait, changed) => {}
+                () = self.agent.leaving.cancelled() => {}
+                () = self.server.wait_for_leader_loss() => {}
+            }
+            authority.current_ca().await.map_err(ca_status)?;
+            let state = current_state(&self.agent, &self.server, Consistency::Default).await?;
+            let ca = state.ca.as_ref().ok_or_else(|| ca_status(CaError::NotInitialized))?;
+            Ok(Response::new(roots_response(ca, state.topic_index(&Topic::Roots))))
+        })
+    }
+
+    fn handle_sign_intermediate(
+        &self,
+        request: Request<v1::IntermediateRequest>,
+    ) -> ResponseFuture<'_, v1::IntermediateResponse> {
+        Box::pin(async move {
+            let caller = require_server(&request)?.clone();
+            let v1::IntermediateRequest { secret_hash, datacenter, csr_pem, .. } =
+                request.into_inner();
+            let authority = self.authorize_secondary(&caller, &datacenter, &secret_hash).await?;
+            let signed = authority.sign_intermediate(&datacenter, &csr_pem).await;
+            Ok(Response::new(signed.map_err(ca_status)?))
+        })
+    }
+
+    fn handle_watch_endpoints(
+        &self,
+        request: Request<v1::EndpointsRequest>,
+    ) -> ResponseFuture<'_, ResponseStream<v1::WatchResponse>> {
+        Box::pin(async move {
+            require_server(&request)?;
+            let v1::EndpointsRequest { service, trust_domain, .. } = request.into_inner();
+            let (view, server) = (View::connect(&service.into()), self.server.clone());
+            let subscriber = Subscriber::Datacenter { trust_domain };
+            Ok(Response::new(view_stream::open(&self.agent, server, view, subscriber, true)))
+        })
+    }
+
+    /// Checks that this datacenter is a primary with a CA, and that the caller is a server of
+    /// `datacenter` with the replication token. Such a caller can create any token, so an
+    /// intermediate gives it no new power.
+    async fn authorize_secondary(
+        &self,
+        caller: &Caller,
+        datacenter: &str,
+        token: &[u8],
+    ) -> Result<&Arc<MeshCa>, Status> {
+        let config = self.agent.config.load_full();
+        if !caller.role.is_server_of(datacenter) || datacenter == config.datacenter {
+            let message =
+                format!("a server certificate of the secondary {datacenter:?} is required");
+            return Err(Status::permission_denied(message));
+        }
+        let state = current_state(&self.agent, &self.server, Consistency::Default).await?;
+        let holder = self.agent.acl.by_hash(&secret_hash(token)?);
+        let holder = holder.map_err(|error| Status::permission_denied(error.to_string()))?;
+        if !holder.may(&Access::Acl { write: true }) {
+            return Err(Status::permission_denied("the token lacks permission 'acl:write'"));
+        }
+        if !is_service_name(datacenter) {
+            return Err(Status::invalid_argument("the datacenter name is invalid"));
+        }
+        require_primary(&self.agent, &state)?;
+        let authority = self.agent.authority().filter(|_| config.connect.enabled);
+        authority.ok_or_else(|| Status::aborted("set connect.enabled on the primary's servers"))
+    }
 }
 
 impl replication_server::Replication for Replication {
     type FollowStream = ResponseStream<v1::FollowResponse>;
+    type WatchEndpointsStream = ResponseStream<v1::WatchResponse>;
 
     fn describe<'a: 'b, 'b>(
         &'a self,
@@ -141,6 +238,27 @@ impl replication_server::Replication for Replication {
         request: Request<v1::ResolveTokenRequest>,
     ) -> ResponseFuture<'b, v1::ResolveTokenResponse> {
         self.handle_resolve(request)
+    }
+
+    fn get_roots<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::RootsRequest>,
+    ) -> ResponseFuture<'b, v1::RootsResponse> {
+        self.handle_get_roots(request)
+    }
+
+    fn sign_intermediate<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::IntermediateRequest>,
+    ) -> ResponseFuture<'b, v1::IntermediateResponse> {
+        self.handle_sign_intermediate(request)
+    }
+
+    fn watch_endpoints<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::EndpointsRequest>,
+    ) -> ResponseFuture<'b, Self::WatchEndpointsStream> {
+        self.handle_watch_endpoints(request)
     }
 }
 
@@ -176,6 +294,18 @@ fn authorize(agent: &Agent, state: &State, token: &SecretHash) -> Result<(), Sta
     if !caller.may_read_all_config_entries() {
         return Err(Status::permission_denied("the token lacks permission 'acl:write'"));
     }
+    require_primary(agent, state)
+}
+
+/// ABORTED tells the secondary that the connection works, and that the CA has failed.
+fn ca_status(error: CaError) -> Status {
+    match error {
+        CaError::Request(error) => Status::invalid_argument(error.to_string()),
+        error => Status::aborted(chain(&error)),
+    }
+}
+
+fn require_primary(agent: &Agent, state: &State) -> Result<(), Status> {
     if agent.secondary().is_some() || state.replication.followed_datacenter().is_some() {
         return Err(Status::failed_precondition("this datacenter is not a primary"));
     }

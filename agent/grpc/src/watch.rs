@@ -24,7 +24,10 @@ use lictor_mesh::{
 };
 use lictor_node::Agent;
 use lictor_runtime::accept::Slot;
-use lictor_server::Server;
+use lictor_server::{
+    Server,
+    remote_services::{Leases, RemoteServices},
+};
 use lictor_store::Subscription;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -45,6 +48,8 @@ pub(super) struct Watch {
     agent: Arc<Agent>,
     server: Arc<Server>,
     cache: Arc<CompileCache>,
+    remote_services: Arc<RemoteServices>,
+    leases: Leases,
     requester: Requester,
     target: Target,
     request: WatchRequest,
@@ -64,17 +69,19 @@ pub(super) struct Watch {
 impl Watch {
     pub(super) fn new(
         agent: &Arc<Agent>,
-        cache: &Arc<CompileCache>,
         requester: Requester,
         target: Target,
         mut request: WatchRequest,
         slot: Slot,
     ) -> Result<Box<Self>, Status> {
         request.upstreams.shrink_to_fit();
+        let role = agent.role.as_ref().ok_or_else(not_a_server)?;
         Ok(Box::new(Self {
             agent: agent.clone(),
-            server: agent.server().ok_or_else(not_a_server)?.clone(),
-            cache: cache.clone(),
+            server: role.server.clone(),
+            cache: role.compile_cache.clone(),
+            remote_services: role.remote_services.clone(),
+            leases: Leases::default(),
             requester,
             target,
             request,
@@ -82,7 +89,7 @@ impl Watch {
             plan: UpstreamPlan::default(),
             config_inputs: Subscription::new(agent.store.clone()),
             upstream_inputs: Subscription::new(agent.store.clone()),
-            encoder: DeltaEncoder::new(cache.clone()),
+            encoder: DeltaEncoder::new(role.compile_cache.clone()),
             has_logged_omitted_rules: false,
             not_before: Instant::now(),
             _slot: slot,
@@ -150,7 +157,7 @@ impl Watch {
         let is_config_outdated =
             self.config_inputs.take_change() || default_allow != self.default_allow;
         self.upstream_inputs.take_change();
-        let state = &agent.store.snapshot();
+        let (state, remote) = (&agent.store.snapshot(), self.remote_services.snapshot());
         let (mut config_topics, mut upstream_topics) = <(WatchSet, WatchSet)>::default();
         let intentions = agent.require_intentions(state);
         intentions.map_err(|missing| Status::unavailable(missing.to_string()))?;
@@ -181,6 +188,7 @@ impl Watch {
             supports_namespace_wildcards: self.request.supports_namespace_wildcards,
             node: self.target.node(),
             viewer: viewer.as_ref(),
+            remote: Some(&remote),
         };
         let mut config = None;
         if is_config_outdated {
@@ -193,8 +201,10 @@ impl Watch {
         }
         let upstreams =
             self.plan.compile(state, &mut upstream_topics, subject, options, &self.cache);
-        self.upstream_inputs.follow(upstream_topics, state);
+        let is_current = || Arc::ptr_eq(&remote, &self.remote_services.snapshot());
+        self.upstream_inputs.follow_with(upstream_topics, state, is_current);
         let Some(upstreams) = upstreams else { return Ok(None) };
+        self.remote_services.lease(&mut self.leases, &upstreams.remote_services);
         let omits_rules = upstreams.omits_http_rules || config.iter().any(|it| it.omits_http_rules);
         if omits_rules && !std::mem::replace(&mut self.has_logged_omitted_rules, true) {
             tracing::warn!(

@@ -13,7 +13,7 @@ use lictor_rules::shadowing_route;
 
 use crate::{
     chain::{self, CompiledChain, Location, Target},
-    routing::{SubsetFilter, compile_routes, tcp_route, unsupported_location},
+    routing::{SubsetFilter, compile_routes, is_in_datacenter, tcp_route},
 };
 
 /// The state to inspect, and who asks.
@@ -61,7 +61,7 @@ impl Inspection<'_> {
 
     /// Returns whether this catalog holds the instances of `target`.
     pub(crate) fn is_local(&self, target: &Target) -> bool {
-        !target.external && unsupported_location(target, self.datacenter).is_none()
+        !target.external && is_in_datacenter(target, self.datacenter)
     }
 
     pub(crate) fn availability(&self, service: &str, subset: &ResolverSubset) -> Availability {

@@ -22,6 +22,7 @@ pub mod observed;
 mod permissive;
 pub mod proxy;
 pub mod qualification;
+pub mod remote;
 pub mod routing;
 pub mod stream;
 mod upstream_name;

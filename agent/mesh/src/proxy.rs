@@ -31,7 +31,11 @@ mod upstream_chain;
 mod upstream_settings;
 mod view;
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use lictor_api::{
     mesh::v1::UpstreamRequest,
@@ -55,6 +59,7 @@ pub use self::{
         OutlierDetection, PodEndpoint, ResolvedUpstream, RouteMatch, ServicePort, TrustBundle,
         Upstream, Upstreams,
     },
+    endpoints::wan_address,
     gateway::GatewayConfig,
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
     policy::{Policy, Revocations, Rule},
@@ -70,6 +75,7 @@ use crate::{
     central,
     gateway::Backend,
     locality::{Locality, locality_of},
+    remote::{RemoteKey, RemoteMesh},
     upstream_name,
 };
 
@@ -113,6 +119,9 @@ pub struct ProxyUpstreams {
     pub declared: Upstreams,
     /// `None` unless the proxy is in transparent mode.
     pub transparent: Option<TransparentListener>,
+    /// The services in other datacenters that a sidecar's explicit upstreams need. All other routes
+    /// need only [`crate::remote::resolver_targets`].
+    pub remote_services: BTreeSet<RemoteKey>,
     /// Whether routes or limits are left out because the proxy does not support HTTP.
     pub omits_http_rules: bool,
 }
@@ -177,6 +186,9 @@ pub struct CompileOptions<'a> {
     /// The caller whose ACL permissions decide which endpoints are included. `None` includes all
     /// endpoints.
     pub viewer: Option<&'a Caller>,
+    /// The endpoints in other datacenters. A change to a service there must wake the watchers of its
+    /// [`Topic::Connect`].
+    pub remote: Option<&'a Arc<RemoteMesh>>,
 }
 
 /// Compiles the configuration of the proxy `subject`. Adds the parts of the state that the result
@@ -242,10 +254,18 @@ impl UpstreamPlan {
         let options = CompileOptions { supports_http, ..options };
         let locality = proxy_locality(state, subject, options.node);
         let view = MeshView::new(cache, state, locality, options)?;
-        let declared = match (&self.backends, subject) {
+        let (declared, remote_services) = match (&self.backends, subject) {
             (Some(backends), Subject::Proxy(gateway)) => {
                 let default_allow = options.default_allow;
-                gateway::compile_backends(state, topics, &view, gateway, default_allow, backends)
+                let backends = gateway::compile_backends(
+                    state,
+                    topics,
+                    &view,
+                    gateway,
+                    default_allow,
+                    backends,
+                );
+                (backends, BTreeSet::new())
             }
             _ => outbound::compile(state, topics, &view, subject, options),
         };
@@ -255,7 +275,8 @@ impl UpstreamPlan {
             }
             _ => None,
         };
-        let mut upstreams = ProxyUpstreams { declared, transparent, omits_http_rules: false };
+        let mut upstreams =
+            ProxyUpstreams { declared, transparent, remote_services, omits_http_rules: false };
         upstreams.omits_http_rules =
             !supports_http && has_outbound_http_rules(&state.config_entries, &upstreams);
         Some(upstreams)

@@ -6,7 +6,7 @@ mod subset;
 use lictor_api::{
     mesh::v1,
     types::config_entry::{HeaderModifiers, LoadBalancer},
-    upstream::unsupported_datacenter,
+    upstream::is_other_datacenter,
 };
 use lictor_core::state::{ConfigEntries, State};
 use lictor_rules::gateway::convert::timeout_millis;
@@ -69,7 +69,7 @@ pub fn resolve_targets(
     datacenter: &str,
 ) -> Vec<ResolvedTarget> {
     let count_healthy = |target: &Target| {
-        let is_local = unsupported_location(target, datacenter).is_none();
+        let is_local = is_in_datacenter(target, datacenter);
         let filter = SubsetFilter::compile(&target.subset).ok().filter(|_| is_local);
         filter.map_or(0, |filter| {
             let instances = state.catalog.connect_instances(&target.service);
@@ -92,13 +92,25 @@ pub(crate) fn targets_in_failover_order<'a>(
     ids.filter_map(move |id| chain.targets.get(id))
 }
 
-/// Returns the reason why sidecars in `datacenter` cannot reach a target, if there is one.
-pub(crate) fn unsupported_location(target: &Target, datacenter: &str) -> Option<String> {
-    let reason = match &target.datacenter {
-        Some(other) => unsupported_datacenter(other, datacenter)?,
-        None => format!("it is in the peer {:?}, and no gateway connects to peers", target.peer),
-    };
-    Some(format!("the target {:?} cannot be reached: {reason}", target_name(target)))
+/// Returns the reason why sidecars cannot reach a target in a peer.
+pub(crate) fn unsupported_peer(target: &Target) -> Option<String> {
+    let (name, peer) = (target_name(target), &target.peer);
+    target.datacenter.is_none().then(|| {
+        format!(
+            "the target {name:?} cannot be reached: it is in the peer {peer:?}, and no gateway \
+             connects to peers"
+        )
+    })
+}
+
+/// Returns the datacenter of a target, unless the target is in the datacenter `own` or in a peer.
+pub(crate) fn remote_datacenter<'a>(target: &'a Target, own: &str) -> Option<&'a str> {
+    target.datacenter.as_deref().filter(|datacenter| is_other_datacenter(datacenter, own))
+}
+
+/// Returns whether a target is in the datacenter `own`.
+pub(crate) fn is_in_datacenter(target: &Target, own: &str) -> bool {
+    target.datacenter.is_some() && remote_datacenter(target, own).is_none()
 }
 
 /// Returns the only route of a service without a discovery chain, or `None` for a TCP service. The

@@ -44,6 +44,23 @@ pub(crate) fn resolve<'a>(
     }
 }
 
+/// Like [`resolve`], for an upstream in another datacenter. Its service need not exist here, so an
+/// unknown name in a namespace means the qualified name.
+pub(crate) fn resolve_remote<'a>(
+    state: &State,
+    topics: &mut WatchSet,
+    caller: &str,
+    written: &'a str,
+) -> Result<Cow<'a, str>, String> {
+    Ok(resolve(state, topics, caller, written).unwrap_or_else(|_| {
+        match split_namespace_label(written) {
+            Some((service, namespace::DEFAULT)) => Cow::Borrowed(service),
+            Some((service, namespace)) => qualify_reference(service, namespace),
+            None => Cow::Borrowed(written),
+        }
+    }))
+}
+
 fn is_qualified(state: &State, topics: &mut WatchSet, namespace: &str) -> bool {
     topics.add(Topic::Claim(service_key(&wildcard(namespace))));
     state.claims.is_qualified(namespace)

@@ -17,12 +17,14 @@ use lictor_cluster::{
 use lictor_config::{ReloadPlan, RuntimeConfig, plan_reload};
 use lictor_core::state::State;
 use lictor_local::{LocalState, RegistrationError};
+use lictor_mesh::proxy::CompileCache;
 use lictor_server::{
     Server,
     ca::{
         MeshCa,
         server_tls::{ListenerFiles, ListenerTls},
     },
+    remote_services::RemoteServices,
     replication::{self, Progress, Secondary},
     tokens::InitialTokens,
 };
@@ -92,6 +94,10 @@ pub struct ServerRole {
     pub server: Arc<Server>,
     /// The mesh's certificate authority.
     pub authority: Arc<MeshCa>,
+    /// The parts of proxy configurations that all streams share.
+    pub compile_cache: Arc<CompileCache>,
+    /// The subscriptions to mesh endpoints in other datacenters.
+    pub remote_services: Arc<RemoteServices>,
     /// The ACL tokens to create in a new cluster.
     pub initial_tokens: InitialTokens,
     /// The progress of replication while this server is the leader.

@@ -7,11 +7,12 @@
 //! caller of [`MeshCa::sign`], never by the certificate request.
 //!
 //! See Consul "Connect certificate authority" and "Connect certificates". The root is either built
-//! in or held by Vault. Intermediates for other datacenters are deliberately not supported.
+//! in or held by Vault. A secondary datacenter signs with an intermediate of the primary.
 
 pub mod at_rest;
 pub mod gateway_names;
 pub(crate) mod imported;
+pub mod intermediate;
 pub mod leaf;
 pub mod limiter;
 pub mod prune;
@@ -19,6 +20,7 @@ pub mod publish;
 mod renewal;
 pub mod roots;
 mod rotation;
+mod secondaries;
 pub mod server_tls;
 pub mod sign;
 pub mod usability;
@@ -69,6 +71,18 @@ pub enum CaError {
     /// The first leader has not initialized the CA yet. Retryable.
     #[error("the certificate authority is not initialized")]
     NotInitialized,
+    /// A new secondary datacenter has no intermediate yet. Retryable.
+    #[error(
+        "this datacenter has no intermediate certificate from the primary datacenter {0:?} yet; run \
+         `lictor operator replication status` to see why"
+    )]
+    AwaitingPrimary(String),
+    /// The request would change the roots in a secondary datacenter.
+    #[error("the roots come from the primary datacenter {0:?}, so change them there")]
+    RootsOfPrimary(String),
+    /// The primary cannot sign an intermediate for a secondary.
+    #[error("{0}")]
+    Intermediate(String),
     /// Certificate requests exceed `CSRMaxPerSecond`, or one service or agent has exceeded its
     /// share of that limit. The caller may retry.
     #[error("Rate limit reached, try again later")]
@@ -94,7 +108,10 @@ pub enum CaError {
     )]
     RootExpired,
     /// The intermediate has expired, or the state has no key for it. Retryable.
-    #[error("the servers have no valid intermediate certificate: the leader needs one from Vault")]
+    #[error(
+        "the servers have no valid intermediate certificate: the leader needs one from Vault, or \
+         from the primary datacenter"
+    )]
     NoIntermediate,
     #[error(transparent)]
     Vault(#[from] lictor_vault::Error),
@@ -165,6 +182,8 @@ pub struct SignedLeafCertificate {
 pub struct MeshCa {
     server: Arc<Server>,
     datacenter: String,
+    /// `None` in the primary datacenter.
+    primary_datacenter: Option<String>,
     signing_limiter: SigningLimiter,
     leaf_cache: LeafCache,
     encryption: Option<KeyEncryption>,
@@ -178,12 +197,19 @@ impl MeshCa {
         Self {
             server,
             datacenter: datacenter.into(),
+            primary_datacenter: None,
             signing_limiter: SigningLimiter::default(),
             leaf_cache: LeafCache::default(),
             encryption: None,
             vault_error: ArcSwapOption::empty(),
             configured_vault: None,
         }
+    }
+
+    /// Makes this the CA of a secondary datacenter, which the replication tasks create.
+    #[must_use]
+    pub fn with_primary_datacenter(self, primary_datacenter: Option<String>) -> Self {
+        Self { primary_datacenter, ..self }
     }
 
     /// Maintains the CA until `shutdown` is cancelled. While this server is the leader, the task
@@ -204,7 +230,8 @@ impl MeshCa {
         loop {
             let leads = leader.borrow_and_update().as_ref().is_some_and(|leader| leader.is_self);
             let known = self.server.store().snapshot().ca.clone();
-            let is_builtin = known.as_ref().is_some_and(|ca| ca.config.vault.is_none());
+            let is_builtin =
+                known.as_ref().is_some_and(|ca| ca.config.vault.is_none() && ca.primary.is_none());
             if leads && is_builtin && config.vault.is_some() {
                 tracing::warn!(
                     "connect.ca_provider applies only to a new cluster: run lictor connect ca \
@@ -213,7 +240,9 @@ impl MeshCa {
             }
             let mut retry = false;
             if leads
-                && known.is_none_or(|ca| self.signing_key_needs_encryption(&ca))
+                && known.map_or(self.primary_datacenter.is_none(), |ca| {
+                    self.signing_key_needs_encryption(&ca)
+                })
                 && let Err(error) = self.initialize_ca(config).await
             {
                 tracing::warn!(%error, "failed to initialize the CA, retrying");
@@ -281,22 +310,24 @@ impl MeshCa {
 
     /// Returns the CA state, waiting up to seven seconds for the first leader to initialize it.
     ///
-    /// Fails with [`CaError::NotInitialized`] on timeout.
+    /// Fails with [`CaError::NotInitialized`] or [`CaError::AwaitingPrimary`] on timeout.
     pub async fn current_ca(&self) -> Result<Arc<CertificateAuthority>, CaError> {
         let initialized = self.server.store().wait_for(|state: &State, topics: &mut WatchSet| {
             topics.add(Topic::Roots);
             state.ca.clone()
         });
-        tokio::time::timeout(CA_INIT_TIMEOUT, initialized)
-            .await
-            .map_err(|_| CaError::NotInitialized)
+        tokio::time::timeout(CA_INIT_TIMEOUT, initialized).await.map_err(|_| {
+            self.primary_datacenter
+                .clone()
+                .map_or(CaError::NotInitialized, CaError::AwaitingPrimary)
+        })
     }
 
     /// Returns the error that prevents this server from signing with the current CA, if any.
     pub fn signing_error(&self) -> Option<CaError> {
         let ca = self.server.store().snapshot().ca.clone()?;
         let ca = match self.decrypt_signing_key(&ca) {
-            Ok(ca) if ca.config.vault.is_some() => ca,
+            Ok(ca) if ca.config.vault.is_some() || ca.primary.is_some() => ca,
             builtin_or_failed => return builtin_or_failed.err(),
         };
         match roots::signing_certificate(&ca).and_then(|(pem, _)| sign::pem_expiry(pem)) {
@@ -403,6 +434,12 @@ impl MeshCa {
         }
         // The root may have been rotated during the wait.
         self.ca_with_decrypted_key().await
+    }
+
+    /// Fails if the primary datacenter decides about the roots. A promoted secondary decides itself.
+    fn require_own_roots(&self, ca: &CertificateAuthority) -> Result<(), CaError> {
+        let primary = self.primary_datacenter.clone().filter(|_| ca.primary.is_some());
+        primary.map_or(Ok(()), |primary| Err(CaError::RootsOfPrimary(primary)))
     }
 
     async fn propose(&self, command: CaCommand) -> Result<bool, ServerError> {

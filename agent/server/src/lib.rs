@@ -25,6 +25,7 @@ pub mod no_leader;
 pub mod peer_service;
 pub mod reconcile;
 mod remote;
+pub mod remote_services;
 pub mod replication;
 pub mod scale_down;
 pub mod sessions;

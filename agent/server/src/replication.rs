@@ -1,6 +1,7 @@
 //! Replication from the primary datacenter to a secondary one.
 //!
-//! The leader of a secondary copies the config entries ([`entries`]) and the ACL data ([`acl`]).
+//! The leader of a secondary copies the config entries ([`entries`]), the ACL data ([`acl`]) and the
+//! CA roots ([`ca`]).
 //! Every leader also asks the other datacenters for their primary ([`federation`]). [`review`]
 //! switches an independent secondary, and [`Progress`] reports on all of them.
 //!
@@ -8,6 +9,8 @@
 //! response from the cluster that it came from.
 
 pub mod acl;
+pub mod ca;
+mod ca_report;
 pub mod entries;
 mod error;
 pub mod federation;

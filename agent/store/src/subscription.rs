@@ -53,7 +53,18 @@ impl Subscription {
     }
 
     /// Replaces the topics with those of a result that was computed from `state`.
-    pub fn follow(&mut self, mut topics: WatchSet, state: &Arc<State>) {
+    pub fn follow(&mut self, topics: WatchSet, state: &Arc<State>) {
+        self.follow_with(topics, state, || true);
+    }
+
+    /// Like [`Self::follow`], for a result with another input whose owner calls [`Store::wake`].
+    /// `is_current` returns whether that input is unchanged since the computation.
+    pub fn follow_with(
+        &mut self,
+        mut topics: WatchSet,
+        state: &Arc<State>,
+        is_current: impl FnOnce() -> bool,
+    ) {
         if topics == self.topics {
             return;
         }
@@ -62,7 +73,7 @@ impl Subscription {
         self.store.registry.insert(self.id, &self.signal, &topics, ALL_GROUPS);
         self.topics = topics;
         // A newer state may have been published before the new topics were registered.
-        if !Arc::ptr_eq(state, &self.store.snapshot()) {
+        if !Arc::ptr_eq(state, &self.store.snapshot()) || !is_current() {
             self.signal.raise(ALL_GROUPS);
         }
     }

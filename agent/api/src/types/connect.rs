@@ -145,7 +145,7 @@ pub struct BuiltinCaConfig {
     /// Lifetime of a root certificate. Defaults to 87600h.
     #[serde(rename = "RootCertTTL")]
     pub root_cert_ttl: GoDuration,
-    /// Lifetime of the intermediate that Vault signs. Defaults to 8760h.
+    /// Lifetime of the intermediates of Vault and of secondary datacenters. Defaults to 8760h.
     #[serde(rename = "IntermediateCertTTL")]
     pub intermediate_cert_ttl: GoDuration,
     /// Rate limit for signing requests, above which clients must retry later. 0 disables the limit.

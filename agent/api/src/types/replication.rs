@@ -15,6 +15,13 @@ pub const FOLLOW_PATH: &str = "/v1/operator/replication/follow";
 /// Path of the endpoint that makes a datacenter independent, for a `PUT` request without a body.
 pub const DETACH_PATH: &str = "/v1/operator/replication/detach";
 
+/// Path of the endpoint that returns a [`FollowCaPlan`] for a `GET` request. A `PUT` request with a
+/// [`FollowCaRequest`] replaces the datacenter's CA with an intermediate of the primary.
+pub const FOLLOW_CA_PATH: &str = "/v1/operator/replication/follow-ca";
+
+/// The command that moves a secondary into the primary's trust domain.
+pub const FOLLOW_CA_COMMAND: &str = "lictor operator replication follow-ca";
+
 /// The command that makes a datacenter follow the primary.
 pub const FOLLOW_COMMAND: &str = "lictor operator replication follow";
 
@@ -62,12 +69,71 @@ pub struct ReplicationReport {
     /// The progress for ACL policies, roles and tokens. `None` if they are not replicated.
     #[serde(rename = "ACLs")]
     pub acls: Option<ReplicationProgress>,
+    /// `None` if the mesh is disabled.
+    #[serde(rename = "CA")]
+    pub ca: Option<CaReport>,
     /// The primary's entries that this datacenter cannot store yet.
     pub held_back: Vec<HeldBackEntry>,
     /// The other datacenters with a live server in the WAN pool, sorted by name.
     pub other_datacenters: Vec<OtherDatacenter>,
     /// All findings about this datacenter, including the errors and the lag above. Errors are first.
     pub problems: Vec<ReplicationProblem>,
+}
+
+/// The origin of a datacenter's mesh CA.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CaSource {
+    /// The datacenter has no CA yet.
+    #[default]
+    Waiting,
+    /// The datacenter has its own root.
+    Own,
+    /// The datacenter signs with an intermediate of the primary.
+    Primary,
+}
+
+impl CaSource {
+    /// Returns the source's name on the wire.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Own => "own",
+            Self::Primary => "primary",
+        }
+    }
+}
+
+/// The mesh CA of one datacenter.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CaReport {
+    pub source: CaSource,
+    /// Empty if the source is `Waiting`.
+    pub trust_domain: String,
+    /// The expiry of the intermediate, in RFC 3339 format. Empty unless the source is `Primary`.
+    pub intermediate_not_after: String,
+}
+
+/// The effect of replacing a secondary's CA with an intermediate of the primary.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct FollowCaPlan {
+    pub datacenter: String,
+    pub primary_datacenter: String,
+    /// Empty if the datacenter has no CA yet.
+    pub trust_domain: String,
+    pub primary_trust_domain: String,
+    /// Whether the datacenter already follows this CA, so that nothing would change.
+    pub is_following: bool,
+}
+
+/// Accepts a reviewed [`FollowCaPlan`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct FollowCaRequest {
+    /// [`FollowCaPlan::primary_trust_domain`]. Nothing changes unless it is still current.
+    pub primary_trust_domain: String,
 }
 
 /// The progress for one kind of replicated data.
@@ -103,6 +169,8 @@ pub struct OtherDatacenter {
     pub name: String,
     /// Its `primary_datacenter` setting. Empty if it is unreachable or runs an older version.
     pub primary_datacenter: String,
+    /// Empty if it is unreachable, runs an older version or has no CA.
+    pub trust_domain: String,
 }
 
 /// A finding about replication, with its remedy.

@@ -222,15 +222,7 @@ impl Stream {
     /// incremental message is applied to the state in `self.store`. That state is current, because
     /// the store is updated before the next message is read.
     fn apply_message(&self, message: v1::WatchResponse) -> Result<State, SnapshotError> {
-        let state = State::from_snapshot(&message.state)?;
-        if !message.is_change {
-            return Ok(state);
-        }
-        let gone = message.gone.into_iter();
-        let gone = gone.map(|gone| (fold(&NodeName::from(gone.node)), gone.service_id.into()));
-        let mut view = State::clone(&self.store.snapshot());
-        view.follow(ViewChange { state, gone: gone.collect() });
-        Ok(view)
+        apply_message(&self.store.snapshot(), message)
     }
 
     /// Reports the server as failed, so that the next stream uses another server. A rejected token
@@ -241,6 +233,19 @@ impl Stream {
         }
         error
     }
+}
+
+/// Returns the state of a catalog view after a message from a server.
+pub fn apply_message(view: &State, message: v1::WatchResponse) -> Result<State, SnapshotError> {
+    let state = State::from_snapshot(&message.state)?;
+    if !message.is_change {
+        return Ok(state);
+    }
+    let gone = message.gone.into_iter();
+    let gone = gone.map(|gone| (fold(&NodeName::from(gone.node)), gone.service_id.into()));
+    let mut view = view.clone();
+    view.follow(ViewChange { state, gone: gone.collect() });
+    Ok(view)
 }
 
 /// Waits until the agent's tokens change. Never completes if `tokens` is `None`.

@@ -7,9 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Response};
 use crate::{
-    feature_level::{ACL_AND_CLUSTER_ID_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL},
+    feature_level::{
+        ACL_AND_CLUSTER_ID_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+    },
     state::{
-        CertificateAuthority, State, Topic, certificate_authority::PrivateKeyPem, watch::Change,
+        CertificateAuthority, State, Topic,
+        certificate_authority::{PrivateKeyPem, RootHold},
+        replication::PrimaryCluster,
+        watch::Change,
     },
 };
 
@@ -61,6 +66,27 @@ pub enum CaCommand {
         intermediate_certs: Vec<String>,
         signing_key: PrivateKeyPem,
     },
+    /// Create or replace the CA of a secondary datacenter with a copy of the primary's roots.
+    Follow(FollowedCa),
+    /// Keep a root trusted for a secondary datacenter. Has no effect if the root is not listed.
+    HoldRoot(RootHold),
+}
+
+/// The CA of a secondary datacenter that signs with an intermediate of the primary.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct FollowedCa {
+    /// The [`CertificateAuthority::roots_index`] that this replaces, or 0 if there is no CA. The
+    /// command has no effect otherwise.
+    pub replaces: u64,
+    pub primary: PrimaryCluster,
+    /// UUID of the trust domain.
+    pub cluster_id: String,
+    /// `None` keeps the settings.
+    pub config: Option<BuiltinCaConfig>,
+    /// The active root has this datacenter's intermediate.
+    pub roots: Vec<CaRoot>,
+    /// `None` keeps the key.
+    pub signing_key: Option<PrivateKeyPem>,
 }
 
 impl CaCommand {
@@ -73,6 +99,7 @@ impl CaCommand {
                 ACL_AND_CLUSTER_ID_LEVEL
             }
             Self::RenewIntermediate { .. } => VAULT_CA_LEVEL,
+            Self::Follow(_) | Self::HoldRoot(_) => SHARED_CA_LEVEL,
         }
     }
 
@@ -95,26 +122,19 @@ pub(super) fn apply(
 ) -> Response {
     command.clear_unsupported_fields(state.cluster.feature_level);
     if let CaCommand::Initialize { cluster_id, config, root, signing_key } = command {
-        if state.ca.is_some() {
-            return Response::Applied(false);
-        }
-        state.ca = Some(Arc::new(CertificateAuthority {
-            cluster_id,
-            config,
-            roots: vec![mark_root_active(root, change.index)],
-            signing_key,
-            create_index: change.index,
-            config_index: change.index,
-            roots_index: change.index,
-            ..CertificateAuthority::default()
-        }));
-        change.touch(Topic::Roots);
-        return Response::Applied(true);
+        let roots = vec![mark_root_active(root, change.index)];
+        let ca =
+            CertificateAuthority { cluster_id, config, roots, signing_key, ..Default::default() };
+        return Response::Applied(initialize(state, change, ca));
+    }
+    if let CaCommand::Follow(followed) = command {
+        return Response::Applied(follow(state, change, followed));
     }
     let Some(old) = &state.ca else { return Response::Rejected(Rejection::NoAuthority) };
     let mut ca = (**old).clone();
     let response = match command {
-        CaCommand::Initialize { .. } => Response::Applied(false),
+        CaCommand::Initialize { .. } | CaCommand::Follow(_) => Response::Applied(false),
+        CaCommand::HoldRoot(hold) => Response::Applied(hold_root(&mut ca, hold)),
         CaCommand::Configure { config } => {
             // The leader's Vault task watches this topic.
             if config.vault != ca.config.vault {
@@ -132,7 +152,7 @@ pub(super) fn apply(
             }
             rotate_root(&mut ca, root, now, change.index);
             ca.configure(config);
-            ca.signing_key = signing_key;
+            (ca.signing_key, ca.primary) = (signing_key, None);
             ca.config_index = change.index;
             Response::Applied(true)
         }
@@ -167,6 +187,66 @@ pub(super) fn apply(
     }
     state.ca = Some(Arc::new(ca));
     response
+}
+
+fn initialize(state: &mut State, change: &mut Change<'_>, mut ca: CertificateAuthority) -> bool {
+    if state.ca.is_some() {
+        return false;
+    }
+    [ca.create_index, ca.config_index, ca.roots_index] = [change.index; 3];
+    state.ca = Some(Arc::new(ca));
+    change.touch(Topic::Roots);
+    true
+}
+
+fn follow(state: &mut State, change: &mut Change<'_>, followed: FollowedCa) -> bool {
+    let FollowedCa { replaces, primary, cluster_id, config, mut roots, signing_key } = followed;
+    let index = change.index;
+    let mut ca = match state.ca.as_deref() {
+        Some(old) if old.roots_index == replaces => old.clone(),
+        None if replaces == 0 => CertificateAuthority { create_index: index, ..Default::default() },
+        _ => return false,
+    };
+    for root in &mut roots {
+        let old = ca.roots.iter().find(|old| old.id == root.id);
+        (root.create_index, root.modify_index) =
+            old.map_or((index, index), |old| (old.create_index, old.modify_index));
+        if old != Some(root) {
+            root.modify_index = index;
+        }
+    }
+    if let Some(config) = config {
+        match state.ca {
+            Some(_) => ca.configure(config),
+            None => ca.config = config,
+        }
+        ca.config_index = index;
+    }
+    if let Some(signing_key) = signing_key {
+        ca.signing_key = signing_key;
+    }
+    (ca.primary, ca.cluster_id, ca.roots, ca.roots_index) =
+        (Some(primary), cluster_id, roots, index);
+    (ca.trusted_until, ca.root_holds) = Default::default();
+    state.ca = Some(Arc::new(ca));
+    change.touch(Topic::Roots);
+    true
+}
+
+/// Returns whether the root is listed.
+fn hold_root(ca: &mut CertificateAuthority, hold: RootHold) -> bool {
+    let RootHold { datacenter, root, until, others_until } = hold;
+    if !ca.roots.iter().any(|listed| listed.id == root) {
+        return false;
+    }
+    for (_, holds) in ca.root_holds.iter_mut().filter(|(other, _)| **other != root) {
+        if let Some((end, limit)) = holds.get_mut(&datacenter).zip(others_until) {
+            *end = limit.min(*end);
+        }
+    }
+    let end = ca.root_holds.entry(root).or_default().entry(datacenter).or_default();
+    *end = until.max(*end);
+    true
 }
 
 fn mark_root_active(root: CaRoot, index: u64) -> CaRoot {
@@ -214,9 +294,10 @@ fn remove_root(ca: &mut CertificateAuthority, id: &str) -> Response {
 }
 
 /// Removes the expiry times in `trusted_until` that belong to an active or deleted root
-/// certificate. Only inactive roots expire.
+/// certificate, and the holds on deleted roots. Only inactive roots expire.
 fn remove_unneeded_root_expiry_times(ca: &mut CertificateAuthority) {
-    let CertificateAuthority { roots, trusted_until, .. } = ca;
+    let CertificateAuthority { roots, trusted_until, root_holds, .. } = ca;
+    root_holds.retain(|id, _| roots.iter().any(|root| root.id == *id));
     trusted_until.retain(|id, _| roots.iter().any(|root| !root.active && root.id == *id));
 }
 

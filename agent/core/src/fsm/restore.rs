@@ -26,7 +26,7 @@ use crate::{
     feature_level::{
         CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, GATEWAY_API_LEVEL, LARGE_STATE_LEVEL,
         OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL, REPLICATION_LEVEL,
-        SERVICE_ROUTES_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
         GatewayRecords, ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
@@ -84,9 +84,12 @@ impl std::fmt::Debug for RestoreCommand {
 /// Older servers may fail to decode the snapshot's config entries, or may drop its ACL tokens and
 /// the owners of service names. Their state would then differ from that of newer servers. They
 /// would also ignore newer config entry fields, such as the JWT requirement of intentions, and
-/// would mistake the key of a Vault intermediate for the root's key.
+/// would mistake the key of an intermediate for the root's key.
 pub fn feature_level(saved: &State) -> u32 {
     let level = saved.cluster.feature_level.min(config_entries_level(saved));
+    if saved.ca.as_ref().is_some_and(|ca| ca.primary.is_some() || !ca.root_holds.is_empty()) {
+        return SHARED_CA_LEVEL;
+    }
     if saved.claims.list().any(|claim| is_namespace_claim(claim)) {
         return level.max(QUALIFIED_NAMES_LEVEL);
     }

@@ -9,10 +9,12 @@ use lictor_api::types::connect::{BuiltinCaConfig, CaRoot, CaRootList};
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use serde::{Deserialize, Serialize};
 
+use super::replication::PrimaryCluster;
+
 /// How long a root stays trusted after rotation, as a multiple of the leaf certificate lifetime.
 /// All leaf certificates signed by that root are renewed or expire within one lifetime (Consul
 /// "Connect certificate authority", root rotation).
-const TRUSTED_LEAF_LIFETIMES: u64 = 2;
+pub const TRUSTED_LEAF_LIFETIMES: u64 = 2;
 
 /// A PEM private key, possibly encrypted. `Debug` prints `<redacted>`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,9 +46,9 @@ pub struct CertificateAuthority {
     pub config: BuiltinCaConfig,
     /// Trusted roots. Exactly one is active.
     pub roots: Vec<CaRoot>,
-    /// Key of the active root, or of its first intermediate if Vault holds the root. It is in PKCS
-    /// #8, and encrypted if `connect.ca_encryption_key_file` is set. Empty after the restore of a
-    /// Consul snapshot whose CA is Vault.
+    /// Key of the active root, or of its first intermediate if Vault or the primary datacenter holds
+    /// the root. It is in PKCS #8, and encrypted if `connect.ca_encryption_key_file` is set. Empty
+    /// after the restore of a Consul snapshot whose CA is Vault.
     pub signing_key: PrivateKeyPem,
     /// Raft index at which the CA configuration was created.
     pub create_index: u64,
@@ -62,6 +64,26 @@ pub struct CertificateAuthority {
     /// The longest leaf certificate TTL of any earlier CA configuration, in seconds.
     #[serde(default)]
     pub longest_leaf_life: u64,
+    /// The cluster that holds the root, if this datacenter signs with an intermediate of its
+    /// primary. That cluster decides which roots are trusted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<PrimaryCluster>,
+    /// For each root, the Unix time until which each secondary datacenter may have certificates
+    /// under it. A root does not expire before these times.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub root_holds: BTreeMap<String, BTreeMap<String, u64>>,
+}
+
+/// A secondary datacenter's use of a root. Times are in Unix seconds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RootHold {
+    pub datacenter: String,
+    pub root: String,
+    /// The expiry of the datacenter's intermediate.
+    pub until: u64,
+    /// Set once the datacenter signs with that intermediate. Its holds on other roots then end at
+    /// this time, unless they end earlier.
+    pub others_until: Option<u64>,
 }
 
 impl CertificateAuthority {
@@ -83,7 +105,7 @@ impl CertificateAuthority {
     }
 
     /// Returns the maximum lifetime of any issued leaf certificate, in seconds.
-    pub(crate) fn max_leaf_lifetime_secs(&self) -> u64 {
+    pub fn max_leaf_lifetime_secs(&self) -> u64 {
         self.longest_leaf_life.max(self.config.leaf_cert_ttl.0.as_secs())
     }
 
@@ -103,14 +125,33 @@ impl CertificateAuthority {
     /// Returns whether `root` has been replaced by a newer root and is no longer trusted at `now`,
     /// in Unix seconds.
     pub fn is_root_expired(&self, root: &CaRoot, now: u64) -> bool {
-        !root.active && self.trusted_until.get(&root.id).is_some_and(|end| *end <= now)
+        !root.active
+            && self.trusted_until.get(&root.id).is_some_and(|end| *end <= now)
+            && self.holders(&root.id, now).next().is_none()
+    }
+
+    /// Returns the secondary datacenters that may have valid certificates under a root at `now`.
+    pub fn holders(&self, root: &str, now: u64) -> impl Iterator<Item = &str> {
+        let holds = self.root_holds.get(root).into_iter().flatten();
+        holds.filter(move |(_, until)| **until > now).map(|(datacenter, _)| datacenter.as_str())
+    }
+
+    /// Returns whether `hold` names a trusted root and changes the recorded holds.
+    pub fn is_changed_by(&self, hold: &RootHold) -> bool {
+        let recorded = |root: &str| self.root_holds.get(root)?.get(&hold.datacenter).copied();
+        let ends_earlier = |root: &String| {
+            *root != hold.root && hold.others_until.is_some_and(|end| recorded(root) > Some(end))
+        };
+        self.roots.iter().any(|root| root.id == hold.root)
+            && (recorded(&hold.root) < Some(hold.until) || self.root_holds.keys().any(ends_earlier))
     }
 
     /// Returns whether any inactive root certificate has expired or still lacks an expiry time.
     /// `now` is in Unix seconds.
     pub fn is_prunable(&self, now: u64) -> bool {
         let has_no_end = |root: &CaRoot| !root.active && !self.trusted_until.contains_key(&root.id);
-        self.roots.iter().any(|root| has_no_end(root) || self.is_root_expired(root, now))
+        self.primary.is_none()
+            && self.roots.iter().any(|root| has_no_end(root) || self.is_root_expired(root, now))
     }
 
     /// Returns the response body for the HTTP endpoints that list CA roots.

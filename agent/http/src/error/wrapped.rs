@@ -104,7 +104,8 @@ pub(super) fn fmt_registration_error(
 pub(super) fn ca_status(error: &CaError) -> Option<StatusCode> {
     match error {
         CaError::RateLimited => Some(StatusCode::TOO_MANY_REQUESTS),
-        CaError::ServiceName(_) => Some(StatusCode::BAD_REQUEST),
+        CaError::AwaitingPrimary(_) => Some(StatusCode::SERVICE_UNAVAILABLE),
+        CaError::ServiceName(_) | CaError::RootsOfPrimary(_) => Some(StatusCode::BAD_REQUEST),
         CaError::UnknownRoot(_) => Some(StatusCode::NOT_FOUND),
         _ => None,
     }
@@ -181,9 +182,9 @@ pub(super) fn server_status(error: &ServerError) -> Option<StatusCode> {
 
 pub(super) fn replication_status(error: &ReplicationError) -> Option<StatusCode> {
     match error {
-        ReplicationError::OutdatedReview(_) | ReplicationError::NotIndependent => {
-            Some(StatusCode::CONFLICT)
-        }
+        ReplicationError::OutdatedReview(_)
+        | ReplicationError::OutdatedCaReview(_)
+        | ReplicationError::NotIndependent => Some(StatusCode::CONFLICT),
         ReplicationError::Server(error) => server_status(error),
         _ => None,
     }
@@ -210,6 +211,8 @@ pub(super) fn fmt_replication_error(
         ReplicationError::Primary(_)
         | ReplicationError::Denied(_)
         | ReplicationError::NoToken
+        | ReplicationError::NoSharedCa
+        | ReplicationError::PrimaryCa(_)
         | ReplicationError::TooLarge => write!(f, "{error}; {}", error.fix()),
         other => f.write_str(&chain(other)),
     }

@@ -30,7 +30,7 @@ use super::{
     shared_list::SharedList,
     upstream_chain::UpstreamChain,
 };
-use crate::locality::Locality;
+use crate::{locality::Locality, remote::RemoteKey};
 
 const MIB: u64 = 1 << 20;
 
@@ -112,6 +112,8 @@ impl Hash for RestrictedViewer {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct ChainKey {
     pub(super) service: Folded<ServiceName>,
+    /// The datacenter in which the chain starts, in lower case. Empty for the proxy's own.
+    pub(super) datacenter: String,
     /// The protocol override, or an empty string.
     pub(super) protocol: String,
     pub(super) supports_http: bool,
@@ -131,6 +133,8 @@ pub(super) struct SharedChain {
     pub(super) chain: UpstreamChain,
     /// The chain's own service, and a superset of the services of its targets.
     pub(super) services: Vec<Folded<ServiceName>>,
+    /// The targets in other datacenters, without duplicates.
+    pub(super) remote_services: Vec<RemoteKey>,
     /// The encoded size of the routes.
     pub(super) route_bytes: usize,
     /// Whether the service has a router, a splitter or a resolver.
@@ -141,6 +145,7 @@ pub(super) struct SharedChain {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct TargetKey {
     pub(super) service: Folded<ServiceName>,
+    pub(super) remote_datacenter: Option<Arc<str>>,
     pub(super) filter: String,
     pub(super) only_passing: bool,
     pub(super) locality: Option<Locality>,
@@ -168,6 +173,8 @@ pub(super) struct UpstreamInputs {
     pub(super) endpoints_indexes: Vec<Option<u64>>,
     pub(super) chain: Option<Identity<SharedChain>>,
     pub(super) query: Option<Arc<PreparedQuery>>,
+    /// The failover targets of `query`, which depend on the distances between datacenters.
+    pub(super) query_failover: Vec<RemoteKey>,
     pub(super) kubernetes_service: Option<Identity<StoredRoute>>,
 }
 

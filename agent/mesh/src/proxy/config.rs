@@ -156,6 +156,11 @@ pub struct Cluster {
     /// If set, the proxy rejects the cluster's traffic and logs this reason. The cluster then has
     /// no endpoints.
     pub rejection: Option<String>,
+    /// The targets in other datacenters whose endpoints are not known yet. A proxy keeps the
+    /// endpoints that another server has sent for them.
+    pub pending_targets: Vec<v1::ServiceSubset>,
+    /// The reason why a target in another datacenter has no endpoints, if `endpoints` is empty.
+    pub remote_problem: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

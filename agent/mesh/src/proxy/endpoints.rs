@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     locality::{Locality, locality_of},
+    remote::RemoteKey,
     routing::SubsetFilter,
 };
 
@@ -30,6 +31,8 @@ const ELSEWHERE: usize = 2;
 pub(super) struct TargetSelector<'a> {
     /// In lower case.
     pub(super) service: &'a str,
+    /// Set for a target in another datacenter.
+    pub(super) remote: Option<&'a RemoteKey>,
     pub(super) definition: &'a ResolverSubset,
     /// The compiled `definition`.
     pub(super) subset: SubsetFilter,
@@ -65,6 +68,11 @@ impl Candidates {
 }
 
 impl TargetSelector<'_> {
+    /// Returns whether this is a target of `service` in the proxy's own datacenter.
+    pub(super) fn is_local(&self, service: &str) -> bool {
+        self.remote.is_none() && self.service == service
+    }
+
     /// Returns an endpoint's index in [`Candidates::tiers`]. Calls `find_instance` only if nearby
     /// endpoints are preferred.
     pub(super) fn tier<'i>(&self, find_instance: impl FnOnce() -> Option<Instance<'i>>) -> usize {
@@ -113,7 +121,7 @@ impl CatalogReader<'_> {
         let mut candidates: Candidates =
             Candidates { examined: visible.len(), ..Candidates::default() };
         for instance in visible.into_iter().filter(|it| target.subset.includes_healthy(it)) {
-            let endpoint = endpoint(instance, self.trust_domain, self.datacenter);
+            let endpoint = self.target_endpoint(target, instance);
             candidates.tiers[target.tier(|| Some(instance))].extend(endpoint);
         }
         Ok(candidates)
@@ -127,12 +135,31 @@ impl CatalogReader<'_> {
     pub(super) fn select_by_query<'i>(
         &self,
         query: &PreparedQuery,
+        target: &TargetSelector<'_>,
         instances: impl Iterator<Item = Instance<'i>>,
-    ) -> Result<Vec<Endpoint>, String> {
+    ) -> Result<Candidates, String> {
         let visible = self.visible_instances(&query.service.service, instances)?.into_iter();
         let selected =
             visible.filter(|it| matches_query(&query.service, &it.to_check_service_node()));
-        Ok(selected.filter_map(|it| endpoint(it, self.trust_domain, self.datacenter)).collect())
+        let mut candidates: Candidates = Candidates::default();
+        candidates.tiers[ELSEWHERE]
+            .extend(selected.filter_map(|it| self.target_endpoint(target, it)));
+        Ok(candidates)
+    }
+
+    /// COMPAT: proxies reach an instance in another datacenter at its WAN address, whether or not
+    /// `translate_wan_addrs` is set.
+    fn target_endpoint(
+        &self,
+        target: &TargetSelector<'_>,
+        instance: Instance<'_>,
+    ) -> Option<Endpoint> {
+        let Some(remote) = target.remote else {
+            return endpoint(instance, self.trust_domain, self.datacenter);
+        };
+        let (address, port) = wan_address(&instance);
+        let endpoint = endpoint(instance, self.trust_domain, &remote.datacenter)?;
+        Some(Endpoint { address: address.to_owned(), port, ..endpoint })
     }
 
     /// # Errors
@@ -176,6 +203,19 @@ fn endpoint(instance: Instance<'_>, trust_domain: &str, datacenter: &str) -> Opt
         pod: None,
         is_plaintext: false,
     })
+}
+
+/// Returns the address and port at which other datacenters reach an instance.
+pub fn wan_address<'i>(instance: &Instance<'i>) -> (&'i str, u16) {
+    let Instance { node, service, .. } = *instance;
+    match service.tagged_addresses.get("wan").filter(|wan| !wan.address.is_empty()) {
+        Some(wan) => (&wan.address, if wan.port == 0 { service.port } else { wan.port }),
+        None if !service.address.is_empty() => (&service.address, service.port),
+        None => {
+            let wan = node.tagged_addresses.get("wan").filter(|wan| !wan.is_empty());
+            (wan.unwrap_or(&node.address), service.port)
+        }
+    }
 }
 
 /// Converts the proxy of a pod to an endpoint that is reached by the pod's own address. Returns

@@ -1,7 +1,8 @@
 //! Selects the primary and backup endpoints of each cluster of an upstream.
 //!
 //! The candidates are tried in this order: the locality tiers of the primary target, those of each
-//! failover target, and finally terminating pods.
+//! failover target, and finally terminating pods and the last known endpoints of unreachable
+//! datacenters.
 
 use lictor_api::mesh::v1;
 
@@ -11,7 +12,11 @@ use super::{
     shared_list::SharedList,
     upstream_chain::{UpstreamChain, UpstreamResolver, UpstreamTarget},
 };
-use crate::{locality::Locality, routing::SubsetFilter};
+use crate::{
+    locality::Locality,
+    remote::{RemoteMesh, RemoteService},
+    routing::SubsetFilter,
+};
 
 /// Maximum total number of endpoints in all explicit upstreams of one proxy, and of instances that
 /// are examined for one discovery chain. This many endpoints take about 25 MiB. Without this limit,
@@ -27,9 +32,10 @@ impl ResolvedUpstream {
     pub(super) fn resolve(
         chain: &UpstreamChain,
         origin: Option<&Locality>,
+        remote: &RemoteMesh,
         find_candidates: FindCandidates<'_>,
     ) -> Self {
-        let mut search = EndpointSearch { origin, find_candidates, examined: 0 };
+        let mut search = EndpointSearch { origin, remote, find_candidates, examined: 0 };
         let own = search.resolve_cluster(&chain.own);
         let others = chain.others.iter().map(|(id, it)| (id.clone(), search.resolve_cluster(it)));
         let (routes, others) = (chain.routes.clone(), others.collect());
@@ -75,6 +81,7 @@ impl ResolvedUpstream {
 /// The working state for resolving one discovery chain.
 struct EndpointSearch<'a> {
     origin: Option<&'a Locality>,
+    remote: &'a RemoteMesh,
     find_candidates: FindCandidates<'a>,
     /// Number of instances examined so far, limited by [`MAX_ENDPOINTS`].
     examined: usize,
@@ -84,15 +91,24 @@ impl EndpointSearch<'_> {
     fn resolve_cluster(&mut self, resolver: &UpstreamResolver) -> Cluster {
         let mut rejection = resolver.rejection.clone();
         let (mut preferred, mut last_resort) = (Vec::new(), Vec::new());
-        for target in resolver.targets.iter().filter(|target| target.is_local) {
+        let (mut pending_targets, mut remote_problem) = (Vec::new(), None);
+        for target in resolver.targets.iter().filter(|target| !target.is_in_peer) {
             if preferred.len() >= 2 || self.examined >= MAX_ENDPOINTS {
                 break;
             }
+            let remote = target.remote.as_ref().map(|key| (key, self.remote.get(key)));
+            if let Some((key, RemoteService::Unavailable(problem))) = remote {
+                pending_targets.extend(problem.is_temporary().then(|| service_subset(target)));
+                remote_problem.get_or_insert_with(|| problem.describe(&key.datacenter));
+                continue;
+            }
+            let is_stale = matches!(remote, Some((_, RemoteService::Stale(_))));
             match self.find_target(target, resolver.prioritizes_locality) {
                 Ok(Candidates { tiers, are_terminating, examined }) => {
                     self.examined += examined;
                     for tier in tiers.into_iter().filter(|tier| !tier.is_empty()) {
-                        if !are_terminating && tier.iter().any(|endpoint| endpoint.weight > 0) {
+                        let has_weight = tier.iter().any(|endpoint| endpoint.weight > 0);
+                        if has_weight && !are_terminating && !is_stale {
                             preferred.push((target, tier));
                         } else {
                             last_resort.push((target, tier));
@@ -114,6 +130,8 @@ impl EndpointSearch<'_> {
             connect_timeout: resolver.connect_timeout,
             load_balancer: resolver.load_balancer,
             rejection: rejection.filter(|_| endpoints.is_empty()),
+            remote_problem: remote_problem.filter(|_| endpoints.is_empty()),
+            pending_targets,
             endpoints,
             backup_endpoints: backup_endpoints.unwrap_or_default(),
             active_target,
@@ -133,6 +151,7 @@ impl EndpointSearch<'_> {
         let origin = self.origin.filter(|_| prioritizes_locality);
         (self.find_candidates)(&TargetSelector {
             service,
+            remote: target.remote.as_ref(),
             definition: &target.subset,
             subset,
             origin,
@@ -141,5 +160,13 @@ impl EndpointSearch<'_> {
 }
 
 fn service_subset(target: &UpstreamTarget) -> v1::ServiceSubset {
-    v1::ServiceSubset { service: target.service.clone(), subset: target.subset_name.clone() }
+    v1::ServiceSubset {
+        service: target.service.clone(),
+        subset: target.subset_name.clone(),
+        datacenter: target
+            .remote
+            .as_ref()
+            .map(|key| key.datacenter.to_string())
+            .unwrap_or_default(),
+    }
 }

@@ -1,12 +1,15 @@
 //! Compiles a proxy's explicit upstreams.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use lictor_api::{
     ServiceName,
     mesh::v1::UpstreamRequest,
     types::{catalog::Upstream as RegisteredUpstream, config_entry::ServiceDefaults},
-    upstream::{MAX_QUERIES, PREPARED_QUERY, unsupported_datacenter},
+    upstream::{MAX_QUERIES, PREPARED_QUERY, is_other_datacenter},
 };
 use lictor_core::{
     acl::Access,
@@ -22,6 +25,7 @@ use super::{
     view::MeshView,
 };
 use crate::{
+    remote::RemoteKey,
     routing::{has_chain, service_key},
     upstream_name,
 };
@@ -47,13 +51,14 @@ struct DeclaredUpstream<'a> {
     query: Option<FoundQuery>,
 }
 
+/// Returns the upstreams, and the services in other datacenters that they need.
 pub(super) fn compile(
     state: &State,
     topics: &mut WatchSet,
     view: &MeshView,
     subject: Subject<'_>,
     options: CompileOptions<'_>,
-) -> Upstreams {
+) -> (Upstreams, BTreeSet<RemoteKey>) {
     let defaults = state.config_entries.find::<ServiceDefaults>(subject.service());
     let (mut upstreams, mut compiler) = (Upstreams::new(), UpstreamCompiler::new(view));
     for upstream in collect_declared_upstreams(state, topics, subject, options) {
@@ -75,7 +80,7 @@ pub(super) fn compile(
         };
         upstreams.insert(id, upstream);
     }
-    upstreams
+    (upstreams, compiler.remote_services)
 }
 
 /// The working state for compiling a sidecar's explicit upstreams or a gateway's backends.
@@ -85,11 +90,12 @@ pub(super) struct UpstreamCompiler<'a> {
     endpoints: usize,
     /// Size of the routes so far, limited by [`MAX_ROUTE_BYTES`].
     route_bytes: usize,
+    remote_services: BTreeSet<RemoteKey>,
 }
 
 impl<'a> UpstreamCompiler<'a> {
     pub(super) fn new(view: &'a MeshView) -> Self {
-        Self { view, endpoints: 0, route_bytes: 0 }
+        Self { view, endpoints: 0, route_bytes: 0, remote_services: BTreeSet::new() }
     }
 
     fn resolve_upstream(
@@ -107,7 +113,7 @@ impl<'a> UpstreamCompiler<'a> {
         } else {
             settings.protocol()
         };
-        self.resolve_service(topics, upstream.destination(), query, protocol)
+        self.resolve_service(topics, &upstream.datacenter, upstream.destination(), query, protocol)
     }
 
     /// Returns a service's routes and endpoints, and counts them against the proxy's limits. A
@@ -118,6 +124,7 @@ impl<'a> UpstreamCompiler<'a> {
     pub(super) fn resolve_service(
         &mut self,
         topics: &mut WatchSet,
+        datacenter: &str,
         service: &str,
         query: Option<&FoundQuery>,
         protocol: &str,
@@ -132,9 +139,11 @@ impl<'a> UpstreamCompiler<'a> {
             let resolved = match query {
                 Some(found) => {
                     topics.add(Topic::Connect(service_key(service)));
-                    self.view.resolve_query(found, protocol)
+                    let failover = self.view.query_failover(found);
+                    self.remote_services.extend(failover.iter().cloned());
+                    self.view.resolve_query(found, &failover, protocol)
                 }
-                None => self.resolve_chain(topics, service, protocol)?,
+                None => self.resolve_chain(topics, datacenter, service, protocol)?,
             };
             self.endpoints += resolved.endpoint_count();
             if self.endpoints < MAX_ENDPOINTS {
@@ -147,17 +156,19 @@ impl<'a> UpstreamCompiler<'a> {
     fn resolve_chain(
         &mut self,
         topics: &mut WatchSet,
+        datacenter: &str,
         service: &str,
         protocol: &str,
     ) -> Result<Arc<ResolvedUpstream>, String> {
         if self.route_bytes <= MAX_ROUTE_BYTES || !has_chain(&self.view.entries, service) {
-            let chain = self.view.chain(service, protocol);
+            let chain = self.view.chain_in(datacenter, service, protocol);
             // These topics also cover each service's `service-defaults` and chain entries.
             chain.services.iter().for_each(|it| topics.add(Topic::Connect(it.clone())));
             if chain.is_configured {
                 self.route_bytes += chain.route_bytes;
             }
             if !chain.is_configured || self.route_bytes <= MAX_ROUTE_BYTES {
+                self.remote_services.extend(chain.remote_services.iter().cloned());
                 return Ok(self.view.resolve(&chain));
             }
         }
@@ -206,6 +217,11 @@ fn collect_declared_upstreams<'a>(
             upstream.id.insert_str(0, PREPARED_QUERY);
             resolve_query(&mut upstream, &registered.destination_name);
             upstream.service = upstream.destination().to_owned();
+            if is_other_datacenter(&registered.datacenter, options.datacenter) {
+                let reason = "a prepared query runs in the proxy's own datacenter: remove \
+                              Datacenter from the upstream, and set Failover in the query";
+                upstream.rejection = Some(reason.to_owned());
+            }
         }
         let conflict =
             own.iter().find(|own| own.id != upstream.id && own.address == upstream.address);
@@ -222,7 +238,11 @@ fn collect_declared_upstreams<'a>(
         all.push(upstream);
     }
     for upstream in all.iter_mut().filter(|it| it.query.is_none() && it.rejection.is_none()) {
-        match upstream_name::resolve(state, topics, subject.service(), &upstream.service) {
+        let resolve = match is_other_datacenter(&upstream.datacenter, options.datacenter) {
+            true => upstream_name::resolve_remote,
+            false => upstream_name::resolve,
+        };
+        match resolve(state, topics, subject.service(), &upstream.service) {
             Ok(name) if name == upstream.service => {}
             Ok(name) => upstream.resolved_service = Some(name.into_owned()),
             Err(reason) => upstream.rejection = Some(reason),
@@ -246,7 +266,7 @@ impl<'a> DeclaredUpstream<'a> {
             resolved_service: None,
             datacenter: if datacenter.is_empty() { own_datacenter } else { datacenter }.to_owned(),
             address: ListenAddress::Tcp { host: host.to_owned(), port },
-            rejection: unsupported_datacenter(datacenter, own_datacenter),
+            rejection: None,
             config: None,
             query: None,
         }

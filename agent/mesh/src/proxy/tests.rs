@@ -47,6 +47,7 @@ use self::messages::{StreamMessages, TestStream, diff};
 use super::*;
 
 const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
+    remote: None,
     datacenter: "dc1",
     default_allow: true,
     upstreams: &[],

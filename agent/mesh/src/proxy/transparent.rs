@@ -170,7 +170,7 @@ impl TransparentListener {
         let settings = self.settings_for(name);
         let shared = self.view.chain(name, settings.protocol());
         let is_reachable =
-            is_allowed || shared.chain.local_services().any(|it| self.may_connect_to(it));
+            is_allowed || shared.chain.target_services().any(|it| self.may_connect_to(it));
         is_reachable.then_some((shared, settings))
     }
 

@@ -10,12 +10,14 @@ use lictor_api::{
         ChainOverrides, GLOBAL, InvalidEntry, LoadBalancer, ProxyDefaults, ResolverSubset,
         ServiceResolver,
     },
+    upstream::is_other_datacenter,
 };
 use lictor_core::state::ConfigEntries;
 
 use super::shared_list::SharedList;
 use crate::{
-    chain::{self, CompiledChain, DEFAULT_CONNECT_TIMEOUT, Location, Node},
+    chain::{self, CompiledChain, DEFAULT_CONNECT_TIMEOUT, Location, Node, Target},
+    remote::RemoteKey,
     routing,
 };
 
@@ -23,7 +25,10 @@ use crate::{
 #[derive(Clone, Copy)]
 pub(super) struct ChainContext<'a> {
     pub(super) entries: &'a ConfigEntries,
+    /// The datacenter in which the chain starts.
     pub(super) location: Location<'a>,
+    /// The datacenter of the proxy.
+    pub(super) own_datacenter: &'a str,
     pub(super) supports_http: bool,
 }
 
@@ -58,14 +63,16 @@ pub(super) struct UpstreamTarget {
     pub(super) service: String,
     pub(super) subset_name: String,
     pub(super) subset: ResolverSubset,
-    /// False for a target in another datacenter or peer.
-    pub(super) is_local: bool,
+    /// Set for a target in another datacenter.
+    pub(super) remote: Option<RemoteKey>,
+    /// Whether the target is in a peer, which no proxy can reach.
+    pub(super) is_in_peer: bool,
 }
 
 impl UpstreamChain {
     /// Compiles the chain of `service`. A non-empty `protocol` overrides that of the service.
     pub(super) fn compile(context: ChainContext<'_>, service: &str, protocol: &str) -> Self {
-        let ChainContext { entries, location, supports_http } = context;
+        let ChainContext { entries, location, supports_http, .. } = context;
         if !routing::has_chain(entries, service) {
             return Self::without_entries(context, service, protocol);
         }
@@ -75,7 +82,7 @@ impl UpstreamChain {
             chain::compile(entries, service, location, &overrides)
         };
         let own_resolver =
-            |chain: &CompiledChain| UpstreamResolver::from_node(entries, chain, &chain.start_node);
+            |chain: &CompiledChain| UpstreamResolver::from_node(context, chain, &chain.start_node);
         let chain = match compile_as(if supports_http { protocol } else { "tcp" }) {
             Ok(chain) => chain,
             Err(error) => return Self::tcp(UpstreamResolver::from_error(&error)),
@@ -88,28 +95,33 @@ impl UpstreamChain {
                 Err(error) => UpstreamResolver::from_error(&error),
             },
         };
-        Self::with_routes(entries, &chain, own)
+        Self::with_routes(context, &chain, own)
     }
 
     pub(super) fn resolvers(&self) -> impl Iterator<Item = &UpstreamResolver> {
         iter::once(&self.own).chain(self.others.values())
     }
 
-    /// Returns the services of all targets in this datacenter.
-    pub(super) fn local_services(&self) -> impl Iterator<Item = &str> {
+    /// Returns the services of all targets that a proxy can reach.
+    pub(super) fn target_services(&self) -> impl Iterator<Item = &str> {
         let targets = self.resolvers().flat_map(|it| &it.targets);
-        targets.filter(|target| target.is_local).map(|target| target.service.as_str())
+        targets.filter(|target| !target.is_in_peer).map(|target| target.service.as_str())
+    }
+
+    pub(super) fn remote_services(&self) -> impl Iterator<Item = &RemoteKey> {
+        self.resolvers().flat_map(|it| &it.targets).filter_map(|target| target.remote.as_ref())
     }
 
     /// Returns a TCP chain that never leaves `service`. Only the default subset and its settings
     /// remain.
     pub(super) fn confined_to(&self, service: &str) -> Self {
-        let primary = self.own.targets.first().filter(|it| it.is_local && it.service == service);
+        let is_local = |target: &&UpstreamTarget| target.remote.is_none() && !target.is_in_peer;
+        let primary = self.own.targets.first().filter(is_local).filter(|it| it.service == service);
         Self::tcp(match primary {
             Some(primary) => {
                 UpstreamResolver { targets: vec![primary.clone()], ..self.own.clone() }
             }
-            None => UpstreamResolver::for_all_instances(service),
+            None => UpstreamResolver::for_all_instances(service, None),
         })
     }
 
@@ -136,9 +148,11 @@ impl UpstreamChain {
     /// Builds the default chain directly. The chain compiler would be too slow for a proxy with
     /// thousands of upstreams.
     fn without_entries(context: ChainContext<'_>, service: &str, protocol: &str) -> Self {
+        let datacenter = Some(context.location.datacenter);
+        let remote = datacenter.filter(|it| is_other_datacenter(it, context.own_datacenter));
         let own = UpstreamResolver {
             prioritizes_locality: prioritizes_locality(context.entries, None),
-            ..UpstreamResolver::for_all_instances(service)
+            ..UpstreamResolver::for_all_instances(service, remote)
         };
         let route = match protocol {
             _ if !context.supports_http => None,
@@ -148,7 +162,12 @@ impl UpstreamChain {
         Self { routes: Vec::from_iter(route).into(), ..Self::tcp(own) }
     }
 
-    fn with_routes(entries: &ConfigEntries, chain: &CompiledChain, own: UpstreamResolver) -> Self {
+    fn with_routes(
+        context: ChainContext<'_>,
+        chain: &CompiledChain,
+        own: UpstreamResolver,
+    ) -> Self {
+        let entries = context.entries;
         let Some(compiled) = routing::compile_routes(entries, chain) else { return Self::tcp(own) };
         let (mut routes, mut others) = (compiled.routes, BTreeMap::new());
         for split in routes.iter_mut().flat_map(|route| &mut route.splits) {
@@ -156,7 +175,7 @@ impl UpstreamChain {
             let primary = routing::targets_in_failover_order(chain, node).next();
             let id = primary.map(|target| target.id.clone()).filter(|id| *id != own.id);
             if let Some(id) = &id {
-                let resolver = || UpstreamResolver::from_node(entries, chain, node);
+                let resolver = || UpstreamResolver::from_node(context, chain, node);
                 others.entry(id.clone()).or_insert_with(resolver);
             }
             split.cluster = id.unwrap_or_default();
@@ -171,14 +190,9 @@ impl UpstreamResolver {
         size_of::<Self>() + 2 * self.id.len() + size_of_val(&*self.targets) + strings.sum::<usize>()
     }
 
-    fn for_all_instances(service: &str) -> Self {
-        let target = UpstreamTarget {
-            service: fold(service).into_owned(),
-            subset_name: String::new(),
-            subset: ResolverSubset::default(),
-            is_local: true,
-        };
-        Self { targets: vec![target], ..Self::default() }
+    fn for_all_instances(service: &str, remote_datacenter: Option<&str>) -> Self {
+        let targets = vec![UpstreamTarget::all_instances(service, remote_datacenter)];
+        Self { targets, ..Self::default() }
     }
 
     fn from_error(error: &InvalidEntry) -> Self {
@@ -186,17 +200,13 @@ impl UpstreamResolver {
         Self { rejection, ..Self::default() }
     }
 
-    fn from_node(entries: &ConfigEntries, chain: &CompiledChain, node: &str) -> Self {
+    fn from_node(context: ChainContext<'_>, chain: &CompiledChain, node: &str) -> Self {
+        let entries = context.entries;
         let Some(primary) = routing::targets_in_failover_order(chain, node).next() else {
             return Self::default();
         };
-        let targets =
-            routing::targets_in_failover_order(chain, node).map(|target| UpstreamTarget {
-                service: target.service.clone(),
-                subset_name: target.service_subset.clone(),
-                subset: target.subset.clone(),
-                is_local: routing::unsupported_location(target, &chain.datacenter).is_none(),
-            });
+        let targets = routing::targets_in_failover_order(chain, node)
+            .map(|target| UpstreamTarget::from_target(target, context.own_datacenter));
         let entry = entries.find::<ServiceResolver>(&primary.service);
         // The chain reports a default timeout even for a service without a resolver.
         let any_resolver = entry.or_else(|| entries.find::<ServiceResolver>(&chain.service_name));
@@ -204,10 +214,32 @@ impl UpstreamResolver {
         Self {
             id: primary.id.clone(),
             targets: targets.collect(),
-            rejection: routing::unsupported_location(primary, &chain.datacenter),
+            rejection: routing::unsupported_peer(primary),
             connect_timeout: any_resolver.map(|_| timeout.unwrap_or(DEFAULT_CONNECT_TIMEOUT.0)),
             load_balancer: entry.and_then(|it| it.load_balancer.as_ref()).map(convert_balancer),
             prioritizes_locality: prioritizes_locality(entries, entry),
+        }
+    }
+}
+
+impl UpstreamTarget {
+    pub(super) fn all_instances(service: &str, remote_datacenter: Option<&str>) -> Self {
+        Self {
+            service: fold(service).into_owned(),
+            subset_name: String::new(),
+            subset: ResolverSubset::default(),
+            remote: remote_datacenter.map(|datacenter| RemoteKey::new(datacenter, service)),
+            is_in_peer: false,
+        }
+    }
+
+    fn from_target(target: &Target, own_datacenter: &str) -> Self {
+        let remote_datacenter = routing::remote_datacenter(target, own_datacenter);
+        Self {
+            subset_name: target.service_subset.clone(),
+            subset: target.subset.clone(),
+            is_in_peer: target.datacenter.is_none(),
+            ..Self::all_instances(&target.service, remote_datacenter)
         }
     }
 }

@@ -3,12 +3,18 @@
 //! INVARIANT: a chain is compiled again only if one of its config entries has changed. The
 //! endpoints of a target are selected again only if one of its instances has changed.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    sync::Arc,
+};
 
 use lictor_api::{
     ServiceName,
     mesh::v1,
+    names::fold,
     types::config_entry::{ConfigEntry, GLOBAL, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_ROUTER},
+    upstream::is_other_datacenter,
 };
 use lictor_core::{
     acl::{Caller, Resource},
@@ -26,12 +32,14 @@ use super::{
     },
     config::{Endpoint, ResolvedUpstream},
     endpoints::{Candidates, CatalogReader, TargetSelector, is_visible, pod_endpoint},
+    failover::FindCandidates,
     memo::{Computed, Identity},
-    upstream_chain::{ChainContext, UpstreamChain},
+    upstream_chain::{ChainContext, UpstreamChain, UpstreamResolver, UpstreamTarget},
 };
 use crate::{
     chain::Location,
     locality::Locality,
+    remote::{RemoteKey, RemoteMesh},
     routing::{TARGET_KINDS, add_chain_targets, has_chain, route_to_service, service_key},
 };
 
@@ -40,6 +48,9 @@ const STRUCT_BYTES: usize = 512;
 /// The approximate memory use of the record that identifies one input.
 const INPUT_BYTES: usize = 16;
 
+/// Maximum number of datacenters that a prepared query upstream fails over to.
+const MAX_QUERY_DATACENTERS: usize = 64;
+
 /// The config entries and mesh endpoints that one proxy sees.
 #[derive(Debug, Clone)]
 pub(super) struct MeshView {
@@ -47,6 +58,7 @@ pub(super) struct MeshView {
     pub(super) entries: ConfigEntries,
     /// Includes the targets of all chains that the view resolves.
     pub(super) mesh: Mesh,
+    pub(super) remote: Arc<RemoteMesh>,
     pub(super) trust_domain: String,
     pub(super) datacenter: String,
     pub(super) supports_http: bool,
@@ -72,6 +84,7 @@ impl MeshView {
             cache: cache.clone(),
             entries: state.config_entries.clone(),
             mesh: state.catalog.mesh(None),
+            remote: options.remote.cloned().unwrap_or_default(),
             trust_domain,
             datacenter: options.datacenter.to_owned(),
             supports_http: options.supports_http,
@@ -102,9 +115,32 @@ impl MeshView {
         self.mesh.endpoints(service).filter(|it| is_visible(self.reader().viewer, it))
     }
 
+    /// Returns all instances of a target's service, in the target's datacenter.
+    pub(super) fn instances(
+        &self,
+        target: &TargetSelector<'_>,
+    ) -> impl Iterator<Item = Instance<'_>> + use<'_> {
+        let remote = target.remote.map(|key| self.remote.endpoints(key));
+        let local: Vec<_> = match remote {
+            Some(_) => Vec::new(),
+            None => self.mesh.endpoints(&service_key(target.service)).collect(),
+        };
+        local.into_iter().chain(remote.into_iter().flatten())
+    }
+
     /// Returns the chain of `service`. A non-empty `protocol` overrides that of the service.
     pub(super) fn chain(&self, service: &str, protocol: &str) -> Arc<SharedChain> {
-        let key = self.chain_key(service, protocol);
+        self.chain_in("", service, protocol)
+    }
+
+    /// Like [`Self::chain`], for a chain that starts in `datacenter`.
+    pub(super) fn chain_in(
+        &self,
+        datacenter: &str,
+        service: &str,
+        protocol: &str,
+    ) -> Arc<SharedChain> {
+        let key = self.chain_key(datacenter, service, protocol);
         let is_current = |(): &(), inputs: &mut ChainInputs, chain: &Arc<SharedChain>| {
             if inputs.origin != self.origin {
                 return false;
@@ -118,7 +154,7 @@ impl MeshView {
             }
             true
         };
-        let compile = |()| self.compile_chain(self.chain_key(service, protocol));
+        let compile = |()| self.compile_chain(self.chain_key(datacenter, service, protocol));
         self.cache.chains.find(key, (), is_current, compile)
     }
 
@@ -129,35 +165,79 @@ impl MeshView {
         let key = UpstreamKey::Chain { chain: chain.key.clone(), locality, viewer };
         let find_candidates = |target: &TargetSelector<'_>| {
             if target.service != chain.key.service.as_str() {
-                self.authorize_service(target.service)?;
+                self.authorize_target(target)?;
             }
             self.find_candidates(target)
         };
         self.resolve_once(key, self.chain_inputs(chain), || {
-            ResolvedUpstream::resolve(&chain.chain, self.locality.as_ref(), &find_candidates)
+            self.resolve_with(&chain.chain, &find_candidates)
         })
     }
 
-    /// Returns the endpoints that a prepared query selects.
+    /// Selects the endpoints of all targets of `chain`, without caching the result.
+    pub(super) fn resolve_with(
+        &self,
+        chain: &UpstreamChain,
+        find_candidates: FindCandidates<'_>,
+    ) -> ResolvedUpstream {
+        ResolvedUpstream::resolve(chain, self.locality.as_ref(), &self.remote, find_candidates)
+    }
+
+    /// Returns the targets in other datacenters that a prepared query fails over to, in order.
+    pub(super) fn query_failover(&self, found: &FoundQuery) -> Vec<RemoteKey> {
+        let service = &found.query.service;
+        let failover = &service.failover;
+        let nearest = self.remote.nearest_datacenters.iter().flat_map(|names| names.iter());
+        let names = nearest
+            .take(usize::try_from(failover.nearest_n).unwrap_or(0))
+            .chain(&failover.datacenters)
+            .chain(failover.targets.iter().map(|target| &target.datacenter));
+        let mut keys = Vec::new();
+        for name in names.filter(|name| is_other_datacenter(name, &self.datacenter)) {
+            let key = RemoteKey::new(name, &service.service);
+            if keys.len() < MAX_QUERY_DATACENTERS && !keys.contains(&key) {
+                keys.push(key);
+            }
+        }
+        keys
+    }
+
+    /// Returns the endpoints that a prepared query selects, here or else in `failover`.
     pub(super) fn resolve_query(
         &self,
         found: &FoundQuery,
+        failover: &[RemoteKey],
         protocol: &str,
     ) -> Arc<ResolvedUpstream> {
         let FoundQuery { query, bearer } = found;
-        let chain = self.chain_key(&query.service.service, protocol);
+        let chain = self.chain_key("", &query.service.service, protocol);
         let service = chain.service.clone();
         let viewer = bearer.as_ref().map_or_else(|| self.viewer.clone(), restricted);
         let key =
             UpstreamKey::PreparedQuery { id: query.id.clone(), chain, viewer: viewer.clone() };
-        let inputs = UpstreamInputs { query: Some(query.clone()), ..self.inputs([&service]) };
+        let inputs = UpstreamInputs {
+            query: Some(query.clone()),
+            query_failover: failover.to_vec(),
+            ..self.inputs([&service], failover)
+        };
         self.resolve_once(key, inputs, || {
             let reader = CatalogReader { viewer: viewer.as_ref().map(|it| &it.0), ..self.reader() };
             let route = route_to_service(service.as_str(), protocol).filter(|_| self.supports_http);
-            match reader.select_by_query(query, self.mesh.endpoints(&service)) {
-                Ok(endpoints) => ResolvedUpstream::from_endpoints(endpoints, route),
-                Err(reason) => ResolvedUpstream::rejected(reason),
+            let datacenters =
+                iter::once(None).chain(failover.iter().map(|it| Some(&*it.datacenter)));
+            let targets = datacenters.map(|it| UpstreamTarget::all_instances(service.as_str(), it));
+            let chain = UpstreamChain {
+                own: UpstreamResolver { targets: targets.collect(), ..UpstreamResolver::default() },
+                routes: Vec::from_iter(route).into(),
+                others: BTreeMap::new(),
+            };
+            let mut resolved = self.resolve_with(&chain, &|target| {
+                reader.select_by_query(query, target, self.instances(target)).map(Candidates::share)
+            });
+            if failover.is_empty() {
+                resolved.own.active_target = None;
             }
+            resolved
         })
     }
 
@@ -165,7 +245,7 @@ impl MeshView {
     pub(super) fn resolve_pods(&self, service: &Folded<ServiceName>) -> Arc<ResolvedUpstream> {
         let viewer = self.viewer.clone();
         let key = UpstreamKey::PodAddresses { service: service.clone(), viewer };
-        self.resolve_once(key, self.inputs([service]), || {
+        self.resolve_once(key, self.inputs([service], &[]), || {
             let pod = |instance| pod_endpoint(instance, &self.trust_domain, &self.datacenter);
             let pods = self.visible_instances(service).filter_map(pod).collect();
             ResolvedUpstream::from_endpoints(pods, None)
@@ -181,7 +261,7 @@ impl MeshView {
         chain: Option<&Arc<SharedChain>>,
         resolve: impl FnOnce() -> Vec<ResolvedPort>,
     ) -> Arc<[ResolvedPort]> {
-        let inputs = chain.map_or_else(|| self.inputs([]), |chain| self.chain_inputs(chain));
+        let inputs = chain.map_or_else(|| self.inputs([], &[]), |chain| self.chain_inputs(chain));
         let inputs = UpstreamInputs { kubernetes_service: Some(Identity::of(stored)), ..inputs };
         let input_bytes = inputs.endpoints_indexes.len() * INPUT_BYTES;
         self.cache.service_ports.get(key.clone(), inputs, || {
@@ -204,19 +284,30 @@ impl MeshView {
         self.reader().authorize_service(service, self.mesh.endpoints(&service_key(service)))
     }
 
+    fn authorize_target(&self, target: &TargetSelector<'_>) -> Result<(), String> {
+        if self.viewer.is_none() {
+            return Ok(());
+        }
+        self.reader().authorize_service(target.service, self.instances(target))
+    }
+
     /// Returns the healthy catalog instances of a target that the viewer may see.
     pub(super) fn find_candidates(&self, target: &TargetSelector<'_>) -> SharedCandidates {
         let service = service_key(target.service);
         let key = TargetKey {
             service: service.clone(),
+            remote_datacenter: target.remote.map(|key| key.datacenter.clone()),
             filter: target.definition.filter.clone(),
             only_passing: target.definition.only_passing,
             locality: target.origin.cloned(),
             viewer: self.viewer.clone(),
         };
-        let endpoints_index = self.mesh.endpoints_index(&service);
+        let endpoints_index = match target.remote {
+            Some(key) => self.remote.version(key),
+            None => self.mesh.endpoints_index(&service),
+        };
         self.cache.targets.get(key, TargetInputs { origin: self.origin, endpoints_index }, || {
-            let found = self.reader().find_candidates(target, self.mesh.endpoints(&service));
+            let found = self.reader().find_candidates(target, self.instances(target));
             let tiers = found.iter().flat_map(|candidates| &candidates.tiers);
             let bytes = tiers.map(|tier| endpoint_bytes(tier)).sum::<usize>();
             (found.map(Candidates::share), STRUCT_BYTES + bytes)
@@ -245,22 +336,29 @@ impl MeshView {
     fn inputs<'s>(
         &self,
         services: impl IntoIterator<Item = &'s Folded<ServiceName>>,
+        remote_services: &[RemoteKey],
     ) -> UpstreamInputs {
         let indexes = services.into_iter().map(|service| self.mesh.endpoints_index(service));
+        let versions = remote_services.iter().map(|key| self.remote.version(key));
         UpstreamInputs {
             origin: self.origin,
-            endpoints_indexes: indexes.collect(),
+            endpoints_indexes: indexes.chain(versions).collect(),
             ..UpstreamInputs::default()
         }
     }
 
     fn chain_inputs(&self, chain: &Arc<SharedChain>) -> UpstreamInputs {
-        UpstreamInputs { chain: Some(Identity::of(chain)), ..self.inputs(&chain.services) }
+        UpstreamInputs {
+            chain: Some(Identity::of(chain)),
+            ..self.inputs(&chain.services, &chain.remote_services)
+        }
     }
 
-    fn chain_key(&self, service: &str, protocol: &str) -> ChainKey {
+    fn chain_key(&self, datacenter: &str, service: &str, protocol: &str) -> ChainKey {
+        let is_remote = is_other_datacenter(datacenter, &self.datacenter);
+        let datacenter = if is_remote { fold(datacenter).into_owned() } else { String::new() };
         let (service, protocol) = (service_key(service), protocol.to_owned());
-        ChainKey { service, protocol, supports_http: self.supports_http }
+        ChainKey { service, datacenter, protocol, supports_http: self.supports_http }
     }
 
     fn chain_entries(
@@ -275,9 +373,11 @@ impl MeshView {
     }
 
     fn compile_chain(&self, key: ChainKey) -> Computed<ChainInputs, Arc<SharedChain>> {
+        let datacenter = if key.datacenter.is_empty() { &self.datacenter } else { &key.datacenter };
         let context = ChainContext {
             entries: &self.entries,
-            location: Location { datacenter: &self.datacenter, trust_domain: &self.trust_domain },
+            location: Location { datacenter, trust_domain: &self.trust_domain },
+            own_datacenter: &self.datacenter,
             supports_http: key.supports_http,
         };
         let chain = UpstreamChain::compile(context, key.service.as_str(), &key.protocol);
@@ -292,6 +392,10 @@ impl MeshView {
         let shared = SharedChain {
             route_bytes: chain.routes.iter().map(|route| route.encoded_len()).sum(),
             is_configured: has_chain(&self.entries, key.service.as_str()),
+            remote_services: BTreeSet::from_iter(chain.remote_services())
+                .into_iter()
+                .cloned()
+                .collect(),
             uses_locality,
             key,
             chain,

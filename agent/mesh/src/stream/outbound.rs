@@ -106,6 +106,8 @@ pub(super) fn cluster_message(id: String, upstream: &Upstream, cluster: &Cluster
         load_balancer: cluster.load_balancer,
         active_target: cluster.active_target.clone(),
         backup_target: cluster.backup_target.clone(),
+        pending_targets: cluster.pending_targets.clone(),
+        remote_problem: cluster.remote_problem.clone().unwrap_or_default(),
         ..v1::Upstream::default()
     }
 }

@@ -1,5 +1,5 @@
 //! Removes old roots, either two leaf lifetimes after rotation or immediately at an operator's
-//! request.
+//! request. A root also stays while a secondary datacenter may have certificates under it.
 //!
 //! Listeners, server RPC, sidecars and the roots ConfigMap all watch the roots in the state, so a
 //! removed root is no longer trusted anywhere. The leader checks once per hour (Consul "Connect
@@ -76,6 +76,7 @@ impl MeshCa {
     ///
     /// Fails if the root is unknown or active.
     pub async fn remove_root(&self, id: &str) -> Result<(), CaError> {
+        self.require_own_roots(&*self.current_ca().await?)?;
         let id = id.to_ascii_lowercase();
         if !self.propose(CaCommand::RemoveRoot { id: id.clone() }).await? {
             return Err(CaError::UnknownRoot(id));
@@ -86,6 +87,6 @@ impl MeshCa {
 }
 
 /// Converts `time` to Unix seconds. Times before 1970 become 0.
-pub(super) fn unix_seconds(time: SystemTime) -> u64 {
+pub(crate) fn unix_seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }

@@ -1,4 +1,4 @@
-//! Schedules the renewal of listener certificates and cached leaf certificates.
+//! Schedules the renewal of listener certificates, cached leaf certificates and intermediates.
 //!
 //! Renewal uses the wall clock, because certificates expire by the wall clock. Monotonic timers
 //! stop while a machine is suspended, and ignore the clock adjustments that often follow a boot.
@@ -12,6 +12,11 @@ use super::sign::IssuedLeafCertificate;
 /// Maximum time between two readings of the wall clock while waiting for a certificate's renewal
 /// time.
 const WALL_CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Returns the time at which an intermediate with this validity is renewed.
+pub(super) fn midpoint(start: SystemTime, end: SystemTime) -> SystemTime {
+    start + end.duration_since(start).unwrap_or_default() / 2
+}
 
 /// The signing, renewal and expiry times of one certificate.
 #[derive(Debug, Clone, Copy)]

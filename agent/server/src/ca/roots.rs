@@ -166,6 +166,33 @@ pub fn cross_sign(
     Ok(certificate.pem())
 }
 
+/// Signs an intermediate CA for a secondary datacenter, and returns it as PEM. The intermediate can
+/// sign only leaf certificates.
+pub(super) fn sign_intermediate(
+    ca: &CertificateAuthority,
+    key: &SubjectPublicKeyInfo,
+    now: SystemTime,
+    not_after: SystemTime,
+) -> Result<String, CaError> {
+    let (trust_domain, serial) = (ca.trust_domain(), rand::random_range(SERIAL_NUMBERS));
+    let mut params = root_certificate_params(&trust_domain, serial, now, not_after)?;
+    let lifetime = not_after.duration_since(now).unwrap_or_default();
+    params.not_before = (now - MAX_BACKDATE.min(lifetime / 8)).into();
+    params.distinguished_name.push(DnType::CommonName, secondary_name("consul", &trust_domain));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.use_authority_key_identifier_extension = true;
+    let certificate = params.signed_by(key, &active_issuer(ca)?.0);
+    Ok(certificate.map_err(CaError::wrap_certificate_error("signing an intermediate"))?.pem())
+}
+
+/// Returns whether a CA certificate's path length allows another CA below it.
+pub(super) fn may_sign_intermediates(pem: &str) -> Result<bool, CaError> {
+    let der = parse_pem_certificate(pem)?;
+    let (_, parsed) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::BadRoot)?;
+    let constraints = parsed.basic_constraints().map_err(|_| CaError::BadRoot)?;
+    Ok(constraints.is_some_and(|it| it.value.ca && it.value.path_len_constraint != Some(0)))
+}
+
 /// Copies the X.509 name `name`, preserving the ASN.1 string type of each attribute. Attributes
 /// that are neither UTF-8 nor ASCII are dropped.
 fn copy_x509_name(name: &X509Name<'_>) -> DistinguishedName {
@@ -264,6 +291,11 @@ pub(super) fn random_common_name(provider: &str, trust_domain: &str) -> String {
         .collect();
     let short: String = trust_domain.chars().take(8).collect();
     format!("pri-{random}.{provider}.ca.{short}.consul")
+}
+
+/// Like [`random_common_name`], for the intermediate of a secondary datacenter.
+pub(super) fn secondary_name(provider: &str, trust_domain: &str) -> String {
+    random_common_name(provider, trust_domain).replacen("pri", "sec", 1)
 }
 
 /// Builds the API representation of a root.

@@ -28,6 +28,9 @@ impl MeshCa {
         force: bool,
     ) -> Result<(), CaError> {
         check_ca_config(&config)?;
+        if config.vault.is_some() || key_pem.or(root_pem).is_some() {
+            self.require_own_roots(&*self.current_ca().await?)?;
+        }
         if let Some(vault) = &config.vault {
             if key_pem.or(root_pem).is_some() {
                 let problem = "PrivateKey and RootCert apply only to the built-in provider";

@@ -126,15 +126,7 @@ pub fn validate_csr_and_get_public_key(
     csr_der: &[u8],
     expected: &SpiffeId,
 ) -> Result<SubjectPublicKeyInfo, CertificateRequestError> {
-    if csr_der.len() > MAX_CSR_BYTES {
-        return Err(CertificateRequestError::Syntax);
-    }
-    let (rest, request) =
-        X509CertificationRequest::from_der(csr_der).map_err(|_| CertificateRequestError::Syntax)?;
-    if !rest.is_empty() {
-        return Err(CertificateRequestError::Syntax);
-    }
-    request.verify_signature().map_err(|_| CertificateRequestError::Signature)?;
+    let request = parse_signed_request(csr_der)?;
     let uris = requested_uris(&request);
     if uris.len() > 1 {
         return Err(CertificateRequestError::Uris(uris.len()));
@@ -145,6 +137,28 @@ pub fn validate_csr_and_get_public_key(
         let service = expected.service_name().unwrap_or_default().to_owned();
         return Err(CertificateRequestError::OtherIdentity((*uri).to_owned(), service));
     }
+    public_key(&request)
+}
+
+/// Parses a certificate request, and checks that its sender has the private key.
+pub(super) fn parse_signed_request(
+    csr_der: &[u8],
+) -> Result<X509CertificationRequest<'_>, CertificateRequestError> {
+    if csr_der.len() > MAX_CSR_BYTES {
+        return Err(CertificateRequestError::Syntax);
+    }
+    let (rest, request) =
+        X509CertificationRequest::from_der(csr_der).map_err(|_| CertificateRequestError::Syntax)?;
+    if !rest.is_empty() {
+        return Err(CertificateRequestError::Syntax);
+    }
+    request.verify_signature().map_err(|_| CertificateRequestError::Signature)?;
+    Ok(request)
+}
+
+pub(super) fn public_key(
+    request: &X509CertificationRequest<'_>,
+) -> Result<SubjectPublicKeyInfo, CertificateRequestError> {
     let key = &request.certification_request_info.subject_pki;
     match key.parsed() {
         Ok(PublicKey::EC(_)) => {

@@ -11,7 +11,10 @@ mod maintenance;
 mod pki;
 mod session;
 
-use std::{sync::Arc, time::SystemTime};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use lictor_api::types::{
     connect::BuiltinCaConfig,
@@ -101,6 +104,19 @@ pub(super) async fn log_in_and_request_intermediate(
     let mut session = VaultSession::new(vault)?;
     Box::pin(session.refresh_token()).await?;
     Box::pin(pki::request_intermediate(&session, cluster_id, config)).await
+}
+
+/// Returns the intermediate of a secondary datacenter, as PEM.
+pub(super) async fn log_in_and_sign_for_secondary(
+    vault: &VaultCaConfig,
+    root_pem: &str,
+    trust_domain: &str,
+    csr_pem: &str,
+    ttl: Duration,
+) -> Result<String, CaError> {
+    let mut session = VaultSession::new(vault)?;
+    Box::pin(session.refresh_token()).await?;
+    Box::pin(pki::sign_for_secondary(&session, root_pem, trust_domain, csr_pem, ttl)).await
 }
 
 fn has_active_root(stored: &CertificateAuthority, new: &NewRoot) -> bool {

@@ -7,10 +7,7 @@
 use std::time::Duration;
 
 use lictor_api::{server::v1, types::replication::DatacenterRole};
-use lictor_cluster::{
-    acl,
-    primary::{PrimaryProblem, ProbedServer, identity},
-};
+use lictor_cluster::primary::{PrimaryProblem, ProbedServer, identity};
 use lictor_core::{
     fsm::{ReplicationCommand, replication::EntryBatch},
     state::replication::Position,
@@ -117,8 +114,7 @@ impl Secondary {
         let description = server.description.as_ref();
         let description =
             description.ok_or_else(|| self.primary.error(PrimaryProblem::OldVersion))?;
-        let token = self.acl.tokens().replication_token();
-        let token = token.map_or(acl::ANONYMOUS, |token| acl::hash(token.expose()));
+        let token = self.token_hash();
         let stream = timeout(MESSAGE_TIMEOUT, server.follow(&token, index)).await;
         let stream =
             stream.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")));
@@ -136,7 +132,7 @@ impl Secondary {
         }
     }
 
-    fn stream_error(&self, status: &Status) -> ReplicationError {
+    pub(super) fn stream_error(&self, status: &Status) -> ReplicationError {
         match status.code() {
             Code::PermissionDenied if self.acl.tokens().replication_token().is_none() => {
                 ReplicationError::NoToken

@@ -1,10 +1,13 @@
 //! The failures of replication, with their remedies.
 
-use lictor_api::{types::replication::FOLLOW_COMMAND, wire};
+use lictor_api::{
+    types::replication::{DETACH_COMMAND, FOLLOW_CA_COMMAND, FOLLOW_COMMAND},
+    wire,
+};
 use lictor_cluster::primary::PrimaryError;
 use lictor_transport::MAX_COMMAND_BYTES;
 
-use crate::ServerError;
+use crate::{ServerError, ca::CaError};
 
 /// A failed attempt to copy data from the primary datacenter.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +42,21 @@ pub enum ReplicationError {
         "this datacenter follows the primary's config entries: run `{FOLLOW_COMMAND}` without -acl-only"
     )]
     NotIndependent,
+    #[error("the primary datacenter runs a version that does not share its CA")]
+    NoSharedCa,
+    /// The primary's CA is missing, or failed to sign.
+    #[error("the CA of the primary datacenter failed: {0}")]
+    PrimaryCa(String),
+    /// Holds the primary's trust domain.
+    #[error("the primary datacenter has another CA than before, with the trust domain {0}")]
+    OtherCa(String),
+    #[error(
+        "the primary's trust domain is {0} and not the reviewed one, so nothing was changed: run \
+         `{FOLLOW_CA_COMMAND}` again"
+    )]
+    OutdatedCaReview(String),
+    #[error(transparent)]
+    Ca(#[from] CaError),
     #[error(transparent)]
     Server(#[from] ServerError),
 }
@@ -57,6 +75,16 @@ impl ReplicationError {
                 "save a snapshot, and create the policies, roles and global tokens that you need in \
                  the primary; then run `{FOLLOW_COMMAND}`"
             ),
+            Self::NoSharedCa => format!(
+                "upgrade the servers of the primary; `{DETACH_COMMAND}` gives a new secondary its \
+                 own CA instead"
+            ),
+            Self::PrimaryCa(_) => "run `lictor doctor` in the primary".to_owned(),
+            Self::OtherCa(_) => {
+                format!(
+                    "restore the primary's snapshot, or accept its CA with `{FOLLOW_CA_COMMAND}`"
+                )
+            }
             Self::TooLarge => "delete unused config entries in the primary".to_owned(),
             _ => "replication retries by itself; if the error stays, read the log of the leader"
                 .to_owned(),

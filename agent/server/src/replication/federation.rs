@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use lictor_api::{query::Consistency, types::replication::OtherDatacenter};
+use lictor_api::{query::Consistency, server::v1, types::replication::OtherDatacenter};
 use lictor_cluster::{forward::Forwarder, primary::ProbedServer};
 use lictor_core::{
     feature_level::REPLICATION_LEVEL,
@@ -74,6 +74,6 @@ async fn describe(forwarder: &Arc<Forwarder>, name: String) -> OtherDatacenter {
             break;
         }
     }
-    let primary_datacenter = description.map(|it| it.primary_datacenter).unwrap_or_default();
-    OtherDatacenter { name, primary_datacenter }
+    let v1::Description { primary_datacenter, trust_domain, .. } = description.unwrap_or_default();
+    OtherDatacenter { name, primary_datacenter, trust_domain }
 }

@@ -26,6 +26,7 @@ const GO_ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 pub struct Progress {
     pub(super) entries: Tracker,
     pub(super) acls: Tracker,
+    pub(super) ca: Tracker,
     other_datacenters: Mutex<Vec<OtherDatacenter>>,
 }
 
@@ -136,7 +137,7 @@ impl Progress {
     }
 }
 
-fn format_time(time: Timestamp) -> String {
+pub(super) fn format_time(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 

@@ -1,5 +1,7 @@
 //! Judges the state of replication, so that the CLI, the UI and the metrics agree.
 
+use std::time::SystemTime;
+
 use lictor_api::types::replication::{
     DETACH_COMMAND, DatacenterRole, FOLLOW_COMMAND, HeldBackEntry, OtherDatacenter,
     ReplicationProblem, ReplicationProgress, ReplicationReport,
@@ -7,7 +9,10 @@ use lictor_api::types::replication::{
 use lictor_config::RuntimeConfig;
 use lictor_core::state::State;
 
-use super::progress::{Progress, Tracker};
+use super::{
+    ca_report,
+    progress::{Progress, Tracker},
+};
 
 /// Lag that is reported as a problem even without an error.
 const MAX_LAG_SECONDS: f64 = 5.0;
@@ -39,6 +44,11 @@ pub fn report(config: &RuntimeConfig, state: &State, progress: &Progress) -> Rep
     }
     problems.extend(role_problem(role, config, state));
     problems.extend(held_back_problem(&state.replication.held_back));
+    let (ca, has_mesh) = (state.ca.as_deref(), config.connect.enabled);
+    if has_mesh {
+        let failure = progress.ca.read().and_then(|(_, failure)| failure);
+        problems.extend(ca_report::problems(config, ca, failure, SystemTime::now()));
+    }
     let other_datacenters = progress.other_datacenters().clone();
     problems.extend(other_datacenters.iter().filter_map(|other| conflict(own, primary, other)));
     problems.sort_by_key(|problem| !problem.is_error);
@@ -49,6 +59,7 @@ pub fn report(config: &RuntimeConfig, state: &State, progress: &Progress) -> Rep
         role: state.replication.followed_datacenter().map_or(role, |_| DatacenterRole::Following),
         config_entries,
         acls,
+        ca: has_mesh.then(|| ca_report::describe(ca)),
         held_back: state.replication.held_back.clone(),
         other_datacenters,
         problems,
@@ -141,7 +152,7 @@ pub(super) fn conflict(
     primary: &str,
     other: &OtherDatacenter,
 ) -> Option<ReplicationProblem> {
-    let OtherDatacenter { name, primary_datacenter: theirs } = other;
+    let OtherDatacenter { name, primary_datacenter: theirs, .. } = other;
     if theirs.is_empty() || theirs == primary {
         return None;
     }

@@ -4,12 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use lictor_api::query::Consistency;
 use lictor_cluster::{
-    acl::Acl,
+    acl::{self, Acl},
     primary::{Primary, PrimaryProblem, ProbedServer},
 };
 use lictor_core::{
     fsm::{Command, ReplicationCommand, Response},
-    state::{State, Topic},
+    state::{State, Topic, acl::SecretHash},
 };
 use tokio::time::sleep;
 
@@ -32,6 +32,12 @@ impl Secondary {
     pub(super) async fn current_state(&self) -> Result<Arc<State>, ServerError> {
         self.server.barrier(Consistency::Default).await?;
         Ok(self.server.store().snapshot())
+    }
+
+    /// Returns the hash of the replication token, or of the anonymous token if there is none.
+    pub(super) fn token_hash(&self) -> SecretHash {
+        let token = self.acl.tokens().replication_token();
+        token.map_or(acl::ANONYMOUS, |token| acl::hash(token.expose()))
     }
 
     /// Connects to the primary. If it has lost writes, replication halts until an administrator

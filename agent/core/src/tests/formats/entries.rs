@@ -94,6 +94,8 @@ variants! { authority, AUTHORITY, CaCommand:
     CaCommand::ReplaceKey { .. } => "Ca.ReplaceKey",
     CaCommand::RemoveRoot { .. } => "Ca.RemoveRoot",
     CaCommand::RenewIntermediate { .. } => "Ca.RenewIntermediate",
+    CaCommand::Follow(..) => "Ca.Follow",
+    CaCommand::HoldRoot(..) => "Ca.HoldRoot",
 }
 variants! { session, SESSION, SessionCommand:
     SessionCommand::Create(_) => "Session.Create",

@@ -24,13 +24,14 @@ use crate::{
         ConfigEntryCommand, CoordinateCommand, Expired, IntentionCommand, KvCommand,
         ObservedCallsCommand, Operation, PreparedQueryCommand, ReplicationCommand, RestoreCommand,
         SessionCommand, VirtualAddressCommand,
+        certificate_authority::FollowedCa,
         replication::EntryBatch,
         txn::{CatalogVerb, KvOperation, KvVerb},
     },
     state::{
         State,
         acl::StoredToken,
-        certificate_authority::PrivateKeyPem,
+        certificate_authority::{PrivateKeyPem, RootHold},
         config_entry::difference::EntryChange,
         observed_calls::Sighting,
         replication::{Position, PrimaryCluster},
@@ -91,7 +92,26 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_observed_calls_sample(&mut script);
     push_replication_samples(&mut script);
     push_gateway_record_samples(&mut script);
+    push_shared_ca_samples(&mut script);
     script.commands
+}
+
+fn push_shared_ca_samples(script: &mut SampleCommandList) {
+    let ca = script.state.ca.clone().unwrap();
+    script.push(Command::Ca(Box::new(CaCommand::Follow(FollowedCa {
+        replaces: ca.roots_index,
+        primary: PrimaryCluster { datacenter: "east".to_owned(), cluster_id: "first".to_owned() },
+        cluster_id: ca.cluster_id.clone(),
+        config: Some(ca.config.clone()),
+        roots: ca.roots.clone(),
+        signing_key: Some(PrivateKeyPem::new("the secondary's key".to_owned())),
+    }))));
+    script.push(Command::Ca(Box::new(CaCommand::HoldRoot(RootHold {
+        datacenter: "west".to_owned(),
+        root: "third".to_owned(),
+        until: 1_900_000_000,
+        others_until: Some(1_800_000_000),
+    }))));
 }
 
 /// Stores a record of every kind with every field set, then removes one.

@@ -47,7 +47,7 @@ pub(in crate::proxy) fn compile(
         let resolved = match (rejection, kubernetes) {
             (Some(reason), _) => Err(reason.clone()),
             (None, Some(it)) => services.resolve(topics, it, service, protocol).map(Arc::new),
-            (None, None) => compiler.resolve_service(topics, service, None, protocol),
+            (None, None) => compiler.resolve_service(topics, "", service, None, protocol),
         };
         let upstream = Upstream {
             entrance: Entrance::Gateway,

@@ -143,7 +143,7 @@ impl<'a> ServiceBackendCompiler<'a> {
     ) -> ResolvedUpstream {
         let find_candidates = |target: &TargetSelector<'_>| {
             let instances = || self.state.catalog.connect_instances(target.service);
-            if target.service != service {
+            if !target.is_local(service) {
                 self.check_owner(target.service, namespace)?;
                 return self.view.find_candidates(target);
             }
@@ -153,7 +153,7 @@ impl<'a> ServiceBackendCompiler<'a> {
             }
             Ok(candidates.share())
         };
-        ResolvedUpstream::resolve(chain, self.view.locality.as_ref(), &find_candidates)
+        self.view.resolve_with(chain, &find_candidates)
     }
 
     /// On a shared Gateway, a redirect could otherwise expose the services of another namespace

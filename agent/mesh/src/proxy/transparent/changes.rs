@@ -68,6 +68,7 @@ impl TransparentListener {
             }
         }
         let mut services = self.view.mesh.changed_since(&before.view.mesh);
+        services.extend(self.view.remote.changed_since(&before.view.remote).map(|key| key.service));
         services.extend(configured.iter().cloned());
         // The current entries suffice. If a chain has lost a target, one of its entries changed.
         add_chain_sources(&self.view.entries, &mut services);

@@ -29,7 +29,6 @@ use crate::{
             AddressedPort, PortRoute, RouteOptions, compile_port_routes, index_by_address,
         },
     },
-    routing::service_key,
 };
 
 impl TransparentListener {
@@ -96,7 +95,7 @@ impl TransparentListener {
         let declared = self.find_declared_protocol(port, service);
         let is_default = port.leads_to_default_port;
         let find_candidates = |target: &TargetSelector<'_>| match declared {
-            _ if target.service == name => {
+            _ if target.is_local(name) => {
                 Ok(port.find_candidates(target, || self.view.mesh.endpoints(service)).share())
             }
             Some((number, _)) if !is_default => self.find_candidates_at_port(target, number),
@@ -112,7 +111,7 @@ impl TransparentListener {
             _ => Some(chain.confined_to(name)),
         };
         let chain = adapted.as_ref().unwrap_or(chain);
-        ResolvedUpstream::resolve(chain, self.view.locality.as_ref(), &find_candidates)
+        self.view.resolve_with(chain, &find_candidates)
     }
 
     /// Returns whether the ports of `service` may have protocols of their own for this proxy.
@@ -150,10 +149,9 @@ impl TransparentListener {
         target: &TargetSelector<'_>,
         number: u16,
     ) -> SharedCandidates {
-        let service = service_key(target.service);
         let mut candidates =
-            self.view.reader().find_candidates(target, self.view.mesh.endpoints(&service))?;
-        let registered = index_by_address(self.view.mesh.endpoints(&service));
+            self.view.reader().find_candidates(target, self.view.instances(target))?;
+        let registered = index_by_address(self.view.instances(target));
         for endpoint in candidates.tiers.iter_mut().flatten() {
             let address = endpoint.address.parse().ok();
             let instance = address.and_then(|address| registered.get(&(address, endpoint.port)));

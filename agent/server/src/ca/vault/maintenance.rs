@@ -16,7 +16,7 @@ use super::{
     pki::{self, RootMount},
     session::VaultSession,
 };
-use crate::ca::{CaError, MeshCa, roots, sign};
+use crate::ca::{CaError, MeshCa, renewal::midpoint, roots, sign};
 
 /// How often each server checks that it can reach Vault.
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
@@ -180,8 +180,4 @@ impl MeshCa {
 
 fn vault_config(state: &State) -> Option<&VaultCaConfig> {
     state.ca.as_ref()?.config.vault.as_deref()
-}
-
-fn midpoint(start: SystemTime, end: SystemTime) -> SystemTime {
-    start + end.duration_since(start).unwrap_or_default() / 2
 }

@@ -65,16 +65,7 @@ pub(super) async fn request_intermediate(
     "Vault CA Primary Cert".clone_into(&mut root.name);
     check_ca_chain(&trust_domain, &root_pem, &[]).map_err(CaError::Config)?;
 
-    let now = SystemTime::now();
-    let (root_start, root_end) = sign::pem_validity(&root_pem)?;
-    let root_time_left = root_end.duration_since(now + ROOT_EXPIRY_MARGIN).unwrap_or_default();
-    if root_time_left.as_secs() == 0 {
-        return Err(CaError::VaultRootExpired);
-    }
-    let ttl = config.intermediate_cert_ttl.0.min(root_time_left);
-    // Vault rejects a certificate that becomes valid before its issuer.
-    let root_age = now.duration_since(root_start).unwrap_or_default();
-    let backdate = MAX_INTERMEDIATE_BACKDATE.min(root_age / 2).max(VAULT_DEFAULT_BACKDATE);
+    let (ttl, backdate) = intermediate_validity(&root_pem, config.intermediate_cert_ttl.0)?;
 
     let (key, csr) = generate_key_and_csr(session, trust_domain).await?;
     let path = format!("{}/root/sign-intermediate", mount_path(session));
@@ -93,6 +84,44 @@ pub(super) async fn request_intermediate(
         CaError::Config(format!("the intermediate that Vault signed is unusable: {problem}"))
     })?;
     Ok(new)
+}
+
+/// Has the root sign the intermediate of a secondary datacenter. The primary's own intermediate
+/// cannot, because Vault may give it the path length zero.
+pub(super) async fn sign_for_secondary(
+    session: &VaultSession<'_>,
+    root_pem: &str,
+    trust_domain: &str,
+    csr_pem: &str,
+    ttl: Duration,
+) -> Result<String, CaError> {
+    let (ttl, backdate) = intermediate_validity(root_pem, ttl)?;
+    let path = format!("{}/root/sign-intermediate", mount_path(session));
+    let body = json!({
+        "csr": csr_pem,
+        "use_csr_values": false,
+        "common_name": roots::secondary_name("vault", trust_domain),
+        "exclude_cn_from_sans": true,
+        "uri_sans": format!("spiffe://{trust_domain}"),
+        "max_path_length": 0,
+        "ttl": seconds(ttl),
+        "not_before_duration": seconds(backdate),
+    });
+    Ok(write_for_certificate(&session.root_mount_client(), &path, &body).await?)
+}
+
+/// Returns the TTL and the backdating of an intermediate, which Vault requires to be within the
+/// validity of its root.
+fn intermediate_validity(root_pem: &str, ttl: Duration) -> Result<(Duration, Duration), CaError> {
+    let now = SystemTime::now();
+    let (root_start, root_end) = sign::pem_validity(root_pem)?;
+    let root_time_left = root_end.duration_since(now + ROOT_EXPIRY_MARGIN).unwrap_or_default();
+    if root_time_left.as_secs() == 0 {
+        return Err(CaError::VaultRootExpired);
+    }
+    let root_age = now.duration_since(root_start).unwrap_or_default();
+    let backdate = MAX_INTERMEDIATE_BACKDATE.min(root_age / 2).max(VAULT_DEFAULT_BACKDATE);
+    Ok((ttl.min(root_time_left), backdate))
 }
 
 async fn read_or_create_root(

@@ -1,0 +1,219 @@
+//! This server's subscriptions to the mesh endpoints of services in other datacenters.
+//!
+//! The server subscribes to every service that a resolver leads to, and to those that its proxies
+//! name in their upstreams. Readers get a snapshot and never wait for another datacenter.
+//!
+//! INVARIANT: a service has one subscription, however many proxies use it.
+
+mod follower;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use lictor_api::types::config_entry::SERVICE_RESOLVER;
+use lictor_cluster::prepared_query::Executor;
+use lictor_core::state::{State, Topic, WatchSet};
+use lictor_mesh::remote::{RemoteKey, RemoteMesh, RemoteProblem, RemoteService, resolver_targets};
+use lictor_runtime::{Tasks, log_throttle::LogThrottle, pool};
+use lictor_store::Subscription;
+use lictor_telemetry::metrics;
+use lictor_transport::connections::MAX_STREAMS;
+use tokio::time::{Instant, sleep, timeout};
+
+use follower::Followers;
+
+/// Maximum number of subscriptions that only upstreams and prepared queries need. Workloads choose
+/// these names, so they must not use up the subscriptions of resolvers.
+const MAX_REQUESTED: usize = 4096;
+
+/// Maximum number of subscriptions for resolvers. All subscriptions fit into one connection.
+const MAX_CONFIGURED: usize = MAX_STREAMS as usize - MAX_REQUESTED;
+
+/// How long an unused subscription stays open, so that a restarted proxy finds it.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Interval at which unused subscriptions are closed and datacenters are sorted by distance.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Minimum time between two searches of the resolvers while they change.
+const MIN_SEARCH_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Maximum wait of [`RemoteServices::load`].
+const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub struct RemoteServices {
+    queries: Executor,
+    followers: Arc<Followers>,
+    subscriptions: Mutex<Subscriptions>,
+    limit_warnings: LogThrottle,
+    tasks: Tasks,
+}
+
+#[derive(Default)]
+struct Subscriptions {
+    open: BTreeMap<RemoteKey, OpenSubscription>,
+    /// The services that resolvers lead to. All of them are open.
+    configured: BTreeSet<RemoteKey>,
+}
+
+struct OpenSubscription {
+    /// Each holder of a clone keeps the subscription open.
+    users: Arc<()>,
+    last_used: Instant,
+    tasks: Tasks,
+}
+
+/// Keeps the subscriptions of one proxy open.
+#[derive(Debug, Default)]
+pub struct Leases(Vec<(RemoteKey, Arc<()>)>);
+
+impl RemoteServices {
+    /// `queries` provides the state, the connections and the distances between datacenters.
+    pub fn new(queries: Executor, tasks: Tasks) -> Self {
+        Self {
+            followers: Arc::new(Followers::new(queries.store.clone(), queries.forwarder.clone())),
+            queries,
+            subscriptions: Mutex::default(),
+            limit_warnings: LogThrottle::default(),
+            tasks,
+        }
+    }
+
+    /// Returns the current endpoints. A later change wakes the watchers of the service's
+    /// [`Topic::Connect`], and a new order of datacenters those of [`Topic::PreparedQueries`].
+    pub fn snapshot(&self) -> Arc<RemoteMesh> {
+        self.followers.snapshot()
+    }
+
+    /// Makes `leases` hold exactly the services in `wanted`, and subscribes to new ones.
+    pub fn lease(&self, leases: &mut Leases, wanted: &BTreeSet<RemoteKey>) {
+        if leases.0.iter().map(|(key, _)| key).eq(wanted) {
+            return;
+        }
+        let mut subscriptions = self.subscriptions();
+        leases.0.clear();
+        for key in wanted {
+            if subscriptions.open.contains_key(key) || !subscriptions.is_full() {
+                leases.0.push((key.clone(), self.open(&mut subscriptions, key)));
+            } else if self.limit_warnings.add("requested", Instant::now().into_std()).is_some() {
+                tracing::warn!(
+                    service = key.service.as_str(),
+                    datacenter = &*key.datacenter,
+                    "upstreams name more than {MAX_REQUESTED} services in other datacenters, so \
+                     this one gets no endpoints; remove unused upstreams, or use a resolver"
+                );
+            }
+        }
+    }
+
+    /// Subscribes to `wanted`, and waits briefly for the first response about each service. The
+    /// caller must have authorized the request.
+    pub async fn load(&self, wanted: &BTreeSet<RemoteKey>) -> Arc<RemoteMesh> {
+        let mut leases = Leases::default();
+        self.lease(&mut leases, wanted);
+        let topics = WatchSet::from(Topic::Mesh);
+        let loaded = async {
+            loop {
+                let (waiter, remote) = (self.queries.store.watch(&topics), self.snapshot());
+                let is_loading = |(key, _): &(RemoteKey, _)| {
+                    matches!(remote.get(key), RemoteService::Unavailable(RemoteProblem::Loading))
+                };
+                if !leases.0.iter().any(is_loading) {
+                    return;
+                }
+                waiter.changed().await;
+            }
+        };
+        drop(timeout(LOAD_TIMEOUT, loaded).await);
+        self.snapshot()
+    }
+
+    /// Follows the resolvers and the WAN pool, and closes unused subscriptions. Never returns.
+    pub async fn maintain(&self) {
+        let store = &self.queries.store;
+        let mut resolvers = Subscription::new(store.clone());
+        let mut servers = self.queries.forwarder.servers().changes();
+        loop {
+            if resolvers.take_change() {
+                let state = store.snapshot();
+                resolvers.follow(Topic::ConfigKind(SERVICE_RESOLVER.into()).into(), &state);
+                self.follow_resolvers(&state).await;
+            }
+            self.sort_datacenters();
+            self.close_unused();
+            sleep(MIN_SEARCH_INTERVAL).await;
+            tokio::select! {
+                () = resolvers.changed() => {}
+                Ok(()) = servers.changed() => {}
+                () = sleep(SWEEP_INTERVAL) => {}
+            }
+        }
+    }
+
+    async fn follow_resolvers(&self, state: &State) {
+        let own = self.queries.forwarder.datacenter();
+        let search = || resolver_targets(&state.config_entries, own, MAX_CONFIGURED);
+        let has_resolvers = state.config_entries.list(SERVICE_RESOLVER).next().is_some();
+        let configured = pool::run_if(has_resolvers, search).await;
+        if configured.len() >= MAX_CONFIGURED {
+            tracing::warn!(
+                "resolvers lead to more than {MAX_CONFIGURED} services in other datacenters, so \
+                 some get no endpoints; remove unused failover targets"
+            );
+        }
+        let mut subscriptions = self.subscriptions();
+        configured.iter().for_each(|key| drop(self.open(&mut subscriptions, key)));
+        subscriptions.configured = configured;
+    }
+
+    fn sort_datacenters(&self) {
+        let nearest = self.queries.nearest_datacenters();
+        if self.snapshot().nearest_datacenters.as_deref().unwrap_or_default() != nearest {
+            self.followers.update(|remote| remote.nearest_datacenters = Some(nearest.into()));
+            self.queries.store.wake(Topic::PreparedQueries);
+        }
+    }
+
+    fn close_unused(&self) {
+        let mut subscriptions = self.subscriptions();
+        let idle_timeout = if subscriptions.is_full() { Duration::ZERO } else { IDLE_TIMEOUT };
+        let Subscriptions { open, configured } = &mut *subscriptions;
+        let now = Instant::now();
+        open.retain(|key, subscription| {
+            if Arc::strong_count(&subscription.users) > 1 || configured.contains(key) {
+                subscription.last_used = now;
+            } else if now - subscription.last_used >= idle_timeout {
+                subscription.tasks.shutdown().cancel();
+                self.followers.update(|remote| remote.remove(key));
+                return false;
+            }
+            true
+        });
+        self.followers.forget_warnings_except(open.keys());
+        metrics::MESH_REMOTE_SERVICES.set(Some(open.len() as f64));
+    }
+
+    fn open(&self, subscriptions: &mut Subscriptions, key: &RemoteKey) -> Arc<()> {
+        let subscription = subscriptions.open.entry(key.clone()).or_insert_with(|| {
+            let tasks = self.tasks.group();
+            self.followers.start(key.clone(), &tasks);
+            OpenSubscription { users: Arc::default(), last_used: Instant::now(), tasks }
+        });
+        subscription.last_used = Instant::now();
+        subscription.users.clone()
+    }
+
+    fn subscriptions(&self) -> MutexGuard<'_, Subscriptions> {
+        // No update panics halfway, so a poisoned lock is safe to use.
+        self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Subscriptions {
+    fn is_full(&self) -> bool {
+        self.open.len().saturating_sub(self.configured.len()) >= MAX_REQUESTED
+    }
+}

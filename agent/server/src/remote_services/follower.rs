@@ -1,0 +1,253 @@
+//! The task that keeps one service of another datacenter up to date.
+//!
+//! INVARIANT: a failed stream never removes endpoints. Only the other datacenter does, or a change
+//! of trust domain.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::pending,
+    net::SocketAddr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use lictor_api::server::{
+    PROTOCOL_VERSION,
+    v1::{self, replication_client::ReplicationClient},
+};
+use lictor_cluster::{
+    forward::{ForwardError, Forwarder},
+    views::apply_message,
+};
+use lictor_core::state::{State, Topic, WatchSet};
+use lictor_mesh::remote::{RemoteKey, RemoteMesh, RemoteProblem, RemoteService};
+use lictor_runtime::{Tasks, backoff::Backoff};
+use lictor_store::Store;
+use lictor_transport::{MAX_REQUEST_BYTES, connections::Connections};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status, Streaming};
+
+const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Timeout for the first message, which a server without a leader does not send.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time without a stream after which proxies prefer other targets. An election in the other
+/// datacenter ends sooner, so it moves no traffic.
+const STALE_AFTER: Duration = Duration::from_secs(15);
+
+/// How long a temporary failure lasts before it is logged. A new server needs a moment to join the
+/// WAN pool.
+const WARN_AFTER: Duration = Duration::from_secs(3);
+
+/// The parts that the tasks of all services share.
+pub(super) struct Followers {
+    store: Arc<Store>,
+    forwarder: Arc<Forwarder>,
+    /// Separate connections, so that the streams cannot delay replication or forwarded requests.
+    connections: Connections,
+    published: ArcSwap<RemoteMesh>,
+    /// Serializes the updates of `published`.
+    writer: Mutex<()>,
+    /// The last logged problem of each datacenter.
+    warnings: Mutex<BTreeMap<Arc<str>, RemoteProblem>>,
+}
+
+struct Follower {
+    shared: Arc<Followers>,
+    key: RemoteKey,
+    closed: CancellationToken,
+}
+
+struct OpenStream {
+    server: SocketAddr,
+    messages: Streaming<v1::WatchResponse>,
+    view: State,
+}
+
+/// A problem, and its cause for the log.
+type Failure = (RemoteProblem, String);
+
+impl Followers {
+    pub(super) fn new(store: Arc<Store>, forwarder: Arc<Forwarder>) -> Self {
+        let connections = forwarder.connections().separate();
+        let (published, writer, warnings) = Default::default();
+        Self { store, forwarder, connections, published, writer, warnings }
+    }
+
+    pub(super) fn snapshot(&self) -> Arc<RemoteMesh> {
+        self.published.load_full()
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut RemoteMesh)) {
+        let _writer = lock(&self.writer);
+        let mut remote = RemoteMesh::clone(&self.published.load());
+        change(&mut remote);
+        self.published.store(Arc::new(remote));
+    }
+
+    /// Follows a service until `tasks` shuts down.
+    pub(super) fn start(self: &Arc<Self>, key: RemoteKey, tasks: &Tasks) {
+        let closed = tasks.shutdown().clone();
+        let follower = Arc::new(Follower { shared: self.clone(), key, closed });
+        // Safe to restart after a panic: every stream starts with all endpoints.
+        tasks.restart_until_shutdown("mesh.remote_service", move || {
+            let follower = follower.clone();
+            async move { follower.run().await }
+        });
+    }
+
+    pub(super) fn forget_warnings_except<'a>(&self, open: impl Iterator<Item = &'a RemoteKey>) {
+        let mut warnings = lock(&self.warnings);
+        if !warnings.is_empty() {
+            let used: BTreeSet<_> = open.map(|key| &key.datacenter).collect();
+            warnings.retain(|datacenter, _| used.contains(datacenter));
+        }
+    }
+
+    /// Waits until this datacenter has a trust domain other than `known`.
+    async fn other_trust_domain(&self, known: &str) -> String {
+        let changed = self.store.wait_for(|state: &State, topics: &mut WatchSet| {
+            topics.add(Topic::Roots);
+            Some(state.ca.as_ref()?.trust_domain()).filter(|current| current != known)
+        });
+        changed.await
+    }
+}
+
+impl Follower {
+    async fn run(&self) {
+        let mut trust_domain = self.shared.other_trust_domain("").await;
+        loop {
+            trust_domain = tokio::select! {
+                other = self.shared.other_trust_domain(&trust_domain) => other,
+                () = self.follow(&trust_domain) => continue,
+            };
+        }
+    }
+
+    /// Opens one stream, and publishes its messages until it ends.
+    async fn follow(&self, trust_domain: &str) {
+        let OpenStream { server, mut messages, mut view } = tokio::select! {
+            // Boxed, so that a task with an open stream stays small.
+            opened = Box::pin(self.open_with_retries(trust_domain)) => opened,
+            never = self.mark_stale_later() => never,
+        };
+        let datacenter = &*self.key.datacenter;
+        if lock(&self.shared.warnings).remove(datacenter).is_some() {
+            tracing::info!(datacenter, "receiving mesh endpoints from the datacenter");
+        }
+        loop {
+            self.publish(|_| Some(RemoteService::Current(view.catalog.mesh(None))));
+            let Ok(Some(message)) = messages.message().await else { break };
+            let Ok(next) = apply_message(&view, message) else { break };
+            view = next;
+        }
+        self.shared.forwarder.report_failure(datacenter, server);
+        sleep(MIN_RETRY_INTERVAL).await;
+    }
+
+    async fn mark_stale_later(&self) -> OpenStream {
+        sleep(STALE_AFTER).await;
+        self.publish(|known| match known {
+            RemoteService::Current(mesh) => Some(RemoteService::Stale(mesh.clone())),
+            RemoteService::Stale(_) | RemoteService::Unavailable(_) => None,
+        });
+        pending().await
+    }
+
+    async fn open_with_retries(&self, trust_domain: &str) -> OpenStream {
+        let mut backoff = Backoff::new(MIN_RETRY_INTERVAL, MAX_RETRY_INTERVAL);
+        let mut servers = self.shared.forwarder.servers().changes();
+        let started = Instant::now();
+        loop {
+            let (problem, cause) = match self.open(trust_domain).await {
+                Ok(opened) => return opened,
+                Err(failure) => failure,
+            };
+            self.publish(|known| match known {
+                RemoteService::Unavailable(known) if *known == problem => None,
+                // During an upgrade, another server of the datacenter may have the new version.
+                RemoteService::Current(_) | RemoteService::Stale(_)
+                    if problem != RemoteProblem::OtherTrustDomain =>
+                {
+                    None
+                }
+                _ => Some(RemoteService::Unavailable(problem)),
+            });
+            if !problem.is_temporary() || started.elapsed() >= WARN_AFTER {
+                self.warn(problem, &cause);
+            }
+            tokio::select! {
+                () = sleep(backoff.next_pause()) => {}
+                Ok(()) = servers.changed() => {}
+            }
+        }
+    }
+
+    async fn open(&self, trust_domain: &str) -> Result<OpenStream, Failure> {
+        let Followers { forwarder, connections, .. } = &*self.shared;
+        let connected = forwarder.connect_to_any_server(connections, &self.key.datacenter).await;
+        let (server, connection) = connected.map_err(|error| match error {
+            ForwardError::NoPath(_) => (RemoteProblem::Unknown, error.to_string()),
+            _ => (RemoteProblem::Unreachable, error.to_string()),
+        })?;
+        let request = v1::EndpointsRequest {
+            protocol_version: PROTOCOL_VERSION,
+            service: self.key.service.as_str().to_owned(),
+            trust_domain: trust_domain.to_owned(),
+        };
+        let opened = timeout(OPEN_TIMEOUT, async {
+            let client = ReplicationClient::new(connection);
+            let mut client = client.max_decoding_message_size(MAX_REQUEST_BYTES);
+            let mut messages = client.watch_endpoints(request).await?.into_inner();
+            let first = messages.message().await?;
+            let first = first.ok_or_else(|| Status::unavailable("the server ended the stream"))?;
+            let view = apply_message(&State::default(), first);
+            let view = view.map_err(|error| Status::data_loss(error.to_string()))?;
+            Ok(OpenStream { server, messages, view })
+        });
+        let opened = opened.await.unwrap_or_else(|_| Err(Status::unavailable("no response")));
+        opened.map_err(|status| {
+            let problem = match status.code() {
+                Code::InvalidArgument => RemoteProblem::OtherTrustDomain,
+                Code::Unimplemented => RemoteProblem::OldVersion,
+                _ => RemoteProblem::Unreachable,
+            };
+            if problem != RemoteProblem::OtherTrustDomain {
+                forwarder.report_failure(&self.key.datacenter, server);
+            }
+            (problem, format!("{server}: {}", status.message()))
+        })
+    }
+
+    /// Replaces the published service with the result of `next`, unless that is `None`.
+    fn publish(&self, next: impl FnOnce(&RemoteService) -> Option<RemoteService>) {
+        let Some(service) = next(self.shared.snapshot().get(&self.key)) else { return };
+        self.shared.update(|remote| {
+            // A closed subscription has been removed, and must not return.
+            if !self.closed.is_cancelled() {
+                remote.insert(self.key.clone(), service);
+            }
+        });
+        self.shared.store.wake(Topic::Connect(self.key.service.clone()));
+    }
+
+    /// Logs each problem of a datacenter once, whatever the number of its services.
+    fn warn(&self, problem: RemoteProblem, cause: &str) {
+        let RemoteKey { datacenter, service } = &self.key;
+        if lock(&self.shared.warnings).insert(datacenter.clone(), problem) != Some(problem) {
+            let (service, fix) = (service.as_str(), problem.fix());
+            let problem = problem.describe(datacenter);
+            tracing::warn!(service, cause, fix, "mesh endpoints are not updated: {problem}");
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No update panics halfway, so a poisoned lock is safe to use.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

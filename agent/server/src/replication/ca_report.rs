@@ -1,0 +1,116 @@
+//! Judges a datacenter's place in the shared CA.
+
+use std::time::{Duration, SystemTime};
+
+use jiff::Timestamp;
+use lictor_api::types::replication::{CaReport, CaSource, FOLLOW_CA_COMMAND, ReplicationProblem};
+use lictor_config::RuntimeConfig;
+use lictor_core::state::CertificateAuthority;
+
+use super::progress::{Failure, format_time};
+use crate::ca::{intermediate::Validity, prune::unix_seconds};
+
+/// An intermediate is renewed at half of its lifetime. With less than this part left, the renewal
+/// is overdue.
+const OVERDUE_FRACTION: f64 = 0.45;
+
+/// The remaining time below which an overdue renewal is an error.
+const URGENT: Duration = Duration::from_secs(30 * 24 * 3600);
+
+pub(super) fn describe(ca: Option<&CertificateAuthority>) -> CaReport {
+    let Some(ca) = ca else { return CaReport::default() };
+    CaReport {
+        source: if ca.primary.is_some() { CaSource::Primary } else { CaSource::Own },
+        trust_domain: ca.trust_domain(),
+        intermediate_not_after: Validity::of(ca).map(|it| format(it.end)).unwrap_or_default(),
+    }
+}
+
+/// `failure` is that of the last attempt to follow the primary's CA.
+pub(super) fn problems(
+    config: &RuntimeConfig,
+    ca: Option<&CertificateAuthority>,
+    failure: Option<Failure>,
+    now: SystemTime,
+) -> Vec<ReplicationProblem> {
+    let (own, primary) = (&config.datacenter, &config.primary_datacenter);
+    let mut problems = Vec::from_iter(failure.map(|Failure { message, fix, .. }| {
+        let effect = match ca {
+            Some(_) => "the CA roots are not replicated, and the intermediate is not renewed",
+            None => "this datacenter has no CA yet, so its sidecars get no certificates",
+        };
+        ReplicationProblem { is_error: ca.is_none(), message: format!("{effect}: {message}"), fix }
+    }));
+    let Some(ca) = ca else { return problems };
+    let warning = |message, fix| ReplicationProblem { is_error: false, message, fix };
+    match (config.is_secondary_server(), ca.primary.is_some()) {
+        (true, true) => problems.extend(expiry_problem(own, ca, now)),
+        (true, false) => problems.push(warning(
+            format!("{own} has its own CA, so its mesh does not reach the other datacenters"),
+            format!(
+                "run `{FOLLOW_CA_COMMAND}` in {own} to use the CA of {primary}; its sidecars may \
+                 then need a restart"
+            ),
+        )),
+        (false, true) => problems.push(ReplicationProblem {
+            is_error: expiry_problem(own, ca, now).is_some_and(|problem| problem.is_error),
+            message: format!(
+                "{own} is the primary but has no root key, so no intermediate can be renewed; its \
+                 own expires at {}",
+                describe(Some(ca)).intermediate_not_after
+            ),
+            fix: "create a root with `lictor connect ca set-config`, a new PrivateKey and \
+                  ForceWithoutCrossSigning"
+                .to_owned(),
+        }),
+        (false, false) => problems.extend(held_root_problems(ca, unix_seconds(now))),
+    }
+    problems
+}
+
+fn expiry_problem(
+    own: &str,
+    ca: &CertificateAuthority,
+    now: SystemTime,
+) -> Option<ReplicationProblem> {
+    let validity = Validity::of(ca)?;
+    let left = validity.end.duration_since(now).unwrap_or_default();
+    let verb = if left.is_zero() { "expired" } else { "expires" };
+    (left < validity.lifetime().mul_f64(OVERDUE_FRACTION)).then(|| ReplicationProblem {
+        is_error: left < URGENT,
+        message: format!(
+            "the intermediate CA of {own} {verb} at {} and has not been renewed; without it, all \
+             mesh connections of {own} fail",
+            format(validity.end)
+        ),
+        fix: "restore the connection to the primary and check the replication token; the leader \
+              then renews the intermediate"
+            .to_owned(),
+    })
+}
+
+/// Reports the old roots that stay trusted only because a secondary has not rotated.
+fn held_root_problems(ca: &CertificateAuthority, now: u64) -> Vec<ReplicationProblem> {
+    let active = ca.active_root().and_then(|root| ca.root_holds.get(&root.id));
+    let has_rotated = |datacenter: &&str| active.is_some_and(|it| it.contains_key(*datacenter));
+    let old_roots = ca.roots.iter().filter(|root| !root.active);
+    let problems = old_roots.filter_map(|root| {
+        let behind: Vec<_> = ca.holders(&root.id, now).filter(|it| !has_rotated(it)).collect();
+        let (id, names) = (&root.id, behind.join(", "));
+        (!behind.is_empty()).then(|| ReplicationProblem {
+            is_error: false,
+            message: format!(
+                "the old root {id} stays trusted, because the rotation has not reached {names}"
+            ),
+            fix: format!(
+                "run `lictor operator replication status` there; if the datacenter is gone, remove \
+                 the root with `DELETE /v1/connect/ca/roots/{id}`"
+            ),
+        })
+    });
+    problems.collect()
+}
+
+fn format(time: SystemTime) -> String {
+    Timestamp::try_from(time).map(format_time).unwrap_or_default()
+}
