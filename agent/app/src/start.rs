@@ -177,9 +177,7 @@ impl Running {
         let cluster = start_cluster_runtime(&config)?;
         let server_rpc = cluster.enter(listeners::bind_server_rpc(&config)).await?;
         let _data_dir = data_dir::open_configured(&mut config)?;
-        if let Some(dir) = config.data_dir.as_deref().filter(|_| config.server) {
-            last_seen::check_downtime(dir, config.join.server_rejoin_age_max, SystemTime::now())?;
-        }
+        check_server_downtime(&config)?;
         let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
         let node_id = data_dir::node_id(config.data_dir.as_deref(), config.node_id.as_deref())?;
         let local = Arc::new(LocalState::open(&config, &node_id)?);
@@ -276,6 +274,11 @@ impl BackgroundTasks {
         let http = serve(self.api(), listeners, Some(grpc), bounds, tasks.clone());
         tasks.spawn("http.accept", http);
     }
+}
+
+fn check_server_downtime(config: &RuntimeConfig) -> Result<(), StartError> {
+    let Some(dir) = config.data_dir.as_deref().filter(|_| config.server) else { return Ok(()) };
+    last_seen::check_downtime(dir, config.join.server_rejoin_age_max, SystemTime::now())
 }
 
 /// Starts a dedicated runtime for Raft, Raft connections and gossip.

@@ -192,7 +192,7 @@ impl RemoteServices {
             }
             true
         });
-        self.followers.forget_warnings_except(open.keys());
+        self.followers.forget_unused_datacenters();
         metrics::MESH_REMOTE_SERVICES.set(Some(open.len() as f64));
     }
 
@@ -203,7 +203,9 @@ impl RemoteServices {
             OpenSubscription { users: Arc::default(), last_used: Instant::now(), tasks }
         });
         subscription.last_used = Instant::now();
-        subscription.users.clone()
+        let users = subscription.users.clone();
+        metrics::MESH_REMOTE_SERVICES.set(Some(subscriptions.open.len() as f64));
+        users
     }
 
     fn subscriptions(&self) -> MutexGuard<'_, Subscriptions> {

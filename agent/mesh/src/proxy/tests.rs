@@ -1,5 +1,6 @@
 mod api_gateways;
 mod chain_updates;
+mod datacenters;
 mod gateway_statuses;
 mod gateways;
 mod inbound_http;
@@ -473,7 +474,7 @@ fn unsupported_upstream_reports_reason() {
     }];
     let options = CompileOptions { upstreams: &requested, ..TEST_OPTIONS };
     let web = web_proxy_with_upstreams(json!([
-        {"DestinationName": "db", "LocalBindPort": 5000, "Datacenter": "dc2"},
+        {"DestinationName": "db", "LocalBindPort": 5000, "DestinationPeer": "far"},
         {"DestinationName": "db", "LocalBindPort": 5001},
         {"DestinationName": "nearest-db", "LocalBindPort": 5002,
             "DestinationType": "prepared_query"},
@@ -483,7 +484,7 @@ fn unsupported_upstream_reports_reason() {
     let topics = &mut WatchSet::default();
     let compiled = compile_messages(&state, topics, Subject::Proxy(&web), options).unwrap();
     for (id, reason) in [
-        ("db:127.0.0.1:5000", "datacenter dc2 has certificates of its own"),
+        ("db:127.0.0.1:5000", "cluster peering is not supported"),
         ("db:127.0.0.1:5001", "the proxy was started with \"told\" there"),
         ("prepared_query:nearest-db:127.0.0.1:5002", "\"nearest-db\": Query not found"),
     ] {

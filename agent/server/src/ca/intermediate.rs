@@ -189,3 +189,6 @@ fn without_root_settings(config: &BuiltinCaConfig) -> BuiltinCaConfig {
     );
     BuiltinCaConfig { cluster_id: String::new(), vault: None, written: None, ..config.clone() }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,10 +4,10 @@
 //! of trust domain.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     future::pending,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
@@ -24,13 +24,19 @@ use lictor_core::state::{State, Topic, WatchSet};
 use lictor_mesh::remote::{RemoteKey, RemoteMesh, RemoteProblem, RemoteService};
 use lictor_runtime::{Tasks, backoff::Backoff};
 use lictor_store::Store;
-use lictor_transport::{MAX_REQUEST_BYTES, connections::Connections};
+use lictor_transport::{
+    MAX_REQUEST_BYTES,
+    connections::{Connection, Connections},
+};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a failure to connect stands for all services of the datacenter.
+const CONNECT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Timeout for the first message, which a server without a leader does not send.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,12 +58,20 @@ pub(super) struct Followers {
     published: ArcSwap<RemoteMesh>,
     /// Serializes the updates of `published`.
     writer: Mutex<()>,
-    /// The last logged problem of each datacenter.
-    warnings: Mutex<BTreeMap<Arc<str>, RemoteProblem>>,
+    datacenters: Mutex<BTreeMap<Arc<str>, Weak<Datacenter>>>,
+}
+
+/// The parts that the tasks for one datacenter share.
+#[derive(Default)]
+struct Datacenter {
+    /// The last failure to connect. The lock lets one task dial for thousands.
+    connect_failure: tokio::sync::Mutex<Option<(Instant, Failure)>>,
+    logged_problem: Mutex<Option<RemoteProblem>>,
 }
 
 struct Follower {
     shared: Arc<Followers>,
+    datacenter: Arc<Datacenter>,
     key: RemoteKey,
     closed: CancellationToken,
 }
@@ -74,8 +88,8 @@ type Failure = (RemoteProblem, String);
 impl Followers {
     pub(super) fn new(store: Arc<Store>, forwarder: Arc<Forwarder>) -> Self {
         let connections = forwarder.connections().separate();
-        let (published, writer, warnings) = Default::default();
-        Self { store, forwarder, connections, published, writer, warnings }
+        let (published, writer, datacenters) = Default::default();
+        Self { store, forwarder, connections, published, writer, datacenters }
     }
 
     pub(super) fn snapshot(&self) -> Arc<RemoteMesh> {
@@ -92,7 +106,8 @@ impl Followers {
     /// Follows a service until `tasks` shuts down.
     pub(super) fn start(self: &Arc<Self>, key: RemoteKey, tasks: &Tasks) {
         let closed = tasks.shutdown().clone();
-        let follower = Arc::new(Follower { shared: self.clone(), key, closed });
+        let datacenter = self.datacenter(&key.datacenter);
+        let follower = Arc::new(Follower { shared: self.clone(), datacenter, key, closed });
         // Safe to restart after a panic: every stream starts with all endpoints.
         tasks.restart_until_shutdown("mesh.remote_service", move || {
             let follower = follower.clone();
@@ -100,12 +115,15 @@ impl Followers {
         });
     }
 
-    pub(super) fn forget_warnings_except<'a>(&self, open: impl Iterator<Item = &'a RemoteKey>) {
-        let mut warnings = lock(&self.warnings);
-        if !warnings.is_empty() {
-            let used: BTreeSet<_> = open.map(|key| &key.datacenter).collect();
-            warnings.retain(|datacenter, _| used.contains(datacenter));
-        }
+    pub(super) fn forget_unused_datacenters(&self) {
+        lock(&self.datacenters).retain(|_, datacenter| datacenter.strong_count() > 0);
+    }
+
+    fn datacenter(&self, name: &Arc<str>) -> Arc<Datacenter> {
+        let mut datacenters = lock(&self.datacenters);
+        let datacenter = datacenters.get(name).and_then(Weak::upgrade).unwrap_or_default();
+        datacenters.insert(name.clone(), Arc::downgrade(&datacenter));
+        datacenter
     }
 
     /// Waits until this datacenter has a trust domain other than `known`.
@@ -137,7 +155,7 @@ impl Follower {
             never = self.mark_stale_later() => never,
         };
         let datacenter = &*self.key.datacenter;
-        if lock(&self.shared.warnings).remove(datacenter).is_some() {
+        if lock(&self.datacenter.logged_problem).take().is_some() {
             tracing::info!(datacenter, "receiving mesh endpoints from the datacenter");
         }
         loop {
@@ -188,13 +206,29 @@ impl Follower {
         }
     }
 
-    async fn open(&self, trust_domain: &str) -> Result<OpenStream, Failure> {
+    async fn connect(&self) -> Result<(SocketAddr, Connection), Failure> {
+        let mut last_failure = self.datacenter.connect_failure.lock().await;
+        if let Some((at, failure)) = &*last_failure
+            && at.elapsed() < CONNECT_PAUSE
+        {
+            return Err(failure.clone());
+        }
         let Followers { forwarder, connections, .. } = &*self.shared;
-        let connected = forwarder.connect_to_any_server(connections, &self.key.datacenter).await;
-        let (server, connection) = connected.map_err(|error| match error {
-            ForwardError::NoPath(_) => (RemoteProblem::Unknown, error.to_string()),
-            _ => (RemoteProblem::Unreachable, error.to_string()),
-        })?;
+        match forwarder.connect_to_any_server(connections, &self.key.datacenter).await {
+            Ok(connected) => Ok(connected),
+            Err(error @ ForwardError::NoPath(_)) => {
+                Err((RemoteProblem::Unknown, error.to_string()))
+            }
+            Err(error) => {
+                let failure = (RemoteProblem::Unreachable, error.to_string());
+                *last_failure = Some((Instant::now(), failure.clone()));
+                Err(failure)
+            }
+        }
+    }
+
+    async fn open(&self, trust_domain: &str) -> Result<OpenStream, Failure> {
+        let (server, connection) = self.connect().await?;
         let request = v1::EndpointsRequest {
             protocol_version: PROTOCOL_VERSION,
             service: self.key.service.as_str().to_owned(),
@@ -218,7 +252,7 @@ impl Follower {
                 _ => RemoteProblem::Unreachable,
             };
             if problem != RemoteProblem::OtherTrustDomain {
-                forwarder.report_failure(&self.key.datacenter, server);
+                self.shared.forwarder.report_failure(&self.key.datacenter, server);
             }
             (problem, format!("{server}: {}", status.message()))
         })
@@ -239,7 +273,7 @@ impl Follower {
     /// Logs each problem of a datacenter once, whatever the number of its services.
     fn warn(&self, problem: RemoteProblem, cause: &str) {
         let RemoteKey { datacenter, service } = &self.key;
-        if lock(&self.shared.warnings).insert(datacenter.clone(), problem) != Some(problem) {
+        if lock(&self.datacenter.logged_problem).replace(problem) != Some(problem) {
             let (service, fix) = (service.as_str(), problem.fix());
             let problem = problem.describe(datacenter);
             tracing::warn!(service, cause, fix, "mesh endpoints are not updated: {problem}");

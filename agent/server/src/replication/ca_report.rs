@@ -114,3 +114,50 @@ fn held_root_problems(ca: &CertificateAuthority, now: u64) -> Vec<ReplicationPro
 fn format(time: SystemTime) -> String {
     Timestamp::try_from(time).map(format_time).unwrap_or_default()
 }
+
+#[cfg(test)]
+mod tests {
+    use lictor_api::types::connect::CaRoot;
+    use rcgen::{CertificateParams, KeyPair};
+
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+
+    #[test]
+    fn overdue_renewal_is_a_warning_for_months_and_then_an_error() {
+        let start = SystemTime::UNIX_EPOCH + DAY * 20_000;
+        let mut params = CertificateParams::default();
+        (params.not_before, params.not_after) = (start.into(), (start + DAY * 365).into());
+        let pem = params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
+        let ca = CertificateAuthority {
+            roots: vec![CaRoot {
+                active: true,
+                intermediate_certs: vec![pem],
+                ..CaRoot::default()
+            }],
+            primary: Some(Default::default()),
+            ..Default::default()
+        };
+        let is_error = |day| expiry_problem("west", &ca, start + DAY * day).map(|it| it.is_error);
+        assert_eq!(
+            [183, 202, 334, 336, 400].map(is_error),
+            [None, Some(false), Some(false), Some(true), Some(true)]
+        );
+    }
+
+    #[test]
+    fn held_root_names_only_the_secondaries_that_have_not_rotated() {
+        let root = |id: &str, active| CaRoot { id: id.to_owned(), active, ..CaRoot::default() };
+        let holds = |id: &str, names: &[&str]| {
+            (id.to_owned(), names.iter().map(|name| ((*name).to_owned(), 100)).collect())
+        };
+        let ca = CertificateAuthority {
+            roots: vec![root("old", false), root("new", true)],
+            root_holds: [holds("old", &["north", "west"]), holds("new", &["north"])].into(),
+            ..Default::default()
+        };
+        assert!(held_root_problems(&ca, 99)[0].message.ends_with("has not reached west"));
+        assert!(held_root_problems(&ca, 100).is_empty());
+    }
+}

@@ -105,8 +105,7 @@ metrics! {
     counter Count "lictor.dns.limited_answers" => DNS_LIMITED_ANSWERS [];
     /// Log lines that were dropped because the queue was full or the output failed.
     counter Count "lictor.log.dropped_lines" => (log::DROPPED_LINES) [];
-    /// Services in other datacenters whose mesh endpoints this server subscribes to. Updated every
-    /// 10 seconds. Servers only.
+    /// Services in other datacenters whose mesh endpoints this server subscribes to. Servers only.
     gauge Count "lictor.mesh.remote_services" => MESH_REMOTE_SERVICES [];
     /// Caught panics, by task.
     counter Count "lictor.panics" => PANICS ["task"];

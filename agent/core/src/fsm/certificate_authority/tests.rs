@@ -133,3 +133,59 @@ fn root_expiry_survives_snapshot() {
     assert_eq!(ca.trusted_until, cluster.ca().trusted_until);
     assert_eq!(ca.trusted_until.len(), 1);
 }
+
+fn hold_command(root: &str, until: u64, others_until: Option<u64>) -> CaCommand {
+    CaCommand::HoldRoot(RootHold {
+        datacenter: "west".into(),
+        root: root.into(),
+        until,
+        others_until,
+    })
+}
+
+#[test]
+fn old_root_stays_until_its_secondary_has_rotated_and_renewed_its_leaves() {
+    let mut cluster = TestStateMachine::with_rotated_root(ROTATION_TIME);
+    let (late, expiry) = (ROTATION_TIME + 1000 * HOUR, ROTATION_TIME + 8760 * HOUR);
+    assert_eq!(cluster.apply(hold_command("unknown", expiry, None)).0, Response::Applied(false));
+    cluster.apply(hold_command("first", expiry, None));
+    // An intermediate that was signed may never have arrived.
+    cluster.apply(hold_command("second", expiry, None));
+    cluster.apply(CaCommand::Prune { now: late });
+    assert_eq!(cluster.roots(), ["first", "second"]);
+
+    cluster.apply(hold_command("second", expiry, Some(late + HOUR)));
+    cluster.apply(hold_command("second", expiry, Some(late + 2 * HOUR)));
+    cluster.apply(CaCommand::Prune { now: late + HOUR - 1 });
+    assert_eq!(cluster.roots(), ["first", "second"]);
+    cluster.apply(CaCommand::Prune { now: late + HOUR });
+    assert_eq!(cluster.roots(), ["second"]);
+    assert_eq!(cluster.ca().root_holds.len(), 1);
+}
+
+#[test]
+fn secondary_replaces_only_the_roots_it_has_read_and_never_prunes_them() {
+    let mut cluster = TestStateMachine::with_rotated_root(ROTATION_TIME);
+    let follow = |replaces| {
+        CaCommand::Follow(FollowedCa {
+            replaces,
+            primary: PrimaryCluster::default(),
+            cluster_id: "shared".into(),
+            config: None,
+            roots: vec![root("old"), CaRoot { active: true, ..root("new") }],
+            signing_key: None,
+        })
+    };
+    for outdated in [0, 1] {
+        assert_eq!(cluster.apply(follow(outdated)), (Response::Applied(false), false));
+    }
+    assert_eq!(cluster.apply(follow(cluster.ca().roots_index)), (Response::Applied(true), true));
+    for now in [ROTATION_TIME, u64::MAX] {
+        cluster.apply(CaCommand::Prune { now });
+    }
+    assert_eq!(cluster.roots(), ["old", "new"]);
+    assert_eq!(cluster.ca().trust_domain(), "shared.consul");
+
+    cluster.apply(rotate_command("own", 72, ROTATION_TIME));
+    assert_eq!(cluster.ca().primary, None);
+}
