@@ -10,6 +10,7 @@ mod p521;
 mod roots;
 #[cfg(test)]
 mod testing;
+mod validity;
 
 use std::sync::{Arc, LazyLock};
 
@@ -37,6 +38,7 @@ use crate::SpiffeId;
 
 pub use chain::{permits_uri, verify_chain};
 pub use roots::{Purpose, Roots};
+pub use validity::{intermediate_validity, root_validity};
 
 /// The smallest RSA key that the crypto provider accepts.
 const MIN_RSA_BITS: usize = 2048;

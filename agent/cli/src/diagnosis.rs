@@ -361,7 +361,8 @@ pub(crate) fn expiry_finding(
 pub(crate) fn root_expiry(roots: &CaRootList, now: i64) -> Option<Finding> {
     let active = roots.roots.iter().find(|root| root.id == roots.active_root_id)?;
     let at = active.not_after.parse::<jiff::Timestamp>().ok()?.as_second();
-    let mend = "rotate it: run lictor connect ca set-config with a new PrivateKey and RootCert";
+    let mend = "rotate it: run lictor connect ca set-config with a new PrivateKey and RootCert, \
+                in the primary datacenter if the CA is shared";
     Some(expiry_finding("authority", "the mesh's root certificate", at, now, mend))
 }
 

@@ -1,5 +1,6 @@
 //! `lictor doctor`: diagnoses problems with an agent and its cluster, and suggests fixes.
 
+mod authority;
 mod bypass;
 mod entries;
 mod facts;
@@ -68,7 +69,8 @@ servers and members. Also reports join errors, critical services, expiring certi
 settings, stored config entries that are invalid or not applied, and pods whose traffic can bypass
 the mesh. It warns about intentions for '*.NAMESPACE' if that namespace has plain names or no
 services. In a server pod, it checks the operator too. With several datacenters, it checks
-replication in each of them.
+replication and the mesh CA in each of them. An intermediate CA causes a warning as soon as its
+renewal is overdue.
 
 Failing calls in the mesh and subsets that match no instance count as broken. Denied calls cause a
 warning. So do a gateway without a healthy instance, an unhealthy status of a gateway or route, and

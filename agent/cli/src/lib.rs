@@ -210,6 +210,7 @@ pub static COMMANDS: &[CommandEntry] = &[
     command_entry::<operator::raft::TransferLeaderCommand>(),
     command_entry::<operator::replication::detach::DetachCommand>(),
     command_entry::<operator::replication::follow::FollowCommand>(),
+    command_entry::<operator::replication::follow_ca::FollowCaCommand>(),
     command_entry::<operator::replication::status::StatusCommand>(),
     command_entry::<operator::usage::InstancesCommand>(),
     command_entry::<requests::ReloadCommand>(),

@@ -206,7 +206,7 @@ pub fn build_with_templates(
         warnings,
     };
     addresses::check_port_conflicts(&config)?;
-    Ok(config)
+    Ok(mesh::with_secondary_ca_warnings(config))
 }
 
 /// Evaluates address templates and replaces unusable values. Returns the warnings so far.

@@ -1,5 +1,6 @@
 //! Gauges that are computed from the agent's state each time metrics are collected.
 
+mod authority;
 mod replication;
 
 use std::{
@@ -30,7 +31,9 @@ impl Agent {
         let datacenter = self.config.load().datacenter.clone();
         if let Some(server) = self.server() {
             update_server(server);
-            update_state(&self.store.snapshot(), &datacenter);
+            let state = self.store.snapshot();
+            update_state(&state, &datacenter);
+            authority::update(state.ca.as_ref().and_then(|ca| ca.active_root()), SystemTime::now());
             self.update_members(&datacenter);
             let replicates_tokens = self.config.load().acl.replicates_tokens;
             replication::update(self.replication_report().as_ref(), replicates_tokens);

@@ -9,14 +9,14 @@ use lictor_api::{
 };
 
 use super::{
-    entries,
+    authority, entries,
     facts::{AgentSelf, DnsProbe, DoctorFacts, gossip_address},
     gateways, traffic,
 };
 use crate::{
     diagnosis::{
         FetchError, Finding, Verdict, expiry_finding, format_duration, one_line, probe::PortState,
-        root_expiry, shell_quote,
+        shell_quote,
     },
     resolve::DnsResult,
 };
@@ -111,18 +111,9 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     findings.extend(advertised_address_finding(facts));
     findings.extend(clock_skew_findings(facts));
     findings.extend(dns_server_finding(facts, has_leader));
-    match &facts.roots {
-        Ok(roots) => findings.extend(root_expiry(roots, facts.now)),
-        // The agent rejects the request for CA roots if the service mesh is disabled, which is not
-        // a problem.
-        Err(FetchError::Rejected(_)) => {}
-        Err(_) if !has_leader => {}
-        Err(missing) => findings.push(Finding::unknown("authority", missing)),
-    }
+    findings.extend(authority::findings(facts, has_leader));
     if let Ok(own) = own {
         findings.extend(duplicate_datacenter_finding(own));
-        findings.extend(vault_finding(own));
-        findings.extend(certificate_signing_finding(own));
         findings.extend(rejected_registration_finding(own));
         findings.extend(disk_space_finding(own));
         findings.extend(own.diagnosis.certificates.iter().map(|(file, at)| {
@@ -506,29 +497,6 @@ fn duplicate_datacenter_finding(own: &AgentSelf) -> Option<Finding> {
     );
     let mend = "rename one cluster by changing datacenter on all of its agents";
     Some(Finding::new(Verdict::Broken, "datacenter", text, mend))
-}
-
-/// Reports that this server cannot use Vault. It keeps signing until the intermediate expires.
-fn vault_finding(own: &AgentSelf) -> Option<Finding> {
-    let reason = one_line(own.diagnosis.vault.as_deref()?);
-    let text = format!("the Vault CA provider fails: {reason}");
-    let mend = "start or unseal Vault, or correct its address and credentials with lictor connect \
-                ca set-config (see docs/operations/vault-ca.md)";
-    Some(Finding::new(Verdict::Warning, "vault", text, mend))
-}
-
-/// Reports that this server cannot sign certificates. Sidecars keep working until their current
-/// certificates expire.
-fn certificate_signing_finding(own: &AgentSelf) -> Option<Finding> {
-    let reason = one_line(own.diagnosis.authority.as_deref()?);
-    let text = format!("this server cannot sign sidecar certificates: {reason}");
-    let mend = if own.diagnosis.vault.is_some() {
-        "fix the Vault error first"
-    } else {
-        "copy the original cluster's CA encryption key file to all servers, or create a new root \
-         (see docs/operations/recovery.md)"
-    };
-    Some(Finding::new(Verdict::Broken, "authority", text, mend))
 }
 
 /// Reports local registrations that the servers rejected.

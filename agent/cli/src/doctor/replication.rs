@@ -48,6 +48,13 @@ impl Federation {
         }
     }
 
+    pub(super) fn own_report(&self) -> Option<&ReplicationReport> {
+        match self {
+            Self::Reports(own, _) => Some(&**own),
+            Self::NotApplicable | Self::Unreadable(_) => None,
+        }
+    }
+
     /// Returns the findings about this datacenter and its primary, and those about the others.
     pub(super) fn findings(&self) -> (Vec<Finding>, Vec<Finding>) {
         let (own, others) = match self {
@@ -123,7 +130,8 @@ fn problem_findings<'a>(
                 text = format!("in {name}: {text}");
             }
             // The prefix tells where to run the commands of the fix.
-            if !mend.is_empty() && !mend.contains(&format!(" in {name}:")) {
+            let has_place = [':', ' '].iter().any(|end| mend.contains(&format!(" in {name}{end}")));
+            if !mend.is_empty() && !has_place {
                 mend = format!("in {name}: {mend}");
             }
         }
@@ -231,6 +239,13 @@ mod tests {
         let (message, fix) = (message.to_owned(), fix.to_owned());
         let problems = vec![ReplicationProblem { is_error: false, message, fix }];
         ReplicationReport { problems, ..report(name, DatacenterRole::Primary) }
+    }
+
+    #[test]
+    fn fix_names_another_datacenter_once() {
+        let other = with_warning("dc2", "dc2 has its own CA", "run it in dc2 to switch");
+        let findings = judge(report("dc1", DatacenterRole::Primary), vec![Some(other)]);
+        assert_eq!(findings, ["Warning dc2 has its own CA -> run it in dc2 to switch"]);
     }
 
     #[test]

@@ -1,10 +1,12 @@
-//! `lictor operator replication status | follow | detach`.
+//! `lictor operator replication status | follow | follow-ca | detach`.
 
 mod backup;
 mod change;
+mod confirm;
 pub mod detach;
 mod fields;
 pub mod follow;
+pub mod follow_ca;
 mod intentions;
 mod restore;
 mod review;
@@ -17,7 +19,7 @@ use lictor_api::client::ClientError;
 /// Replaces the 404 of an older agent with its remedy.
 fn explain_missing_endpoint(error: ClientError) -> anyhow::Error {
     if error.status() == Some(StatusCode::NOT_FOUND) {
-        return anyhow!("the agent or its servers do not replicate config entries; upgrade them");
+        return anyhow!("the agent or its servers are too old for this command; upgrade them");
     }
     error.into()
 }

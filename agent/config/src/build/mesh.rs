@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     ConfigError,
-    runtime::{Acl, ApiServer, AutoEncrypt, Connect, Kubernetes, KubernetesAcl},
+    runtime::{Acl, ApiServer, AutoEncrypt, Connect, Kubernetes, KubernetesAcl, RuntimeConfig},
     source::{CaConfigSource, KubernetesSource, Source},
     vault_ca,
 };
@@ -43,6 +43,26 @@ pub(super) fn connect(
         default_allow,
         bootstrap_entries: entries(&source.config_entries.bootstrap)?,
     })
+}
+
+/// Adds a warning for each setting of a root that a secondary datacenter does not create.
+pub(super) fn with_secondary_ca_warnings(mut config: RuntimeConfig) -> RuntimeConfig {
+    if !config.is_secondary_server() || !config.connect.enabled {
+        return config;
+    }
+    let (ca, own, primary) = (&config.connect.ca, &config.datacenter, &config.primary_datacenter);
+    for (setting, is_set) in [
+        ("connect.ca_provider = \"vault\"", ca.vault.is_some()),
+        ("connect.ca_config.cluster_id", !ca.cluster_id.is_empty()),
+    ] {
+        if is_set {
+            config.warnings.push(format!(
+                "{setting} applies only if the secondary datacenter {own} has its own CA; remove \
+                 it if {own} uses the CA of {primary}, as a new secondary does"
+            ));
+        }
+    }
+    config
 }
 
 fn entries(given: &[Map<String, Value>]) -> Result<Vec<ConfigEntry>, ConfigError> {

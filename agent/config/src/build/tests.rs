@@ -48,6 +48,27 @@ fn auto_join_entries_are_accepted_and_their_secrets_are_hidden() {
 }
 
 #[test]
+fn root_settings_cause_warnings_only_on_a_secondary_server() {
+    let warned_settings = |datacenter: &str, server: bool, enabled: bool| {
+        let json = serde_json::json!({
+            "datacenter": datacenter, "primary_datacenter": "dc1", "server": server,
+            "connect": {"enabled": enabled, "ca_provider": "vault", "ca_config": {
+                "cluster_id": "2f7f0a0c-5c1e-4c0b-8a55-6a1c43a2f3ce",
+                "address": "https://vault.example", "token": "t", "root_pki_path": "mesh",
+            }},
+        });
+        let warnings = configured(&json.to_string(), true).unwrap().warnings;
+        let settings = warnings.iter().filter_map(|it| it.split_once(" applies only if the sec"));
+        Vec::from_iter(settings.map(|(setting, _)| setting.to_owned()))
+    };
+    let expected = [r#"connect.ca_provider = "vault""#, "connect.ca_config.cluster_id"];
+    assert_eq!(warned_settings("dc2", true, true), expected);
+    assert!(warned_settings("dc1", true, true).is_empty(), "a primary");
+    assert!(warned_settings("dc2", false, true).is_empty(), "a client agent");
+    assert!(warned_settings("dc2", true, false).is_empty(), "no mesh");
+}
+
+#[test]
 fn parses_hcl_blocks_comments_and_heredocs() {
     let text = r#"
 # A server,

@@ -9,6 +9,7 @@ use http::Request as HttpRequest;
 use http_body_util::{BodyExt, Full};
 use lictor_api::{
     mesh::{ACL_TOKEN, AUTHORIZATION},
+    server::v1::{IntermediateRequest, RootsRequest, replication_client::ReplicationClient},
     traffic::{REPORT_PATH, v1::Reporter},
     types::acl::{GLOBAL_MANAGEMENT_ID, GLOBAL_READ_ONLY_ID, Link, ServiceIdentity, Token},
 };
@@ -24,7 +25,10 @@ use lictor_testing::{
     kubernetes::{client, in_kubernetes, token},
     tls::{Ca, DAY},
 };
-use lictor_transport::{connections::Connections, tls::InternalRpc};
+use lictor_transport::{
+    connections::{Connection, Connections},
+    tls::InternalRpc,
+};
 use tonic::{body::Body, codegen::Service, metadata::MetadataMap};
 
 use super::*;
@@ -73,20 +77,46 @@ struct Credentials {
     header: Option<(&'static str, String)>,
 }
 
-/// Calls a method. Mesh requests name the service `web`. For other methods, an empty message is
-/// enough to test authorization.
+/// Mesh requests name the service `web`, and CA requests come from `dc2` with a management token.
+/// For other methods, an empty message is enough to test authorization.
+fn request_message(method: &str) -> Vec<u8> {
+    match method {
+        // Protobuf encoding of the service name field: tag, length, value.
+        "/lictor.mesh.v1.Mesh/Sign" | "/lictor.mesh.v1.Mesh/Report" => b"\x1a\x03web".to_vec(),
+        "/lictor.mesh.v1.Mesh/Watch" => b"\x22\x03web".to_vec(),
+        "/lictor.server.v1.Replication/GetRoots" => {
+            let IntermediateRequest { secret_hash, datacenter, .. } =
+                intermediate_request("dc2", "root");
+            prost::Message::encode_to_vec(&RootsRequest {
+                secret_hash,
+                datacenter,
+                ..RootsRequest::default()
+            })
+        }
+        "/lictor.server.v1.Replication/SignIntermediate" => {
+            prost::Message::encode_to_vec(&intermediate_request("dc2", "root"))
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns a request without a CSR. An empty `secret` selects the anonymous token.
+fn intermediate_request(datacenter: &str, secret: &str) -> IntermediateRequest {
+    let hash = if secret.is_empty() { acl::ANONYMOUS } else { acl::hash(secret) };
+    IntermediateRequest {
+        secret_hash: hash.to_vec().into(),
+        datacenter: datacenter.to_owned(),
+        ..IntermediateRequest::default()
+    }
+}
+
 async fn call<S, B>(mut service: S, method: &str, credentials: Credentials) -> AccessOutcome
 where
     S: Service<HttpRequest<Body>, Response = http::Response<B>>,
     B: hyper::body::Body<Data = Bytes> + Unpin,
 {
-    let message: &[u8] = match method {
-        // Protobuf encoding of the service name field: tag, length, value.
-        "/lictor.mesh.v1.Mesh/Sign" | "/lictor.mesh.v1.Mesh/Report" => b"\x1a\x03web",
-        "/lictor.mesh.v1.Mesh/Watch" => b"\x22\x03web",
-        _ => b"",
-    };
-    let frame = [&[0, 0, 0, 0, u8::try_from(message.len()).unwrap()], message].concat();
+    let message = request_message(method);
+    let frame = [vec![0, 0, 0, 0, u8::try_from(message.len()).unwrap()], message].concat();
     let mut request = HttpRequest::post(method).header("content-type", "application/grpc");
     if let Some((name, value)) = credentials.header {
         request = request.header(name, value);
@@ -138,6 +168,7 @@ impl TestServers {
             config.acl.default_allow = false;
         });
         let tokens = tokens.await;
+        tokens.running.agent().authority().unwrap().current_ca().await.unwrap();
         let link = |id: &str| vec![Link { id: id.to_owned(), name: String::new() }];
         let web = ServiceIdentity { service_name: "web".to_owned(), ..ServiceIdentity::default() };
         let web = Token { service_identities: vec![web], ..token_with_secret("web") };
@@ -168,8 +199,9 @@ impl TestServers {
         Self { ca, tokens, pods, outside }
     }
 
-    /// Calls a method on the server RPC port, with the certificate of `caller`.
-    async fn call_as_agent(&self, caller: &str, method: &str) -> AccessOutcome {
+    /// Connects to the server RPC port with the certificate of `caller`. Also returns the pool, so
+    /// that it outlives the call.
+    async fn connect_as_agent(&self, caller: &str) -> Option<(Connections, Connection)> {
         let names: &[&str] = match caller {
             "server" => &["server.dc1.consul"],
             "dc2" => &["server.dc2.consul"],
@@ -192,10 +224,20 @@ impl TestServers {
             [] => connections.connect_anonymous(self.tokens.address, "dc1").await,
             _ => connections.connect(self.tokens.address, "dc1").await,
         };
-        match connected {
-            Ok(connection) => call(connection, method, Credentials::default()).await,
-            Err(_) => AccessOutcome::Nothing,
+        Some((connections, connected.ok()?))
+    }
+
+    async fn call_as_agent(&self, caller: &str, method: &str) -> AccessOutcome {
+        match self.connect_as_agent(caller).await {
+            Some((_pool, connection)) => call(connection, method, Credentials::default()).await,
+            None => AccessOutcome::Nothing,
         }
+    }
+
+    async fn gets_intermediate(&self, caller: &str, request: IntermediateRequest) -> bool {
+        let Some((_pool, connection)) = self.connect_as_agent(caller).await else { return false };
+        let mut client = ReplicationClient::new(connection);
+        client.sign_intermediate(request).await.is_ok()
     }
 
     /// Calls a method on the client port, with the token of `caller`.
@@ -244,6 +286,34 @@ fn token_with_secret(secret: &str) -> Token {
     Token { accessor_id: secret.to_owned(), secret_id: secret.into(), ..Token::default() }
 }
 
+/// The CSR is valid, so only authorization can reject a request.
+async fn check_only_a_secondary_server_gets_an_intermediate(world: &TestServers) {
+    let key = KeyPair::generate().unwrap();
+    let csr = CertificateParams::default().serialize_request(&key).unwrap().pem().unwrap();
+    for (caller, datacenter, secret, expected) in [
+        ("dc2", "dc2", "root", true),
+        ("client", "dc2", "root", false),
+        ("client", "dc1", "root", false),
+        ("leaf", "dc2", "root", false),
+        ("nobody", "dc2", "root", false),
+        ("server", "dc1", "root", false),
+        ("server", "dc2", "root", false),
+        ("dc2", "dc1", "root", false),
+        ("dc2", "dc3", "root", false),
+        ("dc2", "dc2", "read", false),
+        ("dc2", "dc2", "web", false),
+        ("dc2", "dc2", "unknown", false),
+        ("dc2", "dc2", "", false),
+    ] {
+        let request = IntermediateRequest {
+            csr_pem: csr.clone(),
+            ..intermediate_request(datacenter, secret)
+        };
+        let is_signed = Box::pin(world.gets_intermediate(caller, request)).await;
+        assert_eq!(is_signed, expected, "{caller} as {datacenter} with the token {secret:?}");
+    }
+}
+
 #[tokio::test]
 async fn every_method_matches_access_table() {
     let table = Table::read("rpc", &[&CERTIFICATE_CALLERS[..], &TOKEN_CALLERS[..]].concat());
@@ -268,6 +338,7 @@ async fn every_method_matches_access_table() {
         found.push(row);
     }
     table.compare(&found);
+    check_only_a_secondary_server_gets_an_intermediate(&world).await;
     world.tokens.stop().await;
     world.pods.shutdown().await;
     world.outside.shutdown().await;

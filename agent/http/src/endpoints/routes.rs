@@ -163,6 +163,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/operator/replication" { GET operator::replication::get_report }
     "/v1/operator/replication/detach" { PUT operator::replication::detach }
     "/v1/operator/replication/follow" [has_secrets] { GET operator::replication::get_plan, PUT operator::replication::follow }
+    "/v1/operator/replication/follow-ca" { GET operator::replication::get_ca_plan, PUT operator::replication::follow_ca }
     "/v1/operator/usage" { GET operator::usage::get_usage }
     "/v1/query" { GET prepared_query::list, POST prepared_query::create }
     "/v1/query/" [has_addresses] { GET prepared_query::get, PUT prepared_query::update, DELETE prepared_query::delete }

@@ -135,6 +135,12 @@ metrics! {
     gauge Count "members.clients" => MEMBERS_CLIENTS ["datacenter"];
     /// Live servers in the datacenter. Servers only.
     gauge Count "members.servers" => MEMBERS_SERVERS ["datacenter"];
+    /// Time until the active root of the mesh CA expires. Negative after its expiry. Servers only.
+    gauge Seconds "mesh.active-root-ca.expiry" => MESH_ROOT_EXPIRY [];
+    /// Time until the CA certificate that signs leaf certificates expires. This is the intermediate
+    /// from Vault or from the primary datacenter, or else the root. Negative after its expiry.
+    /// Servers only.
+    gauge Seconds "mesh.active-signing-ca.expiry" => MESH_SIGNING_CA_EXPIRY [];
     /// Time to apply a prepared query write.
     sample Milliseconds "prepared-query.apply" => PREPARED_QUERY_APPLY [];
     /// Time to execute a prepared query, including failover to other datacenters.

@@ -1,5 +1,6 @@
 //! Each test adds a fault to the data of a healthy cluster and checks what `lictor doctor` reports.
 
+mod ca;
 mod calls;
 
 use std::collections::BTreeMap;

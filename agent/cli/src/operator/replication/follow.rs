@@ -1,18 +1,23 @@
 //! `lictor operator replication follow`.
 
-use std::{
-    io::{IsTerminal, stdin},
-    path::PathBuf,
-    process::ExitCode,
+use std::{path::PathBuf, process::ExitCode};
+
+use anyhow::{Context, bail};
+use lictor_api::{
+    client::Client,
+    types::replication::{
+        CaSource, DETACH_COMMAND, DatacenterRole, FOLLOW_CA_COMMAND, FOLLOW_PATH, FollowPlan,
+        FollowRequest, ReplicationReport,
+    },
 };
 
-use anyhow::{Context, bail, ensure};
-use lictor_api::types::replication::{
-    DETACH_COMMAND, DatacenterRole, FOLLOW_PATH, FollowPlan, FollowRequest,
+use super::{backup, confirm::confirm, explain_missing_endpoint, review};
+use crate::{
+    Subcommand,
+    api_flags::ApiFlags,
+    diagnosis::{replication::fetch_report, shell_quote},
+    output,
 };
-
-use super::{backup, explain_missing_endpoint, review};
-use crate::{Subcommand, api_flags::ApiFlags, diagnosis::shell_quote, output};
 
 #[derive(Debug, clap::Args)]
 pub struct FollowCommand {
@@ -63,6 +68,7 @@ Examples:
             .context("Error comparing with the primary datacenter")?;
         if let Some(reason) = self.reason_to_skip(&plan)? {
             output::print_escaped_line(format!("{reason} Nothing was changed."));
+            print_ca_hint(&client).await;
             return Ok(ExitCode::SUCCESS);
         }
         if self.acl_only {
@@ -106,6 +112,7 @@ Examples:
                 shell_quote(&file)
             ));
         }
+        print_ca_hint(&client).await;
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -144,21 +151,28 @@ impl FollowCommand {
     }
 }
 
-fn confirm() -> anyhow::Result<()> {
-    ensure!(
-        stdin().is_terminal(),
-        "Nothing was changed. Review the changes, and run the command again with -yes."
-    );
-    output::print_error_line("Type yes to apply these changes:");
-    let mut answer = String::new();
-    stdin().read_line(&mut answer).context("reading the confirmation")?;
-    ensure!(answer.trim().eq_ignore_ascii_case("yes"), "Not confirmed. Nothing was changed.");
-    Ok(())
+/// The hint is optional, so a failed request is ignored.
+async fn print_ca_hint(client: &Client) {
+    let report = fetch_report(client).await.ok().flatten();
+    if let Some(hint) = report.as_ref().and_then(ca_hint) {
+        output::print_escaped_line(hint);
+    }
+}
+
+fn ca_hint(report: &ReplicationReport) -> Option<String> {
+    let (name, primary) = (&report.datacenter, &report.primary_datacenter);
+    (report.ca.as_ref()?.source == CaSource::Own).then(|| {
+        format!(
+            "{name} has its own CA, so its mesh does not reach {primary}. To use the CA of \
+             {primary}, run: {FOLLOW_CA_COMMAND} -datacenter {}",
+            shell_quote(name)
+        )
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use lictor_api::types::replication::EntryDifference;
+    use lictor_api::types::replication::{CaReport, EntryDifference};
 
     use super::*;
     use crate::go_flags::parse;
@@ -186,6 +200,18 @@ mod tests {
                 }
             });
             assert_eq!(outcomes, expected, "{role:?} {is_new_primary}");
+        }
+    }
+
+    #[test]
+    fn only_an_own_ca_gets_the_follow_ca_hint() {
+        let hint = |source: Option<CaSource>| {
+            let ca = source.map(|source| CaReport { source, ..CaReport::default() });
+            ca_hint(&ReplicationReport { datacenter: "dc2".to_owned(), ca, ..Default::default() })
+        };
+        assert!(hint(Some(CaSource::Own)).unwrap().ends_with("follow-ca -datacenter dc2"));
+        for source in [None, Some(CaSource::Waiting), Some(CaSource::Primary)] {
+            assert_eq!(hint(source), None);
         }
     }
 

@@ -1,11 +1,11 @@
 //! `lictor operator replication status`.
 
-use std::{iter, process::ExitCode};
+use std::{collections::BTreeMap, iter, process::ExitCode};
 
 use anyhow::Context;
 use lictor_api::{
     client::{Client, Config},
-    types::replication::{REPORT_PATH, ReplicationProgress, ReplicationReport},
+    types::replication::{CaReport, CaSource, REPORT_PATH, ReplicationProgress, ReplicationReport},
 };
 use serde::Serialize;
 
@@ -30,14 +30,19 @@ impl Subcommand for StatusCommand {
     const PATH: &'static str = "operator replication status";
     const ABOUT: &'static str = "Show the replication state of all datacenters";
     const DETAILS: &'static str = "\
-Shows each datacenter's role, lag and problems. The lag is the time for which its copy of the config
-entries or ACL data may have been outdated.
+Shows each datacenter's role, lag, mesh CA and problems. The lag is the time for which its copy of
+the config entries or ACL data may have been outdated. The trust domains are listed if they differ.
 
 Roles:
   primary      owns the config entries and intentions
   following    enforces a copy, and forwards writes to the primary
   waiting      has no copy yet, and configures no sidecars
   independent  has its own entries
+
+CAs:
+  own root      has its own root, built in or in Vault
+  intermediate  signs with an intermediate of the primary, which is renewed at half of its lifetime
+  waiting       has no CA yet, and signs no certificates
 
 Examples:
   lictor operator replication status
@@ -82,7 +87,7 @@ impl Status {
     }
 
     fn render(&self) -> String {
-        let header = ["Datacenter", "Role", "Primary", "Config Entries", "ACLs"];
+        let header = ["Datacenter", "Role", "Primary", "Config Entries", "ACLs", "CA"];
         let (mut rows, mut lines) = (vec![output::table_row(header)], Vec::new());
         let others = self.other_reports.iter().filter_map(|other| other.report.as_ref());
         for report in iter::once(&self.own).chain(others) {
@@ -92,13 +97,15 @@ impl Status {
                 &report.primary_datacenter,
                 &progress_cell(report.config_entries.as_ref()),
                 &progress_cell(report.acls.as_ref()),
+                &ca_cell(report.ca.as_ref()),
             ]));
             lines.extend(problem_lines(report));
         }
         for other in self.other_reports.iter().filter(|other| other.report.is_none()) {
-            rows.push(output::table_row([&other.datacenter, "unknown", "-", "-", "-"]));
+            rows.push(output::table_row([&other.datacenter, "unknown", "-", "-", "-", "-"]));
             lines.push(format!("Note: {} is not checked: {}", other.datacenter, other.note));
         }
+        lines.extend(self.trust_domain_lines());
         let mut text = output::render_table(&rows);
         if !lines.is_empty() {
             text.push('\n');
@@ -108,6 +115,33 @@ impl Status {
             text.push('\n');
         }
         text
+    }
+
+    /// Lists the known trust domains with their datacenters, if there are several.
+    fn trust_domain_lines(&self) -> Vec<String> {
+        let own = self.own.ca.iter().map(|ca| (&ca.trust_domain, &self.own.datacenter));
+        // The leader knows the trust domain even if the token cannot read that datacenter's report.
+        let others = self.own.other_datacenters.iter().map(|it| (&it.trust_domain, &it.name));
+        let mut domains: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
+        for (domain, name) in own.chain(others).filter(|(domain, _)| !domain.is_empty()) {
+            domains.entry(domain).or_default().push(name);
+        }
+        if domains.len() < 2 {
+            return Vec::new();
+        }
+        let note = "Note: the trust domains differ, and mesh traffic stays within each of them:";
+        let lines =
+            domains.iter().map(|(domain, names)| format!("  {domain}: {}", names.join(", ")));
+        iter::once(note.to_owned()).chain(lines).collect()
+    }
+}
+
+fn ca_cell(ca: Option<&CaReport>) -> String {
+    let Some(ca) = ca else { return "-".to_owned() };
+    match ca.source {
+        CaSource::Waiting => "waiting".to_owned(),
+        CaSource::Own => "own root".to_owned(),
+        CaSource::Primary => format!("intermediate until {}", ca.intermediate_not_after),
     }
 }
 
@@ -141,11 +175,12 @@ mod tests {
 
     #[test]
     fn lists_all_datacenters_but_fails_only_for_this_one() {
-        let own = json!({"Datacenter": "dc1", "PrimaryDatacenter": "dc1"});
+        let own = json!({"Datacenter": "dc1", "PrimaryDatacenter": "dc1", "CA": {"Source": "own"}});
         let secondary = json!({
             "Datacenter": "dc2", "PrimaryDatacenter": "dc1", "Role": "following",
             "ConfigEntries": {"Index": 7, "LagSeconds": 12.4, "Error": "denied"},
             "ACLs": {"Index": 9},
+            "CA": {"Source": "primary", "IntermediateNotAfter": "2028-01-01T00:00:00Z"},
             "Problems": [{"IsError": true, "Message": "denied\u{1b}[2J", "Fix": "set a token"}],
         });
         let secondary: ReplicationReport = serde_json::from_value(secondary).unwrap();
@@ -158,10 +193,10 @@ mod tests {
             vec![other("dc2", Some(secondary.clone()), ""), other("dc3", None, "no response")];
         let status = Status { own: serde_json::from_value(own).unwrap(), other_reports };
         let expected = [
-            "Datacenter  Role       Primary  Config Entries              ACLs",
-            "dc1         primary    dc1      -                           -",
-            "dc2         following  dc1      index 7, lag 12 s, failing  index 9, lag 0 s",
-            "dc3         unknown    -        -                           -",
+            "Datacenter  Role       Primary  Config Entries              ACLs              CA",
+            "dc1         primary    dc1      -                           -                 own root",
+            "dc2         following  dc1      index 7, lag 12 s, failing  index 9, lag 0 s  intermediate until 2028-01-01T00:00:00Z",
+            "dc3         unknown    -        -                           -                 -",
             "",
             r"Error in dc2: denied\u{1b}[2J",
             "  -> set a token",
@@ -170,5 +205,24 @@ mod tests {
         assert_eq!(Vec::from_iter(status.render().lines()), expected);
         assert!(!status.has_error());
         assert!(Status { own: secondary, other_reports: Vec::new() }.has_error());
+    }
+
+    #[test]
+    fn trust_domains_are_listed_only_if_they_differ() {
+        let render = |third: &str| {
+            let own = json!({
+                "Datacenter": "dc1", "CA": {"TrustDomain": "a.consul"},
+                "OtherDatacenters": [
+                    {"Name": "dc2", "TrustDomain": "a.consul"},
+                    {"Name": "dc3", "TrustDomain": third},
+                ],
+            });
+            Status { own: serde_json::from_value(own).unwrap(), other_reports: Vec::new() }.render()
+        };
+        let text = render("b.consul");
+        assert!(text.ends_with(":\n  a.consul: dc1, dc2\n  b.consul: dc3\n"), "{text}");
+        for same_or_unknown in ["a.consul", ""] {
+            assert!(!render(same_or_unknown).contains("consul"));
+        }
     }
 }

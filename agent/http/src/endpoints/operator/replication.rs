@@ -1,8 +1,9 @@
-//! `/v1/operator/replication`: the state of replication from the primary datacenter, and the switch
-//! between an independent and a following secondary.
+//! `/v1/operator/replication`: the state of replication from the primary datacenter, the switch
+//! between an independent and a following secondary, and the switch to the primary's CA.
 
 use std::sync::Arc;
 
+use lictor_api::types::replication::FollowCaRequest;
 use lictor_core::{
     acl::Access,
     fsm::{Command, ReplicationCommand},
@@ -24,10 +25,7 @@ pub(crate) async fn get_report(cx: Context, request: Request) -> Result<Response
 
 /// `GET /v1/operator/replication/follow`: compares the config entries with those of the primary.
 pub(crate) async fn get_plan(cx: Context, _request: Request) -> Result<Response, HttpError> {
-    cx.authorize(&Access::Operator { write: true })?;
-    if !cx.caller()?.may_read_all_config_entries() {
-        cx.authorize(&Access::Acl { write: true })?;
-    }
+    authorize_review(&cx)?;
     Response::json(&secondary(&cx)?.plan().await?)
 }
 
@@ -35,6 +33,25 @@ pub(crate) async fn get_plan(cx: Context, _request: Request) -> Result<Response,
 pub(crate) async fn follow(cx: Context, request: Request) -> Result<Response, HttpError> {
     cx.authorize(&Access::Operator { write: true })?;
     secondary(&cx)?.follow(&request.decode()?).await?;
+    Response::json(&true)
+}
+
+/// `GET /v1/operator/replication/follow-ca`: compares the mesh CA with that of the primary.
+pub(crate) async fn get_ca_plan(cx: Context, _request: Request) -> Result<Response, HttpError> {
+    authorize_review(&cx)?;
+    let plan = Box::pin(mesh_secondary(&cx)?.plan_ca()).await?;
+    Response::json(&plan)
+}
+
+/// `PUT /v1/operator/replication/follow-ca`: replaces the mesh CA with an intermediate of the
+/// primary.
+pub(crate) async fn follow_ca(cx: Context, request: Request) -> Result<Response, HttpError> {
+    authorize_review(&cx)?;
+    let secondary = mesh_secondary(&cx)?;
+    let reviewed: FollowCaRequest = request.decode()?;
+    let authority = cx.agent.authority().ok_or(HttpError::NoServers)?;
+    let config = cx.agent.config.load_full();
+    Box::pin(secondary.follow_ca(authority, &config.connect.ca, &reviewed)).await?;
     Response::json(&true)
 }
 
@@ -48,6 +65,21 @@ pub(crate) async fn detach(cx: Context, _request: Request) -> Result<Response, H
         tracing::warn!(target: "agent.server.replication", "an administrator detached this datacenter from the primary");
     }
     Response::json(&true)
+}
+
+/// The server reads the primary's data with the replication token, so the caller needs the
+/// permission to replicate too.
+fn authorize_review(cx: &Context) -> Result<(), HttpError> {
+    cx.authorize(&Access::Operator { write: true })?;
+    if !cx.caller()?.may_read_all_config_entries() {
+        cx.authorize(&Access::Acl { write: true })?;
+    }
+    Ok(())
+}
+
+fn mesh_secondary(cx: &Context) -> Result<&Arc<Secondary>, HttpError> {
+    let secondary = secondary(cx)?;
+    cx.agent.config.load().connect.enabled.then_some(secondary).ok_or(HttpError::ConnectDisabled)
 }
 
 fn secondary(cx: &Context) -> Result<&Arc<Secondary>, HttpError> {
