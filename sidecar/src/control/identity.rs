@@ -5,11 +5,13 @@
 //! - at 70% of its lifetime, minus some jitter;
 //! - within 30 seconds of a change of the roots, or a fifth of the remaining lifetime if that is
 //!   shorter;
-//! - immediately if it no longer chains to a root, as after a cluster is bootstrapped again;
+//! - immediately if it no longer chains to a root, or if the trust domain has changed;
 //! - immediately if the servers report a different service name.
 //!
 //! `Sign` uses the connection of the configuration stream, which saves a TLS handshake. Retries can
-//! use a new connection, so that one failing server cannot prevent a renewal.
+//! use a new connection, so that one failing server cannot prevent a renewal. If that connection
+//! fails, the next retry uses the stream's again. After a change of the CA, it may be the only one
+//! that works.
 //!
 //! The old certificate stays in use while renewals fail. Peers reject it once it has expired.
 //!
@@ -72,6 +74,10 @@ impl Error {
         matches!(self, Self::Status { source, .. } if source.code() == Code::ResourceExhausted)
     }
 
+    fn is_connect_failure(&self) -> bool {
+        matches!(self, Self::Servers(servers::Error::Connect { .. }))
+    }
+
     /// Returns a message for operators. If a server responded, this is the server's message.
     fn reason(&self) -> String {
         match self {
@@ -122,6 +128,7 @@ async fn maintain(
     loop {
         let service = service_name(config, state).await;
         let known = registered_service(&state.snapshot.borrow());
+        let known_roots = state.snapshot.borrow().roots.clone();
         let gateway_names = gateway_names(&state.snapshot.borrow()).to_vec();
         let is_renewal = !is_for_listeners && has_usable_certificate(state, known.as_deref());
         let channel = connection.borrow().clone().filter(|_| !needs_new_connection);
@@ -140,7 +147,7 @@ async fn maintain(
                     Purpose::GatewayListeners => drop(state.listener_leaf.send_replace(Some(leaf))),
                 }
                 tokio::select! {
-                    () = wait_for_renewal(&summary, roots, state, known) => {}
+                    () = wait_for_renewal(&summary, roots, state, known, known_roots) => {}
                     () = wait_for_other_names(state, &gateway_names), if is_for_listeners => {}
                 }
                 issued = Some(summary);
@@ -160,8 +167,8 @@ async fn maintain(
                 state.server_failure.send_replace(Some(failure.reason()));
                 outage.report(&failure, issued.as_ref());
                 failures = failures.wrapping_add(1);
-                needs_new_connection =
-                    pacing::retries_sign_on_new_connection(failures, failure.is_rate_limited());
+                needs_new_connection = !failure.is_connect_failure()
+                    && pacing::retries_sign_on_new_connection(failures, failure.is_rate_limited());
                 tokio::time::sleep(backoff.next_pause()).await;
             }
         }
@@ -252,6 +259,10 @@ fn has_usable_certificate(state: &State, registered: Option<&str>) -> bool {
     })
 }
 
+fn has_untrusted_certificate(state: &State) -> bool {
+    state.certs.current().borrow().as_ref().is_some_and(|now| !now.is_trusted())
+}
+
 fn lifetime(leaf: &LeafSummary) -> Duration {
     leaf.not_after.duration_since(leaf.not_before).unwrap_or_default()
 }
@@ -276,12 +287,13 @@ async fn wait_for_other_names(state: &State, known: &[String]) {
 
 /// Waits until `leaf` is due for renewal. Returns immediately when the service name differs from
 /// `known`, or when the leaf is no longer trusted. Returns early when the roots differ from
-/// `issued_with`.
+/// `issued_with`. `known` and `known_roots` date from before the signing request.
 async fn wait_for_renewal(
     leaf: &LeafSummary,
     issued_with: Option<Arc<Roots>>,
     state: &State,
     known: Option<String>,
+    known_roots: Option<Arc<Roots>>,
 ) {
     let known = known.or_else(|| leaf.spiffe_id.service_name().map(str::to_owned));
     let mut names = state.snapshot.subscribe();
@@ -293,6 +305,11 @@ async fn wait_for_renewal(
     let mut due = (leaf.not_before + lifetime(leaf).mul_f64(share)).max(begun + floor);
     let mut snapshots = state.snapshot.subscribe();
     let mut roots = snapshots.borrow_and_update().roots.clone();
+    // The CA may have been replaced during the request. Without new roots, an untrusted certificate
+    // means that the stream is lagging, and another request would not help.
+    if roots != known_roots && has_untrusted_certificate(state) {
+        return;
+    }
     let issued_with = issued_with.or_else(|| roots.clone());
     let mut watching = true;
     loop {
@@ -317,7 +334,7 @@ async fn wait_for_renewal(
                     continue;
                 };
                 roots.clone_from(&changed.roots);
-                if state.certs.current().borrow().as_ref().is_some_and(|now| !now.is_trusted()) {
+                if has_untrusted_certificate(state) {
                     return;
                 }
             }

@@ -122,11 +122,12 @@ impl Identity {
         self.leaf.is_same_instance(leaf) && Arc::ptr_eq(&self.roots, roots)
     }
 
-    /// Returns whether this sidecar's own certificate chains to one of the trusted roots. If it
-    /// does not, no peer will accept the certificate.
+    /// Returns whether this sidecar's own certificate is in the current trust domain and chains to
+    /// one of its roots. Otherwise no peer will accept the certificate.
     pub(crate) fn is_trusted(&self) -> bool {
         let Some((leaf, intermediates)) = self.leaf.chain().split_first() else { return false };
-        verify_chain(&self.roots, leaf, intermediates, UnixTime::now(), Role::Client).is_ok()
+        self.leaf().spiffe_id.trust_domain() == self.roots.trust_domain()
+            && verify_chain(&self.roots, leaf, intermediates, UnixTime::now(), Role::Client).is_ok()
     }
 
     /// Returns the roots that peers are verified with.
