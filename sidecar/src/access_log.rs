@@ -11,7 +11,7 @@ pub(crate) mod failures;
 use std::{
     future::poll_fn,
     net::SocketAddr,
-    sync::atomic::Ordering::Relaxed,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::Poll,
     time::{Duration, Instant},
 };
@@ -20,7 +20,7 @@ use lictor_api::SpiffeId;
 use lictor_copy::Bytes;
 use tokio::time::{sleep, timeout};
 
-use self::failures::Failures;
+use self::failures::{FailedPeer, Failures};
 use crate::{
     metrics,
     outcome::{Class, Outcome, Side},
@@ -40,6 +40,8 @@ pub(crate) struct Record {
     pub(crate) service: String,
     /// The SPIFFE ID of the client (inbound) or of the chosen instance (outbound).
     pub(crate) identity: Option<SpiffeId>,
+    /// The datacenter of the client (inbound) or of the target (outbound), if it is another one.
+    pub(crate) peer_datacenter: Option<Arc<str>>,
     pub(crate) dst_addr: Option<SocketAddr>,
     pub(crate) bytes: Bytes,
     /// The part of `bytes` already added to the metrics.
@@ -61,6 +63,7 @@ impl Record {
             started: Instant::now(),
             service: service.into(),
             identity: None,
+            peer_datacenter: None,
             dst_addr: None,
             bytes: Bytes::default(),
             counted: Bytes::default(),
@@ -123,11 +126,13 @@ impl Record {
                 return;
             }
         }
-        let peer = match self.side {
+        let address = match self.side {
             Side::Inbound => Some(self.src_addr),
             Side::Outbound => self.dst_addr,
         };
-        failures.record_failure(self.side, &self.service, peer, self.identity.as_ref(), outcome);
+        let datacenter = self.peer_datacenter.as_deref();
+        let peer = FailedPeer { address, identity: self.identity.as_ref(), datacenter };
+        failures.record_failure(self.side, &self.service, peer, outcome);
         let (sent, received) = self.bytes.get();
         macro_rules! line {
             ($level:ident) => {
@@ -136,7 +141,9 @@ impl Record {
                     side = self.side.as_str(),
                     src.addr = %self.src_addr,
                     src.identity = self.source_identity().map(tracing::field::display),
+                    src.datacenter = datacenter.filter(|_| self.side == Side::Inbound),
                     dst.service = %self.service,
+                    dst.datacenter = datacenter.filter(|_| self.side == Side::Outbound),
                     dst.addr = self.dst_addr.map(tracing::field::display),
                     bytes.sent = sent,
                     bytes.received = received,

@@ -71,7 +71,7 @@ use crate::{
         chain_cache::Role,
         handshake::{TlsConnection, accept as secure},
         peer::Peer,
-        spiffe::spiffe_id,
+        spiffe::{other_datacenter, spiffe_id},
     },
     traffic::Labels,
 };
@@ -223,7 +223,7 @@ impl Inbound {
             };
             client = next;
             record = self.open_log_record(from);
-            record.identity = Some(client.id.clone());
+            record_client(&mut record, &client.id, &client.identity);
         }
     }
 
@@ -275,7 +275,9 @@ impl Inbound {
     }
 
     fn count_connection(&self, record: &mut Record, caller: &SpiffeId, result: Class) {
-        let labels = Labels::inbound(caller.service_name().unwrap_or_default());
+        let datacenter = record.peer_datacenter.clone();
+        let labels = Labels::inbound(caller.service_name().unwrap_or_default())
+            .in_datacenter(datacenter.as_deref());
         record.count_call(&self.state.traffic, &labels, result);
     }
 
@@ -420,7 +422,7 @@ impl Inbound {
                 }
             };
         let (id, peer) = identify_client(chain, &identity)?;
-        record.identity = Some(id.clone());
+        record_client(record, &id, &identity);
         let (opened, port) = match first {
             None => (None, None),
             Some(Frame::Open(opened, port)) if opened != Stream::Other => {
@@ -519,6 +521,11 @@ fn identify_client(
     let id = spiffe_id(certificate).map_err(|error| refused(&error))?;
     let peer = Peer::new(chain, Role::Client, identity);
     Ok((id, peer.ok_or_else(|| refused(&"no client certificate"))?))
+}
+
+fn record_client(record: &mut Record, client: &SpiffeId, own: &Identity) {
+    record.identity = Some(client.clone());
+    record.peer_datacenter = other_datacenter(client, &own.leaf().spiffe_id);
 }
 
 /// Authorizes a client. Without a policy, every client is denied.

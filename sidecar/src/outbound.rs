@@ -155,7 +155,12 @@ impl Outbound {
         // A Kubernetes Service with the pods of several services is named after any one of them.
         let is_shared = target.service_port.is_some() && target.active_target.is_none();
         let dialed = if is_shared { &peer.service } else { &target.service };
-        let labels = Labels::outbound(dialed, &peer.service, &peer.subset);
+        // Only the first result of a connection names the instance that served it.
+        if record.is_pending_call {
+            record.peer_datacenter.clone_from(&peer.datacenter);
+        }
+        let labels = Labels::outbound(dialed, &peer.service, &peer.subset)
+            .in_datacenter(peer.datacenter.as_deref());
         record.count_call(&self.cluster.state.traffic, &labels, result);
     }
 

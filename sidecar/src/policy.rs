@@ -5,6 +5,8 @@
 //! does not matter. Names are case-folded on both sides, as on the servers, because a certificate
 //! carries the name as it was registered.
 //!
+//! A source names a service in every datacenter of the trust domain.
+//!
 //! This module is pure. It reports which JWTs a request needs, but does not verify them.
 
 use std::{

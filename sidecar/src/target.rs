@@ -75,6 +75,13 @@ pub struct Target {
     pub active_target: Option<Arc<ServiceSubset>>,
     /// The same for `backup_endpoints`, if it differs from `active_target`.
     pub backup_target: Option<Arc<ServiceSubset>>,
+    /// The targets in other datacenters whose endpoints the server has not loaded.
+    pub pending_targets: Vec<Arc<ServiceSubset>>,
+    /// The last known endpoints of `pending_targets`, in order of preference. They are copied to
+    /// `endpoints` and `backup_endpoints` where the server has left those empty.
+    pub kept_endpoints: Vec<(Arc<ServiceSubset>, Vec<Endpoint>)>,
+    /// The reason why a target in another datacenter provides no endpoints.
+    pub remote_problem: Option<String>,
 }
 
 /// A service, or one of its subsets.
@@ -83,6 +90,8 @@ pub struct ServiceSubset {
     pub service: String,
     /// Empty for all instances of the service.
     pub subset: String,
+    /// `None` for the sidecar's own datacenter.
+    pub datacenter: Option<Arc<str>>,
 }
 
 /// A load balancing policy. Every policy honors the weights of the endpoints.
@@ -246,6 +255,9 @@ impl Target {
             backup_endpoints: Vec::new(),
             active_target: None,
             backup_target: None,
+            pending_targets: Vec::new(),
+            kept_endpoints: Vec::new(),
+            remote_problem: None,
         }
     }
 

@@ -34,15 +34,26 @@ pub(crate) struct Failure {
     peer: Option<SocketAddr>,
     /// The SPIFFE ID of the other sidecar, or an empty string if it is unknown.
     pub(crate) identity: String,
+    /// The datacenter of the other service, or an empty string for the sidecar's own.
+    datacenter: String,
     pub(crate) class: Class,
     pub(crate) error: String,
+}
+
+/// The known properties of the other side of a failed call.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct FailedPeer<'a> {
+    pub(crate) address: Option<SocketAddr>,
+    pub(crate) identity: Option<&'a SpiffeId>,
+    /// `None` for the sidecar's own datacenter.
+    pub(crate) datacenter: Option<&'a str>,
 }
 
 impl Failure {
     /// Returns the fields that identify an entry. A new failure replaces an older failure with the
     /// same key.
-    fn key(&self) -> (Side, &str, &str) {
-        (self.side, &self.service, &self.identity)
+    fn key(&self) -> (Side, &str, &str, &str) {
+        (self.side, &self.service, &self.identity, &self.datacenter)
     }
 
     fn to_json(&self, reporter: &str) -> Value {
@@ -53,6 +64,7 @@ impl Failure {
             "Service": self.service,
             "Peer": self.peer.map(|peer| peer.to_string()).unwrap_or_default(),
             "Identity": self.identity,
+            "PeerDatacenter": self.datacenter,
             "Result": self.class.as_str(),
             "Error": self.error,
         })
@@ -69,14 +81,12 @@ pub(crate) struct Failures {
 }
 
 impl Failures {
-    /// Stores `outcome` if it is a failure. `peer` and `identity` describe the other sidecar, if
-    /// known.
+    /// Stores `outcome` if it is a failure.
     pub(crate) fn record_failure(
         &self,
         side: Side,
         service: &str,
-        peer: Option<SocketAddr>,
-        identity: Option<&SpiffeId>,
+        peer: FailedPeer<'_>,
         outcome: &Outcome,
     ) {
         if !outcome.class.is_failure() {
@@ -87,8 +97,9 @@ impl Failures {
             unix_seconds: now.as_secs(),
             side,
             service: service.to_owned(),
-            peer,
-            identity: identity.map(ToString::to_string).unwrap_or_default(),
+            peer: peer.address,
+            identity: peer.identity.map(ToString::to_string).unwrap_or_default(),
+            datacenter: peer.datacenter.unwrap_or_default().to_owned(),
             class: outcome.class,
             error: outcome.reason.clone().unwrap_or_default(),
         };
@@ -121,23 +132,25 @@ mod tests {
     fn keeps_last_failure_per_service_and_ignores_successes() {
         let failures = Failures::default();
         assert_eq!(failures.to_json("web"), "[]");
-        let (db, web) = ("10.0.0.1:20000".parse().ok(), SpiffeId::service("t", "dc1", "web"));
+        let web = SpiffeId::service("t", "dc1", "web");
+        let db = FailedPeer { address: "10.0.0.1:20000".parse().ok(), ..FailedPeer::default() };
+        let remote_db = FailedPeer { datacenter: Some("dc2"), ..db };
         let refused = |reason: &str| Outcome::because(Class::ConnectFailed, reason);
-        failures.record_failure(Side::Outbound, "db", db, None, &refused("first"));
-        failures.record_failure(Side::Outbound, "db", db, None, &refused("second"));
-        failures.record_failure(Side::Outbound, "db", db, None, &Outcome::new(Class::Ok));
-        failures.record_failure(Side::Outbound, "db", db, None, &Outcome::new(Class::IdleTimeout));
-        failures.record_failure(Side::Outbound, "api", None, None, &refused("other"));
+        failures.record_failure(Side::Outbound, "db", db, &refused("first"));
+        failures.record_failure(Side::Outbound, "db", db, &refused("second"));
+        failures.record_failure(Side::Outbound, "db", db, &Outcome::new(Class::Ok));
+        failures.record_failure(Side::Outbound, "db", db, &Outcome::new(Class::IdleTimeout));
+        failures.record_failure(Side::Outbound, "db", remote_db, &refused("other"));
         failures.record_failure(
             Side::Inbound,
             "web",
-            None,
-            Some(&web),
+            FailedPeer { identity: Some(&web), ..FailedPeer::default() },
             &Outcome::new(Class::Denied),
         );
         let last: Vec<Value> = serde_json::from_str(&failures.to_json("web")).unwrap();
         let values = |key: &str| last.iter().map(|last| last[key].clone()).collect::<Vec<_>>();
         assert_eq!(values("Result"), ["connect_failed", "connect_failed", "denied"]);
+        assert_eq!(values("PeerDatacenter"), ["", "dc2", ""]);
         assert_eq!(values("Error"), ["second", "other", ""]);
         assert_eq!(values("Identity"), ["", "", "spiffe://t/ns/default/dc/dc1/svc/web"]);
     }
@@ -148,14 +161,14 @@ mod tests {
         failures.record_failure(
             Side::Inbound,
             "db",
-            None,
-            Some(&web),
+            FailedPeer { identity: Some(&web), ..FailedPeer::default() },
             &Outcome::new(Class::Denied),
         );
         for port in 1..200 {
-            let scanner = Some(SocketAddr::from(([10, 0, 0, 9], port)));
+            let address = Some(SocketAddr::from(([10, 0, 0, 9], port)));
+            let scanner = FailedPeer { address, ..FailedPeer::default() };
             let failed = Outcome::new(Class::HandshakeFailed);
-            failures.record_failure(Side::Inbound, "db", scanner, None, &failed);
+            failures.record_failure(Side::Inbound, "db", scanner, &failed);
         }
         let last: Vec<Value> = serde_json::from_str(&failures.to_json("web")).unwrap();
         let results: Vec<&Value> = last.iter().map(|last| &last["Result"]).collect();

@@ -33,6 +33,7 @@ use tokio::{
 use tonic::{Streaming, transport::Channel};
 
 use crate::{
+    access_log::failures::FailedPeer,
     config::{ServerAddress, Servers, Subject},
     control::{
         servers,
@@ -242,7 +243,7 @@ fn report_unsupported(now: &Snapshot, state: &State) {
         tracing::warn!(upstream = %service, addr = bind.map(tracing::field::display), %reason,
             "upstream cannot be used, rejecting its connections");
         let outcome = Outcome::because(Class::Unsupported, reason);
-        state.failures.record_failure(Side::Outbound, service, None, None, &outcome);
+        state.failures.record_failure(Side::Outbound, service, FailedPeer::default(), &outcome);
     }
 }
 

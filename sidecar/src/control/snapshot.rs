@@ -1,9 +1,9 @@
 //! The proxy configuration accumulated from the Watch stream. This module does no I/O.
 //!
 //! [`Snapshot::apply`] implements `lictor.mesh.v1.WatchResponse`. A field that is absent from a
-//! message is unchanged. A message marked as a snapshot replaces everything except the roots. An
-//! invalid item, such as a bind address or an endpoint's identity, is skipped as a whole and
-//! reported.
+//! message is unchanged. A message marked as a snapshot replaces everything except the roots and
+//! the endpoints of [`pending_targets`]. An invalid item, such as a bind address or an endpoint's
+//! identity, is skipped as a whole and reported.
 //!
 //! [`StaleFilter`] keeps the configuration from going back in time when the sidecar switches
 //! servers. A server that sends an older index is lagging or runs an older version, so the sidecar
@@ -13,13 +13,17 @@
 
 use std::{
     collections::BTreeMap,
+    mem,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use lictor_api::mesh::v1;
 
-use super::upstream::{InvalidConfigItem, parse_cluster, parse_target};
+use super::{
+    pending_targets,
+    upstream::{InvalidConfigItem, parse_cluster, parse_target},
+};
 use crate::{
     policy::{Policy, Revocations},
     routes::Routes,
@@ -95,7 +99,13 @@ impl Snapshot {
     pub(crate) fn apply(&mut self, message: v1::WatchResponse) -> Vec<InvalidConfigItem> {
         let mut rejected = Vec::new();
         let previous_routes = message.snapshot.then(|| Arc::clone(&self.routes));
+        let (mut previous_targets, mut previous_clusters) = (BTreeMap::new(), BTreeMap::new());
         if message.snapshot {
+            // Endpoints of another trust domain would fail verification.
+            if !self.is_of_another_cluster(&message) {
+                previous_targets = mem::take(&mut self.targets);
+                previous_clusters = mem::take(&mut self.clusters);
+            }
             let roots = self.roots.take();
             // Keep the roots until they are replaced, because no peer can be verified without them.
             *self = Self { roots, ..Self::default() };
@@ -130,6 +140,8 @@ impl Snapshot {
             let id = upstream.id.clone();
             match parse_target(upstream, is_gateway, &mut rejected) {
                 Ok(target) => {
+                    let previous = self.targets.get(&id).or_else(|| previous_targets.get(&id));
+                    let target = pending_targets::keep_endpoints(target, previous);
                     self.rename_routes(&id, &target.service);
                     self.targets.insert(id, Arc::new(target));
                 }
@@ -141,7 +153,10 @@ impl Snapshot {
         }
         for cluster in message.clusters {
             let id = cluster.id.clone();
-            self.clusters.insert(id, Arc::new(parse_cluster(cluster, is_gateway, &mut rejected)));
+            let cluster = parse_cluster(cluster, is_gateway, &mut rejected);
+            let previous = self.clusters.get(&id).or_else(|| previous_clusters.get(&id));
+            let cluster = pending_targets::keep_endpoints(cluster, previous);
+            self.clusters.insert(id, Arc::new(cluster));
         }
         for id in &message.removed_routings {
             Arc::make_mut(&mut self.routes).remove(id);
@@ -452,6 +467,32 @@ mod tests {
         let mut order = StaleFilter::default();
         assert!(order.admits(&snapshot, &snapshot_message("b.consul", 1), Instant::now()));
         assert!(!order.admits(&snapshot, &snapshot_message("A.consul", 1), Instant::now()));
+    }
+
+    #[test]
+    fn pending_target_keeps_its_endpoints_within_one_trust_domain() {
+        let (service, datacenter) = ("web".to_owned(), "dc2".to_owned());
+        let remote = v1::ServiceSubset { service, datacenter, subset: String::new() };
+        let active_target = Some(remote.clone());
+        let loaded = v1::Upstream { active_target, ..upstream("a", 1, &[WEB_SPIFFE_ID]) };
+        let pending = v1::Upstream { pending_targets: vec![remote], ..upstream("a", 1, &[]) };
+        let mut snapshot = Snapshot::default();
+        for (trust_domain, is_snapshot, sent, endpoints) in [
+            ("a.consul", true, &loaded, 1),
+            ("a.consul", true, &pending, 1),
+            ("a.consul", false, &pending, 1),
+            ("b.consul", true, &pending, 0),
+        ] {
+            snapshot.apply(v1::WatchResponse {
+                snapshot: is_snapshot,
+                upstreams: vec![sent.clone()],
+                clusters: vec![sent.clone()],
+                ..snapshot_message(trust_domain, 1)
+            });
+            for target in [&snapshot.targets["a"], &snapshot.clusters["a"]] {
+                assert_eq!(target.endpoints.len(), endpoints, "{trust_domain} {is_snapshot}");
+            }
+        }
     }
 
     #[test]

@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use lictor_api::mesh::v1::{self, load_balancer::Policy};
+use lictor_api::{
+    mesh::v1::{self, load_balancer::Policy},
+    names::prefix,
+};
 
 use crate::{
     target::{
@@ -20,6 +23,8 @@ use crate::{
 
 /// Maximum number of endpoints that `least_request` compares, which bounds the cost of a request.
 const MAX_CHOICE_COUNT: u32 = 100;
+/// A remote problem is cut to this length, because each failed call logs it.
+const MAX_PROBLEM_BYTES: usize = 512;
 
 /// A part of a message that was skipped.
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +106,7 @@ pub(super) fn parse_cluster(
         parse_endpoints(id, upstream.backup_endpoints, allows_plaintext, rejected);
     let timeout = Duration::from_millis(upstream.connect_timeout_ms.into());
     let check = upstream.passive_health_check.unwrap_or_default();
+    let remote_problem = prefix(&upstream.remote_problem, MAX_PROBLEM_BYTES);
     let (service, written_name) = if upstream.resolved_service.is_empty() {
         (upstream.service, None)
     } else {
@@ -119,12 +125,16 @@ pub(super) fn parse_cluster(
         backup_endpoints,
         active_target: upstream.active_target.map(parse_subset),
         backup_target: upstream.backup_target.map(parse_subset),
+        pending_targets: upstream.pending_targets.into_iter().map(parse_subset).collect(),
+        remote_problem: (!remote_problem.is_empty()).then(|| remote_problem.to_owned()),
         ..Target::new(service, None, endpoints)
     }
 }
 
 fn parse_subset(wire: v1::ServiceSubset) -> Arc<ServiceSubset> {
-    Arc::new(ServiceSubset { service: wire.service, subset: wire.subset })
+    let v1::ServiceSubset { service, subset, datacenter } = wire;
+    let datacenter = (!datacenter.is_empty()).then(|| Arc::<str>::from(datacenter));
+    Arc::new(ServiceSubset { service, subset, datacenter })
 }
 
 fn parse_endpoints(

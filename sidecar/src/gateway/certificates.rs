@@ -23,7 +23,7 @@ use x509_parser::{
 };
 
 use crate::{
-    access_log::failures::Failures,
+    access_log::failures::{FailedPeer, Failures},
     outcome::{Class, Outcome, Side},
 };
 
@@ -141,7 +141,7 @@ impl Loaded {
         tracing::error!(certificate = id, %error, keeps_previous, "the certificate is not valid");
         let problem = format!("the certificate {id} is not valid: {error}");
         let outcome = Outcome::because(Class::HandshakeFailed, &problem);
-        failures.record_failure(Side::Inbound, id, None, None, &outcome);
+        failures.record_failure(Side::Inbound, id, FailedPeer::default(), &outcome);
         self.problem = Some(problem);
     }
 }

@@ -166,6 +166,7 @@ impl GatewayRequests {
             service: gateway_name.to_owned(),
             address: sender.address,
             identity: None,
+            datacenter: None,
             telemetry: Arc::clone(&state.telemetry),
             failures: Arc::clone(&state.failures),
             traffic: Arc::clone(&state.traffic),

@@ -52,6 +52,7 @@ impl Inbound {
             service: record.service.clone(),
             address: record.src_addr,
             identity: Some(client.id.clone()),
+            datacenter: record.peer_datacenter.clone(),
             telemetry: Arc::clone(&self.state.telemetry),
             failures: Arc::clone(&self.state.failures),
             traffic: Arc::clone(&self.state.traffic),

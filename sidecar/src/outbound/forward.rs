@@ -158,7 +158,12 @@ impl Forwarding<'_> {
             }
         }
         self.record.set_peer(handle.peer(failover.last_instance()));
-        Err(self.upload.take_failure().unwrap_or_else(|| failover.into_failure()))
+        let failure = self.upload.take_failure().unwrap_or_else(|| failover.into_failure());
+        // The record keeps its first failure, so only the log gets the longer reason.
+        if let Some(logged) = handle.add_remote_problem(&failure) {
+            self.record.fail(logged);
+        }
+        Err(failure)
     }
 
     /// Picks the next instance, and returns a pooled or a new connection to it.

@@ -51,6 +51,7 @@ impl Outbound {
             service: record.service.clone(),
             address: record.src_addr,
             identity: None,
+            datacenter: None,
             telemetry: Arc::clone(&state.telemetry),
             failures: Arc::clone(&state.failures),
             traffic: Arc::clone(&state.traffic),

@@ -27,6 +27,7 @@ use lictor_api::{
 };
 
 use crate::{
+    access_log::failures::FailedPeer,
     config::AnnotationsFile,
     control::state::State,
     net::listener::{BindError, bind},
@@ -126,7 +127,12 @@ fn reload_upstreams_if_changed(
                     Error::Read(_) | Error::Upstreams(_) => "",
                 };
                 let outcome = Outcome::because(Class::NotReady, &reason);
-                state.failures.record_failure(Side::Outbound, service, None, None, &outcome);
+                state.failures.record_failure(
+                    Side::Outbound,
+                    service,
+                    FailedPeer::default(),
+                    &outcome,
+                );
             }
             reason
         });

@@ -15,6 +15,8 @@ pub(super) struct RequestDetails {
     pub(super) request_id: InlineText<64>,
     pub(super) route: Option<Arc<RouteMetrics>>,
     pub(super) destination: Option<SocketAddr>,
+    /// The datacenter of the caller (inbound) or of the target (outbound), if it is another one.
+    pub(super) peer_datacenter: Option<Arc<str>>,
 }
 
 impl RequestDetails {

@@ -166,6 +166,8 @@ fn span_attributes(span: &Span) -> Vec<Attribute> {
         text_attribute("lictor.result", sample.result.as_str()),
     ];
     attributes.extend(details.destination.map(|it| text_attribute("server.address", it.ip())));
+    let datacenter = details.peer_datacenter.as_deref();
+    attributes.extend(datacenter.map(|it| text_attribute("lictor.peer_datacenter", it)));
     let integers = [
         ("server.port", details.destination.map(|address| u32::from(address.port()))),
         ("http.response.status_code", sample.status.map(|status| u32::from(status.as_u16()))),

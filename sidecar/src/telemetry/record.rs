@@ -13,6 +13,7 @@ use super::{
     span::{Span, SpanStart},
 };
 use crate::{
+    access_log::failures::FailedPeer,
     metrics::requests::{MAX_GRPC_STATUS, RequestSample, RouteMetrics},
     outcome::{Class, Outcome, Side},
     target::ServiceSubset,
@@ -87,6 +88,7 @@ impl RequestRecord {
             path: InlineText::new(request.uri.path().as_bytes()),
             route: None,
             destination: None,
+            peer_datacenter: source.datacenter.clone(),
         };
         Self {
             source: Arc::clone(source),
@@ -115,6 +117,7 @@ impl RequestRecord {
     }
 
     pub(crate) fn set_peer(&mut self, peer: Option<Arc<ServiceSubset>>) {
+        self.details.peer_datacenter = peer.as_ref().and_then(|peer| peer.datacenter.clone());
         self.peer = peer;
     }
 
@@ -194,6 +197,7 @@ impl RequestRecord {
                 (labels, self.details.route.as_deref())
             }
         };
+        let labels = labels.in_datacenter(self.details.peer_datacenter.as_deref());
         let labels = labels.with_http_route(route.map_or("", |route| &*route.route));
         let hint = route.map_or(&source.series_hint, |route| &route.series_hint);
         let (failure, latency) = (self.failure_reason(sample.result), Some(sample.duration));
@@ -221,11 +225,13 @@ impl Drop for RequestRecord {
         if self.is_call {
             self.count_call(sample, now);
         }
-        let peer = match side {
+        let address = match side {
             Side::Inbound => Some(source.address),
             Side::Outbound => details.destination,
         };
-        source.failures.record_failure(side, service, peer, source.identity.as_ref(), &outcome);
+        let datacenter = details.peer_datacenter.as_deref();
+        let peer = FailedPeer { address, identity: source.identity.as_ref(), datacenter };
+        source.failures.record_failure(side, service, peer, &outcome);
         log_request(source, details, sample, outcome.reason.as_deref(), now);
         if let Some(start) = span {
             let (service, details) = (service.to_owned(), details.clone());

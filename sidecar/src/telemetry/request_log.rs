@@ -5,7 +5,10 @@ use std::time::Instant;
 use lictor_runtime::log_throttle::LogThrottle;
 
 use super::{details::RequestDetails, settings::RequestSource};
-use crate::{metrics::requests::RequestSample, outcome::Class};
+use crate::{
+    metrics::requests::RequestSample,
+    outcome::{Class, Side},
+};
 
 #[derive(Debug, PartialEq, Eq)]
 enum LineLevel {
@@ -22,6 +25,7 @@ pub(super) fn log_request(
     error: Option<&str>,
     now: Instant,
 ) {
+    let datacenter = details.peer_datacenter.as_deref();
     macro_rules! line {
         ($level:ident, $requests:expr) => {
             tracing::$level!(
@@ -29,7 +33,9 @@ pub(super) fn log_request(
                 side = source.side.as_str(),
                 src.addr = %source.address,
                 src.identity = source.identity.as_ref().map(tracing::field::display),
+                src.datacenter = datacenter.filter(|_| source.side == Side::Inbound),
                 dst.service = %details.service_name(&source.service),
+                dst.datacenter = datacenter.filter(|_| source.side == Side::Outbound),
                 dst.target = details.target_name(),
                 dst.addr = details.destination.map(tracing::field::display),
                 route = details.route_name(),

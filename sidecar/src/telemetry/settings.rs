@@ -33,6 +33,8 @@ pub(crate) struct RequestSource {
     pub(crate) address: SocketAddr,
     /// The caller's identity, for inbound requests.
     pub(crate) identity: Option<SpiffeId>,
+    /// The caller's datacenter, for inbound requests from another one.
+    pub(crate) datacenter: Option<Arc<str>>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) failures: Arc<Failures>,
     pub(crate) traffic: Arc<Traffic>,

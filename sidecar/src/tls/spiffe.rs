@@ -43,6 +43,18 @@ pub(crate) fn spiffe_id(certificate: &CertificateDer<'_>) -> Result<SpiffeId, Ve
     }
 }
 
+/// Returns the datacenter of the service `peer`, unless it is also that of `own`.
+pub(crate) fn other_datacenter(peer: &SpiffeId, own: &SpiffeId) -> Option<Arc<str>> {
+    match (peer, own) {
+        (SpiffeId::Service { datacenter, .. }, SpiffeId::Service { datacenter: own, .. })
+            if !datacenter.eq_ignore_ascii_case(own) =>
+        {
+            Some(Arc::from(datacenter.as_str()))
+        }
+        _ => None,
+    }
+}
+
 pub(super) fn unreadable_certificate_error(error: webpki::Error) -> VerifyError {
     VerifyError::Unreadable(error.to_string())
 }

@@ -2,8 +2,8 @@
 
 use lictor_api::{names::prefix, spiffe::is_service_name, traffic::v1};
 
-/// Maximum length of a subset or route name. Service names have the same limit, so a full report
-/// stays below the maximum message size.
+/// Maximum length of a datacenter, subset or route name. Service names have the same limit, so a
+/// full report stays below the maximum message size.
 const MAX_NAME_BYTES: usize = 128;
 
 /// The identifying fields of a [`v1::Series`]. The data path borrows the strings.
@@ -12,12 +12,13 @@ pub(crate) struct Labels<S> {
     is_inbound: bool,
     is_http: bool,
     peer: S,
+    peer_datacenter: S,
     upstream: S,
     subset: S,
     route: S,
 }
 
-/// Owned labels, with service names in lower case.
+/// Owned labels, with service and datacenter names in lower case.
 pub(super) type SeriesKey = Labels<String>;
 
 impl<'a> Labels<&'a str> {
@@ -34,6 +35,11 @@ impl<'a> Labels<&'a str> {
         Self { peer, upstream, subset, ..Self::default() }
     }
 
+    /// Returns these labels for a peer in `datacenter`. `None` is the sidecar's own datacenter.
+    pub(crate) fn in_datacenter(self, datacenter: Option<&'a str>) -> Self {
+        Self { peer_datacenter: datacenter.unwrap_or_default(), ..self }
+    }
+
     /// Returns these labels for an HTTP request. `route` is empty if the request has no route.
     pub(crate) fn with_http_route(self, route: &'a str) -> Self {
         Self { is_http: true, route, ..self }
@@ -42,6 +48,7 @@ impl<'a> Labels<&'a str> {
     pub(super) fn matches(&self, key: &SeriesKey) -> bool {
         (self.is_inbound, self.is_http) == (key.is_inbound, key.is_http)
             && self.peer.eq_ignore_ascii_case(&key.peer)
+            && self.peer_datacenter.eq_ignore_ascii_case(&key.peer_datacenter)
             && self.upstream.eq_ignore_ascii_case(&key.upstream)
             && self.subset == key.subset.as_str()
             && self.route == key.route.as_str()
@@ -53,6 +60,7 @@ impl<'a> Labels<&'a str> {
             is_inbound: self.is_inbound,
             is_http: self.is_http,
             peer: self.peer.to_ascii_lowercase(),
+            peer_datacenter: prefix(self.peer_datacenter, MAX_NAME_BYTES).to_ascii_lowercase(),
             upstream: self.upstream.to_ascii_lowercase(),
             subset: prefix(self.subset, MAX_NAME_BYTES).to_owned(),
             route: prefix(self.route, MAX_NAME_BYTES).to_owned(),
@@ -67,7 +75,7 @@ impl Labels<String> {
     }
 
     pub(super) fn into_message(self, counts: v1::Series) -> v1::Series {
-        let Self { is_inbound, is_http, peer, upstream, subset, route } = self;
-        v1::Series { is_inbound, is_http, peer, upstream, subset, route, ..counts }
+        let Self { is_inbound, is_http, peer, peer_datacenter, upstream, subset, route } = self;
+        v1::Series { is_inbound, is_http, peer, peer_datacenter, upstream, subset, route, ..counts }
     }
 }

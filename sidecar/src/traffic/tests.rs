@@ -12,7 +12,8 @@ fn request(time: Instant, micros: u64, failure: Option<FailureReason>) -> Call {
 #[test]
 fn series_has_the_results_latencies_and_ages_of_its_calls() {
     let (traffic, hint, start) = (Traffic::default(), SeriesHint::default(), Instant::now());
-    let labels = Labels::outbound("Old", "API", "v2").with_http_route("1");
+    let labels =
+        Labels::outbound("Old", "API", "v2").in_datacenter(Some("DC2")).with_http_route("1");
     let failure = Some(FailureReason::HttpStatus(500));
     for (second, micros, failure) in [(0, 250, None), (1, 251, failure), (2, 2_000, None)] {
         let time = start + Duration::from_secs(second);
@@ -20,6 +21,7 @@ fn series_has_the_results_latencies_and_ages_of_its_calls() {
     }
     let expected = v1::Series {
         peer: "api".to_owned(),
+        peer_datacenter: "dc2".to_owned(),
         upstream: "old".to_owned(),
         subset: "v2".to_owned(),
         route: "1".to_owned(),
@@ -43,6 +45,7 @@ fn stale_hint_does_not_mix_series() {
     let (traffic, hint, now) = (Traffic::default(), SeriesHint::default(), Instant::now());
     let all = [
         Labels::inbound("api"),
+        Labels::inbound("api").in_datacenter(Some("dc2")),
         Labels::outbound("api", "api", ""),
         Labels::outbound("db", "db", ""),
         Labels::outbound("old", "db", ""),
@@ -54,7 +57,7 @@ fn stale_hint_does_not_mix_series() {
         traffic.count_call(labels, &hint, request(now, 1, None));
     }
     let calls: Vec<u32> = traffic.take_series(true, now).iter().map(|it| it.calls).collect();
-    assert_eq!(calls, [2; 7]);
+    assert_eq!(calls, [2; 8]);
 }
 
 #[test]
@@ -91,6 +94,7 @@ fn full_report_keeps_all_calls_within_the_limits() {
     for number in 0..1_100 {
         let peer = format!("{number:0128}");
         for labels in [Labels::outbound(&long[..128], &peer, &long), Labels::inbound(&peer)] {
+            let labels = labels.in_datacenter(Some(&long));
             connections.push(traffic.count_connection(&labels, Class::Ok));
             let labels = labels.with_http_route(&long);
             for status in 500..510 {

@@ -36,6 +36,10 @@ use self::{
 };
 use crate::target::{Endpoint, ServiceSubset, Target};
 
+/// How long calls wait after a target has become pending. It covers a server's first request to
+/// another datacenter.
+const MAX_PENDING_WAIT: Duration = Duration::from_secs(1);
+
 /// An upstream with its instances.
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -50,6 +54,8 @@ pub(crate) struct Cluster {
     /// The time at which the upstream lost its last instance. `None` if it has instances now, or
     /// has never had any.
     pub(crate) vacant_since: Option<Instant>,
+    /// The time since which the upstream has had pending targets without interruption.
+    pending_since: Option<Instant>,
 }
 
 impl Cluster {
@@ -58,40 +64,63 @@ impl Cluster {
     pub(crate) fn new(target: Arc<Target>, before: Option<&Self>, now: Instant) -> Self {
         let known = before.into_iter().flat_map(|before| before.instances());
         let known = BTreeMap::from_iter(known.map(|instance| (instance.key(), instance)));
-        let weighted_instance = |endpoint: &Endpoint| {
+        let weighted_instance = |endpoint: &Endpoint, peer: Option<&ServiceSubset>| {
             let instance = match known.get(&endpoint_key(endpoint)) {
                 Some(instance) => Arc::clone(instance),
-                None => Arc::new(Instance::new(endpoint)),
+                None => {
+                    Arc::new(Instance::new(endpoint, peer.and_then(|it| it.datacenter.clone())))
+                }
             };
             instance.health().rules = target.ejection;
             (instance, endpoint.weight)
         };
-        let primary = Group::new(target.endpoints.iter().map(weighted_instance));
-        let backup = Group::new(distinct_backup_endpoints(&target).map(weighted_instance));
+        let active_peer = target.active_target.as_deref();
+        let backup_peer = target.backup_target.as_deref().or(active_peer);
+        let primary =
+            Group::new(target.endpoints.iter().map(|it| weighted_instance(it, active_peer)));
+        let backup = Group::new(
+            distinct_backup_endpoints(&target).map(|it| weighted_instance(it, backup_peer)),
+        );
         let is_vacant = primary.is_vacant() && backup.is_vacant();
         let vacant_since = before.filter(|_| is_vacant).and_then(|before| {
             let was_vacant = before.primary.is_vacant() && before.backup.is_vacant();
             if was_vacant { before.vacant_since } else { Some(now) }
         });
+        let pending_since = (!target.pending_targets.is_empty())
+            .then(|| before.and_then(|before| before.pending_since).unwrap_or(now));
         let primary_peer = target.active_target.clone().unwrap_or_else(|| {
             let first =
                 target.endpoints.iter().find_map(|it| it.spiffe_id.as_ref()?.service_name());
-            whole_service(first.unwrap_or(&target.service))
+            whole_service(first.unwrap_or(&target.service), None)
         });
         let ejection_lock = Mutex::default();
-        Self { target, primary, backup, primary_peer, ejection_lock, vacant_since }
+        Self { target, primary, backup, primary_peer, ejection_lock, vacant_since, pending_since }
     }
 
-    /// Returns the service and subset for the traffic counters. `instance` is the one that the call
-    /// has tried last, if any.
+    /// Returns how long a call that arrives at `now` may wait for a pending target.
+    /// The result is zero if the cluster has an instance.
+    pub(crate) fn pending_wait_left(&self, now: Instant) -> Duration {
+        let since =
+            self.pending_since.filter(|_| self.primary.is_vacant() && self.backup.is_vacant());
+        since.map_or(Duration::ZERO, |since| {
+            MAX_PENDING_WAIT.saturating_sub(now.duration_since(since))
+        })
+    }
+
+    /// Returns the target for logs and traffic counters. `instance` is the one that the call has
+    /// tried last, if any.
     pub(crate) fn peer(&self, instance: Option<&Arc<Instance>>) -> Arc<ServiceSubset> {
         let Some(instance) = instance else { return Arc::clone(&self.primary_peer) };
         let backup = self.target.backup_target.as_ref().filter(|_| self.backup.contains(instance));
         let peer = backup.unwrap_or(&self.primary_peer);
-        match instance.spiffe_id.as_ref().and_then(|id| id.service_name()) {
-            // A Kubernetes Service can select the pods of several services.
-            Some(service) if !service.eq_ignore_ascii_case(&peer.service) => whole_service(service),
-            _ => Arc::clone(peer),
+        let service = instance.spiffe_id.as_ref().and_then(|id| id.service_name());
+        let service = service.unwrap_or(&peer.service);
+        // A Kubernetes Service can select the pods of several services. An update can also replace
+        // the target while a call connects.
+        if service.eq_ignore_ascii_case(&peer.service) && instance.datacenter == peer.datacenter {
+            Arc::clone(peer)
+        } else {
+            whole_service(service, instance.datacenter.clone())
         }
     }
 
@@ -187,8 +216,8 @@ impl Cluster {
     }
 }
 
-fn whole_service(service: &str) -> Arc<ServiceSubset> {
-    Arc::new(ServiceSubset { service: service.to_owned(), subset: String::new() })
+fn whole_service(service: &str, datacenter: Option<Arc<str>>) -> Arc<ServiceSubset> {
+    Arc::new(ServiceSubset { service: service.to_owned(), subset: String::new(), datacenter })
 }
 
 /// Returns the backup endpoints that are not also primary endpoints. Failover targets can overlap.

@@ -82,7 +82,8 @@ pub(crate) async fn connect(
         let Some((connected, attempt)) = connecting.await else {
             record.dst_addr = failover.last_address();
             *last_instance = failover.last_instance().cloned();
-            return Err(failover.into_failure());
+            let failure = failover.into_failure();
+            return Err(cluster.add_remote_problem(&failure).unwrap_or(failure));
         };
         *last_instance = Some(Arc::clone(&attempt.instance));
         record.identity.clone_from(&attempt.instance.spiffe_id);

@@ -47,9 +47,13 @@ impl<'a> Failover<'a> {
         selection: Selection,
     ) -> Result<Self, Outcome> {
         let limit = cluster.limits.connect_timeout;
-        let Some(current) = wait_until_set(&cluster.current, limit).await else {
+        let Some(mut current) = wait_until_set(&cluster.current, limit).await else {
             return Err(Outcome::because(Class::NotReady, "no endpoints known yet"));
         };
+        if !current.pending_wait_left(Instant::now()).is_zero() {
+            Box::pin(cluster.wait_for_pending_targets()).await;
+            current = cluster.current().unwrap_or(current);
+        }
         if let Some(reason) = &current.target.unsupported {
             return Err(Outcome::because(Class::Unsupported, reason));
         }

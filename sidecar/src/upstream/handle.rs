@@ -12,6 +12,7 @@ use crate::{
     config::Limits,
     control::state::{State, wait_until_set},
     metrics,
+    outcome::{Class, Outcome},
     target::{ServiceSubset, Target},
 };
 
@@ -84,6 +85,24 @@ impl ClusterHandle {
             cluster.as_ref().is_some_and(|cluster| cluster.vacant_since.is_none())
         };
         timeout(limit, changes.wait_for(is_back)).await.is_ok()
+    }
+
+    /// Waits while [`Cluster::pending_wait_left`] allows it.
+    pub(super) async fn wait_for_pending_targets(&self) {
+        let time_left = |cluster: &Option<Arc<Cluster>>| {
+            cluster.as_ref().map_or(Duration::ZERO, |it| it.pending_wait_left(Instant::now()))
+        };
+        let mut changes = self.current.subscribe();
+        let limit = time_left(&self.current());
+        drop(timeout(limit, changes.wait_for(|cluster| time_left(cluster).is_zero())).await);
+    }
+
+    /// Returns `failure` with the problem of another datacenter, if that explains the lack of
+    /// endpoints. The result is for the log, and not for clients.
+    pub(crate) fn add_remote_problem(&self, failure: &Outcome) -> Option<Outcome> {
+        let target = self.target().filter(|_| failure.class == Class::NoEndpoints)?;
+        let (reason, problem) = (failure.reason.as_ref()?, target.remote_problem.as_ref()?);
+        Some(Outcome::because(failure.class, format_args!("{reason}: {problem}")))
     }
 
     /// Waits for the first endpoints from the servers. Returns `false` after the connect timeout.

@@ -6,6 +6,7 @@ mod support;
 
 mod cni;
 mod control_plane;
+mod datacenters;
 mod endpoints;
 mod expose;
 mod failover;

@@ -22,7 +22,7 @@ use crate::support::{
 };
 
 fn target(service: &str, subset: &str) -> v1::ServiceSubset {
-    v1::ServiceSubset { service: service.to_owned(), subset: subset.to_owned() }
+    v1::ServiceSubset { service: service.to_owned(), subset: subset.to_owned(), ..<_>::default() }
 }
 
 fn path_match(path: &str) -> v1::HttpMatch {

@@ -167,10 +167,13 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::outcome::{Class, Outcome};
+    use crate::{
+        access_log::failures::FailedPeer,
+        outcome::{Class, Outcome},
+    };
 
     fn record_outcome(state: &State, side: Side, service: &str, class: Class) {
-        state.failures.record_failure(side, service, None, None, &Outcome::new(class));
+        state.failures.record_failure(side, service, FailedPeer::default(), &Outcome::new(class));
     }
 
     #[test]

@@ -23,6 +23,7 @@ fn request_source(side: Side, service: &str) -> Arc<RequestSource> {
         service: service.to_owned(),
         address: (Ipv4Addr::LOCALHOST, 1).into(),
         identity: None,
+        datacenter: None,
         telemetry: Arc::default(),
         failures: Arc::default(),
         traffic: Arc::default(),
@@ -211,6 +212,7 @@ async fn collector_receives_linked_client_and_server_spans() {
     trace_everything(&caller, &format!("http://{}", listener.local_addr().unwrap()));
     let mut callee = Arc::into_inner(request_source(Side::Inbound, "traced")).unwrap();
     callee.telemetry = Arc::clone(&caller.telemetry);
+    callee.datacenter = Some("dc2".into());
     let mut request = request_head();
     drop(RequestRecord::begin(&caller, &mut request));
     let mut record = RequestRecord::begin(&Arc::new(callee), &mut request);
@@ -237,4 +239,7 @@ async fn collector_receives_linked_client_and_server_spans() {
     assert_eq!(server["status"]["code"], 2);
     let status = json!({"key": "http.response.status_code", "value": {"intValue": "502"}});
     assert!(server["attributes"].as_array().unwrap().contains(&status), "{server}");
+    let datacenter = json!({"key": "lictor.peer_datacenter", "value": {"stringValue": "dc2"}});
+    assert!(server["attributes"].as_array().unwrap().contains(&datacenter), "{server}");
+    assert!(!client.to_string().contains("peer_datacenter"), "{client}");
 }

@@ -29,6 +29,8 @@ pub(crate) struct Instance {
     pub(crate) port: u16,
     /// `None` for an application without a sidecar.
     pub(crate) spiffe_id: Option<SpiffeId>,
+    /// `None` for the sidecar's own datacenter.
+    pub(super) datacenter: Option<Arc<str>>,
     pub(crate) pod: Option<Arc<PodEndpoint>>,
     pub(crate) handshakes: HandshakeLimit,
     /// Whether the instance has rejected a handshake that offered ALPN.
@@ -52,7 +54,7 @@ pub(crate) struct Attempt {
 }
 
 /// Identifies an instance across endpoint updates. The key includes the identity, so mTLS and
-/// plaintext never share an instance or its pools.
+/// plaintext never share an instance or its pools. Neither do two datacenters.
 pub(super) type InstanceKey<'a> =
     (&'a str, u16, &'a Option<SpiffeId>, &'a Option<Arc<PodEndpoint>>);
 
@@ -65,11 +67,12 @@ pub(super) fn is_listed(instance: &Arc<Instance>, list: &[Arc<Instance>]) -> boo
 }
 
 impl Instance {
-    pub(super) fn new(endpoint: &Endpoint) -> Self {
+    pub(super) fn new(endpoint: &Endpoint, datacenter: Option<Arc<str>>) -> Self {
         Self {
             host: endpoint.host.clone(),
             port: endpoint.port,
             spiffe_id: endpoint.spiffe_id.clone(),
+            datacenter,
             pod: endpoint.pod.clone(),
             handshakes: HandshakeLimit::default(),
             refuses_alpn: AtomicBool::new(false),

@@ -1,4 +1,5 @@
 mod backup;
+mod datacenters;
 mod passive_checks;
 mod policies;
 

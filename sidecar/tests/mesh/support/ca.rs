@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use lictor_api::{SpiffeId, mesh::v1, pod::PodId};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, CertifiedIssuer,
-    DistinguishedName, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, SanType,
+    DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, SanType,
 };
 use rustls_pki_types::{CertificateDer, CertificateSigningRequestDer};
 
@@ -17,6 +17,10 @@ pub(crate) const TEST_POD_ID: PodId = PodId(7);
 pub(crate) struct Ca {
     issuer: CertifiedIssuer<'static, KeyPair>,
     trust_domain: String,
+    datacenter: &'static str,
+    root_der: Vec<u8>,
+    /// The certificates between a leaf and the root.
+    pub(super) chain_der: Vec<Vec<u8>>,
 }
 
 impl Ca {
@@ -27,17 +31,34 @@ impl Ca {
         params.subject_alt_names =
             vec![SanType::URI(format!("spiffe://{trust_domain}").try_into().unwrap())];
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-        Self { issuer, trust_domain: trust_domain.to_owned() }
+        let (root_der, trust_domain) = (issuer.der().to_vec(), trust_domain.to_owned());
+        Self { issuer, trust_domain, datacenter: "dc1", root_der, chain_der: Vec::new() }
+    }
+
+    /// Returns the CA of a secondary datacenter during a root rotation. Its intermediate leads to
+    /// this root only through a cross-signed new root.
+    pub(super) fn secondary(&self, datacenter: &'static str) -> Self {
+        let sign = |name: &str, constraints, parent: &CertifiedIssuer<'static, KeyPair>| {
+            let mut params = CertificateParams::default();
+            params.is_ca = IsCa::Ca(constraints);
+            params.distinguished_name.push(DnType::CommonName, name);
+            CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &**parent).unwrap()
+        };
+        let new_root = sign("new root", BasicConstraints::Unconstrained, &self.issuer);
+        let issuer = sign(datacenter, BasicConstraints::Constrained(0), &new_root);
+        let chain_der = vec![issuer.der().to_vec(), new_root.der().to_vec()];
+        let (root_der, trust_domain) = (self.der(), self.trust_domain.clone());
+        Self { issuer, trust_domain, datacenter, root_der, chain_der }
     }
 
     pub(super) fn der(&self) -> Vec<u8> {
-        self.issuer.der().to_vec()
+        self.root_der.clone()
     }
 
     pub(crate) fn roots(&self) -> v1::Roots {
         v1::Roots {
             trust_domain: self.trust_domain.clone(),
-            datacenter: "dc1".into(),
+            datacenter: self.datacenter.to_owned(),
             roots_der: vec![self.der()],
         }
     }
@@ -92,6 +113,6 @@ impl Ca {
 
     /// Returns the SPIFFE ID of a service in this CA's trust domain.
     pub(crate) fn id(&self, service: &str) -> SpiffeId {
-        SpiffeId::service(&self.trust_domain, "dc1", service)
+        SpiffeId::service(&self.trust_domain, self.datacenter, service)
     }
 }

@@ -59,8 +59,12 @@ pub(crate) struct SignCall {
 
 impl Mesh {
     pub(super) fn new(leaf_life: Duration) -> Self {
+        Self::with_ca(Ca::new(TRUST_DOMAIN), leaf_life)
+    }
+
+    pub(super) fn with_ca(ca: Ca, leaf_life: Duration) -> Self {
         Self {
-            ca: Ca::new(TRUST_DOMAIN),
+            ca,
             next_ca: OnceLock::new(),
             first_is_removed: AtomicBool::new(false),
             leaf_life,
@@ -134,7 +138,7 @@ impl Mesh {
         v1::Endpoint {
             address: address.ip().to_string(),
             port: address.port().into(),
-            spiffe_id: self.ca.id(service).to_string(),
+            spiffe_id: self.active_ca().id(service).to_string(),
             node: "n".into(),
             weight: 1,
             ..<_>::default()
@@ -174,6 +178,16 @@ impl Mesh {
         self.publish_roots();
     }
 
+    /// Switches to a CA in another trust domain, and drops the old root in the same update.
+    pub(crate) fn replace_ca(&self, trust_domain: &str) {
+        assert!(self.next_ca.set(Ca::new(trust_domain)).is_ok(), "replaced once");
+        self.remove_first_root();
+    }
+
+    fn active_ca(&self) -> &Ca {
+        self.next_ca.get().unwrap_or(&self.ca)
+    }
+
     fn publish_roots(&self) {
         for service in self.services.lock().unwrap().values() {
             service.send_modify(|response| response.roots = Some(self.roots()));
@@ -181,10 +195,10 @@ impl Mesh {
     }
 
     fn roots(&self) -> v1::Roots {
-        let mut roots = self.ca.roots();
         if self.first_is_removed.load(Ordering::Relaxed) {
-            roots.roots_der.clear();
+            return self.active_ca().roots();
         }
+        let mut roots = self.ca.roots();
         roots.roots_der.extend(self.next_ca.get().map(|ca| ca.der()));
         roots
     }
@@ -247,11 +261,12 @@ impl mesh_server::Mesh for Mesh {
             return Err(Status::permission_denied("service \"forbidden\" is not yours"));
         }
         let service = self.catalog_name(&service);
-        let leaf = self.next_ca.get().unwrap_or(&self.ca).sign(&csr_der, &service, self.leaf_life);
+        let ca = self.active_ca();
+        let leaf = ca.sign(&csr_der, &service, self.leaf_life);
         self.signed.send_modify(|count| *count += 1);
         Ok(Response::new(v1::SignResponse {
-            chain_der: vec![leaf.to_vec()],
-            spiffe_id: self.ca.id(&service).to_string(),
+            chain_der: [vec![leaf.to_vec()], ca.chain_der.clone()].concat(),
+            spiffe_id: ca.id(&service).to_string(),
             service,
             roots: Some(self.roots()),
             ..<_>::default()

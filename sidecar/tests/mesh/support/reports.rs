@@ -65,8 +65,12 @@ impl Reports {
                 let side = if it.is_inbound { "from" } else { "to" };
                 let protocol = if it.is_http { "http" } else { "tcp" };
                 let mut name = format!("{protocol} {side} {}", it.peer);
-                let labels =
-                    [("upstream", it.upstream), ("subset", it.subset), ("route", it.route)];
+                let labels = [
+                    ("datacenter", it.peer_datacenter),
+                    ("upstream", it.upstream),
+                    ("subset", it.subset),
+                    ("route", it.route),
+                ];
                 for (label, value) in labels.into_iter().filter(|(_, value)| !value.is_empty()) {
                     name = format!("{name} {label}={value}");
                 }

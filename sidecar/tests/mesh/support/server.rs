@@ -28,6 +28,12 @@ impl Server {
         Self::serve(Arc::new(Mesh::new(leaf_life)), (Ipv4Addr::LOCALHOST, 0).into(), None)
     }
 
+    /// Starts the control plane of another datacenter in this trust domain.
+    pub(crate) fn start_secondary(&self, datacenter: &'static str) -> Self {
+        let mesh = Mesh::with_ca(self.mesh.ca.secondary(datacenter), HOUR);
+        Self::serve(Arc::new(mesh), (Ipv4Addr::LOCALHOST, 0).into(), None)
+    }
+
     /// Starts a control plane behind TLS, with a certificate for `server.dc1.consul`.
     pub(crate) fn start_tls() -> Self {
         let mesh = Arc::new(Mesh::new(HOUR));
