@@ -19,6 +19,8 @@ use crate::{
     wait::{eventually, within},
 };
 
+const SERVER_FLAGS: [&str; 4] = ["-server", "-bootstrap-expect=1", "-bind", "127.0.0.1"];
+
 /// The ports that an agent listens on.
 #[derive(Debug, Clone, Copy)]
 pub struct Ports {
@@ -38,6 +40,8 @@ pub struct Ports {
 pub struct Agent {
     pub process: Process,
     pub ports: Ports,
+    /// Whether a start or restart waits for the mesh CA.
+    pub waits_for_ca: bool,
     arguments: Vec<String>,
     log: PathBuf,
     dir: TempDir,
@@ -47,16 +51,22 @@ impl Agent {
     /// Starts `lictor agent -dev` with `config` as an extra configuration file. Panics if the agent
     /// is not ready within a minute.
     pub fn dev(config: Value) -> Self {
-        Self::start(&["-dev"], config)
+        Self::start(&["-dev"], config, true)
     }
 
     /// Starts a single server with a data directory. Panics if the server is not ready within a
     /// minute.
     pub fn server(config: Value) -> Self {
-        Self::start(&["-server", "-bootstrap-expect=1", "-bind", "127.0.0.1"], config)
+        Self::start(&SERVER_FLAGS, config, true)
     }
 
-    fn start(flags: &[&str], config: Value) -> Self {
+    /// Like [`Agent::server`], but does not wait for the mesh CA, which a new secondary datacenter
+    /// gets from its primary.
+    pub fn secondary_server(config: Value) -> Self {
+        Self::start(&SERVER_FLAGS, config, false)
+    }
+
+    fn start(flags: &[&str], config: Value, waits_for_ca: bool) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory can be created");
         let ports = Ports {
             http: ports::free(),
@@ -89,7 +99,7 @@ impl Agent {
         }
         let log = dir.path().join("agent.log");
         let process = Process::start(Command::new(binary("lictor")).args(&arguments), &log);
-        let mut agent = Self { process, ports, arguments, log, dir };
+        let mut agent = Self { process, ports, waits_for_ca, arguments, log, dir };
         agent.wait_until_ready();
         agent
     }
@@ -103,10 +113,11 @@ impl Agent {
 
     fn wait_until_ready(&mut self) {
         let url = self.url("/v1/agent/ready");
-        let process = &mut self.process;
+        let (process, waits_for_ca) = (&mut self.process, self.waits_for_ca);
         within(Duration::from_secs(60), "the agent to be ready", || {
             assert!(process.is_running(), "the agent ended:\n{}", process.log());
-            (fetch::get(&url) == "ready").then_some(())
+            let state = fetch::get(&url);
+            (state == "ready" || (!waits_for_ca && state == "no mesh roots")).then_some(())
         });
     }
 

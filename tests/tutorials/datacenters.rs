@@ -1,7 +1,8 @@
-//! Tests replication between datacenters with real agents. Each datacenter has one server.
+//! Tests replication and mesh traffic between datacenters of one real server each.
 
 mod acl;
 mod bad_input;
+mod ca;
 mod dns;
 mod entries;
 mod member;
@@ -9,3 +10,5 @@ mod outage;
 mod promotion;
 mod sidecars;
 mod tokens;
+mod upstreams;
+mod workload;

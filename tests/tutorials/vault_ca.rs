@@ -91,12 +91,12 @@ impl MeshTraffic {
 }
 
 /// Returns the policy in the first HCL block of the manual.
-fn documented_policy() -> &'static str {
+pub(crate) fn documented_policy() -> &'static str {
     MANUAL.split_once("```hcl\n").unwrap().1.split_once("```").unwrap().0
 }
 
 /// Returns a token with `policy` that must be renewed within `period`.
-fn create_token(vault: &Vault, policy: &str, period: &str) -> String {
+pub(crate) fn create_token(vault: &Vault, policy: &str, period: &str) -> String {
     vault.request("PUT", "sys/policies/acl/mesh", &json!({"policy": policy}).to_string());
     let request = json!({"policies": ["mesh"], "period": period}).to_string();
     let created = vault.request("PUT", "auth/token/create", &request);
@@ -105,7 +105,7 @@ fn create_token(vault: &Vault, policy: &str, period: &str) -> String {
 }
 
 /// Creates a mount with a root. `uri_domains` are the root's permitted URI domains, if any.
-fn create_root(vault: &Vault, mount: &str, uri_domains: &[&str]) {
+pub(crate) fn create_root(vault: &Vault, mount: &str, uri_domains: &[&str]) {
     let settings = json!({"type": "pki", "config": {"max_lease_ttl": "87600h"}});
     vault.request("PUT", &format!("sys/mounts/{mount}"), &settings.to_string());
     let root = json!({
@@ -115,7 +115,7 @@ fn create_root(vault: &Vault, mount: &str, uri_domains: &[&str]) {
     vault.request("PUT", &format!("{mount}/root/generate/internal"), &root.to_string());
 }
 
-fn vault_settings(vault: &Vault, token: &str, mount: &str) -> Value {
+pub(crate) fn vault_settings(vault: &Vault, token: &str, mount: &str) -> Value {
     json!({"Provider": "vault", "Config": {
         "Address": vault.address, "Token": token, "RootPKIPath": mount,
     }})

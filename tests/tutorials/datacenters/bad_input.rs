@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt};
 use harness::{eventually, tools};
 use lictor_api::types::{
     config_entry::unapplied::WARNING_HEADER,
-    replication::{DatacenterRole, FOLLOW_PATH, FollowPlan},
+    replication::{DatacenterRole, FOLLOW_CA_COMMAND, FOLLOW_PATH, FollowPlan},
 };
 use serde_json::{Value, json};
 
@@ -89,7 +89,7 @@ fn wiped_primary_replaces_nothing_until_it_is_accepted() {
         primary.write(&intention(&format!("service-{number}"), "allow"));
     }
     let check_nothing_is_replaced = |secondary: &Member| {
-        assert!(secondary.wait_for_problem(REASON).is_error);
+        secondary.wait_for_failure(REASON);
         secondary.wait_for_report("stopped ACL replication", |report| {
             report.acls.as_ref().is_some_and(|progress| progress.error.contains(REASON))
         });
@@ -113,6 +113,7 @@ fn wiped_primary_replaces_nothing_until_it_is_accepted() {
     eventually("the old token to be refused", || {
         (!can_write_key(&secondary, &old_token.secret)).then_some(())
     });
+    check_new_ca_needs_its_own_confirmation(&secondary, &primary);
 
     let backups = secondary.backup_files();
     let [backup] = backups.as_slice() else { panic!("expected one backup: {backups:?}") };
@@ -122,6 +123,16 @@ fn wiped_primary_replaces_nothing_until_it_is_accepted() {
     assert!(!secondary.allows("db"));
     secondary.must_run(&format!("config write {}", backup.file_name().unwrap().display()));
     assert!(secondary.allows("db") && primary.allows("db"));
+}
+
+fn check_new_ca_needs_its_own_confirmation(secondary: &Member, primary: &Member) {
+    let trust_domain = |member: &Member| member.get("/v1/connect/ca/roots")["TrustDomain"].clone();
+    secondary.wait_for_report("advice to accept the CA", |report| {
+        report.problems.iter().any(|problem| problem.fix.contains(FOLLOW_CA_COMMAND))
+    });
+    assert_ne!(trust_domain(secondary), trust_domain(primary));
+    secondary.must_run("operator replication follow-ca -yes");
+    assert_eq!(trust_domain(secondary), trust_domain(primary));
 }
 
 #[test]
@@ -144,7 +155,7 @@ fn primary_with_an_older_data_directory_replaces_nothing_until_it_is_accepted() 
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&older, &data).unwrap();
     primary.restart();
-    assert!(secondary.wait_for_problem(REASON).is_error);
+    secondary.wait_for_failure(REASON);
     // The lost writes are still missing after the primary overtakes the index of the copy.
     for _ in 0..20 {
         for action in ["allow", "deny"] {
@@ -183,7 +194,7 @@ fn rollback_of_the_primary_is_detected_after_its_index_has_caught_up() {
         primary.write(&intention(&format!("service-{number}"), "deny"));
     }
     secondary.restart();
-    assert!(secondary.wait_for_problem("has lost writes").is_error);
+    secondary.wait_for_failure("has lost writes");
     assert!(!secondary.allows("db") && primary.allows("db"));
 }
 
@@ -197,7 +208,7 @@ fn own_acl_data_is_replaced_only_after_a_review() {
     let secondary = merged(replicating_with(MANAGEMENT), &json!({"primary_datacenter": "dc1"}));
     joining.restart_with(&secondary);
 
-    assert!(joining.wait_for_problem("has ACL data of its own").is_error);
+    joining.wait_for_failure("has ACL data of its own");
     assert!(can_write_key(&joining, &own.secret));
     assert!(is_new_primary(&joining));
     joining.must_run("operator replication follow -yes");
@@ -216,7 +227,7 @@ fn independent_secondary_accepts_a_new_primary_for_acls_only() {
     let own = secondary.entries();
 
     primary.wipe();
-    assert!(secondary.wait_for_problem("was wiped or replaced").fix.contains("-acl-only"));
+    assert!(secondary.wait_for_failure("was wiped or replaced").fix.contains("-acl-only"));
     primary.wait_for_status("/v1/acl/token/self", 200);
     let new = TestToken::global(&primary, "new", KEY_RULES);
     secondary.must_run("operator replication follow -acl-only -yes");
@@ -280,7 +291,7 @@ fn two_primaries_are_reported_and_keep_their_entries() {
     first.write(&intention("db", "deny"));
     second.write(&intention("cache", "deny"));
     for member in [&first, &second] {
-        assert!(!member.wait_for_problem(REASON).is_error);
+        member.wait_for_warning(REASON);
         assert_eq!(member.report().role, DatacenterRole::Primary);
         eventually("the warning in the log", || {
             member.agent.process.log().contains(REASON).then_some(())
@@ -296,7 +307,7 @@ fn secondaries_that_name_each_other_keep_waiting() {
     let first = Member::server("dc1", "dc2", &json!({}));
     let second = first.federate("dc2", "dc1", &json!({}));
     for (member, other) in [(&first, &second), (&second, &first)] {
-        assert!(member.wait_for_problem(REASON).is_error);
+        member.wait_for_failure(REASON);
         assert_write_is_stopped(member, other, REASON);
         assert_eq!(member.report().role, DatacenterRole::Waiting);
         assert!(member.entries().is_empty());

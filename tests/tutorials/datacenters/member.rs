@@ -11,7 +11,9 @@ use harness::{Agent, binary::binary, deadline, ports, wait::pause, within};
 use http::Method;
 use lictor_api::{
     client::{Answer, Client, Config, Token},
-    types::replication::{DatacenterRole, REPORT_PATH, ReplicationProblem, ReplicationReport},
+    types::replication::{
+        CaReport, CaSource, DatacenterRole, REPORT_PATH, ReplicationProblem, ReplicationReport,
+    },
 };
 use serde_json::{Value, json};
 
@@ -21,7 +23,7 @@ use crate::text;
 pub(super) const MANAGEMENT: &str = "11111111-1111-4111-8111-111111111111";
 
 /// Time limit for a condition that can depend on a retry with backoff.
-const LIMIT: Duration = Duration::from_secs(30);
+pub(super) const LIMIT: Duration = Duration::from_secs(30);
 
 const ENTRY_KINDS: [&str; 16] = [
     "api-gateway",
@@ -45,7 +47,7 @@ const ENTRY_KINDS: [&str; 16] = [
 /// A server or a client agent. Requests and commands use [`MANAGEMENT`] by default.
 pub(super) struct Member {
     pub(super) agent: Agent,
-    datacenter: String,
+    pub(super) datacenter: String,
     primary: String,
     lan_port: u16,
     wan_port: u16,
@@ -59,7 +61,8 @@ impl Member {
 
     /// Starts the only server of `datacenter`, with `primary` as its `primary_datacenter`.
     pub(super) fn server(datacenter: &str, primary: &str, config: &Value) -> Self {
-        Self::start(Agent::server, datacenter, primary, config)
+        let launch = if datacenter == primary { Agent::server } else { Agent::secondary_server };
+        Self::start(launch, datacenter, primary, config)
     }
 
     /// Starts a server that joins this server's WAN pool.
@@ -72,10 +75,12 @@ impl Member {
         other
     }
 
-    /// Starts a secondary of this datacenter, and waits until it has its first copy.
+    /// Starts a secondary of this datacenter, and waits until it has its first copy and its CA.
     pub(super) fn secondary(&self, datacenter: &str, config: &Value) -> Self {
-        let secondary = self.federate(datacenter, &self.datacenter, config);
+        let mut secondary = self.federate(datacenter, &self.datacenter, config);
         secondary.wait_until_current();
+        secondary.wait_for_intermediate();
+        secondary.agent.waits_for_ca = true;
         secondary
     }
 
@@ -243,10 +248,21 @@ impl Member {
         }
     }
 
-    /// Waits for a problem whose message contains `fragment`, and returns it.
+    /// Waits for an error whose message contains `fragment`, and returns it.
     #[track_caller]
-    pub(super) fn wait_for_problem(&self, fragment: &str) -> ReplicationProblem {
-        let matches = |problem: &ReplicationProblem| problem.message.contains(fragment);
+    pub(super) fn wait_for_failure(&self, fragment: &str) -> ReplicationProblem {
+        self.wait_for_problem(fragment, true)
+    }
+
+    #[track_caller]
+    pub(super) fn wait_for_warning(&self, fragment: &str) -> ReplicationProblem {
+        self.wait_for_problem(fragment, false)
+    }
+
+    #[track_caller]
+    fn wait_for_problem(&self, fragment: &str, is_error: bool) -> ReplicationProblem {
+        let matches =
+            |it: &ReplicationProblem| it.is_error == is_error && it.message.contains(fragment);
         let report = self.wait_for_report(fragment, |report| report.problems.iter().any(matches));
         report.problems.into_iter().find(matches).unwrap()
     }
@@ -269,6 +285,40 @@ impl Member {
                 && progress.all(|it| it.error.is_empty() && !it.last_success.is_empty())
                 && !has_error(report)
         });
+    }
+
+    /// Waits until this secondary signs with an intermediate of its primary.
+    #[track_caller]
+    pub(super) fn wait_for_intermediate(&self) -> CaReport {
+        let report = self.wait_for_report("an intermediate", |report| {
+            report.ca.as_ref().is_some_and(|ca| ca.source == CaSource::Primary)
+        });
+        report.ca.unwrap()
+    }
+
+    /// Waits for a warning in the log that contains all `fragments`.
+    pub(super) fn wait_for_logged_warning(&self, fragments: &[&str]) {
+        let matches =
+            |line: &str| line.contains("[WARN]") && fragments.iter().all(|it| line.contains(*it));
+        within(LIMIT, &format!("a warning with {fragments:?} in {}", self.datacenter), || {
+            self.agent.process.log().lines().any(matches).then_some(())
+        });
+    }
+
+    /// Returns a gauge's value, except for ACL replication. `name` omits the prefix and the host.
+    pub(super) fn gauge(&self, name: &str) -> Option<f64> {
+        let metrics = self.get("/v1/agent/metrics");
+        let is_named = |gauge: &&Value| {
+            gauge["Name"].as_str().unwrap().ends_with(name) && gauge["Labels"]["kind"] != "acls"
+        };
+        metrics["Gauges"].as_array()?.iter().find(is_named)?["Value"].as_f64()
+    }
+
+    /// Returns the findings of `lictor doctor`.
+    pub(super) fn findings(&self) -> Vec<Value> {
+        let output = self.run("doctor -format json");
+        let diagnosis: Value = serde_json::from_slice(&output.stdout).unwrap();
+        diagnosis["Findings"].as_array().unwrap().clone()
     }
 
     /// Waits until this datacenter returns the same entries and intentions as `primary`.

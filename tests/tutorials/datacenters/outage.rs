@@ -15,26 +15,18 @@ use crate::text;
 const STATUS_METRIC: &str = "leader.replication.config-entries.status";
 const LAG_METRIC: &str = "lictor.replication.lag_seconds";
 
-/// Waits until a gauge for config entries meets a condition. `name` omits the prefix and the host.
 fn wait_for_gauge(member: &Member, name: &str, holds: impl Fn(f64) -> bool) {
     eventually(&format!("the expected value of {name}"), || {
-        let metrics = member.get("/v1/agent/metrics");
-        let is_named = |gauge: &&Value| {
-            gauge["Name"].as_str().unwrap().ends_with(name) && gauge["Labels"]["kind"] != "acls"
-        };
-        let value = metrics["Gauges"].as_array()?.iter().find(is_named)?["Value"].as_f64()?;
-        holds(value).then_some(())
+        holds(member.gauge(name)?).then_some(())
     });
 }
 
 /// Returns whether `doctor` reports a broken component and names the primary.
 fn doctor_blames_primary(member: &Member) -> bool {
-    let output = member.run("doctor -format json");
-    let diagnosis: Value = serde_json::from_slice(&output.stdout).unwrap();
     let blames = |finding: &Value| {
         finding["Verdict"] == "broken" && finding["Text"].as_str().unwrap().contains("dc1")
     };
-    diagnosis["Findings"].as_array().unwrap().iter().any(blames)
+    member.findings().iter().any(blames)
 }
 
 #[test]

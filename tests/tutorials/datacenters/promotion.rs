@@ -48,13 +48,15 @@ fn promoted_secondary_becomes_the_primary_of_all_datacenters() {
     dc3.wait_for_entries_of(&dc2);
 
     point_at_dc2(&mut dc1, &dc2);
+    // Without the backticks, the advice to run `follow-ca` would match too.
+    let advice = format!("`{FOLLOW_COMMAND}`");
     dc1.wait_for_report("advice to follow", |report| {
         report.role == DatacenterRole::Independent
-            && report.problems.iter().any(|problem| problem.fix.contains(FOLLOW_COMMAND))
+            && report.problems.iter().any(|problem| problem.fix.contains(&advice))
     });
     assert_eq!(dc1.entries(), copy);
     let diagnosis = text(&dc1.run("doctor -format json"));
-    assert!(diagnosis.contains(FOLLOW_COMMAND), "{diagnosis}");
+    assert!(diagnosis.contains(&advice), "{diagnosis}");
     check_unconfirmed_follow_changes_nothing(&dc1);
     check_outdated_plan_is_rejected(&dc1, &dc2);
 

@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
-use harness::{Process, binary::binary, eventually, ports, within};
-use lictor_api::types::replication::DatacenterRole;
+use harness::{Process, binary::binary, ports, within};
+use lictor_api::types::replication::{CaSource, DatacenterRole};
 use serde_json::json;
 
-use super::member::{Member, assert_response, intention};
+use super::member::{LIMIT, Member, assert_response, intention};
 use crate::{Web, soon, stays};
 
 fn register_db(member: &Member, port: u16) {
@@ -45,7 +45,7 @@ fn deny_in_the_primary_closes_a_connection_in_the_secondary() {
     let port = ports::free();
     let upstream = format!("db:{port}");
     let _caller = start_proxy(&secondary, "web", &["-service", "web", "-upstream", &upstream]);
-    let mut open = within(Duration::from_secs(30), "a mesh connection", || connect(port));
+    let mut open = within(LIMIT, "a mesh connection", || connect(port));
 
     primary.write(&intention("db", "deny"));
     let end = open.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
@@ -77,12 +77,12 @@ fn new_secondary_fails_closed_until_it_is_detached() {
     let sidecar_port = secondary.agent.ports.sidecars;
     let is_listening = || TcpStream::connect((Ipv4Addr::LOCALHOST, sidecar_port)).is_ok();
 
-    let roots = secondary.get("/v1/connect/ca/roots");
-    let domain = roots["TrustDomain"].as_str().unwrap();
-    let caller = format!("spiffe://{domain}/ns/default/dc/dc2/svc/web");
-    let question = json!({"Target": "db", "ClientCertURI": caller});
-    let authorize = || secondary.send("POST /v1/agent/connect/authorize", &question);
-    assert_response(&authorize(), 503, &[]);
+    let authorize = |domain: &str| {
+        let caller = format!("spiffe://{domain}/ns/default/dc/dc2/svc/web");
+        let question = json!({"Target": "db", "ClientCertURI": caller});
+        secondary.send("POST /v1/agent/connect/authorize", &question)
+    };
+    assert_response(&authorize("unknown.consul"), 503, &["dc1"]);
     assert_eq!(secondary.status("/v1/connect/intentions/check?source=web&destination=db"), 503);
     assert!(!secondary.run("intention check web db").status.success());
     let write = secondary.send("PUT /v1/config", &intention("db", "deny"));
@@ -93,8 +93,11 @@ fn new_secondary_fails_closed_until_it_is_detached() {
         secondary.must_run("operator replication detach");
         assert_eq!(secondary.report().role, DatacenterRole::Independent);
     }
-    eventually("the sidecar to listen", || is_listening().then_some(()));
-    assert_eq!(authorize().document().unwrap()["Authorized"], true);
+    secondary.wait_for_status("/v1/connect/ca/roots", 200);
+    within(LIMIT, "the sidecar to listen", || is_listening().then_some(()));
+    let ca = secondary.report().ca.unwrap();
+    assert_eq!(ca.source, CaSource::Own);
+    assert_eq!(authorize(&ca.trust_domain).document().unwrap()["Authorized"], true);
     secondary.write(&intention("db", "deny"));
     assert!(!secondary.allows("db"));
 }
