@@ -1,5 +1,9 @@
-//! Replication of intentions and other config entries through leader kills and a WAN partition.
+//! Replication and mesh traffic between two datacenters, through a failover, a root rotation,
+//! leader kills and a WAN partition.
 
+mod flow;
+mod mesh;
+mod site;
 mod writer;
 
 use std::thread;
@@ -9,26 +13,33 @@ use http::{Method, StatusCode};
 use lictor_api::types::replication::{DatacenterRole, ReplicationReport};
 use serde_json::json;
 
-use self::writer::{Writer, wait_for_writes};
+use self::{
+    mesh::Mesh,
+    writer::{Writer, wait_for_writes},
+};
 use crate::federation::{Datacenter, Federation, put, wait_for};
 
 /// The service whose `service-defaults` the secondary is asked to write during the partition.
 const REJECTED_SERVICE: &str = "rejected";
 
 #[test]
-fn entries_converge_after_leader_kills_and_wan_partition() {
+fn traffic_continues_and_entries_converge_through_leader_kills_and_wan_partition() {
     let mut federation = Federation::start(&binary("lictor"));
     write_ledger_intention(&federation.primary, "*", "allow");
     write_ledger_intention(&federation.secondary, "guest", "deny");
-    federation.wait_for_equal_entries();
+    let mut mesh = Mesh::start(&federation);
+    mesh.fail_over_and_return();
+    mesh.rotate_root(&federation);
 
     let writers: Vec<Writer> = federation.servers().map(Writer::start).collect();
     wait_for_writes(&writers);
     kill_and_restart_leader(&mut federation.primary, &writers);
+    mesh.assert_no_failures("the loss of the primary's leader");
     kill_and_restart_leader(&mut federation.secondary, &writers);
+    mesh.assert_no_failures("the loss of the secondary's leader");
 
+    mesh.start_direct_sidecar(&federation.secondary);
     let Federation { primary, secondary, .. } = &federation;
-
     net::partition(&Vec::from_iter(&primary.servers), &Vec::from_iter(&secondary.servers)).unwrap();
     write_ledger_intention(primary, "shop", "deny");
     wait_for_writes(&writers[..primary.servers.len()]);
@@ -41,8 +52,12 @@ fn entries_converge_after_leader_kills_and_wan_partition() {
     primary.assert_allowed("shop", "ledger", false);
     secondary.assert_allowed("shop", "ledger", true);
     secondary.assert_allowed("guest", "ledger", false);
+    mesh.add_service_during_partition();
+    mesh.kill_server_of_direct_sidecar(&mut federation.secondary);
 
     federation.servers().for_each(net::heal);
+    mesh.wait_for_added_service_across_datacenters();
+    let Federation { primary, secondary, .. } = &federation;
     wait_for_writes(&writers);
     let records: Vec<_> = writers.into_iter().flat_map(Writer::finish).collect();
     let report = primary.wait_for_report("no problems", |report| report.problems.is_empty());

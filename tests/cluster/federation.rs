@@ -32,7 +32,7 @@ pub(crate) type Entries = BTreeMap<String, Value>;
 pub(crate) struct Federation {
     pub(crate) primary: Datacenter,
     pub(crate) secondary: Datacenter,
-    _network: Network,
+    network: Network,
 }
 
 impl Federation {
@@ -53,7 +53,20 @@ impl Federation {
         primary.create("/v1/acl/token", REPLICATION_ACCESSOR, &token);
         let tokens = json!({"replication": REPLICATION_TOKEN});
         secondary.launch(program, &json!({"enable_token_replication": true, "tokens": tokens}));
-        Self { primary, secondary, _network: network }
+        Self { primary, secondary, network }
+    }
+
+    /// Starts a client agent in `dcNUMBER`, and waits until it reaches a leader.
+    pub(crate) fn start_client(&self, number: u8) -> Machine {
+        let config = prepare_agents(&self.network, number, "client");
+        let address = Ipv4Addr::new(10, 0, 0, 10 * number + SERVERS + 1);
+        let mut client = self.network.machine(&format!("dc{number}-client"), address);
+        configure(&mut client, &config);
+        client.launch(&[]);
+        wait_for(&format!("{} to be ready", client.name()), || {
+            put(&client, "/v1/kv/ready", &json!(true))
+        });
+        client
     }
 
     /// Returns the primary's servers, then the secondary's.
@@ -85,38 +98,19 @@ pub(crate) struct Datacenter {
 impl Datacenter {
     /// Creates and configures the servers of `dcNUMBER`. The primary is `dc1`.
     fn prepare(network: &Network, number: u8) -> Self {
-        let name = format!("dc{number}");
-        create_tls_files(network, &["cert", "create", "-server", "-dc", &name]);
-        let addresses = |datacenter: u8| -> Vec<Ipv4Addr> {
-            (1..=SERVERS).map(|server| Ipv4Addr::new(10, 0, 0, 10 * datacenter + server)).collect()
-        };
-        let files = json!({
-            "ca_file": network.dir().join("consul-agent-ca.pem"),
-            "cert_file": network.dir().join(format!("{name}-server-consul-0.pem")),
-            "key_file": network.dir().join(format!("{name}-server-consul-0-key.pem")),
-        });
-        let checks = json!({
-            "verify_incoming": true, "verify_outgoing": true, "verify_server_hostname": true,
-        });
-        let shared = json!({
+        let shared = prepare_agents(network, number, "server");
+        let role = json!({
             "server": true, "bootstrap_expect": SERVERS,
-            "datacenter": name, "primary_datacenter": "dc1",
-            "retry_join": addresses(number), "retry_interval": "1s",
-            "retry_join_wan": addresses(1), "retry_interval_wan": "1s",
-            "performance": {"raft_multiplier": 1},
+            "retry_join_wan": server_addresses(1), "retry_interval_wan": "1s",
             "autopilot": {"server_stabilization_time": "2s"},
-            "encrypt": format!("{}=", "A".repeat(43)),
-            "tls": {"defaults": files, "internal_rpc": checks},
-            "acl": {
-                "enabled": true, "default_policy": "deny", "tokens": {"agent": MANAGEMENT_TOKEN},
-            },
+            "addresses": {"grpc_tls": "0.0.0.0"},
         });
         let mut servers = Vec::new();
-        for (position, address) in addresses(number).into_iter().enumerate() {
-            let mut server = network.machine(&format!("{name}-server{}", position + 1), address);
-            server.write_config("shared.json", &shared);
-            server.write_config("address.json", &json!({"bind_addr": address}));
-            server.use_token(MANAGEMENT_TOKEN);
+        for (position, address) in server_addresses(number).into_iter().enumerate() {
+            let mut server =
+                network.machine(&format!("dc{number}-server{}", position + 1), address);
+            configure(&mut server, &shared);
+            server.write_config("server.json", &role);
             servers.push(server);
         }
         Self { servers }
@@ -199,6 +193,39 @@ impl Datacenter {
     }
 }
 
+fn server_addresses(datacenter: u8) -> Vec<Ipv4Addr> {
+    (1..=SERVERS).map(|server| Ipv4Addr::new(10, 0, 0, 10 * datacenter + server)).collect()
+}
+
+/// Creates the certificate for one role in `dcNUMBER`, and returns the settings that servers and
+/// clients share. `role` is `server` or `client`.
+fn prepare_agents(network: &Network, number: u8, role: &str) -> Value {
+    let name = format!("dc{number}");
+    create_tls_files(network, &["cert", "create", &format!("-{role}"), "-dc", &name]);
+    let files = json!({
+        "ca_file": network.dir().join("consul-agent-ca.pem"),
+        "cert_file": network.dir().join(format!("{name}-{role}-consul-0.pem")),
+        "key_file": network.dir().join(format!("{name}-{role}-consul-0-key.pem")),
+    });
+    let checks = json!({
+        "verify_incoming": true, "verify_outgoing": true, "verify_server_hostname": true,
+    });
+    json!({
+        "datacenter": name, "primary_datacenter": "dc1",
+        "retry_join": server_addresses(number), "retry_interval": "1s",
+        "performance": {"raft_multiplier": 1},
+        "encrypt": format!("{}=", "A".repeat(43)),
+        "tls": {"defaults": files, "internal_rpc": checks},
+        "acl": {"enabled": true, "default_policy": "deny", "tokens": {"agent": MANAGEMENT_TOKEN}},
+    })
+}
+
+fn configure(machine: &mut Machine, shared: &Value) {
+    machine.write_config("shared.json", shared);
+    machine.write_config("address.json", &json!({"bind_addr": machine.address()}));
+    machine.use_token(MANAGEMENT_TOKEN);
+}
+
 /// Runs `lictor tls` in the network's directory.
 fn create_tls_files(network: &Network, arguments: &[&str]) {
     let mut command = Command::new(binary("lictor"));
@@ -231,6 +258,14 @@ fn request(server: &Machine, method: Method, path: &str, body: &str) -> Result<V
     let response = server.local().request(method, path, body)?;
     let document = response.success().and_then(|response| response.document());
     document.map_err(|error| format!("{path} on {}: {error}", server.name()))
+}
+
+/// Retries a request until it succeeds. Unlike [`put`], it accepts an empty response.
+pub(crate) fn send_until_accepted(machine: &Machine, method: &Method, path: &str, body: &Value) {
+    wait_for(&format!("{method} {path} on {}", machine.name()), || {
+        let response = machine.local().request(method.clone(), path, &body.to_string())?;
+        if response.status.is_success() { Ok(()) } else { Err(response.text()) }
+    });
 }
 
 /// Polls until `probe` succeeds. Unlike [`harness::within`], a timeout shows the last error.

@@ -25,12 +25,14 @@ fn keeps_its_entries_until_it_follows() {
 
     let Federation { primary, secondary, .. } = &federation;
     let (Ok(findings) | Err(findings)) = secondary.cli("doctor -format json");
-    assert!(findings.contains("operator replication follow"), "{findings}");
+    assert!(findings.contains("operator replication follow`"), "{findings}");
+    assert!(findings.contains("operator replication follow-ca"), "{findings}");
 
     let (former, wanted) = (leader_entries(secondary), leader_entries(primary));
     secondary.cli("operator replication follow -yes -backup former.json").unwrap();
     assert_eq!(federation.wait_for_equal_entries(), wanted);
     secondary.assert_allowed("shop", "ledger", true);
+    secondary.cli("operator replication follow-ca -yes").unwrap();
     secondary.wait_for_report("a following secondary without problems", |report| {
         report.role == DatacenterRole::Following && report.problems.is_empty()
     });
