@@ -18,9 +18,25 @@ replication_servers() { # PROGRAM SUBNET N PID
 
 replication_has_namespace() { [ "$(readlink "/proc/$1/ns/net")" != "$(readlink /proc/self/ns/net)" ]; }
 
-# Prints the address of a follower in dc2.
-replication_follower() { # SUBNET
-  if [ "$(leader_of "$1.21:8500")" = "$1.21" ]; then echo "$1.22"; else echo "$1.21"; fi
+# Creates the network namespace of dc2 and the link to it. Sets `secondary` to the PID of a process in that namespace.
+replication_link() {
+  spawn unshare --net sleep infinity
+  secondary=${started[-1]}
+  wait_for replication_has_namespace "$secondary"
+  ip link add wan up type veth peer wan netns "$secondary"
+  nsenter --net --target "$secondary" sh -c 'ip link set lo up && ip link set wan up'
+}
+
+# Prints the path of the Consul program.
+replication_consul() {
+  local consul=${CONSUL:-${XDG_CACHE_HOME:-$HOME/.cache}/lictor/clients/consul-1.7.3/bin/consul}
+  [ -x "$consul" ] || { echo "no Consul at $consul; set CONSUL" >&2; return 1; }
+  echo "$consul"
+}
+
+# Prints the address of a follower in dcN.
+replication_follower() { # SUBNET N
+  if [ "$(leader_of "$1.${2}1:8500")" = "$1.${2}1" ]; then echo "$1.${2}2"; else echo "$1.${2}1"; fi
 }
 
 # Starts the service destination-0 with a sidecar on port 21000, in the network namespace of the process PID.
@@ -32,15 +48,10 @@ replication_sidecar() { # AGENT-ADDRESS PID
 }
 
 bench_replication() {
-  local consul=${CONSUL:-${XDG_CACHE_HOME:-$HOME/.cache}/lictor/clients/consul-1.7.3/bin/consul} ours=10.1.0 peer=10.2.0
-  local shape secondary subnet follower
-  [ -x "$consul" ] || { echo "no Consul at $consul; set CONSUL" >&2; exit 1; }
+  local ours=10.1.0 peer=10.2.0 consul shape secondary subnet follower
+  consul=$(replication_consul)
   for shape in ${MODES:-spread single}; do
-    spawn unshare --net sleep infinity
-    secondary=${started[-1]}
-    wait_for replication_has_namespace "$secondary"
-    ip link add wan up type veth peer wan netns "$secondary"
-    nsenter --net --target "$secondary" sh -c 'ip link set lo up && ip link set wan up'
+    replication_link
     replication_servers "$BIN/lictor" $ours 1 $$
     replication_servers "$consul" $peer 1 $$
     for subnet in $ours $peer; do wait_for curl -sf -X PUT "$subnet.11:8500/v1/kv/ready"; done
@@ -49,10 +60,10 @@ bench_replication() {
     replication_servers "$BIN/lictor" $ours 2 "$secondary"
     replication_servers "$consul" $peer 2 "$secondary"
     for subnet in $ours $peer; do wait_for curl -sf -X PUT "$subnet.21:8500/v1/kv/ready"; done
-    follower=$(replication_follower $ours)
+    follower=$(replication_follower $ours 2)
     replication_sidecar "$follower" "$secondary"
     python3 "$here/replication.py" "$shape" measure --rounds "$ROUNDS" --seconds "$SECONDS_EACH" \
-      --lictor "$(leader_of $ours.11:8500)" "$follower" --consul "$(leader_of $peer.11:8500)" "$(replication_follower $peer)"
+      --lictor "$(leader_of $ours.11:8500)" "$follower" --consul "$(leader_of $peer.11:8500)" "$(replication_follower $peer 2)"
     ip link delete wan
     stop_all
     rm -rf "$work/replication"
