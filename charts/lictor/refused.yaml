@@ -7,9 +7,9 @@
 # Ignoring these keys would weaken security or remove a feature. Helm fails and lists all that are in use.
 rejected:
   global.peering.enabled: cluster peering is not supported; remove the value if this cluster has no peers
-  global.federation.enabled: the chart does not support federation between datacenters; remove the value to run a separate datacenter
-  global.acls.createReplicationToken: the chart does not support federation between datacenters; remove the value
-  global.acls.replicationToken.secretName: the chart does not support federation between datacenters; remove the value
+  global.federation.createFederationSecret: the chart does not export the CA's private key; remove the value, and create the Secret as in docs/kubernetes/datacenters.md
+  global.federation.primaryGateways: mesh gateways are not supported; list the addresses of the primary's servers in global.federation.joinAddresses
+  global.acls.createReplicationToken: the chart creates no replication token; remove the value, and create the token as in docs/kubernetes/datacenters.md
   global.adminPartitions.enabled: admin partitions are a Consul Enterprise feature; install one release in each cluster and remove the value
   global.acls.partitionToken.secretName: admin partitions are a Consul Enterprise feature; remove the value
   global.secretsBackend.vault.enabled: Vault is not supported; use Kubernetes Secrets
@@ -64,7 +64,7 @@ rejected:
   connectInject.networkPolicy.ports: use connectInject.networkPolicy.ingress
   apiGateway.managedGatewayClass.useHostPorts: pods of the Gateway API cannot use host ports; set gatewayAPI.service.type to NodePort or LoadBalancer
   ingressGateways.enabled: the chart has no ingress gateways; use the Gateway API instead, with gatewayAPI.enabled, a Gateway and its routes
-  meshGateway.enabled: mesh gateways are not supported; remove the value if no traffic crosses datacenters
+  meshGateway.enabled: mesh gateways are not supported; remove the value if the sidecars of all datacenters reach each other directly
   terminatingGateways.enabled: terminating gateways are not supported; let pods call external services directly
 
 # These keys are accepted and have no effect. The install notes list each one in use with its reason.
@@ -74,6 +74,7 @@ ignored:
   global.tls.httpsOnly: {except: [true], reason: "port 8500 is closed; clients must use HTTPS on port 8501"}
   global.tls.verify: {except: [true], reason: the servers always verify each other's certificates}
   global.gossipEncryption.enabled: {except: [true], reason: gossip is always encrypted}
+  global.federation.k8sAuthMethodHost: the servers of each datacenter verify the tokens of their own cluster
   global.imageEnvoy: lictor uses its own sidecar instead of Envoy
   global.enablePodSecurityPolicies: Kubernetes has removed PodSecurityPolicy; use Pod Security admission
   global.enterpriseLicense: lictor needs no license
@@ -160,6 +161,8 @@ unneeded:
   - global.acls.nodeSelector
   - global.acls.resources
   - global.acls.tolerations
+  - global.federation.logLevel
+  - global.federation.resources
   - global.gossipEncryption.autoGenerate
   - global.gossipEncryption.logLevel
   - global.metrics.disableAgentHostName

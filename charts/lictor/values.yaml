@@ -95,6 +95,25 @@ global:
       enabled: false
       # @schema {pattern: "^[A-Za-z0-9_-]{1,128}$"}
       name: kubernetes
+    # Secret with the ACL token with which a secondary datacenter replicates from the primary. secretKey defaults to
+    # replicationToken. If empty, global.federation.secretName is used.
+    replicationToken:
+      secretName: ""
+      secretKey: ""
+  # WAN federation with other datacenters. The servers and sidecars of all datacenters must reach each other's addresses
+  # directly, because mesh gateways are not supported. See docs/kubernetes/datacenters.md.
+  federation:
+    # Opens the servers' WAN gossip port 8302. A primary datacenter needs no other value.
+    enabled: false
+    # Name of the primary datacenter. If it is empty or equal to global.datacenter, this datacenter is the primary.
+    # @schema {maxLength: 63, pattern: "^([A-Za-z0-9]([-_A-Za-z0-9]*[A-Za-z0-9])?)?$"}
+    primaryDatacenter: ""
+    # Addresses of servers in other datacenters, in the format of the agent's retry_join_wan. A secondary needs at least
+    # one.
+    joinAddresses: []
+    # Secret with the keys caCert, tls.crt, tls.key, gossipEncryptionKey and replicationToken. It is the default for
+    # global.tls.caCert, server.serverCert, global.gossipEncryption and global.acls.replicationToken.
+    secretName: ""
   metrics:
     # Adds prometheus.io/scrape annotations to the operator's pods and to injected pods.
     enabled: false
@@ -203,6 +222,10 @@ server:
     # server for ui.metrics.
     # @schema objects
     egress: []
+    # NetworkPolicy peers for the servers of other datacenters, such as {ipBlock: {cidr: 10.0.0.0/24}}. They may use the
+    # RPC and WAN gossip ports in both directions. global.federation.enabled needs this value.
+    # @schema objects
+    otherDatacenters: []
 
 # Servers that run outside this Kubernetes cluster. To use them, also set server.enabled to false. See
 # docs/kubernetes/vms.md.

@@ -37,7 +37,7 @@ use crate::{
         coredns::{self, CorednsError},
         gateways, pods, roots, routes,
     },
-    release::{self, NamedObject},
+    release,
     servers::http::HttpServers,
 };
 
@@ -154,7 +154,7 @@ async fn remove_objects(client: &Client, config: &Config) -> bool {
     record("the webhook's configuration", removed.map_err(Into::into));
     // Delete the Secret with the servers' keys early. Otherwise some servers of a reinstalled
     // release could start with the old keys and others with new keys.
-    let removed = remove_server_keys(client, &release::server_keys(config)).await;
+    let removed = remove_server_keys(client, config).await;
     record("the servers' keys", removed.map_err(Into::into));
     // Clear the DNS rule even if DNS management is off, because the operator may have stopped
     // before it removed an earlier rule.
@@ -169,8 +169,13 @@ async fn remove_objects(client: &Client, config: &Config) -> bool {
     is_complete
 }
 
-/// Deletes the servers' shared Secret if lictor created it.
-async fn remove_server_keys(client: &Client, secret: &NamedObject) -> Result<(), kube::Error> {
+/// Deletes the servers' shared Secret if lictor created it. Federated servers keep the Secret,
+/// because the other datacenters would reject a reinstalled release with new keys.
+async fn remove_server_keys(client: &Client, config: &Config) -> Result<(), kube::Error> {
+    if config.servers.federated {
+        return Ok(());
+    }
+    let secret = release::server_keys(config);
     match secret.label(client, MANAGED_BY_LABEL).await? {
         // Older releases created the Secret in a Job, with the label value `lictor`.
         Some(manager) if manager.starts_with("lictor") => secret.delete(client).await,

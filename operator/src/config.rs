@@ -60,6 +60,10 @@ pub enum Command {
     RotateServerCa {
         /// The step. Restart the servers after each one.
         step: RotationStep,
+        /// Confirm that the other datacenters are ready for this step. Federated servers need it
+        /// for `sign` and `retire`.
+        #[arg(long)]
+        other_datacenters_updated: bool,
     },
 }
 
@@ -160,6 +164,8 @@ pub struct Servers {
     pub name: String,
     /// Whether the servers run outside this release and outlive it.
     pub external: bool,
+    /// Whether the release's own servers federate with other datacenters.
+    pub federated: bool,
     /// Whether the operator creates the Secret that the servers use to authenticate each other.
     pub make_keys: bool,
 }

@@ -84,8 +84,8 @@ async fn run_command(command: Option<Command>, config: Config) -> anyhow::Result
     if command == Some(Command::Cleanup) {
         return Ok(cleanup::run(&client, &config).await?);
     }
-    if let Some(Command::RotateServerCa { step }) = command {
-        return Ok(server_ca::run(&client, &config, step).await?);
+    if let Some(Command::RotateServerCa { step, other_datacenters_updated }) = command {
+        return Ok(server_ca::run(&client, &config, step, other_datacenters_updated).await?);
     }
     if let Some(Command::Check { namespace }) = command {
         return Ok(check::run(&client, &namespace).await?);

@@ -54,6 +54,12 @@ pub enum RotationError {
          statefulset/{name}`"
     )]
     NotReady { namespace: String, name: String },
+    /// The step would disconnect the datacenters that still depend on the old CA.
+    #[error(
+        "this step can disconnect the other datacenters: {0}, then repeat the command with \
+         --other-datacenters-updated; see docs/kubernetes/datacenters.md"
+    )]
+    OtherDatacenters(&'static str),
     /// The Secret was edited by hand.
     #[error(
         "the servers' Secret has no key {0}: restore it, or remove annotation \
@@ -89,6 +95,7 @@ pub async fn run(
     client: &Client,
     config: &Config,
     step: RotationStep,
+    other_datacenters_updated: bool,
 ) -> Result<(), RotationError> {
     if config.servers.external || !config.servers.make_keys {
         return Err(RotationError::NotManaged);
@@ -99,12 +106,30 @@ pub async fn run(
     let servers = Api::<StatefulSet>::namespaced(client.clone(), namespace);
     let servers = servers.get(&format!("{}-server", config.fullname)).await?;
     if let Some(patch) = plan_secret_patch(&secret, &servers, step)? {
+        check_other_datacenters(config, step, other_datacenters_updated)?;
         secrets.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await?;
         tracing::info!(secret = name, step = step.name(), "step applied: restart the servers");
     } else {
         tracing::info!(secret = name, step = step.name(), "this step was already applied");
     }
     Ok(())
+}
+
+/// Requires a confirmation for the steps that depend on the files of other datacenters, which the
+/// operator cannot read.
+fn check_other_datacenters(
+    config: &Config,
+    step: RotationStep,
+    are_updated: bool,
+) -> Result<(), RotationError> {
+    if !config.servers.federated || are_updated {
+        return Ok(());
+    }
+    Err(RotationError::OtherDatacenters(match step {
+        RotationStep::Trust => return Ok(()),
+        RotationStep::Sign => "give their servers the Secret's new ca.pem",
+        RotationStep::Retire => "give their servers certificates from the new CA",
+    }))
 }
 
 /// Returns the Secret patch for a rotation step, or `None` if the step has already been applied.

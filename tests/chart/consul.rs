@@ -71,7 +71,7 @@ fn all_errors_are_reported_together_with_advice() {
 global:
   imageEnvoy: envoyproxy/envoy:v1.23.1
   logjson: true
-  federation: {enabled: true}
+  federation: {enabled: true, primaryGateways: ["gateway.example:443"]}
   secretsBackend: {vault: {enabled: true}}
   tls: {caCert: {secretName: ca}}
 server:
@@ -91,7 +91,7 @@ ingressGateways: {enabled: true}
     let rejection = render_values(&helm, values).expect_err("the values are not supported");
     for line in [
         "global.logjson: unknown key; did you mean logJSON?",
-        "global.federation.enabled: the chart does not support federation",
+        "global.federation.primaryGateways: mesh gateways are not supported",
         "global.secretsBackend.vault.enabled: Vault is not supported; use Kubernetes Secrets",
         "set global.tls.caCert together with global.tls.caKey",
         "server.replicas is 2: use 1, 3 or 5",

@@ -7,6 +7,7 @@
 mod consistency;
 mod consul;
 mod docs;
+mod federation;
 mod gateway_api;
 mod goldens;
 mod lifecycle;
@@ -31,7 +32,7 @@ use std::{
 
 /// The sets of chart values under test. Each set except `default` has a file in
 /// `tests/chart/values`.
-const VALUE_SETS: [&str; 5] = ["default", "ha", "everything", "external", "consul"];
+const VALUE_SETS: [&str; 6] = ["default", "ha", "everything", "external", "consul", "secondary"];
 
 /// Returns the repository root.
 fn root() -> &'static Path {

@@ -15,7 +15,7 @@ const NOTES_AS_OBJECT: &str = concat!(
 );
 
 /// Returns the install notes for `--set` settings.
-fn install_notes(helm: &Path, settings: &str) -> String {
+pub(crate) fn install_notes(helm: &Path, settings: &str) -> String {
     install_notes_with_api(helm, settings, "v1")
 }
 

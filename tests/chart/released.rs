@@ -22,7 +22,7 @@ pub(crate) fn render_chart(helm: &Path, settings: &[&str]) -> String {
 }
 
 /// Returns the rendered object called `name`, which has the form `kind/name`.
-fn find_object(render: &str, name: &str) -> Value {
+pub(crate) fn find_object(render: &str, name: &str) -> Value {
     objects(render).into_iter().find(|object| title(object) == name).expect(name)
 }
 

@@ -46,6 +46,14 @@
       annotations:
         summary: "{{ $labels.pod }} uses more than 80% of its memory limit."
         description: Raise server.resources.limits.memory. See docs/operations/sizing.md.
+    # Intermediates are renewed at half of their lifetime, which is one year by default.
+    - alert: LictorSigningCaExpires
+      expr: min(consul_mesh_active_signing_ca_expiry{job="SERVERS"}) < 30 * 24 * 3600
+      for: 1h
+      labels: {severity: critical}
+      annotations:
+        summary: The CA certificate that signs the sidecars' certificates expires within 30 days.
+        description: After it expires, new mesh connections fail. Run `lictor doctor` in a server pod to see the fix.
 # Only the leader of a federated datacenter exports these metrics. `max` drops the labels that change with the leader.
 - name: lictor-replication
   rules:

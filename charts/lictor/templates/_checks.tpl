@@ -11,6 +11,7 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- include "lictor.noteUnusedNamespaces" (list . $given) }}
 {{- include "lictor.prepareGatewayAPI" (list . $given) }}
 {{- include "lictor.checkKeys" (list . $given) }}
+{{- include "lictor.prepareFederation" . }}
 {{- include "lictor.checkServers" . }}
 {{- with .Values.report.errors }}
 {{- fail (printf "these values are not supported; change or remove them:\n  %s\n" (join "\n  " .)) }}
@@ -147,6 +148,12 @@ underscores in keys, as the agent does. */}}
   "disablekeyringfile" "" "domain" "global.domain" "encrypt" "global.gossipEncryption" "kubernetes" "" "nodename" ""
   "ports" "" "retryjoin" "" "server" "" "tls.auto" "" "tls.autonames" "global.tls.serverAdditionalDNSSANs"
   "tls.internalrpc" "global.tls.caCert" }}
+{{- if .Values.global.federation.enabled }}
+{{- $primary := "global.federation.primaryDatacenter" }}
+{{- $join := "global.federation.joinAddresses" }}
+{{- $managed = merge $managed (dict
+  "acl.enabletokenreplication" "" "acldatacenter" $primary "primarydatacenter" $primary "retryjoinwan" $join "startjoinwan" $join) }}
+{{- end }}
 {{- range $key, $value := include "lictor.yaml" (list . "server.extraConfig" .Values.server.extraConfig "map") | fromYaml }}
 {{- $keys := list $key }}
 {{- range $inner, $_ := kindIs "map" $value | ternary $value dict }}

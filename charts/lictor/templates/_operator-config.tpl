@@ -73,6 +73,9 @@
 {{- if and $global.enableConsulNamespaces $inject.enabled }}
 {{- $_ := set $config.inject "qualifiedNames" true }}
 {{- end }}
+{{- if $global.federation.enabled }}
+{{- $_ := set $config.servers "federated" true }}
+{{- end }}
 {{- if .Values.gatewayAPI.enabled }}
 {{- $_ := set $config "gatewayApi" (include "lictor.gatewayConfig" . | fromJson) }}
 {{- end }}

@@ -57,6 +57,9 @@
 {{- /* A scale-down keeps the volumes, and their servers may return at any later time. */}}
 {{- $_ := set $config "server_rejoin_age_max" "87600h" }}
 {{- end }}
+{{- if $global.federation.enabled }}
+{{- $config = mergeOverwrite $config (include "lictor.federationConfig" . | fromJson) }}
+{{- end }}
 {{- with include "lictor.bootstrapTokenSecret" . }}
 {{- $_ := set $config.kubernetes "bootstrap_token_secret" . }}
 {{- with $global.acls.bootstrapToken.secretKey }}

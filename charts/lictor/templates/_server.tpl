@@ -11,11 +11,11 @@ podAntiAffinity:
           matchLabels: {{- include "lictor.selector" (list . "server") | nindent 12 }}
 {{- end }}
 
-{{/* Name of the Secret in which the servers keep the first management token. Empty if they keep none. The chart has no
-default for manageSystemACLs, so that value is true only if the user has set it. */}}
+{{/* Name of the Secret in which the servers keep the first management token. Empty if they keep none, as in a
+secondary datacenter. The chart has no default for manageSystemACLs, so that value is true only if the user has set it. */}}
 {{- define "lictor.bootstrapTokenSecret" -}}
 {{- $acls := .Values.global.acls }}
-{{- if include "lictor.on" (list . .Values.server.enabled) }}
+{{- if and (include "lictor.on" (list . .Values.server.enabled)) (not (include "lictor.isSecondary" .)) }}
 {{- if $acls.bootstrapToken.secretName }}
 {{- $acls.bootstrapToken.secretName }}
 {{- else if or $acls.storeBootstrapToken (eq (toString $acls.manageSystemACLs) "true") }}

@@ -2,6 +2,9 @@
 {{- $name := include "lictor.fullname" . }}
 {{- $server := include "lictor.selector" (list . "server") | fromYaml }}
 {{- with .Values.server.networkPolicy }}
+{{- $others := $.Values.global.federation.enabled | default false | ternary .otherDatacenters list }}
+{{- /* Named ports do not work for destinations outside the cluster. */}}
+{{- $wanPorts := "[{port: 8300}, {port: 8302}, {port: 8302, protocol: UDP}]" }}
 {{- if and .enabled (include "lictor.on" (list $ $.Values.server.enabled)) }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -37,6 +40,12 @@ spec:
         - {port: gossip-udp, protocol: UDP}
       from:
         - podSelector: {matchLabels: {{ toJson $server }}}
+    {{- with $others }}
+    - ports: {{ $wanPorts }}
+      from:
+        - podSelector: {matchLabels: {{ toJson $server }}}
+        {{- toYaml . | nindent 8 }}
+    {{- end }}
   {{- with .egress }}
   # Restricts the destinations of the servers' outbound connections, such as health checks.
   egress:
@@ -45,6 +54,10 @@ spec:
     - ports:
         - {port: 53, protocol: UDP}
         - {port: 53, protocol: TCP}
+    {{- with $others }}
+    - ports: {{ $wanPorts }}
+      to: {{- toYaml . | nindent 8 }}
+    {{- end }}
     {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end }}

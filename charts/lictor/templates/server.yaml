@@ -3,6 +3,7 @@
 {{- $config := include "lictor.serverConfig" . }}
 {{- $many := gt (int .Values.server.replicas) 1 }}
 {{- $global := .Values.global }}
+{{- $secrets := include "lictor.serverSecrets" . }}
 {{- with .Values.server }}
 apiVersion: v1
 kind: ConfigMap
@@ -75,10 +76,10 @@ spec:
           args:
             - agent
             - -config-file=/etc/lictor/server.json
-            {{- if $global.gossipEncryption.secretName }}
-            - -encrypt=$(GOSSIP_KEY)
-            {{- else }}
+            {{- if not $global.gossipEncryption.secretName }}
             - -config-file=/etc/lictor-keys/gossip.json
+            {{- else if not $secrets }}
+            - -encrypt=$(GOSSIP_KEY)
             {{- end }}
             {{- range .extraVolumes }}
             {{- if .load }}
@@ -95,6 +96,12 @@ spec:
             {{- with include "lictor.secretVariable" (list "GOSSIP_KEY" $global.gossipEncryption "key") }}
             {{- . | nindent 12 }}
             {{- end }}
+            {{- if include "lictor.isSecondary" $ }}
+            {{- include "lictor.secretVariable" (list "REPLICATION_TOKEN" $global.acls.replicationToken "replicationToken") | nindent 12 }}
+            {{- end }}
+            {{- with $secrets }}
+            - {name: CONSUL_LOCAL_CONFIG, value: {{ squote . }}}
+            {{- end }}
             {{- range $key, $value := .extraEnvironmentVars }}
             - {name: {{ $key }}, value: {{ $value | quote }}}
             {{- end }}
@@ -109,6 +116,10 @@ spec:
             - {name: server-rpc, containerPort: 8300}
             - {name: gossip-tcp, containerPort: 8301}
             - {name: gossip-udp, containerPort: 8301, protocol: UDP}
+            {{- if $global.federation.enabled }}
+            - {name: wan-tcp, containerPort: 8302}
+            - {name: wan-udp, containerPort: 8302, protocol: UDP}
+            {{- end }}
             - {name: https, containerPort: 8501}
             - {name: grpc-tls, containerPort: 8503}
             - {name: dns-udp, containerPort: 8600, protocol: UDP}

@@ -135,8 +135,13 @@ async fn missing_deployment_is_not_an_uninstall() {
 }
 
 #[tokio::test]
-async fn keeps_secret_created_by_others() {
-    for (manager, expect) in [("Helm", 0), ("lictor", 1), ("lictor-operator", 1)] {
+async fn keeps_secret_of_other_owners_and_of_federated_servers() {
+    for (manager, is_federated, expect) in [
+        ("Helm", false, 0),
+        ("lictor", false, 1),
+        ("lictor-operator", false, 1),
+        ("lictor-operator", true, 0),
+    ] {
         let deletions = Arc::new(Mutex::new(0));
         let deleted = Arc::clone(&deletions);
         let (context, _stop) = api_server::context(move |request| {
@@ -146,8 +151,9 @@ async fn keeps_secret_created_by_others() {
             (200, json!({"metadata": {"name": "x", "labels": {MANAGED_BY_LABEL: manager}}}))
         })
         .await;
-        let secret = release::server_keys(&context.config);
-        remove_server_keys(&context.client, &secret).await.unwrap();
+        let mut config = Config::for_tests();
+        config.servers.federated = is_federated;
+        remove_server_keys(&context.client, &config).await.unwrap();
         assert_eq!(*deletions.lock().unwrap(), expect, "{manager}");
     }
 }

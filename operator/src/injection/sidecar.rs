@@ -18,7 +18,7 @@ use lictor_api::{
         ENV_SERVER_NAME, ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT, POD_FILES,
         REDIRECTED_PORT,
     },
-    upstream::Upstream,
+    upstream::{MeshGatewayMode, Upstream},
 };
 use serde_json::{Value, json};
 
@@ -121,7 +121,7 @@ pub fn sidecar(
     let has_optional_identity =
         transparent.enabled && has_optional_identity(pod, upstreams, context);
     warnings.extend(missing_name_warning(pod, &settings, has_optional_identity));
-    warnings.extend(setting_warnings(pod, upstreams, &settings, config));
+    warnings.extend(setting_warnings(pod, upstreams, &settings));
 
     let mut env = Vec::new();
     env.extend(merged.map(|(port, path)| {
@@ -505,22 +505,16 @@ fn missing_name_warning(
 }
 
 /// Returns warnings about settings that will not have the intended effect.
-fn setting_warnings(
-    pod: &Pod,
-    upstreams: &[Upstream],
-    sidecar: &config::Sidecar,
-    config: &Config,
-) -> Vec<String> {
+fn setting_warnings(pod: &Pod, upstreams: &[Upstream], sidecar: &config::Sidecar) -> Vec<String> {
     let mut setting_warnings = Vec::new();
-    let own = config.datacenter.as_str();
     for upstream in upstreams {
-        let datacenter = upstream.datacenter.as_deref().unwrap_or(own);
-        if !datacenter.eq_ignore_ascii_case(own) {
+        if upstream.mesh_gateway_mode.is_some_and(|mode| mode != MeshGatewayMode::None) {
             setting_warnings.push(format!(
-                "upstream {upstream} is unreachable: only services in datacenter {own} are \
-                 supported"
+                "upstream {upstream}: mesh_gateway_mode has no effect, because sidecars connect \
+                 directly to other datacenters"
             ));
-        } else if upstream.destination_port.is_some() {
+        }
+        if upstream.destination_port.is_some() {
             setting_warnings.push(format!(
                 "upstream {upstream} connects to the service's default port: to reach another \
                  port, register it as a separate service, for example with {ANNOTATION_SERVICE}: \

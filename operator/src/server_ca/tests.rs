@@ -96,3 +96,15 @@ fn a_step_that_could_split_the_cluster_is_refused() {
         assert!(error.contains(expected), "{step:?} with {changes}: {error}");
     }
 }
+
+#[test]
+fn federated_servers_need_a_confirmation_to_sign_and_retire() {
+    let mut config = Config::for_tests();
+    for step in [Trust, Sign, Retire] {
+        config.servers.federated = false;
+        check_other_datacenters(&config, step, false).unwrap();
+        config.servers.federated = true;
+        check_other_datacenters(&config, step, true).unwrap();
+        assert_eq!(check_other_datacenters(&config, step, false).is_ok(), step == Trust);
+    }
+}

@@ -146,11 +146,7 @@ mod tests {
             ("ServiceDefaults", json!({"mode": "transparent"}), Some("set the annotation")),
             ("ServiceRouter", json!({"routes": [{}, {}]}), Some("Routes[1] never applies")),
             ("ServiceResolver", json!({}), None),
-            (
-                "ServiceResolver",
-                json!({"redirect": {"datacenter": "dc2"}}),
-                Some("other datacenters"),
-            ),
+            ("ServiceResolver", json!({"redirect": {"datacenter": "dc2"}}), None),
             ("ServiceSplitter", json!({"splits": 1}), Some("until it is corrected")),
             ("Unknown", json!({}), None),
         ] {

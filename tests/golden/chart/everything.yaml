@@ -1808,6 +1808,17 @@ spec:
         for: 10m
         labels:
           severity: warning
+      - alert: LictorSigningCaExpires
+        annotations:
+          description: After it expires, new mesh connections fail. Run `lictor doctor`
+            in a server pod to see the fix.
+          summary: The CA certificate that signs the sidecars' certificates expires within
+            30 days.
+        expr: min(consul_mesh_active_signing_ca_expiry{job="mesh-server"}) < 30 * 24 *
+          3600
+        for: 1h
+        labels:
+          severity: critical
     - name: lictor-replication
       rules:
       - alert: LictorReplicationFails

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Command blocks that contain any of these strings are not run here.
-const EXCLUDED_COMMAND_MARKERS: [&str; 10] = [
+const EXCLUDED_COMMAND_MARKERS: [&str; 11] = [
     // Commands that change the Helm release. They are tested in the modules `install`, `servers`
     // and `drills`.
     "helm ",
@@ -27,6 +27,8 @@ const EXCLUDED_COMMAND_MARKERS: [&str; 10] = [
     " shop ",
     // Commands that need an existing Consul installation to migrate from.
     "-n consul ",
+    // Commands that need another datacenter. The module `datacenters` tests them.
+    "lictor-federation",
     // Long-running commands. The modules `ui` and `drills` test them.
     "port-forward",
     "lictor agent",

@@ -47,7 +47,9 @@ pub(crate) const LEGACY_NAMESPACE: &str = "lictor-legacy";
 pub(crate) const NEWCOMER_NAMESPACE: &str = "lictor-newcomer";
 /// Namespace of a Gateway and its backend. It enforces the Pod Security level `restricted`.
 pub(crate) const GATEWAY_NAMESPACE: &str = "lictor-gateway";
-pub(crate) const ALL_NAMESPACES: [&str; 17] = [
+/// Transparent namespace whose pods call another datacenter.
+pub(crate) const FEDERATED_NAMESPACE: &str = "lictor-federated";
+pub(crate) const ALL_NAMESPACES: [&str; 18] = [
     PROTECTED_NAMESPACE,
     SYSTEM,
     DEMO,
@@ -65,6 +67,7 @@ pub(crate) const ALL_NAMESPACES: [&str; 17] = [
     LEGACY_NAMESPACE,
     NEWCOMER_NAMESPACE,
     GATEWAY_NAMESPACE,
+    FEDERATED_NAMESPACE,
 ];
 
 /// The namespace labels that give every pod a transparent proxy.

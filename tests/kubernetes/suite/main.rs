@@ -12,13 +12,15 @@
 //! - `LICTOR_TOOLS_IMAGE` is any image with sh, wget, nc, httpd, dig and openssl.
 //! - `LICTOR_KEEP=1` keeps a failed installation.
 //! - `LICTOR_STEPS` names the only steps or modules to run, separated by spaces. The steps use the
-//!   installed release, and the suite removes nothing afterwards.
+//!   installed release, and the suite removes nothing afterwards. The module `datacenters` needs a
+//!   cluster without a release instead.
 
 #![expect(clippy::print_stdout, reason = "progress of a suite that takes minutes")]
 
 mod admission;
 mod chain;
 mod cni;
+mod datacenters;
 mod dns;
 mod docs;
 mod drills;
@@ -57,7 +59,7 @@ fn the_mesh_works_on_a_real_cluster() {
     let cluster = Cluster::from_environment();
     if let Ok(names) = env::var("LICTOR_STEPS") {
         install::prepare_if_missing(&cluster);
-        steps::run_named_steps(&cluster, PHASES, &names);
+        steps::run_named_steps(&cluster, &[PHASES, PHASES_WITH_OWN_RELEASE].concat(), &names);
         return;
     }
     let before = install::prepare(&cluster);
@@ -65,6 +67,7 @@ fn the_mesh_works_on_a_real_cluster() {
     for (description, step) in UNINSTALL_STEPS {
         steps::run_timed_step("uninstall", description, || step(&cluster, &before));
     }
+    steps::run_all_phases(&cluster, PHASES_WITH_OWN_RELEASE);
 }
 
 /// The phases run in order, and the sequences of a phase run concurrently. A step needs a phase
@@ -272,7 +275,7 @@ const PHASES: &[Phase] = &[
 /// A step that compares the cluster with its state before the installation.
 type UninstallStep = fn(&Cluster, &Before);
 
-/// The final steps, which remove the release.
+/// The steps that remove the release.
 const UNINSTALL_STEPS: [(&str, UninstallStep); 5] = [
     ("helm install right after helm uninstall becomes ready", install::install_at_once),
     ("helm uninstall has removed the CNI plugin from the nodes", cni::uninstall_removes_plugin),
@@ -280,3 +283,9 @@ const UNINSTALL_STEPS: [(&str, UninstallStep); 5] = [
     ("the next installation reuses the data", install::install_again),
     ("deleting the namespaces removes everything", install::delete_namespaces),
 ];
+
+/// These phases run after the uninstall, because a cluster can have only one release.
+const PHASES_WITH_OWN_RELEASE: &[Phase] = &[&[sequence![
+    datacenters::secondary_shares_the_mesh =>
+        "a secondary datacenter shares calls, failover and intentions with plain agents",
+]]];

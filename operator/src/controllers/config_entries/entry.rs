@@ -180,8 +180,9 @@ pub fn owner<'a>(entry: &'a Entry, config: &Config) -> Owner<'a> {
 ///
 /// The servers' list of datacenters is not used, so that a WAN outage cannot change an owner.
 fn other_datacenter<'a>(entry: &'a Entry, config: &Config) -> Option<&'a str> {
-    // The chart's servers do not federate, and the catalog is not replicated.
-    let is_shared = config.servers.external && matches!(entry, Entry::Config(_));
+    // External servers may be federated. The catalog is never replicated.
+    let may_federate = config.servers.external || config.servers.federated;
+    let is_shared = may_federate && matches!(entry, Entry::Config(_));
     let source = entry.meta(&source_datacenter_key());
     let is_other = !source.is_empty() && !source.eq_ignore_ascii_case(&config.datacenter);
     (is_shared && is_other).then_some(source)

@@ -288,12 +288,14 @@ fn warns_about_ineffective_settings() {
 
 #[test]
 fn warns_about_unsupported_upstream_targets() {
-    let upstreams = lictor_api::upstream::parse("ledger:7001:9000,web.svc:81:9000,db:82").unwrap();
+    let upstreams = "ledger:7001:dc2?mesh_gateway_mode=local,web.svc:81:9000,db:82,mail:83:dc2,\
+                     cache:84:dc2?mesh_gateway_mode=none";
+    let upstreams = lictor_api::upstream::parse(upstreams).unwrap();
     let (pod, config) = (pod(&[], &Value::Null), Config::for_tests());
     let warnings =
         sidecar(&pod, &upstreams, &config, AdmissionContext::default()).unwrap().warnings;
-    let [datacenter, port] = &warnings[..] else { panic!("{warnings:?}") };
-    assert!(datacenter.starts_with("upstream ledger:") && datacenter.contains("is unreachable"));
+    let [gateway, port] = &warnings[..] else { panic!("{warnings:?}") };
+    assert!(gateway.starts_with("upstream ledger:") && gateway.contains("has no effect"));
     assert!(port.starts_with("upstream web:") && port.contains("the service's default port"));
 }
 

@@ -54,6 +54,14 @@ fn a_former_cluster_name_does_not_claim_entries_of_another_datacenter() {
 }
 
 #[test]
+fn federated_servers_of_the_chart_do_not_claim_entries_of_another_datacenter() {
+    let mut config = external_config("prod", "dc2");
+    (config.servers.external, config.servers.federated) = (false, true);
+    let foreign = entry_written_by("prod", "dc1");
+    assert_eq!(entry::owner(&foreign, &config), Owner::OtherDatacenter("dc1"));
+}
+
+#[test]
 fn own_entries_are_not_orphaned_by_their_datacenter_name() {
     let mut with_own_servers = external_config("prod", "dc2");
     with_own_servers.servers.external = false;
