@@ -9,6 +9,13 @@ use crate::contract::META_K8S_CLUSTER;
 /// Path of the endpoint that returns a [`RouteExplanation`].
 pub const EXPLAIN_PATH: &str = "/v1/internal/explain";
 
+/// Query parameter with the `Datacenter` of the source's upstream.
+pub const UPSTREAM_DATACENTER_PARAMETER: &str = "upstream-dc";
+
+/// Query parameter that skips all routing. The response then describes only the destination's own
+/// sidecars, as the target of a call from another datacenter.
+pub const DIRECT_PARAMETER: &str = "direct";
+
 /// The `x-lictor-reason` of a request that is refused before intentions are checked.
 pub const BAD_REQUEST_REASON: &str = "bad_request";
 
@@ -18,7 +25,7 @@ pub const BAD_REQUEST_REASON: &str = "bad_request";
 pub struct RouteExplanation {
     /// The protocol of the destination's discovery chain.
     pub protocol: String,
-    /// Whether no router, splitter or resolver applies to the destination.
+    /// Whether no router, splitter, resolver, prepared query or upstream datacenter applies.
     pub is_default_chain: bool,
     /// The routes in matching order. If a request was given, only the route that it takes. A TCP
     /// service has one route.
@@ -71,8 +78,23 @@ pub struct ExplainedSplit {
     pub local_request_timeout_ms: u64,
     /// Whether a `builtin/ext-authz` extension is configured for the target.
     pub has_external_authorization: bool,
-    /// `None` if the caller may not read the target's intentions, or if it is outside the mesh.
+    /// `None` if the caller may not read the target's intentions, or if the target is outside the
+    /// mesh. Also `None` for a target in another datacenter, which makes its own decision.
     pub decision: Option<IntentionDecision>,
+    /// Set if a request was given and a target is in another datacenter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forwarded_request: Option<ForwardedRequest>,
+}
+
+/// A request after all rewrites and header changes of the calling proxy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ForwardedRequest {
+    pub method: String,
+    /// Includes the query.
+    pub path: String,
+    /// Each as `NAME: VALUE`.
+    pub headers: Vec<String>,
 }
 
 /// A service, or one of its subsets.
@@ -87,6 +109,13 @@ pub struct ExplainedTarget {
     /// The number of healthy instances. `None` if the caller may not read the service and all
     /// nodes.
     pub healthy: Option<usize>,
+    /// Why the servers have no current endpoints from `datacenter`. If set, `healthy` counts the
+    /// last known endpoints, which get traffic only if no other target is healthy.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub problem: String,
+    /// The remedy for `problem`. Commands are in backticks.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub fix: String,
     /// The decision if this standby target became active. `None` for the active target, for a
     /// remote target, and if the caller may not read the target's intentions.
     pub decision: Option<IntentionDecision>,
@@ -131,6 +160,13 @@ impl ExplainedSplit {
     /// Returns the target that receives the traffic.
     pub fn active(&self) -> Option<&ExplainedTarget> {
         self.targets.get(self.active_target)
+    }
+}
+
+impl ExplainedTarget {
+    /// Returns whether the target is neither in another datacenter nor in a peer.
+    pub fn is_local(&self) -> bool {
+        self.datacenter.is_empty() && self.peer.is_empty()
     }
 }
 

@@ -179,6 +179,12 @@ pub struct EmptyTarget {
     pub matching_instances: usize,
     /// The mesh instances of `service` in all subsets, whatever their health.
     pub service_instances: usize,
+    /// Empty for the local datacenter.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub datacenter: String,
+    /// Why the servers have no current endpoints of the target or of a failover target.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub problem: String,
 }
 
 impl TrafficCounts {
