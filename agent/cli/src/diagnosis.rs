@@ -51,7 +51,7 @@ fix, and may be empty."
 pub(crate) use format_help;
 
 /// Timeout of each request to the agent.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 // Without a leader, `explain` and `doctor` must finish within two seconds. Port probes start only
 // after the agent has responded, so the request timeout and the probe timeouts add up.
 const _: () = assert!(RESPONSE_TIMEOUT.as_millis() + 2 * probe::PROBE_TIMEOUT.as_millis() < 2000);
@@ -271,7 +271,19 @@ pub(crate) async fn fetch<T: DeserializeOwned>(
     query: &[(&str, &str)],
     needs: &str,
 ) -> Fetched<T> {
-    decode(send(client, path, query).await.and_then(|response| check_status(response, needs)))
+    fetch_with_timeout(RESPONSE_TIMEOUT, client, path, query, needs).await
+}
+
+/// Like [`fetch`], for a response that may have to cross the WAN.
+pub(crate) async fn fetch_with_timeout<T: DeserializeOwned>(
+    limit: Duration,
+    client: &Client,
+    path: &str,
+    query: &[(&str, &str)],
+    needs: &str,
+) -> Fetched<T> {
+    let response = send_within(limit, client, path, query).await;
+    decode(response.and_then(|response| check_status(response, needs)))
 }
 
 /// Fetches a list that is only meaningful when complete. If ACLs filtered out any result, returns

@@ -12,23 +12,23 @@ mod gateway;
 mod judge;
 mod naming;
 mod pods;
+mod remote;
+mod remote_facts;
 mod replication;
+mod requests;
 mod routing;
 mod rows;
 mod service_backend;
 mod traffic;
+mod upstream;
 
-use std::{collections::BTreeMap, process::ExitCode, sync::Arc};
+use std::{collections::BTreeMap, mem, process::ExitCode, sync::Arc};
 
-use http::StatusCode;
 use lictor_api::{
-    client::{Client, Config, escape},
+    client::{Client, Config},
     contract::POD_ADMIN_PORT,
-    types::{
-        connect::CaRoot,
-        explain::{EXPLAIN_PATH, RouteExplanation},
-        health::CheckServiceNode,
-    },
+    types::{connect::CaRoot, health::CheckServiceNode},
+    upstream::{PREPARED_QUERY, is_other_datacenter},
 };
 use tokio::task::JoinSet;
 
@@ -36,8 +36,7 @@ use super::{
     Subcommand,
     api_flags::ApiFlags,
     diagnosis::{
-        FetchError, Fetched, Finding, Verdict, check_is_agent, check_status, decode, fetch,
-        format_help,
+        FetchError, Finding, RESPONSE_TIMEOUT, Verdict, check_is_agent, fetch, format_help,
         mtls::MtlsModeSettings,
         now,
         owners::NameOwners,
@@ -50,7 +49,8 @@ use super::{
     },
     intention::request_flags::RequestFlags,
 };
-use facts::{CatalogEntries, ExplainFacts, SidecarFailures, address, host, is_healthy};
+use facts::{ExplainFacts, SidecarFailures, UpstreamChoice, address, host, is_healthy};
+use requests::{catalog_entries, fetch_routing};
 
 /// Maximum number of sidecars to probe, per service.
 const MAX_PROBED_SIDECARS: usize = 8;
@@ -61,12 +61,15 @@ pub struct ExplainCommand {
     /// 127.0.0.1:19000, if a sidecar listens there]
     #[arg(long)]
     sidecar: Vec<String>,
+    /// Datacenter that the source's upstream names [default: that of the registered upstream]
+    #[arg(long)]
+    upstream_datacenter: Option<String>,
     /// Output format: pretty or json
     #[arg(long, default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
     /// Source service or gateway
     source: String,
-    /// Destination service
+    /// Destination service, or prepared_query:NAME
     destination: String,
     #[command(flatten)]
     request: RequestFlags,
@@ -89,6 +92,10 @@ Examples:
       Checks the routes of a Kubernetes gateway to the Service shop/legacy, which has no sidecars.
   lictor explain -sidecar 127.0.0.1:19000 web db
       Also shows recent failures of a sidecar started with -admin-bind 127.0.0.1:19000.
+  lictor explain -upstream-datacenter dc2 web db
+      Checks an upstream to db in dc2 that the catalog does not show, such as that of a pod.
+  lictor explain web prepared_query:nearest-db
+      Checks the instances and the failover of a prepared query.
   lictor explain web.prod db
       Checks db.prod. A short destination is in the qualified namespace of the source.
   lictor explain web.staging db.svc.prod.ns
@@ -98,6 +105,9 @@ Examples:
 
 The traffic step shows the calls that the sidecars have counted. With a request, it shows only the
 calls of that request's route.
+
+A target in another datacenter is checked there, so the token must be valid there too. Its
+sidecars are not probed.
 
 Exit codes: 0 if the destination is reachable, 1 if it is not, 2 if the result is unknown. The code
 is also 1 if at least 1% of the calls to a target fail, a route is shadowed, or an intention denies
@@ -113,7 +123,7 @@ does not show its upstreams. Warnings do not change the exit code.",
         let request = self.request.query_parameters()?;
         let config = self.api.config()?;
         let client = Client::new(config.clone())?;
-        let report = match Box::pin(self.gather_facts(&client, &request)).await {
+        let report = match Box::pin(self.gather_facts(&client, &config, &request)).await {
             Ok(facts) => {
                 let findings = judge::evaluate_facts(&facts);
                 judge::build_explain_report(findings, &facts.source.name, &facts.destination.name)
@@ -132,22 +142,24 @@ does not show its upstreams. Warnings do not change the exit code.",
 }
 
 impl ExplainCommand {
-    /// Collects the data for the diagnosis. Queries the agent's endpoints concurrently, then probes
-    /// the sidecars and reads the traffic. `request` holds the parameters that describe an HTTP
-    /// request.
+    /// Collects the data for the diagnosis. Queries the agent's endpoints concurrently. Then
+    /// follows the targets to other datacenters, probes the sidecars and reads the traffic.
+    /// `request` holds the parameters that describe an HTTP request.
     ///
     /// # Errors
     /// Returns the reason if the agent does not respond.
     async fn gather_facts(
         &self,
         client: &Client,
+        config: &Config,
         request: &[(&'static str, String)],
     ) -> Result<ExplainFacts, String> {
         // Most names resolve without the claims. Waiting for the claims first would double the
         // timeout while the servers are down.
         let assumed = self.catalog_names(&NameOwners::default());
-        let (owners, facts) = tokio::join!(
+        let (owners, is_elsewhere, facts) = tokio::join!(
             Box::pin(NameOwners::fetch(client)),
+            Box::pin(selects_other_datacenter(config)),
             Box::pin(self.query_agent(client, &assumed, request)),
         );
         let mut facts = facts?;
@@ -156,8 +168,17 @@ impl ExplainCommand {
             facts = Box::pin(self.query_agent(client, &resolved, request)).await?;
         }
         facts.owners = owners;
-        facts.shown = probe_sidecars(&facts, is_local(client.base())).await;
-        if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
+        let has_leader = facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty());
+        // With `-stale`, the servers also respond without a leader.
+        if has_leader || facts.routing.is_ok() {
+            Box::pin(self.follow_upstream(client, &mut facts, request)).await?;
+            Box::pin(remote_facts::gather(config, &mut facts)).await;
+        }
+        // The addresses of another datacenter may belong to unrelated hosts on this network.
+        if !is_elsewhere {
+            facts.shown = probe_sidecars(&facts, is_local(client.base())).await;
+        }
+        if has_leader {
             let (report, ()) = tokio::join!(
                 Box::pin(fetch_report(client)),
                 Box::pin(evidence::gather(client, &mut facts)),
@@ -167,10 +188,38 @@ impl ExplainCommand {
         Ok(facts)
     }
 
+    /// Replaces the routes in `facts`, if the upstream names a datacenter or a prepared query.
+    async fn follow_upstream(
+        &self,
+        client: &Client,
+        facts: &mut ExplainFacts,
+        request: &[(&'static str, String)],
+    ) -> Result<(), String> {
+        let given = UpstreamChoice {
+            datacenter: self.upstream_datacenter.clone().unwrap_or_default(),
+            query: self.destination.strip_prefix(PREPARED_QUERY).map(str::to_owned),
+        };
+        let Some((choice, routing)) = upstream::explain(client, facts, given, request).await else {
+            return Ok(());
+        };
+        let service = upstream::queried_service(&choice, &routing);
+        if let Some(service) = service.filter(|service| !facts.is_destination(service)) {
+            let names = (facts.source.name.clone(), service.to_owned());
+            let of_service = Box::pin(self.query_agent(client, &names, request)).await?;
+            *facts = ExplainFacts { owners: mem::take(&mut facts.owners), ..of_service };
+        }
+        (facts.upstream, facts.routing) = (choice, routing.map(Some));
+        Ok(())
+    }
+
     /// Returns the catalog names of the source and the destination.
     fn catalog_names(&self, owners: &NameOwners) -> (String, String) {
         let source = owners.resolve(&self.source);
-        let destination = owners.resolve_upstream(&self.destination, &source);
+        let destination = match self.destination.strip_prefix(PREPARED_QUERY) {
+            // The name stands for the query's service until the servers have resolved it.
+            Some(query) => query.to_owned(),
+            None => owners.resolve_upstream(&self.destination, &source),
+        };
         (source, destination)
     }
 
@@ -196,8 +245,8 @@ impl ExplainCommand {
             send(client, "/v1/agent/ready", &[]),
             fetch(client, "/v1/status/leader", &[], ""),
             fetch(client, "/v1/catalog/services", &[], "'service:read'"),
-            catalog_entries(client, source),
-            catalog_entries(client, destination),
+            catalog_entries(RESPONSE_TIMEOUT, client, source),
+            catalog_entries(RESPONSE_TIMEOUT, client, destination),
             fetch(client, "/v1/connect/intentions/check", &pair, ""),
             fetch(client, "/v1/connect/intentions/match", &by, ""),
             fetch(client, "/v1/connect/ca/roots", &[], ""),
@@ -215,7 +264,9 @@ impl ExplainCommand {
             owners: NameOwners::default(),
             allowed,
             intentions,
+            upstream: UpstreamChoice::default(),
             routing,
+            remote: Vec::new(),
             has_request: !request.is_empty(),
             roots,
             unapplied,
@@ -254,32 +305,16 @@ impl ExplainCommand {
     }
 }
 
-/// Fetches the explanation of the routes. Returns `None` if the agent does not have the endpoint.
-async fn fetch_routing(
-    client: &Client,
-    query: &[(&str, &str)],
-) -> Fetched<Option<RouteExplanation>> {
-    let response = send(client, EXPLAIN_PATH, query).await?;
-    if response.status == StatusCode::NOT_FOUND {
-        return Ok(None);
-    }
-    decode(check_status(response, "")).map(Some)
-}
-
-/// Fetches the instances and mesh endpoints of a service.
-async fn catalog_entries(client: &Client, name: &str) -> CatalogEntries {
-    /// The ACL permissions that the token needs to read a service's health entries.
-    const REQUIRED_PERMISSIONS: &str = "'service:read' and 'node:read'";
-    let path = |kind: &str| format!("/v1/health/{kind}/{}", escape(name));
-    let (service, connect) = (path("service"), path("connect"));
-    // Ask the agent to merge in the config entries, because they can change proxy settings such as
-    // the mode.
-    let merged = [("merge-central-config", "")];
-    let (instances, endpoints) = tokio::join!(
-        fetch(client, &service, &[], REQUIRED_PERMISSIONS),
-        fetch(client, &connect, &merged, REQUIRED_PERMISSIONS)
-    );
-    CatalogEntries { name: name.to_owned(), instances, endpoints }
+/// Returns whether `-datacenter` names a datacenter other than the agent's. Also returns true if
+/// the flag is set and the agent does not name its datacenter.
+async fn selects_other_datacenter(config: &Config) -> bool {
+    let Some(selected) = &config.datacenter else { return false };
+    let Ok(client) = Client::new(Config { datacenter: None, ..config.clone() }) else {
+        return true;
+    };
+    let names = fetch::<Vec<String>>(&client, "/v1/catalog/datacenters", &[], "").await;
+    // The agent's own datacenter comes first.
+    names.unwrap_or_default().first().is_none_or(|own| is_other_datacenter(selected, own))
 }
 
 /// Probes the source's sidecars and the destination's healthy sidecars, and returns the results by

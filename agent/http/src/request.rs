@@ -23,6 +23,7 @@ use lictor_core::{
     state::State,
 };
 use lictor_filter::{Filter, is_costly};
+use lictor_mesh::remote::RemoteMesh;
 use lictor_node::Agent;
 use lictor_runtime::pool;
 use lictor_server::Server;
@@ -148,6 +149,11 @@ impl Context {
     /// [`HttpError::NoServers`] on a client agent, which normally forwards such requests.
     pub fn server(&self) -> Result<&Arc<Server>, HttpError> {
         self.agent.server().ok_or(HttpError::NoServers)
+    }
+
+    /// Returns the known mesh endpoints in other datacenters, or `None` on a client agent.
+    pub(super) fn remote_mesh(&self) -> Option<Arc<RemoteMesh>> {
+        self.agent.role.as_ref().map(|role| role.remote_services.snapshot())
     }
 
     /// Returns a state that includes every acknowledged write, for validating a new write.

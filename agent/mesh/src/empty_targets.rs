@@ -7,7 +7,7 @@ use lictor_api::{mesh::v1, names::prefix, types::traffic::EmptyTarget};
 use crate::{
     chain::{CompiledChain, Target},
     inspection::{Availability, Inspection, is_shadowed},
-    routing::{CHAIN_KINDS, service_key, targets_in_failover_order},
+    routing::{CHAIN_KINDS, remote_datacenter, service_key, targets_in_failover_order},
 };
 
 /// Maximum number of targets in a result.
@@ -28,8 +28,9 @@ pub struct EmptyTargets {
 
 /// Checks every service that has a router, a splitter or a resolver.
 ///
-/// A target is omitted unless it and all of its failover targets are known to be empty. Services
-/// with an invalid discovery chain are omitted too; `review_stored_entry` reports them.
+/// A target is omitted unless it and all of its failover targets are known to be empty. A
+/// datacenter that provides no endpoints counts as empty. Services with an invalid discovery chain
+/// are omitted too; `review_stored_entry` reports them.
 pub fn find_empty_targets(inspection: Inspection<'_>) -> EmptyTargets {
     let entries = &inspection.state.config_entries;
     let mut services = BTreeMap::new();
@@ -92,7 +93,15 @@ impl Search<'_> {
         };
         let is_empty =
             targets.all(|it| matches!(self.availability(it), Availability::Unavailable { .. }));
+        let inspection = self.inspection;
+        let datacenter = |target: &Target| {
+            remote_datacenter(target, inspection.datacenter).unwrap_or_default().to_owned()
+        };
+        let problem = targets_in_failover_order(chain, node)
+            .find_map(|it| Some(inspection.remote_problem(it)?.describe(&datacenter(it))));
         is_empty.then(|| EmptyTarget {
+            datacenter: datacenter(primary),
+            problem: problem.unwrap_or_default(),
             upstream: chain.service_name.clone(),
             service: primary.service.clone(),
             subset: primary.service_subset.clone(),
@@ -105,12 +114,8 @@ impl Search<'_> {
 
     fn availability(&mut self, target: &Target) -> Availability {
         let inspection = self.inspection;
-        if !inspection.is_local(target) {
-            return Availability::Unknown;
-        }
         let known = self.known.entry(target.id.clone());
-        let availability =
-            *known.or_insert_with(|| inspection.availability(&target.service, &target.subset));
+        let availability = *known.or_insert_with(|| inspection.target_availability(target));
         self.found.is_filtered |= availability == Availability::Hidden;
         availability
     }

@@ -17,9 +17,13 @@ use lictor_api::{
     types::{
         config_entry::{ChainOverrides, InvalidEntry},
         explain::{
-            ExplainedRoute, ExplainedSplit, ExplainedTarget, IntentionDecision, RouteExplanation,
+            ExplainedRoute, ExplainedSplit, ExplainedTarget, ForwardedRequest, IntentionDecision,
+            RouteExplanation,
         },
+        health::CheckStatus,
+        prepared_query::ServiceQuery,
     },
+    upstream::is_other_datacenter,
 };
 use lictor_core::{
     acl::{Access, Caller, Resource},
@@ -42,7 +46,9 @@ use crate::{
     chain::{self, CompiledChain, Location},
     normalization::request_normalization,
     proxy::{RequestHandling, ext_authz_extensions},
-    routing::{ResolvedTarget, compile_routes, resolve_targets, tcp_route},
+    remote::RemoteMesh,
+    routing::{compile_routes, tcp_route},
+    targets::{Catalogs, ResolvedTarget},
 };
 
 /// No further split is explained once this many targets are listed.
@@ -57,13 +63,35 @@ pub struct RouteQuery<'a> {
     pub request: Option<&'a Parts>,
     /// Whether the user chose the request's host. If not, a gateway tries the destination's hosts.
     pub has_host: bool,
+    pub resolution: Resolution<'a>,
     /// The agent's datacenter.
     pub datacenter: &'a str,
+    /// The endpoints in other datacenters.
+    pub remote: Option<&'a RemoteMesh>,
     /// Whether traffic is allowed if no intention or no permission matches.
     pub default_allow: bool,
     /// The caller whose ACL permissions decide which instance counts and intentions are shown.
     /// `None` shows everything.
     pub viewer: Option<&'a Caller>,
+}
+
+/// How the source finds the targets of the destination.
+#[derive(Debug, Clone, Copy)]
+pub enum Resolution<'a> {
+    /// The destination's discovery chain, after the routes of a source that is a gateway.
+    Chain,
+    /// The discovery chain of an upstream that names this datacenter.
+    ChainIn(&'a str),
+    /// A prepared query that selects the destination.
+    PreparedQuery(&'a ServiceQuery),
+    /// The source is in another datacenter, and has already chosen the local instances.
+    Direct,
+}
+
+impl<'a> RouteQuery<'a> {
+    fn catalogs(self, state: &'a State) -> Catalogs<'a> {
+        Catalogs { state, datacenter: self.datacenter, remote: self.remote }
+    }
 }
 
 /// Explains the routes of `query.destination`, and those of a gateway that lead to it.
@@ -74,9 +102,31 @@ pub fn explain_routes(
     state: &State,
     query: RouteQuery<'_>,
 ) -> Result<RouteExplanation, InvalidEntry> {
-    let Some(view) = GatewayView::find(state, query.viewer, query.source) else {
-        return explain_chain(state, query, "");
+    let catalogs = query.catalogs(state);
+    let targets = match query.resolution {
+        Resolution::Chain => {
+            return match GatewayView::find(state, query.viewer, query.source) {
+                Some(view) => explain_gateway_routes(state, query, view),
+                None => explain_chain(state, query, ""),
+            };
+        }
+        Resolution::ChainIn(_) => return explain_chain(state, query, ""),
+        Resolution::PreparedQuery(prepared) => catalogs.resolve_query(prepared),
+        Resolution::Direct => {
+            vec![catalogs.resolve(None, query.destination, |it| it.status != CheckStatus::Critical)]
+        }
     };
+    let split = RouteExplainer::new(state, query).explain_split(targets, query.request);
+    let splits = vec![ExplainedSplit { percent: 100.0, ..split }];
+    let route = ExplainedRoute { name: "default".to_owned(), splits, ..ExplainedRoute::default() };
+    Ok(RouteExplanation { protocol: "tcp".to_owned(), routes: vec![route], ..Default::default() })
+}
+
+fn explain_gateway_routes(
+    state: &State,
+    query: RouteQuery<'_>,
+    view: GatewayView<'_>,
+) -> Result<RouteExplanation, InvalidEntry> {
     let request = query.request.map(|parts| ClientRequest {
         parts,
         has_host: query.has_host,
@@ -97,6 +147,14 @@ pub fn explain_routes(
     }
     if let Some(split) = &stage.split {
         explanation.routes.iter_mut().for_each(|route| apply_gateway_settings(route, split));
+    }
+    // An HTTPRoute object may set a credential in a header, and no read permission reveals it.
+    let may_write = query.viewer.is_none_or(|viewer| viewer.may(&Access::Mesh { write: true }));
+    if let Some(original) = query.request.filter(|_| view.is_kubernetes && !may_write) {
+        let splits = explanation.routes.iter_mut().flat_map(|route| &mut route.splits);
+        for request in splits.filter_map(|split| split.forwarded_request.as_mut()) {
+            request.headers = describe_request(original).headers;
+        }
     }
     Ok(RouteExplanation { gateway: Some(stage.explanation), ..explanation })
 }
@@ -125,26 +183,24 @@ fn explain_chain(
     protocol_override: &str,
 ) -> Result<RouteExplanation, InvalidEntry> {
     let entries = &state.config_entries;
+    let remote_start = match query.resolution {
+        Resolution::ChainIn(name) if is_other_datacenter(name, query.datacenter) => Some(name),
+        _ => None,
+    };
+    let datacenter = remote_start.unwrap_or(query.datacenter);
     // The trust domain appears only in server names, which the explanation omits.
-    let location = Location { datacenter: query.datacenter, trust_domain: "" };
+    let location = Location { datacenter, trust_domain: "" };
     let overrides =
         ChainOverrides { protocol: protocol_override.to_owned(), ..ChainOverrides::default() };
     let chain = chain::compile(entries, query.destination, location, &overrides)?;
     let routes = compile_routes(entries, &chain)
         .map_or_else(|| vec![tcp_route(&chain)], |compiled| compiled.routes);
-    let mut explainer = RouteExplainer {
-        state,
-        query,
-        chain: &chain,
-        targets_left: MAX_LISTED_TARGETS,
-        is_truncated: false,
-        shadowed_route: String::new(),
-    };
+    let mut explainer = RouteExplainer::new(state, query);
     let routes =
-        explainer.explain_selected(&routes).map_err(|error| InvalidEntry::Rule(error.0))?;
+        explainer.explain_selected(&chain, &routes).map_err(|error| InvalidEntry::Rule(error.0))?;
     Ok(RouteExplanation {
         protocol: chain.protocol.clone(),
-        is_default_chain: chain.default,
+        is_default_chain: chain.default && remote_start.is_none(),
         routes,
         is_truncated: explainer.is_truncated,
         shadowed_route: explainer.shadowed_route,
@@ -155,16 +211,21 @@ fn explain_chain(
 struct RouteExplainer<'a> {
     state: &'a State,
     query: RouteQuery<'a>,
-    chain: &'a CompiledChain,
     targets_left: usize,
     is_truncated: bool,
     shadowed_route: String,
 }
 
-impl RouteExplainer<'_> {
+impl<'a> RouteExplainer<'a> {
+    fn new(state: &'a State, query: RouteQuery<'a>) -> Self {
+        let (targets_left, shadowed_route) = (MAX_LISTED_TARGETS, String::new());
+        Self { state, query, targets_left, is_truncated: false, shadowed_route }
+    }
+
     /// Explains the route that the request takes, or all routes if there is no request.
     fn explain_selected(
         &mut self,
+        chain: &CompiledChain,
         routes: &[v1::Route],
     ) -> Result<Vec<ExplainedRoute>, InvalidRule> {
         let matches = Vec::from_iter(routes.iter().map(|route| route.r#match.as_ref()));
@@ -174,7 +235,7 @@ impl RouteExplainer<'_> {
             if let Some(shadowed) = first_shadowed_match(&matches, taken, request)? {
                 self.shadowed_route.clone_from(&routes[shadowed].name);
             }
-            return Ok(vec![self.explain_route(&routes[taken])?]);
+            return Ok(vec![self.explain_route(chain, &routes[taken])?]);
         }
         let mut explained = Vec::new();
         for (index, route) in routes.iter().enumerate() {
@@ -183,7 +244,7 @@ impl RouteExplainer<'_> {
             }
             let earlier = shadowing_route(&matches[..index], matches[index]);
             let shadowed_by = earlier.map(|at| routes[at].name.clone()).unwrap_or_default();
-            explained.push(ExplainedRoute { shadowed_by, ..self.explain_route(route)? });
+            explained.push(ExplainedRoute { shadowed_by, ..self.explain_route(chain, route)? });
         }
         Ok(explained)
     }
@@ -193,7 +254,11 @@ impl RouteExplainer<'_> {
         self.is_truncated
     }
 
-    fn explain_route(&mut self, route: &v1::Route) -> Result<ExplainedRoute, InvalidRule> {
+    fn explain_route(
+        &mut self,
+        chain: &CompiledChain,
+        route: &v1::Route,
+    ) -> Result<ExplainedRoute, InvalidRule> {
         let total: f64 = route.splits.iter().map(|split| f64::from(split.weight)).sum();
         let mut splits = Vec::new();
         for split in &route.splits {
@@ -201,7 +266,8 @@ impl RouteExplainer<'_> {
                 break;
             }
             let request = self.query.request.map(|request| forwarded(request, route, split));
-            let mut explained = self.explain_split(split, request.transpose()?.as_ref());
+            let targets = self.query.catalogs(self.state).resolve_targets(chain, &split.cluster);
+            let mut explained = self.explain_split(targets, request.transpose()?.as_ref());
             explained.percent = (f64::from(split.weight) / total * 1e4).round() / 100.0;
             self.targets_left = self.targets_left.saturating_sub(explained.targets.len().max(1));
             splits.push(explained);
@@ -220,24 +286,32 @@ impl RouteExplainer<'_> {
         })
     }
 
-    fn explain_split(&self, split: &v1::Split, request: Option<&Parts>) -> ExplainedSplit {
-        let (state, query) = (self.state, self.query);
-        let resolved = resolve_targets(state, self.chain, &split.cluster, query.datacenter);
+    fn explain_split(
+        &self,
+        resolved: Vec<ResolvedTarget>,
+        request: Option<&Parts>,
+    ) -> ExplainedSplit {
         let mut targets: Vec<_> = resolved.into_iter().map(|it| self.explain_target(it)).collect();
-        // A target with hidden health counts as healthy, so that the choice reveals nothing.
-        let active_target = targets.iter().position(|it| it.healthy != Some(0)).unwrap_or(0);
+        let active_target = find_active_target(&targets);
         for (index, target) in targets.iter_mut().enumerate().take(self.targets_left) {
-            if index != active_target && target.datacenter.is_empty() && target.peer.is_empty() {
+            if index != active_target && target.is_local() {
                 let is_readable = self.may_read_service(&target.service);
                 let is_http = self.inbound_http(&target.service, is_readable).is_some();
                 target.decision = self.decide(&target.service, is_http, request);
             }
         }
-        let service = targets.get(active_target).map(|it| it.service.clone()).unwrap_or_default();
+        let ExplainedTarget { service, datacenter, .. } =
+            targets.get(active_target).cloned().unwrap_or_default();
         let is_readable = self.may_read_service(&service);
-        let inbound = self.inbound_http(&service, is_readable);
-        let decision = self.decide(&service, inbound.is_some(), request);
-        let has_extension = ext_authz_extensions(&state.config_entries, &service).next().is_some();
+        let inbound = self.inbound_http(&service, is_readable && datacenter.is_empty());
+        // Another datacenter has its own default policy, and may have its own intentions.
+        let decision = match datacenter.is_empty() {
+            true => self.decide(&service, inbound.is_some(), request),
+            false => None,
+        };
+        let has_remote_target = targets.iter().any(|target| !target.datacenter.is_empty());
+        let has_extension =
+            ext_authz_extensions(&self.state.config_entries, &service).next().is_some();
         ExplainedSplit {
             targets,
             active_target,
@@ -247,6 +321,7 @@ impl RouteExplainer<'_> {
                 .map_or(0, |inbound| inbound.request_timeout_ms),
             has_external_authorization: is_readable && has_extension,
             decision,
+            forwarded_request: request.filter(|_| has_remote_target).map(describe_request),
             ..ExplainedSplit::default()
         }
     }
@@ -273,15 +348,20 @@ impl RouteExplainer<'_> {
     }
 
     fn explain_target(&self, resolved: ResolvedTarget) -> ExplainedTarget {
-        let ResolvedTarget { target, healthy } = resolved;
-        let is_visible = self.may_read_service(&target.service)
-            && self.query.viewer.is_none_or(|viewer| viewer.may_read_all(Resource::Node));
-        let is_remote = |name: &String| !name.eq_ignore_ascii_case(self.query.datacenter);
+        let ResolvedTarget { service, subset, datacenter, peer, healthy, problem, is_stale } =
+            resolved;
+        let is_readable = self.may_read_service(&service);
+        let problem = problem.filter(|_| is_readable);
+        let sees_all_nodes = self.query.viewer.is_none_or(|it| it.may_read_all(Resource::Node));
+        // Without data from the datacenter, the count reveals nothing about its nodes.
+        let is_visible = (is_readable && sees_all_nodes) || (problem.is_some() && !is_stale);
         ExplainedTarget {
-            service: target.service,
-            subset: target.service_subset,
-            datacenter: target.datacenter.filter(is_remote).unwrap_or_default(),
-            peer: target.peer,
+            problem: problem.map(|it| it.describe(&datacenter)).unwrap_or_default(),
+            fix: problem.map(|it| it.fix()).unwrap_or_default(),
+            service,
+            subset,
+            datacenter,
+            peer,
             healthy: is_visible.then_some(healthy),
             decision: None,
         }
@@ -293,12 +373,31 @@ impl RouteExplainer<'_> {
     }
 
     /// Returns the HTTP settings of the sidecars of `service`. A registration can override the
-    /// config entries, so the first registered sidecar stands for all if the viewer may read it.
-    fn inbound_http(&self, service: &str, is_readable: bool) -> Option<v1::InboundHttp> {
-        let sidecar = self.state.catalog.connect_instances(service).next().filter(|_| is_readable);
+    /// config entries, so with `uses_sidecar` the first local sidecar stands for all.
+    fn inbound_http(&self, service: &str, uses_sidecar: bool) -> Option<v1::InboundHttp> {
+        let sidecar = self.state.catalog.connect_instances(service).next().filter(|_| uses_sidecar);
         let registration = sidecar.as_ref().map(|sidecar| &sidecar.service.proxy);
         let (entries, mut topics) = (&self.state.config_entries, WatchSet::default());
         RequestHandling::compile(entries, &mut topics, service, registration, &[]).inbound_http
+    }
+}
+
+/// Follows the order of the sidecars, which use the last known endpoints only as a last resort.
+fn find_active_target(targets: &[ExplainedTarget]) -> usize {
+    // A target with hidden health counts as healthy, so that the choice reveals nothing.
+    let is_usable = |target: &ExplainedTarget| target.healthy != Some(0);
+    let current = targets.iter().position(|target| is_usable(target) && target.problem.is_empty());
+    current.or_else(|| targets.iter().position(is_usable)).unwrap_or(0)
+}
+
+fn describe_request(request: &Parts) -> ForwardedRequest {
+    let headers = request.headers.iter();
+    let headers = headers
+        .map(|(name, value)| format!("{name}: {}", String::from_utf8_lossy(value.as_bytes())));
+    ForwardedRequest {
+        method: request.method.to_string(),
+        path: request.uri.to_string(),
+        headers: headers.collect(),
     }
 }
 

@@ -13,7 +13,10 @@ use lictor_core::{
 };
 use serde_json::{Value, json};
 
-use crate::inspection::Inspection;
+use crate::{
+    inspection::Inspection,
+    remote::{RemoteKey, RemoteMesh, RemoteProblem, RemoteService},
+};
 
 /// Returns an HTTP mesh in which `api` has a passing instance `v1` and a critical instance `v2`.
 pub(crate) fn mesh_with_api() -> State {
@@ -22,6 +25,21 @@ pub(crate) fn mesh_with_api() -> State {
     register(&mut state, "api", "v1", "passing");
     register(&mut state, "api", "v2", "critical");
     state
+}
+
+/// Returns the instances of [`mesh_with_api`] in the datacenters `current` and `stale`. The
+/// datacenter `foreign` is in another trust domain.
+pub(crate) fn remote_api() -> RemoteMesh {
+    let instances = mesh_with_api().catalog.mesh(None);
+    let mut remote = RemoteMesh::default();
+    for (datacenter, service) in [
+        ("current", RemoteService::Current(instances.clone())),
+        ("stale", RemoteService::Stale(instances)),
+        ("foreign", RemoteService::Unavailable(RemoteProblem::OtherTrustDomain)),
+    ] {
+        remote.insert(RemoteKey::new(datacenter, "api"), service);
+    }
+    remote
 }
 
 pub(crate) fn entry(kind: &str, name: &str, mut fields: Value) -> ConfigEntry {
@@ -80,5 +98,5 @@ pub(crate) fn caller(rules: &str) -> Caller {
 }
 
 pub(crate) fn inspect<'a>(state: &'a State, viewer: Option<&'a Caller>) -> Inspection<'a> {
-    Inspection { state, datacenter: "dc1", viewer, is_expired: &|| false }
+    Inspection { state, datacenter: "dc1", remote: None, viewer, is_expired: &|| false }
 }

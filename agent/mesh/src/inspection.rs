@@ -13,7 +13,9 @@ use lictor_rules::shadowing_route;
 
 use crate::{
     chain::{self, CompiledChain, Location, Target},
-    routing::{SubsetFilter, compile_routes, is_in_datacenter, tcp_route},
+    remote::{RemoteMesh, RemoteProblem},
+    routing::{SubsetFilter, compile_routes, is_in_datacenter, remote_datacenter, tcp_route},
+    targets::Catalogs,
 };
 
 /// The state to inspect, and who asks.
@@ -22,6 +24,8 @@ pub struct Inspection<'a> {
     pub state: &'a State,
     /// The agent's datacenter.
     pub datacenter: &'a str,
+    /// The endpoints in other datacenters.
+    pub remote: Option<&'a RemoteMesh>,
     /// The caller whose ACL permissions limit the result. `None` may read everything.
     pub viewer: Option<&'a Caller>,
     /// Returns true once the time limit is reached. The remaining checks are then skipped.
@@ -37,7 +41,7 @@ pub(crate) enum Availability {
     Unavailable { matching: usize, total: usize },
     /// The viewer may not see all instances.
     Hidden,
-    /// The instances are not in this catalog, or the time limit was reached.
+    /// This server does not know the instances, or the time limit was reached.
     Unknown,
 }
 
@@ -64,17 +68,37 @@ impl Inspection<'_> {
         !target.external && is_in_datacenter(target, self.datacenter)
     }
 
-    pub(crate) fn availability(&self, service: &str, subset: &ResolverSubset) -> Availability {
+    /// Returns why this server has no current instances of a target in another datacenter.
+    pub(crate) fn remote_problem(&self, target: &Target) -> Option<RemoteProblem> {
+        self.catalogs().problem(remote_datacenter(target, self.datacenter)?, &target.service)
+    }
+
+    pub(crate) fn target_availability(&self, target: &Target) -> Availability {
+        let is_loading = self.remote_problem(target) == Some(RemoteProblem::Loading);
+        if target.external || !target.peer.is_empty() || is_loading {
+            return Availability::Unknown;
+        }
+        let datacenter = remote_datacenter(target, self.datacenter);
+        self.availability(datacenter, &target.service, &target.subset)
+    }
+
+    /// `None` means the local datacenter.
+    pub(crate) fn availability(
+        &self,
+        datacenter: Option<&str>,
+        service: &str,
+        subset: &ResolverSubset,
+    ) -> Availability {
         if (self.is_expired)() {
             return Availability::Unknown;
         }
-        if !self.may_see_all_instances(service) {
+        if !self.may_see_all_instances(datacenter, service) {
             return Availability::Hidden;
         }
         // Sidecars get no instances for an invalid filter.
         let filter = SubsetFilter::compile(subset).ok();
         let (mut matching, mut total) = (0, 0);
-        for instance in self.state.catalog.connect_instances(service) {
+        for instance in self.catalogs().instances(datacenter, service) {
             total += 1;
             if let Some(filter) = filter.as_ref().filter(|filter| filter.matches(&instance)) {
                 if filter.is_healthy(&instance) {
@@ -91,14 +115,18 @@ impl Inspection<'_> {
 
     /// A partial view would make a target look empty, and counting hidden instances would reveal
     /// them.
-    fn may_see_all_instances(&self, service: &str) -> bool {
+    fn may_see_all_instances(&self, datacenter: Option<&str>, service: &str) -> bool {
         let Some(viewer) = self.viewer else { return true };
         let is_visible = |it: Instance<'_>| {
             viewer.may_see_instance(&it.node.name, it.service, ListedAs::MeshEndpoint)
         };
         self.may_read_service(service)
             && viewer.may_read_all(Resource::Node)
-            && self.state.catalog.connect_instances(service).all(is_visible)
+            && self.catalogs().instances(datacenter, service).all(is_visible)
+    }
+
+    fn catalogs(&self) -> Catalogs<'_> {
+        Catalogs { state: self.state, datacenter: self.datacenter, remote: self.remote }
     }
 }
 

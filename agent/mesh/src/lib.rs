@@ -25,5 +25,6 @@ pub mod qualification;
 pub mod remote;
 pub mod routing;
 pub mod stream;
+mod targets;
 mod upstream_name;
 pub mod validation;

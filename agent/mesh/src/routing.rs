@@ -8,7 +8,7 @@ use lictor_api::{
     types::config_entry::{HeaderModifiers, LoadBalancer},
     upstream::is_other_datacenter,
 };
-use lictor_core::state::{ConfigEntries, State};
+use lictor_core::state::ConfigEntries;
 use lictor_rules::gateway::convert::timeout_millis;
 
 pub(crate) use self::{
@@ -31,13 +31,6 @@ pub struct CompiledRoutes {
     pub routes: Vec<v1::Route>,
 }
 
-/// A target of a discovery chain, with its number of healthy instances.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ResolvedTarget {
-    pub target: Target,
-    pub healthy: usize,
-}
-
 /// Compiles the HTTP routes of a discovery chain. Returns `None` for a TCP chain.
 pub fn compile_routes(entries: &ConfigEntries, chain: &CompiledChain) -> Option<CompiledRoutes> {
     let compiler = RouteCompiler { entries, chain, protocol: http_protocol(&chain.protocol)? };
@@ -58,27 +51,6 @@ pub(crate) fn tcp_route(chain: &CompiledChain) -> v1::Route {
     let cluster = chain.start_node.clone();
     let split = v1::Split { cluster, weight: FULL_WEIGHT, ..v1::Split::default() };
     v1::Route { name: DEFAULT_ROUTE.to_owned(), splits: vec![split], ..v1::Route::default() }
-}
-
-/// Returns the primary target of a resolver node, followed by its failover targets. A target in
-/// another datacenter or peer has no healthy instances.
-pub fn resolve_targets(
-    state: &State,
-    chain: &CompiledChain,
-    resolver_node: &str,
-    datacenter: &str,
-) -> Vec<ResolvedTarget> {
-    let count_healthy = |target: &Target| {
-        let is_local = is_in_datacenter(target, datacenter);
-        let filter = SubsetFilter::compile(&target.subset).ok().filter(|_| is_local);
-        filter.map_or(0, |filter| {
-            let instances = state.catalog.connect_instances(&target.service);
-            instances.filter(|instance| filter.includes_healthy(instance)).count()
-        })
-    };
-    targets_in_failover_order(chain, resolver_node)
-        .map(|target| ResolvedTarget { target: target.clone(), healthy: count_healthy(target) })
-        .collect()
 }
 
 pub(crate) fn targets_in_failover_order<'a>(

@@ -15,6 +15,7 @@ mod misspelled_names;
 mod mistakes;
 mod restrictions;
 mod stored;
+mod unknown_datacenters;
 mod unknown_parents;
 mod warnings;
 
@@ -29,6 +30,7 @@ pub use self::{
     mistakes::write_warning,
     restrictions::{lost_proxy_restrictions, lost_restrictions, needs_current_sidecars},
     stored::{EntryFault, check_stored_entry, review_stored_entry},
+    unknown_datacenters::unknown_datacenters,
     warnings::unapplied_settings,
 };
 use crate::{chain, intention};

@@ -18,7 +18,7 @@ use lictor_api::{
     client::{self, Client, Token},
     similar::most_similar,
     types::{agent::AgentService, catalog::ServiceKind},
-    upstream::{self, Upstream},
+    upstream::{self, MeshGatewayMode, Upstream},
 };
 use lictor_cli::{Subcommand, api_flags::ApiFlags, child::ShutdownSignals, log_level, output};
 use lictor_config::runtime::Log;
@@ -53,7 +53,7 @@ pub struct ProxyCommand {
     /// gateway's name, ingress-gateway or api-gateway by default
     #[arg(long)]
     service: Option<String>,
-    /// Upstream service and its local port, as name:port; repeatable
+    /// Upstream service and its local port, as name:port or name:port:datacenter; repeatable
     #[arg(long)]
     upstream: Vec<String>,
     /// With -service: address of the public listener; :8443 listens on all interfaces
@@ -321,6 +321,16 @@ impl ProxyCommand {
         let mut list = Vec::new();
         for text in &self.upstream {
             for upstream in upstream::parse(&normalize_upstream(text))? {
+                if matches!(
+                    upstream.mesh_gateway_mode,
+                    Some(MeshGatewayMode::Local | MeshGatewayMode::Remote)
+                ) {
+                    output::print_error_line(format!(
+                        "Warning: mesh_gateway_mode of the upstream {:?} has no effect: \
+                         connections go directly to other datacenters",
+                        upstream.service
+                    ));
+                }
                 upstream::push(&mut list, upstream)?;
             }
         }
@@ -352,7 +362,9 @@ impl ProxyCommand {
             field("Health check listener", &address.to_string());
         }
         for upstream in upstreams {
-            field("Upstream", &format!("{} => {}", upstream.service, upstream.bind()));
+            let place = upstream.datacenter.as_ref().map(|name| format!(" in {name}"));
+            let (service, place) = (&upstream.service, place.unwrap_or_default());
+            field("Upstream", &format!("{service}{place} => {}", upstream.bind()));
         }
     }
 }

@@ -56,8 +56,8 @@ pub struct GatewayBackend {
     pub service: String,
     /// Whether only the service name `*` of an ingress listener includes it.
     pub is_from_wildcard: bool,
-    /// The first target of the backend that denies all calls of the gateway. Empty if there is
-    /// none, or if the caller may not read its intentions.
+    /// The first local target of the backend that denies all calls of the gateway. Empty if there
+    /// is none, or if the caller may not read its intentions.
     pub denied_target: String,
     /// Whether the default policy causes that denial, because no intention matches.
     pub is_denied_by_default: bool,

@@ -63,6 +63,10 @@ fn empty_target_finding(target: &EmptyTarget, rows: &[TrafficRow]) -> Finding {
     let EmptyTarget { upstream, service, subset, percent, service_instances, .. } = target;
     let name = describe_subset(service, subset);
     let route = describe_route(&target.route);
+    let name = match target.datacenter.as_str() {
+        "" => name,
+        datacenter => format!("{name} in datacenter {datacenter}"),
+    };
     let share = format!("{route} of {upstream} sends {percent} % to {name}");
     if !subset.is_empty() && target.matching_instances == 0 && *service_instances > 0 {
         let text = format!(
@@ -83,6 +87,10 @@ fn empty_target_finding(target: &EmptyTarget, rows: &[TrafficRow]) -> Finding {
     });
     let verdict = if is_failing { Verdict::Broken } else { Verdict::Warning };
     let text = format!("{share}, which has no healthy instance");
+    if !target.problem.is_empty() {
+        let mend = format!("run lictor explain SOURCE {} for the fix", shell_quote(upstream));
+        return Finding::new(verdict, TRAFFIC, format!("{text}; {}", target.problem), mend);
+    }
     let mend = format!("start a healthy instance of {name} with a sidecar, or change the route");
     Finding::new(verdict, TRAFFIC, text, mend)
 }

@@ -2,13 +2,16 @@
 
 use lictor_api::{
     namespace::Pattern,
-    types::explain::{BAD_REQUEST_REASON, DecidingIntention, ExplainedSplit, IntentionDecision},
+    types::explain::{
+        BAD_REQUEST_REASON, DecidingIntention, ExplainedSplit, ExplainedTarget, IntentionDecision,
+    },
 };
 
 use super::{
     facts::ExplainFacts,
     pods::pod_proxies,
-    routing::{all_splits, failure_verdict},
+    remote::{in_datacenter, missing_decision_finding},
+    routing::{all_splits, failure_verdict, target_name},
 };
 use crate::diagnosis::{FetchError, Finding, Verdict, shell_quote};
 
@@ -22,14 +25,18 @@ pub(super) fn authorization_findings(facts: &ExplainFacts) -> Vec<Finding> {
         let service = &target.service;
         let is_own = service.eq_ignore_ascii_case(&facts.destination.name);
         let intention = match &split.decision {
-            Some(decision) => decision_finding(facts, service, decision, on_denial),
+            Some(decision) => {
+                let finding = decision_finding(facts, service, decision, on_denial);
+                Some(in_datacenter(finding, &target.datacenter))
+            }
+            None if !target.datacenter.is_empty() => missing_decision_finding(facts, split, target),
             // A denied connection says nothing about the requests to an HTTP service.
             None if is_own && (!split.is_http || facts.is_connection_allowed() == Ok(true)) => {
-                connection_finding(facts)
+                Some(connection_finding(facts))
             }
             None => {
                 let needs = FetchError::Permission(format!("'intention:read' on {service:?}"));
-                Finding::unknown("intention", &needs)
+                Some(Finding::unknown("intention", &needs))
             }
         };
         let external = split.has_external_authorization.then(|| {
@@ -39,8 +46,7 @@ pub(super) fn authorization_findings(facts: &ExplainFacts) -> Vec<Finding> {
             );
             Finding::ok("ext-authz", text)
         });
-        for finding in [intention].into_iter().chain(external).chain(standby_findings(facts, split))
-        {
+        for finding in intention.into_iter().chain(external).chain(standby_findings(facts, split)) {
             if !findings.contains(&finding) {
                 findings.push(finding);
             }
@@ -51,22 +57,43 @@ pub(super) fn authorization_findings(facts: &ExplainFacts) -> Vec<Finding> {
 
 /// Reports the standby targets that would deny the traffic after a failover.
 fn standby_findings(facts: &ExplainFacts, split: &ExplainedSplit) -> Vec<Finding> {
-    let active = split.active().map_or("", |target| target.service.as_str());
-    let local = split.targets.iter().filter(|it| it.datacenter.is_empty() && it.peer.is_empty());
-    let standby = local.filter(|target| !target.service.eq_ignore_ascii_case(active));
-    let findings = standby.filter_map(|target| {
-        let service = &target.service;
-        let Some(decision) = &target.decision else {
+    let is_active = |target: &ExplainedTarget| {
+        split.active().is_some_and(|active| {
+            active.service.eq_ignore_ascii_case(&target.service)
+                && active.datacenter == target.datacenter
+        })
+    };
+    let standby = split.targets.iter().filter(|it| it.peer.is_empty() && !is_active(it));
+    standby.filter_map(|target| standby_finding(facts, split, target)).collect()
+}
+
+fn standby_finding(
+    facts: &ExplainFacts,
+    split: &ExplainedSplit,
+    target: &ExplainedTarget,
+) -> Option<Finding> {
+    let service = &target.service;
+    match &target.decision {
+        Some(decision) if decision.allowed => None,
+        Some(decision) => {
+            let denial = decision_finding(facts, service, decision, Verdict::Broken);
+            // Intentions apply to all subsets.
+            let name = target_name(&ExplainedTarget { subset: String::new(), ..target.clone() });
+            let text = format!("calls will fail when {name} takes over: {}", denial.text);
+            let mend = in_datacenter(denial, &target.datacenter).mend;
+            Some(Finding::new(Verdict::Broken, "failover", text, mend))
+        }
+        None if target.is_local() => {
             let text = format!("the intentions of the standby target {service} are not checked");
             let mend =
                 format!("pass a token with 'intention:read' on {service}, or upgrade the servers");
-            return Some(Finding::new(Verdict::Warning, "failover", text, mend));
-        };
-        let denial = decision_finding(facts, service, decision, Verdict::Broken);
-        let text = format!("calls will fail when {service} takes over: {}", denial.text);
-        (!decision.allowed).then(|| Finding::new(Verdict::Broken, "failover", text, denial.mend))
-    });
-    findings.collect()
+            Some(Finding::new(Verdict::Warning, "failover", text, mend))
+        }
+        None => {
+            let missing = missing_decision_finding(facts, split, target)?;
+            Some(Finding { verdict: Verdict::Warning, subject: "failover", ..missing })
+        }
+    }
 }
 
 /// Reports the decision for TCP connections from Consul's endpoints. They are available with fewer

@@ -12,7 +12,7 @@ use lictor_api::{
         health::{CheckServiceNode, CheckStatus, HealthCheck},
         kubernetes::is_identity_only,
     },
-    upstream::unsupported_datacenter,
+    upstream::is_other_datacenter,
 };
 
 use super::{
@@ -111,20 +111,17 @@ pub(super) fn upstream_finding(facts: &ExplainFacts) -> Option<Finding> {
             Finding::new(Verdict::Warning, "upstream", text, mend)
         });
     }
-    if let Some((proxy, upstream)) = registered_upstream(facts) {
-        if let Some(reason) = unsupported_datacenter(&upstream.datacenter, &proxy.node.datacenter) {
-            let text = format!("{} cannot be used: {reason}", upstream_listen_address(upstream));
-            let mend = format!(
-                "run {destination} in this datacenter and remove the upstream's datacenter"
-            );
-            return Some(Finding::new(Verdict::Broken, "upstream", text, mend));
-        }
-        let text = format!(
-            "{} on {} forwards to {destination}",
-            upstream_listen_address(upstream),
-            proxy.node.name
+    if let Some((proxy, upstream)) = facts.registered_upstream() {
+        return Some(registered_upstream_finding(facts, proxy, upstream));
+    }
+    if !facts.upstream.is_plain() {
+        let wanted = facts.upstream.describe(destination);
+        let text = format!("no registered sidecar of {source} has an upstream for {wanted}");
+        let mend = format!(
+            "add it to connect.sidecar_service.proxy.upstreams of {source}, unless its sidecar has \
+             -upstream or its pod has connect-service-upstreams"
         );
-        return Some(Finding::ok("upstream", text));
+        return Some(Finding::new(Verdict::Warning, "upstream", text, mend));
     }
     if proxies.iter().any(|row| row.service.proxy.mode == "transparent") {
         let text = format!("connections from {source} are redirected to its sidecar");
@@ -150,6 +147,30 @@ pub(super) fn upstream_finding(facts: &ExplainFacts) -> Option<Finding> {
         ),
     };
     Some(Finding::new(Verdict::Warning, "upstream", text, mend))
+}
+
+fn registered_upstream_finding(
+    facts: &ExplainFacts,
+    proxy: &CheckServiceNode,
+    upstream: &Upstream,
+) -> Finding {
+    let at = upstream_listen_address(upstream);
+    let broken = |reason: &str, mend: &str| {
+        Finding::new(Verdict::Broken, "upstream", format!("{at} cannot be used: {reason}"), mend)
+    };
+    if !upstream.destination_peer.is_empty() {
+        return broken(
+            "cluster peering is not supported",
+            "remove the upstream's destination_peer",
+        );
+    }
+    let is_remote = is_other_datacenter(&upstream.datacenter, &proxy.node.datacenter);
+    if is_remote && facts.upstream.query.is_some() {
+        let mend = "remove the upstream's datacenter, and set Failover in the query";
+        return broken("a prepared query runs in the sidecar's own datacenter", mend);
+    }
+    let destination = facts.upstream.describe(&facts.destination.name);
+    Finding::ok("upstream", format!("{at} on {} forwards to {destination}", proxy.node.name))
 }
 
 /// Reports where the destination runs, or suggests a similar service name.
@@ -202,15 +223,15 @@ pub(super) fn duplicate_instance_finding(facts: &ExplainFacts) -> Option<Finding
     ))
 }
 
-/// Reports how many of the destination's sidecars are healthy, and the first cause of failure.
-pub(super) fn sidecar_health_finding(facts: &ExplainFacts) -> Finding {
-    let name = &facts.destination.name;
-    let rows = match &facts.destination.endpoints {
+/// Reports how many of a target's sidecars are healthy, and the first cause of failure.
+pub(super) fn sidecar_health_finding(facts: &ExplainFacts, target: &CatalogEntries) -> Finding {
+    let name = &target.name;
+    let rows = match &target.endpoints {
         Err(missing) => return Finding::unknown("sidecars", missing),
         Ok(rows) => rows,
     };
     if rows.is_empty() {
-        let instances = facts.destination.instances.iter().flatten();
+        let instances = target.instances.iter().flatten();
         let id = instances.map(|row| row.service.id.as_str()).next().unwrap_or(name);
         let mend = format!(
             "add connect {{ sidecar_service {{}} }} to its definition, lictor reload, and run \
@@ -236,7 +257,7 @@ pub(super) fn sidecar_health_finding(facts: &ExplainFacts) -> Finding {
         return Finding::new(Verdict::Unknown, "sidecars", text, mend);
     }
     let causes: Vec<(String, String)> =
-        rows.iter().filter_map(|row| unhealthy_cause(&facts.destination, row)).collect();
+        rows.iter().filter_map(|row| unhealthy_cause(target, row)).collect();
     let healthy = rows.len() - causes.len();
     let verdict = if healthy == 0 { Verdict::Broken } else { Verdict::Warning };
     let count = format!("{healthy} of {} sidecars of {name} are healthy", rows.len());
@@ -250,7 +271,7 @@ pub(super) fn sidecar_health_finding(facts: &ExplainFacts) -> Finding {
 /// destination application. Returns `None` unless the upstream and a healthy destination sidecar
 /// are registered.
 pub(super) fn connection_path_finding(facts: &ExplainFacts) -> Option<Finding> {
-    let (_, upstream) = registered_upstream(facts)?;
+    let (_, upstream) = facts.registered_upstream()?;
     let endpoint = facts.destination.endpoints.iter().flatten().find(|row| is_healthy(row))?;
     let proxy = &endpoint.service.proxy;
     let application = match (&*proxy.local_service_socket_path, proxy.local_service_port) {
@@ -265,17 +286,6 @@ pub(super) fn connection_path_finding(facts: &ExplainFacts) -> Option<Finding> {
         address(endpoint)
     );
     Some(Finding::ok("way", text))
-}
-
-/// Searches the source service's sidecars for an upstream to the destination service. Returns the
-/// first match, as the sidecar and the upstream.
-fn registered_upstream(facts: &ExplainFacts) -> Option<(&CheckServiceNode, &Upstream)> {
-    let wanted = &facts.destination.name;
-    let proxies = facts.source.endpoints.iter().flatten();
-    let mut upstreams =
-        proxies.flat_map(|row| row.service.proxy.upstreams.iter().map(move |it| (row, it)));
-    upstreams
-        .find(|(_, it)| facts.resolve_upstream(&it.destination_name).eq_ignore_ascii_case(wanted))
 }
 
 /// Formats the address or Unix socket path on which an upstream listens.

@@ -6,10 +6,10 @@ use lictor_api::{
     SpiffeId,
     names::join_host_port,
     types::{
-        catalog::ServiceKind,
+        catalog::{ServiceKind, Upstream},
         config_entry::unapplied::UnappliedEntry,
         connect::CaRootList,
-        explain::RouteExplanation,
+        explain::{ExplainedSplit, ExplainedTarget, ForwardedRequest, RouteExplanation},
         gateway::{GatewayExplanation, is_gateway},
         gateway_api::{ObjectName, PodGateway},
         health::{CheckServiceNode, CheckStatus},
@@ -17,6 +17,7 @@ use lictor_api::{
         replication::ReplicationReport,
         traffic::{TrafficRow, TrafficSummary},
     },
+    upstream::is_other_datacenter,
 };
 use serde::Deserialize;
 
@@ -27,6 +28,9 @@ use crate::diagnosis::{
     probe::SidecarProbe,
     traffic::{Evidence, visible},
 };
+
+/// Maximum number of calls to other datacenters that are checked there.
+pub(super) const MAX_REMOTE_CALLS: usize = 8;
 
 /// The agent responses and probe results from which `lictor explain` derives its findings.
 #[derive(Debug)]
@@ -44,8 +48,11 @@ pub(super) struct ExplainFacts {
     pub(super) allowed: Fetched<BTreeMap<String, bool>>,
     /// Intentions that match the destination, keyed by its name, highest precedence first.
     pub(super) intentions: Fetched<BTreeMap<String, Vec<Intention>>>,
+    /// The upstream that `routing` describes.
+    pub(super) upstream: UpstreamChoice,
     /// The routes and targets of the destination. `None` if the agent is too old to explain them.
     pub(super) routing: Fetched<Option<RouteExplanation>>,
+    pub(super) remote: Vec<RemoteTarget>,
     /// Whether `routing` was requested for one HTTP request.
     pub(super) has_request: bool,
     pub(super) roots: Fetched<CaRootList>,
@@ -138,6 +145,105 @@ impl ExplainFacts {
     pub(super) fn resolve_upstream(&self, written: &str) -> String {
         self.owners.resolve_upstream(written, &self.source.name)
     }
+
+    /// Returns the registered upstream that `routing` describes, and its sidecar.
+    pub(super) fn registered_upstream(&self) -> Option<(&CheckServiceNode, &Upstream)> {
+        let UpstreamChoice { datacenter, query } = &self.upstream;
+        self.upstreams().find(|(proxy, upstream)| match query {
+            Some(name) => {
+                is_query(upstream) && upstream.destination_name.eq_ignore_ascii_case(name)
+            }
+            None => {
+                let named = other_datacenter(&upstream.datacenter, proxy);
+                self.names_destination(upstream)
+                    && named.eq_ignore_ascii_case(other_datacenter(datacenter, proxy))
+            }
+        })
+    }
+
+    /// Returns the datacenter of each registered upstream for the destination. The name of the
+    /// source's own datacenter is empty.
+    pub(super) fn upstream_datacenters(&self) -> impl Iterator<Item = &str> {
+        let upstreams = self.upstreams().filter(|(_, upstream)| self.names_destination(upstream));
+        upstreams.map(|(proxy, upstream)| other_datacenter(&upstream.datacenter, proxy))
+    }
+
+    /// Returns the names of the prepared queries in the source's registered upstreams.
+    pub(super) fn query_upstreams(&self) -> impl Iterator<Item = &str> {
+        let queries = self.upstreams().filter(|(_, upstream)| is_query(upstream));
+        queries.map(|(_, upstream)| upstream.destination_name.as_str())
+    }
+
+    pub(super) fn remote_target(
+        &self,
+        split: &ExplainedSplit,
+        target: &ExplainedTarget,
+    ) -> Option<&RemoteTarget> {
+        let call = RemoteCall::new(split, target);
+        self.remote.iter().find(|remote| remote.call == call)
+    }
+
+    fn upstreams(&self) -> impl Iterator<Item = (&CheckServiceNode, &Upstream)> {
+        let proxies = self.source.endpoints.iter().flatten();
+        proxies.flat_map(|row| row.service.proxy.upstreams.iter().map(move |it| (row, it)))
+    }
+
+    fn names_destination(&self, upstream: &Upstream) -> bool {
+        !is_query(upstream)
+            && self.is_destination(&self.resolve_upstream(&upstream.destination_name))
+    }
+}
+
+/// Selects one of the source's upstreams for the destination.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct UpstreamChoice {
+    /// May be empty for the source's own datacenter.
+    pub(super) datacenter: String,
+    /// The name or ID of a prepared query.
+    pub(super) query: Option<String>,
+}
+
+impl UpstreamChoice {
+    /// Returns whether the upstream names only a service.
+    pub(super) fn is_plain(&self) -> bool {
+        self.datacenter.is_empty() && self.query.is_none()
+    }
+
+    /// Returns a phrase such as `db in datacenter dc2`.
+    pub(super) fn describe(&self, destination: &str) -> String {
+        match (&self.query, self.datacenter.as_str()) {
+            (Some(query), _) => format!("the prepared query {query}"),
+            (None, "") => destination.to_owned(),
+            (None, datacenter) => format!("{destination} in datacenter {datacenter}"),
+        }
+    }
+}
+
+/// A call as it arrives at a service in another datacenter.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct RemoteCall {
+    pub(super) datacenter: String,
+    pub(super) service: String,
+    pub(super) request: Option<ForwardedRequest>,
+}
+
+impl RemoteCall {
+    pub(super) fn new(split: &ExplainedSplit, target: &ExplainedTarget) -> Self {
+        Self {
+            datacenter: target.datacenter.clone(),
+            service: target.service.clone(),
+            request: split.forwarded_request.clone(),
+        }
+    }
+}
+
+/// The responses of another datacenter about one call.
+#[derive(Debug)]
+pub(super) struct RemoteTarget {
+    pub(super) call: RemoteCall,
+    pub(super) entries: CatalogEntries,
+    /// The decision and the settings of the target's sidecars.
+    pub(super) inbound: Fetched<ExplainedSplit>,
 }
 
 /// The catalog entries of a service.
@@ -183,6 +289,15 @@ impl ConnectionFailure {
         let name = identity.as_ref().and_then(SpiffeId::service_name);
         name.is_some_and(|name| name.eq_ignore_ascii_case(service))
     }
+}
+
+fn is_query(upstream: &Upstream) -> bool {
+    upstream.destination_type == "prepared_query"
+}
+
+/// Returns `name`, or an empty string if `proxy` runs in that datacenter.
+fn other_datacenter<'a>(name: &'a str, proxy: &CheckServiceNode) -> &'a str {
+    if is_other_datacenter(name, &proxy.node.datacenter) { name } else { "" }
 }
 
 /// Returns whether an instance has no critical check.

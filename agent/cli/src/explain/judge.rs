@@ -13,7 +13,7 @@ use super::{
     authorization, catalog, connection,
     facts::ExplainFacts,
     gateway::{self, LISTENER},
-    naming, pods,
+    naming, pods, remote,
     replication::replication_finding,
     routing::{self, DestinationShare},
     service_backend, traffic,
@@ -62,6 +62,7 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
         findings.extend(catalog::source_sidecar_finding(facts));
         let upstream = pods::unknown_upstream_finding(facts);
         findings.extend(upstream.or_else(|| catalog::upstream_finding(facts)));
+        findings.extend(remote::other_upstream_findings(facts));
     }
     findings.extend(path_findings(facts));
     findings.extend(traffic::traffic_findings(facts));
@@ -84,6 +85,10 @@ fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
     if facts.is_outside_mesh() {
         return service_backend::outside_mesh_findings(facts);
     }
+    // Without the routes, the next steps would describe the local service instead of the upstream.
+    if let Some(finding) = routing::unexplained_upstream_finding(facts) {
+        return vec![finding];
+    }
     let mut findings = Vec::new();
     let share = DestinationShare::from_facts(facts);
     let destination = catalog::destination_service_finding(facts);
@@ -94,7 +99,9 @@ fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
     }
     let unapplied = facts.unapplied.iter().filter(|entry| affects_connection(entry, facts));
     findings.extend(unapplied_findings(unapplied));
+    findings.extend(remote::instance_findings(facts));
     findings.extend(routing::route_findings(facts));
+    findings.extend(remote::failover_findings(facts));
     if !has_instances {
         if share != DestinationShare::All {
             findings.extend(authorization::authorization_findings(facts));
@@ -103,7 +110,7 @@ fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
     }
     findings.extend(catalog::duplicate_instance_finding(facts));
     let health = service_backend::identity_only_finding(facts)
-        .unwrap_or_else(|| catalog::sidecar_health_finding(facts));
+        .unwrap_or_else(|| catalog::sidecar_health_finding(facts, &facts.destination));
     findings.push(share.limit_severity(health));
     findings.extend(authorization::authorization_findings(facts));
     findings.extend(pods::open_ports_finding(facts));

@@ -47,7 +47,7 @@ impl DestinationShare {
 }
 
 fn is_destination(target: &ExplainedTarget, facts: &ExplainFacts) -> bool {
-    facts.is_destination(&target.service) && target.datacenter.is_empty() && target.peer.is_empty()
+    facts.is_destination(&target.service) && target.is_local()
 }
 
 pub(super) fn reachable_routes(
@@ -59,6 +59,27 @@ pub(super) fn reachable_routes(
 /// Returns the splits of the routes that can get requests.
 pub(super) fn all_splits(explanation: &RouteExplanation) -> impl Iterator<Item = &ExplainedSplit> {
     reachable_routes(explanation).flat_map(|route| &route.splits)
+}
+
+/// Returns whether a target may be in `datacenter`. An empty name means the local datacenter.
+pub(super) fn is_explained_datacenter(facts: &ExplainFacts, datacenter: &str) -> bool {
+    facts.explanation().is_none_or(|explanation| {
+        let mut targets = all_splits(explanation).flat_map(|split| &split.targets);
+        explanation.is_truncated || targets.any(|it| it.datacenter.eq_ignore_ascii_case(datacenter))
+    })
+}
+
+/// Reports that the routes of an upstream with a datacenter or a prepared query are missing.
+pub(super) fn unexplained_upstream_finding(facts: &ExplainFacts) -> Option<Finding> {
+    let missing = facts.routing.as_ref().err().filter(|_| !facts.upstream.is_plain())?;
+    Some(match (&facts.upstream.query, missing) {
+        (Some(name), FetchError::Rejected(reason)) if reason == "Query not found" => {
+            let text = format!("no prepared query {name} exists");
+            let mend = "correct the name, or create the query; GET /v1/query lists all queries";
+            Finding::new(Verdict::Broken, "destination", text, mend)
+        }
+        _ => Finding::unknown("route", missing),
+    })
 }
 
 /// Returns the verdict for a split that fails. The destination is unreachable only if all fail.
@@ -169,19 +190,7 @@ fn target_finding(
     if !failover.is_empty() {
         text = format!("{text}; failover to {}", failover.join(", then "));
     }
-    let mend = match split.targets.first() {
-        Some(primary) if !primary.subset.is_empty() => format!(
-            "start an instance that matches the subset's filter: lictor config read -kind \
-             service-resolver -name {}",
-            shell_quote(&primary.service)
-        ),
-        Some(primary) if !is_destination(primary, facts) => format!(
-            "check that service: lictor explain {} {}",
-            shell_quote(&facts.source.name),
-            shell_quote(&facts.upstream_name(&primary.service))
-        ),
-        _ => format!("start a healthy instance of {} with a sidecar", facts.destination.name),
-    };
+    let mend = target_advice(facts, split);
     match split.active().map_or(Some(0), |target| target.healthy) {
         None => {
             let needs = "'service:read' on the target and 'node:read' on all nodes".to_owned();
@@ -200,18 +209,74 @@ fn target_finding(
             Finding::new(on_failure, "target", format!("{text}; {result}"), mend)
         }
         Some(_) if split.active_target > 0 => {
-            Finding::new(Verdict::Warning, "target", format!("{text}; failover is active"), mend)
+            let text = format!("{text}; failover is active{}", describe_order(split));
+            Finding::new(Verdict::Warning, "target", text, mend)
         }
-        Some(_) => Finding::ok("target", text),
+        Some(_) if split.active().is_some_and(|target| !target.problem.is_empty()) => {
+            Finding::new(Verdict::Warning, "target", text, mend)
+        }
+        Some(_) => Finding::ok("target", format!("{text}{}", describe_order(split))),
+    }
+}
+
+fn target_advice(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
+    let suspects = split.active().into_iter().chain(split.targets.first());
+    if let Some(fix) = suspects.map(|target| &target.fix).find(|fix| !fix.is_empty()) {
+        return fix.clone();
+    }
+    if let Some(query) = &facts.upstream.query {
+        return format!(
+            "start an instance that matches the prepared query {query}, with a sidecar"
+        );
+    }
+    match split.targets.first() {
+        Some(primary) if !primary.subset.is_empty() => format!(
+            "start an instance that matches the subset's filter: lictor config read -kind \
+             service-resolver -name {}",
+            shell_quote(&primary.service)
+        ),
+        Some(primary) if !primary.datacenter.is_empty() => {
+            format!("start a healthy instance of {} with a sidecar", target_name(primary))
+        }
+        Some(primary) if !is_destination(primary, facts) => format!(
+            "check that service: lictor explain {} {}",
+            shell_quote(&facts.source.name),
+            shell_quote(&facts.upstream_name(&primary.service))
+        ),
+        _ => format!("start a healthy instance of {} with a sidecar", facts.destination.name),
+    }
+}
+
+/// Names the active target of a failover between datacenters, and its successor. Returns an empty
+/// string for other splits.
+fn describe_order(split: &ExplainedSplit) -> String {
+    let is_relevant =
+        split.targets.len() > 1 && split.targets.iter().any(|it| !it.datacenter.is_empty());
+    let Some(active) = split.active().filter(|_| is_relevant) else { return String::new() };
+    let others = split.targets.iter().enumerate().filter(|(at, _)| *at != split.active_target);
+    let usable = others.map(|(_, target)| target).filter(|target| target.healthy != Some(0));
+    // The last known endpoints of an unreachable datacenter come after all other targets.
+    let next = usable.min_by_key(|target| !target.problem.is_empty());
+    let next = next.map_or_else(|| "no healthy target".to_owned(), target_name);
+    format!("; {} gets the traffic now, and {next} follows", target_name(active))
+}
+
+/// Returns a phrase such as `subset v2 of db in datacenter dc2`.
+pub(super) fn target_name(target: &ExplainedTarget) -> String {
+    let name = describe_subset(&target.service, &target.subset);
+    match target.datacenter.as_str() {
+        "" => name,
+        datacenter => format!("{name} in datacenter {datacenter}"),
     }
 }
 
 fn describe_target(target: &ExplainedTarget) -> String {
-    let ExplainedTarget { service, subset, datacenter, peer, healthy, .. } = target;
-    let name = describe_subset(service, subset);
+    let ExplainedTarget { peer, healthy, problem, .. } = target;
+    let name = target_name(target);
     match healthy {
         _ if !peer.is_empty() => format!("{name} in peer {peer} (not supported)"),
-        _ if !datacenter.is_empty() => format!("{name} in datacenter {datacenter} (not supported)"),
+        Some(0) if !problem.is_empty() => format!("{name} ({problem})"),
+        _ if !problem.is_empty() => format!("{name} (last known instances, because {problem})"),
         None => name,
         Some(0) => format!("{name} (no healthy instance)"),
         Some(1) => format!("{name} (1 healthy instance)"),

@@ -8,7 +8,7 @@ use lictor_api::types::{
 
 use super::{
     facts::{ExplainFacts, is_healthy},
-    routing::reachable_routes,
+    routing::{is_explained_datacenter, reachable_routes},
 };
 use crate::diagnosis::traffic::dialed_service;
 
@@ -36,7 +36,8 @@ pub(super) enum Relevance {
 pub(super) fn destination_rows(facts: &ExplainFacts) -> impl Iterator<Item = &TrafficRow> {
     let explanation = facts.explanation().filter(|_| facts.has_request);
     let requested = explanation.and_then(|explanation| explanation.routes.first());
-    facts.traffic_rows().iter().filter(move |row| match requested {
+    let rows = facts.traffic_rows().iter().filter(move |row| !is_other_upstream(facts, row));
+    rows.filter(move |row| match requested {
         None => is_dialed(facts, row) || facts.is_destination(&row.destination),
         Some(_) if row.route.is_empty() => serving_split(facts, row).is_some(),
         Some(_) if is_target_down(facts, row) => serving_split(facts, row).is_some(),
@@ -49,12 +50,27 @@ pub(super) fn destination_rows(facts: &ExplainFacts) -> impl Iterator<Item = &Tr
 }
 
 pub(super) fn source_rows(facts: &ExplainFacts) -> impl Iterator<Item = &TrafficRow> {
-    destination_rows(facts).filter(move |row| facts.is_source(&row.source))
+    destination_rows(facts).filter(move |row| is_source_row(facts, row))
+}
+
+/// A caller with the source's name in another datacenter has its own sidecars and upstreams.
+pub(super) fn is_source_row(facts: &ExplainFacts, row: &TrafficRow) -> bool {
+    facts.is_source(&row.source) && row.source_datacenter.is_empty()
+}
+
+/// Returns whether `row` counts calls to a datacenter that the explained upstream does not use.
+fn is_other_upstream(facts: &ExplainFacts, row: &TrafficRow) -> bool {
+    let is_plain = row.destination_datacenter.is_empty() && facts.upstream.is_plain();
+    !is_plain && !is_explained_datacenter(facts, &row.destination_datacenter)
 }
 
 /// An API gateway labels its calls with `ROUTE/RULE` instead of the destination's own route.
 fn has_gateway_route(row: &TrafficRow) -> bool {
     row.route.contains('/')
+}
+
+fn is_local_destination(facts: &ExplainFacts, row: &TrafficRow) -> bool {
+    facts.is_destination(&row.destination) && row.destination_datacenter.is_empty()
 }
 
 fn is_dialed(facts: &ExplainFacts, row: &TrafficRow) -> bool {
@@ -66,6 +82,7 @@ fn is_target_down(facts: &ExplainFacts, row: &TrafficRow) -> bool {
     let failure = row.recent.failures.first().or(row.total.failures.first());
     let has_later_success = |other: &TrafficRow| {
         (&other.destination, &other.subset) == (&row.destination, &row.subset)
+            && other.destination_datacenter == row.destination_datacenter
             && other.seconds_since_success.is_some_and(|age| Some(age) < row.seconds_since_failure)
     };
     row.has_last_call_failed
@@ -78,6 +95,7 @@ fn serving_split<'a>(facts: &'a ExplainFacts, row: &TrafficRow) -> Option<&'a Ex
     let explanation = facts.explanation().filter(|_| is_dialed(facts, row))?;
     let is_target = |target: &ExplainedTarget| {
         target.service.eq_ignore_ascii_case(&row.destination)
+            && target.datacenter.eq_ignore_ascii_case(&row.destination_datacenter)
             && (row.subset.is_empty() || target.subset == row.subset)
     };
     let concerns_all_routes =
@@ -123,7 +141,7 @@ fn has_healthy_instance(
         Some(healthy) => healthy > 0,
         None => {
             row.subset.is_empty()
-                && facts.is_destination(&row.destination)
+                && is_local_destination(facts, row)
                 && facts.destination.endpoints.iter().flatten().any(is_healthy)
         }
     }
@@ -145,9 +163,7 @@ fn denial_relevance(
             Relevance::SomeRequests
         }
         Some(_) => Relevance::Outdated,
-        None if facts.is_destination(&row.destination)
-            && facts.is_connection_allowed() == Ok(true) =>
-        {
+        None if is_local_destination(facts, row) && facts.is_connection_allowed() == Ok(true) => {
             Relevance::Outdated
         }
         None => Relevance::Current,
@@ -184,6 +200,15 @@ pub(super) fn is_continuing(facts: &ExplainFacts, row: &TrafficRow, reason: &str
         && row.seconds_since_failure.is_some_and(|age| age <= max_age)
 }
 
-fn row_key(row: &TrafficRow) -> [&str; 5] {
-    [&row.source, &row.destination, &row.upstream, &row.subset, &row.route].map(String::as_str)
+fn row_key(row: &TrafficRow) -> [&str; 7] {
+    [
+        &row.source,
+        &row.source_datacenter,
+        &row.destination,
+        &row.destination_datacenter,
+        &row.upstream,
+        &row.subset,
+        &row.route,
+    ]
+    .map(String::as_str)
 }

@@ -27,13 +27,14 @@ pub(super) async fn list(cx: Context, request: Request) -> Result<Response, Http
         topics.add(Topic::ConfigKind(kind.into()));
     }
     let (meta, state) = cx.read(&request, topics, |state| Box::new(State::clone(state))).await?;
-    let viewer = cx.viewer()?;
+    let (viewer, remote) = (cx.viewer()?, cx.remote_mesh());
     let datacenter = cx.agent.config.load().datacenter.clone();
     let found = pool::run(|| {
         let started = Instant::now();
         find_empty_targets(Inspection {
             state: &state,
             datacenter: &datacenter,
+            remote: remote.as_deref(),
             viewer: viewer.as_ref(),
             is_expired: &|| started.elapsed() >= MAX_SEARCH_TIME,
         })

@@ -23,7 +23,7 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
         topics.add(topic);
     }
     let (meta, state) = cx.read(&request, topics, |state| Box::new(State::clone(state))).await?;
-    let viewer = cx.viewer()?;
+    let (viewer, remote) = (cx.viewer()?, cx.remote_mesh());
     let datacenter = cx.agent.config.load().datacenter.clone();
     let default_allow = cx.agent.config.load().connect.default_allow;
     let selection = match (request.param("name"), request.param("service")) {
@@ -36,6 +36,7 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
         let inspection = Inspection {
             state: &state,
             datacenter: &datacenter,
+            remote: remote.as_deref(),
             viewer: viewer.as_ref(),
             is_expired: &|| started.elapsed() >= MAX_REPORT_TIME,
         };

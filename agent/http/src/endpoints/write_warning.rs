@@ -21,15 +21,19 @@ pub(super) async fn with_warning(cx: &Context, response: Response, entry: Config
     let state = cx.agent.store.snapshot();
     let (config, tls) = (cx.agent.config.load_full(), cx.agent.tls.clone());
     let (kind, name) = (entry.kind().to_owned(), entry.name().to_owned());
+    let mut datacenters = cx.agent.forwarder.servers().datacenters();
+    datacenters.push(config.datacenter.clone());
     let inspected = task::spawn_blocking(move || {
         let started = Instant::now();
         let inspection = Inspection {
             state: &state,
             datacenter: &config.datacenter,
+            remote: None,
             viewer: viewer.as_ref(),
             is_expired: &|| started.elapsed() >= MAX_INSPECTION_TIME,
         };
         let mut warnings = Vec::from_iter(validation::write_warning(inspection, &entry));
+        warnings.extend(validation::unknown_datacenters(&entry, &datacenters));
         if let ConfigEntry::IngressGateway(gateway) = &entry {
             let reserved = reserved_names(&config, &tls, &state);
             warnings.extend(omitted_hosts_warning(gateway, &config.datacenter, &reserved));

@@ -229,8 +229,11 @@ fn invalid_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
 }
 
 fn unsupported_settings(kind: ServiceKind, proxy: &ConnectProxyConfig) -> Vec<String> {
-    let uses_gateway = !matches!(proxy.mesh_gateway.mode.as_str(), "" | "none");
-    let named = uses_gateway.then(|| "mesh_gateway".to_owned()).into_iter();
+    let uses_gateway = |mode: &str| !matches!(mode, "" | "none");
+    let named = uses_gateway(&proxy.mesh_gateway.mode).then(|| "mesh_gateway".to_owned());
+    let has_upstream_gateway = proxy.upstreams.iter().any(|it| uses_gateway(&it.mesh_gateway.mode));
+    let named =
+        named.into_iter().chain(has_upstream_gateway.then(|| "upstreams.mesh_gateway".to_owned()));
     let uses_peer = proxy.upstreams.iter().any(|upstream| !upstream.destination_peer.is_empty());
     let named = named.chain(uses_peer.then(|| "upstreams.destination_peer".to_owned()));
     let is_known = |key: &str| {
@@ -262,6 +265,16 @@ mod tests {
         let kinds =
             [ServiceKind::IngressGateway, ServiceKind::ApiGateway, ServiceKind::MeshGateway];
         assert_eq!(kinds.map(|kind| unsupported_settings(kind, &proxy).len()), [0, 0, 4]);
+    }
+
+    #[test]
+    fn upstream_datacenter_is_supported_but_its_mesh_gateway_is_not() {
+        for (mode, expected) in [("none", &[][..]), ("local", &["upstreams.mesh_gateway"][..])] {
+            let upstream = json!({"Datacenter": "dc2", "MeshGateway": {"Mode": mode}});
+            let upstreams = serde_json::from_value(json!([upstream])).unwrap();
+            let proxy = ConnectProxyConfig { upstreams, ..ConnectProxyConfig::default() };
+            assert_eq!(unsupported_settings(ServiceKind::ConnectProxy, &proxy), expected);
+        }
     }
 
     #[test]

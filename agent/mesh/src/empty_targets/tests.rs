@@ -2,7 +2,9 @@ use lictor_core::state::State;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fixtures::{api_resolver, caller, entry, inspect, mesh_with_api, register, store};
+use crate::fixtures::{
+    api_resolver, caller, entry, inspect, mesh_with_api, register, remote_api, store,
+};
 
 /// Returns a mesh that splits the requests for `api` between `v1` and `subset`.
 fn split_mesh(resolver: Value, subset: &str, percent: u32) -> State {
@@ -30,6 +32,7 @@ fn reports_the_share_and_the_instances_of_a_target() {
             filter: format!("Service.Meta.version == {subset}"),
             matching_instances,
             service_instances: 2,
+            ..EmptyTarget::default()
         };
         assert_eq!(empty_targets(&split_mesh(json!({}), subset, 10)), [expected]);
     }
@@ -37,7 +40,7 @@ fn reports_the_share_and_the_instances_of_a_target() {
 }
 
 #[test]
-fn healthy_or_remote_failover_covers_a_target() {
+fn healthy_or_unchecked_failover_covers_a_target() {
     for (failover, count) in [
         (json!({"ServiceSubset": "v2"}), 1),
         (json!({"ServiceSubset": "v1"}), 0),
@@ -46,6 +49,26 @@ fn healthy_or_remote_failover_covers_a_target() {
     ] {
         let state = split_mesh(json!({"Failover": {"v3": failover}}), "v3", 10);
         assert_eq!(empty_targets(&state).len(), count, "{failover}");
+    }
+}
+
+#[test]
+fn targets_in_other_datacenters_are_checked() {
+    let remote = remote_api();
+    let foreign = r#"datacenter "foreign" is in another trust domain"#;
+    for (fields, expected) in [
+        (json!({"Redirect": {"Datacenter": "current"}}), None),
+        (json!({"Redirect": {"Datacenter": "stale"}}), None),
+        (json!({"Redirect": {"Datacenter": "loading"}}), None),
+        (json!({"Redirect": {"Datacenter": "foreign"}}), Some(("foreign", foreign))),
+        (json!({"Failover": {"*": {"Datacenters": ["foreign", "current"]}}}), None),
+        (json!({"Failover": {"*": {"Datacenters": ["foreign"]}}}), Some(("", foreign))),
+    ] {
+        let mut state = State::default();
+        store(&mut state, entry("service-resolver", "api", fields.clone()));
+        let inspection = Inspection { remote: Some(&remote), ..inspect(&state, None) };
+        let found = find_empty_targets(inspection).targets;
+        assert_eq!(found.first().map(|it| (&*it.datacenter, &*it.problem)), expected, "{fields}");
     }
 }
 

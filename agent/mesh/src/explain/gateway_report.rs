@@ -14,7 +14,7 @@ use lictor_api::{
 use lictor_core::{acl::Resource, state::State};
 
 use super::{
-    RouteQuery, explain_chain,
+    Resolution, RouteQuery, explain_chain,
     gateway_view::{
         GatewayView, describe_listener, readable_routes, status_problems, tcp_routes, virtual_hosts,
     },
@@ -179,20 +179,22 @@ impl Reporter<'_> {
         backends
     }
 
-    /// Returns the first target that denies all calls, and whether the default policy decides.
+    /// Returns the first local target that denies all calls, and whether the default decides.
     fn denial(
         &self,
         view: GatewayView<'_>,
         service: &str,
         is_http: bool,
     ) -> Option<(String, bool)> {
-        let Inspection { state, datacenter, viewer, .. } = self.inspection;
+        let Inspection { state, datacenter, remote, viewer, .. } = self.inspection;
         let query = RouteQuery {
             source: view.name,
             destination: service,
             request: None,
             has_host: false,
+            resolution: Resolution::Chain,
             datacenter,
+            remote,
             default_allow: self.default_allow,
             viewer,
         };

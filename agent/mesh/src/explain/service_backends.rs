@@ -100,8 +100,8 @@ pub(super) fn count_identity_only_pods(
     }
     let splits = explanation.routes.iter_mut().flat_map(|route| &mut route.splits);
     for target in splits.flat_map(|split| &mut split.targets) {
-        let is_local = target.datacenter.is_empty() && target.peer.is_empty();
-        if is_local && target.subset.is_empty() && target.service.eq_ignore_ascii_case(backend) {
+        let is_backend = target.subset.is_empty() && target.service.eq_ignore_ascii_case(backend);
+        if is_backend && target.is_local() {
             target.healthy = target.healthy.and(Some(ready_endpoints));
         }
     }

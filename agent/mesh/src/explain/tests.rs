@@ -1,3 +1,4 @@
+mod datacenters;
 mod gateways;
 mod kubernetes_gateways;
 
@@ -21,7 +22,9 @@ const QUERY: RouteQuery<'_> = RouteQuery {
     destination: "api",
     request: None,
     has_host: false,
+    resolution: Resolution::Chain,
     datacenter: "dc1",
+    remote: None,
     default_allow: true,
     viewer: None,
 };

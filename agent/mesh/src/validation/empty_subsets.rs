@@ -81,7 +81,7 @@ fn check_subset(
 ) -> Option<String> {
     let filter = &subset.definition.filter;
     let availability =
-        (!filter.is_empty()).then(|| inspection.availability(service, &subset.definition))?;
+        (!filter.is_empty()).then(|| inspection.availability(None, service, &subset.definition))?;
     if !matches!(availability, Availability::Unavailable { matching: 0, total: 1.. }) {
         return None;
     }

@@ -150,13 +150,6 @@ impl Limitation {
                 return kinds.contains(&entry.kind()).then(|| self.kind_warning(entry.kind()));
             }
             (Scope::Extensions, _) => return self.extensions_warning(extensions(entry)),
-            (Scope::OwnDatacenterOnly(settings), _) => {
-                let path = settings.iter().find(|field| field.is_unapplied(entry))?.path();
-                return Some(format!(
-                    "{path} is not applied unless it names this datacenter: {}",
-                    self.consequence
-                ));
-            }
             (Scope::PodsOnly(settings), _) if entry.meta(META_K8S_CLUSTER).is_none() => {
                 let path = settings.iter().find(|field| field.is_unapplied(entry))?.path();
                 return Some(format!(

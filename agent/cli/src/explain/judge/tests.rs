@@ -2,6 +2,7 @@
 //! reports.
 
 mod calls;
+mod datacenters;
 mod gateways;
 mod namespaces;
 mod routing;
@@ -22,7 +23,7 @@ use crate::{
         probe::{Certificate, PortState, SidecarProbe},
         traffic::Visible,
     },
-    explain::facts::CatalogEntries,
+    explain::facts::{CatalogEntries, UpstreamChoice},
 };
 
 const NOW: i64 = 1_800_000_000;
@@ -73,7 +74,9 @@ fn healthy_facts() -> ExplainFacts {
         owners: NameOwners::default(),
         allowed: Ok(from_json(json!({"Allowed": true}))),
         intentions: Ok(from_json(json!({"db": []}))),
+        upstream: UpstreamChoice::default(),
         routing: Ok(None),
+        remote: Vec::new(),
         has_request: false,
         roots: Ok(CaRootList {
             active_root_id: "r".to_owned(),
@@ -202,12 +205,10 @@ fn reports_missing_registrations() {
     );
     assert_fault_is_reported(
         Verdict::Broken,
-        "127.0.0.1:5000 cannot be used: datacenter dc2 has",
+        "127.0.0.1:5000 cannot be used: cluster p",
         |facts| {
-            let sidecar = &mut facts.source.endpoints.as_mut().unwrap()[0];
-            Arc::make_mut(&mut sidecar.node).datacenter = "dc1".to_owned();
-            let proxy = &mut Arc::make_mut(&mut sidecar.service).proxy;
-            proxy.upstreams[0].datacenter = "dc2".to_owned();
+            let sidecar = Arc::make_mut(&mut facts.source.endpoints.as_mut().unwrap()[0].service);
+            sidecar.proxy.upstreams[0].destination_peer = "east".to_owned();
         },
     );
     assert_fault_is_reported(Verdict::Unknown, "not visible without 'service:read'", |facts| {

@@ -61,6 +61,7 @@ fn reported_error<'a>(
     let is_about_row = |failure: &ConnectionFailure| {
         if failure.is_inbound() {
             return failure.service.eq_ignore_ascii_case(&row.destination)
+                && row.destination_datacenter.is_empty()
                 && failure.is_from(&row.source);
         }
         let service = facts.resolve_upstream(&failure.service);
@@ -117,6 +118,11 @@ fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, error: &str) 
             "start a healthy instance of {target}; if there is one, check the sidecar log of {} \
              for a lost connection to the servers",
             row.source
+        ),
+        "connect_failed" if !row.destination_datacenter.is_empty() => format!(
+            "check that the sidecars of {target} in datacenter {} run, and that this network has a \
+             route to their addresses; a WAN address takes precedence",
+            row.destination_datacenter
         ),
         "connect_failed" => {
             format!("check that the sidecars of {target} run and that no firewall blocks them")

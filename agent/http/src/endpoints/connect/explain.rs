@@ -1,20 +1,32 @@
 //! `/v1/internal/explain`: the routes, targets and intentions between two services, for `lictor
 //! explain` and the web UI.
 
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
 use lictor_api::{
     ServiceName,
-    types::config_entry::{
-        API_GATEWAY, HTTP_ROUTE, INGRESS_GATEWAY, JWT_PROVIDER, MESH, PROXY_DEFAULTS,
-        SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
-        TCP_ROUTE,
+    types::{
+        config_entry::{
+            API_GATEWAY, HTTP_ROUTE, INGRESS_GATEWAY, JWT_PROVIDER, MESH, PROXY_DEFAULTS,
+            SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER,
+            SERVICE_SPLITTER, TCP_ROUTE,
+        },
+        explain::{DIRECT_PARAMETER, RouteExplanation, UPSTREAM_DATACENTER_PARAMETER},
+        prepared_query::PreparedQuery,
     },
+    upstream::PREPARED_QUERY,
 };
+use lictor_cluster::prepared_query;
 use lictor_core::{
     acl::Access,
     state::{State, Topic, WatchSet},
 };
-use lictor_mesh::explain::{RouteQuery, explain_routes};
+use lictor_mesh::{
+    explain::{Resolution, RouteQuery, explain_routes},
+    remote::{RemoteKey, RemoteMesh, RemoteProblem, RemoteService},
+};
 use lictor_runtime::pool;
+use tokio::time::timeout;
 
 use super::{
     intentions::source_and_destination,
@@ -38,14 +50,27 @@ const ENTRY_KINDS: [&str; 12] = [
     TCP_ROUTE,
 ];
 
-/// `GET /v1/internal/explain?source=&destination=`, with optional `?path=`, `?method=` and
-/// `?header=`.
+/// Maximum number of subscriptions to other datacenters that one request opens.
+const MAX_LOADED_SERVICES: usize = 64;
+/// Maximum wait for the targets of a new resolver. `lictor explain` waits one second for its first
+/// response.
+const RESOLVER_WAIT: Duration = Duration::from_millis(500);
+/// Maximum wait for the targets of an upstream or a query, which may need a new WAN connection.
+const UPSTREAM_WAIT: Duration = Duration::from_secs(2);
+
+/// `GET /v1/internal/explain?source=&destination=`, with optional `?path=`, `?method=`, `?header=`,
+/// `?upstream-dc=` and `?direct`. The destination may be `prepared_query:NAME`.
 ///
 /// Read access to the destination reveals its discovery chain, as in `/v1/discovery-chain`. The
 /// health and the intentions of each target need their own permissions, and so do the entry and
 /// the routes of a gateway.
 pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Response, HttpError> {
-    let (source, destination) = source_and_destination(&cx, &request)?;
+    let (source, written) = source_and_destination(&cx, &request)?;
+    let prepared = match written.strip_prefix(PREPARED_QUERY) {
+        Some(name) => Some(find_query(&cx, name).await?),
+        None => None,
+    };
+    let destination = prepared.as_ref().map_or(written, |query| query.service.service.clone());
     let service = ServiceName::from(destination.as_str());
     cx.authorize(&Access::read_service(&service))?;
     let sample = sample_request(&request, &destination)?.map(Box::new);
@@ -55,7 +80,16 @@ pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Res
     }
     let (meta, state) = cx.read(&request, topics, |state| Box::new(State::clone(state))).await?;
     cx.authorize(&Access::read_service(&service))?;
-    let viewer = cx.viewer()?;
+    let resolution = match (&prepared, request.param(UPSTREAM_DATACENTER_PARAMETER)) {
+        (Some(query), _) => Resolution::PreparedQuery(&query.service),
+        _ if request.has(DIRECT_PARAMETER) => {
+            cx.agent.require_intentions(&state)?;
+            Resolution::Direct
+        }
+        (None, Some(datacenter)) if !datacenter.is_empty() => Resolution::ChainIn(datacenter),
+        (None, _) => Resolution::Chain,
+    };
+    let (viewer, remote) = (cx.viewer()?, cx.remote_mesh().unwrap_or_default());
     let datacenter = cx.agent.config.load().datacenter.clone();
     let default_allow = cx.agent.config.load().connect.default_allow;
     let query = RouteQuery {
@@ -63,11 +97,65 @@ pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Res
         destination: &destination,
         request: sample.as_deref(),
         has_host: has_host(&request),
+        resolution,
         datacenter: &datacenter,
+        remote: Some(&*remote),
         default_allow,
         viewer: viewer.as_ref(),
     };
     // A router can have many regular expressions, which are slow to compile.
-    let explanation = pool::run(|| explain_routes(&state, query)).await?;
+    let mut explanation = pool::run(|| explain_routes(&state, query)).await?;
+    let missing = missing_services(&explanation, &remote);
+    if !missing.is_empty() {
+        let is_chain = matches!(resolution, Resolution::Chain);
+        let max_wait = if is_chain { RESOLVER_WAIT } else { UPSTREAM_WAIT };
+        let loaded = Box::pin(load(&cx, missing, max_wait)).await?;
+        let query = RouteQuery { remote: Some(&loaded), ..query };
+        explanation = pool::run(|| explain_routes(&state, query)).await?;
+    }
     Ok(Response::json(&explanation)?.with_meta(&meta))
+}
+
+/// The explanation reveals the query's failover, so a named query needs `query:read`.
+async fn find_query(cx: &Context, name: &str) -> Result<Arc<PreparedQuery>, HttpError> {
+    let state = cx.agent.store.snapshot();
+    let is_costly = prepared_query::needs_compiling(&state, name);
+    let query = pool::run_if(is_costly, || prepared_query::resolve(&state, name)).await?;
+    if query.is_named() {
+        cx.authorize(&Access::Query { name: &query.name, write: false })?;
+    }
+    Ok(query)
+}
+
+/// Returns the remote targets without a first response. Only a target that the caller may read has
+/// a problem, so the caller cannot subscribe to other services.
+fn missing_services(explanation: &RouteExplanation, remote: &RemoteMesh) -> BTreeSet<RemoteKey> {
+    let splits = explanation.routes.iter().flat_map(|route| &route.splits);
+    splits
+        .flat_map(|split| &split.targets)
+        .filter(|target| !target.problem.is_empty())
+        .map(|target| RemoteKey::new(&target.datacenter, &target.service))
+        .filter(|key| matches!(remote.get(key), RemoteService::Unavailable(RemoteProblem::Loading)))
+        .take(MAX_LOADED_SERVICES)
+        .collect()
+}
+
+/// Returns a snapshot that includes `missing`, unless a datacenter is too slow.
+async fn load(
+    cx: &Context,
+    missing: BTreeSet<RemoteKey>,
+    max_wait: Duration,
+) -> Result<RemoteMesh, HttpError> {
+    let services = &cx.agent.role.as_ref().ok_or(HttpError::NoServers)?.remote_services;
+    let known = cx.agent.forwarder.servers().datacenters();
+    // A mistyped datacenter must not cause a subscription, or a warning in the log.
+    let (wanted, unknown): (BTreeSet<_>, BTreeSet<_>) = missing
+        .into_iter()
+        .partition(|key| known.iter().any(|name| name.eq_ignore_ascii_case(&key.datacenter)));
+    let loaded = timeout(max_wait, services.load(&wanted)).await;
+    let mut remote = Arc::unwrap_or_clone(loaded.unwrap_or_else(|_| services.snapshot()));
+    for key in unknown {
+        remote.insert(key, RemoteService::Unavailable(RemoteProblem::Unknown));
+    }
+    Ok(remote)
 }

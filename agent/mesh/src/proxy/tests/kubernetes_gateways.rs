@@ -22,7 +22,7 @@ use super::{
     *,
 };
 use crate::{
-    explain::{RouteQuery, explain_routes},
+    explain::{Resolution, RouteQuery, explain_routes},
     fixtures::pod_gateway_instance,
     gateway::backend_services,
 };
@@ -238,7 +238,9 @@ fn resolver_applies_to_the_default_port_and_to_a_service_without_pods() {
             destination: "api",
             request: None,
             has_host: false,
+            resolution: Resolution::Chain,
             datacenter: "dc1",
+            remote: None,
             default_allow: true,
             viewer: None,
         };

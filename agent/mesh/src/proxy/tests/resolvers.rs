@@ -3,7 +3,7 @@
 use CheckStatus::{Critical, Passing, Warning};
 
 use super::{transparent::upsert_entry_command, *};
-use crate::{chain, routing::resolve_targets};
+use crate::{chain, targets::Catalogs};
 
 pub(super) const DB_UPSTREAM: &str = "db:127.0.0.1:5000";
 
@@ -98,7 +98,8 @@ fn failover_uses_the_first_two_targets_with_healthy_instances() {
     }
     let location = chain::Location { datacenter: "dc1", trust_domain: "" };
     let chain = chain::compile(&state.config_entries, "db", location, &<_>::default()).unwrap();
-    let targets = resolve_targets(&state, &chain, &chain.start_node, "dc1");
+    let catalogs = Catalogs { state: &state, datacenter: "dc1", remote: None };
+    let targets = catalogs.resolve_targets(&chain, &chain.start_node);
     assert_eq!(targets.iter().map(|it| it.healthy).collect::<Vec<_>>(), [0, 0, 0, 0, 0, 1]);
 }
 

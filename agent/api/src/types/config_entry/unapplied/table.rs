@@ -25,8 +25,6 @@ pub(super) enum Scope {
     PodsOnly(&'static [Setting]),
     /// The keys of the opaque `Config` in `proxy-defaults`, except the listed keys.
     ProxyConfigExcept(&'static [&'static str]),
-    /// Fields that name datacenters, and that apply only to the datacenter of the entry.
-    OwnDatacenterOnly(&'static [Setting]),
     /// The `EnvoyExtensions` other than a valid `builtin/ext-authz`.
     Extensions,
 }
@@ -80,18 +78,6 @@ const fn fields(settings: &'static [Setting], consequence: &'static str) -> Limi
 pub(super) const TABLE: &[Limitation] = &[
     whole(&[TERMINATING_GATEWAY], NO_GATEWAYS),
     whole(&[EXPORTED_SERVICES], NO_PEERING),
-    Limitation {
-        scope: Scope::OwnDatacenterOnly(&[
-            Resolver("Redirect.Datacenter", |e| e.redirect.iter().any(|r| is_set(&r.datacenter))),
-            Resolver("Failover.Datacenters", |e| {
-                e.failover.values().any(|failover| is_set(&failover.datacenters))
-            }),
-            Resolver("Failover.Targets.Datacenter", |e| {
-                failover_targets(e).any(|target| is_set(&target.datacenter))
-            }),
-        ]),
-        consequence: "sidecars do not follow resolvers to other datacenters",
-    },
     fields(
         &[
             Resolver("Redirect.Peer", |e| e.redirect.iter().any(|r| is_set(&r.peer))),

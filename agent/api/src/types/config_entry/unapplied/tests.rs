@@ -51,12 +51,15 @@ const APPLIED: &[&str] = &[
     "service-intentions",
     "service-resolver.ConnectTimeout",
     "service-resolver.DefaultSubset",
+    "service-resolver.Failover.Datacenters",
     "service-resolver.Failover.Service",
     "service-resolver.Failover.ServiceSubset",
+    "service-resolver.Failover.Targets.Datacenter",
     "service-resolver.Failover.Targets.Service",
     "service-resolver.Failover.Targets.ServiceSubset",
     "service-resolver.LoadBalancer",
     "service-resolver.PrioritizeByLocality",
+    "service-resolver.Redirect.Datacenter",
     "service-resolver.Redirect.Service",
     "service-resolver.Redirect.ServiceSubset",
     "service-resolver.RequestTimeout",
@@ -117,9 +120,7 @@ fn every_field_is_either_applied_or_in_the_table() {
     for limitation in TABLE {
         match limitation.scope {
             Scope::Kinds(kinds) => claims.extend(kinds.iter().map(|kind| (*kind).to_owned())),
-            Scope::Fields(settings)
-            | Scope::PodsOnly(settings)
-            | Scope::OwnDatacenterOnly(settings) => {
+            Scope::Fields(settings) | Scope::PodsOnly(settings) => {
                 claims.extend(settings.iter().map(claim));
             }
             Scope::ProxyConfigExcept(_) => claims.push(format!("{PROXY_DEFAULTS}.Config")),
@@ -199,14 +200,12 @@ fn permissive_mode_warns_unless_it_comes_from_a_custom_resource() {
 }
 
 #[test]
-fn resolver_targets_in_other_datacenters_and_peers_get_a_warning() {
+fn only_resolver_targets_in_peers_get_a_warning() {
     let targets = json!([{"Datacenter": "dc2"}, {"Service": "web", "Peer": "east"}]);
     let failover = json!({"*": {"Targets": targets}});
     assert_eq!(
         warning(json!({"Kind": "service-resolver", "Name": "web", "Failover": failover})),
-        "Failover.Targets.Datacenter is not applied unless it names this datacenter: sidecars do \
-         not follow resolvers to other datacenters; Failover.Targets.Peer is stored but not \
-         applied: lictor has no peering"
+        "Failover.Targets.Peer is stored but not applied: lictor has no peering"
     );
 }
 
