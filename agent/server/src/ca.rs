@@ -103,8 +103,8 @@ pub enum CaError {
     UnknownRoot(String),
     /// The active root certificate has expired, and the operator must rotate it.
     #[error(
-        "the active root certificate has expired: rotate it (lictor connect ca set-config with a new \
-         PrivateKey)"
+        "the active root certificate has expired: rotate it in the datacenter that holds it (lictor \
+         connect ca set-config with a new PrivateKey)"
     )]
     RootExpired,
     /// The intermediate has expired, or the state has no key for it. Retryable.

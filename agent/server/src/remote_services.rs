@@ -29,6 +29,9 @@ use follower::Followers;
 /// these names, so they must not use up the subscriptions of resolvers.
 const MAX_REQUESTED: usize = 4096;
 
+/// API requests open no subscription above this number, so that readers cannot crowd out proxies.
+const MAX_INSPECTED: usize = MAX_REQUESTED / 2;
+
 /// Maximum number of subscriptions for resolvers. All subscriptions fit into one connection.
 const MAX_CONFIGURED: usize = MAX_STREAMS as usize - MAX_REQUESTED;
 
@@ -90,15 +93,18 @@ impl RemoteServices {
 
     /// Makes `leases` hold exactly the services in `wanted`, and subscribes to new ones.
     pub fn lease(&self, leases: &mut Leases, wanted: &BTreeSet<RemoteKey>) {
-        if leases.0.iter().map(|(key, _)| key).eq(wanted) {
-            return;
+        if !leases.0.iter().map(|(key, _)| key).eq(wanted) {
+            self.lease_up_to(MAX_REQUESTED, leases, wanted);
         }
+    }
+
+    fn lease_up_to(&self, limit: usize, leases: &mut Leases, wanted: &BTreeSet<RemoteKey>) {
         let mut subscriptions = self.subscriptions();
         leases.0.clear();
         for key in wanted {
-            if subscriptions.open.contains_key(key) || !subscriptions.is_full() {
+            if subscriptions.open.contains_key(key) || subscriptions.requested() < limit {
                 leases.0.push((key.clone(), self.open(&mut subscriptions, key)));
-            } else if self.limit_warnings.add("requested", Instant::now().into_std()).is_some() {
+            } else if limit == MAX_REQUESTED && self.limit_warnings.add("requested", Instant::now().into_std()).is_some() {
                 tracing::warn!(
                     service = key.service.as_str(),
                     datacenter = &*key.datacenter,
@@ -113,7 +119,7 @@ impl RemoteServices {
     /// caller must have authorized the request.
     pub async fn load(&self, wanted: &BTreeSet<RemoteKey>) -> Arc<RemoteMesh> {
         let mut leases = Leases::default();
-        self.lease(&mut leases, wanted);
+        self.lease_up_to(MAX_INSPECTED, &mut leases, wanted);
         let topics = WatchSet::from(Topic::Mesh);
         let loaded = async {
             loop {
@@ -179,7 +185,7 @@ impl RemoteServices {
 
     fn close_unused(&self) {
         let mut subscriptions = self.subscriptions();
-        let idle_timeout = if subscriptions.is_full() { Duration::ZERO } else { IDLE_TIMEOUT };
+        let idle_timeout = if subscriptions.requested() >= MAX_INSPECTED { Duration::ZERO } else { IDLE_TIMEOUT };
         let Subscriptions { open, configured } = &mut *subscriptions;
         let now = Instant::now();
         open.retain(|key, subscription| {
@@ -215,7 +221,7 @@ impl RemoteServices {
 }
 
 impl Subscriptions {
-    fn is_full(&self) -> bool {
-        self.open.len().saturating_sub(self.configured.len()) >= MAX_REQUESTED
+    fn requested(&self) -> usize {
+        self.open.len().saturating_sub(self.configured.len())
     }
 }

@@ -154,7 +154,7 @@ impl Environment {
     /// Nothing is written, so the directory may be read-only. The variable also applies outside the
     /// image, because ignoring it could leave an agent without its security settings.
     pub(super) fn local_config(&self) -> Option<InlineFile> {
-        let text = self.variable(LOCAL_CONFIG)?.to_owned();
+        let text = trim_line_breaks_in_strings(self.variable(LOCAL_CONFIG)?);
         let path = Path::new(self.config_dir()).join("local.json");
         Some(InlineFile { name: LOCAL_CONFIG, path, text })
     }
@@ -261,4 +261,22 @@ fn interface_address(name: &str) -> Option<Ipv4Addr> {
     interfaces
         .filter(|interface| interface.interface_name == name)
         .find_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()))
+}
+
+/// Removes the raw line breaks at the end of JSON strings, where they are invalid. Kubernetes
+/// substitutes Secrets into a variable, and a Secret from a file usually ends with a line break.
+fn trim_line_breaks_in_strings(json: &str) -> String {
+    let mut trimmed = String::with_capacity(json.len());
+    let (mut is_in_string, mut is_escaped) = (false, false);
+    for character in json.chars() {
+        if character == '"' && !is_escaped {
+            if is_in_string {
+                trimmed.truncate(trimmed.trim_end_matches(['\r', '\n']).len());
+            }
+            is_in_string = !is_in_string;
+        }
+        is_escaped = character == '\\' && !is_escaped;
+        trimmed.push(character);
+    }
+    trimmed
 }

@@ -93,17 +93,6 @@ pub enum CaSource {
     Primary,
 }
 
-impl CaSource {
-    /// Returns the source's name on the wire.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Waiting => "waiting",
-            Self::Own => "own",
-            Self::Primary => "primary",
-        }
-    }
-}
-
 /// The mesh CA of one datacenter.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

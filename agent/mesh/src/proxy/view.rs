@@ -41,15 +41,13 @@ use crate::{
     locality::Locality,
     remote::{RemoteKey, RemoteMesh},
     routing::{TARGET_KINDS, add_chain_targets, has_chain, route_to_service, service_key},
+    targets::query_failover,
 };
 
 /// The approximate memory use of a cluster or a route, without its strings and lists.
 const STRUCT_BYTES: usize = 512;
 /// The approximate memory use of the record that identifies one input.
 const INPUT_BYTES: usize = 16;
-
-/// Maximum number of datacenters that a prepared query upstream fails over to.
-const MAX_QUERY_DATACENTERS: usize = 64;
 
 /// The config entries and mesh endpoints that one proxy sees.
 #[derive(Debug, Clone)]
@@ -185,21 +183,7 @@ impl MeshView {
 
     /// Returns the targets in other datacenters that a prepared query fails over to, in order.
     pub(super) fn query_failover(&self, found: &FoundQuery) -> Vec<RemoteKey> {
-        let service = &found.query.service;
-        let failover = &service.failover;
-        let nearest = self.remote.nearest_datacenters.iter().flat_map(|names| names.iter());
-        let names = nearest
-            .take(usize::try_from(failover.nearest_n).unwrap_or(0))
-            .chain(&failover.datacenters)
-            .chain(failover.targets.iter().map(|target| &target.datacenter));
-        let mut keys = Vec::new();
-        for name in names.filter(|name| is_other_datacenter(name, &self.datacenter)) {
-            let key = RemoteKey::new(name, &service.service);
-            if keys.len() < MAX_QUERY_DATACENTERS && !keys.contains(&key) {
-                keys.push(key);
-            }
-        }
-        keys
+        query_failover(&found.query.service, &self.datacenter, Some(&self.remote))
     }
 
     /// Returns the endpoints that a prepared query selects, here or else in `failover`.

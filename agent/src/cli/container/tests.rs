@@ -91,3 +91,9 @@ fn missing_data_dir_is_kept_if_its_parent_is_a_volume() {
     assert!(!prefers_image_data_dir(image, Path::new("/dev/shm/absent/consul")));
     assert!(prefers_image_data_dir(image, Path::new("/absent-too/consul")));
 }
+
+#[test]
+fn secret_with_a_final_line_break_can_be_substituted_into_json() {
+    let substituted = "{\n\"a\\\"\": \"key\r\n\",\n\"b\": \"\\\\\",\n\"c\": \"x\\n\"\n}";
+    assert_eq!(trim_line_breaks_in_strings(substituted), substituted.replace("\r\n", ""));
+}

@@ -7,7 +7,7 @@ use super::{
         DB_UPSTREAM, describe_nodes, register_version, version_subsets, write_entry, write_resolver,
     },
     routes::http_mesh,
-    transparent::{assign_virtual_ip, transparent_web_proxy},
+    transparent::{assign_virtual_ip, state_with_services, transparent_web_proxy},
     *,
 };
 use crate::remote::{RemoteProblem, RemoteService, resolver_targets};
@@ -195,7 +195,7 @@ fn prepared_query_fails_over_to_the_nearest_and_then_to_named_datacenters() {
 
 #[test]
 fn transparent_proxy_notices_a_change_in_another_datacenter() {
-    let (mut server, web) = (Server::new(state_with_ca()), transparent_web_proxy());
+    let (mut server, web) = (Server::new(state_with_services(&[])), transparent_web_proxy());
     write_resolver(
         &mut server.state,
         "far",
