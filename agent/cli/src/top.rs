@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use self::{
-    report::{Report, describe_unknown_service},
+    report::{Report, Scope, describe_unknown_service},
     table::Period,
 };
 use crate::{
@@ -58,13 +58,15 @@ impl Subcommand for TopCommand {
 Shows the last minute and refreshes every 2 seconds, until Ctrl-C. Failing rows come first. ROUTE
 is the position in the service-router entry, counted from 1. 'via' names the dialed service if it
 differs from the destination. A TCP connection counts as one request, and OPEN is the number of
-open TCP connections.
+open TCP connections. NAME@DATACENTER is a service in another datacenter. Each datacenter shows the
+counts of its own sidecars, so use -datacenter to see the other side of such a call.
 
 Examples:
   lictor top
   lictor top -once api
   lictor top api.prod
       prod/api works too. '*.prod' selects all services of the namespace.
+  lictor top -datacenter dc2
   lictor top -once -format json
 
 -format=json prints a list of rows, and notes on standard error. Requests and Errors are totals of
@@ -78,7 +80,8 @@ the last 15 minutes, and Recent has the last minute. Without -once, each line is
             Some(given) => Some(Box::pin(NameOwners::fetch(&client)).await.resolve(given)),
         };
         let period = if self.once { Period::Total } else { Period::LastMinute };
-        let query = TrafficQuery { client, service, period };
+        let datacenter = self.api.config()?.datacenter;
+        let query = TrafficQuery { client, service, datacenter, period };
         let is_json = self.format == "json";
         if !self.once {
             tokio::select! {
@@ -104,6 +107,8 @@ struct TrafficQuery {
     client: Client,
     /// A catalog name or a wildcard.
     service: Option<String>,
+    /// The value of `-datacenter`.
+    datacenter: Option<String>,
     period: Period,
 }
 
@@ -116,7 +121,9 @@ impl TrafficQuery {
         let is_partial = is_filtered(&response);
         let mut summary: TrafficSummary = decode_response(response)?;
         summary.rows.retain(|row| involves(row, pattern));
-        let mut report = Report::new(summary, self.service.as_deref(), self.period, is_partial);
+        let scope =
+            Scope { service: self.service.as_deref(), datacenter: self.datacenter.as_deref() };
+        let mut report = Report::new(summary, scope, self.period, is_partial);
         if let Some(name) = name.filter(|_| report.rows.is_empty()) {
             report.notes.extend(self.check_registration(name).await);
         }

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 /// Maximum number of silent proxies or their services in a note.
 const MAX_LISTED_PROXIES: usize = 5;
+const MAX_LISTED_DATACENTERS: usize = 5;
 
 /// Decodes a successful response of a traffic endpoint.
 pub(crate) fn decode_response<T: DeserializeOwned>(response: Answer) -> anyhow::Result<T> {
@@ -42,6 +43,15 @@ pub(crate) fn describe_silent_proxies(coverage: &Coverage) -> Option<String> {
     Some(format!("Proxies that do not report ({} of {total}): {list}.", silent.len()))
 }
 
+/// Lists the first datacenters, and counts the others.
+pub(crate) fn list_datacenters(names: &[&str]) -> String {
+    let listed = names[..names.len().min(MAX_LISTED_DATACENTERS)].join(", ");
+    match names.len().saturating_sub(MAX_LISTED_DATACENTERS) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use http::HeaderMap;
@@ -59,6 +69,11 @@ mod tests {
         assert_eq!(summary.unwrap().rows[0].total.requests, 7);
         let error = decode(StatusCode::NOT_FOUND, "Invalid URL path").unwrap_err().to_string();
         assert!(error.contains("Upgrade the servers"), "{error}");
+    }
+
+    #[test]
+    fn long_list_of_datacenters_is_cut() {
+        assert_eq!(list_datacenters(&["a", "b", "c", "d", "e", "f"]), "a, b, c, d, e and 1 more");
     }
 
     #[test]

@@ -7,6 +7,9 @@
 //! Sidecars report rarely while nobody reads. A read starts a round, in which every server asks its
 //! sidecars for a report. Concurrent and closely spaced reads share one round.
 //!
+//! Sidecars report only to their own datacenter. Each leader therefore has one side of a call
+//! between datacenters.
+//!
 //! INVARIANT: the totals never enter the Raft log. A new leader starts without them.
 
 mod leader;

@@ -27,6 +27,10 @@ pub struct Observation {
     /// Whether ACLs hide pairs from the caller.
     pub is_filtered: bool,
     pub coverage: Coverage,
+    /// The other known datacenters, sorted. Calls that stay outside this datacenter are not
+    /// observed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_datacenters: Vec<String>,
 }
 
 /// The intentions that the observed calls need under default deny.

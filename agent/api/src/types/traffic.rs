@@ -24,7 +24,7 @@ pub struct TrafficSummary {
     pub since: String,
     /// The length of the period.
     pub seconds: u64,
-    /// Sorted by source, destination, subset and route.
+    /// Sorted by source, destination, their datacenters, subset and route.
     pub rows: Vec<TrafficRow>,
     pub coverage: Coverage,
 }
@@ -36,6 +36,12 @@ pub struct TrafficRow {
     pub source: String,
     /// The service that received the calls, after routes, redirects and failover.
     pub destination: String,
+    /// Empty for the local datacenter. Otherwise, the destination has counted the calls.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub source_datacenter: String,
+    /// Empty for the local datacenter. At most one end of a row is in another datacenter.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub destination_datacenter: String,
     /// The service that the caller dialed. Its `service-router` entry defines `route`.
     pub upstream: String,
     pub subset: String,
@@ -82,7 +88,8 @@ pub enum CountedBy {
     /// A request counts once, however often it was retried.
     #[default]
     Source,
-    /// The caller's proxy does not report. Each attempt that arrives counts as a request.
+    /// The caller's proxy does not report, or is in another datacenter. Each attempt that arrives
+    /// counts as a request.
     Destination,
 }
 

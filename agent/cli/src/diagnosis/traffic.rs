@@ -94,7 +94,14 @@ pub(crate) fn describe_path(row: &TrafficRow) -> String {
         (route, true) => format!(" over {}", describe_route(route)),
         (route, false) => format!(" over {} of {dialed}", describe_route(route)),
     };
-    format!("from {} to {}{way}", row.source, describe_subset(&row.destination, &row.subset))
+    let source = with_datacenter(&row.source, &row.source_datacenter);
+    let target = describe_subset(&row.destination, &row.subset);
+    format!("from {source} to {}{way}", with_datacenter(&target, &row.destination_datacenter))
+}
+
+/// Appends the datacenter of a remote service to its name.
+pub(crate) fn with_datacenter(name: &str, datacenter: &str) -> String {
+    if datacenter.is_empty() { name.to_owned() } else { format!("{name} in {datacenter}") }
 }
 
 /// Describes the errors of the last minute, and the calls among them that had one reason.
@@ -146,4 +153,19 @@ fn describe_reason(row: &TrafficRow, reason: &str) -> String {
         _ => return reason.to_owned(),
     };
     format!("{reason} ({meaning})")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_names_the_other_datacenter() {
+        let (source, destination) = ("web".to_owned(), "api".to_owned());
+        let local = TrafficRow { source, destination, ..TrafficRow::default() };
+        let inbound = TrafficRow { source_datacenter: "dc2".to_owned(), ..local.clone() };
+        let outbound = TrafficRow { destination_datacenter: "dc2".to_owned(), ..local };
+        assert_eq!(describe_path(&inbound), "from web in dc2 to api");
+        assert_eq!(describe_path(&outbound), "from web to api in dc2");
+    }
 }

@@ -2,7 +2,10 @@
 
 use lictor_api::types::observed::Observation;
 
-use crate::{output, traffic_api::describe_silent_proxies};
+use crate::{
+    output,
+    traffic_api::{describe_silent_proxies, list_datacenters},
+};
 
 /// Returns escaped lines that state the period, the silent proxies and any missing pairs.
 pub(super) fn describe_observation(observation: &Observation) -> Vec<String> {
@@ -33,6 +36,14 @@ pub(super) fn describe_observation(observation: &Observation) -> Vec<String> {
                 .to_owned(),
         );
     }
+    if !observation.other_datacenters.is_empty() {
+        let others = Vec::from_iter(observation.other_datacenters.iter().map(String::as_str));
+        lines.push(format!(
+            "Warning: only calls from or to this datacenter were observed, but replicated \
+             intentions also apply in others. Repeat the command with -datacenter for: {}.",
+            list_datacenters(&others)
+        ));
+    }
     lines.iter().map(|line| output::escape_cell(line)).collect()
 }
 
@@ -52,5 +63,13 @@ mod tests {
         assert!(lines[1].ends_with(r"(1 of 1): db-1 on vm\n."), "{lines:?}");
         assert!(lines[2].contains("limit") && lines[3].contains("ACLs"), "{lines:?}");
         assert!(describe_observation(&Observation::default())[0].starts_with("No calls"));
+    }
+
+    #[test]
+    fn names_the_unobserved_datacenters() {
+        let other_datacenters = vec!["dc2".to_owned(), "dc3".to_owned()];
+        let lines = describe_observation(&Observation { other_datacenters, ..<_>::default() });
+        assert!(lines[2].ends_with("with -datacenter for: dc2, dc3."), "{lines:?}");
+        assert_eq!(describe_observation(&Observation::default()).len(), 2);
     }
 }

@@ -1,6 +1,6 @@
 //! One output of `lictor top`: a title, sorted rows and notes.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use jiff::Timestamp;
 use lictor_api::{
@@ -11,10 +11,21 @@ use lictor_api::{
 use lictor_config::files::nearest;
 
 use super::table::{self, Period, UNKNOWN_ROUTE};
-use crate::{diagnosis::format_duration, output, traffic_api::describe_silent_proxies};
+use crate::{
+    diagnosis::{format_duration, shell_quote},
+    output,
+    traffic_api::{describe_silent_proxies, list_datacenters},
+};
 
 /// Maximum number of services suggested for an unknown name.
 const MAX_SUGGESTIONS: usize = 5;
+
+/// The service and the datacenter that the user has selected.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Scope<'a> {
+    pub(super) service: Option<&'a str>,
+    pub(super) datacenter: Option<&'a str>,
+}
 
 /// The title and the notes are not escaped.
 #[derive(Debug)]
@@ -29,11 +40,13 @@ impl Report {
     /// `is_partial` says whether ACLs may have hidden rows.
     pub(super) fn new(
         summary: TrafficSummary,
-        service: Option<&str>,
+        scope: Scope<'_>,
         period: Period,
         is_partial: bool,
     ) -> Self {
-        let subject = service.map(|service| format!(" of {service}")).unwrap_or_default();
+        let service = scope.service.map(|name| format!(" of {name}")).unwrap_or_default();
+        let datacenter = scope.datacenter.map(|name| format!(" in {name}")).unwrap_or_default();
+        let subject = format!("{service}{datacenter}");
         let length = format_duration(i64::try_from(summary.seconds).unwrap_or(i64::MAX));
         let shown = match period {
             Period::LastMinute => "last minute".to_owned(),
@@ -81,7 +94,7 @@ impl Report {
 
 /// Describes the gaps in the data.
 fn coverage_notes(summary: &TrafficSummary, is_partial: bool) -> Vec<String> {
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(describe_other_datacenters(&summary.rows));
     if summary.rows.iter().any(|row| row.counted_by == CountedBy::Destination) {
         notes.push(format!(
             "{UNKNOWN_ROUTE}: counted by the destination. Each retry counts as a request."
@@ -101,6 +114,25 @@ fn coverage_notes(summary: &TrafficSummary, is_partial: bool) -> Vec<String> {
         );
     }
     notes
+}
+
+/// Returns a note with the command that shows the other side of calls between datacenters.
+fn describe_other_datacenters(rows: &[TrafficRow]) -> Option<String> {
+    let ends = rows.iter().flat_map(|row| [&row.source_datacenter, &row.destination_datacenter]);
+    let names = BTreeSet::from_iter(ends.map(String::as_str).filter(|name| !name.is_empty()));
+    let names = Vec::from_iter(names);
+    let note = match names.as_slice() {
+        [] => return None,
+        [name] => format!(
+            "@{name}: in another datacenter. For its side, run: lictor top -datacenter {}",
+            shell_quote(name)
+        ),
+        _ => format!(
+            "@NAME: in another datacenter ({}). For its side, run: lictor top -datacenter NAME",
+            list_datacenters(&names)
+        ),
+    };
+    Some(note)
 }
 
 /// Returns a note with suggestions, unless `name` is one of the registered `services`.
@@ -151,7 +183,8 @@ mod tests {
              "P50Ms": 2.0, "P99Ms": 120.0, "Failures": failures,
              "Recent": {"Requests": 60, "Errors": 6, "Rate": 1.0, "Failures": failures}},
         ]});
-        Report::new(serde_json::from_value(summary).unwrap(), Some("api"), period, false)
+        let scope = Scope { service: Some("api"), datacenter: None };
+        Report::new(serde_json::from_value(summary).unwrap(), scope, period, false)
     }
 
     #[test]
@@ -182,16 +215,45 @@ mod tests {
     fn backend_outside_the_mesh_gets_a_row_and_a_note() {
         let row = json!({"Source": "edge", "Destination": "old.shop.svc", "IsOutsideMesh": true});
         let summary = serde_json::from_value(json!({"Rows": [row]})).unwrap();
-        let lines = lines(&Report::new(summary, None, Period::Total, false));
+        let lines = lines(&Report::new(summary, Scope::default(), Period::Total, false));
         assert!(lines[3].starts_with("edge old.shop.svc "), "{lines:?}");
         assert!(lines[5].contains("outside the mesh"), "{lines:?}");
     }
 
     #[test]
+    fn remote_services_show_their_datacenter_and_the_command_for_the_other_side() {
+        let summary = json!({"Rows": [
+            {"Source": "web", "Destination": "api", "Route": "default"},
+            {"Source": "web", "Destination": "spare", "DestinationDatacenter": "dc2",
+             "Upstream": "api", "Route": "default"},
+            {"Source": "web", "SourceDatacenter": "dc2", "Destination": "api",
+             "CountedBy": "destination"},
+        ]});
+        let mut summary: TrafficSummary = serde_json::from_value(summary).unwrap();
+        let scope = Scope { service: Some("api"), datacenter: Some("dc1") };
+        let report = Report::new(summary.clone(), scope, Period::Total, false);
+        let lines = lines(&report);
+        assert!(lines[0].starts_with("Traffic of api in dc1 at "), "{lines:?}");
+        assert!(lines[3].starts_with("web api - default 0 "), "{lines:?}");
+        assert!(lines[4].starts_with("web spare@dc2 - default via api 0 "), "{lines:?}");
+        assert!(lines[5].starts_with("web@dc2 api - unknown* 0 "), "{lines:?}");
+        assert!(lines[7].ends_with("run: lictor top -datacenter dc2"), "{lines:?}");
+
+        let rows = serde_json::to_value(&report.rows).unwrap();
+        assert_eq!(rows[0].get("DestinationDatacenter"), None);
+        assert_eq!(rows[1]["DestinationDatacenter"], "dc2");
+        assert_eq!(rows[2]["SourceDatacenter"], "dc2");
+
+        summary.rows[2].source_datacenter = "dc3".to_owned();
+        let note = describe_other_datacenters(&summary.rows).unwrap();
+        assert!(note.contains("(dc2, dc3)"), "{note}");
+    }
+
+    #[test]
     fn empty_report_gives_the_possible_causes() {
         let summary = TrafficSummary { seconds: 40, ..TrafficSummary::default() };
-        let [whole, partial] =
-            [false, true].map(|it| lines(&Report::new(summary.clone(), None, Period::Total, it)));
+        let [whole, partial] = [false, true]
+            .map(|it| lines(&Report::new(summary.clone(), Scope::default(), Period::Total, it)));
         assert!(whole[2].starts_with("No traffic in the last 40 s. No registered"), "{whole:?}");
         assert_eq!(partial[2], "No traffic is visible.");
         assert!(partial[3].starts_with("ACLs may hide rows."), "{partial:?}");

@@ -40,8 +40,12 @@ pub(super) fn cells(rows: &[TrafficRow], period: Period) -> Vec<Vec<String>> {
 
 fn row_cells(row: &TrafficRow, period: Period) -> Vec<String> {
     let counts = period.counts(row);
-    let mut cells =
-        vec![row.source.clone(), row.destination.clone(), row.subset.clone(), format_route(row)];
+    let mut cells = vec![
+        format_service(&row.source, &row.source_datacenter),
+        format_service(&row.destination, &row.destination_datacenter),
+        row.subset.clone(),
+        format_route(row),
+    ];
     if period == Period::Total {
         cells.extend([counts.requests.to_string(), counts.errors.to_string()]);
     }
@@ -58,6 +62,10 @@ fn row_cells(row: &TrafficRow, period: Period) -> Vec<String> {
     ]);
     let escape = |cell: &String| output::escape_cell(if cell.is_empty() { NO_VALUE } else { cell });
     cells.iter().map(escape).collect()
+}
+
+fn format_service(name: &str, datacenter: &str) -> String {
+    if datacenter.is_empty() { name.to_owned() } else { format!("{name}@{datacenter}") }
 }
 
 fn format_route(row: &TrafficRow) -> String {

@@ -49,7 +49,9 @@ async fn read_traffic(
     let mut reading = cx.server()?.read_traffic(rows).await?;
     reading.summary.coverage = coverage(&state, &caller, &reading.reporting);
     for row in &mut reading.summary.rows {
-        row.is_outside_mesh = is_call_outside_mesh(&state, row);
+        // The local catalog says nothing about a destination in another datacenter.
+        row.is_outside_mesh =
+            row.destination_datacenter.is_empty() && is_call_outside_mesh(&state, row);
     }
     Ok(Some(reading))
 }

@@ -68,6 +68,7 @@ impl LeaderTotals {
         for status in reports.iter_mut().filter_map(take_status) {
             server.store_sidecar_report_locally(status)?;
         }
+        clear_own_datacenter(&mut reports, &server.peers().datacenter);
         let time = Timestamp::now().as_second();
         let news = pairs::command_for_news(&server.store().snapshot(), &reports, time);
         self.with_window(term, |window, now| {
@@ -186,6 +187,17 @@ fn take_status(authorized: &mut AuthorizedTrafficReport) -> Option<StoreSidecarR
     })
 }
 
+/// Keeps the two sides of a local call in one pair, even if a proxy names its own datacenter.
+fn clear_own_datacenter(reports: &mut [AuthorizedTrafficReport], own: &str) {
+    for report in reports.iter_mut().filter_map(|authorized| authorized.report.as_mut()) {
+        for series in &mut report.series {
+            if series.peer_datacenter.eq_ignore_ascii_case(own) {
+                series.peer_datacenter.clear();
+            }
+        }
+    }
+}
+
 /// Runs a round on another server. After a failure, the proxies of that server appear as silent.
 async fn collect_remotely(server: &Server, peer: &Peer, round: u64) {
     let peers = server.peers();
@@ -198,5 +210,23 @@ async fn collect_remotely(server: &Server, peer: &Peer, round: u64) {
     };
     if !matches!(timeout(REMOTE_ROUND_TIMEOUT, collect).await, Ok(Some(_))) {
         tracing::debug!(server = peer.node_name, "failed to collect traffic reports");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_api::traffic::v1::{Series, TrafficReport};
+
+    use super::*;
+
+    #[test]
+    fn own_datacenter_counts_as_local() {
+        let series = ["DC1", "dc2"]
+            .map(|name| Series { peer_datacenter: name.to_owned(), ..Series::default() });
+        let report = Some(TrafficReport { series: series.to_vec(), ..TrafficReport::default() });
+        let mut reports = [AuthorizedTrafficReport { report, ..<_>::default() }];
+        clear_own_datacenter(&mut reports, "dc1");
+        let series = &reports[0].report.as_ref().unwrap().series;
+        assert_eq!((&*series[0].peer_datacenter, &*series[1].peer_datacenter), ("", "dc2"));
     }
 }

@@ -1,4 +1,7 @@
 //! Commits the pairs of services that reports show, for `lictor intention suggest`.
+//!
+//! A pair has no datacenter, because intentions are shared and ignore it. A call between two
+//! datacenters is recorded in both.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -19,6 +22,8 @@ use crate::{Server, ServerError};
 
 /// Maximum time that a slow log delays the acknowledgment of reports.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The failure reason of a call to a target without instances.
+const NO_ENDPOINTS_REASON: &str = "no_endpoints";
 
 /// Returns the command that records the news in `reports`, if there are any.
 pub(super) fn command_for_news(
@@ -66,7 +71,17 @@ fn sighting(service: &str, series: &Series) -> Option<Sighting> {
 
 /// Returns false for calls to a name that is not in the mesh, such as a misspelled upstream.
 fn has_destination(state: &State, series: &Series) -> bool {
-    series.is_inbound || state.catalog.connect_instances(&series.peer).next().is_some()
+    series.is_inbound
+        || has_remote_endpoint(series)
+        || state.catalog.connect_instances(&series.peer).next().is_some()
+}
+
+/// The catalog lacks the instances of other datacenters, so only the calls show that one exists.
+fn has_remote_endpoint(series: &Series) -> bool {
+    let unroutable = series.failures.iter().filter(|it| it.reason == NO_ENDPOINTS_REASON);
+    let unroutable: u64 = unroutable.map(|failure| u64::from(failure.calls)).sum();
+    !series.peer_datacenter.is_empty()
+        && (u64::from(series.calls) > unroutable || series.open_connections > 0)
 }
 
 /// Commits `command`.
@@ -86,4 +101,39 @@ pub(super) async fn commit(server: &Server, command: Command) -> Result<(), Cons
         Err(_) => tracing::debug!("recording observed calls takes long"),
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_api::traffic::v1::FailureCount;
+
+    use super::*;
+
+    fn remote_calls(peer: &str, calls: u32) -> Series {
+        let (peer, peer_datacenter) = (peer.to_owned(), "dc2".to_owned());
+        Series { peer, peer_datacenter, calls, ..Series::default() }
+    }
+
+    #[test]
+    fn remote_caller_counts_under_its_name() {
+        let series = Series { is_inbound: true, ..remote_calls("web", 1) };
+        assert!(has_destination(&State::default(), &series));
+        let seen = sighting("api", &series).unwrap();
+        assert_eq!((&*seen.source, &*seen.destination, seen.has_undenied), ("web", "api", true));
+    }
+
+    #[test]
+    fn remote_destination_counts_once_a_call_finds_an_endpoint() {
+        let state = State::default();
+        for (reason, failed, expected) in
+            [("no_endpoints", 3, false), ("no_endpoints", 2, true), ("denied", 3, true)]
+        {
+            let failures = vec![FailureCount { reason: reason.to_owned(), calls: failed }];
+            let series = Series { failures, ..remote_calls("api", 3) };
+            assert_eq!(has_destination(&state, &series), expected, "{failed} {reason}");
+        }
+        assert!(has_destination(&state, &Series { open_connections: 1, ..remote_calls("api", 0) }));
+        let local = Series { peer_datacenter: String::new(), ..remote_calls("api", 3) };
+        assert!(!has_destination(&state, &local));
+    }
 }

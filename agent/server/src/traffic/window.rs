@@ -45,6 +45,8 @@ struct Labels {
     is_http: bool,
     /// Empty in an overflow series.
     peer: String,
+    /// In lower case. Empty for the local datacenter.
+    peer_datacenter: String,
     upstream: String,
     subset: String,
     route: String,
@@ -59,17 +61,21 @@ struct KnownReporter {
 impl Labels {
     /// Moves the labels out of `series`. Invalid names select the overflow series.
     fn take_from(series: &mut v1::Series) -> Self {
-        let v1::Series { is_inbound, is_http, peer, upstream, subset, route, .. } = series;
-        let names = [peer, upstream, subset, route].map(mem::take);
-        let [peer, upstream, subset, route] = names;
+        let v1::Series {
+            is_inbound, is_http, peer, peer_datacenter, upstream, subset, route, ..
+        } = series;
+        let names = [peer, peer_datacenter, upstream, subset, route].map(mem::take);
+        let [peer, mut peer_datacenter, upstream, subset, route] = names;
+        peer_datacenter.make_ascii_lowercase();
         // The route of an API gateway is `ENTRY/RULE`.
-        let is_valid = (route.splitn(2, '/').chain([&*peer, &*upstream, &*subset]))
-            .all(|name| name.is_empty() || is_service_name(name));
+        let is_valid =
+            (route.splitn(2, '/').chain([&*peer, &*peer_datacenter, &*upstream, &*subset]))
+                .all(|name| name.is_empty() || is_service_name(name));
         let overflow = Self { is_inbound: *is_inbound, is_http: *is_http, ..Self::default() };
         match (is_valid && !peer.is_empty(), is_inbound) {
             (false, _) => overflow,
-            (true, true) => Self { peer, ..overflow },
-            (true, false) => Self { peer, upstream, subset, route, ..overflow },
+            (true, true) => Self { peer, peer_datacenter, ..overflow },
+            (true, false) => Self { peer, peer_datacenter, upstream, subset, route, ..overflow },
         }
     }
 
@@ -83,11 +89,20 @@ impl Labels {
         if self.is_inbound { (peer, service) } else { (service, peer) }
     }
 
+    /// Returns the datacenters of the source and the destination.
+    fn datacenters(&self) -> (&str, &str) {
+        let peer = self.peer_datacenter.as_str();
+        if self.is_inbound { (peer, "") } else { ("", peer) }
+    }
+
     fn apply_to(&self, row: TrafficRow, service: &str) -> TrafficRow {
         let (source, destination) = self.ends(service);
+        let (source_datacenter, destination_datacenter) = self.datacenters();
         TrafficRow {
             source: source.to_owned(),
             destination: destination.to_owned(),
+            source_datacenter: source_datacenter.to_owned(),
+            destination_datacenter: destination_datacenter.to_owned(),
             upstream: if self.upstream.is_empty() { destination } else { &self.upstream }
                 .to_owned(),
             subset: self.subset.clone(),
@@ -181,13 +196,15 @@ impl Window {
     }
 
     /// Returns the rows after the round `round`. Each pair of services has the rows of one side.
+    /// A service in another datacenter forms its own pairs, so a local namesake cannot hide it.
     pub(super) fn rows(&self, round: u64, now: Millis) -> Vec<TrafficRow> {
         let mut pairs = BTreeMap::<_, [Side<'_>; 2]>::new();
         for (service, own) in &self.services {
             for (labels, series) in own {
                 let Some(active) = series.last_activity(now) else { continue };
                 let (source, destination) = labels.ends(service);
-                let sides = pairs.entry((fold(source), fold(destination))).or_default();
+                let pair = (fold(source), fold(destination), labels.datacenters());
+                let sides = pairs.entry(pair).or_default();
                 let side = &mut sides[usize::from(labels.is_inbound)];
                 side.last_activity = side.last_activity.max(Some(active));
                 side.series.push((service, labels, series));

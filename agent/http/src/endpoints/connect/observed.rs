@@ -15,7 +15,6 @@ use lictor_api::{
     types::{
         config_entry::{ConfigEntry, InvalidEntry, SERVICE_INTENTIONS},
         observed::{Observation, Plan, Suggestion},
-        traffic::Coverage,
     },
 };
 use lictor_core::{
@@ -59,11 +58,11 @@ pub(crate) async fn suggest(cx: Context, request: Request) -> Result<Response, H
     cx.authorize(&Access::Intention { destination: &destination, write: false })?;
     let include_denied = request.has("include-denied")
         && matches!(request.param("include-denied"), None | Some("" | "true" | "1"));
-    let (state, coverage) = collect_latest_calls(&cx).await?;
+    let (state, scope) = collect_latest_calls(&cx).await?;
     let viewer = cx.viewer()?;
     let default_allow = cx.agent.config.load().connect.default_allow;
     pool::run(|| {
-        let (observation, mut pairs) = readable_pairs(&state, viewer.as_ref(), coverage);
+        let (observation, mut pairs) = readable_pairs(&state, viewer.as_ref(), scope);
         let wanted = Pattern::parse(&destination);
         pairs.retain(|pair| wanted.matches(pair.destination));
         let is_filtered = observation.is_filtered;
@@ -80,7 +79,7 @@ pub(crate) async fn plan(cx: Context, request: Request) -> Result<Response, Http
     let body: PlanBody = serde_json::from_slice(&request.body)
         .map_err(|error| InvalidEntry::Document(error.to_string()))?;
     let entries = read_entries(&cx, body.entries)?;
-    let (state, coverage) = collect_latest_calls(&cx).await?;
+    let (state, scope) = collect_latest_calls(&cx).await?;
     let viewer = cx.viewer()?;
     let default_allow = cx.agent.config.load().connect.default_allow;
     let scenario = Scenario {
@@ -89,7 +88,7 @@ pub(crate) async fn plan(cx: Context, request: Request) -> Result<Response, Http
     };
     pool::run(|| -> Result<Response, HttpError> {
         let rehearsal = rehearse(&state, viewer.as_ref(), entries)?;
-        let (observation, pairs) = readable_pairs(&state, viewer.as_ref(), coverage);
+        let (observation, pairs) = readable_pairs(&state, viewer.as_ref(), scope);
         let is_filtered = observation.is_filtered;
         let plan = Plan { observation, changes: rehearsal.changes(&pairs, scenario) };
         Ok(Response::json(&plan)?.filtered(is_filtered))
@@ -147,20 +146,24 @@ fn may_read_all_pairs(caller: &Caller) -> bool {
     caller.may_read_all(Resource::Service) && caller.may_read_all(Resource::Intention)
 }
 
-/// Asks the sidecars for their latest calls, and returns a state that has them.
-async fn collect_latest_calls(cx: &Context) -> Result<(Arc<State>, Coverage), HttpError> {
+/// Asks the sidecars for their latest calls, and returns a state that has them. The observation
+/// has only the coverage and the other datacenters.
+async fn collect_latest_calls(cx: &Context) -> Result<(Arc<State>, Observation), HttpError> {
     let level = cx.current().await?.cluster.feature_level;
     if level < OBSERVED_CALLS_LEVEL {
         return Err(HttpError::ObservedCallsUnsupported { wanted: OBSERVED_CALLS_LEVEL, level });
     }
     let coverage = current_coverage(cx).await?;
-    Ok((cx.current().await?, coverage))
+    let mut other_datacenters = cx.agent.forwarder.servers().datacenters();
+    other_datacenters.retain(|name| name != cx.agent.forwarder.datacenter());
+    let scope = Observation { coverage, other_datacenters, ..Observation::default() };
+    Ok((cx.current().await?, scope))
 }
 
 fn readable_pairs<'a>(
     state: &'a State,
     viewer: Option<&Caller>,
-    coverage: Coverage,
+    scope: Observation,
 ) -> (Observation, Vec<ObservedPair<'a>>) {
     let (calls, now) = (&state.observed_calls, Timestamp::now().as_second());
     let viewer = viewer.filter(|caller| !may_read_all_pairs(caller));
@@ -178,7 +181,7 @@ fn readable_pairs<'a>(
         pairs: pairs.len(),
         has_overflow: calls.has_overflow(now),
         is_filtered: has_hidden || is_anonymous,
-        coverage,
+        ..scope
     };
     (observation, pairs)
 }

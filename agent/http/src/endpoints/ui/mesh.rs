@@ -62,6 +62,10 @@ struct ServiceSummary<'a> {
     connect_native: bool,
     /// The explicit upstreams of the service's sidecars.
     upstreams: BTreeSet<&'a str>,
+    /// The datacenters of the upstreams that name one. An empty name means that the upstream also
+    /// exists without a datacenter.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    upstream_datacenters: BTreeMap<&'a str, BTreeSet<&'a str>>,
     /// The services that a gateway exposes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     backends: Vec<String>,
@@ -136,9 +140,16 @@ fn summarize_services<'a>(instances: &[Instance<'a>]) -> Vec<ServiceSummary<'a>>
         {
             row.connected_with_proxy = true;
             let upstreams = proxy.upstreams.iter();
-            let upstreams = upstreams.filter(|it| it.destination_type != "prepared_query");
-            row.upstreams.extend(upstreams.map(|it| it.destination_name.as_str()));
+            for upstream in upstreams.filter(|it| it.destination_type != "prepared_query") {
+                let name = upstream.destination_name.as_str();
+                row.upstreams.insert(name);
+                let datacenters = row.upstream_datacenters.entry(name).or_default();
+                datacenters.insert(upstream.datacenter.as_str());
+            }
         }
+    }
+    for row in services.values_mut() {
+        row.upstream_datacenters.retain(|_, names| names.iter().any(|name| !name.is_empty()));
     }
     services.into_values().collect()
 }

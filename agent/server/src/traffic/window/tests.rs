@@ -60,6 +60,10 @@ fn inbound(series: v1::Series) -> v1::Series {
     v1::Series { is_inbound: true, ..series }
 }
 
+fn in_datacenter(datacenter: &str, series: v1::Series) -> v1::Series {
+    v1::Series { peer_datacenter: datacenter.to_owned(), ..series }
+}
+
 #[test]
 fn repeated_report_counts_once_and_sidecars_add_up() {
     let mut window = Window::default();
@@ -80,6 +84,51 @@ fn destination_counts_only_for_callers_that_do_not_report() {
     leader.report("api", vec![inbound(successes("web", 1))], 2 * MINUTE);
     let row = &leader.window.rows(1, 2 * MINUTE)[1];
     assert_eq!((row.total.requests, row.counted_by), (31, CountedBy::Destination));
+}
+
+#[test]
+fn calls_between_datacenters_stay_apart_from_the_local_pair() {
+    let mut leader = Leader::default();
+    let failover = ["dc2", "DC2"].map(|name| in_datacenter(name, successes("api", 2)));
+    leader.report("web", failover.to_vec(), 0);
+    leader.report("web", vec![successes("api", 10)], 0);
+    let callers = [("", 10), ("dc2", 7), ("dc3", 1)];
+    let callers =
+        callers.map(|(name, calls)| in_datacenter(name, inbound(successes("web", calls))));
+    leader.report("api", callers.to_vec(), 0);
+    let rows = leader.window.rows(1, 0);
+    let rows = Vec::from_iter(rows.iter().map(|row| {
+        (&*row.source_datacenter, &*row.destination_datacenter, row.total.requests, row.counted_by)
+    }));
+    let expected = [
+        ("", "", 10, CountedBy::Source),
+        ("", "dc2", 4, CountedBy::Source),
+        ("dc2", "", 7, CountedBy::Destination),
+        ("dc3", "", 1, CountedBy::Destination),
+    ];
+    assert_eq!(rows, expected);
+}
+
+#[test]
+fn local_ext_authz_outage_does_not_change_a_remote_denial() {
+    let mut leader = Leader::default();
+    let denied = failures(5, 5, "denied");
+    leader.report("web", vec![denied.clone(), in_datacenter("dc2", denied)], 0);
+    let outage = v1::Series { peer: "web".to_owned(), ..failures(5, 5, EXTERNAL_FAILED_REASON) };
+    leader.report("api", vec![inbound(outage)], 0);
+    let statuses = Vec::from_iter(leader.window.rows(1, 0).into_iter().map(|row| row.status));
+    assert_eq!(statuses, [TrafficStatus::Failing, TrafficStatus::Denied]);
+}
+
+#[test]
+fn invalid_datacenter_counts_as_overflow() {
+    let too_long = "d".repeat(129);
+    for name in ["dc\u{1b}[2J", "dc2/x", too_long.as_str()] {
+        let mut leader = Leader::default();
+        leader.report("web", vec![in_datacenter(name, successes("api", 1))], 0);
+        let row = leader.only_row(0);
+        assert_eq!((&*row.destination, &*row.destination_datacenter), (OVERFLOW_NAME, ""));
+    }
 }
 
 #[test]
