@@ -104,7 +104,9 @@ impl RemoteServices {
         for key in wanted {
             if subscriptions.open.contains_key(key) || subscriptions.requested() < limit {
                 leases.0.push((key.clone(), self.open(&mut subscriptions, key)));
-            } else if limit == MAX_REQUESTED && self.limit_warnings.add("requested", Instant::now().into_std()).is_some() {
+            } else if limit == MAX_REQUESTED
+                && self.limit_warnings.add("requested", Instant::now().into_std()).is_some()
+            {
                 tracing::warn!(
                     service = key.service.as_str(),
                     datacenter = &*key.datacenter,
@@ -185,7 +187,8 @@ impl RemoteServices {
 
     fn close_unused(&self) {
         let mut subscriptions = self.subscriptions();
-        let idle_timeout = if subscriptions.requested() >= MAX_INSPECTED { Duration::ZERO } else { IDLE_TIMEOUT };
+        let idle_timeout =
+            if subscriptions.requested() >= MAX_INSPECTED { Duration::ZERO } else { IDLE_TIMEOUT };
         let Subscriptions { open, configured } = &mut *subscriptions;
         let now = Instant::now();
         open.retain(|key, subscription| {
