@@ -1,4 +1,4 @@
-// Replication between datacenters. The reports are mocked, so one agent can show every state.
+// Replication and calls between datacenters. The responses are mocked, so one agent can show every state.
 
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
@@ -16,6 +16,7 @@ const FOLLOWING: ReplicationReport = {
   Role: 'following',
   ConfigEntries: CURRENT,
   ACLs: CURRENT,
+  CA: { Source: 'primary', TrustDomain: 'one.consul', IntermediateNotAfter: new Date(Date.now() + 90 * 86_400_000).toISOString() },
   HeldBack: [],
   OtherDatacenters: ['east', 'main', 'north', 'south', 'west'].map((Name) => ({ Name, PrimaryDatacenter: 'main' })),
   Problems: [],
@@ -29,6 +30,7 @@ const INDEPENDENT: ReplicationReport = {
   ...FOLLOWING,
   Role: 'independent',
   ConfigEntries: null,
+  CA: null,
   Problems: [{ IsError: false, Message: 'this datacenter has its own config entries', Fix: `run \`${FOLLOW_COMMAND}\`` }],
 };
 
@@ -52,7 +54,7 @@ async function load(page: Page, path: string, responses: Record<string, Replicat
 
 test('the servers page shows every datacenter, and the overview shows local problems', async () => {
   const page = await open(agent, '/ui/');
-  const main: ReplicationReport = { ...FOLLOWING, Role: 'primary', ConfigEntries: null, ACLs: null };
+  const main: ReplicationReport = { ...FOLLOWING, Role: 'primary', ConfigEntries: null, ACLs: null, CA: { Source: 'own', TrustDomain: 'one.consul', IntermediateNotAfter: '' } };
   await load(page, 'overview', { dc1: FAILING, main, east: INDEPENDENT, north: 403, south: 404, west: 503 });
   await page.getByRole('heading', { name: /but replication is failing$/ }).waitFor();
   await shoot(page, 'replication-overview');
@@ -70,6 +72,8 @@ test('the servers page shows every datacenter, and the overview shows local prob
     'main healthy primary main – –',
     'north no data – main – –',
   ]);
+  const authorities = await section.getByRole('table', { name: 'Mesh CAs' }).locator('tbody tr').allInnerTexts();
+  expect(authorities.map((row) => row.trim().replace(/\s+/g, ' '))).toEqual(['dc1 from the primary one.consul in 90 days', 'main own root one.consul –']);
   expect(await section.locator('code').allInnerTexts()).toEqual(['acl = "write"', FOLLOW_COMMAND]);
   expect(await section.getByText(MARKUP).count()).toBe(2);
   expect(await page.getByRole('alert').count()).toBe(0);
@@ -78,6 +82,33 @@ test('the servers page shows every datacenter, and the overview shows local prob
   await page.setViewportSize(PHONE.viewport);
   await shoot(page, 'replication-servers-phone');
   expect(await page.evaluate(() => document.documentElement.scrollWidth - innerWidth)).toBeLessThanOrEqual(0);
+  await close(page);
+});
+
+test('the graph, the traffic tab and the routing tab link to services in other datacenters', async () => {
+  const page = await open(agent, '/ui/');
+  const counts = { Requests: 60, Errors: 0, Denied: 0, Rate: 1, P50Ms: 1, P99Ms: 2, Failures: [] };
+  const row = { ...counts, Source: 'web', Destination: 'web', Upstream: 'web', Subset: '', Route: 'default', Protocol: 'http', Status: 'ok', Recent: counts, OpenConnections: 0 };
+  const Rows = [{ ...row, Destination: 'api', Upstream: 'api', DestinationDatacenter: 'east' }, { ...row, SourceDatacenter: 'west' }];
+  await page.route('**/v1/internal/traffic*', (route) => route.fulfill({ json: { Seconds: 60, Rows, Coverage: { SilentProxies: [] } } }));
+  const Targets = [{ Service: 'web', Subset: '', Datacenter: 'east', Peer: '', Healthy: 2 }];
+  const Routes = [{ Name: 'default', Splits: [{ Percent: 100, Targets, ActiveTarget: 0 }] }];
+  await page.route('**/v1/internal/explain*', (route) => route.fulfill({ json: { Protocol: 'tcp', Routes } }));
+  const href = (name: string | RegExp) => page.getByRole('link', { name }).first().getAttribute('href');
+
+  await page.goto(`${agent.url}/ui/dc1/services/web/topology`);
+  expect(await href(/^api in east; in another datacenter/)).toBe('/ui/east/topology?service=api');
+  await shoot(page, 'remote-connections');
+  await page.route('**/v1/connect/intentions/exact*', (route) => route.fulfill({ json: true }));
+  const write = page.waitForRequest('**/v1/connect/intentions/exact*');
+  await page.getByRole('region', { name: 'web to api in east' }).getByRole('button', { name: 'Allow' }).click();
+  expect(new URL((await write).url()).search).toBe('?source=web&destination=api');
+
+  await page.goto(`${agent.url}/ui/dc1/services/web/traffic`);
+  expect([await href('web in west'), await href('api in east')]).toEqual(['/ui/west/services/web/traffic', '/ui/east/services/api/traffic']);
+  await page.goto(`${agent.url}/ui/dc1/services/web/routing`);
+  expect(await href('web in datacenter east')).toBe('/ui/east/services/web/instances');
+  await page.getByText('2 healthy instances').waitFor();
   await close(page);
 });
 

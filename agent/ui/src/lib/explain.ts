@@ -90,6 +90,15 @@ export function explain(facts: Facts): Finding[] {
   return steps;
 }
 
+/** Returns the `Datacenter` of the source's upstream, for a connection that ends in `reached`. Both are empty for the local datacenter. */
+export function upstreamDatacenter(callers: Instance[], destination: string, reached: string) {
+  const upstreams = callers.flatMap((one) => one.Service.Proxy?.Upstreams ?? []).filter((one) => fold(one.DestinationName) === fold(destination));
+  const datacenters = upstreams.map((one) => fold(one.Datacenter ?? ''));
+  if (datacenters.length) return [reached, ''].find((name) => datacenters.includes(name)) ?? datacenters[0]!;
+  // The catalog does not show the upstreams of every proxy. A transparent one leaves the datacenter only through a resolver.
+  return callers.some((one) => one.Service.Proxy?.Mode === 'transparent') ? '' : reached;
+}
+
 /** Reports the instances of the destination name and their sidecars. */
 function destinationFindings(facts: Facts): Finding[] {
   const { destination, instances, routing } = facts;

@@ -5,6 +5,7 @@
 import { keyOf } from './format';
 import { ANY, describePattern, patternsMatching } from './namespace';
 import { requiresJwt } from './permissions';
+import { isRemote, reference, serviceOf } from './remote';
 import type { Intention, Summary } from './types';
 
 /** What a service's definition says to have a sidecar that calls another one. */
@@ -42,15 +43,17 @@ export const otherwise = ({ isPart, defaultPolicy }: { isPart: boolean; defaultP
   isPart || !defaultPolicy ? undefined : defaultPolicy === 'allow';
 
 /** Decides a connection as the servers do. The narrowest destination wins, then the narrowest source, then a deny.
-    `Precedence` is not enough, because a namespace source and `*` can have the same value. */
+    `Precedence` is not enough, because a namespace source and `*` can have the same value.
+    Intentions ignore datacenters. */
 export function decide(
   intentions: Intention[],
   source: string,
   destination: string,
   defaultAllow: boolean | undefined,
 ): Decision {
-  const sources = patternsMatching(fold(source));
-  const destinations = patternsMatching(fold(destination));
+  const called = fold(serviceOf(destination));
+  const sources = patternsMatching(fold(serviceOf(source)));
+  const destinations = patternsMatching(called);
   let by: Intention | undefined;
   let bestRank = Infinity;
   for (const one of intentions) {
@@ -62,7 +65,7 @@ export function decide(
     if (rank < bestRank || (rank === bestRank && one.Action !== 'allow')) [by, bestRank] = [one, rank];
   }
   // ACLs may hide the intentions of a narrower destination, which would take precedence.
-  if (!by || (defaultAllow === undefined && fold(by.DestinationName) !== fold(destination))) return { allows: defaultAllow, isPart: false };
+  if (!by || (defaultAllow === undefined && fold(by.DestinationName) !== called)) return { allows: defaultAllow, isPart: false };
   if (!by.Permissions?.length) return { allows: by.Action === 'allow', isPart: by.Action === 'allow' && requiresJwt(by.JWT), by };
   // The default policy decides the requests that match no permission.
   const allows = by.Permissions.some((permission) => permission.Action === 'allow') || defaultAllow;
@@ -91,10 +94,10 @@ export function sentence(one: Intention) {
 /** Whether a name stands for all services beyond the limit on traffic rows. */
 export const isOverflow = (name: string) => name === '(other)';
 
-/** Two services with traffic between them. `upstream` is the name that `from` has dialed. */
+/** The references (remote.ts) of two services with traffic between them. `upstream` is the name that `from` has dialed. */
 export type ObservedPair = { from: string; to: string; upstream: string; isOutsideMesh?: boolean };
 
-/** Either end can be a namespace wildcard such as `*.prod`. */
+/** Either end can be a namespace wildcard such as `*.prod`, or a reference to another datacenter (remote.ts). */
 export type Edge = {
   from: string;
   to: string;
@@ -104,6 +107,11 @@ export type Edge = {
   upstream: string;
   decision: Decision;
 };
+
+/** Returns the references that the sidecars of a service dial for one of its upstreams. */
+function dialedReferences({ UpstreamDatacenters: datacenters = {} }: Summary, upstream: string) {
+  return Object.hasOwn(datacenters, upstream) ? datacenters[upstream]!.map((datacenter) => reference(upstream, datacenter)) : [upstream];
+}
 
 /** Returns the connections to the targets of each upstream and gateway backend, the observed ones, and one for each allow intention without `*`.
     A namespace wildcard stays one node, because an edge for each pair of its services would be quadratic.
@@ -126,7 +134,7 @@ export function edges(
   const add = (from: string, to: string, isDeclared: boolean, upstream = to, isObserved = false) => {
     const key = keyOf(fold(from), fold(to));
     if (found.has(key)) return;
-    const matching = patternsMatching(fold(to)).flatMap((pattern) => about.get(pattern) ?? []);
+    const matching = patternsMatching(fold(serviceOf(to))).flatMap((pattern) => about.get(pattern) ?? []);
     const decision: Decision = [from, to].some(isOverflow) ? { isPart: false } : decide(matching, from, to, defaultAllow);
     // A narrower intention can deny a connection that a wildcard allows.
     if (isDeclared || isObserved || decision.allows !== false) found.set(key, { from, to, isDeclared, upstream, decision });
@@ -135,16 +143,21 @@ export function edges(
   for (const service of services) {
     for (const upstream of [...service.Upstreams, ...(service.Backends ?? [])]) {
       declared.add(keyOf(fold(service.Name), fold(upstream)));
-      for (const target of findTargets(upstream)) add(service.Name, target, true, upstream);
+      for (const target of dialedReferences(service, upstream).flatMap((dialed) => findTargets(dialed))) add(service.Name, target, true, upstream);
     }
   }
   for (const { from, to, upstream, isOutsideMesh } of observed) {
-    if (!isOutsideMesh) add(from, to, declared.has(keyOf(fold(from), fold(upstream))), upstream, true);
+    // The catalog lacks the upstreams of a remote caller, so its calls must not look undeclared.
+    if (!isOutsideMesh) add(from, to, isRemote(from) || declared.has(keyOf(fold(from), fold(upstream))), upstream, true);
     else found.set(keyOf(fold(from), fold(to)), { from, to, isDeclared: true, upstream, decision: { allows: true, isPart: false, isOutsideMesh } });
   }
+  // An intention must not add a local namesake of a remote service, which would appear as not registered.
+  const remoteOnly = new Set([...found.values()].flatMap(({ from, to }) => [from, to]).filter(isRemote).map((end) => fold(serviceOf(end))));
+  for (const service of services) remoteOnly.delete(fold(service.Name));
   for (const one of intentions) {
     const { SourceName: from, DestinationName: to } = one;
     if (from === ANY || to === ANY || !decide([one], from, to, defaultAllow).allows) continue;
+    if (remoteOnly.has(fold(from)) || remoteOnly.has(fold(to))) continue;
     add(from, to, false);
     if (!focus || [from, to].map(fold).includes(fold(focus))) continue;
     if (covers(from, focus)) add(focus, to, false);

@@ -2,6 +2,7 @@
 // These rules must match agent/api/src/namespace.rs.
 
 import { plural } from './format';
+import { describeReference } from './remote';
 
 /** The wildcard for all services. */
 export const ANY = '*';
@@ -32,11 +33,11 @@ export const isWildcard = (pattern: string) => pattern === ANY || !!wildcardName
 /** Returns all patterns that include a lowercase name, narrowest first. The name may itself be a wildcard. */
 export const patternsMatching = (name: string) => (name === ANY ? [ANY] : [...new Set([name, wildcard(namespaceOf(name)), ANY])]);
 
-/** Describes the source or destination of an intention in words. */
+/** Describes the source or destination of an intention or a connection in words. */
 export function describePattern(pattern: string) {
   if (pattern === ANY) return 'any service';
   const namespace = wildcardNamespace(pattern);
-  return namespace ? `any service in ${namespace}` : pattern;
+  return namespace ? `any service in ${namespace}` : describeReference(pattern);
 }
 
 /** Counts the nodes of a graph in words, such as `3 services, 1 namespace`. */

@@ -1,6 +1,6 @@
 // The replication report of a datacenter (agent/api/src/types/replication.rs), and its descriptions.
 
-import { plural, span } from './format';
+import { plural, span, until } from './format';
 
 export const REPLICATION_PATH = '/v1/operator/replication';
 
@@ -8,12 +8,22 @@ export type ReplicationProgress = { LagSeconds: number; Error: string };
 
 export type ReplicationProblem = { IsError: boolean; Message: string; Fix: string };
 
+export type CaReport = {
+  Source: 'waiting' | 'own' | 'primary';
+  /** Empty if the source is `waiting`. */
+  TrustDomain: string;
+  /** Empty unless the source is `primary`. */
+  IntermediateNotAfter: string;
+};
+
 export type ReplicationReport = {
   Datacenter: string;
   PrimaryDatacenter: string;
   Role: 'primary' | 'waiting' | 'following' | 'independent';
   ConfigEntries: ReplicationProgress | null;
   ACLs: ReplicationProgress | null;
+  /** `null` if the mesh is disabled. Older servers omit it. */
+  CA?: CaReport | null;
   HeldBack: { Kind: string; Name: string }[];
   OtherDatacenters: { Name: string; PrimaryDatacenter: string }[];
   Problems: ReplicationProblem[];
@@ -27,6 +37,13 @@ export function describeLag(progress: ReplicationProgress | null) {
   if (!progress) return '–';
   if (progress.LagSeconds > 0) return lag(progress);
   return progress.Error ? 'error' : 'none';
+}
+
+export const CA_SOURCES: Record<CaReport['Source'], string> = { waiting: 'none yet', own: 'own root', primary: 'from the primary' };
+
+export function describeExpiry(notAfter: string, now: number) {
+  const left = until(notAfter, now);
+  return left > 0 ? `in ${span(left)}` : `expired ${span(left)} ago`;
 }
 
 export function statusOf({ Problems }: ReplicationReport) {

@@ -12,6 +12,7 @@ import {
   describeTimeouts,
   hasHttpRoutes,
   isLocalTarget,
+  targetFix,
   targetHealth,
   targetName,
   type IntentionDecision,
@@ -100,13 +101,16 @@ function targetFinding(split: Split, call: Call, isHttp: boolean, onFailure: Ver
     const verdict = isDestination(active, call.destination) ? 'warning' : 'unknown';
     return finding(verdict, 'target', text, 'use a token with service:read on the target and node:read on all nodes');
   }
-  const mend = targetAdvice(split.Targets[0], call);
+  const lost = split.Targets.find((target) => target.Problem);
+  const mend = (lost && targetFix(lost)) || targetAdvice(split.Targets[0], call);
   if (!active?.Healthy) return finding(onFailure, 'target', `${text}; ${isHttp ? 'requests get 503' : 'connections are closed'}`, mend);
-  return split.ActiveTarget ? finding('warning', 'target', `${text}; failover is active`, mend) : finding('ok', 'target', text);
+  if (split.ActiveTarget) return finding('warning', 'target', `${text}; failover is active`, mend);
+  return lost ? finding('warning', 'target', text, mend) : finding('ok', 'target', text);
 }
 
 function targetAdvice(primary: Target | undefined, { source, destination }: Call) {
   if (primary?.Subset) return `start an instance that matches the subset's filter in service-resolver/${primary.Service}`;
+  if (primary?.Datacenter) return `start a healthy instance of ${targetName(primary)} with a sidecar`;
   if (primary && !isDestination(primary, destination)) return `check that service: lictor explain ${word(source)} ${word(primary.Service)}`;
   return `start a healthy instance of ${destination} with a sidecar`;
 }
@@ -118,10 +122,12 @@ export function authorizationFindings(routing: RouteExplanation | undefined, cal
   if (!routing) return [connectionFinding];
   const onDenial = failureVerdict(routing);
   const findings = allSplits(routing).flatMap((split) => {
-    const service = activeTarget(split)?.Service;
-    if (!service) return [];
+    const target = activeTarget(split);
+    if (!target) return [];
+    const { Service: service, Datacenter: datacenter } = target;
     let intention = finding('unknown', 'intention', `the token lacks intention:read on ${service}`);
     if (split.Decision) intention = decisionFinding(split.Decision, call, service, onDenial);
+    else if (datacenter) intention = finding('unknown', 'intention', `the intentions of ${service} in datacenter ${datacenter} are unavailable or hidden by ACLs`);
     // A denied connection says nothing about the requests to an HTTP service.
     else if (service === fold(call.destination) && (!split.IsHttp || connection.Allowed)) intention = connectionFinding;
     const external = finding('ok', 'ext-authz', `the sidecars of ${service} also ask an external service, which may refuse`);

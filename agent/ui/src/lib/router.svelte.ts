@@ -3,6 +3,7 @@
 import { tick } from 'svelte';
 
 import { wildcardNamespace } from './namespace';
+import { datacenterOf, serviceOf } from './remote';
 import { parse, parts, write, type Route } from './route';
 import { settings } from './settings';
 
@@ -60,16 +61,20 @@ export const toInstance = (service: string, node: string, id: string) => to('ser
 export const toQuery = (page: string, query: Record<string, string>) =>
   write(settings.path, router.datacenter, [page], query);
 
+/** The URL of a tab of a service, in the service's datacenter. */
+export const toServiceTab = (reference: string, tab: string) =>
+  write(settings.path, datacenterOf(reference) || router.datacenter, ['services', serviceOf(reference), tab]);
+
 /** The URL of a service's page. A namespace wildcard leads to the list of its services. */
 export function toService(name: string) {
   const namespace = wildcardNamespace(name);
-  return namespace ? toQuery('services', { namespace }) : to('services', name, 'instances');
+  return namespace ? toQuery('services', { namespace }) : toServiceTab(name, 'instances');
 }
 
-/** The URL of the topology around a service or a namespace wildcard. */
+/** The URL of the topology around a service or a namespace wildcard, in the service's datacenter. */
 export function toTopology(name: string) {
   const namespace = wildcardNamespace(name);
-  return toQuery('topology', namespace ? { namespace } : { service: name });
+  return write(settings.path, datacenterOf(name) || router.datacenter, ['topology'], namespace ? { namespace } : { service: serviceOf(name) });
 }
 
 /** The address of a folder, a key, or of the page that makes one there. */

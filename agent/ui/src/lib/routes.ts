@@ -11,6 +11,10 @@ export type Target = {
   Peer: string;
   /** `null` if ACLs hide the instances. */
   Healthy: number | null;
+  /** Why the servers have no current endpoints from `Datacenter`. `Healthy` then counts the last known ones. */
+  Problem?: string;
+  /** The remedy for `Problem`. Commands are in backticks. */
+  Fix?: string;
   /** `null` if ACLs hide the target's intentions. Older servers omit it. */
   Decision?: IntentionDecision | null;
 };
@@ -31,8 +35,10 @@ export type Split = {
   IsHttp: boolean;
   LocalRequestTimeoutMs: number;
   HasExternalAuthorization: boolean;
-  /** `null` if ACLs hide the intentions of the active target. */
+  /** `null` if ACLs hide the intentions of the active target, or if another datacenter decides. */
   Decision: IntentionDecision | null;
+  /** The sample request as a target in another datacenter receives it. Each header is `NAME: VALUE`. */
+  ForwardedRequest?: { Method: string; Path: string; Headers: string[] };
 };
 
 export type Route = {
@@ -76,11 +82,15 @@ export function targetName({ Service, Subset, Datacenter, Peer }: Target) {
   return `${Subset ? `subset ${Subset} of ` : ''}${Service}${location}`;
 }
 
-export function targetHealth(target: Target) {
-  if (!isLocalTarget(target)) return 'not supported';
-  if (target.Healthy === null) return 'health hidden by ACLs';
-  return `${target.Healthy || 'no'} healthy ${target.Healthy > 1 ? 'instances' : 'instance'}`;
+export function targetHealth({ Peer, Healthy, Problem }: Target) {
+  if (Peer) return 'not supported';
+  if (Healthy === null) return Problem || 'health hidden by ACLs';
+  const instances = `${Healthy || 'no'} healthy ${Healthy > 1 ? 'instances' : 'instance'}`;
+  if (!Problem) return instances;
+  return Healthy ? `${Problem}; last known: ${instances}` : Problem;
 }
+
+export const targetFix = ({ Fix }: Target) => Fix?.replaceAll('`', '') ?? '';
 
 const duration = (milliseconds: number) => (milliseconds < 1000 ? `${milliseconds}ms` : `${milliseconds / 1000}s`);
 

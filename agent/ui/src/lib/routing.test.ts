@@ -61,6 +61,7 @@ test('upstream targets follow routers, nested splitters and redirects', () => {
       { Name: 'next', Splits: [{ Weight: 100, Service: 'old' }] },
     ],
     [{ Name: 'old', Redirect: { Service: 'new' } }],
+    'dc1',
   );
   expect(['api', 'virtual', 'OLD', 'plain'].map(findTargets)).toEqual([['admin', 'api', 'new'], ['api'], ['new'], ['plain']]);
 });

@@ -2,7 +2,8 @@
 
 import { count, plural } from './format';
 import { rate } from './metrics';
-import type { EmptyTarget, Totals, TrafficRow, TrafficStatus } from './traffic';
+import { describeReference } from './remote';
+import { destinationOf, type EmptyTarget, type Totals, type TrafficRow, type TrafficStatus } from './traffic';
 
 /** The value for the `state` property of the `State` component. */
 export const STATE_OF: Record<TrafficStatus, string> = { idle: 'none', ok: 'ok', recovered: 'ok', denied: 'warning', failing: 'critical' };
@@ -41,9 +42,10 @@ export const describeTotals = (totals: Totals) =>
 export const routeName = (route: string) => (route === 'default' ? 'the default route' : `route ${route}`);
 
 /** Returns a sentence such as `5% of 700 requests to subset v2 of api over route 1 failed in the last minute (http_500)`. */
-export function describeFailure({ Destination, Upstream, Subset, Route, Protocol, Status, Recent }: TrafficRow) {
+export function describeFailure(row: TrafficRow) {
+  const { Destination, Upstream, Subset, Route, Protocol, Status, Recent } = row;
   const calls = plural(Recent.Requests, Protocol === 'http' ? 'request' : 'connection');
-  const target = Subset ? `subset ${Subset} of ${Destination}` : Destination;
+  const target = (Subset ? `subset ${Subset} of ` : '') + describeReference(destinationOf(row));
   const router = Upstream && Upstream !== Destination ? ` of ${Upstream}` : '';
   const route = Route ? ` over ${routeName(Route)}${router}` : '';
   const result = Status === 'denied' ? `${Recent.Requests === 1 ? 'was' : 'were'} denied` : 'failed';
@@ -52,8 +54,11 @@ export function describeFailure({ Destination, Upstream, Subset, Route, Protocol
   return `${percent(Recent.Errors, Recent.Requests)} of ${calls} to ${target}${route} ${result} in the last minute${details}`;
 }
 
-export function describeEmptyTarget({ Upstream, Route, Percent, Service, Subset, Filter, MatchingInstances, ServiceInstances }: EmptyTarget) {
+export function describeEmptyTarget(target: EmptyTarget) {
+  const { Upstream, Route, Percent, Service, Subset, Filter, MatchingInstances, ServiceInstances, Datacenter, Problem } = target;
   const share = `It gets ${count(Percent)}% of the traffic on ${routeName(Route)} of ${Upstream}.`;
+  if (Problem) return `${share} The ${Problem}. The routing tab of ${Upstream} shows the fix.`;
+  if (Datacenter) return `${share} Check the instances of ${Service} in ${Datacenter}.`;
   if (MatchingInstances) return `${share} All of its instances are unhealthy. Read the output of their health checks.`;
   if (!Subset || !ServiceInstances) return `${share} ${Service} has no instance in the mesh. Start one with a sidecar.`;
   return `${share} The filter "${Filter}" matches 0 of ${plural(ServiceInstances, 'instance')}. Check it in service-resolver/${Service}.`;

@@ -2,6 +2,7 @@
 
 import { keyOf } from './format';
 import { fold, isOverflow, type ObservedPair } from './mesh';
+import { reference } from './remote';
 
 export const TRAFFIC_PATH = '/v1/internal/traffic';
 export const EMPTY_TARGETS_PATH = '/v1/internal/empty-targets';
@@ -28,6 +29,9 @@ export type TrafficPoint = { Requests: number; Errors: number; P99Ms: number | n
 export type TrafficRow = TrafficCounts & {
   Source: string;
   Destination: string;
+  /** Absent for the local datacenter, like `DestinationDatacenter`. */
+  SourceDatacenter?: string;
+  DestinationDatacenter?: string;
   Upstream: string;
   Subset: string;
   Route: string;
@@ -54,6 +58,10 @@ export type EmptyTarget = {
   Filter: string;
   MatchingInstances: number;
   ServiceInstances: number;
+  /** Absent for the local datacenter. */
+  Datacenter?: string;
+  /** Why the servers have no current endpoints of the target or of a failover target. */
+  Problem?: string;
 };
 
 /** The sum of several rows in the last minute, with the most severe status among them. */
@@ -65,15 +73,21 @@ export type SubsetTotals = Totals & { name: string; share: number };
 export type GraphTraffic = {
   /** Keyed by `pairKey`. */
   pairs: Map<string, Totals>;
-  /** Keyed by the lowercase service name. Has only services with a named subset. */
+  /** Keyed by the lowercase reference. Has only services with a named subset. */
   subsets: Map<string, SubsetTotals[]>;
 };
 
 const severity = (status: TrafficStatus) => STATUSES.indexOf(status);
 
+export const sourceOf = (row: TrafficRow) => reference(row.Source, row.SourceDatacenter);
+
+export const destinationOf = (row: TrafficRow) => reference(row.Destination, row.DestinationDatacenter);
+
 export const pairKey = (source: string, destination: string) => keyOf(fold(source), fold(destination));
 
-export const rowKey = (row: TrafficRow) => keyOf(row.Source, row.Destination, row.Upstream, row.Subset, row.Route, row.Protocol, row.CountedBy);
+export const rowPairKey = (row: TrafficRow) => pairKey(sourceOf(row), destinationOf(row));
+
+export const rowKey = (row: TrafficRow) => keyOf(sourceOf(row), destinationOf(row), row.Upstream, row.Subset, row.Route, row.Protocol, row.CountedBy);
 
 /** Sorts the most severe rows first. It ignores counts, so that rows keep their order between polls. */
 export const bySeverity = (a: TrafficRow, b: TrafficRow) => severity(b.Status) - severity(a.Status);
@@ -112,10 +126,10 @@ function sumSubsets(rows: TrafficRow[]): SubsetTotals[] {
 }
 
 export function graphTraffic(rows: TrafficRow[]): GraphTraffic {
-  const pairs = groupRows(rows, (row) => pairKey(row.Source, row.Destination));
+  const pairs = groupRows(rows, rowPairKey);
   // Only the caller's sidecar knows the subset.
   const withKnownSubset = rows.filter((row) => row.CountedBy === 'source');
-  const services = groupRows(withKnownSubset, (row) => fold(row.Destination)).filter(([, group]) => group.some((row) => row.Subset));
+  const services = groupRows(withKnownSubset, (row) => fold(destinationOf(row))).filter(([, group]) => group.some((row) => row.Subset));
   return {
     pairs: new Map(pairs.map(([key, group]) => [key, sumRows(group)])),
     subsets: new Map(services.map(([name, group]) => [name, sumSubsets(group)])),
@@ -131,20 +145,21 @@ export function limitSubsets(subsets: SubsetTotals[], limit: number) {
 
 /** Lists each pair of the period once. Idle pairs are included, so that a pause does not change the graph. */
 export function observedPairs(rows: TrafficRow[]): ObservedPair[] {
-  return groupRows(rows, (row) => pairKey(row.Source, row.Destination)).map(([, group]) => {
+  return groupRows(rows, rowPairKey).map(([, group]) => {
     const row = group.find((row) => fold(row.Upstream) === fold(row.Destination)) ?? group[0]!;
-    return { from: row.Source, to: row.Destination, upstream: row.Upstream || row.Destination, isOutsideMesh: row.IsOutsideMesh };
+    return { from: sourceOf(row), to: destinationOf(row), upstream: row.Upstream || row.Destination, isOutsideMesh: row.IsOutsideMesh };
   });
 }
 
 /** Whether the caller has dialed `service`, or `service` has received the calls. */
 export const isInbound = (row: TrafficRow, service: string) => [row.Destination, row.Upstream].map(fold).includes(fold(service));
 
-export const isOutbound = (row: TrafficRow, service: string) => fold(row.Source) === fold(service);
+/** Whether the local instances of `service` have made the calls. */
+export const isOutbound = (row: TrafficRow, service: string) => fold(sourceOf(row)) === fold(service);
 
-/** Returns the service whose page lists a row, or `undefined` if both ends are the overflow name. */
+/** Returns the local service whose page lists a row, or `undefined` if both ends are the overflow name. */
 export const owningService = (row: TrafficRow) =>
-  row.IsOutsideMesh ? row.Source : [row.Destination, row.Source].find((name) => !isOverflow(name));
+  row.IsOutsideMesh || row.DestinationDatacenter ? row.Source : [row.Destination, row.Source].find((name) => !isOverflow(name));
 
 /** Adds up the histories, aligned at the current minute. Percentiles cannot be added, so `P99Ms` is the maximum. */
 export function sumHistory(rows: TrafficRow[]): TrafficPoint[] {

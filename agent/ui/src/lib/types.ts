@@ -17,6 +17,8 @@ export type Summary = {
   ConnectNative: boolean;
   /** The services that its sidecars have a local port for. */
   Upstreams: string[];
+  /** The datacenters of the upstreams that name one. An empty name means that the upstream also exists without one. */
+  UpstreamDatacenters?: Record<string, string[]>;
   /** The services that a gateway exposes. */
   Backends?: string[];
 };

@@ -2,29 +2,34 @@
 // not those of the name. Pages with many services use this, because asking the servers takes one request per name.
 
 import { fold } from './mesh';
+import { datacenterOf, reference, serviceOf } from './remote';
 
 type Reference = { Service?: string; ServiceSubset?: string };
 type RouterRoute = { Match?: { HTTP?: Record<string, unknown> }; Destination?: Reference };
 
 export type RouterEntry = { Name: string; Routes?: RouterRoute[] | null };
 export type SplitterEntry = { Name: string; Splits?: (Reference & { Weight?: number })[] | null };
-export type ResolverEntry = { Name: string; Redirect?: Reference };
+export type ResolverEntry = { Name: string; Redirect?: Reference & { Datacenter?: string } };
 
 const byName = <T extends { Name: string }>(entries: T[]) => new Map(entries.map((entry) => [fold(entry.Name), entry]));
 
 const matchesAll = (route: RouterRoute) => Object.entries(route.Match?.HTTP ?? {}).every(([name, value]) => name === 'PathPrefix' && value === '/');
 
-/** Returns a function that lists the primary targets of an upstream. It omits failover targets. */
-export function targetFinder(routerEntries: RouterEntry[], splitterEntries: SplitterEntry[], resolverEntries: ResolverEntry[]) {
+/** Returns a function that lists the primary targets of an upstream. It omits failover targets.
+    The upstream and the targets are references (remote.ts), as seen from `ownDatacenter`. */
+export function targetFinder(routerEntries: RouterEntry[], splitterEntries: SplitterEntry[], resolverEntries: ResolverEntry[], ownDatacenter: string) {
   const [routers, splitters, resolvers] = [byName(routerEntries), byName(splitterEntries), byName(resolverEntries)];
 
   function followRedirects(service: string) {
     const visited = new Set<string>();
+    let datacenter = '';
     while (!visited.has(fold(service))) {
       visited.add(fold(service));
-      service = resolvers.get(fold(service))?.Redirect?.Service || service;
+      const redirect = resolvers.get(fold(service))?.Redirect;
+      service = redirect?.Service || service;
+      datacenter = redirect?.Datacenter || datacenter;
     }
-    return service;
+    return reference(service, datacenter);
   }
 
   function followSplits({ Service, ServiceSubset }: Reference, owner: string, visited: Set<string>): string[] {
@@ -38,11 +43,17 @@ export function targetFinder(routerEntries: RouterEntry[], splitterEntries: Spli
       .flatMap((split) => (fold(split.Service || service) === fold(service) ? [followRedirects(service)] : followSplits(split, service, visited)));
   }
 
-  return (upstream: string) => {
+  return (dialed: string) => {
+    const upstream = serviceOf(dialed);
     const routes = [...(routers.get(fold(upstream))?.Routes ?? []), {}];
     const reachable: RouterRoute[] = routes.slice(0, routes.findIndex(matchesAll) + 1);
     const visited = new Set<string>();
-    const targets = reachable.flatMap((route) => followSplits(route.Destination ?? {}, upstream, visited));
+    const targets = reachable
+      .flatMap((route) => followSplits(route.Destination ?? {}, upstream, visited))
+      .map((target) => {
+        const datacenter = datacenterOf(target) || datacenterOf(dialed);
+        return reference(serviceOf(target), datacenter === ownDatacenter ? '' : datacenter);
+      });
     return [...new Map(targets.map((target) => [fold(target), target])).values()];
   };
 }

@@ -11,9 +11,10 @@
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { followTraffic, traffic } from '../lib/live-traffic.svelte';
   import { edges, fold, isOverflow, isProxy, otherwise, sentence, worst } from '../lib/mesh';
+  import { describeReference, isRemote, reference } from '../lib/remote';
   import { router, to, toQuery, toTopology } from '../lib/router.svelte';
   import { needsLogin, session } from '../lib/session.svelte';
-  import { EMPTY_TARGETS_PATH, pairKey, rowKey, type EmptyTarget } from '../lib/traffic';
+  import { destinationOf, EMPTY_TARGETS_PATH, pairKey, rowKey, rowPairKey, type EmptyTarget } from '../lib/traffic';
   import { describeEmptyTarget } from '../lib/traffic-text';
   import type { Check, ClusterHealth, Intention, Node, Roots, Self, Summary } from '../lib/types';
   import { label, UNAPPLIED, type Unapplied } from '../lib/unapplied';
@@ -84,11 +85,11 @@
   const mesh = $derived(edges(all, intentions.value ?? [], otherwise(intentions), findTargets, '', traffic.pairs));
   // Behind a wildcard listener, intentions deny backends on purpose. A gateway's denied calls still appear as traffic.
   const gateways = $derived(new Set(all.filter((one) => one.Backends).map((one) => one.Name)));
-  const denied = $derived(mesh.filter((edge) => edge.isDeclared && !gateways.has(edge.from) && edge.decision.allows === false));
+  const denied = $derived(mesh.filter((edge) => edge.isDeclared && !isRemote(edge.from) && !gateways.has(edge.from) && edge.decision.allows === false));
   const failingRows = $derived(traffic.rows.filter((row) => row.Status === 'failing').sort((a, b) => b.Errors - a.Errors));
-  const failingDestinations = $derived(new Set(failingRows.map((row) => fold(row.Destination))));
+  const failingDestinations = $derived(new Set(failingRows.map((row) => fold(destinationOf(row)))));
   const deniedUpstreams = $derived(new Set(denied.map((edge) => pairKey(edge.from, edge.to))));
-  const deniedRows = $derived(traffic.rows.filter((row) => row.Status === 'denied' && !deniedUpstreams.has(pairKey(row.Source, row.Destination))));
+  const deniedRows = $derived(traffic.rows.filter((row) => row.Status === 'denied' && !deniedUpstreams.has(rowPairKey(row))));
   const emptyTargets = $derived(targets.value ?? []);
   const replicationProblems = $derived(replication.report?.Problems ?? []);
   const hasProblems = $derived([broken, found, denied, unapplied, failingRows, emptyTargets, replicationProblems].some((list) => list.length));
@@ -109,7 +110,7 @@
     const visible = plural(all.length, services.isPart ? 'visible service' : 'service');
     if (failing) return `${count(failing)} of ${visible} ${failing === 1 ? 'is' : 'are'} critical`;
     if (failingRows.length) {
-      const destination = failingDestinations.size === 1 ? failingRows[0]!.Destination : plural(failingDestinations.size, 'service');
+      const destination = failingDestinations.size === 1 ? describeReference(destinationOf(failingRows[0]!)) : plural(failingDestinations.size, 'service');
       return `Traffic to ${destination} is failing`;
     }
     if (warned) return `${count(warned)} of ${visible} ${warned === 1 ? 'has' : 'have'} warnings`;
@@ -207,7 +208,7 @@
         </a>
       </div>
       {#if mesh.length <= MAX_LINES}
-        <div class="pane"><Picture services={new Map(all.map((one) => [fold(one.Name), one]))} edges={mesh} traffic={traffic.graph} choose={(edge) => router.go(isOverflow(edge.to) ? to('topology') : toTopology(edge.to))} /></div>
+        <div class="pane"><Picture services={new Map(all.map((one) => [fold(one.Name), one]))} edges={mesh} traffic={traffic.graph} choose={(edge) => router.go(isOverflow(edge.to) ? to('topology') : toTopology(isRemote(edge.to) ? edge.from : edge.to))} /></div>
       {/if}
     </section>
   {/if}
@@ -225,7 +226,7 @@
             <li>
               <p class="line">
                 <State state="critical" word="no healthy instance" />
-                <a href={to('services', target.Upstream, 'routing')}>{target.Subset ? `subset ${target.Subset} of ` : ''}{target.Service}</a>
+                <a href={to('services', target.Upstream, 'routing')}>{target.Subset ? `subset ${target.Subset} of ` : ''}{describeReference(reference(target.Service, target.Datacenter))}</a>
               </p>
               <p class="small">{describeEmptyTarget(target)}</p>
             </li>
@@ -259,7 +260,7 @@
             <li>
               <p class="line">
                 <State state="deny" word="upstream denied" />
-                <a href={to('services', from, 'topology')}>{from} → {upstream}</a>
+                <a href={to('services', from, 'topology')}>{from} → {describeReference(upstream)}</a>
               </p>
               <p class="small">{decision.by ? `Matching intention: ${sentence(decision.by)}` : 'No intention matches, and the default policy is deny.'}</p>
             </li>

@@ -7,6 +7,7 @@
   import { QUERY, rate, traffic as sumMetrics, type Vector } from '../lib/metrics';
   import { countNodes, describePattern, listNamespaces, namespaceOf } from '../lib/namespace';
   import { selectedNamespace } from '../lib/namespace-lists';
+  import { describeReference, serviceOf } from '../lib/remote';
   import { router, to, toService, toTopology } from '../lib/router.svelte';
   import { settings } from '../lib/settings';
   import { pairKey } from '../lib/traffic';
@@ -51,7 +52,7 @@
   const isFailing = (edge: Edge) => totalsOf(edge)?.status === 'failing';
   const outside = $derived(outsideMesh(all));
   // The last label of `NAME.NAMESPACE.svc` is not a namespace.
-  const meshEnds = ({ from, to, decision }: Edge) => (decision.isOutsideMesh ? [from] : [from, to]);
+  const meshEnds = ({ from, to, decision }: Edge) => (decision.isOutsideMesh ? [from] : [from, to]).map(serviceOf);
   const namespaces = $derived(listNamespaces([...applications.map((one) => one.Name), ...all.flatMap(meshEnds)]));
   const namespace = $derived(selectedNamespace(query, namespaces));
   const inNamespace = $derived(namespace ? all.filter((edge) => meshEnds(edge).map(namespaceOf).includes(namespace)) : all);
@@ -61,7 +62,7 @@
       (edge) =>
         (!near || (near.has(fold(edge.from)) && near.has(fold(edge.to)))) &&
         (!only || (only === 'failing' ? isFailing(edge) : isDenied(edge))) &&
-        (!filter || `${edge.from} ${edge.to}`.toLowerCase().includes(filter.toLowerCase())),
+        (!filter || [edge.from, edge.to].map(describeReference).join(' ').toLowerCase().includes(filter.toLowerCase())),
     ),
   );
   const flows = $derived(figures.value && sumMetrics(figures.value));

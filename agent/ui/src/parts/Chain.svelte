@@ -2,13 +2,14 @@
 <script lang="ts">
   import { path } from '../lib/api';
   import { live, SLOW_POLL } from '../lib/live.svelte';
-  import { to } from '../lib/router.svelte';
+  import { reference } from '../lib/remote';
+  import { to, toService } from '../lib/router.svelte';
   import {
     describeRetries,
     describeTimeouts,
     explainPath,
     hasHttpRoutes,
-    isLocalTarget,
+    targetFix,
     targetHealth,
     targetName,
     type RouteExplanation,
@@ -29,23 +30,25 @@
 
   function targetState(split: Split, target: Target, at: number) {
     if (target.Healthy === null) return { state: 'unknown', word: at ? 'failover' : 'primary' };
+    if (target.Problem && at === split.ActiveTarget && target.Healthy) return { state: 'warning', word: 'last resort' };
     if (at === split.ActiveTarget && target.Healthy) return at ? { state: 'warning', word: 'active failover' } : { state: 'ok', word: 'active' };
-    return at ? { state: 'none', word: 'failover' } : { state: 'critical', word: 'unavailable' };
+    return at ? { state: target.Problem ? 'warning' : 'none', word: 'failover' } : { state: 'critical', word: 'unavailable' };
   }
 </script>
 
 {#snippet targets(split: Split, isShadowed: boolean)}
   <ul>
     {#each split.Targets as target, at (at)}
-      {const timeout = $derived(isLocalTarget(target) && connectTimeouts.get(target.Service))}
+      {const timeout = $derived(!target.Peer && !target.Problem && connectTimeouts.get(target.Service))}
       <li class="target">
         <State {...isShadowed ? { state: 'none', word: 'unused' } : targetState(split, target, at)} />
-        {#if isLocalTarget(target)}
-          <a href={to('services', target.Service, 'instances')}>{targetName(target)}</a>
-        {:else}
+        {#if target.Peer}
           <span>{targetName(target)}</span>
+        {:else}
+          <a href={toService(reference(target.Service, target.Datacenter))}>{targetName(target)}</a>
         {/if}
         <span class="quiet small">{targetHealth(target)}{timeout ? `, connect timeout ${timeout}` : ''}</span>
+        {#if target.Fix}<span class="quiet small">Fix: {targetFix(target)}</span>{/if}
       </li>
     {/each}
   </ul>

@@ -6,6 +6,7 @@
   import { traffic } from '../lib/live-traffic.svelte';
   import { fold, isOverflow, outcome, sentence, type Decision } from '../lib/mesh';
   import { describePattern, isWildcard } from '../lib/namespace';
+  import { datacenterOf, describeReference, isRemote, serviceOf } from '../lib/remote';
   import { to, toService } from '../lib/router.svelte';
   import { pairKey } from '../lib/traffic';
   import { describeTotals, STATE_OF } from '../lib/traffic-text';
@@ -19,14 +20,17 @@
   import State from './State.svelte';
 
   type Props = { source: string; destination: string; upstream?: string; decision: Decision; changed: () => void };
-  let { source, destination, upstream = destination, decision, changed }: Props = $props();
+  let { source, destination, upstream = serviceOf(destination), decision, changed }: Props = $props();
 
   let error = $state<unknown>();
   let isExplained = $state(false);
   let isConfirmingDeny = $state(false);
 
-  const sourceText = $derived(describePattern(source));
-  const destinationText = $derived(describePattern(destination));
+  // Intentions ignore datacenters.
+  const sourceName = $derived(serviceOf(source));
+  const destinationName = $derived(serviceOf(destination));
+  const sourceText = $derived(describePattern(sourceName));
+  const destinationText = $derived(describePattern(destinationName));
   const hasWildcard = $derived([source, destination].some(isWildcard));
   const hasOverflow = $derived([source, destination].some(isOverflow));
   const totals = $derived(traffic.graph?.pairs.get(pairKey(source, destination)));
@@ -34,7 +38,7 @@
   const isAllowedByDefault = $derived(decision.allows && !decision.by);
 
   /** The intention is between exactly these two. */
-  const isExact = $derived(!!decision.by && fold(decision.by.SourceName) === fold(source) && fold(decision.by.DestinationName) === fold(destination));
+  const isExact = $derived(!!decision.by && fold(decision.by.SourceName) === fold(sourceName) && fold(decision.by.DestinationName) === fold(destinationName));
 
   function describeDecision() {
     if (decision.isOutsideMesh) return 'The gateway calls this Service without mTLS or intentions';
@@ -44,7 +48,7 @@
   }
 
   async function decide(action: Action) {
-    const pair = path`source=${source}&destination=${destination}`;
+    const pair = path`source=${sourceName}&destination=${destinationName}`;
     // The servers keep a JWT requirement, because it belongs to the destination's config entry.
     const body = { SourceType: 'consul', Action: action, Description: isExact ? decision.by!.Description : '' };
     await send(`/v1/connect/intentions/exact?${pair}`, { method: 'PUT', body });
@@ -58,7 +62,7 @@
   }
 </script>
 
-<section class="connection" id={keyOf(source, destination)} aria-label="{sourceText} to {destinationText}">
+<section class="connection" id={keyOf(source, destination)} aria-label="{describePattern(source)} to {describePattern(destination)}">
   <div class="line spread">
     <p>
       <strong><ServiceLink name={source} href={toService(source)} /> → <ServiceLink name={destination} href={toService(destination)} isOutsideMesh={decision.isOutsideMesh} /></strong>
@@ -71,7 +75,7 @@
       {#if totals}<span class="small totals"><State state={STATE_OF[totals.status]} word={describeTotals(totals)} /></span>{/if}
       {#if decision.by?.Permissions?.length && isExact}
         <!-- To allow or deny would delete its rules. -->
-        <a class="button" href={to('config', 'service-intentions', destination)}>Edit L7 permissions</a>
+        <a class="button" href={to('config', 'service-intentions', destinationName)}>Edit L7 permissions</a>
       {:else if !hasOverflow && !decision.isOutsideMesh}
         {#if isAllowedByDefault}
           <button type="button" title="Create an intention, so that this connection also works under default deny" onclick={allow}>Allow</button>
@@ -80,11 +84,14 @@
         {/if}
         {#if decision.allows !== false}<button type="button" onclick={() => (isConfirmingDeny = true)}>Deny</button>{/if}
       {/if}
-      {#if !hasWildcard && !hasOverflow}<button type="button" onclick={() => (isExplained = true)}>Explain</button>{/if}
+      {#if !hasWildcard && !hasOverflow && !isRemote(source)}<button type="button" onclick={() => (isExplained = true)}>Explain</button>{/if}
     </div>
   </div>
-  {#if fold(upstream) !== fold(destination)}
-    <p class="small quiet">{source} calls the upstream <a href={to('services', upstream, 'routing')}>{upstream}</a>, which routes to {destination}.</p>
+  {#if fold(upstream) !== fold(destinationName)}
+    <p class="small quiet">{source} calls the upstream <a href={to('services', upstream, 'routing')}>{upstream}</a>, which routes to {describeReference(destination)}.</p>
+  {/if}
+  {#if [source, destination].some(isRemote)}
+    <p class="small quiet">Intentions ignore the caller's datacenter. A change applies to {sourceText} in every datacenter.</p>
   {/if}
   {#if hasWildcard}<p class="small quiet">More specific intentions take precedence for individual services.</p>{/if}
   {#if decision.by}<RequestRules intention={decision.by} />{/if}
@@ -95,7 +102,7 @@
     <p>Open connections from {sourceText} to {destinationText} will be closed immediately, and new connections will be rejected.</p>
   </Form>
 {/if}
-{#if isExplained}<Explain {source} destination={upstream} close={() => (isExplained = false)} />{/if}
+{#if isExplained}<Explain {source} destination={upstream} reachedDatacenter={datacenterOf(destination)} close={() => (isExplained = false)} />{/if}
 
 <style>
   .connection {

@@ -2,13 +2,14 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
-  import { json, path, target } from '../lib/api';
+  import { json, path } from '../lib/api';
   import { modal } from '../lib/dialog';
-  import { explain, summary } from '../lib/explain';
+  import { explain, summary, upstreamDatacenter } from '../lib/explain';
   import { keyOf, word } from '../lib/format';
   import { send } from '../lib/live.svelte';
   import { decide } from '../lib/mesh';
   import { words, type ApiError } from '../lib/errors';
+  import { addRemoteDecisions } from '../lib/remote-decisions';
   import { explainPath, hasHttpRoutes, type RouteExplanation } from '../lib/routes';
   import { TRAFFIC_PATH, type TrafficSummary } from '../lib/traffic';
   import { isUnsupported, TRAFFIC_TIMEOUT_MS, type TrafficState } from '../lib/traffic-poll';
@@ -19,10 +20,13 @@
   import Problem from './Problem.svelte';
   import State from './State.svelte';
 
-  type Props = { source: string; destination: string; close: () => void };
-  let { source, destination, close }: Props = $props();
+  /** `reachedDatacenter` is the other datacenter in which the connection ends, or empty. */
+  type Props = { source: string; destination: string; reachedDatacenter: string; close: () => void };
+  let { source, destination, reachedDatacenter, close }: Props = $props();
 
   type SampleRequest = { method?: string; path?: string; header?: string };
+
+  const REMOTE_TIMEOUT_MS = 5000;
 
   let isHttp = $state(false);
   let isGateway = $state(false);
@@ -48,6 +52,13 @@
     }
   }
 
+  async function readRouting(sidecars: Instance[], request: SampleRequest) {
+    const params = { ...request, 'upstream-dc': upstreamDatacenter(sidecars, destination, reachedDatacenter) || undefined };
+    const routing = json<RouteExplanation>(await send(explainPath(source, destination), { params }));
+    await addRemoteDecisions(routing, source, async (path, datacenter) => json(await send(path, { datacenter, signal: AbortSignal.timeout(REMOTE_TIMEOUT_MS) })));
+    return routing;
+  }
+
   async function gather(request: SampleRequest) {
     const get = async <T,>(path: string) => json<T>(await send(path));
     const rows = async (path: string) => {
@@ -55,8 +66,8 @@
       const rows = json<Instance[]>(answer);
       return rows.length || !answer.isPart ? rows : undefined;
     };
-    const [sidecars, endpoints, instances, matches, { Allowed }, roots, report, routing, traffic] = await Promise.all([
-      rows(path`/v1/health/connect/${source}`),
+    const sidecars = await rows(path`/v1/health/connect/${source}`);
+    const [endpoints, instances, matches, { Allowed }, roots, report, routing, traffic] = await Promise.all([
       rows(path`/v1/health/connect/${destination}`),
       rows(path`/v1/health/service/${destination}`),
       get<Record<string, Intention[]>>(path`/v1/connect/intentions/match?by=destination&name=${destination}`),
@@ -64,7 +75,7 @@
       get<Roots>('/v1/connect/ca/roots'),
       // Servers of older versions lack this endpoint.
       get<Unapplied>(UNAPPLIED).catch(() => undefined),
-      get<RouteExplanation>(target(explainPath(source, destination), request)).catch((error: ApiError) => {
+      readRouting(sidecars ?? [], request).catch((error: ApiError) => {
         // Servers of older versions lack this endpoint, and apply no routes.
         if (error.status !== 404) throw error;
         return undefined;
@@ -82,7 +93,7 @@
   }
 
   // The parent recreates its edge objects when the graph changes. That must not reload an open dialog.
-  const pair = $derived(keyOf(source, destination));
+  const pair = $derived(keyOf(source, destination, reachedDatacenter));
   const explanation = $derived.by(() => {
     void [pair, request];
     return untrack(() => gather(request));

@@ -17,6 +17,7 @@
   import { fold, isOverflow, outcome, outsideMesh, worst, type Edge } from '../lib/mesh';
   import { rate, type Traffic } from '../lib/metrics';
   import { countNodes, describePattern, isWildcard } from '../lib/namespace';
+  import { datacenterOf, isRemote, serviceOf } from '../lib/remote';
   import { toTopology } from '../lib/router.svelte';
   import { pairKey, type GraphTraffic } from '../lib/traffic';
   import { describeTotals, errorLabel, percent } from '../lib/traffic-text';
@@ -98,7 +99,12 @@
     pane.scrollBy(selected.x + selected.width / 2 - x - width / 2, selected.y + selected.height / 2 - y - height / 2);
   });
 
-  const short = (name: string) => (name.length > letters ? `${name.slice(0, letters - 1)}…` : name);
+  const short = (text: string, limit: number) => (text.length > limit ? `${text.slice(0, limit - 1)}…` : text);
+  /** A long name must not hide the datacenter, because only that tells namesakes apart. */
+  function caption(reference: string) {
+    const place = isRemote(reference) ? ` in ${short(datacenterOf(reference), Math.floor(letters / 2))}` : '';
+    return short(serviceOf(reference), letters - place.length) + place;
+  }
   const touches = (edge: Edge, name: string) => fold(edge.from) === name || fold(edge.to) === name;
 
   const edgesByService = $derived.by(() => {
@@ -169,6 +175,12 @@
     return edge.isDeclared && edge.decision.allows ? 'plain' : 'may';
   }
 
+  function describeUnregistered(name: string) {
+    if (isWildcard(name) || isOverflow(name)) return '';
+    if (isRemote(name)) return 'in another datacenter';
+    return outside.has(name) ? 'outside the mesh' : 'not registered';
+  }
+
   function about(name: string, title: string) {
     const service = services.get(name);
     const own = edgesByService.get(name) ?? [];
@@ -176,7 +188,7 @@
     const from = own.filter((edge) => fold(edge.to) === name).map((edge) => `${describePattern(edge.from)} (${how(edge)})`);
     return [
       describePattern(title),
-      service ? `${plural(service.InstanceCount, 'instance')}, ${worst(service)}` : !isWildcard(name) && !isOverflow(name) && (outside.has(name) ? 'outside the mesh' : 'not registered'),
+      service ? `${plural(service.InstanceCount, 'instance')}, ${worst(service)}` : describeUnregistered(name),
       to.length && `connects to ${to.join(', ')}`,
       from.length && `receives connections from ${from.join(', ')}`,
       ...subsetsOf(name).map((subset) =>
@@ -234,7 +246,7 @@
       href={isOverflow(name) ? undefined : toTopology(title)}
       role={isOverflow(name) ? 'img' : undefined}
       aria-label={about(name, title)}
-      class={[`node ${service ? worst(service) : 'none'}`, { isNamespace: isWildcard(name), isFocus: name === fold(focus), isOfNear: neighbors.has(name) }]}
+      class={[`node ${service ? worst(service) : 'none'}`, { isNamespace: isWildcard(name), isRemote: isRemote(name), isFocus: name === fold(focus), isOfNear: neighbors.has(name) }]}
       onmouseenter={() => (near = name)}
       onmouseleave={() => (near = '')}
       onfocus={() => (near = name)}
@@ -243,8 +255,8 @@
       <title>{describePattern(title)}</title>
       <rect x={place.x} y={place.y - size.height / 2} width={size.width} {height} rx="4" />
       <path class="rod" d="M{place.x + 9} {place.y - size.height / 2 + inset}v{height - 2 * inset}" />
-      <text x={place.x + 18} y={place.y + (metrics ? -3 : 4.5)}>{short(title)}</text>
-      {#if metrics && !isWildcard(name) && !isOverflow(name) && !outside.has(name)}
+      <text x={place.x + 18} y={place.y + (metrics ? -3 : 4.5)}>{caption(title)}</text>
+      {#if metrics && !isWildcard(name) && !isOverflow(name) && !outside.has(name) && !isRemote(name)}
         <text class="figures" x={place.x + 18} y={place.y + 13}>
           {figures ? rate(figures.all) : 'no traffic'}{#if figures?.denied}<tspan class="refused">, {rate(figures.denied)} denied</tspan>{/if}
         </text>
@@ -361,7 +373,8 @@
   .none text {
     fill: var(--quiet);
   }
-  .isNamespace rect {
+  .isNamespace rect,
+  .isRemote rect {
     stroke: var(--edge);
     stroke-dasharray: none;
   }

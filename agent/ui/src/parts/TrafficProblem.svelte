@@ -1,14 +1,15 @@
 <!-- A failing or denied traffic row under "Needs attention". -->
 <script lang="ts">
+  import { describeReference } from '../lib/remote';
   import { to } from '../lib/router.svelte';
-  import { owningService, type TrafficRow } from '../lib/traffic';
+  import { destinationOf, owningService, sourceOf, type TrafficRow } from '../lib/traffic';
   import { describeFailure, STATE_OF } from '../lib/traffic-text';
   import State from './State.svelte';
 
   let { row }: { row: TrafficRow } = $props();
 
   const service = $derived(owningService(row));
-  const pair = $derived(`${row.Source} → ${row.Destination}`);
+  const pair = $derived([sourceOf(row), destinationOf(row)].map(describeReference).join(' → '));
 </script>
 
 <p class="line">

@@ -2,8 +2,9 @@
 <script lang="ts">
   import { count, word } from '../lib/format';
   import { fold } from '../lib/mesh';
-  import { to } from '../lib/router.svelte';
-  import { bySeverity, rowKey, type TrafficRow } from '../lib/traffic';
+  import { describeReference } from '../lib/remote';
+  import { toServiceTab } from '../lib/router.svelte';
+  import { bySeverity, destinationOf, rowKey, sourceOf, type TrafficRow } from '../lib/traffic';
   import { latency, percent, STATE_OF, volume } from '../lib/traffic-text';
   import ServiceLink from './ServiceLink.svelte';
   import State from './State.svelte';
@@ -15,10 +16,10 @@
 
   const shown = $derived([...rows].sort(bySeverity).slice(0, MAX_ROWS));
 
-  function routingNote({ Upstream, Destination, IsOutsideMesh }: TrafficRow) {
-    if (IsOutsideMesh) return 'outside the mesh';
-    if (!Upstream || fold(Upstream) === fold(Destination)) return '';
-    return direction === 'Inbound' && fold(Destination) !== fold(service) ? `routed to ${Destination}` : `via ${Upstream}`;
+  function routingNote(row: TrafficRow) {
+    if (row.IsOutsideMesh) return 'outside the mesh';
+    if (direction === 'Inbound' && fold(destinationOf(row)) !== fold(service)) return `routed to ${describeReference(destinationOf(row))}`;
+    return row.Upstream && fold(row.Upstream) !== fold(row.Destination) ? `via ${row.Upstream}` : '';
   }
 </script>
 
@@ -38,11 +39,11 @@
     <tbody>
       {#each shown as row (rowKey(row))}
         {const counts = $derived(isWholePeriod ? row : row.Recent)}
-        {const peer = $derived(direction === 'Inbound' ? row.Source : row.Destination)}
+        {const peer = $derived(direction === 'Inbound' ? sourceOf(row) : destinationOf(row))}
         {const failure = $derived(counts.Failures[0])}
         <tr>
           <td class="cut">
-            <ServiceLink name={peer} href={to('services', peer, 'traffic')} isOutsideMesh={direction === 'Outbound' && row.IsOutsideMesh} />
+            <ServiceLink name={peer} href={toServiceTab(peer, 'traffic')} isOutsideMesh={direction === 'Outbound' && row.IsOutsideMesh} />
             <span class="quiet small">{routingNote(row)}</span>
           </td>
           <td class="cut">{row.Subset || (row.CountedBy === 'destination' ? 'unknown' : '–')}</td>
