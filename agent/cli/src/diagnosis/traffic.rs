@@ -100,7 +100,7 @@ pub(crate) fn describe_path(row: &TrafficRow) -> String {
 }
 
 /// Appends the datacenter of a remote service to its name.
-pub(crate) fn with_datacenter(name: &str, datacenter: &str) -> String {
+fn with_datacenter(name: &str, datacenter: &str) -> String {
     if datacenter.is_empty() { name.to_owned() } else { format!("{name} in {datacenter}") }
 }
 
