@@ -83,6 +83,7 @@ fn empty_target_finding(target: &EmptyTarget, rows: &[TrafficRow]) -> Finding {
     let is_failing = rows.iter().any(|row| {
         row.status == TrafficStatus::Failing
             && row.destination.eq_ignore_ascii_case(service)
+            && row.destination_datacenter.eq_ignore_ascii_case(&target.datacenter)
             && row.subset == *subset
     });
     let verdict = if is_failing { Verdict::Broken } else { Verdict::Warning };
@@ -101,9 +102,10 @@ fn destination_findings(
     status: TrafficStatus,
     verdict: Verdict,
 ) -> Vec<Finding> {
-    let mut by_destination: BTreeMap<&str, Vec<&TrafficRow>> = BTreeMap::new();
+    let mut by_destination: BTreeMap<(&str, &str), Vec<&TrafficRow>> = BTreeMap::new();
     for row in rows.iter().filter(|row| row.status == status) {
-        by_destination.entry(row.destination.as_str()).or_default().push(row);
+        let destination = (row.destination.as_str(), row.destination_datacenter.as_str());
+        by_destination.entry(destination).or_default().push(row);
     }
     let mut groups = Vec::from_iter(by_destination.into_values());
     groups.sort_by_key(|group| Reverse(group.iter().map(|row| row.recent.errors).sum::<u64>()));
@@ -136,8 +138,13 @@ fn next_step(row: &TrafficRow) -> String {
     if row.involves(OVERFLOW_NAME) {
         return "run lictor top".to_owned();
     }
+    // Only the caller's datacenter knows its sidecars and upstreams.
+    let flag = match row.source_datacenter.as_str() {
+        "" => String::new(),
+        datacenter => format!("-datacenter {} ", shell_quote(datacenter)),
+    };
     format!(
-        "run lictor top {}, and lictor explain {} {}",
+        "run lictor top {}, and lictor explain {flag}{} {}",
         shell_quote(&row.destination),
         shell_quote(&row.source),
         shell_quote(dialed_service(row))

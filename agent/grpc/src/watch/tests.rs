@@ -19,8 +19,8 @@ fn web_service_watch(agent: &Arc<Agent>, requester: Requester) -> Box<Watch> {
     let slot = ConnectionLimiter::with_connection_limits(1, 0)
         .try_take_connection_slot(Ipv4Addr::LOCALHOST.into())
         .unwrap();
-    let (cache, target) = (Arc::new(CompileCache::new(0)), Target::Service("web".to_owned()));
-    Watch::new(agent, &cache, requester, target, request, slot).unwrap()
+    let target = Target::Service("web".to_owned());
+    Watch::new(agent, requester, target, request, slot).unwrap()
 }
 
 async fn local_watch(agent: &Arc<Agent>) -> Box<Watch> {
