@@ -93,7 +93,7 @@ impl ViewStream {
             Subscriber::Datacenter { trust_domain } => {
                 topics.add(Topic::Roots);
                 let ca = state.ca.as_ref();
-                let ca = ca.ok_or_else(|| Status::unavailable("the datacenter has no CA"))?;
+                let ca = ca.ok_or_else(|| Status::not_found("the datacenter has no CA"))?;
                 let other = || Status::invalid_argument("the datacenter has another trust domain");
                 (ca.trust_domain() == *trust_domain).then(acl::local).ok_or_else(other)
             }

@@ -41,6 +41,8 @@ pub enum RemoteProblem {
     /// The WAN pool has no live server of the datacenter.
     Unknown,
     Unreachable,
+    /// The datacenter is a new secondary without an intermediate, or its mesh is disabled.
+    NoCa,
     OtherTrustDomain,
     OldVersion,
 }
@@ -69,7 +71,7 @@ impl RemoteKey {
 impl RemoteProblem {
     /// Returns whether the datacenter may have usable endpoints that this server has not seen.
     pub fn is_temporary(self) -> bool {
-        matches!(self, Self::Loading | Self::Unknown | Self::Unreachable)
+        matches!(self, Self::Loading | Self::Unknown | Self::Unreachable | Self::NoCa)
     }
 
     pub fn describe(self, datacenter: &str) -> String {
@@ -77,6 +79,7 @@ impl RemoteProblem {
             Self::Loading => "has not responded yet",
             Self::Unknown => "is unknown, or has no live server",
             Self::Unreachable => "is unreachable",
+            Self::NoCa => "has no mesh CA",
             Self::OtherTrustDomain => "is in another trust domain",
             Self::OldVersion => "runs a version without mesh traffic between datacenters",
         };
@@ -94,6 +97,7 @@ impl RemoteProblem {
                 "give both datacenters the same primary, and run `{FOLLOW_CA_COMMAND}` in each \
                  secondary that has its own CA"
             ),
+            Self::NoCa => "run `lictor doctor` there".to_owned(),
             Self::OldVersion => "upgrade its servers".to_owned(),
         }
     }

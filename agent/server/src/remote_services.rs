@@ -139,22 +139,25 @@ impl RemoteServices {
         self.snapshot()
     }
 
-    /// Follows the resolvers and the WAN pool, and closes unused subscriptions. Never returns.
+    /// Follows the resolvers, the CA and the WAN pool, and closes unused subscriptions. Never returns.
     pub async fn maintain(&self) {
         let store = &self.queries.store;
-        let mut resolvers = Subscription::new(store.clone());
+        let mut inputs = Subscription::new(store.clone());
         let mut servers = self.queries.forwarder.servers().changes();
         loop {
-            if resolvers.take_change() {
+            if inputs.take_change() {
                 let state = store.snapshot();
-                resolvers.follow(Topic::ConfigKind(SERVICE_RESOLVER.into()).into(), &state);
+                let mut topics = WatchSet::from(Topic::Roots);
+                topics.add(Topic::ConfigKind(SERVICE_RESOLVER.into()));
+                inputs.follow(topics, &state);
+                self.followers.set_trust_domain(state.ca.as_ref().map(|ca| ca.trust_domain()));
                 self.follow_resolvers(&state).await;
             }
             self.sort_datacenters();
             self.close_unused();
             sleep(MIN_SEARCH_INTERVAL).await;
             tokio::select! {
-                () = resolvers.changed() => {}
+                () = inputs.changed() => {}
                 Ok(()) = servers.changed() => {}
                 () = sleep(SWEEP_INTERVAL) => {}
             }

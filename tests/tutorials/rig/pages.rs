@@ -51,12 +51,16 @@ pub(crate) fn shell(agent: &Agent, script: &str) -> Command {
     command
 }
 
-/// Writes a config entry in HCL, and asserts that it causes no warning.
+/// Writes a config entry in HCL, and asserts that it causes no warning. The examples may name the
+/// datacenter `dc2`, which the tests do not start.
 pub(crate) fn write_example(agent: &Agent, entry: &str, place: &str) {
     let file = agent.dir().join("example.hcl");
     fs::write(&file, entry).unwrap();
     let output = agent.cli(&["config", "write", file.to_str().unwrap()]);
-    assert!(output.status.success() && output.stderr.is_empty(), "{place}: {}", text(&output));
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    let is_expected = |line: &str| line.starts_with("Warning: the datacenter \"dc2\" is unknown");
+    let is_clean = output.status.success() && warnings.lines().all(is_expected);
+    assert!(is_clean, "{place}: {}", text(&output));
 }
 
 fn docs_path(name: &str) -> PathBuf {

@@ -66,7 +66,7 @@ fn api(running: &Running) -> Api {
 
 /// The tasks that always wait for the store: session expiry, the maintenance of a Vault CA, and the
 /// reconciliation of members after a restore.
-const BACKGROUND_WAITERS: usize = 3;
+const BACKGROUND_WAITERS: usize = 5;
 
 /// An in-memory agent that serves HTTP on an ephemeral port.
 struct TestAgent {

@@ -30,6 +30,9 @@ use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 /// requests to the agent, and the whole command must finish within two seconds.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(400);
 
+/// Maximum number of certificates whose signatures are checked.
+const MAX_CHAIN_LENGTH: usize = 8;
+
 /// The result of a TCP connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PortState {
@@ -96,8 +99,8 @@ pub(crate) async fn probe_sidecar_certificate(
         Ok(stream) => stream,
         Err(port) => return SidecarProbe::NoResponse(port),
     };
-    match timeout(PROBE_TIMEOUT, Box::pin(fetch_leaf_certificate(stream))).await {
-        Ok(Some(certificate)) => parse_certificate(&certificate, roots)
+    match timeout(PROBE_TIMEOUT, Box::pin(fetch_chain(stream))).await {
+        Ok(Some(chain)) => parse_certificate(&chain, roots)
             .map_or(SidecarProbe::NotSidecar, SidecarProbe::Certificate),
         Ok(None) => SidecarProbe::NotSidecar,
         Err(_) => SidecarProbe::NoResponse(PortState::Unreachable),
@@ -118,9 +121,9 @@ async fn connect(host: &str, port: u16) -> Result<TcpStream, PortState> {
     }
 }
 
-/// Returns the server's leaf certificate and disconnects before the handshake completes. Returns
+/// Returns the server's certificate chain and disconnects before the handshake completes. Returns
 /// `None` if the server does not speak TLS 1.3.
-async fn fetch_leaf_certificate(mut stream: TcpStream) -> Option<CertificateDer<'static>> {
+async fn fetch_chain(mut stream: TcpStream) -> Option<Vec<CertificateDer<'static>>> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .ok()?
@@ -132,7 +135,7 @@ async fn fetch_leaf_certificate(mut stream: TcpStream) -> Option<CertificateDer<
     let mut received = vec![0; 4096];
     loop {
         if let Some(chain) = session.peer_certificates() {
-            return chain.first().cloned();
+            return Some(chain.to_vec());
         }
         let mut hello = Vec::new();
         while session.wants_write() {
@@ -150,29 +153,38 @@ async fn fetch_leaf_certificate(mut stream: TcpStream) -> Option<CertificateDer<
     }
 }
 
-/// Extracts the SPIFFE ID and validity period of a certificate, and checks whether one of `roots`
-/// signed it.
-fn parse_certificate(certificate: &CertificateDer<'_>, roots: &[CaRoot]) -> Option<Certificate> {
-    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+/// Extracts the SPIFFE ID and validity period of a chain's leaf, and checks whether its signatures
+/// lead to one of `roots`.
+fn parse_certificate(chain: &[CertificateDer<'_>], roots: &[CaRoot]) -> Option<Certificate> {
+    let (_, parsed) = parse_x509_certificate(chain.first()?).ok()?;
     let names = parsed.subject_alternative_name().ok().flatten();
     let mut names = names.iter().flat_map(|names| &names.value.general_names);
     let identity = names.find_map(|name| match name {
         GeneralName::URI(uri) => Some((*uri).to_owned()),
         _ => None,
     });
-    let has_signed = |root: &CaRoot| {
-        let Ok(root) = CertificateDer::from_pem_slice(root.root_cert.as_bytes()) else {
-            return false;
-        };
-        parse_x509_certificate(&root)
-            .is_ok_and(|(_, root)| parsed.verify_signature(Some(root.public_key())).is_ok())
-    };
     Some(Certificate {
         identity: identity.unwrap_or_default(),
         not_before: parsed.validity().not_before.timestamp(),
         not_after: parsed.validity().not_after.timestamp(),
-        is_trusted: roots.iter().any(has_signed),
+        is_trusted: leads_to_root(chain, roots),
     })
+}
+
+/// Checks only signatures, because expiry is a finding of its own.
+fn leads_to_root(chain: &[CertificateDer<'_>], roots: &[CaRoot]) -> bool {
+    let has_signed = |issuer: &[u8], subject: &[u8]| {
+        let parsed = parse_x509_certificate(issuer).ok().zip(parse_x509_certificate(subject).ok());
+        parsed.is_some_and(|((_, issuer), (_, subject))| {
+            issuer.is_ca() && subject.verify_signature(Some(issuer.public_key())).is_ok()
+        })
+    };
+    let roots = roots.iter().map(|root| CertificateDer::from_pem_slice(root.root_cert.as_bytes()));
+    let roots: Vec<_> = roots.flatten().collect();
+    let chain = &chain[..chain.len().min(MAX_CHAIN_LENGTH)];
+    let links = chain.windows(2).take_while(|pair| has_signed(&pair[1], &pair[0])).count();
+    let mut linked = chain.iter().take(links + 1);
+    linked.any(|certificate| roots.iter().any(|root| has_signed(root, certificate)))
 }
 
 #[cfg(test)]
@@ -180,6 +192,23 @@ mod tests {
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
+
+    #[test]
+    fn leaf_of_an_intermediate_is_trusted_only_with_that_intermediate() {
+        use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+
+        let key = || KeyPair::generate().unwrap();
+        let mut ca = CertificateParams::default();
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let root = CertifiedIssuer::self_signed(ca.clone(), key()).unwrap();
+        let [own, other] =
+            [(); 2].map(|()| CertifiedIssuer::signed_by(ca.clone(), key(), &root).unwrap());
+        let leaf = CertificateParams::default().signed_by(&key(), &own).unwrap().der().clone();
+        let roots = [CaRoot { root_cert: root.pem(), ..CaRoot::default() }];
+        assert!(leads_to_root(&[leaf.clone(), own.der().clone()], &roots));
+        assert!(!leads_to_root(&[leaf.clone(), other.der().clone()], &roots));
+        assert!(!leads_to_root(&[leaf], &roots));
+    }
 
     #[tokio::test]
     async fn detects_non_tls_listener_and_closed_port() {

@@ -134,12 +134,20 @@ fn with_others(text: String, rows: usize) -> String {
     }
 }
 
+/// A redirect to another service is explained by the dialed name alone.
+fn is_dialed_remotely(row: &TrafficRow) -> bool {
+    !row.destination_datacenter.is_empty() && dialed_service(row) == row.destination
+}
+
 fn next_step(row: &TrafficRow) -> String {
     if row.involves(OVERFLOW_NAME) {
         return "run lictor top".to_owned();
     }
     // Only the caller's datacenter knows its sidecars and upstreams.
     let flag = match row.source_datacenter.as_str() {
+        "" if is_dialed_remotely(row) => {
+            format!("-upstream-datacenter {} ", shell_quote(&row.destination_datacenter))
+        }
         "" => String::new(),
         datacenter => format!("-datacenter {} ", shell_quote(datacenter)),
     };

@@ -54,7 +54,8 @@ section! {
             default: "87600h", bounds: "0s or more; must exceed `leaf_cert_ttl`",
             reload: Restart, example: r#""43800h""#
         },
-        /// Lifetime of the intermediate certificate that Vault signs.
+        /// Lifetime of the intermediate certificates from Vault and of secondary datacenters. The
+        /// primary's value applies to its secondaries.
         intermediate_cert_ttl: Option<WrittenDuration> {
             default: "8760h", bounds: "with Vault, at least three times `leaf_cert_ttl`",
             reload: Restart, example: r#""4380h""#

@@ -20,7 +20,7 @@ use lictor_cluster::{
     forward::{ForwardError, Forwarder},
     views::apply_message,
 };
-use lictor_core::state::{State, Topic, WatchSet};
+use lictor_core::state::{State, Topic};
 use lictor_mesh::remote::{RemoteKey, RemoteMesh, RemoteProblem, RemoteService};
 use lictor_runtime::{Tasks, backoff::Backoff};
 use lictor_store::Store;
@@ -28,7 +28,10 @@ use lictor_transport::{
     MAX_REQUEST_BYTES,
     connections::{Connection, Connections},
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
@@ -55,6 +58,8 @@ pub(super) struct Followers {
     forwarder: Arc<Forwarder>,
     /// Separate connections, so that the streams cannot delay replication or forwarded requests.
     connections: Connections,
+    /// `None` until this datacenter has a CA.
+    trust_domain: watch::Sender<Option<String>>,
     published: ArcSwap<RemoteMesh>,
     /// Serializes the updates of `published`.
     writer: Mutex<()>,
@@ -88,8 +93,8 @@ type Failure = (RemoteProblem, String);
 impl Followers {
     pub(super) fn new(store: Arc<Store>, forwarder: Arc<Forwarder>) -> Self {
         let connections = forwarder.connections().separate();
-        let (published, writer, datacenters) = Default::default();
-        Self { store, forwarder, connections, published, writer, datacenters }
+        let (trust_domain, published, writer, datacenters) = Default::default();
+        Self { store, forwarder, connections, trust_domain, published, writer, datacenters }
     }
 
     pub(super) fn snapshot(&self) -> Arc<RemoteMesh> {
@@ -126,24 +131,29 @@ impl Followers {
         datacenter
     }
 
-    /// Waits until this datacenter has a trust domain other than `known`.
-    async fn other_trust_domain(&self, known: &str) -> String {
-        let changed = self.store.wait_for(|state: &State, topics: &mut WatchSet| {
-            topics.add(Topic::Roots);
-            Some(state.ca.as_ref()?.trust_domain()).filter(|current| current != known)
-        });
-        changed.await
+    /// Restarts all streams if the trust domain of this datacenter has changed.
+    pub(super) fn set_trust_domain(&self, current: Option<String>) {
+        if *self.trust_domain.borrow() != current {
+            self.trust_domain.send_replace(current);
+        }
     }
 }
 
 impl Follower {
     async fn run(&self) {
-        let mut trust_domain = self.shared.other_trust_domain("").await;
+        let mut changes = self.shared.trust_domain.subscribe();
         loop {
-            trust_domain = tokio::select! {
-                other = self.shared.other_trust_domain(&trust_domain) => other,
-                () = self.follow(&trust_domain) => continue,
+            let trust_domain = changes.borrow_and_update().clone();
+            let follow = async {
+                match &trust_domain {
+                    Some(trust_domain) => self.follow(trust_domain).await,
+                    None => pending().await,
+                }
             };
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                () = follow => {}
+            }
         }
     }
 
@@ -248,6 +258,7 @@ impl Follower {
         opened.map_err(|status| {
             let problem = match status.code() {
                 Code::InvalidArgument => RemoteProblem::OtherTrustDomain,
+                Code::NotFound => RemoteProblem::NoCa,
                 Code::Unimplemented => RemoteProblem::OldVersion,
                 _ => RemoteProblem::Unreachable,
             };

@@ -47,6 +47,9 @@ pub fn report(config: &RuntimeConfig, state: &State, progress: &Progress) -> Rep
     let (ca, has_mesh) = (state.ca.as_deref(), config.connect.enabled);
     if has_mesh {
         let failure = progress.ca.read().and_then(|(_, failure)| failure);
+        // One cause, such as an unreachable primary, usually stops all kinds of replication.
+        let is_reported = |message: &str| problems.iter().any(|it| it.message.ends_with(message));
+        let failure = failure.filter(|it| ca.is_none() || !is_reported(&it.message));
         problems.extend(ca_report::problems(config, ca, failure, SystemTime::now()));
     }
     let other_datacenters = progress.other_datacenters().clone();

@@ -243,7 +243,7 @@ fn warns_about_conflicting_and_ignored_annotations() {
     let response = respond(&request(json!({
         "lictor.dev/connect-inject": "true", "consul.hashicorp.com/connect-inject": "false",
         "consul.hashicorp.com/consul-dns": "true",
-        "lictor.dev/connect-service-upstreams": "db:5432:dc9",
+        "lictor.dev/connect-service-upstreams": "db:5432:dc9?mesh_gateway_mode=local",
     })));
     let warnings = response.warnings.unwrap();
     assert_eq!(warnings.len(), 3, "{warnings:?}");

@@ -114,6 +114,11 @@ fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, error: &str) 
         "jwt_refused" => {
             format!("send a valid JWT; the sidecar log of {target} says why one was refused")
         }
+        "no_endpoints" if !row.destination_datacenter.is_empty() => format!(
+            "check that lictor members -wan lists datacenter {}, and that {target} has a healthy \
+             instance there",
+            row.destination_datacenter
+        ),
         "no_endpoints" => format!(
             "start a healthy instance of {target}; if there is one, check the sidecar log of {} \
              for a lost connection to the servers",
