@@ -65,7 +65,7 @@ fn api(running: &Running) -> Api {
 }
 
 /// The tasks that always wait for the store: session expiry, the maintenance of a Vault CA, and the
-/// reconciliation of members after a restore.
+/// reconciliation of members after a restore. The subscriptions to other datacenters count twice.
 const BACKGROUND_WAITERS: usize = 5;
 
 /// An in-memory agent that serves HTTP on an ephemeral port.
