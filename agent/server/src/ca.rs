@@ -78,7 +78,10 @@ pub enum CaError {
     )]
     AwaitingPrimary(String),
     /// The request would change the roots in a secondary datacenter.
-    #[error("the roots come from the primary datacenter {0:?}, so change them there")]
+    #[error(
+        "the roots come from the primary datacenter {0:?}, so change them there; this includes \
+         RootCertTTL and IntermediateCertTTL"
+    )]
     RootsOfPrimary(String),
     /// The primary cannot sign an intermediate for a secondary.
     #[error("{0}")]

@@ -23,6 +23,7 @@ use super::{
     prune::unix_seconds,
     renewal::midpoint,
     roots::{self, NewRoot},
+    rotation::sets_ca_lifetime,
     sign,
 };
 
@@ -180,6 +181,12 @@ fn verify_intermediate(
 
 /// Removes the settings that describe a root of this datacenter.
 fn without_root_settings(config: &BuiltinCaConfig) -> BuiltinCaConfig {
+    if sets_ca_lifetime(config, &BuiltinCaConfig::default()) {
+        tracing::warn!(
+            "root_cert_ttl and intermediate_cert_ttl in connect.ca_config have no effect in a \
+             secondary datacenter; set them in the primary"
+        );
+    }
     if config.vault.is_none() && config.cluster_id.is_empty() {
         return config.clone();
     }

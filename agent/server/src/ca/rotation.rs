@@ -28,8 +28,10 @@ impl MeshCa {
         force: bool,
     ) -> Result<(), CaError> {
         check_ca_config(&config)?;
-        if config.vault.is_some() || key_pem.or(root_pem).is_some() {
-            self.require_own_roots(&*self.current_ca().await?)?;
+        let current = self.current_ca().await?;
+        let replaces_root = config.vault.is_some() || key_pem.or(root_pem).is_some();
+        if replaces_root || sets_ca_lifetime(&config, &current.config) {
+            self.require_own_roots(&current)?;
         }
         if let Some(vault) = &config.vault {
             if key_pem.or(root_pem).is_some() {
@@ -102,6 +104,15 @@ fn add_cross_signed_chain(
         sign::verify_test_leaf(old, new, old_root).map_err(|error| impossible(&error))?;
     }
     Ok(())
+}
+
+/// Returns whether `config` has a lifetime of roots or intermediates that is neither the default nor
+/// that of `old`. An omitted setting has its default, and clients write back what they have read.
+pub(super) fn sets_ca_lifetime(config: &BuiltinCaConfig, old: &BuiltinCaConfig) -> bool {
+    let default = BuiltinCaConfig::default();
+    ![old.root_cert_ttl, default.root_cert_ttl].contains(&config.root_cert_ttl)
+        || ![old.intermediate_cert_ttl, default.intermediate_cert_ttl]
+            .contains(&config.intermediate_cert_ttl)
 }
 
 pub(super) fn check_ca_config(config: &BuiltinCaConfig) -> Result<(), CaError> {

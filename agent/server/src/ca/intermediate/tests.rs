@@ -98,6 +98,11 @@ async fn only_a_promoted_secondary_changes_its_roots() {
     let Datacenters { secondary, .. } = Datacenters::start().await;
     assert!(matches!(rotate(&secondary, true).await, Err(CaError::RootsOfPrimary(_))));
     assert!(matches!(secondary.remove_root("any").await, Err(CaError::RootsOfPrimary(_))));
+    let day = lictor_api::GoDuration::from_secs(24 * 3600);
+    let configure = async |config| secondary.update_ca_config(config, None, None, false).await;
+    configure(BuiltinCaConfig { leaf_cert_ttl: day, ..BuiltinCaConfig::default() }).await.unwrap();
+    let ignored = BuiltinCaConfig { intermediate_cert_ttl: day, ..BuiltinCaConfig::default() };
+    assert!(matches!(configure(ignored).await, Err(CaError::RootsOfPrimary(_))));
 
     let promoted = secondary.with_primary_datacenter(None);
     let (_, csr) = IntermediateKey::generate().unwrap();
