@@ -79,8 +79,8 @@ section! {
                 example: r#""home""#
             },
             /// Datacenter that owns the config entries, intentions and ACL policies, roles and
-            /// global tokens. Other datacenters replicate them (see `acl.tokens.replication`). Each
-            /// datacenter has its own mesh CA.
+            /// global tokens. Other datacenters replicate them (see `acl.tokens.replication`). It
+            /// also signs the intermediate CA of each new secondary.
             primary_datacenter: Option<String> {
                 default: "`datacenter`", bounds: "letters, digits, `-` and `_`", reload: Restart,
                 example: r#""main""#
