@@ -16,7 +16,6 @@
 //! Limitations:
 //!
 //! - `destination_port` has no effect. Connections go to the service's default port.
-//! - `mesh_gateway_mode` has no effect. Connections go directly to other datacenters.
 //! - Peers and admin partitions are rejected, each with a specific error.
 //! - A prepared query's sorting by distance is ignored.
 
@@ -197,6 +196,18 @@ impl fmt::Display for Upstream {
         match &self.mesh_gateway_mode {
             Some(mode) => option("mesh_gateway_mode", mode),
             None => Ok(()),
+        }
+    }
+}
+
+impl MeshGatewayMode {
+    /// Returns `None` for an empty or unknown mode.
+    pub fn parse(text: &str) -> Option<Self> {
+        match text {
+            "none" => Some(Self::None),
+            "local" => Some(Self::Local),
+            "remote" => Some(Self::Remote),
+            _ => None,
         }
     }
 }
@@ -390,12 +401,8 @@ fn parse_options(upstream: &mut Upstream, options: &str) -> Result<(), Reason> {
                 set_destination_port(upstream, value)?;
             }
             "mesh_gateway_mode" | "mesh-gateway-mode" | "meshGatewayMode" => {
-                let mode = match value {
-                    "none" => MeshGatewayMode::None,
-                    "local" => MeshGatewayMode::Local,
-                    "remote" => MeshGatewayMode::Remote,
-                    _ => return Err(Reason::MeshGatewayMode(value.to_owned())),
-                };
+                let mode = MeshGatewayMode::parse(value)
+                    .ok_or_else(|| Reason::MeshGatewayMode(value.to_owned()))?;
                 if upstream.mesh_gateway_mode.replace(mode).is_some() {
                     return Err(Reason::OptionTwice("mesh_gateway_mode"));
                 }

@@ -14,7 +14,7 @@
 //! [`Command::feature_level`]: crate::fsm::Command::feature_level
 
 /// The highest feature level that this version of lictor supports.
-pub const FEATURE_LEVEL: u32 = SHARED_CA_LEVEL;
+pub const FEATURE_LEVEL: u32 = LINKED_SERVICES_LEVEL;
 
 /// Feature level 1, which adds:
 ///
@@ -94,6 +94,10 @@ pub const GATEWAY_API_LEVEL: u32 = 14;
 /// The feature level from which a secondary datacenter can sign with an intermediate of the primary,
 /// and the primary keeps the roots that its secondaries use.
 pub const SHARED_CA_LEVEL: u32 = 15;
+
+/// The feature level that adds terminating gateways and mesh gateways. From this level, a linked
+/// service has a virtual IP address, and its gateways count as its mesh endpoints.
+pub const LINKED_SERVICES_LEVEL: u32 = 16;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

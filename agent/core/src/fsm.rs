@@ -333,5 +333,6 @@ pub fn apply(
         Command::ObservedCalls(command) => observed_calls::apply(state, &command),
     };
     state.catalog.propagate_node_changes(change);
+    state.update_links(change);
     response
 }

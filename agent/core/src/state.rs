@@ -213,7 +213,7 @@ impl State {
             Topic::Claims | Topic::Claim(_) => self.claims.index,
             Topic::Replication => self.replication.modify_index,
             // No blocking query returns these objects, so they have no modification index.
-            Topic::KubernetesObject(_) => 0,
+            Topic::KubernetesObject(_) | Topic::LinkedServices => 0,
             Topic::Roots => self.ca.as_ref().map_or(0, |ca| ca.roots_index),
         };
         index.max(self.index_floor).max(1)

@@ -105,7 +105,10 @@ pub fn lookup<'s>(
             healthy_instances(with_port, viewer, only_passing, rng)
         }
         Subject::Connect(_) => {
-            let endpoints = state.catalog.connect_instances(name);
+            let sees_link = may_read_service(viewer, name);
+            let endpoints = state.catalog.connect_instances_and_gateways(name);
+            let endpoints =
+                endpoints.filter(|it| sees_link || it.service.mesh_destination().is_some());
             let visible =
                 endpoints.filter(|found| may_read_instance(viewer, found, ListedAs::MeshEndpoint));
             healthy_instances(visible, None, only_passing, rng)

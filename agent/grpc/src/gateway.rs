@@ -2,13 +2,18 @@
 
 use lictor_api::{
     contract::CONSUL_SERVICE,
+    mesh::v1::WatchRequest,
     types::{
         catalog::{NodeService, ServiceKind},
-        config_entry::{API_GATEWAY, INGRESS_GATEWAY},
+        config_entry::{API_GATEWAY, INGRESS_GATEWAY, TERMINATING_GATEWAY},
+        gateway::{is_gateway, is_sni_gateway},
         gateway_api::PodGateway,
     },
 };
-use lictor_core::state::{State, Topic, WatchSet, catalog::fold};
+use lictor_core::{
+    feature_level::LINKED_SERVICES_LEVEL,
+    state::{State, Topic, WatchSet, catalog::fold},
+};
 use lictor_mesh::gateway_names::mesh_certificate_names;
 use lictor_node::Agent;
 use lictor_server::ca::gateway_names::reserved_names;
@@ -16,47 +21,84 @@ use tonic::Status;
 
 use super::{
     identity::{self, Requester},
+    registration::PodRegistrations,
     subject::Target,
 };
 
-/// If `target` is a gateway, returns the kind of its config entry and its registration.
-pub(super) fn find(target: &Target) -> Option<(&'static str, &NodeService)> {
-    let registration = target.registration()?;
-    match registration.kind {
-        ServiceKind::IngressGateway => Some((INGRESS_GATEWAY, registration)),
-        ServiceKind::ApiGateway => Some((API_GATEWAY, registration)),
-        _ => None,
-    }
+/// Returns the registration of `target` if it is a gateway.
+pub(super) fn find(target: &Target) -> Option<&NodeService> {
+    target.registration().filter(|it| is_gateway(it.kind) || is_sni_gateway(it.kind))
 }
 
-/// Returns the error for a gateway's `Watch` call without `supports_gateways`.
-pub(super) fn unsupported_status(gateway: &NodeService) -> Status {
-    Status::failed_precondition(format!(
-        "service {} is a gateway, but the proxy or its client agent is too old to run one: upgrade \
-         lictor-sidecar and the lictor agent on its node to the version of the servers",
-        gateway.id
-    ))
-}
-
-/// Checks that `requester` may receive the routes and private keys of `target`, if it is a gateway.
+/// Checks that the proxy and the servers can run `target`, if it is a gateway.
 ///
 /// # Errors
-/// PERMISSION_DENIED unless a Kubernetes Gateway is requested by its own pod. For other gateways,
-/// see [`authorize_entry`].
+/// FAILED_PRECONDITION if the proxy is too old. UNAVAILABLE while some server is too old.
+pub(super) fn check_support(
+    state: &State,
+    target: &Target,
+    request: &WatchRequest,
+) -> Result<(), Status> {
+    let Some(gateway) = find(target) else { return Ok(()) };
+    let uses_sni = is_sni_gateway(gateway.kind);
+    if !request.supports_gateways || uses_sni && !request.supports_sni {
+        return Err(Status::failed_precondition(format!(
+            "service {} is a gateway, but the proxy or its client agent is too old to run one: \
+             upgrade lictor-sidecar and the lictor agent on its node to the version of the servers",
+            gateway.id
+        )));
+    }
+    if uses_sni && state.cluster.feature_level < LINKED_SERVICES_LEVEL {
+        return Err(Status::unavailable(format!(
+            "the gateway {} needs feature level {LINKED_SERVICES_LEVEL}: upgrade all servers",
+            gateway.id
+        )));
+    }
+    Ok(())
+}
+
+/// Checks that `requester` may receive the configuration of `target`, if it is a gateway.
+///
+/// # Errors
+/// PERMISSION_DENIED unless a pod's registration is requested by that pod. For other gateways, see
+/// [`authorize_entry`].
 pub(super) fn authorize(
     agent: &Agent,
     requester: &Requester,
     state: &State,
     target: &Target,
 ) -> Result<(), Status> {
-    let Some((kind, registration)) = find(target) else { return Ok(()) };
-    match (PodGateway::of(registration), target) {
-        (Some(_), Target::Pod { .. }) => Ok(()),
-        (Some(_), _) => {
-            Err(Status::permission_denied("only its own pods can act as a Kubernetes Gateway"))
+    let Some(gateway) = find(target) else { return Ok(()) };
+    let kind = match gateway.kind {
+        // Only the operator can register a pod as a gateway.
+        _ if matches!(target, Target::Pod { .. }) => return Ok(()),
+        _ if PodGateway::of(gateway).is_some() => {
+            return Err(Status::permission_denied(
+                "only its own pods can act as a Kubernetes Gateway",
+            ));
         }
-        (None, _) => authorize_entry(agent, requester, state, kind, &registration.service),
+        ServiceKind::IngressGateway => INGRESS_GATEWAY,
+        ServiceKind::ApiGateway => API_GATEWAY,
+        ServiceKind::TerminatingGateway => TERMINATING_GATEWAY,
+        _ => return Ok(()),
+    };
+    authorize_entry(agent, requester, state, kind, &gateway.service)
+}
+
+/// Checks that `requester` may get a certificate with the host names of the ingress gateway `name`.
+pub(super) fn authorize_host_names(
+    agent: &Agent,
+    requester: &Requester,
+    state: &State,
+    name: &str,
+) -> Result<(), Status> {
+    if let Requester::Pod { identity, pod } = requester {
+        let gateway = PodRegistrations::new(identity, pod).proxy(state, Some(name));
+        if gateway.is_some_and(|(_, gateway)| gateway.kind == ServiceKind::IngressGateway) {
+            return Ok(());
+        }
     }
+    authorize_entry(agent, requester, state, INGRESS_GATEWAY, name)
 }
 
 /// Checks that `requester` may use the config entry of the gateway `name`, if there is one.
@@ -66,7 +108,7 @@ pub(super) fn authorize(
 ///
 /// # Errors
 /// PERMISSION_DENIED for a pod, or if the token does not allow the entry's name.
-pub(super) fn authorize_entry(
+fn authorize_entry(
     agent: &Agent,
     requester: &Requester,
     state: &State,

@@ -10,8 +10,7 @@ use lictor_api::{
         ReportRequest, ReportResponse, SignRequest, SignResponse, UpstreamRequest, WatchRequest,
     },
     pod::PodId,
-    types::config_entry::INGRESS_GATEWAY,
-    upstream::PREPARED_QUERY,
+    upstream::{MeshGatewayMode, PREPARED_QUERY},
 };
 use lictor_core::state::WatchSet;
 use lictor_mesh::{
@@ -90,7 +89,7 @@ impl Mesh {
 
     fn gateway_names(&self, requester: &Requester, service: &str) -> Result<Vec<String>, Status> {
         let state = self.agent.store.snapshot();
-        gateway::authorize_entry(&self.agent, requester, &state, INGRESS_GATEWAY, service)?;
+        gateway::authorize_host_names(&self.agent, requester, &state, service)?;
         Ok(gateway::certificate_names(&self.agent, &state, &mut WatchSet::default(), service))
     }
 
@@ -116,11 +115,7 @@ impl Mesh {
                 }
                 (Err(status), _) => return Err(status),
             };
-            if let Some((_, registration)) = gateway::find(&target)
-                && !request.supports_gateways
-            {
-                return Err(gateway::unsupported_status(registration));
-            }
+            gateway::check_support(&self.agent.store.snapshot(), &target, &request)?;
             let watch = Watch::new(&self.agent, requester, target, request, slot)?;
             Ok(Response::new(watch.into_stream(self.shutdown.clone())))
         })
@@ -152,6 +147,12 @@ fn check_upstreams(upstreams: &[UpstreamRequest]) -> Result<(), Status> {
         let service = &upstream.service;
         check_service_name(service.strip_prefix(PREPARED_QUERY).unwrap_or(service))
             .map_err(|error| Status::invalid_argument(format!("upstream: {error}")))?;
+        let mode = &upstream.mesh_gateway_mode;
+        if !mode.is_empty() && MeshGatewayMode::parse(mode).is_none() {
+            return Err(Status::invalid_argument(format!(
+                "upstream {service:?}: the mesh gateway mode must be none, local or remote"
+            )));
+        }
         if !(1..=u32::from(u16::MAX)).contains(&upstream.bind_port) {
             return Err(Status::invalid_argument(format!(
                 "upstream {:?}: port {} is not a number from 1 to 65535",

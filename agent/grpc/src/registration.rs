@@ -1,10 +1,10 @@
 //! Finds the service instance and the proxy that the operator registered for a pod. An
-//! identity-only pod, such as a Job, has a proxy but no service instance. The pod of a Kubernetes
-//! Gateway has one instance, which is also its proxy.
+//! identity-only pod, such as a Job, has a proxy but no service instance. The pod of a gateway has
+//! one instance, which is also its proxy.
 //!
 //! INVARIANT: a catalog entry belongs to a pod only if the pod's namespace owns the service name
 //! and the entry's metadata matches the token's pod UID, namespace and pod name. An entry on an
-//! agent's own node, of another kind or of another pod never grants an identity, regardless of its
+//! agent's own node or of another pod never grants an identity, regardless of its
 //! author.
 //!
 //! The lookups are pure functions of the state and do not depend on the order of nodes.
@@ -14,8 +14,8 @@ use std::sync::Arc;
 use lictor_api::{
     NodeName,
     contract::{
-        META_K8S_NAMESPACE, META_MANAGED_BY, META_POD_NAME, META_POD_UID, META_SYNTHETIC_NODE,
-        OPERATOR,
+        META_K8S_NAMESPACE, META_K8S_SERVICE_NAME, META_MANAGED_BY, META_POD_NAME, META_POD_UID,
+        META_SYNTHETIC_NODE, OPERATOR,
     },
     namespace::qualify,
     types::{
@@ -25,11 +25,11 @@ use lictor_api::{
     },
 };
 use lictor_auth::kubernetes::{Identity, Pod};
-use lictor_core::state::{State, catalog::Instance};
+use lictor_core::state::{
+    State,
+    catalog::{Instance, fold},
+};
 
-/// Logged when a catalog entry with the pod's UID is ignored because it is not a regular
-/// service instance, a proxy or an API gateway.
-const IGNORE_REASON_WRONG_KIND: &str = "kind";
 /// Logged when a gateway with the pod's UID is ignored because it has another ServiceAccount.
 const IGNORE_REASON_WRONG_ACCOUNT: &str = "account";
 /// Logged when a proxy with the pod's UID is ignored because its destination service is not
@@ -55,7 +55,17 @@ impl<'a> PodRegistrations<'a> {
 
     /// Returns the service name for the pod's certificate. If the pod has several names, the
     /// `requested` name is preferred, and then the name of the newest registration.
+    ///
+    /// A terminating gateway may also request the services that its config entry links.
     pub(super) fn service_name(self, state: &State, requested: &str) -> Option<String> {
+        if let Some(link) = state.catalog.link(requested).filter(|link| link.name == *requested)
+            && self.owned_entries(state).any(|entry| {
+                entry.service.kind == ServiceKind::TerminatingGateway
+                    && link.linked_by.contains(&fold(&entry.service.service))
+            })
+        {
+            return Some(requested.to_owned());
+        }
         self.owned_entries(state)
             .filter_map(|entry| Some((identity_granted_by_entry(entry.service)?, entry.service)))
             .max_by_key(|&(name, entry)| {
@@ -151,7 +161,11 @@ impl<'a> PodRegistrations<'a> {
                 }
                 _ => Some(IGNORE_REASON_WRONG_ACCOUNT),
             },
-            _ => Some(IGNORE_REASON_WRONG_KIND),
+            // The operator registers these kinds only for the chart's pods.
+            _ if entry.meta.get(META_K8S_SERVICE_NAME).is_some_and(|it| it == self.account) => {
+                self.claim_mismatch(state, &entry.service)
+            }
+            _ => Some(IGNORE_REASON_WRONG_ACCOUNT),
         })
     }
 
@@ -197,8 +211,7 @@ fn identity_granted_by_entry(entry: &NodeService) -> Option<&str> {
     if is_identity_only(entry) {
         return Some(entry.proxy.destination_service_name.as_str());
     }
-    matches!(entry.kind, ServiceKind::Typical | ServiceKind::ApiGateway)
-        .then_some(entry.service.as_str())
+    (entry.kind != ServiceKind::ConnectProxy).then_some(entry.service.as_str())
 }
 
 #[cfg(test)]

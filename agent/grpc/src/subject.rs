@@ -8,8 +8,8 @@
 //! gone, so a caller that still uses its token has stolen the token. A renamed pod keeps its
 //! stream, which continues with the new proxy.
 //!
-//! INVARIANT: the registration of a [`Target`] is a sidecar, an ingress gateway or an API gateway.
-//! A pod's is a sidecar or a Kubernetes Gateway. A change of the registration's kind ends the stream.
+//! INVARIANT: the registration of a [`Target`] is a sidecar or a gateway. A change of the
+//! registration's kind ends the stream.
 
 use std::sync::Arc;
 
@@ -136,11 +136,6 @@ enum SubjectError {
     UnknownId(String),
     #[error("service {0} is not a proxy")]
     NotAProxy(String),
-    #[error(
-        "service {id} is a {kind} gateway, which is not supported yet; lictor runs ingress \
-         gateways and API gateways"
-    )]
-    UnsupportedGateway { id: String, kind: &'static str },
     /// Retryable, because the catalog can still have an earlier registration of a local proxy.
     #[error("service {0} was registered again with another kind")]
     KindChanged(String),
@@ -165,9 +160,9 @@ impl From<SubjectError> for Status {
             SubjectError::UnknownId(_)
             | SubjectError::NoSidecar(_)
             | SubjectError::MisspelledService { .. } => Code::NotFound,
-            SubjectError::NotAProxy(_)
-            | SubjectError::UnsupportedGateway { .. }
-            | SubjectError::MultipleSidecars { .. } => Code::FailedPrecondition,
+            SubjectError::NotAProxy(_) | SubjectError::MultipleSidecars { .. } => {
+                Code::FailedPrecondition
+            }
             SubjectError::NotInCatalog(_) | SubjectError::KindChanged(_) => Code::Unavailable,
         };
         Self::new(code, error.to_string())
@@ -267,14 +262,9 @@ fn find_proxy(agent: &Agent, id: &str) -> Result<Target, SubjectError> {
 }
 
 fn check_kind(registration: &NodeService) -> Result<(), SubjectError> {
-    let id = registration.id.to_string();
     match registration.kind {
-        ServiceKind::ConnectProxy | ServiceKind::IngressGateway | ServiceKind::ApiGateway => Ok(()),
-        ServiceKind::Typical => Err(SubjectError::NotAProxy(id)),
-        ServiceKind::MeshGateway => Err(SubjectError::UnsupportedGateway { id, kind: "mesh" }),
-        ServiceKind::TerminatingGateway => {
-            Err(SubjectError::UnsupportedGateway { id, kind: "terminating" })
-        }
+        ServiceKind::Typical => Err(SubjectError::NotAProxy(registration.id.to_string())),
+        _ => Ok(()),
     }
 }
 

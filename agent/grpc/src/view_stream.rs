@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
-use lictor_api::{query::Consistency, server::v1};
+use lictor_api::{query::Consistency, server::v1, types::catalog::ServiceKind};
 use lictor_cluster::{
     acl::{self, Acl},
     views::LAST_CONTACT,
@@ -115,7 +115,13 @@ impl ViewStream {
             View::Connect(_) => ListedAs::MeshEndpoint,
             View::Node(_) | View::Service(_) => ListedAs::Instance,
         };
+        let link = match &self.view {
+            View::Connect(service) => state.catalog.link(service.as_str()),
+            View::Node(_) | View::Service(_) => None,
+        };
+        let hides_link = link.is_some_and(|link| !caller.may(&Access::read_service(&link.name)));
         let change = self.cursor.update(&state, &self.view, &|node, service| match service {
+            Some(service) if service.kind == ServiceKind::TerminatingGateway && hides_link => false,
             Some(service) => caller.may_see_instance(&node.name, service, role),
             None => caller.may(&Access::read_node(&node.name)),
         });

@@ -12,7 +12,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
-use lictor_api::{mesh::v1::WatchRequest, types::config_entry::INGRESS_GATEWAY};
+use lictor_api::{mesh::v1::WatchRequest, types::catalog::ServiceKind};
 use lictor_cluster::{
     acl::{self, Acl},
     prepared_query,
@@ -43,6 +43,7 @@ use super::{
 
 /// Minimum time between two compilations for a stream. Changes within it are sent as one update.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_MESH_GATEWAY_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Watch {
     agent: Arc<Agent>,
@@ -137,11 +138,20 @@ impl Watch {
             if self.not_before > Instant::now() {
                 tokio::time::sleep_until(self.not_before).await;
             }
+            let started = Instant::now();
             let changes = self.compile_changes()?;
-            self.not_before = Instant::now() + COALESCE_INTERVAL;
+            self.not_before = Instant::now() + self.pause_after(started.elapsed());
             if let Some(changes) = changes {
                 return Ok(changes);
             }
+        }
+    }
+
+    /// A mesh gateway depends on every service, so its stream gets a bounded share of a core.
+    fn pause_after(&self, compile_time: Duration) -> Duration {
+        match self.target.registration().is_some_and(|it| it.kind == ServiceKind::MeshGateway) {
+            true => (compile_time * 9).clamp(COALESCE_INTERVAL, MAX_MESH_GATEWAY_PAUSE),
+            false => COALESCE_INTERVAL,
         }
     }
 
@@ -186,6 +196,7 @@ impl Watch {
             supports_http_target_ports: self.request.protocol_version >= 4,
             supports_authorization_body: self.request.supports_authorization_body,
             supports_namespace_wildcards: self.request.supports_namespace_wildcards,
+            supports_sni: self.request.supports_sni,
             node: self.target.node(),
             viewer: viewer.as_ref(),
             remote: Some(&remote),
@@ -232,7 +243,7 @@ fn add_agent_settings(
     {
         inbound.agent_address = Some(target.node_address(state));
     }
-    if let Some((INGRESS_GATEWAY, _)) = gateway::find(target)
+    if gateway::find(target).is_some_and(|it| it.kind == ServiceKind::IngressGateway)
         && let Some(compiled) = config.gateway.as_mut()
     {
         compiled.settings.mesh_certificate_names =

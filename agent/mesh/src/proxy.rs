@@ -16,6 +16,7 @@ mod endpoints;
 mod external_authorization;
 mod failover;
 mod gateway;
+mod gateway_hops;
 mod inbound;
 mod inbound_config;
 mod jwt_providers;
@@ -31,20 +32,17 @@ mod upstream_chain;
 mod upstream_settings;
 mod view;
 
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use lictor_api::{
     mesh::v1::UpstreamRequest,
     types::{
         catalog::{Node, NodeService},
         config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_ROUTER, SERVICE_SPLITTER},
-        gateway::is_gateway,
+        gateway::{is_gateway, is_sni_gateway},
         prepared_query::PreparedQuery,
     },
+    upstream::MeshGatewayMode,
 };
 use lictor_core::{
     acl::Caller,
@@ -55,12 +53,12 @@ use self::view::MeshView;
 pub use self::{
     cache::CompileCache,
     config::{
-        Cluster, ClusterLimits, ClusterSettings, Endpoint, Entrance, ListenAddress,
+        Cluster, ClusterLimits, ClusterSettings, Endpoint, Entrance, GatewayHop, ListenAddress,
         OutlierDetection, PodEndpoint, ResolvedUpstream, RouteMatch, ServicePort, TrustBundle,
         Upstream, Upstreams,
     },
     endpoints::wan_address,
-    gateway::GatewayConfig,
+    gateway::{GatewayConfig, LinkedService},
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
     policy::{Policy, Revocations, Rule},
     request_handling::RequestHandling,
@@ -73,7 +71,6 @@ pub(crate) use self::{
 pub use crate::normalization::request_normalization;
 use crate::{
     central,
-    gateway::Backend,
     locality::{Locality, locality_of},
     remote::{RemoteKey, RemoteMesh},
     upstream_name,
@@ -96,7 +93,7 @@ pub struct ProxyConfig {
     pub request_handling: RequestHandling,
     /// `None` unless the proxy is in transparent mode.
     pub redirection: Option<Redirection>,
-    /// `None` unless the proxy is an ingress gateway or an API gateway.
+    /// `None` for a sidecar.
     pub gateway: Option<GatewayConfig>,
     /// Whether permissions or limits are left out because the proxy does not support HTTP.
     pub omits_http_rules: bool,
@@ -108,8 +105,8 @@ pub struct ProxyConfig {
 #[derive(Debug, Clone, Default)]
 pub struct UpstreamPlan {
     redirection: Option<Redirection>,
-    /// The backends of a gateway's routes, by upstream ID. `None` for a sidecar.
-    backends: Option<BTreeMap<String, Backend>>,
+    /// `None` for a sidecar.
+    backends: Option<gateway::Backends>,
 }
 
 /// The routes and endpoints of a proxy's upstreams.
@@ -119,8 +116,8 @@ pub struct ProxyUpstreams {
     pub declared: Upstreams,
     /// `None` unless the proxy is in transparent mode.
     pub transparent: Option<TransparentListener>,
-    /// The services in other datacenters that a sidecar's explicit upstreams need. All other routes
-    /// need only [`crate::remote::resolver_targets`].
+    /// The services in other datacenters that a sidecar's explicit upstreams or a mesh gateway need.
+    /// All other routes need only [`crate::remote::resolver_targets`].
     pub remote_services: BTreeSet<RemoteKey>,
     /// Whether routes or limits are left out because the proxy does not support HTTP.
     pub omits_http_rules: bool,
@@ -181,6 +178,8 @@ pub struct CompileOptions<'a> {
     pub supports_authorization_body: bool,
     /// Whether the proxy's version can match the source `*.NAMESPACE`.
     pub supports_namespace_wildcards: bool,
+    /// Whether the proxy's version can use terminating gateways and mesh gateways.
+    pub supports_sni: bool,
     /// The catalog node of a registered proxy. The node may supply the proxy's locality.
     pub node: Option<&'a str>,
     /// The caller whose ACL permissions decide which endpoints are included. `None` includes all
@@ -205,7 +204,7 @@ pub fn compile(
     topics.add(Topic::config_entry(SERVICE_DEFAULTS, service));
     topics.add(Topic::ConfigKind(PROXY_DEFAULTS.into()));
     if let Subject::Proxy(registered) = subject
-        && is_gateway(registered.kind)
+        && (is_gateway(registered.kind) || is_sni_gateway(registered.kind))
     {
         let (config, backends) = gateway::compile(state, topics, ca, registered, options);
         return Some((config, UpstreamPlan { redirection: None, backends: Some(backends) }));
@@ -253,19 +252,14 @@ impl UpstreamPlan {
         let supports_http = options.supports_http || self.backends.is_some();
         let options = CompileOptions { supports_http, ..options };
         let locality = proxy_locality(state, subject, options.node);
-        let view = MeshView::new(cache, state, locality, options)?;
+        let gateway_mode = match subject {
+            Subject::Proxy(proxy) => MeshGatewayMode::parse(&proxy.proxy.mesh_gateway.mode),
+            Subject::Service(_) => None,
+        };
+        let view = MeshView::new(cache, state, locality, gateway_mode, options)?;
         let (declared, remote_services) = match (&self.backends, subject) {
             (Some(backends), Subject::Proxy(gateway)) => {
-                let default_allow = options.default_allow;
-                let backends = gateway::compile_backends(
-                    state,
-                    topics,
-                    &view,
-                    gateway,
-                    default_allow,
-                    backends,
-                );
-                (backends, BTreeSet::new())
+                backends.compile(state, topics, &view, gateway, options.default_allow)
             }
             _ => outbound::compile(state, topics, &view, subject, options),
         };

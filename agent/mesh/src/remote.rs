@@ -13,7 +13,14 @@ use lictor_api::{
         replication::FOLLOW_CA_COMMAND,
     },
 };
-use lictor_core::state::{ConfigEntries, Folded, Instance, catalog::mesh::Mesh, changed_keys};
+use lictor_core::state::{
+    ConfigEntries, Folded, Instance,
+    catalog::{
+        links::{ALL_SERVICES, Link},
+        mesh::Mesh,
+    },
+    changed_keys,
+};
 
 use crate::routing::service_key;
 
@@ -65,6 +72,11 @@ struct Versioned {
 impl RemoteKey {
     pub fn new(datacenter: &str, service: &str) -> Self {
         Self { datacenter: fold(datacenter).into(), service: service_key(service) }
+    }
+
+    /// Returns the key of a datacenter's mesh gateways.
+    pub fn mesh_gateways(datacenter: &str) -> Self {
+        Self::new(datacenter, ALL_SERVICES)
     }
 }
 
@@ -123,6 +135,22 @@ impl RemoteMesh {
         instances.into_iter()
     }
 
+    /// Returns the last known gateways that lead to a service.
+    pub fn link(&self, key: &RemoteKey) -> Option<&Link> {
+        match self.get(key) {
+            RemoteService::Current(mesh) | RemoteService::Stale(mesh) => mesh.link(&key.service),
+            RemoteService::Unavailable(_) => None,
+        }
+    }
+
+    /// Returns the datacenters that have a live server or known mesh gateways.
+    pub(crate) fn gateway_datacenters(&self) -> BTreeSet<RemoteKey> {
+        let live = self.nearest_datacenters.iter().flat_map(|names| names.iter());
+        let keys = self.services.keys().filter(|key| key.service.as_str() == ALL_SERVICES);
+        let known = keys.filter(|key| self.link(key).is_some()).cloned();
+        live.map(|name| RemoteKey::mesh_gateways(name)).chain(known).collect()
+    }
+
     pub fn insert(&mut self, key: RemoteKey, service: RemoteService) {
         self.last_version += 1;
         self.services.insert(key, Versioned { version: self.last_version, service });
@@ -148,8 +176,8 @@ impl PartialEq for Versioned {
     }
 }
 
-/// Returns the services in other datacenters that resolvers lead to from the datacenter `own`. The
-/// search stops at `limit` results.
+/// Returns the services in other datacenters that resolvers lead to from the datacenter `own`, and
+/// the mesh gateways of their datacenters. The search stops at `limit` results.
 ///
 /// A server subscribes to them before any proxy asks. A failover then needs no WAN round trip.
 pub fn resolver_targets(entries: &ConfigEntries, own: &str, limit: usize) -> BTreeSet<RemoteKey> {
@@ -171,6 +199,10 @@ pub fn resolver_targets(entries: &ConfigEntries, own: &str, limit: usize) -> BTr
     }
     // A service that is redirected to another one provides no endpoints itself.
     found.retain(|key| redirect(entries, key).is_none_or(|to| to == *key));
+    // A registration can select a mesh gateway mode, so the entries do not tell who needs gateways.
+    let gateways =
+        BTreeSet::from_iter(found.iter().map(|it| RemoteKey::mesh_gateways(&it.datacenter)));
+    found.extend(gateways.into_iter().take(limit - found.len()));
     found
 }
 

@@ -3,8 +3,8 @@
 mod duration;
 mod inbound;
 mod outbound;
+mod sent_items;
 mod upstream_changes;
-mod virtual_hosts;
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use prost::Message;
 
 pub use self::inbound::intentions;
 use self::{
-    inbound::proxy_message,
+    inbound::{linked_service_message, proxy_message},
+    sent_items::SentItems,
     upstream_changes::{SentUpstreams, Update},
-    virtual_hosts::SentHosts,
 };
 use crate::proxy::{
     CompileCache, ProxyConfig, ProxyUpstreams, Revocations, TransparentListener, TrustBundle,
@@ -53,7 +53,8 @@ pub struct DeltaEncoder {
     proxy: Option<u64>,
     intentions: Option<u64>,
     gateway: Option<u64>,
-    virtual_hosts: SentHosts,
+    virtual_hosts: SentItems,
+    linked_services: SentItems,
     revoked: Revocations,
     declared: SentUpstreams,
     /// A transparent proxy may have thousands of routes, so even their hashes are not kept.
@@ -70,7 +71,8 @@ impl DeltaEncoder {
             proxy: None,
             intentions: None,
             gateway: None,
-            virtual_hosts: SentHosts::default(),
+            virtual_hosts: SentItems::default(),
+            linked_services: SentItems::default(),
             revoked: Revocations::new(),
             declared: SentUpstreams::default(),
             transparent: None,
@@ -117,8 +119,10 @@ impl DeltaEncoder {
             accepts_traffic_reports: config.accepts_traffic_reports,
             ..proxy_message(config.inbound, config.request_handling)
         };
+        let mut linked = Vec::new();
         let (gateway, hosts) = match config.gateway {
             Some(gateway) => {
+                linked.extend(gateway.linked_services.into_iter().map(linked_service_message));
                 proxy.proxy_id = gateway.proxy_id;
                 proxy.metrics_address = gateway.metrics_address.unwrap_or_default();
                 (if_changed(cache, &mut self.gateway, gateway.settings), gateway.virtual_hosts)
@@ -126,7 +130,10 @@ impl DeltaEncoder {
             // A proxy that is no longer registered as a gateway must close its listeners.
             None => (self.gateway.take().map(|_| v1::Gateway::default()), Vec::new()),
         };
-        let (virtual_hosts, removed_virtual_hosts) = self.virtual_hosts.update(hosts, cache);
+        let (virtual_hosts, removed_virtual_hosts) =
+            self.virtual_hosts.update(hosts, |host| &host.id, cache);
+        let (linked_services, removed_linked_services) =
+            self.linked_services.update(linked, |it| &it.service, cache);
         let intentions = if_changed(cache, &mut self.intentions, intentions(&config.policy));
         let revocations = diff_revocations(&self.revoked, &config.policy.revocations);
         self.revoked = config.policy.revocations;
@@ -137,6 +144,8 @@ impl DeltaEncoder {
             gateway,
             virtual_hosts,
             removed_virtual_hosts,
+            linked_services,
+            removed_linked_services,
             revocations,
             ..v1::WatchResponse::default()
         }

@@ -79,7 +79,8 @@ fn resolve_in_namespace(
     let outside_kubernetes = || {
         let name = state.claims.resolve(service, namespace)?;
         topics.add(Topic::Connect(service_key(&name)));
-        let has_instances = state.catalog.connect_instances(&name).next().is_some();
+        let has_instances = state.catalog.connect_instances(&name).next().is_some()
+            || state.catalog.link(&name).is_some();
         (has_instances || has_chain(&state.config_entries, &name)).then_some(name)
     };
     claimed.or_else(outside_kubernetes).ok_or_else(|| {

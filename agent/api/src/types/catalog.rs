@@ -169,13 +169,12 @@ impl NodeService {
         }
     }
 
-    /// Returns the service whose certificate this instance presents, if it is a sidecar, an ingress
-    /// gateway or an API gateway.
+    /// Returns the service whose certificate this instance presents, if it is a sidecar or a gateway.
     pub fn proxy_identity(&self) -> Option<&str> {
         match self.kind {
+            ServiceKind::Typical => None,
             ServiceKind::ConnectProxy => Some(&self.proxy.destination_service_name),
-            ServiceKind::IngressGateway | ServiceKind::ApiGateway => Some(&self.service),
-            _ => None,
+            _ => Some(&self.service),
         }
     }
 

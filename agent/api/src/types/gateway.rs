@@ -169,6 +169,11 @@ pub fn is_gateway(kind: ServiceKind) -> bool {
     matches!(kind, ServiceKind::IngressGateway | ServiceKind::ApiGateway)
 }
 
+/// Returns whether services of this kind route mesh connections by their TLS server name.
+pub fn is_sni_gateway(kind: ServiceKind) -> bool {
+    matches!(kind, ServiceKind::TerminatingGateway | ServiceKind::MeshGateway)
+}
+
 /// Parses `NAME.NAMESPACE.svc`, the name of a backend outside the mesh. A mesh service can have a
 /// name of this form too.
 pub fn parse_service_host(backend: &str) -> Option<ObjectName> {

@@ -237,8 +237,9 @@ impl Stream {
 
 /// Returns the state of a catalog view after a message from a server.
 pub fn apply_message(view: &State, message: v1::WatchResponse) -> Result<State, SnapshotError> {
-    let state = State::from_snapshot(&message.state)?;
+    let mut state = State::from_snapshot(&message.state)?;
     if !message.is_change {
+        state.load_links();
         return Ok(state);
     }
     let gone = message.gone.into_iter();

@@ -41,6 +41,7 @@ pub(super) fn apply(
     }
     cluster.feature_level = cluster.feature_level.max(command.feature_level);
     state.refresh_virtual_addresses(change);
+    change.link_inputs.affects_all = true;
     Response::Done
 }
 

@@ -216,7 +216,10 @@ fn commit_restore(
         cluster: state.cluster.clone(),
         ..saved
     };
-    state.refresh_virtual_addresses(&mut Change::new(index, touched));
+    let change = &mut Change::new(index, touched);
+    state.refresh_virtual_addresses(change);
+    change.link_inputs.affects_all = true;
+    state.update_links(change);
     touched.mark_everything_changed();
     Ok(())
 }

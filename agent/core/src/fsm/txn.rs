@@ -102,6 +102,7 @@ pub(super) fn apply(
     let outcome = run_operations(&mut draft, draft_change, operations.into_iter());
     if outcome.errors.is_empty() {
         draft.catalog.propagate_node_changes(draft_change);
+        draft.update_links(draft_change);
         *state = draft;
         change.touched.merge(touched);
     }

@@ -1,7 +1,7 @@
 //! The catalog: nodes, their service instances and their health checks.
 //!
 //! The submodule `read` has the queries, and `write` has the changes that the state machine makes.
-//! `joined` maintains secondary indexes. `part` extracts the subsets of the catalog that client
+//! `joined` and `links` maintain secondary indexes. `part` extracts the subsets of the catalog that client
 //! agents cache.
 //!
 //! INVARIANT: table keys hold lower-case names ([`Folded`]), while records keep the case of their
@@ -13,6 +13,7 @@
 pub mod feature_level;
 mod ip_addresses;
 mod joined;
+pub mod links;
 pub mod mesh;
 mod part;
 mod read;
@@ -53,6 +54,7 @@ pub struct Catalog {
     pub(super) services: OrdMap<InstanceKey, Arc<NodeService>>,
     pub(super) checks: OrdMap<CheckKey, Arc<HealthCheck>>,
     pub(super) joined: CatalogLookups,
+    pub(super) links: links::Links,
     /// Terminated pods whose certificates must be rejected, by service name.
     pub(super) revoked: OrdMap<Folded<ServiceName>, RevokedPods>,
     pub(super) virtual_addresses: OrdMap<Folded<ServiceName>, VirtualAddress>,

@@ -200,10 +200,10 @@ impl FromIterator<ConfigEntry> for ConfigEntries {
 
 /// Returns the fields of a `service-defaults` entry that the proxies of callers depend on. An empty
 /// entry differs from none, because it hides the default protocol from discovery chains.
-fn settings_for_callers(defaults: Option<&ConfigEntry>) -> Option<(&str, &str, bool)> {
+fn settings_for_callers(defaults: Option<&ConfigEntry>) -> Option<([&str; 3], bool)> {
     let ConfigEntry::ServiceDefaults(entry) = defaults? else { return None };
     let dialed_directly = entry.transparent_proxy.dialed_directly;
-    Some((entry.protocol.as_str(), entry.external_sni.as_str(), dialed_directly))
+    Some(([&entry.protocol, &entry.external_sni, &entry.mesh_gateway.mode], dialed_directly))
 }
 
 /// Returns whether a `service-defaults` or `proxy-defaults` entry lets transparent proxies connect

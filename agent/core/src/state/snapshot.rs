@@ -41,6 +41,8 @@ pub use self::{
     import::{ImportedTables, ImportedVirtualAddress},
     records::NamedRecord,
 };
+use crate::feature_level::LINKED_SERVICES_LEVEL;
+
 use super::{
     Acl, Catalog, CertificateAuthority, Claims, Cluster, ConfigEntries, Coordinates, Folded,
     GatewayRecords, Kv, ObservedCalls, PreparedQueries, Replication, RestoreBuffer, ServiceRoutes,
@@ -251,7 +253,11 @@ impl State {
         let mut body = Checksummed::new(reader, Hasher::new());
         let decoded = msgpack::from_reader::<SnapshotBody>(&mut body);
         header.verify(body)?;
-        Ok(decoded?.into_state())
+        let mut state = decoded?.into_state();
+        if state.cluster.feature_level >= LINKED_SERVICES_LEVEL {
+            state.load_links();
+        }
+        Ok(state)
     }
 }
 

@@ -8,13 +8,16 @@
 //!
 //! A subscription to a service such as `api.prod` also carries the claim `*.prod`. With it, a
 //! client agent can answer `api.service.prod.ns.consul` from the view.
+//!
+//! The mesh view of a linked service also carries its gateways, its external instances, and entries
+//! from which the subscriber derives the link.
 
-use std::{mem, sync::Arc};
+use std::{collections::BTreeMap, mem, sync::Arc};
 
 use lictor_api::{
     NodeName, ServiceId, ServiceName, namespace,
     types::{
-        catalog::{Node, NodeService},
+        catalog::{Node, NodeService, ServiceKind},
         health::{CheckServiceNode, HealthCheck},
     },
 };
@@ -40,7 +43,7 @@ pub enum View {
 #[derive(Debug)]
 pub struct ViewChange {
     /// A state that contains only the new or changed nodes and service instances, with their health
-    /// checks. Its claims replace those of the view.
+    /// checks. Its claims and config entries replace those of the view.
     pub state: State,
     /// The node name and ID of each removed service instance. An empty ID means that the node
     /// itself was removed. The associated health checks are removed too.
@@ -108,7 +111,11 @@ impl State {
     /// that node or service to `topics`, so that a blocking query wakes when it changes.
     pub fn view(&self, view: &View, topics: &mut WatchSet) -> Self {
         topics.add(view.topic());
-        self.subset_for_view(view, &self.view_entries(view))
+        let entries = self.view_entries(view);
+        let mut subset = self.subset_for_view(view, &entries);
+        self.copy_link(view, entries.iter().filter_map(|entry| entry.service), &mut subset);
+        subset.load_links();
+        subset
     }
 
     fn view_entries(&self, view: &View) -> Vec<NodeOrInstance<'_>> {
@@ -119,7 +126,14 @@ impl State {
                 NodeOrInstance::from_instances(&mut catalog.service_instances(name.as_str()))
             }
             View::Connect(name) => {
-                NodeOrInstance::from_instances(&mut catalog.connect_instances(name.as_str()))
+                let mut endpoints = catalog.connect_instances(name.as_str());
+                let Some(link) = catalog.link(name.as_str()) else {
+                    return NodeOrInstance::from_instances(&mut endpoints);
+                };
+                let all = endpoints.chain(link.gateways()).chain(link.instances());
+                let sorted =
+                    BTreeMap::from_iter(all.map(|it| ((fold(&it.node.name), &it.service.id), it)));
+                NodeOrInstance::from_instances(&mut sorted.into_values())
             }
         }
     }
@@ -134,6 +148,24 @@ impl State {
         }
     }
 
+    /// Adds the link of the view's service to `subset`, for the terminating gateways in `visible`.
+    fn copy_link<'a>(
+        &self,
+        view: &View,
+        visible: impl Iterator<Item = &'a Arc<NodeService>>,
+        subset: &mut Self,
+    ) {
+        let View::Connect(name) = view else { return };
+        let Some(link) = self.catalog.link(name.as_str()) else { return };
+        let gateways = visible.filter(|it| it.kind == ServiceKind::TerminatingGateway);
+        subset.config_entries =
+            link.entries_for_view(gateways.map(|it| it.service.as_str()).collect());
+        if subset.config_entries.all().next().is_some() {
+            let address = self.catalog.virtual_addresses.get(name).cloned();
+            subset.catalog.virtual_addresses.extend(address.map(|it| (name.clone(), it)));
+        }
+    }
+
     /// Applies an incremental update from a server to a client agent's cached subset of the
     /// catalog.
     pub fn follow(&mut self, change: ViewChange) {
@@ -142,7 +174,10 @@ impl State {
         self.index_offset = state.index_offset;
         self.index_floor = state.index_floor;
         self.claims = state.claims;
+        self.config_entries = state.config_entries;
+        self.catalog.virtual_addresses = state.catalog.virtual_addresses.clone();
         self.catalog.apply_incremental_update(state.catalog, &gone);
+        self.load_links();
     }
 
     /// Returns a state with only the data needed to resolve a token: the token without its secret,
@@ -205,6 +240,7 @@ impl ViewCursor {
         }
         gone.extend(before.map(|old| old.entry().key()));
         let mut subset = state.subset_for_view(view, &new);
+        state.copy_link(view, self.0.iter().filter_map(|sent| sent.service.as_ref()), &mut subset);
         // A subscriber that sees no instance must not learn that the namespace exists.
         if !self.0.is_empty()
             && let Some(claim) = view.namespace_claim().and_then(|it| state.claims.get(it.as_str()))

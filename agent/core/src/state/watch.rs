@@ -9,7 +9,10 @@ use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 use lictor_api::{
     NodeName, ServiceName,
     namespace::{namespace_of, wildcard},
-    types::gateway_api::ObjectName,
+    types::{
+        config_entry::{SERVICE_DEFAULTS, TERMINATING_GATEWAY},
+        gateway_api::ObjectName,
+    },
 };
 
 use super::{Folded, State};
@@ -34,6 +37,8 @@ pub enum Topic {
     Connect(Folded<ServiceName>),
     /// The mesh endpoints, addresses and routes of all services.
     Mesh,
+    /// The list of services that terminating gateways link, with their destinations.
+    LinkedServices,
     Checks,
     KvKey(Arc<str>),
     /// All keys with this prefix.
@@ -174,18 +179,35 @@ pub struct Change<'a> {
     /// instances cache a copy of that data, which `propagate_node_changes` updates at the end of
     /// the command.
     pub(super) nodes: BTreeSet<Folded<NodeName>>,
+    pub(crate) link_inputs: LinkInputs,
+}
+
+/// The changes of one command that may affect the links between services and gateways.
+#[derive(Debug, Default)]
+pub(crate) struct LinkInputs {
+    pub(super) services: BTreeSet<Folded<ServiceName>>,
+    pub(crate) affects_all: bool,
 }
 
 impl<'a> Change<'a> {
     /// Starts a state change at `index`. The parts of the state that it modifies are recorded in
     /// `touched`.
     pub(crate) fn new(index: u64, touched: &'a mut ChangedTopics) -> Self {
-        Self { index, touched, nodes: BTreeSet::new() }
+        Self { index, touched, nodes: BTreeSet::new(), link_inputs: LinkInputs::default() }
     }
 
     /// Records that the part of the state identified by `topic` changed, so that its watchers are
     /// woken.
     pub(crate) fn touch(&mut self, topic: Topic) {
+        let LinkInputs { services, affects_all } = &mut self.link_inputs;
+        match &topic {
+            Topic::Service(name) | Topic::Connect(name) => services.extend([name.clone()]),
+            Topic::ConfigEntry(kind, name) if **kind == *SERVICE_DEFAULTS => {
+                services.insert(Folded::from_mixed_case(name.as_str()));
+            }
+            Topic::ConfigKind(kind) => *affects_all |= **kind == *TERMINATING_GATEWAY,
+            _ => {}
+        }
         self.touched.touch(topic);
     }
 }

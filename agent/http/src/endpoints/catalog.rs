@@ -337,7 +337,7 @@ impl InstanceQuery {
                 state.catalog.service_instances(&self.name).for_each(&mut push);
             }
             InstanceListKind::Connect => {
-                state.catalog.connect_instances(&self.name).for_each(&mut push);
+                state.catalog.connect_instances_and_gateways(&self.name).for_each(&mut push);
             }
             InstanceListKind::Ingress => gateway::ingress(state, &self.name).for_each(&mut push),
         }
@@ -349,7 +349,11 @@ impl InstanceQuery {
             InstanceListKind::Connect => ListedAs::MeshEndpoint,
             InstanceListKind::Instances | InstanceListKind::Ingress => ListedAs::Instance,
         };
+        // A terminating gateway does not name the service that it is listed for.
+        let is_linked =
+            role == ListedAs::MeshEndpoint && instance.service.mesh_destination().is_none();
         caller.may_see_instance(&instance.node.name, instance.service, role)
+            && (!is_linked || caller.may(&Access::read_service(&self.name)))
     }
 
     /// Returns whether an instance has all requested tags (ignoring case) and node metadata.

@@ -6,7 +6,6 @@ use std::sync::LazyLock;
 use lictor_api::{
     GoDuration,
     names::fold,
-    namespace,
     types::config_entry::{
         GLOBAL, InvalidEntry, MeshGatewaySettings, ProxyDefaults, ServiceDefaults, ServiceResolver,
         TransparentProxySettings,
@@ -16,6 +15,8 @@ use lictor_api::{
 use super::{
     ChainCompiler, DEFAULT_CONNECT_TIMEOUT, DEFAULT_TENANCY, Failover, MAX_DEPTH, Target, reject,
 };
+
+use crate::server_name::leading_labels;
 
 /// The resolver settings for a service that has no `service-resolver` entry.
 static DEFAULT_RESOLVER: LazyLock<ServiceResolver> = LazyLock::new(ServiceResolver::default);
@@ -58,16 +59,8 @@ impl TargetKey {
         format!("{}.{}.internal.{trust_domain}", self.leading_labels(), self.datacenter)
     }
 
-    /// Returns `[SUBSET.]SERVICE.NAMESPACE`. The namespace of a qualified name takes the place of
-    /// `default`, so that `api.prod` differs from the subset `api` of the service `prod`.
     fn leading_labels(&self) -> String {
-        let (service, namespace) = namespace::split(&self.service)
-            .filter(|(_, namespace)| *namespace != DEFAULT_TENANCY)
-            .unwrap_or((&self.service, DEFAULT_TENANCY));
-        match self.subset.as_str() {
-            "" => format!("{service}.{namespace}"),
-            subset => format!("{subset}.{service}.{namespace}"),
-        }
+        leading_labels(&self.service, &self.subset)
     }
 
     /// Replaces the service and the subset. An empty argument keeps the current value.

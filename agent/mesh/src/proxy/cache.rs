@@ -13,6 +13,7 @@ use std::{
 use lictor_api::{
     ServiceName,
     types::{config_entry::ConfigEntry, prepared_query::PreparedQuery},
+    upstream::MeshGatewayMode,
 };
 use lictor_core::{
     acl::Caller,
@@ -116,7 +117,9 @@ pub(super) struct ChainKey {
     pub(super) datacenter: String,
     /// The protocol override, or an empty string.
     pub(super) protocol: String,
+    pub(super) gateway_mode: Option<MeshGatewayMode>,
     pub(super) supports_http: bool,
+    pub(super) supports_sni: bool,
 }
 
 pub(super) struct ChainInputs {
@@ -131,7 +134,8 @@ pub(super) struct ChainInputs {
 pub(super) struct SharedChain {
     pub(super) key: ChainKey,
     pub(super) chain: UpstreamChain,
-    /// The chain's own service, and a superset of the services of its targets.
+    /// The chain's own service, and a superset of the services of its targets. The name `*` stands
+    /// for the mesh gateways.
     pub(super) services: Vec<Folded<ServiceName>>,
     /// The targets in other datacenters, without duplicates.
     pub(super) remote_services: Vec<RemoteKey>,
@@ -146,6 +150,8 @@ pub(super) struct SharedChain {
 pub(super) struct TargetKey {
     pub(super) service: Folded<ServiceName>,
     pub(super) remote_datacenter: Option<Arc<str>>,
+    pub(super) subset_name: String,
+    pub(super) supports_sni: bool,
     pub(super) filter: String,
     pub(super) only_passing: bool,
     pub(super) locality: Option<Locality>,
@@ -165,6 +171,7 @@ pub(super) enum UpstreamKey {
     Chain { chain: ChainKey, locality: Option<Locality>, viewer: Option<RestrictedViewer> },
     PreparedQuery { id: String, chain: ChainKey, viewer: Option<RestrictedViewer> },
     PodAddresses { service: Folded<ServiceName>, viewer: Option<RestrictedViewer> },
+    MeshGatewayBackend(TargetKey),
 }
 
 #[derive(Default, PartialEq)]
@@ -211,6 +218,8 @@ pub(super) struct Scope {
 
 pub(super) struct ScopeInputs {
     pub(super) entries_index: u64,
+    /// A new feature level can link destinations without a change to any entry.
+    pub(super) destination_count: usize,
     /// `None` for a scope without wildcards, which does not depend on the catalog.
     pub(super) services_index: Option<u64>,
 }

@@ -61,6 +61,8 @@ pub enum Entrance {
     Redirected(RouteMatch),
     /// The routes of a gateway.
     Gateway,
+    /// The listener of a terminating gateway or a mesh gateway.
+    ServerName(v1::SniRoute),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -121,6 +123,8 @@ pub enum RouteMatch {
     /// Any port of the cluster's pods. The connection goes to the same pod and port.
     PodAddresses,
     ServicePort(ServicePort),
+    /// One address of a destination behind a terminating gateway.
+    Destination(v1::ExternalDestination),
 }
 
 /// One port of a Kubernetes Service, for the addresses of one IP family.
@@ -159,7 +163,7 @@ pub struct Cluster {
     /// The targets in other datacenters whose endpoints are not known yet. A proxy keeps the
     /// endpoints that another server has sent for them.
     pub pending_targets: Vec<v1::ServiceSubset>,
-    /// The reason why a target in another datacenter has no endpoints, if `endpoints` is empty.
+    /// The reason why a target in another datacenter provides no endpoints, if `endpoints` is empty.
     pub remote_problem: Option<String>,
 }
 
@@ -185,8 +189,8 @@ pub struct OutlierDetection {
     pub enforcing_percent: Option<u32>,
 }
 
-/// The public listener of another proxy, or a mesh-native application.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+/// The public listener of another proxy or of a gateway, or a mesh-native application.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Endpoint {
     /// An IP address or a host name.
     pub address: String,
@@ -202,6 +206,17 @@ pub struct Endpoint {
     pub pod: Option<Box<PodEndpoint>>,
     /// Whether this is a gateway's backend without a sidecar. It has no `spiffe_id`.
     pub is_plaintext: bool,
+    /// Set if the address belongs to a terminating gateway or a mesh gateway.
+    pub gateway: Option<Box<GatewayHop>>,
+}
+
+/// A gateway between a proxy and its target.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct GatewayHop {
+    /// The gateway's service name.
+    pub name: String,
+    /// The TLS server name by which the gateway finds the target.
+    pub server_name: String,
 }
 
 /// The ports and addresses of an endpoint's pod.

@@ -1,11 +1,17 @@
 //! Selects the endpoints of a proxy's upstream from the catalog.
 
+use std::net::IpAddr;
+
 use lictor_api::{
     ServiceName, SpiffeId,
     contract::POD_PROXY_PORT,
+    mesh::v1,
     types::{
-        catalog::NodeService, config_entry::ResolverSubset, health::CheckStatus,
-        kubernetes::PodSettings, prepared_query::PreparedQuery,
+        catalog::NodeService,
+        config_entry::{ExternalDestination, ResolverSubset},
+        health::CheckStatus,
+        kubernetes::PodSettings,
+        prepared_query::PreparedQuery,
     },
 };
 use lictor_core::{
@@ -33,6 +39,7 @@ pub(super) struct TargetSelector<'a> {
     pub(super) service: &'a str,
     /// Set for a target in another datacenter.
     pub(super) remote: Option<&'a RemoteKey>,
+    pub(super) subset_name: &'a str,
     pub(super) definition: &'a ResolverSubset,
     /// The compiled `definition`.
     pub(super) subset: SubsetFilter,
@@ -58,6 +65,8 @@ pub(super) struct CatalogReader<'a> {
     pub(super) datacenter: &'a str,
     /// `None` may see all instances.
     pub(super) viewer: Option<&'a Caller>,
+    /// Whether the proxy's version can use terminating gateways and mesh gateways.
+    pub(super) supports_sni: bool,
 }
 
 impl Candidates {
@@ -188,21 +197,24 @@ pub(super) fn is_visible(viewer: Option<&Caller>, instance: &Instance<'_>) -> bo
 
 /// Converts a catalog instance to an endpoint. Returns `None` if the instance is not in the mesh.
 fn endpoint(instance: Instance<'_>, trust_domain: &str, datacenter: &str) -> Option<Endpoint> {
+    let service = instance.service.mesh_destination()?;
+    let spiffe_id = SpiffeId::service(trust_domain, datacenter, service).to_string();
+    Some(Endpoint { spiffe_id, ..address_of(instance, false) })
+}
+
+/// Returns the address and the weight of an instance, as an endpoint without an identity.
+pub(super) fn address_of(instance: Instance<'_>, is_remote: bool) -> Endpoint {
     let weight = match instance.status {
         CheckStatus::Warning => instance.service.weights.warning,
         // COMPAT: Go's client sends a zero weight when none is set.
         CheckStatus::Passing | CheckStatus::Critical => instance.service.weights.passing.max(1),
     };
-    let service = instance.service.mesh_destination()?;
-    Some(Endpoint {
-        address: instance.address().to_owned(),
-        port: instance.service.port,
-        spiffe_id: SpiffeId::service(trust_domain, datacenter, service).to_string(),
-        node: instance.node.name.to_string(),
-        weight,
-        pod: None,
-        is_plaintext: false,
-    })
+    let (address, port) = match is_remote {
+        true => wan_address(&instance),
+        false => (instance.address(), instance.service.port),
+    };
+    let (address, node) = (address.to_owned(), instance.node.name.to_string());
+    Endpoint { address, port, node, weight, ..Endpoint::default() }
 }
 
 /// Returns the address and port at which other datacenters reach an instance.
@@ -240,4 +252,18 @@ pub(super) fn pod_endpoint(
 /// serves only its default port. The proxy of the first service serves all remaining ports.
 pub(super) fn serves_default_port_only(proxy: &NodeService) -> bool {
     proxy.port != POD_PROXY_PORT
+}
+
+/// Returns the addresses of a destination, each in its one spelling.
+pub(super) fn destination_addresses(
+    destination: &ExternalDestination,
+) -> impl Iterator<Item = v1::ExternalDestination> {
+    let port = u32::try_from(destination.port).unwrap_or_default();
+    destination.addresses.iter().map(move |address| v1::ExternalDestination {
+        address: match address.parse::<IpAddr>() {
+            Ok(ip) => ip.to_canonical().to_string(),
+            Err(_) => address.trim_end_matches('.').to_ascii_lowercase(),
+        },
+        port,
+    })
 }

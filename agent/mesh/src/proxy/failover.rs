@@ -4,19 +4,16 @@
 //! failover target, and finally terminating pods and the last known endpoints of unreachable
 //! datacenters.
 
-use lictor_api::mesh::v1;
+use lictor_api::{mesh::v1, upstream::MeshGatewayMode};
 
 use super::{
     config::{Cluster, Endpoint, ResolvedUpstream},
     endpoints::{Candidates, TargetSelector},
+    gateway_hops::{MeshGateways, NoMeshGateway},
     shared_list::SharedList,
     upstream_chain::{UpstreamChain, UpstreamResolver, UpstreamTarget},
 };
-use crate::{
-    locality::Locality,
-    remote::{RemoteMesh, RemoteService},
-    routing::SubsetFilter,
-};
+use crate::{locality::Locality, remote::RemoteService, routing::SubsetFilter};
 
 /// Maximum total number of endpoints in all explicit upstreams of one proxy, and of instances that
 /// are examined for one discovery chain. This many endpoints take about 25 MiB. Without this limit,
@@ -32,10 +29,10 @@ impl ResolvedUpstream {
     pub(super) fn resolve(
         chain: &UpstreamChain,
         origin: Option<&Locality>,
-        remote: &RemoteMesh,
+        gateways: MeshGateways<'_>,
         find_candidates: FindCandidates<'_>,
     ) -> Self {
-        let mut search = EndpointSearch { origin, remote, find_candidates, examined: 0 };
+        let mut search = EndpointSearch { origin, gateways, find_candidates, examined: 0 };
         let own = search.resolve_cluster(&chain.own);
         let others = chain.others.iter().map(|(id, it)| (id.clone(), search.resolve_cluster(it)));
         let (routes, others) = (chain.routes.clone(), others.collect());
@@ -81,7 +78,7 @@ impl ResolvedUpstream {
 /// The working state for resolving one discovery chain.
 struct EndpointSearch<'a> {
     origin: Option<&'a Locality>,
-    remote: &'a RemoteMesh,
+    gateways: MeshGateways<'a>,
     find_candidates: FindCandidates<'a>,
     /// Number of instances examined so far, limited by [`MAX_ENDPOINTS`].
     examined: usize,
@@ -96,26 +93,39 @@ impl EndpointSearch<'_> {
             if preferred.len() >= 2 || self.examined >= MAX_ENDPOINTS {
                 break;
             }
-            let remote = target.remote.as_ref().map(|key| (key, self.remote.get(key)));
+            let remote = target.remote.as_ref().map(|key| (key, self.gateways.remote.get(key)));
             if let Some((key, RemoteService::Unavailable(problem))) = remote {
                 pending_targets.extend(problem.is_temporary().then(|| service_subset(target)));
                 remote_problem.get_or_insert_with(|| problem.describe(&key.datacenter));
                 continue;
             }
             let is_stale = matches!(remote, Some((_, RemoteService::Stale(_))));
-            match self.find_target(target, resolver.prioritizes_locality) {
-                Ok(Candidates { tiers, are_terminating, examined }) => {
-                    self.examined += examined;
-                    for tier in tiers.into_iter().filter(|tier| !tier.is_empty()) {
-                        let has_weight = tier.iter().any(|endpoint| endpoint.weight > 0);
-                        if has_weight && !are_terminating && !is_stale {
-                            preferred.push((target, tier));
-                        } else {
-                            last_resort.push((target, tier));
-                        }
-                    }
+            let found = self.find_target(target, resolver.prioritizes_locality);
+            let Ok(found) = found.map_err(|reason| rejection = rejection.take().or(Some(reason)))
+            else {
+                continue;
+            };
+            self.examined += found.examined;
+            let tiers = match self.route_through_gateways(target, found.tiers) {
+                Ok(tiers) => tiers,
+                Err(NoMeshGateway::Unknown(problem)) => {
+                    pending_targets.extend(problem.is_temporary().then(|| service_subset(target)));
+                    remote_problem
+                        .get_or_insert(problem.describe(&service_subset(target).datacenter));
+                    continue;
                 }
-                Err(reason) => rejection = rejection.or(Some(reason)),
+                Err(NoMeshGateway::Unusable(reason)) => {
+                    remote_problem.get_or_insert(reason);
+                    continue;
+                }
+            };
+            for tier in tiers.into_iter().filter(|tier| !tier.is_empty()) {
+                let has_weight = tier.iter().any(|endpoint| endpoint.weight > 0);
+                if has_weight && !found.are_terminating && !is_stale {
+                    preferred.push((target, tier));
+                } else {
+                    last_resort.push((target, tier));
+                }
             }
         }
         let mut tiers = preferred.into_iter().chain(last_resort);
@@ -139,6 +149,24 @@ impl EndpointSearch<'_> {
         }
     }
 
+    /// Replaces the endpoints of a target with mesh gateways, if its mode asks for them.
+    fn route_through_gateways(
+        &self,
+        target: &UpstreamTarget,
+        tiers: [SharedList<Endpoint>; 3],
+    ) -> Result<[SharedList<Endpoint>; 3], NoMeshGateway> {
+        let mode = target.gateway_mode;
+        let Some(key) = target.remote.as_ref().filter(|_| mode != MeshGatewayMode::None) else {
+            return Ok(tiers);
+        };
+        let mut replaced = <[SharedList<Endpoint>; 3]>::default();
+        if let Some(instance) = tiers.iter().flat_map(|tier| tier.iter()).find(|it| it.weight > 0) {
+            let identity = &instance.spiffe_id;
+            replaced[0] = self.gateways.endpoints(mode, key, &target.subset_name, identity)?.into();
+        }
+        Ok(replaced)
+    }
+
     fn find_target(
         &self,
         target: &UpstreamTarget,
@@ -152,6 +180,7 @@ impl EndpointSearch<'_> {
         (self.find_candidates)(&TargetSelector {
             service,
             remote: target.remote.as_ref(),
+            subset_name,
             definition: &target.subset,
             subset,
             origin,

@@ -1,33 +1,44 @@
-//! Compiles the configuration of one instance of an ingress gateway or an API gateway. It adds
-//! addresses and keys to the routes from [`crate::gateway`].
+//! Compiles the configuration of one instance of a gateway.
+//!
+//! An ingress gateway or an API gateway gets the routes from [`crate::gateway`], with addresses and
+//! keys. A terminating gateway or a mesh gateway gets backends by TLS server name.
 
 mod addresses;
 mod backends;
 mod certificates;
+mod linked_services;
 mod service_backends;
+mod sni_backends;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_api::{
     mesh::v1,
-    types::{catalog::NodeService, config_entry::MESH, gateway_api::PodGateway},
+    types::{
+        catalog::{NodeService, ServiceKind},
+        config_entry::MESH,
+        gateway::is_sni_gateway,
+        gateway_api::PodGateway,
+    },
 };
 use lictor_core::state::{CertificateAuthority, ConfigEntries, State, Topic, WatchSet};
 use prost::Message as _;
 
-pub(super) use self::backends::compile as compile_backends;
+pub use self::linked_services::LinkedService;
 use super::{
     CompileOptions, ProxyConfig,
-    config::TrustBundle,
+    config::{TrustBundle, Upstreams},
     jwt_providers,
     policy::{Policy, Revocations},
     request_handling::RequestHandling,
     settings::OpaqueConfig,
+    view::MeshView,
 };
 use crate::{
     central,
     gateway::{Backend, GatewayRoutes, kubernetes, routes_from_entries},
     normalization::request_normalization,
+    remote::RemoteKey,
 };
 
 /// Maximum total encoded size of one gateway's JWT providers.
@@ -43,10 +54,21 @@ pub struct GatewayConfig {
     /// The listeners and their keys. The caller fills in `mesh_certificate_names`.
     pub settings: v1::Gateway,
     pub virtual_hosts: Vec<v1::VirtualHost>,
+    /// The services of a terminating gateway, sorted by name.
+    pub linked_services: Vec<LinkedService>,
 }
 
-/// Returns the configuration, and the backends of its routes by upstream ID.
-///
+/// The backends that a gateway needs endpoints for.
+#[derive(Debug, Clone)]
+pub(super) enum Backends {
+    /// The backends of the routes of an ingress gateway or an API gateway, by upstream ID.
+    Routed(BTreeMap<String, Backend>),
+    /// The services that a terminating gateway serves.
+    Linked(Vec<String>),
+    /// All local services and other datacenters, for a mesh gateway.
+    Mesh,
+}
+
 /// The caller watches the roots, the gateway's `service-defaults` and `proxy-defaults`.
 pub(super) fn compile(
     state: &State,
@@ -54,14 +76,94 @@ pub(super) fn compile(
     ca: &CertificateAuthority,
     registered: &NodeService,
     options: CompileOptions<'_>,
-) -> (ProxyConfig, BTreeMap<String, Backend>) {
+) -> (ProxyConfig, Backends) {
     let (entries, service) = (&state.config_entries, registered.service.as_str());
     let merged = central::merged_config(entries, service, Some(&registered.proxy.config));
     let config = OpaqueConfig(&merged);
+    let mut gateway = GatewayConfig {
+        proxy_id: registered.id.to_string(),
+        metrics_address: config.non_empty_string("envoy_prometheus_bind_addr"),
+        settings: v1::Gateway::default(),
+        virtual_hosts: Vec::new(),
+        linked_services: Vec::new(),
+    };
+    let terminates_tls = registered.kind == ServiceKind::TerminatingGateway;
+    if is_sni_gateway(registered.kind) {
+        let addresses = addresses::listen_sockets(registered, config);
+        gateway.settings.sni_listener = Some(v1::SniListener { addresses, terminates_tls });
+    }
+    let backends = match registered.kind {
+        ServiceKind::MeshGateway => Backends::Mesh,
+        ServiceKind::TerminatingGateway => {
+            gateway.linked_services = linked_services::compile(state, topics, service, options);
+            let served = gateway.linked_services.iter().filter(|it| it.settings.is_ok());
+            Backends::Linked(served.map(|linked| linked.name.clone()).collect())
+        }
+        _ => Backends::Routed(add_routes(state, topics, registered, config, options, &mut gateway)),
+    };
+    let policies = gateway.linked_services.iter().flat_map(|linked| &linked.settings);
+    let config = ProxyConfig {
+        service: service.to_owned(),
+        trust_bundle: TrustBundle::new(ca, options.datacenter),
+        inbound: None,
+        policy: Policy {
+            rules: Vec::new(),
+            default_allow: false,
+            jwt_providers: Vec::new(),
+            revocations: policies.fold(Revocations::new(), |all, it| {
+                if all.ptr_eq(&it.policy.revocations) {
+                    all
+                } else {
+                    all.union(it.policy.revocations.clone())
+                }
+            }),
+        },
+        request_handling: RequestHandling::outbound_only(entries, config),
+        redirection: None,
+        gateway: Some(gateway),
+        omits_http_rules: false,
+        accepts_traffic_reports: false,
+    };
+    (config, backends)
+}
+
+impl Backends {
+    /// Returns the backends with their endpoints, and the subscriptions that a mesh gateway needs.
+    pub(super) fn compile(
+        &self,
+        state: &State,
+        topics: &mut WatchSet,
+        view: &MeshView,
+        registered: &NodeService,
+        default_allow: bool,
+    ) -> (Upstreams, BTreeSet<RemoteKey>) {
+        let upstreams = match self {
+            Self::Routed(all) => {
+                backends::compile(state, topics, view, registered, default_allow, all)
+            }
+            Self::Linked(services) => {
+                sni_backends::of_linked_services(topics, view, registered, services)
+            }
+            Self::Mesh => return sni_backends::of_mesh(topics, view, registered),
+        };
+        (upstreams, BTreeSet::new())
+    }
+}
+
+/// Adds the listeners and routes of an ingress gateway or an API gateway. Returns their backends.
+fn add_routes(
+    state: &State,
+    topics: &mut WatchSet,
+    registered: &NodeService,
+    config: OpaqueConfig<'_>,
+    options: CompileOptions<'_>,
+    gateway: &mut GatewayConfig,
+) -> BTreeMap<String, Backend> {
+    let (entries, service) = (&state.config_entries, registered.service.as_str());
     let pod_gateway = PodGateway::of(registered);
-    let addresses = match pod_gateway {
-        Some(_) => addresses::pod_addresses(),
-        None => addresses::listen_addresses(registered, config),
+    let addresses = match addresses::is_pod(registered) {
+        true => addresses::pod_addresses(),
+        false => addresses::listen_addresses(registered, config),
     };
     // INVARIANT: the registration selects the routes and keys, not the name. A gateway on a VM may
     // have the name of one in Kubernetes.
@@ -72,36 +174,15 @@ pub(super) fn compile(
     };
     listeners.iter_mut().for_each(|listener| listener.addresses.clone_from(&addresses));
     topics.add(Topic::ConfigKind(MESH.into()));
-    let settings = v1::Gateway {
+    gateway.settings = v1::Gateway {
         certificates: certificates::referenced_by(state, pod_gateway.as_ref(), &listeners),
         listeners,
-        mesh_certificate_names: Vec::new(),
         jwt_providers: compile_jwt_providers(entries, topics, &virtual_hosts),
         normalization: Some(request_normalization(entries)),
+        ..v1::Gateway::default()
     };
-    let gateway = GatewayConfig {
-        proxy_id: registered.id.to_string(),
-        metrics_address: config.non_empty_string("envoy_prometheus_bind_addr"),
-        settings,
-        virtual_hosts,
-    };
-    let config = ProxyConfig {
-        service: service.to_owned(),
-        trust_bundle: TrustBundle::new(ca, options.datacenter),
-        inbound: None,
-        policy: Policy {
-            rules: Vec::new(),
-            default_allow: false,
-            jwt_providers: Vec::new(),
-            revocations: Revocations::new(),
-        },
-        request_handling: RequestHandling::outbound_only(entries, config),
-        redirection: None,
-        gateway: Some(gateway),
-        omits_http_rules: false,
-        accepts_traffic_reports: false,
-    };
-    (config, backends)
+    gateway.virtual_hosts = virtual_hosts;
+    backends
 }
 
 /// Leaves out the providers above the size limit. The gateway rejects their tokens.

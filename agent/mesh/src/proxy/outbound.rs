@@ -9,7 +9,7 @@ use lictor_api::{
     ServiceName,
     mesh::v1::UpstreamRequest,
     types::{catalog::Upstream as RegisteredUpstream, config_entry::ServiceDefaults},
-    upstream::{MAX_QUERIES, PREPARED_QUERY, is_other_datacenter},
+    upstream::{MAX_QUERIES, MeshGatewayMode, PREPARED_QUERY, is_other_datacenter},
 };
 use lictor_core::{
     acl::Access,
@@ -21,6 +21,7 @@ use super::{
     CompileOptions, FoundQuery, LOOPBACK, Subject,
     config::{Entrance, ListenAddress, ResolvedUpstream, Upstream, Upstreams},
     failover::MAX_ENDPOINTS,
+    upstream_chain::ChainOptions,
     upstream_settings::UpstreamSettings,
     view::MeshView,
 };
@@ -49,6 +50,7 @@ struct DeclaredUpstream<'a> {
     /// The upstream's free-form `Config` map from the registration.
     config: Option<&'a BTreeMap<String, Value>>,
     query: Option<FoundQuery>,
+    gateway_mode: Option<MeshGatewayMode>,
 }
 
 /// Returns the upstreams, and the services in other datacenters that they need.
@@ -113,21 +115,21 @@ impl<'a> UpstreamCompiler<'a> {
         } else {
             settings.protocol()
         };
-        self.resolve_service(topics, &upstream.datacenter, upstream.destination(), query, protocol)
+        let gateway_mode = upstream.gateway_mode.or(self.view.chain_options(settings).gateway_mode);
+        let options = ChainOptions { datacenter: &upstream.datacenter, protocol, gateway_mode };
+        self.resolve_service(topics, upstream.destination(), query, options)
     }
 
-    /// Returns a service's routes and endpoints, and counts them against the proxy's limits. A
-    /// non-empty `protocol` overrides that of the service.
+    /// Returns a service's routes and endpoints, and counts them against the proxy's limits.
     ///
     /// # Errors
     /// The reason for rejecting connections to the service.
     pub(super) fn resolve_service(
         &mut self,
         topics: &mut WatchSet,
-        datacenter: &str,
         service: &str,
         query: Option<&FoundQuery>,
-        protocol: &str,
+        options: ChainOptions<'_>,
     ) -> Result<Arc<ResolvedUpstream>, String> {
         let viewer = query.and_then(|found| found.bearer.as_ref()).or(self.view.reader().viewer);
         if let Some(viewer) = viewer {
@@ -139,11 +141,14 @@ impl<'a> UpstreamCompiler<'a> {
             let resolved = match query {
                 Some(found) => {
                     topics.add(Topic::Connect(service_key(service)));
-                    let failover = self.view.query_failover(found);
-                    self.remote_services.extend(failover.iter().cloned());
-                    self.view.resolve_query(found, &failover, protocol)
+                    let (resolved, remote_services) = self.view.resolve_query(found, options);
+                    remote_services
+                        .iter()
+                        .for_each(|it| topics.add(Topic::Connect(it.service.clone())));
+                    self.remote_services.extend(remote_services);
+                    resolved
                 }
-                None => self.resolve_chain(topics, datacenter, service, protocol)?,
+                None => self.resolve_chain(topics, service, options)?,
             };
             self.endpoints += resolved.endpoint_count();
             if self.endpoints < MAX_ENDPOINTS {
@@ -156,12 +161,11 @@ impl<'a> UpstreamCompiler<'a> {
     fn resolve_chain(
         &mut self,
         topics: &mut WatchSet,
-        datacenter: &str,
         service: &str,
-        protocol: &str,
+        options: ChainOptions<'_>,
     ) -> Result<Arc<ResolvedUpstream>, String> {
         if self.route_bytes <= MAX_ROUTE_BYTES || !has_chain(&self.view.entries, service) {
-            let chain = self.view.chain_in(datacenter, service, protocol);
+            let chain = self.view.chain(service, options);
             // These topics also cover each service's `service-defaults` and chain entries.
             chain.services.iter().for_each(|it| topics.add(Topic::Connect(it.clone())));
             if chain.is_configured {
@@ -269,12 +273,17 @@ impl<'a> DeclaredUpstream<'a> {
             rejection: None,
             config: None,
             query: None,
+            gateway_mode: None,
         }
     }
 
     fn from_request(request: &UpstreamRequest, own_datacenter: &str) -> Self {
-        let UpstreamRequest { service, datacenter, bind_address, bind_port } = request;
-        Self::new_tcp(service, datacenter, bind_address, *bind_port, own_datacenter)
+        let UpstreamRequest { service, datacenter, bind_address, bind_port, mesh_gateway_mode } =
+            request;
+        Self {
+            gateway_mode: MeshGatewayMode::parse(mesh_gateway_mode),
+            ..Self::new_tcp(service, datacenter, bind_address, *bind_port, own_datacenter)
+        }
     }
 
     fn from_registration(registered: &'a RegisteredUpstream, own_datacenter: &str) -> Self {
@@ -282,6 +291,7 @@ impl<'a> DeclaredUpstream<'a> {
         let (host, port) = (&registered.local_bind_address, registered.local_bind_port.into());
         let mut upstream = Self::new_tcp(name, &registered.datacenter, host, port, own_datacenter);
         upstream.config = Some(&registered.config);
+        upstream.gateway_mode = MeshGatewayMode::parse(&registered.mesh_gateway.mode);
         let peer = &registered.destination_peer;
         if !peer.is_empty() {
             upstream.rejection =

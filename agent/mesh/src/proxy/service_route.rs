@@ -325,7 +325,7 @@ fn mesh_endpoint<'a>(
         node: endpoint.node.clone(),
         weight: 1,
         pod: Some(Box::new(pod)),
-        is_plaintext: false,
+        ..Endpoint::default()
     };
     Some((proxy, endpoint))
 }

@@ -59,6 +59,7 @@ const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_http_target_ports: true,
     supports_authorization_body: true,
     supports_namespace_wildcards: true,
+    supports_sni: true,
     node: None,
     viewer: None,
 };
@@ -181,8 +182,7 @@ fn compiles_listener_application_and_upstreams() {
             spiffe_id: "spiffe://11111111-2222.consul/ns/default/dc/dc1/svc/db".to_owned(),
             node: "n1".to_owned(),
             weight: 1,
-            pod: None,
-            is_plaintext: false,
+            ..Endpoint::default()
         }]
     );
     assert_eq!(compiled.roots.roots_der.len(), 1);

@@ -37,6 +37,7 @@ use super::{
     CompileOptions,
     cache::{Scope, SharedChain},
     config::{Entrance, ResolvedUpstream, RouteMatch, Upstream, Upstreams},
+    endpoints::destination_addresses,
     service_route::CallerLocation,
     upstream_settings::UpstreamSettings,
     view::MeshView,
@@ -112,6 +113,7 @@ impl TransparentListener {
         if let Some(scope) = &scope {
             let names = scope.services.iter().chain(&scope.wildcards);
             names.for_each(|name| topics.add(Topic::Connect(name.clone())));
+            topics.add(Topic::LinkedServices);
             view.mesh = state.catalog.mesh(Some(&scope.services));
         } else {
             topics.add(Topic::Mesh);
@@ -146,10 +148,29 @@ impl TransparentListener {
     /// Adds the routes for the pod addresses and the virtual IPs of a service, if the proxy may
     /// connect to the service.
     fn add_mesh_service_routes(&self, service: &Folded<ServiceName>, routes: &mut Upstreams) {
+        self.add_destination_routes(service, routes);
         let Some((chain, settings)) = self.find_reachable_chain(service) else { return };
         if self.view.authorize_service(service.as_str()).is_ok() {
             routes.extend(self.build_pod_address_route(service, &settings));
             routes.extend(self.build_virtual_ip_route(service, &chain, &settings));
+        }
+    }
+
+    /// Adds a route for each address of a linked destination, whatever the intentions allow. Without
+    /// the route, a denied caller would reach the address directly.
+    fn add_destination_routes(&self, service: &Folded<ServiceName>, routes: &mut Upstreams) {
+        let (name, link) = (service.as_str(), self.view.mesh.link(service));
+        let Some(destination) = link.and_then(|link| link.destination.as_ref()) else { return };
+        if !self.view.supports_sni || self.view.authorize_service(name).is_err() {
+            return;
+        }
+        let settings = self.settings_for(name);
+        let chain = self.view.chain(name, self.view.chain_options(&settings));
+        for destination in destination_addresses(destination) {
+            let resolved = Arc::new(self.view.resolve_destination(&chain, &destination.address));
+            let id = format!("{name}:destination:{}", destination.address);
+            let matches = RouteMatch::Destination(destination);
+            routes.insert(id, self.build_route(matches, name, resolved, &settings));
         }
     }
 
@@ -168,7 +189,7 @@ impl TransparentListener {
             return None;
         }
         let settings = self.settings_for(name);
-        let shared = self.view.chain(name, settings.protocol());
+        let shared = self.view.chain(name, self.view.chain_options(&settings));
         let is_reachable =
             is_allowed || shared.chain.target_services().any(|it| self.may_connect_to(it));
         is_reachable.then_some((shared, settings))

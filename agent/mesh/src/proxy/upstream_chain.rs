@@ -10,13 +10,14 @@ use lictor_api::{
         ChainOverrides, GLOBAL, InvalidEntry, LoadBalancer, ProxyDefaults, ResolverSubset,
         ServiceResolver,
     },
-    upstream::is_other_datacenter,
+    upstream::{MeshGatewayMode, is_other_datacenter},
 };
 use lictor_core::state::ConfigEntries;
 
 use super::shared_list::SharedList;
 use crate::{
     chain::{self, CompiledChain, DEFAULT_CONNECT_TIMEOUT, Location, Node, Target},
+    mesh_gateway::target_mode,
     remote::RemoteKey,
     routing,
 };
@@ -30,6 +31,19 @@ pub(super) struct ChainContext<'a> {
     /// The datacenter of the proxy.
     pub(super) own_datacenter: &'a str,
     pub(super) supports_http: bool,
+    /// The caller's mode, which overrides that of each target.
+    pub(super) gateway_mode: Option<MeshGatewayMode>,
+}
+
+/// A caller's settings for the discovery chain of one upstream.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ChainOptions<'a> {
+    /// The datacenter in which the chain starts. Empty for the proxy's own.
+    pub(super) datacenter: &'a str,
+    /// If not empty, overrides the protocol of the service.
+    pub(super) protocol: &'a str,
+    /// If set, overrides the mode of each target.
+    pub(super) gateway_mode: Option<MeshGatewayMode>,
 }
 
 /// The routes and resolvers of one upstream.
@@ -67,11 +81,27 @@ pub(super) struct UpstreamTarget {
     pub(super) remote: Option<RemoteKey>,
     /// Whether the target is in a peer, which no proxy can reach.
     pub(super) is_in_peer: bool,
+    /// Applies only to a target in another datacenter.
+    pub(super) gateway_mode: MeshGatewayMode,
 }
 
 impl UpstreamChain {
     /// Compiles the chain of `service`. A non-empty `protocol` overrides that of the service.
     pub(super) fn compile(context: ChainContext<'_>, service: &str, protocol: &str) -> Self {
+        let mut chain = Self::compile_routes_and_targets(context, service, protocol);
+        let resolvers = iter::once(&mut chain.own).chain(chain.others.values_mut());
+        for target in resolvers.flat_map(|it| &mut it.targets).filter(|it| it.remote.is_some()) {
+            target.gateway_mode =
+                target_mode(context.entries, &target.service, context.gateway_mode);
+        }
+        chain
+    }
+
+    fn compile_routes_and_targets(
+        context: ChainContext<'_>,
+        service: &str,
+        protocol: &str,
+    ) -> Self {
         let ChainContext { entries, location, supports_http, .. } = context;
         if !routing::has_chain(entries, service) {
             return Self::without_entries(context, service, protocol);
@@ -108,8 +138,15 @@ impl UpstreamChain {
         targets.filter(|target| !target.is_in_peer).map(|target| target.service.as_str())
     }
 
-    pub(super) fn remote_services(&self) -> impl Iterator<Item = &RemoteKey> {
-        self.resolvers().flat_map(|it| &it.targets).filter_map(|target| target.remote.as_ref())
+    /// Returns the targets in other datacenters, and the mesh gateways that lead to them.
+    pub(super) fn remote_services(&self) -> impl Iterator<Item = RemoteKey> {
+        self.resolvers().flat_map(|it| &it.targets).flat_map(|target| {
+            let key = target.remote.as_ref();
+            let gateways = key.filter(|_| target.gateway_mode != MeshGatewayMode::None);
+            key.cloned()
+                .into_iter()
+                .chain(gateways.map(|it| RemoteKey::mesh_gateways(&it.datacenter)))
+        })
     }
 
     /// Returns a TCP chain that never leaves `service`. Only the default subset and its settings
@@ -230,6 +267,7 @@ impl UpstreamTarget {
             subset: ResolverSubset::default(),
             remote: remote_datacenter.map(|datacenter| RemoteKey::new(datacenter, service)),
             is_in_peer: false,
+            gateway_mode: MeshGatewayMode::None,
         }
     }
 
@@ -255,7 +293,7 @@ pub(super) fn prioritizes_locality(
     own.filter(|own| !own.mode.is_empty()).or_else(global).is_some_and(|it| it.mode == "failover")
 }
 
-fn convert_balancer(balancer: &LoadBalancer) -> v1::LoadBalancer {
+pub(super) fn convert_balancer(balancer: &LoadBalancer) -> v1::LoadBalancer {
     let policy = match balancer.policy.as_str() {
         "round_robin" => Policy::RoundRobin,
         "random" => Policy::Random,

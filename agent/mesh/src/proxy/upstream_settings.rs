@@ -6,6 +6,7 @@ use lictor_api::{
     GoDuration,
     names::fold,
     types::config_entry::{self, ServiceDefaults, UpstreamLimits},
+    upstream::MeshGatewayMode,
     wire::{from_value, same_key},
 };
 use serde_json::Value;
@@ -14,6 +15,8 @@ use super::{
     config::{ClusterLimits, ClusterSettings, OutlierDetection},
     settings::{find_json_field, number},
 };
+
+use crate::mesh_gateway::caller_mode;
 
 /// The settings that apply to all clusters of one upstream.
 pub(super) struct UpstreamSettings {
@@ -24,6 +27,8 @@ pub(super) struct UpstreamSettings {
     /// If set, overrides the timeout of the resolvers.
     pub(super) connect_timeout: Option<Duration>,
     pub(super) limits: ClusterLimits,
+    /// The mode in the proxy's `service-defaults`.
+    pub(super) gateway_mode: Option<MeshGatewayMode>,
 }
 
 impl UpstreamSettings {
@@ -70,6 +75,7 @@ impl UpstreamSettings {
         let central_protocol = central().map(|it| &it.protocol).find(|it| !it.is_empty());
         Self {
             registered_protocol: registered_protocol.to_ascii_lowercase(),
+            gateway_mode: defaults.and_then(|defaults| caller_mode(defaults, service)),
             central_protocol: central_protocol.cloned().unwrap_or_default(),
             connect_timeout: timeout
                 .filter(|ms| *ms > 0)

@@ -14,12 +14,17 @@ use lictor_api::{
     mesh::v1,
     names::fold,
     types::config_entry::{ConfigEntry, GLOBAL, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_ROUTER},
-    upstream::is_other_datacenter,
+    upstream::{MeshGatewayMode, is_other_datacenter},
 };
 use lictor_core::{
     acl::{Caller, Resource},
     state::{
-        ConfigEntries, Folded, Instance, State, catalog::mesh::Mesh, service_route::StoredRoute,
+        ConfigEntries, Folded, Instance, State,
+        catalog::{
+            links::{ALL_SERVICES, Link},
+            mesh::Mesh,
+        },
+        service_route::StoredRoute,
     },
 };
 use prost::Message as _;
@@ -33,14 +38,20 @@ use super::{
     config::{Endpoint, ResolvedUpstream},
     endpoints::{Candidates, CatalogReader, TargetSelector, is_visible, pod_endpoint},
     failover::FindCandidates,
+    gateway_hops::{MeshGateways, check_query},
     memo::{Computed, Identity},
-    upstream_chain::{ChainContext, UpstreamChain, UpstreamResolver, UpstreamTarget},
+    upstream_chain::{ChainContext, ChainOptions, UpstreamChain, UpstreamResolver, UpstreamTarget},
+    upstream_settings::UpstreamSettings,
 };
 use crate::{
     chain::Location,
     locality::Locality,
+    mesh_gateway::target_mode,
     remote::{RemoteKey, RemoteMesh},
-    routing::{TARGET_KINDS, add_chain_targets, has_chain, route_to_service, service_key},
+    routing::{
+        SubsetFilter, TARGET_KINDS, add_chain_targets, has_chain, route_to_service, service_key,
+    },
+    server_name::destination_subset,
     targets::query_failover,
 };
 
@@ -60,6 +71,9 @@ pub(super) struct MeshView {
     pub(super) trust_domain: String,
     pub(super) datacenter: String,
     pub(super) supports_http: bool,
+    pub(super) supports_sni: bool,
+    /// The mode in the proxy's registration.
+    gateway_mode: Option<MeshGatewayMode>,
     pub(super) locality: Option<Locality>,
     /// `None` may see all instances.
     viewer: Option<RestrictedViewer>,
@@ -74,6 +88,7 @@ impl MeshView {
         cache: &Arc<CompileCache>,
         state: &State,
         locality: Option<Locality>,
+        gateway_mode: Option<MeshGatewayMode>,
         options: CompileOptions<'_>,
     ) -> Option<Self> {
         let trust_domain = state.ca.as_ref()?.trust_domain();
@@ -86,6 +101,8 @@ impl MeshView {
             trust_domain,
             datacenter: options.datacenter.to_owned(),
             supports_http: options.supports_http,
+            supports_sni: options.supports_sni,
+            gateway_mode,
             locality,
             viewer: options.viewer.and_then(restricted),
             entries_index: state.entries_index(),
@@ -99,11 +116,34 @@ impl MeshView {
             && self.datacenter == other.datacenter
             && self.locality == other.locality
             && self.supports_http == other.supports_http
+            && self.supports_sni == other.supports_sni
+            && self.gateway_mode == other.gateway_mode
     }
 
     pub(super) fn reader(&self) -> CatalogReader<'_> {
         let viewer = self.viewer.as_ref().map(|viewer| &viewer.0);
-        CatalogReader { trust_domain: &self.trust_domain, datacenter: &self.datacenter, viewer }
+        let Self { trust_domain, datacenter, supports_sni, .. } = self;
+        CatalogReader { trust_domain, datacenter, viewer, supports_sni: *supports_sni }
+    }
+
+    pub(super) fn mesh_gateways(&self) -> MeshGateways<'_> {
+        let local = self.mesh.link(&service_key(ALL_SERVICES));
+        MeshGateways { reader: self.reader(), local, remote: &self.remote }
+    }
+
+    /// Returns the options for a chain that starts in the proxy's datacenter.
+    pub(super) fn chain_options<'s>(&self, settings: &'s UpstreamSettings) -> ChainOptions<'s> {
+        let gateway_mode = self.gateway_mode.or(settings.gateway_mode);
+        ChainOptions { datacenter: "", protocol: settings.protocol(), gateway_mode }
+    }
+
+    /// Returns the terminating gateways of a target's service, in the target's datacenter.
+    fn link(&self, target: &TargetSelector<'_>) -> Option<&Link> {
+        let link = match target.remote {
+            Some(key) => self.remote.link(key),
+            None => self.mesh.link(&service_key(target.service)),
+        };
+        link.filter(|_| target.service != ALL_SERVICES)
     }
 
     pub(super) fn visible_instances(
@@ -126,19 +166,8 @@ impl MeshView {
         local.into_iter().chain(remote.into_iter().flatten())
     }
 
-    /// Returns the chain of `service`. A non-empty `protocol` overrides that of the service.
-    pub(super) fn chain(&self, service: &str, protocol: &str) -> Arc<SharedChain> {
-        self.chain_in("", service, protocol)
-    }
-
-    /// Like [`Self::chain`], for a chain that starts in `datacenter`.
-    pub(super) fn chain_in(
-        &self,
-        datacenter: &str,
-        service: &str,
-        protocol: &str,
-    ) -> Arc<SharedChain> {
-        let key = self.chain_key(datacenter, service, protocol);
+    pub(super) fn chain(&self, service: &str, options: ChainOptions<'_>) -> Arc<SharedChain> {
+        let key = self.chain_key(service, options);
         let is_current = |(): &(), inputs: &mut ChainInputs, chain: &Arc<SharedChain>| {
             if inputs.origin != self.origin {
                 return false;
@@ -152,7 +181,7 @@ impl MeshView {
             }
             true
         };
-        let compile = |()| self.compile_chain(self.chain_key(datacenter, service, protocol));
+        let compile = |()| self.compile_chain(self.chain_key(service, options));
         self.cache.chains.find(key, (), is_current, compile)
     }
 
@@ -161,15 +190,52 @@ impl MeshView {
     pub(super) fn resolve(&self, chain: &Arc<SharedChain>) -> Arc<ResolvedUpstream> {
         let (locality, viewer) = (self.locality_for(chain), self.viewer.clone());
         let key = UpstreamKey::Chain { chain: chain.key.clone(), locality, viewer };
-        let find_candidates = |target: &TargetSelector<'_>| {
-            if target.service != chain.key.service.as_str() {
-                self.authorize_target(target)?;
-            }
-            self.find_candidates(target)
-        };
         self.resolve_once(key, self.chain_inputs(chain), || {
-            self.resolve_with(&chain.chain, &find_candidates)
+            self.resolve_with(&chain.chain, &|target| self.find_authorized(chain, target))
         })
+    }
+
+    /// Like [`Self::resolve`], for one address of the destination of the chain's service.
+    pub(super) fn resolve_destination(
+        &self,
+        chain: &SharedChain,
+        address: &str,
+    ) -> ResolvedUpstream {
+        let subset_name = &destination_subset(address);
+        self.resolve_with(&chain.chain, &|target| {
+            let link = self.link(target).filter(|_| target.is_local(chain.key.service.as_str()));
+            let Some(link) = link else { return self.find_authorized(chain, target) };
+            let (mut candidates, subset) = (Candidates::default(), SubsetFilter::all());
+            let target = TargetSelector { subset_name, subset, ..*target };
+            self.reader().add_terminating_gateways(&mut candidates, &target, link)?;
+            Ok(candidates.share())
+        })
+    }
+
+    /// Returns the instances of a local target, as a mesh gateway connects to them.
+    pub(super) fn resolve_passthrough(&self, target: &TargetSelector<'_>) -> Arc<ResolvedUpstream> {
+        let key = UpstreamKey::MeshGatewayBackend(self.target_key(target));
+        self.resolve_once(key, self.inputs([&service_key(target.service)], &[]), || {
+            let found = self.find_candidates(target).unwrap_or_default();
+            let endpoints = found.tiers.iter().flat_map(|tier| tier.iter()).map(|it| Endpoint {
+                spiffe_id: String::new(),
+                gateway: None,
+                is_plaintext: true,
+                ..it.clone()
+            });
+            ResolvedUpstream::from_endpoints(endpoints.collect(), None)
+        })
+    }
+
+    fn find_authorized(
+        &self,
+        chain: &SharedChain,
+        target: &TargetSelector<'_>,
+    ) -> SharedCandidates {
+        if target.service != chain.key.service.as_str() {
+            self.authorize_target(target)?;
+        }
+        self.find_candidates(target)
     }
 
     /// Selects the endpoints of all targets of `chain`, without caching the result.
@@ -178,51 +244,68 @@ impl MeshView {
         chain: &UpstreamChain,
         find_candidates: FindCandidates<'_>,
     ) -> ResolvedUpstream {
-        ResolvedUpstream::resolve(chain, self.locality.as_ref(), &self.remote, find_candidates)
+        ResolvedUpstream::resolve(
+            chain,
+            self.locality.as_ref(),
+            self.mesh_gateways(),
+            find_candidates,
+        )
     }
 
-    /// Returns the targets in other datacenters that a prepared query fails over to, in order.
-    pub(super) fn query_failover(&self, found: &FoundQuery) -> Vec<RemoteKey> {
-        query_failover(&found.query.service, &self.datacenter, Some(&self.remote))
-    }
-
-    /// Returns the endpoints that a prepared query selects, here or else in `failover`.
+    /// Returns the endpoints that a prepared query selects, here or else in its failover targets.
+    /// Also returns the subscriptions to other datacenters that the result needs.
     pub(super) fn resolve_query(
         &self,
         found: &FoundQuery,
-        failover: &[RemoteKey],
-        protocol: &str,
-    ) -> Arc<ResolvedUpstream> {
+        options: ChainOptions<'_>,
+    ) -> (Arc<ResolvedUpstream>, Vec<RemoteKey>) {
         let FoundQuery { query, bearer } = found;
-        let chain = self.chain_key("", &query.service.service, protocol);
-        let service = chain.service.clone();
+        let service = service_key(&query.service.service);
+        let mode = target_mode(&self.entries, service.as_str(), options.gateway_mode);
+        let failover = query_failover(&query.service, &self.datacenter, Some(&self.remote));
+        let datacenters = iter::once(None).chain(failover.iter().map(|it| Some(&*it.datacenter)));
+        let targets = datacenters.map(|datacenter| UpstreamTarget {
+            gateway_mode: mode,
+            ..UpstreamTarget::all_instances(service.as_str(), datacenter)
+        });
+        let route = route_to_service(service.as_str(), options.protocol);
+        let chain = UpstreamChain {
+            own: UpstreamResolver { targets: targets.collect(), ..UpstreamResolver::default() },
+            routes: Vec::from_iter(route.filter(|_| self.supports_http)).into(),
+            others: BTreeMap::new(),
+        };
+        let remote_services = Vec::from_iter(chain.remote_services());
         let viewer = bearer.as_ref().map_or_else(|| self.viewer.clone(), restricted);
-        let key =
-            UpstreamKey::PreparedQuery { id: query.id.clone(), chain, viewer: viewer.clone() };
+        let key = UpstreamKey::PreparedQuery {
+            id: query.id.clone(),
+            chain: self
+                .chain_key(service.as_str(), ChainOptions { gateway_mode: Some(mode), ..options }),
+            viewer: viewer.clone(),
+        };
         let inputs = UpstreamInputs {
             query: Some(query.clone()),
-            query_failover: failover.to_vec(),
-            ..self.inputs([&service], failover)
+            query_failover: remote_services.clone(),
+            ..self.inputs([&service, &service_key(ALL_SERVICES)], &remote_services)
         };
-        self.resolve_once(key, inputs, || {
+        let resolved = self.resolve_once(key, inputs, || {
             let reader = CatalogReader { viewer: viewer.as_ref().map(|it| &it.0), ..self.reader() };
-            let route = route_to_service(service.as_str(), protocol).filter(|_| self.supports_http);
-            let datacenters =
-                iter::once(None).chain(failover.iter().map(|it| Some(&*it.datacenter)));
-            let targets = datacenters.map(|it| UpstreamTarget::all_instances(service.as_str(), it));
-            let chain = UpstreamChain {
-                own: UpstreamResolver { targets: targets.collect(), ..UpstreamResolver::default() },
-                routes: Vec::from_iter(route).into(),
-                others: BTreeMap::new(),
-            };
             let mut resolved = self.resolve_with(&chain, &|target| {
-                reader.select_by_query(query, target, self.instances(target)).map(Candidates::share)
+                let mut found = reader.select_by_query(query, target, self.instances(target))?;
+                let link = self.link(target).filter(|_| self.instances(target).next().is_none());
+                if link.is_some() || target.remote.is_some() && mode != MeshGatewayMode::None {
+                    check_query(&query.service)?;
+                }
+                if let Some(link) = link {
+                    reader.add_terminating_gateways(&mut found, target, link)?;
+                }
+                Ok(found.share())
             });
             if failover.is_empty() {
                 resolved.own.active_target = None;
             }
             resolved
-        })
+        });
+        (resolved, remote_services)
     }
 
     /// Returns the pods of a service, as endpoints that are reached by their own addresses.
@@ -265,33 +348,48 @@ impl MeshView {
         if self.viewer.is_none() {
             return Ok(());
         }
-        self.reader().authorize_service(service, self.mesh.endpoints(&service_key(service)))
+        let key = service_key(service);
+        let name = self.mesh.link(&key).map_or(service, |link| &link.name);
+        self.reader().authorize_service(name, self.mesh.endpoints(&key))
     }
 
     fn authorize_target(&self, target: &TargetSelector<'_>) -> Result<(), String> {
         if self.viewer.is_none() {
             return Ok(());
         }
-        self.reader().authorize_service(target.service, self.instances(target))
+        let name = self.link(target).map_or(target.service, |link| &link.name);
+        self.reader().authorize_service(name, self.instances(target))
     }
 
-    /// Returns the healthy catalog instances of a target that the viewer may see.
-    pub(super) fn find_candidates(&self, target: &TargetSelector<'_>) -> SharedCandidates {
-        let service = service_key(target.service);
-        let key = TargetKey {
-            service: service.clone(),
+    fn target_key(&self, target: &TargetSelector<'_>) -> TargetKey {
+        TargetKey {
+            service: service_key(target.service),
             remote_datacenter: target.remote.map(|key| key.datacenter.clone()),
+            subset_name: target.subset_name.to_owned(),
+            supports_sni: self.supports_sni,
             filter: target.definition.filter.clone(),
             only_passing: target.definition.only_passing,
             locality: target.origin.cloned(),
             viewer: self.viewer.clone(),
-        };
+        }
+    }
+
+    /// Returns the healthy instances and terminating gateways of a target that the viewer may see.
+    pub(super) fn find_candidates(&self, target: &TargetSelector<'_>) -> SharedCandidates {
+        let key = self.target_key(target);
         let endpoints_index = match target.remote {
-            Some(key) => self.remote.version(key),
-            None => self.mesh.endpoints_index(&service),
+            Some(remote) => self.remote.version(remote),
+            None => self.mesh.endpoints_index(&key.service),
         };
         self.cache.targets.get(key, TargetInputs { origin: self.origin, endpoints_index }, || {
-            let found = self.reader().find_candidates(target, self.instances(target));
+            let reader = self.reader();
+            let found =
+                reader.find_candidates(target, self.instances(target)).and_then(|mut found| {
+                    if let Some(link) = self.link(target) {
+                        reader.add_terminating_gateways(&mut found, target, link)?;
+                    }
+                    Ok(found)
+                });
             let tiers = found.iter().flat_map(|candidates| &candidates.tiers);
             let bytes = tiers.map(|tier| endpoint_bytes(tier)).sum::<usize>();
             (found.map(Candidates::share), STRUCT_BYTES + bytes)
@@ -338,11 +436,17 @@ impl MeshView {
         }
     }
 
-    fn chain_key(&self, datacenter: &str, service: &str, protocol: &str) -> ChainKey {
+    fn chain_key(&self, service: &str, options: ChainOptions<'_>) -> ChainKey {
+        let ChainOptions { datacenter, protocol, gateway_mode } = options;
         let is_remote = is_other_datacenter(datacenter, &self.datacenter);
-        let datacenter = if is_remote { fold(datacenter).into_owned() } else { String::new() };
-        let (service, protocol) = (service_key(service), protocol.to_owned());
-        ChainKey { service, datacenter, protocol, supports_http: self.supports_http }
+        ChainKey {
+            service: service_key(service),
+            datacenter: if is_remote { fold(datacenter).into_owned() } else { String::new() },
+            protocol: protocol.to_owned(),
+            gateway_mode,
+            supports_http: self.supports_http,
+            supports_sni: self.supports_sni,
+        }
     }
 
     fn chain_entries(
@@ -363,10 +467,14 @@ impl MeshView {
             location: Location { datacenter, trust_domain: &self.trust_domain },
             own_datacenter: &self.datacenter,
             supports_http: key.supports_http,
+            gateway_mode: key.gateway_mode,
         };
         let chain = UpstreamChain::compile(context, key.service.as_str(), &key.protocol);
         let mut services = BTreeSet::from([key.service.clone()]);
         add_chain_targets(&self.entries, &mut services);
+        let remote_services = BTreeSet::from_iter(chain.remote_services());
+        let gateways = remote_services.iter().find(|key| key.service.as_str() == ALL_SERVICES);
+        services.extend(gateways.map(|key| key.service.clone()));
         let services = Vec::from_iter(services);
         let entries = self.chain_entries(&key, &services);
         let bytes = route_bytes(&chain.routes)
@@ -376,10 +484,7 @@ impl MeshView {
         let shared = SharedChain {
             route_bytes: chain.routes.iter().map(|route| route.encoded_len()).sum(),
             is_configured: has_chain(&self.entries, key.service.as_str()),
-            remote_services: BTreeSet::from_iter(chain.remote_services())
-                .into_iter()
-                .cloned()
-                .collect(),
+            remote_services: Vec::from_iter(remote_services),
             uses_locality,
             key,
             chain,

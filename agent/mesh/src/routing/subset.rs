@@ -22,6 +22,11 @@ impl SubsetFilter {
         Ok(Self { filter, only_passing: subset.only_passing })
     }
 
+    /// Returns the filter that every instance passes.
+    pub(crate) fn all() -> Self {
+        Self::compile(&ResolverSubset::default()).expect("an empty filter is valid")
+    }
+
     /// Returns whether the subset has any condition.
     pub(crate) fn is_selective(&self) -> bool {
         self.only_passing || !self.filter.is_empty()

@@ -3,7 +3,7 @@
 use lictor_api::mesh::v1;
 
 use super::duration::saturating_millis;
-use crate::proxy::{ExposedPath, InboundListener, Pod, Policy, RequestHandling};
+use crate::proxy::{ExposedPath, InboundListener, LinkedService, Pod, Policy, RequestHandling};
 
 pub fn intentions(policy: &Policy) -> v1::Intentions {
     let list = policy.rules.iter().map(|rule| v1::Intention {
@@ -29,6 +29,28 @@ pub(super) fn proxy_message(
         http: handling.settings,
         external_authorization: handling.external_authorization,
         ..inbound.map(listener_fields).unwrap_or_default()
+    }
+}
+
+pub(super) fn linked_service_message(linked: LinkedService) -> v1::LinkedService {
+    let service = linked.name;
+    let settings = match linked.settings {
+        Ok(settings) => settings,
+        Err(problem) => return v1::LinkedService { service, problem, ..Default::default() },
+    };
+    let proxy = v1::Proxy {
+        service: service.clone(),
+        max_inbound_connections: settings.max_connections,
+        local_idle_timeout_ms: settings.idle_timeout.map(saturating_millis),
+        ..proxy_message(None, settings.request_handling)
+    };
+    v1::LinkedService {
+        service,
+        problem: String::new(),
+        proxy: Some(proxy),
+        intentions: Some(intentions(&settings.policy)),
+        tls: settings.tls,
+        rewrites_host: settings.rewrites_host,
     }
 }
 

@@ -46,7 +46,13 @@ pub(super) fn upstream_message(id: &str, upstream: &Upstream) -> v1::Upstream {
         Entrance::Redirected(RouteMatch::ServicePort(port)) => {
             message.service_port = Some(service_port_message(port));
         }
+        Entrance::Redirected(RouteMatch::Destination(destination)) => {
+            message.destination = Some(destination.clone());
+        }
         Entrance::Gateway => message.is_gateway_backend = true,
+        Entrance::ServerName(route) => {
+            (message.is_gateway_backend, message.sni_route) = (true, Some(route.clone()));
+        }
     }
     message
 }
@@ -113,9 +119,11 @@ pub(super) fn cluster_message(id: String, upstream: &Upstream, cluster: &Cluster
 }
 
 fn endpoint_message(endpoint: Endpoint) -> v1::Endpoint {
-    let Endpoint { address, port, spiffe_id, node, weight, pod, is_plaintext } = endpoint;
+    let Endpoint { address, port, spiffe_id, node, weight, pod, is_plaintext, gateway } = endpoint;
     let pod = pod.map(|pod| pod_endpoint_message(*pod));
-    v1::Endpoint { address, port: port.into(), spiffe_id, node, weight, pod, is_plaintext }
+    let (gateway, server_name) = gateway.map(|hop| (hop.name, hop.server_name)).unwrap_or_default();
+    let port = port.into();
+    v1::Endpoint { address, port, spiffe_id, node, weight, pod, is_plaintext, server_name, gateway }
 }
 
 fn pod_endpoint_message(pod: PodEndpoint) -> v1::PodEndpoint {

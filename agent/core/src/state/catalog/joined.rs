@@ -15,7 +15,7 @@ use lictor_api::{
     CheckId, NodeName, ServiceId, ServiceName,
     contract::META_POD_UID,
     types::{
-        catalog::{Node, NodeService},
+        catalog::{Node, NodeService, ServiceKind},
         health::{CheckStatus, HealthCheck},
     },
 };
@@ -59,6 +59,7 @@ pub(super) type ChangedChecks = BTreeMap<CheckId, Option<Arc<HealthCheck>>>;
 pub(in crate::state) struct CatalogLookups {
     by_service: InstancesByName,
     by_destination: InstancesByName,
+    pub(super) mesh_gateways: OrdMap<InstanceKey, JoinedInstance>,
     /// The health checks of each service instance, sorted by check ID. Node-level checks are stored
     /// under an empty instance ID.
     pub(super) checks: OrdMap<InstanceKey, Arc<[Arc<HealthCheck>]>>,
@@ -207,6 +208,9 @@ impl CatalogLookups {
             let name = Folded::from_mixed_case(destination);
             self.by_destination.entry(name).or_default().insert(key.clone(), row.clone());
         }
+        if service.kind == ServiceKind::MeshGateway {
+            self.mesh_gateways.insert(key.clone(), row.clone());
+        }
         self.by_service.entry(fold(&service.service)).or_default().insert(key.clone(), row);
     }
 
@@ -214,6 +218,7 @@ impl CatalogLookups {
     /// checks separately, with [`CatalogLookups::update_checks`].
     pub(super) fn remove_instance(&mut self, key: &InstanceKey, service: &NodeService) {
         self.unindex_address(&service.address, key);
+        self.mesh_gateways.remove(key);
         if let Some(entry) = pod_uid_entry(key, service) {
             self.by_pod_uid.remove(&entry);
         }

@@ -3,19 +3,26 @@
 //! The view shares its data with the catalog, so thousands of subscribers can each hold a view
 //! cheaply. Comparing two views takes time proportional to the number of differences.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use imbl::OrdMap;
 use lictor_api::ServiceName;
 
-use super::{Catalog, Instance, joined::InstancesByName, read, virtual_address::VirtualAddress};
+use super::{
+    Catalog, Instance,
+    joined::InstancesByName,
+    links::{ALL_SERVICES, Link},
+    read,
+    virtual_address::VirtualAddress,
+};
 use crate::state::{Folded, changed_keys};
 
 /// A point-in-time view of the services that accept mesh connections, with their endpoints.
 #[derive(Debug, Clone)]
 pub struct Mesh {
     endpoints: InstancesByName,
-    /// The index of the last change to each service in `endpoints`.
+    links: OrdMap<Folded<ServiceName>, Arc<Link>>,
+    /// The index of the last change to each service in `endpoints` or `links`.
     indexes: OrdMap<Folded<ServiceName>, u64>,
     /// Virtual addresses by service. May include services that are not in `endpoints`.
     addresses: OrdMap<Folded<ServiceName>, VirtualAddress>,
@@ -29,6 +36,7 @@ impl Catalog {
             (self.joined.endpoints_by_destination(), &self.indexes.by_destination);
         Mesh {
             endpoints: select(endpoints, services),
+            links: select(&self.links.by_service, services),
             indexes: select(indexes, services),
             addresses: self.virtual_addresses.clone(),
         }
@@ -44,8 +52,22 @@ fn select<V: Clone>(
 }
 
 impl Mesh {
+    /// Returns the services that have mesh endpoints.
     pub fn services(&self) -> impl Iterator<Item = &Folded<ServiceName>> {
         self.endpoints.keys()
+    }
+
+    /// Like [`Self::services`], followed by the services that have only terminating gateways.
+    pub fn reachable_services(&self) -> impl Iterator<Item = &Folded<ServiceName>> {
+        let linked = self.links.keys().filter(|service| {
+            service.as_str() != ALL_SERVICES && !self.endpoints.contains_key(*service)
+        });
+        self.services().chain(linked)
+    }
+
+    /// See [`Catalog::link`].
+    pub fn link(&self, service: &Folded<ServiceName>) -> Option<&Link> {
+        self.links.get(service).map(|link| &**link)
     }
 
     /// Returns the mesh endpoints of a service, sorted by node and ID.
@@ -64,9 +86,10 @@ impl Mesh {
     }
 
     /// Returns the automatic virtual IP address of a service, followed by its manually assigned
-    /// addresses. The result is empty if the service has no mesh endpoints.
+    /// addresses. The result is empty if the service has no mesh endpoints and no link.
     pub fn addresses(&self, service: &Folded<ServiceName>) -> Vec<IpAddr> {
-        let row = self.addresses.get(service).filter(|_| self.endpoints.contains_key(service));
+        let is_used = self.endpoints.contains_key(service) || self.links.contains_key(service);
+        let row = self.addresses.get(service).filter(|_| is_used);
         row.into_iter().flat_map(VirtualAddress::all_addresses).collect()
     }
 
@@ -77,7 +100,8 @@ impl Mesh {
 
     /// Returns the services whose endpoints or addresses may differ from `before`.
     pub fn changed_since(&self, before: &Self) -> BTreeSet<Folded<ServiceName>> {
-        let endpoints = changed_keys(&before.endpoints, &self.endpoints);
+        let endpoints = changed_keys(&before.endpoints, &self.endpoints)
+            .chain(changed_keys(&before.links, &self.links));
         BTreeSet::from_iter(endpoints.chain(changed_keys(&before.addresses, &self.addresses)))
     }
 }

@@ -89,14 +89,20 @@ impl Catalog {
         }
     }
 
-    /// Like [`Self::cancel_pod_revocation`], for the pod of a Kubernetes Gateway.
+    /// Like [`Self::cancel_pod_revocation`], for the pod of a gateway. Without `has_all_kinds`, only
+    /// API gateways count.
     pub(super) fn cancel_gateway_pod_revocation(
         &mut self,
         change: &mut Change<'_>,
         gateway: &NodeService,
+        has_all_kinds: bool,
     ) {
-        let uid =
-            gateway.meta.get(META_POD_UID).filter(|_| gateway.kind == ServiceKind::ApiGateway);
+        let is_gateway = match gateway.kind {
+            ServiceKind::Typical | ServiceKind::ConnectProxy => false,
+            ServiceKind::ApiGateway => true,
+            _ => has_all_kinds,
+        };
+        let uid = gateway.meta.get(META_POD_UID).filter(|_| is_gateway);
         if let Some(id) = uid.and_then(|uid| PodId::of_uid(uid)) {
             self.set_pod_revoked(change, fold(&gateway.service), id, false);
         }

@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 use super::Catalog;
 use crate::{
     feature_level::{
-        GATEWAY_API_LEVEL, IDENTITY_ONLY_PODS_LEVEL, IPV6_ADDRESSES_LEVEL,
+        GATEWAY_API_LEVEL, IDENTITY_ONLY_PODS_LEVEL, IPV6_ADDRESSES_LEVEL, LINKED_SERVICES_LEVEL,
         RESERVED_ROUTED_ADDRESS_LEVEL, VIRTUAL_ADDRESS_LEVEL,
     },
-    state::{ConfigEntries, Folded, State, watch::Change},
+    state::{ConfigEntries, Folded, State, folded::FoldedStr, watch::Change},
 };
 
 /// Maximum number of virtual IP addresses that stay reserved for services without mesh endpoints.
@@ -71,9 +71,12 @@ impl VirtualAddress {
 }
 
 impl Catalog {
-    /// Returns the virtual address of a service, or `None` if it has no mesh endpoints. The name's
-    /// case is ignored.
+    /// Returns the virtual address of a service, or `None` if it has no mesh endpoints and no link
+    /// to a gateway. The name's case is ignored.
     pub fn virtual_address(&self, service: &str) -> Option<Ipv4Addr> {
+        if self.link(service).is_some() {
+            return Some(self.virtual_addresses.get(&FoldedStr::from_mixed_case(service))?.address);
+        }
         // Read the address from a mesh endpoint's tagged addresses, because client agents cache
         // only part of the catalog and lack the table of virtual addresses.
         let endpoint = self.connect_instances(service).next()?.service;
@@ -86,6 +89,18 @@ impl Catalog {
         if let Some(row) = self.virtual_addresses.get_mut(service) {
             row.unused_since = since;
         }
+    }
+
+    /// Assigns a virtual IP address to `service` if it has none, and marks the address as in use.
+    pub(super) fn use_virtual_address(
+        &mut self,
+        service: &Folded<ServiceName>,
+        entries: &ConfigEntries,
+    ) {
+        if !self.virtual_addresses.contains_key(service) {
+            self.assign_virtual_address(service.clone(), Some(entries));
+        }
+        self.set_address_unused_since(service, 0);
     }
 
     /// Replaces the manually assigned IP addresses of a service. Returns the other services that
@@ -229,7 +244,8 @@ impl State {
             self.catalog.cancel_identity_only_pod_revocation(change, &service);
         }
         if self.cluster.feature_level >= GATEWAY_API_LEVEL {
-            self.catalog.cancel_gateway_pod_revocation(change, &service);
+            let has_all_kinds = self.cluster.feature_level >= LINKED_SERVICES_LEVEL;
+            self.catalog.cancel_gateway_pod_revocation(change, &service, has_all_kinds);
         }
         let reserving = self.config_entries.reserving_addresses(self.cluster.feature_level);
         self.catalog.tag_with_virtual_address(&mut service, reserving);

@@ -17,6 +17,7 @@ use crate::{
         config::{ClusterLimits, Entrance, ResolvedUpstream, Upstream, Upstreams},
         outbound::UpstreamCompiler,
         settings::OpaqueConfig,
+        upstream_chain::ChainOptions,
         upstream_settings::{UpstreamSettings, outlier_detection},
         view::MeshView,
     },
@@ -44,10 +45,11 @@ pub(in crate::proxy) fn compile(
         let wanted = if *is_tcp { PortProtocol::Tcp } else { PortProtocol::Http };
         let wanted = kubernetes.as_ref().map_or(wanted, |backend| backend.protocol);
         let protocol = protocol_override(entries, service, &settings, wanted);
+        let options = ChainOptions { protocol, ..view.chain_options(&settings) };
         let resolved = match (rejection, kubernetes) {
             (Some(reason), _) => Err(reason.clone()),
-            (None, Some(it)) => services.resolve(topics, it, service, protocol).map(Arc::new),
-            (None, None) => compiler.resolve_service(topics, "", service, None, protocol),
+            (None, Some(it)) => services.resolve(topics, it, service, options).map(Arc::new),
+            (None, None) => compiler.resolve_service(topics, service, None, options),
         };
         let upstream = Upstream {
             entrance: Entrance::Gateway,

@@ -21,7 +21,7 @@ use crate::{
         failover::MAX_ENDPOINTS,
         outbound::MAX_ROUTE_BYTES,
         service_route::{CallerLocation, PortRoute, RouteOptions},
-        upstream_chain::UpstreamChain,
+        upstream_chain::{ChainOptions, UpstreamChain},
         view::MeshView,
     },
     routing::route_to_service,
@@ -58,7 +58,7 @@ impl<'a> ServiceBackendCompiler<'a> {
         topics: &mut WatchSet,
         backend: &ServiceBackend,
         service: &str,
-        chain_protocol: &str,
+        chain_options: ChainOptions<'_>,
     ) -> Result<ResolvedUpstream, String> {
         self.check_limits()?;
         topics.add(backend.key.endpoints_topic());
@@ -75,7 +75,7 @@ impl<'a> ServiceBackendCompiler<'a> {
         let port = self.find_port(route, backend.port, options)?;
         let own_route = route_to_service(service, backend.protocol.as_str());
         let resolved = if allowed.len() == 1 {
-            let shared = self.view.chain(service, chain_protocol);
+            let shared = self.view.chain(service, chain_options);
             for service in &shared.services {
                 topics.add(Topic::Claim(service.clone()));
                 topics.add(Topic::Connect(service.clone()));
@@ -173,10 +173,8 @@ fn plaintext_endpoints(port: &PortRoute<'_>) -> impl Iterator<Item = Endpoint> +
     port.select_plaintext_endpoints().into_iter().map(|address| Endpoint {
         address: address.ip().to_string(),
         port: address.port(),
-        spiffe_id: String::new(),
-        node: String::new(),
         weight: 1,
-        pod: None,
         is_plaintext: true,
+        ..Endpoint::default()
     })
 }

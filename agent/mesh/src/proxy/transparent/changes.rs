@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use lictor_api::{
     ServiceName,
     namespace::Pattern,
-    types::config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS},
+    types::config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER},
 };
-use lictor_core::state::{Folded, service_route::RouteKey};
+use lictor_core::state::{Folded, catalog::links::ALL_SERVICES, service_route::RouteKey};
 
 use super::TransparentListener;
 use crate::{
@@ -70,6 +70,11 @@ impl TransparentListener {
         let mut services = self.view.mesh.changed_since(&before.view.mesh);
         services.extend(self.view.remote.changed_since(&before.view.remote).map(|key| key.service));
         services.extend(configured.iter().cloned());
+        if services.contains(&service_key(ALL_SERVICES)) {
+            // Only a resolver leads to another datacenter, and so to a mesh gateway.
+            let resolvers = self.view.entries.list(SERVICE_RESOLVER);
+            services.extend(resolvers.map(|entry| service_key(entry.name())));
+        }
         // The current entries suffice. If a chain has lost a target, one of its entries changed.
         add_chain_sources(&self.view.entries, &mut services);
         let mut kubernetes_services: BTreeSet<_> =
@@ -96,7 +101,11 @@ impl TransparentListener {
     fn known_services(&self) -> impl Iterator<Item = Folded<ServiceName>> {
         let unscoped = self.scope.is_none().then(|| {
             let chains = CHAIN_KINDS.into_iter().flat_map(|kind| self.view.entries.list(kind));
-            self.view.mesh.services().cloned().chain(chains.map(|entry| service_key(entry.name())))
+            self.view
+                .mesh
+                .reachable_services()
+                .cloned()
+                .chain(chains.map(|entry| service_key(entry.name())))
         });
         self.scope.iter().flat_map(|it| &it.services).cloned().chain(unscoped.into_iter().flatten())
     }

@@ -6,7 +6,7 @@ use lictor_api::{
     ServiceName,
     namespace::{Pattern, namespace_of},
 };
-use lictor_core::state::{Folded, State, Topic};
+use lictor_core::state::{Folded, State, Topic, catalog::links::ALL_SERVICES};
 
 use crate::{
     intention::{self, ANY},
@@ -25,8 +25,10 @@ const NAME_BYTES: usize = 96;
 pub(super) fn find(state: &State, view: &MeshView, source: &str) -> Option<Arc<Scope>> {
     let (entries_index, services_index) =
         (state.entries_index(), state.topic_index(&Topic::Services));
+    let destination_count = state.catalog.destinations().len();
     let is_current = |(): &(), inputs: &mut ScopeInputs, _: &Option<Arc<Scope>>| {
         inputs.entries_index == entries_index
+            && inputs.destination_count == destination_count
             && inputs.services_index.is_none_or(|index| index == services_index)
     };
     let compute = |()| {
@@ -35,6 +37,7 @@ pub(super) fn find(state: &State, view: &MeshView, source: &str) -> Option<Arc<S
         Computed {
             inputs: ScopeInputs {
                 entries_index,
+                destination_count,
                 services_index: reads_catalog.then_some(services_index),
             },
             bytes: scope.as_ref().map_or(0, |scope| scope.services.len() * NAME_BYTES),
@@ -63,10 +66,12 @@ fn compute(state: &State, source: &str, supports_http: bool) -> Option<Scope> {
         let chains = CHAIN_KINDS.into_iter().flat_map(|kind| entries.list(kind));
         let chains = chains.map(|entry| service_key(entry.name()));
         let is_member = |it: &Folded<ServiceName>| namespaces.contains(namespace_of(it.as_str()));
-        services.extend(mesh.services().filter(|it| is_member(it)).cloned());
+        services.extend(mesh.reachable_services().filter(|it| is_member(it)).cloned());
         services.extend(chains.filter(is_member));
     }
     add_chain_sources(entries, &mut services);
+    services.extend(state.catalog.destinations().cloned());
     add_chain_targets(entries, &mut services);
+    services.insert(service_key(ALL_SERVICES));
     Some(Scope { services, wildcards })
 }

@@ -1,0 +1,163 @@
+//! Selects the terminating gateways and mesh gateways through which a proxy reaches a target.
+//!
+//! INVARIANT: a gateway is an endpoint of a target only while the target has a healthy instance.
+//! Failover therefore works as it does without gateways.
+//!
+//! INVARIANT: a target that needs a gateway is never reached directly.
+
+use lictor_api::{
+    SpiffeId,
+    types::{health::CheckStatus, prepared_query::ServiceQuery},
+    upstream::MeshGatewayMode,
+};
+use lictor_core::state::{Instance, catalog::links::Link};
+
+use super::{
+    config::{Endpoint, GatewayHop},
+    endpoints::{Candidates, CatalogReader, TargetSelector, address_of, is_visible},
+};
+use crate::{
+    remote::{RemoteKey, RemoteMesh, RemoteProblem, RemoteService},
+    server_name::server_name,
+};
+
+const OLD_PROXY: &str = "the sidecar or its client agent is too old to use gateways: upgrade both";
+
+/// The mesh gateways that one proxy may use.
+#[derive(Clone, Copy)]
+pub(super) struct MeshGateways<'a> {
+    pub(super) reader: CatalogReader<'a>,
+    /// The gateways of the proxy's own datacenter.
+    pub(super) local: Option<&'a Link>,
+    pub(super) remote: &'a RemoteMesh,
+}
+
+/// The reason why no mesh gateway leads to a datacenter.
+pub(super) enum NoMeshGateway {
+    /// The gateways of the datacenter are not known.
+    Unknown(RemoteProblem),
+    /// A message for the administrator.
+    Unusable(String),
+}
+
+impl CatalogReader<'_> {
+    /// Adds the terminating gateways of `link` to the candidates of `target`.
+    ///
+    /// # Errors
+    /// A message for the administrator if the proxy cannot use them and has no other endpoint.
+    pub(super) fn add_terminating_gateways(
+        &self,
+        candidates: &mut Candidates,
+        target: &TargetSelector<'_>,
+        link: &Link,
+    ) -> Result<(), String> {
+        let has_instance = link.destination.is_some()
+            || link.instances().any(|instance| target.subset.includes_healthy(&instance));
+        if !has_instance {
+            return Ok(());
+        }
+        let gateways = match self.usable_gateways(Some(link)) {
+            Ok(gateways) => gateways,
+            Err(_) if candidates.examined > 0 => return Ok(()),
+            Err(reason) => return Err(reason),
+        };
+        let datacenter = target.remote.map_or(self.datacenter, |key| &key.datacenter);
+        let identity = SpiffeId::service(self.trust_domain, datacenter, &link.name).to_string();
+        let name = server_name(target.service, target.subset_name, datacenter, self.trust_domain);
+        candidates.examined += gateways.len();
+        for gateway in gateways {
+            let endpoint = hop(gateway, target.remote.is_some(), &identity, &name);
+            candidates.tiers[target.tier(|| Some(gateway))].push(endpoint);
+        }
+        Ok(())
+    }
+
+    /// Returns the healthy gateways of `link` that the viewer may see.
+    fn usable_gateways<'l>(&self, link: Option<&'l Link>) -> Result<Vec<Instance<'l>>, String> {
+        if !self.supports_sni {
+            return Err(OLD_PROXY.to_owned());
+        }
+        let all = link.into_iter().flat_map(Link::gateways);
+        let healthy = all.filter(|it| it.status != CheckStatus::Critical);
+        let (visible, hidden): (Vec<_>, Vec<_>) =
+            healthy.partition(|gateway| is_visible(self.viewer, gateway));
+        if visible.is_empty() && !hidden.is_empty() {
+            return Err(
+                "the token may see no instance of the gateway: it needs 'service:read' on \
+                        the gateway and 'node:read' on its nodes"
+                    .to_owned(),
+            );
+        }
+        Ok(visible)
+    }
+}
+
+impl<'a> MeshGateways<'a> {
+    /// Returns the healthy mesh gateways of another datacenter.
+    pub(super) fn of_datacenter(
+        &self,
+        datacenter: &str,
+    ) -> Result<Vec<Instance<'a>>, NoMeshGateway> {
+        let key = RemoteKey::mesh_gateways(datacenter);
+        match self.remote.get(&key) {
+            RemoteService::Unavailable(problem) => Err(NoMeshGateway::Unknown(*problem)),
+            _ => self.healthy(self.remote.link(&key), datacenter),
+        }
+    }
+
+    /// Returns the gateways that lead to a subset of the service `target`, which has `identity`.
+    pub(super) fn endpoints(
+        &self,
+        mode: MeshGatewayMode,
+        target: &RemoteKey,
+        subset: &str,
+        identity: &str,
+    ) -> Result<Vec<Endpoint>, NoMeshGateway> {
+        let RemoteKey { datacenter, service } = target;
+        // The mode `local` needs both gateways.
+        let mut gateways = self.of_datacenter(datacenter)?;
+        if mode == MeshGatewayMode::Local {
+            gateways = self.healthy(self.local, self.reader.datacenter)?;
+        }
+        let name = server_name(service.as_str(), subset, datacenter, self.reader.trust_domain);
+        let is_remote = mode == MeshGatewayMode::Remote;
+        Ok(gateways.into_iter().map(|gateway| hop(gateway, is_remote, identity, &name)).collect())
+    }
+
+    fn healthy(
+        &self,
+        link: Option<&'a Link>,
+        datacenter: &str,
+    ) -> Result<Vec<Instance<'a>>, NoMeshGateway> {
+        let gateways = self.reader.usable_gateways(link).map_err(NoMeshGateway::Unusable)?;
+        if gateways.is_empty() {
+            let reason = format!("datacenter {datacenter:?} has no healthy mesh gateway");
+            return Err(NoMeshGateway::Unusable(reason));
+        }
+        Ok(gateways)
+    }
+}
+
+/// Checks that a prepared query selects all healthy instances, because a gateway chooses among all.
+pub(super) fn check_query(query: &ServiceQuery) -> Result<(), String> {
+    let is_selective = query.only_passing
+        || !query.tags.is_empty()
+        || !query.node_meta.is_empty()
+        || !query.service_meta.is_empty()
+        || !query.ignore_check_ids.is_empty();
+    match is_selective {
+        true => Err("a gateway cannot apply the filters of a prepared query: use a subset of a \
+                     service-resolver"
+            .to_owned()),
+        false => Ok(()),
+    }
+}
+
+fn hop(gateway: Instance<'_>, is_remote: bool, identity: &str, server_name: &str) -> Endpoint {
+    let (name, server_name) = (gateway.service.service.to_string(), server_name.to_owned());
+    Endpoint {
+        spiffe_id: identity.to_owned(),
+        gateway: Some(Box::new(GatewayHop { name, server_name })),
+        ..address_of(gateway, is_remote)
+    }
+}
