@@ -108,7 +108,7 @@ pub(super) fn authorize_host_names(
 ///
 /// # Errors
 /// PERMISSION_DENIED for a pod, or if the token does not allow the entry's name.
-fn authorize_entry(
+pub(super) fn authorize_entry(
     agent: &Agent,
     requester: &Requester,
     state: &State,

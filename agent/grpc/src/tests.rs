@@ -160,6 +160,7 @@ impl TestAgent {
             supports_authorization_body: true,
             allows_no_identity: false,
             supports_gateways: true,
+            supports_sni: true,
         };
         Ok(self.client.clone().watch(request).await?.into_inner())
     }

@@ -283,6 +283,7 @@ fn request(config: &Servers, upstreams: &[lictor_api::upstream::Upstream]) -> v1
         datacenter: upstream.datacenter.clone().unwrap_or_default(),
         bind_address: upstream.bind_address.to_string(),
         bind_port: upstream.bind_port.into(),
+        mesh_gateway_mode: String::new(),
     };
     v1::WatchRequest {
         protocol_version: PROTOCOL_VERSION,
@@ -293,6 +294,7 @@ fn request(config: &Servers, upstreams: &[lictor_api::upstream::Upstream]) -> v1
         supports_authorization_body: true,
         supports_namespace_wildcards: true,
         supports_gateways: true,
+        supports_sni: true,
         allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
     }
 }

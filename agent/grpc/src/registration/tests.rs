@@ -1,6 +1,9 @@
-use lictor_api::{types::claim::Claim, wire};
+use lictor_api::{
+    types::{claim::Claim, config_entry::ConfigEntry},
+    wire,
+};
 use lictor_core::{
-    fsm::{self, ClaimCommand, Command},
+    fsm::{self, ClaimCommand, ClusterCommand, Command, ConfigEntryCommand},
     state::watch::ChangedTopics,
 };
 use serde_json::{Value, json};
@@ -124,7 +127,7 @@ fn forged_registrations() -> Vec<(Value, &'static str)> {
         (meta("managed-by", "somebody"), "managed-by"),
         (meta("k8s-namespace", "evil"), "k8s-namespace"),
         (meta("pod-name", "evil-1"), "pod-name"),
-        (gateway, "kind"),
+        (gateway, "account"),
         (elsewhere("DestinationServiceName", "public"), "destination"),
         (elsewhere("DestinationServiceID", "public-1"), "destination"),
         (elsewhere("DestinationServiceID", "web-0-web-sidecar-proxy"), "destination"),
@@ -266,4 +269,35 @@ fn stream_follows_renamed_pod_to_its_own_proxy_on_the_same_port() {
     }
     register(&mut state, &identity_only_proxy("shop"));
     assert_eq!(followed(&state).as_deref(), Some("web-0-shop-sidecar-proxy"));
+}
+
+#[test]
+fn only_a_terminating_gateway_gets_the_names_that_its_entry_links() {
+    let (identity, pod) = identity();
+    for (kind, expected) in [("terminating-gateway", "billing"), ("mesh-gateway", "public")] {
+        let mut state = state_with_claims();
+        let mut commands = vec![Command::Cluster(ClusterCommand {
+            id: "cluster".to_owned(),
+            feature_level: fsm::FEATURE_LEVEL,
+        })];
+        for (gateway, service) in [("public", "billing"), ("other", "payroll")] {
+            let entry = json!({"Kind": "terminating-gateway", "Name": gateway,
+                "Services": [{"Name": service}]});
+            let entry = ConfigEntry::read(entry).unwrap();
+            let command = ConfigEntryCommand::Upsert { entry, expected: None };
+            commands.push(Command::ConfigEntry(Box::new(command)));
+        }
+        for command in commands {
+            let index = state.index + 1;
+            fsm::apply(&mut state, index, command, &mut ChangedTopics::default());
+        }
+        let mut gateway = instance("public");
+        gateway["Service"]["Kind"] = json!(kind);
+        gateway["Service"]["Meta"]["k8s-service-name"] = json!("web-account");
+        register(&mut state, &gateway);
+        let owner = PodRegistrations::new(&identity, &pod);
+        let names = ["billing", "BILLING", "payroll", "web", "*"]
+            .map(|it| owner.service_name(&state, it).unwrap());
+        assert_eq!(names, [expected, "public", "public", "public", "public"]);
+    }
 }

@@ -34,6 +34,7 @@ fn watch_request(node: &str, secret: &str) -> Request<WatchRequest> {
         node: node.to_owned(),
         supports_http: true,
         supports_gateways: true,
+        supports_sni: true,
         ..WatchRequest::default()
     });
     request.metadata_mut().insert(ACL_TOKEN, secret.parse().unwrap());
@@ -79,14 +80,17 @@ async fn final_status(stream: &mut Streaming<WatchResponse>) -> Status {
 #[tokio::test]
 async fn watch_accepts_only_supported_kinds_and_capable_proxies() {
     let agent = TestAgent::start().await;
-    for (kind, expected) in [
-        ("", "service gateway is not a proxy"),
-        ("mesh-gateway", "is a mesh gateway, which is not supported yet"),
-        ("terminating-gateway", "is a terminating gateway, which is not supported yet"),
-    ] {
-        let error = agent.watch_new(kind, "edge", "").await.unwrap_err();
-        assert_eq!(error.code(), Code::FailedPrecondition, "{error}");
-        assert!(error.message().contains(expected), "{error}");
+    let error = agent.watch_new("", "edge", "").await.unwrap_err();
+    assert_eq!(error.code(), Code::FailedPrecondition, "{error}");
+    assert!(error.message().contains("service gateway is not a proxy"), "{error}");
+    for kind in ["mesh-gateway", "terminating-gateway"] {
+        let first = next_message(&mut agent.watch_new(kind, "edge", "").await.unwrap()).await;
+        let listener = first.gateway.unwrap().sni_listener.unwrap();
+        assert_eq!(listener.terminates_tls, kind == "terminating-gateway");
+        let mut request = watch_request("other", "");
+        request.get_mut().supports_sni = false;
+        let error = agent.client.clone().watch(request).await.unwrap_err();
+        assert!(error.message().contains("upgrade lictor-sidecar"), "{error}");
     }
     for kind in ["ingress-gateway", "api-gateway"] {
         let first = next_message(&mut agent.watch_new(kind, "edge", "").await.unwrap()).await;

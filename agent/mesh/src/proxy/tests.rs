@@ -8,13 +8,17 @@ mod ingress_gateways;
 mod kubernetes;
 mod kubernetes_chains;
 mod kubernetes_gateways;
+mod mesh_gateways;
 mod messages;
 mod namespaces;
 mod resolvers;
 mod routes;
 mod sharing;
+mod terminating_gateways;
 mod transparent;
 mod transparent_chains;
+
+use std::collections::BTreeMap;
 
 use lictor_api::{
     GoDuration,

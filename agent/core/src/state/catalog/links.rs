@@ -88,8 +88,8 @@ impl Link {
             services: vec![LinkedService { name: name.clone(), ..LinkedService::default() }],
             ..TerminatingGateway::default()
         });
-        let gateways = gateways.map(ConfigEntry::TerminatingGateway);
-        gateways.chain(defaults.map(ConfigEntry::ServiceDefaults)).collect()
+        let gateways = gateways.map(ConfigEntry::from);
+        gateways.chain(defaults.map(ConfigEntry::from)).collect()
     }
 }
 

@@ -129,6 +129,18 @@ fn generated_change(kind: u8, service: &str, other: &str, flag: bool) -> Command
                 api_service_route(vec![ready_endpoint(1, service), ready_endpoint(2, other)]);
             store_route_command("east", ServiceRoute { is_node_local: flag, ..route })
         }
+        15 => upsert_entry_command(json!({"Kind": "terminating-gateway", "Name": "edge",
+            "Services": [{"Name": if flag { "*" } else { service }}]})),
+        16 => {
+            let gateway = gateways::registration(ServiceKind::TerminatingGateway);
+            register_command(other, gateway, if flag { Passing } else { Critical })
+        }
+        17 => upsert_entry_command(json!({"Kind": "service-defaults", "Name": service,
+            "Destination": {"Addresses": [format!("{other}.example")], "Port": 443}})),
+        18 => {
+            let external = NodeService { service: service.into(), port: 80, ..<_>::default() };
+            register_command("external", external, if flag { Passing } else { Critical })
+        }
         _ => generated_command(kind, service, other, flag),
     }
 }
@@ -139,7 +151,7 @@ proptest! {
     #[test]
     fn sharing_never_changes_the_configuration_of_a_proxy(
         changes in proptest::collection::vec(
-            (0..15_u8, "a|b|db", "a|b|db", any::<bool>(), any::<u16>()), 0..30),
+            (0..19_u8, "a|b|db", "a|b|db", any::<bool>(), any::<u16>()), 0..30),
         default_allow in any::<bool>(),
     ) {
         let (mut state, first, proxies) = (http_mesh(&[]), TestStream::default(), varied_proxies());
