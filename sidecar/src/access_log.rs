@@ -24,6 +24,7 @@ use self::failures::{FailedPeer, Failures};
 use crate::{
     metrics,
     outcome::{Class, Outcome, Side},
+    target::GatewayHop,
     traffic::{Labels, OpenConnection, Traffic},
 };
 
@@ -43,6 +44,8 @@ pub(crate) struct Record {
     /// The datacenter of the client (inbound) or of the target (outbound), if it is another one.
     pub(crate) peer_datacenter: Option<Arc<str>>,
     pub(crate) dst_addr: Option<SocketAddr>,
+    /// The gateway at `dst_addr`, if the connection goes through one.
+    pub(crate) gateway: Option<Arc<GatewayHop>>,
     pub(crate) bytes: Bytes,
     /// The part of `bytes` already added to the metrics.
     counted: Bytes,
@@ -65,6 +68,7 @@ impl Record {
             identity: None,
             peer_datacenter: None,
             dst_addr: None,
+            gateway: None,
             bytes: Bytes::default(),
             counted: Bytes::default(),
             is_pending_call: true,
@@ -145,6 +149,7 @@ impl Record {
                     dst.service = %self.service,
                     dst.datacenter = datacenter.filter(|_| self.side == Side::Outbound),
                     dst.addr = self.dst_addr.map(tracing::field::display),
+                    dst.gateway = self.gateway.as_ref().map(|gateway| gateway.name.as_str()),
                     bytes.sent = sent,
                     bytes.received = received,
                     duration_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),

@@ -72,8 +72,8 @@ pub use pod::{annotations, token};
 pub use policy::Policy;
 pub use protocol::{frame, proxy_protocol};
 pub use target::{
-    Balancing, Bind, Ejection, Endpoint, PodEndpoint, ServerErrorEjection, ServicePort,
-    ServiceSubset, Target,
+    Balancing, Bind, Ejection, Endpoint, ExternalDestination, GatewayHop, PodEndpoint,
+    ServerErrorEjection, ServicePort, ServiceSubset, Target,
 };
 pub use telemetry::trace_context;
 pub use tls::material::{CertificateError, Leaf, LeafSummary, Roots};

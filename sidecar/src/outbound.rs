@@ -135,11 +135,16 @@ impl Outbound {
         } else {
             Outcome::new(Class::TooMany)
         };
+        self.close_connection(stream, record, &outcome);
+    }
+
+    /// Records the outcome of a connection, and resets the connection if it has failed.
+    fn close_connection(&self, stream: TcpStream, mut record: Record, outcome: &Outcome) {
         if outcome.class != Class::Ok {
             reset(stream);
         }
         self.count_connection(&mut record, None, outcome.class);
-        record.close(&outcome, &self.cluster.state.failures);
+        record.close(outcome, &self.cluster.state.failures);
     }
 
     /// Adds a TCP connection to the traffic counters. Does nothing before the servers have sent the
@@ -158,9 +163,11 @@ impl Outbound {
         // Only the first result of a connection names the instance that served it.
         if record.is_pending_call {
             record.peer_datacenter.clone_from(&peer.datacenter);
+            record.gateway = instance.and_then(|instance| instance.gateway.clone());
         }
         let labels = Labels::outbound(dialed, &peer.service, &peer.subset)
-            .in_datacenter(peer.datacenter.as_deref());
+            .in_datacenter(peer.datacenter.as_deref())
+            .through_gateway(instance.and_then(|instance| instance.gateway_name()));
         record.count_call(&self.cluster.state.traffic, &labels, result);
     }
 
@@ -186,27 +193,16 @@ impl Outbound {
             Some(_) => self.cluster.limits.max_connections,
             None => self.cluster.max_connections(),
         };
-        let _counted = match self.admit_connection(limit) {
+        let _counted = match self.admit_application(application, limit) {
             Ok(counted) => counted,
             Err(refused) => return refused,
         };
-        if let Err(error) = prepare_accepted(application) {
-            return Outcome::because(Class::Reset, error);
-        }
-        // With zero linger, dropping the socket after an error sends a reset instead of a clean
-        // close. The call fails only on a closed socket.
-        drop(application.set_zero_linger());
         let Some(router) = router else {
             return self.proxy_tcp(application, record, destination).await;
         };
         record.is_pending_call = false;
-        if let Err(failed) =
-            Box::pin(self.proxy_http(application, record, router, find_router())).await
-        {
-            return failed;
-        }
-        drop(SockRef::from(&*application).set_linger(None));
-        Outcome::new(Class::Ok)
+        let handler = self.upstream_handler(record, router, find_router());
+        Box::pin(self.proxy_http(application, record, handler)).await
     }
 
     /// Connects to an endpoint and copies until both directions have ended.
@@ -250,6 +246,20 @@ impl Outbound {
         // Apply no idle timeout here, because the destination's sidecar enforces it.
         let client = ClientStream::Application(application);
         self.copy(client, established, record, Duration::MAX).await
+    }
+
+    /// Admits a connection of the application, and sets its socket options.
+    fn admit_application(
+        &self,
+        application: &TcpStream,
+        limit: usize,
+    ) -> Result<ConnectionGuard<'_>, Outcome> {
+        let counted = self.admit_connection(limit)?;
+        prepare_accepted(application).map_err(|error| Outcome::because(Class::Reset, error))?;
+        // With zero linger, dropping the socket after an error sends a reset instead of a clean
+        // close. The call fails only on a closed socket.
+        drop(application.set_zero_linger());
+        Ok(counted)
     }
 
     fn admit_connection(&self, limit: usize) -> Result<ConnectionGuard<'_>, Outcome> {

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use lictor_api::{SpiffeId, upstream::Upstream};
+use lictor_api::{SpiffeId, mesh::v1, upstream::Upstream};
 
 /// The address of a listener.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,6 +50,10 @@ pub struct Target {
     /// Whether `endpoints` lists all pods of the service. With transparent proxying, a connection
     /// to a pod's address goes to the same port of that pod.
     pub routes_pod_addresses: bool,
+    /// The TLS server names that select this backend of a terminating gateway or a mesh gateway.
+    pub sni_route: Option<v1::SniRoute>,
+    /// The address outside the mesh whose redirected connections go to this upstream.
+    pub destination: Option<ExternalDestination>,
     /// Timeout for connecting to one endpoint. `None` uses the sidecar's `connect_timeout`.
     pub connect_timeout: Option<Duration>,
     /// Maximum number of concurrent connections. With `None`, only the sidecar's limit applies.
@@ -80,8 +84,16 @@ pub struct Target {
     /// The last known endpoints of `pending_targets`, in order of preference. They are copied to
     /// `endpoints` and `backup_endpoints` where the server has left those empty.
     pub kept_endpoints: Vec<(Arc<ServiceSubset>, Vec<Endpoint>)>,
-    /// The reason why a target in another datacenter provides no endpoints.
+    /// The reason why a target in another datacenter or behind a gateway provides no endpoints.
     pub remote_problem: Option<String>,
+}
+
+/// One address of a service that is reached through a terminating gateway.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ExternalDestination {
+    Address(SocketAddr),
+    /// A host name in lower case without a trailing dot, and a port.
+    Host(String, u16),
 }
 
 /// A service, or one of its subsets.
@@ -169,6 +181,17 @@ pub struct Endpoint {
     /// The details of the endpoint's pod. Set only in upstreams for Kubernetes Services and pod
     /// addresses.
     pub pod: Option<Arc<PodEndpoint>>,
+    /// Set if `host` and `port` belong to a gateway.
+    pub gateway: Option<Arc<GatewayHop>>,
+}
+
+/// A terminating gateway or a mesh gateway on the way to an upstream's instances.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GatewayHop {
+    /// The gateway's service name.
+    pub name: String,
+    /// The TLS server name by which the gateway routes the connection.
+    pub server_name: String,
 }
 
 /// The ports and addresses of an endpoint's pod.
@@ -214,7 +237,7 @@ impl fmt::Display for Bind {
 impl Endpoint {
     /// Returns an endpoint with weight 1 that is reached at its default port.
     pub fn new(host: String, port: u16, spiffe_id: SpiffeId) -> Self {
-        Self { host, port, spiffe_id: Some(spiffe_id), weight: 1, pod: None }
+        Self { host, port, spiffe_id: Some(spiffe_id), weight: 1, pod: None, gateway: None }
     }
 }
 
@@ -243,6 +266,8 @@ impl Target {
             dialed_directly: false,
             service_port: None,
             routes_pod_addresses: false,
+            sni_route: None,
+            destination: None,
             connect_timeout: None,
             max_connections: None,
             max_concurrent_requests: None,

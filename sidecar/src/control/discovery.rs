@@ -283,6 +283,11 @@ fn request(config: &Servers, upstreams: &[lictor_api::upstream::Upstream]) -> v1
         datacenter: upstream.datacenter.clone().unwrap_or_default(),
         bind_address: upstream.bind_address.to_string(),
         bind_port: upstream.bind_port.into(),
+        mesh_gateway_mode: upstream
+            .mesh_gateway_mode
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
     };
     v1::WatchRequest {
         protocol_version: PROTOCOL_VERSION,
@@ -293,6 +298,7 @@ fn request(config: &Servers, upstreams: &[lictor_api::upstream::Upstream]) -> v1
         supports_authorization_body: true,
         supports_namespace_wildcards: true,
         supports_gateways: true,
+        supports_sni: true,
         allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
     }
 }
@@ -304,6 +310,19 @@ mod tests {
     use tonic::Status;
 
     use super::*;
+    use crate::config::Credential;
+
+    #[test]
+    fn request_has_the_mesh_gateway_mode_of_each_upstream() {
+        let (credential, subject) = (Credential::Anonymous, Subject::Service("web".to_owned()));
+        let config = Servers { addresses: Vec::new(), tls: None, credential, subject };
+        let upstreams = ["api:80:dc2?mesh_gateway_mode=local", "db:81"]
+            .map(|text| text.parse::<lictor_api::upstream::Upstream>().unwrap());
+        let sent = request(&config, &upstreams);
+        let modes: Vec<_> = sent.upstreams.iter().map(|it| it.mesh_gateway_mode.as_str()).collect();
+        assert_eq!(modes, ["local", ""]);
+        assert!(sent.supports_sni);
+    }
 
     #[test]
     fn only_the_failure_of_a_server_spreads_reconnects() {

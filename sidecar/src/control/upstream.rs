@@ -12,11 +12,12 @@ use lictor_api::{
     mesh::v1::{self, load_balancer::Policy},
     names::prefix,
 };
+use rustls_pki_types::DnsName;
 
 use crate::{
     target::{
-        Balancing, Bind, Ejection, Endpoint, PodEndpoint, ServerErrorEjection, ServicePort,
-        ServiceSubset, Target,
+        Balancing, Bind, Ejection, Endpoint, ExternalDestination, GatewayHop, PodEndpoint,
+        ServerErrorEjection, ServicePort, ServiceSubset, Target,
     },
     tls::material::CertificateError,
 };
@@ -44,6 +45,10 @@ pub(crate) enum InvalidConfigItem {
          gateway's backend without an identity"
     )]
     Plaintext { id: String, host: String, port: u32 },
+    #[error("upstream {id:?}: endpoint {host}:{port}: {name:?} is not a valid TLS server name")]
+    ServerName { id: String, host: String, port: u32, name: String },
+    #[error("upstream {id:?}: destination {address:?} port {port} is not a valid address")]
+    Destination { id: String, address: String, port: u32 },
     #[error("upstream {id:?}: the Service's addresses or ports are not valid")]
     ServicePort { id: String },
     #[error("upstream {id:?}: the routes are not valid, so the previous routes stay in effect")]
@@ -65,6 +70,8 @@ pub(super) fn parse_target(
     let service_port =
         upstream.service_port.as_ref().map(|wire| parse_service_port(wire).ok_or_else(invalid));
     let service_port = service_port.transpose()?;
+    let destination = upstream.destination.take().map(|wire| parse_destination(&upstream.id, wire));
+    let (destination, sni_route) = (destination.transpose()?, upstream.sni_route.take());
     let mut virtual_addresses = Vec::with_capacity(upstream.virtual_addresses.len());
     for address in mem::take(&mut upstream.virtual_addresses) {
         match address.parse::<IpAddr>() {
@@ -89,6 +96,8 @@ pub(super) fn parse_target(
         dialed_directly,
         service_port,
         routes_pod_addresses,
+        sni_route,
+        destination,
         ..cluster
     })
 }
@@ -174,7 +183,10 @@ fn parse_balancing(wire: v1::LoadBalancer) -> Balancing {
 fn parse_bind(upstream: &v1::Upstream) -> Result<Option<Bind>, InvalidConfigItem> {
     let v1::Upstream { id, bind_address: address, bind_port, bind_socket_path: path, .. } =
         upstream;
-    let has_route = upstream.service_port.is_some() || upstream.pod_addresses;
+    let has_route = upstream.service_port.is_some()
+        || upstream.pod_addresses
+        || upstream.sni_route.is_some()
+        || upstream.destination.is_some();
     if has_route || upstream.is_gateway_backend || !upstream.virtual_addresses.is_empty() {
         return Ok(None);
     }
@@ -187,6 +199,17 @@ fn parse_bind(upstream: &v1::Upstream) -> Result<Option<Bind>, InvalidConfigItem
         return Err(InvalidConfigItem::SocketPath { id: id.clone(), path: path.clone() });
     }
     Ok(Some(Bind::Unix(path.into(), upstream.bind_socket_mode)))
+}
+
+fn parse_destination(
+    id: &str,
+    v1::ExternalDestination { address, port }: v1::ExternalDestination,
+) -> Result<ExternalDestination, InvalidConfigItem> {
+    match (address.parse::<IpAddr>(), port_number(port)) {
+        (Ok(ip), Some(port)) => Ok(ExternalDestination::Address(SocketAddr::new(ip, port))),
+        (Err(_), Some(port)) if !address.is_empty() => Ok(ExternalDestination::Host(address, port)),
+        _ => Err(InvalidConfigItem::Destination { id: id.to_owned(), address, port }),
+    }
 }
 
 fn parse_service_port(wire: &v1::ServicePort) -> Option<ServicePort> {
@@ -264,14 +287,23 @@ fn endpoint(
         _ => return Err(InvalidConfigItem::Endpoint { id, host, port: wire.port }),
     };
     let weight = wire.weight;
+    let is_gateway = !wire.server_name.is_empty() || !wire.gateway.is_empty();
+    if is_gateway && DnsName::try_from(wire.server_name.as_str()).is_err() {
+        let name = wire.server_name;
+        return Err(InvalidConfigItem::ServerName { id, host, port: wire.port, name });
+    }
     if wire.is_plaintext {
-        return match allows_plaintext && wire.spiffe_id.is_empty() {
-            true => Ok(Endpoint { host, port, spiffe_id: None, weight, pod: None }),
+        return match allows_plaintext && wire.spiffe_id.is_empty() && !is_gateway {
+            true => Ok(Endpoint { host, port, spiffe_id: None, weight, pod: None, gateway: None }),
             false => Err(InvalidConfigItem::Plaintext { id, host, port: wire.port }),
         };
     }
+    let (name, server_name) = (wire.gateway, wire.server_name);
+    let gateway = is_gateway.then(|| Arc::new(GatewayHop { name, server_name }));
     match wire.spiffe_id.parse() {
-        Ok(spiffe_id) => Ok(Endpoint { host, port, spiffe_id: Some(spiffe_id), weight, pod }),
+        Ok(identity) => {
+            Ok(Endpoint { host, port, spiffe_id: Some(identity), weight, pod, gateway })
+        }
         Err(source) => Err(InvalidConfigItem::Identity { id, host, port: wire.port, source }),
     }
 }
@@ -304,6 +336,36 @@ mod tests {
         );
         assert_eq!((target.bind, target.ejection), (None, Ejection::default()));
         assert_eq!(target.server_error_ejection, ServerErrorEjection::default());
+    }
+
+    #[test]
+    fn gateway_endpoint_needs_a_valid_server_name() {
+        let parse = |server_name: &str| {
+            let (gateway, server_name) = ("egress".to_owned(), server_name.to_owned());
+            endpoint("db", v1::Endpoint { gateway, server_name, ..endpoint_message(1) }, false)
+        };
+        let hop = parse("v2.my_db.default").unwrap().gateway.unwrap();
+        assert_eq!([hop.name.as_str(), hop.server_name.as_str()], ["egress", "v2.my_db.default"]);
+        for invalid in ["", "10.0.0.1", "a b", "*.default"] {
+            let error = parse(invalid).unwrap_err().to_string();
+            assert!(error.ends_with("is not a valid TLS server name"), "{error}");
+        }
+        assert_eq!(endpoint("db", endpoint_message(1), false).unwrap().gateway, None);
+    }
+
+    #[test]
+    fn destination_has_an_address_and_no_listener() {
+        let parse = |address: &str, port| {
+            let destination = Some(v1::ExternalDestination { address: address.to_owned(), port });
+            let upstream = v1::Upstream { destination, ..<_>::default() };
+            let target = parse_target(upstream, false, &mut Vec::new()).ok()?;
+            assert_eq!(target.bind, None);
+            target.destination
+        };
+        let address = ExternalDestination::Address("[fd00::1]:443".parse().unwrap());
+        assert_eq!(parse("fd00::1", 443), Some(address));
+        assert_eq!(parse("db.test", 1), Some(ExternalDestination::Host("db.test".to_owned(), 1)));
+        assert_eq!([parse("", 1), parse("db.test", 0)], [None, None]);
     }
 
     #[test]

@@ -42,7 +42,8 @@ pub(crate) struct DnsCache(Mutex<BTreeMap<String, CacheEntry>>);
 #[derive(Debug)]
 struct CacheEntry {
     addresses: Vec<IpAddr>,
-    fresh_until: Instant,
+    /// The time of the last lookup.
+    checked: Instant,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -79,19 +80,24 @@ impl DnsCache {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(connect_address((address, port).into()).await?);
         }
-        let addresses = self.lookup(host).await?;
+        let addresses = self.lookup(host, DNS_CACHE_TTL).await?;
         Ok(connect(&addresses, port).await?)
     }
 
-    async fn lookup(&self, host: &str) -> Result<Vec<IpAddr>, LookupError> {
+    /// Returns the addresses of `host`. Looks it up if its cache entry is older than `max_age`.
+    pub(crate) async fn lookup(
+        &self,
+        host: &str,
+        max_age: Duration,
+    ) -> Result<Vec<IpAddr>, LookupError> {
         let now = Instant::now();
         let known = match self.lock_entries().get_mut(host) {
-            Some(known) if now < known.fresh_until => return Ok(known.addresses.clone()),
+            Some(known) if now < known.checked + max_age => return Ok(known.addresses.clone()),
             Some(known) => {
                 // Extend the expired cache entry while this connection looks the name up again.
                 // Other connections then keep using the old addresses instead of starting lookups
                 // too.
-                known.fresh_until = now + DNS_CACHE_TTL;
+                known.checked = now;
                 Some(known.addresses.clone())
             }
             None => None,
@@ -111,7 +117,7 @@ impl DnsCache {
         if names.len() >= MAX_CACHED_HOST_NAMES {
             names.clear();
         }
-        names.insert(host.to_owned(), CacheEntry { addresses, fresh_until: now + DNS_CACHE_TTL });
+        names.insert(host.to_owned(), CacheEntry { addresses, checked: now });
     }
 
     fn lock_entries(&self) -> MutexGuard<'_, BTreeMap<String, CacheEntry>> {

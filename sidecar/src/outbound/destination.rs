@@ -76,8 +76,9 @@ fn endpoint_at(target: &Target, service: &ServicePort, index: usize) -> Destinat
     match service.plaintext_endpoints.get(index) {
         Some(address) => Destination::Plaintext(*address),
         None => {
-            let host = &target.endpoints[index - service.plaintext_endpoints.len()].host;
-            host.parse().map_or(Destination::Any, Destination::Instance)
+            let endpoint = &target.endpoints[index - service.plaintext_endpoints.len()];
+            let address = endpoint.host.parse().ok().filter(|_| endpoint.gateway.is_none());
+            address.map_or(Destination::Any, Destination::Instance)
         }
     }
 }

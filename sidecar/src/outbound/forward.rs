@@ -109,6 +109,7 @@ impl Forwarding<'_> {
             let is_reused = lease.is_reused;
             self.record.set_destination(lease.address());
             self.record.set_peer(handle.peer(Some(&attempt.instance)));
+            self.record.set_gateway(attempt.instance.gateway.clone());
             *self.attempt = Some(attempt);
             let mut sent = lease.send(request).await;
             let Some(attempt) = self.attempt.take() else { break };
@@ -158,6 +159,7 @@ impl Forwarding<'_> {
             }
         }
         self.record.set_peer(handle.peer(failover.last_instance()));
+        self.record.set_gateway(failover.last_instance().and_then(|it| it.gateway.clone()));
         let failure = self.upload.take_failure().unwrap_or_else(|| failover.into_failure());
         // The record keeps its first failure, so only the log gets the longer reason.
         if let Some(logged) = handle.add_remote_problem(&failure) {

@@ -1,6 +1,7 @@
 //! Serves an HTTP connection of the application to an upstream.
 
 use std::{
+    net::SocketAddr,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -11,6 +12,7 @@ use lictor_l7::{
     session::Session,
 };
 use lictor_rules::Variables;
+use socket2::SockRef;
 use tokio::net::TcpStream;
 
 use super::{Outbound, request::RequestContext, router::Router};
@@ -18,7 +20,7 @@ use crate::{
     access_log::Record,
     l7::{Exchange, PendingResponse, TrackedRequest},
     net::drain::Drain,
-    outcome::{Outcome, Side},
+    outcome::{Class, Outcome, Side},
     telemetry::RequestSource,
     traffic::SeriesHint,
 };
@@ -37,36 +39,49 @@ struct OutboundRequests {
 }
 
 impl Outbound {
-    /// Serves a connection of the application as HTTP.
-    pub(super) async fn proxy_http(
+    /// Returns the handler of a connection whose requests all go to one upstream.
+    pub(super) fn upstream_handler(
         &self,
-        application: &mut TcpStream,
         record: &Record,
         first_router: Arc<Router>,
         find_router: FindRouter,
-    ) -> Result<(), Outcome> {
+    ) -> Arc<dyn Handler<TrackedRequest>> {
+        Arc::new(OutboundRequests {
+            source: self.request_source(record.service.clone(), record.src_addr),
+            find_router,
+            last_router: Mutex::new(first_router),
+            drain: self.drain.clone(),
+        })
+    }
+
+    pub(super) fn request_source(&self, service: String, client: SocketAddr) -> Arc<RequestSource> {
         let state = &self.cluster.state;
-        let source = RequestSource {
+        Arc::new(RequestSource {
             side: Side::Outbound,
-            service: record.service.clone(),
-            address: record.src_addr,
+            service,
+            address: client,
             identity: None,
             datacenter: None,
             telemetry: Arc::clone(&state.telemetry),
             failures: Arc::clone(&state.failures),
             traffic: Arc::clone(&state.traffic),
             series_hint: SeriesHint::default(),
-        };
+        })
+    }
+
+    /// Serves a connection of the application as HTTP.
+    pub(super) async fn proxy_http(
+        &self,
+        application: &mut TcpStream,
+        record: &Record,
+        handler: Arc<dyn Handler<TrackedRequest>>,
+    ) -> Outcome {
+        let state = &self.cluster.state;
         // A Unix socket has no IP address.
         let local_address = application.local_addr().unwrap_or(record.src_addr);
         let server = HttpServer {
             session: &Session::new(Side::Outbound, local_address, self.group),
-            handler: Arc::new(OutboundRequests {
-                source: Arc::new(source),
-                find_router,
-                last_router: Mutex::new(first_router),
-                drain: self.drain.clone(),
-            }),
+            handler,
             record,
             drain: &self.drain,
             // During an ordinary shutdown, the application may still need its connections.
@@ -75,8 +90,29 @@ impl Outbound {
             // The destination's sidecar enforces the idle timeout of a silent request.
             idle_timeout: Duration::MAX,
         };
-        server.serve(ClientStream::Application(application)).await.map(drop)
+        if let Err(failed) = server.serve(ClientStream::Application(&mut *application)).await {
+            return failed;
+        }
+        drop(SockRef::from(&*application).set_linger(None));
+        Outcome::new(Class::Ok)
     }
+}
+
+/// Returns the context of a request that the application has sent from the address `client`.
+pub(super) fn request_context<'a>(
+    client: SocketAddr,
+    head: &Parts,
+    session: &Session,
+    drain: &'a Drain,
+) -> RequestContext<'a> {
+    let variables = Variables {
+        remote: client,
+        direct_remote: None,
+        local: session.local_address,
+        version: head.version,
+        request_headers: None,
+    };
+    RequestContext { variables, drain, gateway: None }
 }
 
 impl Handler<TrackedRequest> for OutboundRequests {
@@ -91,14 +127,8 @@ impl Handler<TrackedRequest> for OutboundRequests {
     fn handle(self: Arc<Self>, mut head: Parts, exchange: Box<Exchange>) -> PendingResponse {
         Box::pin(async move {
             let router = self.current_router(exchange.session());
-            let variables = Variables {
-                remote: self.source.address,
-                direct_remote: None,
-                local: exchange.session().local_address,
-                version: head.version,
-                request_headers: None,
-            };
-            let context = RequestContext { variables, drain: &self.drain, gateway: None };
+            let context =
+                request_context(self.source.address, &head, exchange.session(), &self.drain);
             router.respond(&mut head, exchange, &context).await
         })
     }

@@ -19,6 +19,19 @@ use crate::{
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Outbound {
+    /// Fails if the mesh forbids destinations outside the mesh.
+    pub(super) fn check_pass_through(&self, to: SocketAddr) -> Result<(), Outcome> {
+        let snapshot = self.cluster.state.snapshot.borrow();
+        if !snapshot.proxy.as_ref().is_some_and(|proxy| proxy.mesh_destinations_only) {
+            return Ok(());
+        }
+        let reason = format_args!(
+            "{to} is not a mesh service, and the mesh config entry forbids other destinations \
+             (MeshDestinationsOnly)"
+        );
+        Err(Outcome::because(Class::Denied, reason))
+    }
+
     /// Connects to `to`, and copies until both directions have ended. `early_data` holds the bytes
     /// that were already read from the application.
     pub(super) async fn pass_through(
@@ -30,16 +43,8 @@ impl Outbound {
     ) -> Outcome {
         record.dst_addr = Some(to);
         record.is_pending_call = false;
-        let is_forbidden = {
-            let snapshot = self.cluster.state.snapshot.borrow();
-            snapshot.proxy.as_ref().is_some_and(|proxy| proxy.mesh_destinations_only)
-        };
-        if is_forbidden {
-            let reason = format_args!(
-                "{to} is not a mesh service, and the mesh config entry forbids other destinations \
-                 (MeshDestinationsOnly)"
-            );
-            return Outcome::because(Class::Denied, reason);
+        if let Err(forbidden) = self.check_pass_through(to) {
+            return forbidden;
         }
         let limit = self.cluster.limits.connect_timeout;
         let connecting = async {

@@ -2,8 +2,9 @@
 //! application can then dial a service's normal address, without a local upstream port.
 //!
 //! The kernel reports each connection's original destination (see [`crate::redirect`] for the
-//! rules), and [`super::routes`] maps it to an upstream. Other destinations are passed through
-//! unchanged, unless the mesh forbids that.
+//! rules), and [`super::routes`] maps it to an upstream. Without a route, [`hosts`] may select a
+//! destination behind a terminating gateway. Other connections are passed through, unless the mesh
+//! forbids that.
 //!
 //! As in Envoy, the port stays closed until the servers have sent the routes. Otherwise mesh
 //! traffic would leave unencrypted, and forbidden destinations would be reachable.
@@ -14,19 +15,27 @@
 //! INVARIANT: a direct connection to this port is rejected. Otherwise any local process could use
 //! the sidecar's address and user to reach more than it can itself.
 
+mod first_bytes;
+mod host_addresses;
+mod hosts;
+mod requests;
+
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Instant};
 
-use tokio::sync::watch;
+use tokio::{net::TcpStream, sync::watch};
 
+use self::hosts::{HostDestinations, Selected};
 use super::{Destination, Outbound, http::FindRouter, routes::RoutingTable};
 use crate::{
+    access_log::Record,
     config::Limits,
     control::{snapshot::Snapshot, state::State},
     net::{
         drain::Drain,
         listener::{Accepted, original_destination},
     },
-    target::Target,
+    outcome::{Class, Outcome, Side},
+    target::{ExternalDestination, Target},
 };
 
 /// The service name that logs and metrics show for connections to destinations outside the mesh.
@@ -46,6 +55,8 @@ struct Routes {
     /// Upstreams by the ID that the configuration stream uses.
     upstreams: BTreeMap<String, Arc<Outbound>>,
     table: RoutingTable,
+    /// The destinations with host names, by port.
+    hosts: BTreeMap<u16, Arc<HostDestinations>>,
 }
 
 impl Redirected {
@@ -57,6 +68,7 @@ impl Redirected {
     /// Replaces the routes. Open connections are not affected.
     pub(crate) fn update(&self, snapshot: &Snapshot) {
         let (before, mut routes) = (Arc::clone(&self.routes.borrow()), Routes::default());
+        let mut hosts = BTreeMap::<u16, BTreeMap<String, Arc<Outbound>>>::new();
         for (id, target) in snapshot.targets.iter().filter(|(_, target)| target.bind.is_none()) {
             let known =
                 before.upstreams.get(id).filter(|it| it.cluster.service() == target.service);
@@ -67,7 +79,15 @@ impl Redirected {
             });
             upstream.update(id, target, snapshot);
             routes.table.add(target, &upstream);
+            if let Some(ExternalDestination::Host(name, port)) = &target.destination {
+                let on_port = hosts.entry(*port).or_default();
+                on_port.entry(name.clone()).or_insert_with(|| Arc::clone(&upstream));
+            }
             routes.upstreams.insert(id.clone(), upstream);
+        }
+        for (port, by_name) in hosts {
+            let previous = before.hosts.get(&port).map(|it| &**it);
+            routes.hosts.insert(port, Arc::new(HostDestinations::new(by_name, previous)));
         }
         routes.keep_removed_upstreams(&before);
         self.routes.send_replace(Arc::new(routes));
@@ -76,7 +96,32 @@ impl Redirected {
     /// Routes and proxies one accepted connection.
     pub(crate) async fn serve(self: Arc<Self>, accepted: Accepted) {
         let to = original_destination(&accepted.stream);
-        let (upstream, destination) = self.route(to, Instant::now());
+        let (mut upstream, mut destination) = self.route(to, Instant::now());
+        if let Destination::Outside(dialed) = destination
+            && accepted.slot.is_some()
+            && let Some(hosts) = self.hosts_on_port(dialed.port())
+        {
+            let selected = Box::pin(self.select_host(&hosts, &accepted.stream, dialed)).await;
+            drop(hosts);
+            match selected {
+                Selected::Outside => {}
+                Selected::Stream(found) => (upstream, destination) = (found, Destination::Any),
+                Selected::Requests { first, is_proxy_client } => {
+                    let upstream = first.unwrap_or(upstream);
+                    return Box::pin(self.serve_requests(
+                        &upstream,
+                        accepted,
+                        dialed,
+                        is_proxy_client,
+                    ))
+                    .await;
+                }
+                Selected::Refused(found, outcome) => {
+                    let upstream = found.unwrap_or(upstream);
+                    return refuse(&upstream, accepted, dialed, &outcome);
+                }
+            }
+        }
         // The address may lead to another upstream later, so each request is routed anew.
         let find_router = || -> FindRouter {
             Box::new(move || match self.route(to, Instant::now()) {
@@ -87,6 +132,23 @@ impl Redirected {
         upstream.serve(accepted, destination, find_router).await;
     }
 
+    fn hosts_on_port(&self, port: u16) -> Option<Arc<HostDestinations>> {
+        self.routes.borrow().hosts.get(&port).cloned()
+    }
+
+    async fn select_host(
+        &self,
+        hosts: &HostDestinations,
+        stream: &TcpStream,
+        to: SocketAddr,
+    ) -> Selected {
+        let Outbound { cluster, drain, .. } = &*self.original;
+        let selecting =
+            hosts.select(&cluster.state.dns, stream, to, cluster.limits.handshake_timeout);
+        let selected = drain.cut.run_until_cancelled(selecting).await;
+        selected.unwrap_or_else(|| Selected::Refused(None, Outcome::new(Class::Drained)))
+    }
+
     /// Returns the upstream and destination for a connection to `to` that arrives at `now`.
     fn route(&self, to: Option<SocketAddr>, now: Instant) -> (Arc<Outbound>, Destination) {
         let routes = self.routes.borrow();
@@ -95,6 +157,12 @@ impl Redirected {
             to.and_then(|to| routes.table.find(to, now)).unwrap_or(outside);
         (Arc::clone(upstream), destination)
     }
+}
+
+fn refuse(upstream: &Outbound, accepted: Accepted, to: SocketAddr, outcome: &Outcome) {
+    let mut record = Record::open(Side::Outbound, upstream.cluster.service(), accepted.peer);
+    record.dst_addr = Some(to);
+    upstream.close_connection(accepted.stream, record, outcome);
 }
 
 impl Routes {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{Destination, Outbound};
-use crate::target::Target;
+use crate::target::{ExternalDestination, Target};
 
 /// The port in the key of a route that matches every port.
 const ANY_PORT: u16 = 0;
@@ -44,6 +44,8 @@ enum RouteKind {
     /// A port of a Kubernetes Service at an external IP. Users choose these addresses freely, so
     /// they must not hide any of the routes above.
     ExternalPort,
+    /// An IP address and port behind a terminating gateway.
+    Destination,
     /// An address of an upstream that has just been removed.
     Vacant,
 }
@@ -65,10 +67,13 @@ impl RoutingTable {
                 }
             }
         }
+        if let Some(ExternalDestination::Address(address)) = &target.destination {
+            add(address.ip(), address.port(), RouteKind::Destination);
+        }
         if !(target.routes_pod_addresses || target.dialed_directly) {
             return;
         }
-        for endpoint in &target.endpoints {
+        for endpoint in target.endpoints.iter().filter(|it| it.gateway.is_none()) {
             let Ok(address) = endpoint.host.parse::<IpAddr>() else { continue };
             let Some(pod) = &endpoint.pod else {
                 add(address, ANY_PORT, RouteKind::Instance);
@@ -117,12 +122,17 @@ impl RoutingTable {
         now: Instant,
     ) -> Option<(&Arc<Outbound>, Destination)> {
         let matching = [to.port(), ANY_PORT].map(|port| self.0.get(&(to.ip(), port)));
-        let route = matching.into_iter().flatten().min_by_key(|route| route.kind)?;
+        let mut route = matching.into_iter().flatten().min_by_key(|route| route.kind)?;
+        if route.upstream.is_none() {
+            // An address that several services share is passed through, but not past a gateway.
+            route = matching[0].filter(|route| route.kind == RouteKind::Destination)?;
+        }
         let upstream = route.upstream.as_ref()?;
         let destination = match route.kind {
-            RouteKind::ServicePort | RouteKind::VirtualIp | RouteKind::ExternalPort => {
-                Destination::Any
-            }
+            RouteKind::ServicePort
+            | RouteKind::VirtualIp
+            | RouteKind::ExternalPort
+            | RouteKind::Destination => Destination::Any,
             RouteKind::UnknownServicePort => Destination::UnknownPort(to),
             RouteKind::PodPort(address) | RouteKind::Pod(address) => {
                 Destination::Pod(SocketAddr::new(address, to.port()))

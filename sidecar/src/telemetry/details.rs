@@ -2,7 +2,7 @@
 
 use std::{fmt, net::SocketAddr, sync::Arc};
 
-use crate::metrics::requests::RouteMetrics;
+use crate::{metrics::requests::RouteMetrics, target::GatewayHop};
 
 /// The route and target of a request that ended before it had a route.
 pub(super) const NO_ROUTE: &str = "none";
@@ -15,6 +15,8 @@ pub(super) struct RequestDetails {
     pub(super) request_id: InlineText<64>,
     pub(super) route: Option<Arc<RouteMetrics>>,
     pub(super) destination: Option<SocketAddr>,
+    /// The gateway at `destination`, if the request goes through one.
+    pub(super) gateway: Option<Arc<GatewayHop>>,
     /// The datacenter of the caller (inbound) or of the target (outbound), if it is another one.
     pub(super) peer_datacenter: Option<Arc<str>>,
 }
@@ -23,6 +25,10 @@ impl RequestDetails {
     /// Prefers the route's name for the service, because a connection can outlive a rename.
     pub(super) fn service_name<'a>(&'a self, of_connection: &'a str) -> &'a str {
         self.route.as_ref().map_or(of_connection, |metrics| &*metrics.service)
+    }
+
+    pub(super) fn gateway_name(&self) -> Option<&str> {
+        self.gateway.as_ref().map(|gateway| gateway.name.as_str())
     }
 
     pub(super) fn route_name(&self) -> &str {

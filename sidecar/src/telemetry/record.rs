@@ -16,7 +16,7 @@ use crate::{
     access_log::failures::FailedPeer,
     metrics::requests::{MAX_GRPC_STATUS, RequestSample, RouteMetrics},
     outcome::{Class, Outcome, Side},
-    target::ServiceSubset,
+    target::{GatewayHop, ServiceSubset},
     traffic::{Call, FailureReason, Labels},
 };
 
@@ -73,7 +73,7 @@ pub(crate) struct RequestRecord {
     /// The destination of an outbound request, after redirects and failover.
     peer: Option<Arc<ServiceSubset>>,
     is_unmatched: bool,
-    /// False while a gateway's request has no backend. Live traffic leaves such a request out.
+    /// False while a request has no destination in the mesh. Live traffic leaves it out.
     pub(crate) is_call: bool,
 }
 
@@ -88,6 +88,7 @@ impl RequestRecord {
             path: InlineText::new(request.uri.path().as_bytes()),
             route: None,
             destination: None,
+            gateway: None,
             peer_datacenter: source.datacenter.clone(),
         };
         Self {
@@ -114,6 +115,10 @@ impl RequestRecord {
 
     pub(crate) fn set_destination(&mut self, address: SocketAddr) {
         self.details.destination = Some(address);
+    }
+
+    pub(crate) fn set_gateway(&mut self, gateway: Option<Arc<GatewayHop>>) {
+        self.details.gateway = gateway;
     }
 
     pub(crate) fn set_peer(&mut self, peer: Option<Arc<ServiceSubset>>) {
@@ -194,7 +199,7 @@ impl RequestRecord {
                     Some(peer) => Labels::outbound(dialed, &peer.service, &peer.subset),
                     None => Labels::outbound(dialed, dialed, ""),
                 };
-                (labels, self.details.route.as_deref())
+                (labels.through_gateway(self.details.gateway_name()), self.details.route.as_deref())
             }
         };
         let labels = labels.in_datacenter(self.details.peer_datacenter.as_deref());

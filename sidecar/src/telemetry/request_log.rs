@@ -38,6 +38,7 @@ pub(super) fn log_request(
                 dst.datacenter = datacenter.filter(|_| source.side == Side::Outbound),
                 dst.target = details.target_name(),
                 dst.addr = details.destination.map(tracing::field::display),
+                dst.gateway = details.gateway_name(),
                 route = details.route_name(),
                 method = %details.method,
                 path = %details.path,

@@ -174,7 +174,6 @@ impl Identity {
             .with_custom_certificate_verifier(verifier)
             .with_client_cert_resolver(self.leaf.resolver());
         client.resumption = Resumption::disabled();
-        client.enable_sni = false;
         client.enable_secret_extraction = true;
         client
     }

@@ -175,7 +175,8 @@ impl Cluster {
         Some(Attempt::begin(group.pick(&context, rng)?, now))
     }
 
-    /// Starts an attempt at an untried instance at `address`, regardless of its health.
+    /// Starts an attempt at an untried instance at `address`, regardless of its health. A gateway
+    /// is never selected, because it may forward to any instance.
     fn pick_by_address(
         &self,
         address: IpAddr,
@@ -183,7 +184,9 @@ impl Cluster {
         now: Instant,
     ) -> Option<Attempt> {
         // Compare parsed addresses, because an IPv6 address has several spellings.
-        let is_there = |instance: &&Arc<Instance>| instance.host.parse::<IpAddr>() == Ok(address);
+        let is_there = |instance: &&Arc<Instance>| {
+            instance.gateway.is_none() && instance.host.parse::<IpAddr>() == Ok(address)
+        };
         let instance = self.instances().filter(is_there).find(|it| !is_listed(it, tried))?;
         Some(Attempt::begin(instance, now))
     }

@@ -81,6 +81,11 @@ pub(crate) enum Error {
     Dial(#[from] DialError),
     #[error("handshake: {}", handshake::failure(.0).reason.unwrap_or_default())]
     Handshake(io::Error),
+    #[error(
+        "closed during the handshake: the gateway may have no route or no healthy instance for \
+         {0}; see its log"
+    )]
+    GatewayClosed(String),
     #[error("handshake: no certificate")]
     NoCertificate,
     #[error("no response within {0:?}")]
@@ -100,7 +105,9 @@ impl Error {
         match self {
             Self::Handshake(error) => handshake::failure(error).class,
             Self::NoCertificate => Class::IdentityRefused,
-            Self::Dial(_) | Self::TimedOut(_) | Self::Http(_) => Class::ConnectFailed,
+            Self::Dial(_) | Self::GatewayClosed(_) | Self::TimedOut(_) | Self::Http(_) => {
+                Class::ConnectFailed
+            }
             Self::Denied => Class::Denied,
             Self::NoApplication => Class::DialFailed,
         }
@@ -189,13 +196,18 @@ async fn dial_and_handshake(
 ) -> Result<Box<Connection>, Error> {
     let Timeouts { connect, handshake, .. } = timeouts;
     let (tcp, address) = dial_tcp(dns, instance, connect).await?;
-    // rustls requires a server name, but the certificate verifier ignores it and checks the SPIFFE
-    // ID. Pass an IP address, so that no SNI is sent.
-    let name = ServerName::IpAddress(address.ip().into());
+    // The certificate verifier ignores the server name and checks the SPIFFE ID. rustls sends no
+    // SNI for an IP address.
+    let name = match &instance.gateway {
+        Some(gateway) => ServerName::try_from(gateway.server_name.clone())
+            .map_err(|error| Error::Handshake(io::Error::other(error)))?,
+        None => ServerName::IpAddress(address.ip().into()),
+    };
     let config = identity.client(expected);
     let secured = timeout(handshake, secure(tcp, config, name, offers)).await;
     let secured = secured.map_err(|_| Error::TimedOut(handshake))?;
-    let TlsConnection { mut stream, chain, alpn } = secured.map_err(Error::Handshake)?;
+    let TlsConnection { mut stream, chain, alpn } =
+        secured.map_err(|error| handshake_error(instance, error))?;
     let is_framed = alpn == Some(Alpn::Mesh);
     if !is_framed {
         // This instance does not speak the sidecar protocol, so it will not confirm the connection.
@@ -212,6 +224,17 @@ async fn dial_and_handshake(
     }
     let identity = Arc::clone(identity);
     Ok(Box::new(Connection { stream, peer, address, identity, opens, is_used: false }))
+}
+
+/// A gateway that passes TLS through can refuse a connection only by closing it.
+fn handshake_error(instance: &Instance, error: io::Error) -> Error {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    match (&instance.gateway, error.kind()) {
+        (Some(gateway), BrokenPipe | ConnectionReset | UnexpectedEof) => {
+            Error::GatewayClosed(gateway.server_name.clone())
+        }
+        _ => Error::Handshake(error),
+    }
 }
 
 /// Sets the socket options and returns the peer's address.

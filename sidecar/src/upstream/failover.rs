@@ -97,8 +97,11 @@ impl<'a> Failover<'a> {
         if let Ok(connected) = timeout_at(deadline, self.connect_in_parallel(first, dial)).await {
             return connected;
         }
-        let reason = format_args!("no instance responded within {:?}", self.timeouts.total());
-        self.last_failure = Some(Outcome::because(Class::ConnectFailed, reason));
+        let reason = format!("no instance responded within {:?}", self.timeouts.total());
+        match self.last_instance().filter(|it| it.gateway.is_some()).cloned() {
+            Some(gateway) => self.set_last_failure(&gateway, Class::ConnectFailed, &reason),
+            None => self.last_failure = Some(Outcome::because(Class::ConnectFailed, reason)),
+        }
         None
     }
 
@@ -171,7 +174,11 @@ impl<'a> Failover<'a> {
 
     pub(crate) fn set_last_failure(&mut self, instance: &Instance, class: Class, reason: &str) {
         let Instance { host, port, .. } = instance;
-        self.last_failure = Some(Outcome::because(class, format_args!("{host}:{port}: {reason}")));
+        let reason = match instance.gateway_name() {
+            Some(name) => format!("gateway {name:?} at {host}:{port}: {reason}"),
+            None => format!("{host}:{port}: {reason}"),
+        };
+        self.last_failure = Some(Outcome { class, reason: Some(reason) });
     }
 
     /// Counts a failure against the instance, which may eject it from load balancing. Does nothing
@@ -186,6 +193,7 @@ impl<'a> Failover<'a> {
         tracing::warn!(
             dst.service = %service,
             dst.addr = %format_args!("{}:{}", instance.host, instance.port),
+            dst.gateway = instance.gateway_name(),
             ?pause,
             error = %reason,
             "endpoint ejected"

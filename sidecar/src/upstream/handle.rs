@@ -97,8 +97,8 @@ impl ClusterHandle {
         drop(timeout(limit, changes.wait_for(|cluster| time_left(cluster).is_zero())).await);
     }
 
-    /// Returns `failure` with the problem of another datacenter, if that explains the lack of
-    /// endpoints. The result is for the log, and not for clients.
+    /// Returns `failure` with the problem of another datacenter or a gateway, if that explains the
+    /// lack of endpoints. The result is for the log, and not for clients.
     pub(crate) fn add_remote_problem(&self, failure: &Outcome) -> Option<Outcome> {
         let target = self.target().filter(|_| failure.class == Class::NoEndpoints)?;
         let (reason, problem) = (failure.reason.as_ref()?, target.remote_problem.as_ref()?);
@@ -149,6 +149,7 @@ impl ClusterHandle {
         tracing::warn!(
             dst.service = %service,
             dst.addr = %format_args!("{host}:{port}"),
+            dst.gateway = attempt.instance.gateway_name(),
             ?pause,
             error = "too many consecutive server errors",
             "endpoint ejected"

@@ -4,7 +4,7 @@ use lictor_api::SpiffeId;
 
 use super::*;
 use crate::{
-    target::{Endpoint, PodEndpoint, ServicePort},
+    target::{Endpoint, GatewayHop, PodEndpoint, ServicePort},
     upstream::cluster::Selection,
 };
 
@@ -130,6 +130,38 @@ async fn pod_address_selects_the_service_that_owns_the_port() {
     assert_route(redirected, "[fd01::1]:7000", "web", at("10.0.0.1:7000"));
     set_upstreams(redirected, vec![admin]);
     assert_outside(redirected, "10.0.0.1:7000");
+}
+
+#[tokio::test]
+async fn destination_matches_by_address_and_port_after_mesh_routes() {
+    let redirected = &redirected();
+    let destination = |name: &str, address: &str| Target {
+        destination: Some(ExternalDestination::Address(socket(address))),
+        ..Target::new(name.to_owned(), None, Vec::new())
+    };
+    let targets = vec![
+        destination("billing", "192.0.2.1:443"),
+        destination("hidden", "240.0.0.1:443"),
+        destination("legacy", "10.0.0.2:443"),
+        virtual_ip_target("db", 1, &["10.0.0.2"], true),
+        virtual_ip_target("db-admin", 2, &["10.0.0.2"], true),
+    ];
+    set_upstreams(redirected, targets);
+    assert_route(redirected, "192.0.2.1:443", "billing", Destination::Any);
+    assert_outside(redirected, "192.0.2.1:80");
+    assert_route(redirected, "240.0.0.1:443", "db", Destination::Any);
+    assert_route(redirected, "10.0.0.2:443", "legacy", Destination::Any);
+    assert!(redirected.hosts_on_port(443).is_none(), "the port would wait for the first bytes");
+}
+
+#[tokio::test]
+async fn address_of_a_gateway_is_not_dialed_directly() {
+    let redirected = &redirected();
+    let mut db = virtual_ip_target("db", 1, &["10.0.0.1"], true);
+    let hop = GatewayHop { name: "egress".to_owned(), server_name: "db.default".to_owned() };
+    db.endpoints[0].gateway = Some(Arc::new(hop));
+    set_upstreams(redirected, vec![db]);
+    assert_outside(redirected, "10.0.0.1:80");
 }
 
 // With a paused clock, timeouts fire as soon as the runtime is idle.

@@ -15,7 +15,7 @@ use lictor_l7::pool::HttpPool;
 
 use super::health::InstanceHealth;
 use crate::{
-    target::{Endpoint, PodEndpoint},
+    target::{Endpoint, GatewayHop, PodEndpoint},
     upstream::{handshake_limit::HandshakeLimit, pool::Pool},
 };
 
@@ -32,6 +32,7 @@ pub(crate) struct Instance {
     /// `None` for the sidecar's own datacenter.
     pub(super) datacenter: Option<Arc<str>>,
     pub(crate) pod: Option<Arc<PodEndpoint>>,
+    pub(crate) gateway: Option<Arc<GatewayHop>>,
     pub(crate) handshakes: HandshakeLimit,
     /// Whether the instance has rejected a handshake that offered ALPN.
     pub(crate) refuses_alpn: AtomicBool,
@@ -54,12 +55,13 @@ pub(crate) struct Attempt {
 }
 
 /// Identifies an instance across endpoint updates. The key includes the identity, so mTLS and
-/// plaintext never share an instance or its pools. Neither do two datacenters.
+/// plaintext never share an instance or its pools. Neither do two datacenters, or two server names
+/// at one gateway.
 pub(super) type InstanceKey<'a> =
-    (&'a str, u16, &'a Option<SpiffeId>, &'a Option<Arc<PodEndpoint>>);
+    (&'a str, u16, &'a Option<SpiffeId>, &'a Option<Arc<PodEndpoint>>, &'a Option<Arc<GatewayHop>>);
 
 pub(super) fn endpoint_key(endpoint: &Endpoint) -> InstanceKey<'_> {
-    (&endpoint.host, endpoint.port, &endpoint.spiffe_id, &endpoint.pod)
+    (&endpoint.host, endpoint.port, &endpoint.spiffe_id, &endpoint.pod, &endpoint.gateway)
 }
 
 pub(super) fn is_listed(instance: &Arc<Instance>, list: &[Arc<Instance>]) -> bool {
@@ -74,6 +76,7 @@ impl Instance {
             spiffe_id: endpoint.spiffe_id.clone(),
             datacenter,
             pod: endpoint.pod.clone(),
+            gateway: endpoint.gateway.clone(),
             handshakes: HandshakeLimit::default(),
             refuses_alpn: AtomicBool::new(false),
             refuses_reuse: AtomicBool::new(false),
@@ -88,8 +91,12 @@ impl Instance {
         self.spiffe_id.is_none()
     }
 
+    pub(crate) fn gateway_name(&self) -> Option<&str> {
+        self.gateway.as_ref().map(|gateway| gateway.name.as_str())
+    }
+
     pub(super) fn key(&self) -> InstanceKey<'_> {
-        (&self.host, self.port, &self.spiffe_id, &self.pod)
+        (&self.host, self.port, &self.spiffe_id, &self.pod, &self.gateway)
     }
 
     /// Returns the number of connections and requests in progress.

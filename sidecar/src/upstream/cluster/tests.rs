@@ -1,5 +1,6 @@
 mod backup;
 mod datacenters;
+mod gateways;
 mod passive_checks;
 mod policies;
 
