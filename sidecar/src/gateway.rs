@@ -1,4 +1,5 @@
 //! Runs the proxy as an ingress gateway or an API gateway, for clients outside the mesh.
+//! Terminating gateways and mesh gateways are in [`sni`].
 //!
 //! A request passes two stages. The gateway's route selects a backend, which is an upstream without
 //! a listener. The backend's own routes then apply, as they do for the application of a sidecar.
@@ -10,6 +11,8 @@ mod certificates;
 mod connection;
 mod listener;
 mod requests;
+pub(crate) mod sni;
+mod sockets;
 mod tls;
 mod watchdog;
 
@@ -20,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use lictor_api::{error::chain, mesh::v1};
+use lictor_api::mesh::v1;
 use lictor_rules::gateway::HostMap;
 use lictor_runtime::accept::{ConnectionLimiter, WhenFull};
 use lictor_sidecar_base::capacity::{Amount, Capacity};
@@ -30,6 +33,7 @@ use tokio::{sync::watch, time::sleep};
 use self::{
     certificates::Certificates,
     listener::{Backends, Environment, Listener, ListenerConfig, ListenerSettings, Mode, Policies},
+    sockets::Sockets,
     tls::TlsBuilder,
 };
 use crate::{
@@ -39,10 +43,9 @@ use crate::{
         snapshot::Snapshot,
         state::{GatewayStatus, State},
     },
-    metrics,
     net::{
         drain::Drain,
-        listener::{Accepted, Listening, accept, open},
+        listener::{Accepted, accept},
     },
     outbound::Outbound,
     tls::{certs::Identity, material::Leaf},
@@ -77,7 +80,7 @@ pub(crate) struct Gateway {
 struct Port {
     listener: Arc<Listener>,
     mode: Mode,
-    sockets: BTreeMap<SocketAddr, Result<Listening, String>>,
+    sockets: Sockets,
 }
 
 impl Gateway {
@@ -155,14 +158,14 @@ impl Gateway {
         }
         self.needs_polling = self.policies.jwt_providers.prefetch(2 * POLL_INTERVAL)
             | self.certificates.has_files()
-            | self.ports.values().any(|port| port.sockets.values().any(Result::is_err));
+            | self.ports.values().any(|port| port.sockets.first_error().is_some());
         GatewayStatus { listener_error, certificate_error: self.certificates.first_problem() }
     }
 
     fn unready_reason(&self, has_mesh_key: bool) -> Option<String> {
-        let own_ports = self.ports.values().filter(|port| port.mode != Mode::Health);
-        let mut sockets = own_ports.flat_map(|port| port.sockets.values());
-        let error = sockets.find_map(|it| it.as_ref().err()).or(self.listener_error.as_ref());
+        let mut own_ports = self.ports.values().filter(|port| port.mode != Mode::Health);
+        let bind_error = own_ports.find_map(|port| port.sockets.first_error());
+        let error = bind_error.or(self.listener_error.as_ref());
         error.cloned().or_else(|| (!has_mesh_key).then(|| "waiting for a certificate".to_owned()))
     }
 
@@ -244,20 +247,14 @@ impl Gateway {
 
     /// This runs first, because a new listener may need the same address.
     async fn close_removed_ports(&mut self) {
-        let mut closed = Vec::new();
-        self.ports.retain(|number, port| {
+        for (number, port) in &mut self.ports {
             let wanted = self.listener_settings.get(number).filter(|it| it.mode() == port.mode);
-            let is_kept =
-                |address: &SocketAddr| wanted.is_some_and(|it| it.addresses.contains(address));
-            closed.extend(port.sockets.extract_if(.., |address, _| !is_kept(address)));
-            wanted.is_some()
-        });
-        for (address, socket) in closed {
-            if let Ok(socket) = socket {
-                socket.close().await;
-                tracing::info!(listener = "gateway", addr = %address, "stopped listening");
-            }
+            let kept = wanted.map(|it| it.addresses.as_slice()).unwrap_or_default();
+            port.sockets.close_all_except(kept).await;
         }
+        self.ports.retain(|number, port| {
+            self.listener_settings.get(number).is_some_and(|it| it.mode() == port.mode)
+        });
     }
 
     fn update_ports(&mut self, snapshot: &Snapshot) {
@@ -279,7 +276,7 @@ impl Gateway {
             let port = self.ports.entry(*number).or_insert_with(|| Port {
                 listener: Listener::new(&self.environment, Arc::clone(&config)),
                 mode: settings.mode(),
-                sockets: BTreeMap::new(),
+                sockets: Sockets::default(),
             });
             port.listener.replace_config(config);
             for address in &settings.addresses {
@@ -290,14 +287,8 @@ impl Gateway {
 }
 
 impl Port {
-    /// Opens the socket unless it is open. Logs an error only if it differs from the previous one.
     fn listen(&mut self, address: SocketAddr) {
-        let before = match self.sockets.get(&address) {
-            Some(Ok(_)) => return,
-            Some(Err(error)) => Some(error),
-            None => None,
-        };
-        let opened = open(&address.into()).map_err(|error| chain(&error)).map(|(socket, _)| {
+        self.sockets.listen(address, |socket| {
             let (listener, drain) = (Arc::clone(&self.listener), &self.listener.environment.drain);
             let serve =
                 move |accepted: Accepted| connection::serve(Arc::clone(&listener), accepted);
@@ -305,15 +296,6 @@ impl Port {
             let unlimited = ConnectionLimiter::new(usize::MAX, WhenFull::Refuse);
             accept(socket, &unlimited, &drain.public, &drain.connections, serve)
         });
-        match &opened {
-            Ok(_) => tracing::info!(listener = "gateway", addr = %address, "listening"),
-            Err(error) if Some(error) != before => {
-                metrics::bind_failed();
-                tracing::error!(listener = "gateway", %error, "failed to listen, retrying");
-            }
-            Err(_) => {}
-        }
-        self.sockets.insert(address, opened);
     }
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod certs;
 pub(crate) mod chain_cache;
 pub(crate) mod handshake;
+pub(crate) mod hello;
 pub(crate) mod material;
 pub(crate) mod peer;
 pub(crate) mod spiffe;

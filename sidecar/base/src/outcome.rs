@@ -75,9 +75,9 @@ pub enum Class {
     RequestTimeout,
     /// The destination broke off an HTTP exchange, or sent an invalid response.
     UpstreamReset,
-    /// No host or route of a gateway matches an HTTP request.
+    /// No host or route of a gateway matches an HTTP request or a TLS server name.
     NoRoute,
-    /// The route of a gateway has invalid settings or no destination.
+    /// The route of a gateway has invalid settings or no destination, or leads back to the gateway.
     InvalidRoute,
 }
 

@@ -3,7 +3,7 @@
 //! There is one listener per upstream, whether it comes from flags, annotations or the
 //! registration. There is also the public listener, and one listener per IP family for redirected
 //! connections. A permissive pod also listens for connections without mTLS. A gateway
-//! has only the listeners of its config entry.
+//! has only the listeners of its config entry or its registration.
 //!
 //! Upstream listeners open before their endpoints are known. A busy port is logged
 //! once and retried every [`BIND_RETRY_INTERVAL`], while the other listeners keep serving.
@@ -29,7 +29,7 @@ use crate::{
         state::{GatewayStatus, Listeners},
         upstream::bind_address,
     },
-    gateway::Gateway,
+    gateway::{Gateway, sni::SniGateway},
     inbound::{Inbound, plaintext},
     metrics,
     net::{
@@ -57,8 +57,10 @@ pub(crate) struct Supervisor {
     /// The listener for inbound connections without mTLS.
     plaintext_listener: Option<(SocketAddr, BoundListener)>,
     gateway_health_listener: Option<SocketAddr>,
-    /// `None` unless the servers configure this proxy as a gateway.
+    /// `None` unless the servers configure this proxy as an ingress gateway or an API gateway.
     gateway: Option<Box<Gateway>>,
+    /// `None` unless the servers configure this proxy as a terminating gateway or a mesh gateway.
+    sni_gateway: Option<SniGateway>,
 }
 
 /// A bound listener. Dropping it stops its accept loop.
@@ -94,6 +96,7 @@ impl Supervisor {
             plaintext_listener: None,
             gateway_health_listener: None,
             gateway: None,
+            sni_gateway: None,
             inbound: Arc::new(inbound),
         }
     }
@@ -135,7 +138,7 @@ impl Supervisor {
             tokio::select! {
                 _ = snapshots.changed() => {}
                 _ = own.changed() => {}
-                () = wait_until_outdated(self.gateway.as_deref_mut()) => {}
+                () = self.wait_until_gateway_is_outdated() => {}
                 () = wait_for_any_snapshot_change(&mut others) => {}
                 () = tokio::time::sleep(BIND_RETRY_INTERVAL), if incomplete => {}
             }
@@ -144,14 +147,32 @@ impl Supervisor {
 
     async fn reconcile_gateway(&mut self, snapshot: &Snapshot) -> GatewayStatus {
         let Some(settings) = &snapshot.gateway else {
-            self.gateway = None;
+            (self.gateway, self.sni_gateway) = (None, None);
             return GatewayStatus::default();
         };
+        let Inbound { state, limits, drain, .. } = &*self.inbound;
+        if let Some(listener) = &settings.sni_listener {
+            self.gateway = None;
+            let terminates_tls = listener.terminates_tls;
+            self.sni_gateway.take_if(|gateway| gateway.terminates_tls() != terminates_tls);
+            let gateway = self
+                .sni_gateway
+                .get_or_insert_with(|| SniGateway::new(state, limits, drain, terminates_tls));
+            return gateway.reconcile(listener, snapshot).await;
+        }
+        self.sni_gateway = None;
         let gateway = self.gateway.get_or_insert_with(|| {
-            let Inbound { state, limits, drain, .. } = &*self.inbound;
             Box::new(Gateway::new(state, limits, drain, self.gateway_health_listener))
         });
         gateway.reconcile(settings, snapshot).await
+    }
+
+    async fn wait_until_gateway_is_outdated(&mut self) {
+        match (&mut self.gateway, &mut self.sni_gateway) {
+            (Some(gateway), _) => Box::pin(gateway.wait_until_outdated()).await,
+            (None, Some(gateway)) => Box::pin(gateway.wait_until_outdated()).await,
+            (None, None) => std::future::pending().await,
+        }
     }
 
     /// Closes the listeners of removed upstreams. This runs first, because a new upstream may need
@@ -284,13 +305,6 @@ impl Supervisor {
             }));
         }
         opened
-    }
-}
-
-async fn wait_until_outdated(gateway: Option<&mut Gateway>) {
-    match gateway {
-        Some(gateway) => Box::pin(gateway.wait_until_outdated()).await,
-        None => std::future::pending().await,
     }
 }
 

@@ -18,6 +18,7 @@ mod interop;
 mod lifecycle;
 mod listeners;
 mod memory;
+mod mesh_gateway;
 mod metrics;
 mod namespaces;
 mod pod;

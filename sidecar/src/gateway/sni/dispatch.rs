@@ -1,0 +1,174 @@
+//! Admits a connection, reads its server name, and passes it to the route of that name.
+//!
+//! INVARIANT: a connection without a route reaches no backend. Its metrics carry the gateway's own
+//! service name, so a client cannot create labels.
+//!
+//! INVARIANT: stalled ClientHellos do not block a client that sends its ClientHello promptly.
+
+use std::{convert::Infallible, io, sync::Arc, time::Duration};
+
+use lictor_runtime::accept::ConnectionLimiter;
+use tokio::{sync::Mutex, time::sleep};
+
+use super::passthrough::Passthrough;
+use crate::{
+    access_log::Record,
+    config::Limits,
+    control::{snapshot::Snapshot, state::State},
+    net::{
+        drain::Drain,
+        listener::{Accepted, prepare_accepted, reset},
+        race::poll_when_woken,
+    },
+    outcome::{Class, Outcome, Side},
+    terminating::LinkedServices,
+    tls::hello::peek_server_name,
+};
+
+/// A missing ClientHello counts toward the handshake limits only after this time. One address can
+/// be another gateway or a NAT, whose bursts would exceed the limit for one source.
+const PROMPT_HELLO_TIME: Duration = Duration::from_millis(500);
+
+/// What all connections of the listener share.
+pub(super) struct Dispatcher {
+    state: Arc<State>,
+    pub(super) drain: Drain,
+    /// Limits the open connections.
+    pub(super) slots: Arc<ConnectionLimiter>,
+    /// Limits the connections that have sent no ClientHello within [`PROMPT_HELLO_TIME`].
+    slow_hellos: Arc<ConnectionLimiter>,
+    hello_timeout: Duration,
+    routes: Routes,
+    /// Held by the one connection that applies updates after a hot restart.
+    updater: Mutex<()>,
+}
+
+enum Routes {
+    Mesh(Box<Passthrough>),
+    Terminating(Arc<LinkedServices>),
+}
+
+impl Dispatcher {
+    pub(super) fn new(
+        state: &Arc<State>,
+        limits: &Limits,
+        drain: &Drain,
+        terminates_tls: bool,
+    ) -> Self {
+        // One service may use `max_connections`. The first reserve keeps a hanging service from
+        // blocking a client's other services. The second keeps one client from blocking the others.
+        let reserve = limits.max_connections.div_ceil(8);
+        let per_address = limits.max_connections.saturating_add(reserve);
+        let total = per_address.saturating_add(reserve);
+        Self {
+            state: Arc::clone(state),
+            drain: drain.clone(),
+            slots: ConnectionLimiter::with_connection_limits(total, per_address),
+            slow_hellos: ConnectionLimiter::with_connection_limits(
+                limits.max_handshakes,
+                limits.max_handshakes_per_source,
+            ),
+            hello_timeout: limits.handshake_timeout,
+            routes: match terminates_tls {
+                true => Routes::Terminating(LinkedServices::new(state, limits, drain)),
+                false => Routes::Mesh(Box::new(Passthrough::new(state, limits, drain))),
+            },
+            updater: Mutex::new(()),
+        }
+    }
+
+    pub(super) fn terminates_tls(&self) -> bool {
+        matches!(self.routes, Routes::Terminating(_))
+    }
+
+    pub(super) fn update(&self, snapshot: &Snapshot) {
+        match &self.routes {
+            Routes::Mesh(passthrough) => passthrough.update(snapshot),
+            Routes::Terminating(services) => services.update(snapshot),
+        }
+    }
+
+    pub(super) async fn serve(self: Arc<Self>, accepted: Accepted) {
+        let read = Box::pin(self.read_server_name(&accepted)).await;
+        let name = match read {
+            Ok(name) => name,
+            Err(refused) => return self.refuse(accepted, &refused),
+        };
+        match &self.routes {
+            Routes::Mesh(passthrough) => {
+                if let Some(backend) = passthrough.find_backend(&name) {
+                    return passthrough.serve(&backend, accepted).await;
+                }
+            }
+            Routes::Terminating(services) if services.has_route(&name) => {
+                return Box::pin(self.terminate(services, name, accepted)).await;
+            }
+            Routes::Terminating(_) => {}
+        }
+        let reason = format!("the gateway has no service with the server name {name:?}");
+        self.refuse(accepted, &Outcome::because(Class::NoRoute, reason));
+    }
+
+    async fn terminate(&self, services: &Arc<LinkedServices>, name: String, accepted: Accepted) {
+        tokio::select! {
+            () = Arc::clone(services).serve(name, accepted) => {}
+            never = poll_when_woken(self.update_after_hot_restart()) => match never {},
+        }
+    }
+
+    /// A hot restart stops the supervisor, but changed intentions must still reach the open
+    /// connections. Never returns.
+    async fn update_after_hot_restart(&self) -> Infallible {
+        self.state.replaced.cancelled().await;
+        let _updater = self.updater.lock().await;
+        let mut snapshots = self.state.snapshot.subscribe();
+        loop {
+            let snapshot = Arc::clone(&snapshots.borrow_and_update());
+            self.update(&snapshot);
+            // `self.state` holds the sender, so the result is never an error.
+            drop(snapshots.changed().await);
+        }
+    }
+
+    async fn read_server_name(&self, accepted: &Accepted) -> Result<String, Outcome> {
+        if accepted.slot.is_none() {
+            let reason = "the gateway or the client's address has reached its connection limit \
+                          (--max-connections)";
+            return Err(Outcome::because(Class::TooMany, reason));
+        }
+        prepare_accepted(&accepted.stream).map_err(hello_failure)?;
+        let name = tokio::select! {
+            biased;
+            name = peek_server_name(&accepted.stream) => name.map_err(hello_failure),
+            expired = self.wait_for_hello_deadline(accepted) => Err(expired),
+            () = self.drain.cut.cancelled() => Err(Outcome::new(Class::Drained)),
+        }?;
+        name.ok_or_else(|| Outcome::because(Class::NoRoute, "the ClientHello has no server name"))
+    }
+
+    async fn wait_for_hello_deadline(&self, accepted: &Accepted) -> Outcome {
+        let limit = self.hello_timeout;
+        sleep(limit.min(PROMPT_HELLO_TIME)).await;
+        let Some(_slot) = self.slow_hellos.try_take_connection_slot(accepted.peer.ip()) else {
+            let reason = "too many connections are waiting for a ClientHello";
+            return Outcome::because(Class::TooManyHandshakes, reason);
+        };
+        sleep(limit.saturating_sub(PROMPT_HELLO_TIME)).await;
+        Outcome::because(Class::HandshakeFailed, format!("no ClientHello within {limit:?}"))
+    }
+
+    fn refuse(&self, accepted: Accepted, outcome: &Outcome) {
+        let service = self.state.snapshot.borrow().proxy.as_ref().map(|it| it.service.clone());
+        let record = Record::open(Side::Inbound, service.unwrap_or_default(), accepted.peer);
+        record.close(outcome, &self.state.failures);
+        if outcome.class != Class::Probe {
+            reset(accepted.stream);
+        }
+    }
+}
+
+fn hello_failure(error: io::Error) -> Outcome {
+    // Health checks and port scanners disconnect without a protocol error.
+    let is_invalid = error.kind() == io::ErrorKind::InvalidData;
+    Outcome::because(if is_invalid { Class::HandshakeFailed } else { Class::Probe }, error)
+}

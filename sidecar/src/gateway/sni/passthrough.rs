@@ -1,0 +1,227 @@
+//! The data path of a mesh gateway. Forwards a TLS connection unchanged to the backend of its server
+//! name. The gateway cannot identify callers, so it counts no traffic series.
+//!
+//! INVARIANT: a ClientHello is forwarded on at most one connection at a time. A route that leads
+//! back to this gateway therefore ends after one round, even through a NAT or other gateways.
+
+use std::{
+    collections::{HashMap, HashSet},
+    hash::{BuildHasher as _, RandomState},
+    io, iter, mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use lictor_copy::Group;
+use lictor_l7::server::ClientStream;
+use socket2::SockRef;
+use tokio::net::TcpStream;
+
+use crate::{
+    access_log::Record,
+    config::Limits,
+    control::{snapshot::Snapshot, state::State},
+    net::{count::ConnectionCounter, drain::Drain, listener::Accepted},
+    outcome::{Class, Outcome, Side},
+    target::Target,
+    upstream::{
+        self, ClusterHandle, EstablishedStream, OpenError, StreamOpener,
+        cluster::{Instance, Selection},
+        connection::Connected,
+        pool::Connection,
+    },
+};
+
+/// Default idle timeout. Envoy uses the same value for TCP.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+/// This many bytes identify a ClientHello. They include its random value, even if each record
+/// carries only one byte.
+const HELLO_PREFIX_BYTES: usize = 256;
+const NOT_PLAINTEXT: &str = "a mesh gateway cannot use an endpoint with an identity";
+
+pub(super) struct Passthrough {
+    state: Arc<State>,
+    limits: Limits,
+    drain: Drain,
+    /// By server name. The key of the pattern `*.SUFFIX` is `.SUFFIX`.
+    routes: Mutex<HashMap<Box<str>, Route>>,
+    /// The hashes of the open connections' ClientHellos.
+    open_hellos: Mutex<HashSet<u64>>,
+    hasher: RandomState,
+}
+
+struct Route {
+    target: Arc<Target>,
+    /// Created for the first connection, because most services never get one.
+    backend: Option<Arc<Backend>>,
+    /// Marks the routes to keep during an update.
+    is_listed: bool,
+}
+
+/// The load balancing state and the limits of one server name.
+pub(super) struct Backend {
+    cluster: ClusterHandle,
+    open: ConnectionCounter,
+    group: Group,
+}
+
+/// Removes a hash from [`Passthrough::open_hellos`] on drop.
+struct OpenHello<'a> {
+    all: &'a Mutex<HashSet<u64>>,
+    hash: u64,
+}
+
+/// Fails every mTLS stream, because the client's own TLS must reach the endpoint.
+struct PlaintextOnly;
+
+impl Passthrough {
+    pub(super) fn new(state: &Arc<State>, limits: &Limits, drain: &Drain) -> Self {
+        Self {
+            state: Arc::clone(state),
+            limits: limits.clone(),
+            drain: drain.clone(),
+            routes: Mutex::default(),
+            open_hellos: Mutex::default(),
+            hasher: RandomState::new(),
+        }
+    }
+
+    /// Replaces the routes. An unchanged route costs one lookup. Open connections are not affected.
+    pub(super) fn update(&self, snapshot: &Snapshot) {
+        let mut routes = lock(&self.routes);
+        for target in snapshot.targets.values() {
+            let Some(sni) = &target.sni_route else { continue };
+            let key = sni.server_name.trim_start_matches('*');
+            let Some(route) = routes.get_mut(key) else {
+                let route = Route { target: Arc::clone(target), backend: None, is_listed: true };
+                routes.insert(key.into(), route);
+                continue;
+            };
+            route.is_listed = true;
+            if !Arc::ptr_eq(&route.target, target) {
+                route.target = Arc::clone(target);
+                if let Some(backend) = &route.backend {
+                    backend.cluster.update(Some(target));
+                }
+            }
+        }
+        routes.retain(|_, route| mem::take(&mut route.is_listed));
+    }
+
+    /// Returns the backend of the exact name, or else of the longest matching suffix.
+    pub(super) fn find_backend(&self, name: &str) -> Option<Arc<Backend>> {
+        let mut routes = lock(&self.routes);
+        let suffixes = name.match_indices('.').map(|(at, _)| &name[at..]);
+        let key = iter::once(name).chain(suffixes).find(|key| routes.contains_key(*key))?;
+        let Route { target, backend, .. } = routes.get_mut(key)?;
+        let backend = backend.get_or_insert_with(|| {
+            let (state, limits) = (Arc::clone(&self.state), self.limits.clone());
+            let cluster = ClusterHandle::new(&target.service, state, limits);
+            cluster.update(Some(&*target));
+            Arc::new(Backend { cluster, open: ConnectionCounter::new(), group: Group::unique() })
+        });
+        Some(Arc::clone(backend))
+    }
+
+    /// Forwards a connection whose ClientHello is still in its socket, and records the outcome.
+    pub(super) async fn serve(&self, backend: &Backend, mut accepted: Accepted) {
+        let mut record = Record::open(Side::Outbound, backend.cluster.service(), accepted.peer);
+        let client = &mut accepted.stream;
+        // With zero linger, dropping the socket after an error sends a reset instead of a clean close.
+        drop(client.set_zero_linger());
+        let result = tokio::select! {
+            result = self.forward(backend, client, &mut record) => result,
+            () = self.drain.cut.cancelled() => Err(Outcome::new(Class::Drained)),
+        };
+        if result.is_ok() {
+            drop(SockRef::from(&accepted.stream).set_linger(None));
+        }
+        // The client is not authenticated, so the log lines of its failures are throttled.
+        record.is_public = result.is_err();
+        record.close(&result.err().unwrap_or(Outcome::new(Class::Ok)), &self.state.failures);
+    }
+
+    async fn forward(
+        &self,
+        backend: &Backend,
+        client: &mut TcpStream,
+        record: &mut Record,
+    ) -> Result<(), Outcome> {
+        let _hello = Box::pin(self.register_hello(client)).await?;
+        let limit = backend.cluster.max_connections();
+        let Some(_counted) = backend.open.add(limit) else {
+            let reason = format!(
+                "limit of {limit} connections to the service reached (max_connections, or \
+                 --max-connections of the gateway)"
+            );
+            return Err(Outcome::because(Class::TooMany, reason));
+        };
+        backend.group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
+        let (connected, _attempt) = Box::pin(backend.connect(record)).await?;
+        let Connected::Plaintext(mut socket) = connected else {
+            return Err(Outcome::because(Class::Unsupported, NOT_PLAINTEXT));
+        };
+        let mut client = ClientStream::Application(client);
+        tokio::select! {
+            // Poll the copy first, so that the byte counts are current.
+            biased;
+            copied = client.copy_to_application(&mut socket.0, &record.bytes, backend.group) => {
+                copied.map_err(Outcome::copy_failed)
+            }
+            idle = record.track_until_idle(self.idle_timeout()) => Err(idle),
+        }
+    }
+
+    /// Fails if an open connection has sent the same ClientHello.
+    async fn register_hello(&self, client: &TcpStream) -> Result<OpenHello<'_>, Outcome> {
+        let mut prefix = [0_u8; HELLO_PREFIX_BYTES];
+        let peeked = client.peek(&mut prefix).await;
+        let length = peeked.map_err(|error| Outcome::because(Class::Reset, error))?;
+        let hash = self.hasher.hash_one(&prefix[..length]);
+        if !lock(&self.open_hellos).insert(hash) {
+            let reason = "routing loop: the connection has returned to this gateway; check the \
+                          service's addresses, and the WAN addresses of the other datacenter's \
+                          mesh gateways";
+            return Err(Outcome::because(Class::InvalidRoute, reason));
+        }
+        Ok(OpenHello { all: &self.open_hellos, hash })
+    }
+
+    /// Returns the registered `local_idle_timeout_ms`, where 0 means no limit.
+    fn idle_timeout(&self) -> Duration {
+        let snapshot = self.state.snapshot.borrow();
+        match snapshot.proxy.as_ref().and_then(|proxy| proxy.local_idle_timeout_ms) {
+            None => IDLE_TIMEOUT,
+            Some(0) => Duration::MAX,
+            Some(millis) => Duration::from_millis(millis.into()),
+        }
+    }
+}
+
+impl Backend {
+    async fn connect(&self, record: &mut Record) -> Result<EstablishedStream, Outcome> {
+        let (cluster, mut opener, mut instance) = (&self.cluster, PlaintextOnly, None);
+        let connected =
+            upstream::connect(cluster, Selection::default(), &mut opener, record, &mut instance)
+                .await;
+        record.peer_datacenter =
+            cluster.peer(instance.as_ref()).and_then(|peer| peer.datacenter.clone());
+        connected
+    }
+}
+
+impl Drop for OpenHello<'_> {
+    fn drop(&mut self) {
+        lock(self.all).remove(&self.hash);
+    }
+}
+
+impl StreamOpener for PlaintextOnly {
+    async fn open(&mut self, _: &mut Connection, _: &Instance) -> Result<(), OpenError> {
+        Err(OpenError::Broken(io::Error::other(NOT_PLAINTEXT)))
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
