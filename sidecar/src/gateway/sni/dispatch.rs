@@ -5,10 +5,10 @@
 //!
 //! INVARIANT: stalled ClientHellos do not block a client that sends its ClientHello promptly.
 
-use std::{convert::Infallible, io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use lictor_runtime::accept::ConnectionLimiter;
-use tokio::{sync::Mutex, time::sleep};
+use tokio::time::sleep;
 
 use super::passthrough::Passthrough;
 use crate::{
@@ -18,7 +18,6 @@ use crate::{
     net::{
         drain::Drain,
         listener::{Accepted, prepare_accepted, reset},
-        race::poll_when_woken,
     },
     outcome::{Class, Outcome, Side},
     terminating::LinkedServices,
@@ -39,8 +38,6 @@ pub(super) struct Dispatcher {
     slow_hellos: Arc<ConnectionLimiter>,
     hello_timeout: Duration,
     routes: Routes,
-    /// Held by the one connection that applies updates after a hot restart.
-    updater: Mutex<()>,
 }
 
 enum Routes {
@@ -73,7 +70,6 @@ impl Dispatcher {
                 true => Routes::Terminating(LinkedServices::new(state, limits, drain)),
                 false => Routes::Mesh(Box::new(Passthrough::new(state, limits, drain))),
             },
-            updater: Mutex::new(()),
         }
     }
 
@@ -101,33 +97,15 @@ impl Dispatcher {
                 }
             }
             Routes::Terminating(services) if services.has_route(&name) => {
-                return Box::pin(self.terminate(services, name, accepted)).await;
+                let served = Box::pin(Arc::clone(services).serve(name, accepted));
+                // An open connection must not keep the services of a removed gateway alive.
+                drop(self);
+                return served.await;
             }
             Routes::Terminating(_) => {}
         }
         let reason = format!("the gateway has no service with the server name {name:?}");
         self.refuse(accepted, &Outcome::because(Class::NoRoute, reason));
-    }
-
-    async fn terminate(&self, services: &Arc<LinkedServices>, name: String, accepted: Accepted) {
-        tokio::select! {
-            () = Arc::clone(services).serve(name, accepted) => {}
-            never = poll_when_woken(self.update_after_hot_restart()) => match never {},
-        }
-    }
-
-    /// A hot restart stops the supervisor, but changed intentions must still reach the open
-    /// connections. Never returns.
-    async fn update_after_hot_restart(&self) -> Infallible {
-        self.state.replaced.cancelled().await;
-        let _updater = self.updater.lock().await;
-        let mut snapshots = self.state.snapshot.subscribe();
-        loop {
-            let snapshot = Arc::clone(&snapshots.borrow_and_update());
-            self.update(&snapshot);
-            // `self.state` holds the sender, so the result is never an error.
-            drop(snapshots.changed().await);
-        }
     }
 
     async fn read_server_name(&self, accepted: &Accepted) -> Result<String, Outcome> {
