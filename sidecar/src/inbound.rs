@@ -22,13 +22,17 @@
 //! any stream on the old connection.
 //!
 //! The HTTP ports of an HTTP service are served request by request instead (see [`http`]).
+//!
+//! At a terminating gateway, a connection's [`Backend`] takes the place of the application.
 
 mod application;
+pub(crate) mod backend;
 mod circuit_breaker;
 pub(crate) mod expose;
 mod http;
 pub(crate) mod plaintext;
 mod requests;
+mod stream;
 
 use std::{
     fmt::Display,
@@ -39,7 +43,7 @@ use std::{
 };
 
 use lictor_api::{SpiffeId, mesh::v1, pod::PodId};
-use lictor_copy::{Group, TlsStream, bidirectional};
+use lictor_copy::{Group, TlsStream};
 use lictor_l7::limits::RequestLimiter;
 use lictor_runtime::accept::{ConnectionLimiter, Slot, WhenFull};
 use rustls::ServerConfig;
@@ -47,7 +51,11 @@ use rustls_pki_types::CertificateDer;
 use socket2::SockRef;
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
 
-use self::application::Application;
+use self::{
+    application::Application,
+    backend::{Backend, BackendLoad},
+    stream::ApplicationStream,
+};
 use crate::{
     access_log::Record,
     authorization::{Authorizer, Caller},
@@ -88,6 +96,8 @@ const NEXT_STREAM_TIMEOUT: Duration = Duration::from_secs(45);
 const MAX_IDLE_PER_SOURCE: usize = 32;
 /// Timeout for sending close_notify on an idle connection.
 const CLOSE_NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a connection waits for the first certificate of a linked service.
+const LINKED_CERTIFICATE_WAIT: Duration = Duration::from_secs(2);
 
 /// The proxy that forwards inbound mesh connections to the local application.
 #[derive(Debug)]
@@ -126,6 +136,8 @@ struct AuthenticatedClient {
     opened: Option<Stream>,
     /// The application port of the current stream. `None` is the default port.
     port: Option<u16>,
+    /// The destination of all streams, at a terminating gateway.
+    backend: Option<Arc<Backend>>,
     alpn: Option<Alpn>,
     /// Whether the client has offered `mesh/1`, which identifies it as a lictor sidecar.
     offers_mesh: bool,
@@ -133,6 +145,11 @@ struct AuthenticatedClient {
 }
 
 impl AuthenticatedClient {
+    /// A backend ignores the port. Another port would also bypass the service's HTTP checks.
+    fn request_port(&mut self, port: Option<u16>) {
+        self.port = port.filter(|_| self.backend.is_none());
+    }
+
     /// Describes the client for authorization.
     fn describe(&self, record: &Record) -> Caller {
         Caller {
@@ -177,6 +194,16 @@ impl Inbound {
         }
     }
 
+    /// Returns the proxy of a linked service, which shares the connection limits of this proxy.
+    pub(crate) fn for_linked_service(&self, state: Arc<State>) -> Self {
+        Self {
+            slots: Arc::clone(&self.slots),
+            handshakes: Arc::clone(&self.handshakes),
+            idle: Arc::clone(&self.idle),
+            ..Self::new(state, self.limits.clone(), self.drain.clone(), None)
+        }
+    }
+
     fn proxy_settings(&self) -> Arc<v1::Proxy> {
         self.state.snapshot.borrow().proxy.clone().unwrap_or_default()
     }
@@ -191,13 +218,22 @@ impl Inbound {
         Arc::clone(metrics)
     }
 
+    /// Serves one accepted TLS connection to the local application.
+    pub(crate) fn serve(self: Arc<Self>, accepted: Accepted) -> impl Future<Output = ()> {
+        self.serve_with_backend(accepted, None)
+    }
+
     /// Serves one accepted TLS connection. Each application connection that it carries gets its own
     /// access log entry.
-    pub(crate) async fn serve(self: Arc<Self>, accepted: Accepted) {
+    pub(crate) async fn serve_with_backend(
+        self: Arc<Self>,
+        accepted: Accepted,
+        backend: Option<Arc<Backend>>,
+    ) {
         let from = accepted.peer;
         let mut record = self.open_log_record(from);
         let accepted = tokio::select! {
-            accepted = Box::pin(self.handshake(accepted, &mut record)) => accepted,
+            accepted = Box::pin(self.handshake(accepted, backend, &mut record)) => accepted,
             () = self.drain.cut.cancelled() => Err(Outcome::new(Class::Drained)),
         };
         let mut client = match accepted {
@@ -297,9 +333,9 @@ impl Inbound {
             let caller = client.describe(record);
             Box::pin(async move { self.authorizer.authorize_connection(&caller).await }).await?;
         }
-        let AuthenticatedClient { stream, peer, opened, port, .. } = client;
-        let mut application = Box::pin(self.application.connect(*port)).await?;
-        record.dst_addr = application.peer_addr().ok();
+        let AuthenticatedClient { stream, peer, opened, port, backend, .. } = client;
+        let (mut application, _load) = Box::pin(self.connect(backend.as_deref(), *port)).await?;
+        record.dst_addr = application.tcp().peer_addr().ok();
         if opened.is_some() {
             let sent = send_response_frame(stream, Answer::Ok).await;
             sent.map_err(|error| Outcome::because(Class::Reset, error))?;
@@ -315,13 +351,25 @@ impl Inbound {
             () = peer.wait_until_distrusted(self.state.certs.current().subscribe()) => {
                 Err(Outcome::because(Class::Revoked, "the peer's root CA was removed"))
             }
-            copied = bidirectional(&mut *stream, &mut application, &record.bytes, self.group) => {
+            copied = application.copy(&mut *stream, &record.bytes, self.group) => {
                 copied.map_err(Outcome::copy_failed)
             }
             idle = record.track_until_idle(self.idle_timeout()) => Err(idle),
         }?;
-        drop(SockRef::from(&application).set_linger(None));
+        drop(SockRef::from(application.tcp()).set_linger(None));
         Ok(())
+    }
+
+    async fn connect(
+        &self,
+        backend: Option<&Backend>,
+        port: Option<u16>,
+    ) -> Result<(ApplicationStream, Option<Box<BackendLoad>>), Outcome> {
+        let Some(backend) = backend else {
+            return Ok((ApplicationStream::Plain(self.application.connect(port).await?), None));
+        };
+        let (stream, load) = Box::pin(backend.connect()).await?;
+        Ok((stream, Some(Box::new(load))))
     }
 
     /// Counts a connection to the application, unless a connection or memory limit is reached.
@@ -347,7 +395,10 @@ impl Inbound {
         }
         let idle_slot = self.idle.try_take_connection_slot(from);
         let limit = if idle_slot.is_some() {
-            client.slot = None;
+            // A gateway's listener has its own limiter, from which this proxy cannot take a slot.
+            if client.backend.is_none() {
+                client.slot = None;
+            }
             NEXT_STREAM_TIMEOUT
         } else {
             Duration::ZERO
@@ -362,12 +413,13 @@ impl Inbound {
         let is_current = {
             let now = self.state.certs.current().borrow();
             now.as_ref().is_some_and(|now| Arc::ptr_eq(now, &client.identity))
+                && client.backend.as_ref().is_none_or(|backend| !backend.retired.is_cancelled())
         };
         match frame {
             Some(Ok(Frame::Open(Stream::Reusable, port)))
                 if is_current && client.peer.is_valid() =>
             {
-                client.port = port.number();
+                client.request_port(port.number());
                 client.slot =
                     client.slot.take().or_else(|| self.slots.try_take_connection_slot(from));
                 Some(client)
@@ -387,6 +439,7 @@ impl Inbound {
     async fn handshake(
         &self,
         accepted: Accepted,
+        backend: Option<Arc<Backend>>,
         record: &mut Record,
     ) -> Result<Box<AuthenticatedClient>, Outcome> {
         let Accepted { stream, peer: from, slot } = accepted;
@@ -394,13 +447,21 @@ impl Inbound {
             reset(stream);
             return Err(Outcome::new(Class::TooMany));
         }
+        // Wait without a handshake permit, because all linked services share the permits.
+        let certificates = self.state.certs.current();
+        if backend.is_some()
+            && wait_until_set(certificates, LINKED_CERTIFICATE_WAIT).await.is_none()
+        {
+            let reason = "no certificate yet; the gateway's log shows why signing fails";
+            return Err(Outcome::because(Class::NotReady, reason));
+        }
         let Some(_permit) = self.handshakes.try_take_connection_slot(from.ip()) else {
             reset(stream);
             return Err(Outcome::new(Class::TooManyHandshakes));
         };
         let limit = self.handshake_timeout();
         prepare_accepted(&stream).map_err(|error| Outcome::because(Class::Probe, error))?;
-        let Some(identity) = wait_until_set(self.state.certs.current(), limit).await else {
+        let Some(identity) = wait_until_set(certificates, limit).await else {
             return Err(Outcome::because(Class::NotReady, "no certificate yet"));
         };
         let is_http = self.application.http_protocol(&self.proxy_settings(), None).is_some();
@@ -434,17 +495,20 @@ impl Inbound {
                 return Err(Outcome::because(Class::HandshakeFailed, reason));
             }
         };
-        Ok(Box::new(AuthenticatedClient {
+        let mut client = Box::new(AuthenticatedClient {
             stream,
             id,
             peer,
             identity,
             opened,
-            port,
+            port: None,
+            backend,
             alpn,
             offers_mesh,
             slot,
-        }))
+        });
+        client.request_port(port);
+        Ok(client)
     }
 
     /// Returns the registered `handshake_timeout_ms`, or this sidecar's own limit.

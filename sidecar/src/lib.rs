@@ -17,6 +17,9 @@ mod app;
 // Layer: serves the clients of a gateway through `outbound`.
 mod gateway;
 
+// Layer: serves the linked services of a terminating gateway through `inbound`.
+mod terminating;
+
 // Layer: inbound and outbound proxying, hot restart, and Kubernetes support.
 pub mod cni;
 pub mod handover;
@@ -54,6 +57,7 @@ mod traffic;
 // Lowest layer: modules that import no other module of this crate.
 pub mod bootstrap;
 mod memory;
+mod pem_file;
 mod policy;
 mod target;
 mod tls;

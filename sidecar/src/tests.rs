@@ -16,7 +16,7 @@ use crate::{
     outbound::Outbound,
 };
 
-const MAX_INBOUND_FUTURE_BYTES: usize = 2_816;
+const MAX_INBOUND_FUTURE_BYTES: usize = 2_880;
 const MAX_OUTBOUND_FUTURE_BYTES: usize = 2_304;
 
 async fn accepted_connection() -> Accepted {

@@ -29,6 +29,13 @@ use crate::outcome::Class;
 /// The unreported calls and the open TCP connections of one proxy.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
+    counters: Arc<Counters>,
+    /// Empty unless a terminating gateway counts the calls of a linked service.
+    linked_service: String,
+}
+
+#[derive(Debug, Default)]
+struct Counters {
     calls: Mutex<SeriesTable>,
     first_call: Notify,
     /// Each open connection holds a reference to its key. A report removes the unused keys.
@@ -42,15 +49,21 @@ pub(crate) struct OpenConnection {
 }
 
 impl Traffic {
+    /// Returns a handle to the same counters that labels each call with the linked `service`.
+    pub(crate) fn for_linked_service(&self, service: &str) -> Self {
+        Self { counters: Arc::clone(&self.counters), linked_service: service.to_owned() }
+    }
+
     /// Counts a call, unless its peer is not a valid service name.
     pub(crate) fn count_call(&self, labels: &Labels<&str>, hint: &SeriesHint, call: Call) {
-        let mut table = lock(&self.calls);
+        let labels = labels.with_linked_service(&self.linked_service);
+        let mut table = lock(&self.counters.calls);
         let is_first = table.is_empty();
-        let Some(counts) = table.find_or_insert(labels, hint) else { return };
+        let Some(counts) = table.find_or_insert(&labels, hint) else { return };
         counts.add(call);
         drop(table);
         if is_first {
-            self.first_call.notify_one();
+            self.counters.first_call.notify_one();
         }
     }
 
@@ -70,8 +83,8 @@ impl Traffic {
         if failure.is_some() {
             return None;
         }
-        let mut key = labels.to_key()?;
-        let mut open = lock(&self.open);
+        let mut key = labels.with_linked_service(&self.linked_service).to_key()?;
+        let mut open = lock(&self.counters.open);
         if open.len() >= MAX_SERIES_PER_REPORT && !open.contains(&key) {
             key = key.overflow();
         }
@@ -81,7 +94,7 @@ impl Traffic {
     }
 
     pub(crate) fn has_calls(&self) -> bool {
-        !lock(&self.calls).is_empty()
+        !lock(&self.counters.calls).is_empty()
     }
 
     /// Waits until there are unreported calls. Supports one waiter.
@@ -90,18 +103,18 @@ impl Traffic {
     /// Cancel safe.
     pub(crate) async fn wait_for_calls(&self) {
         while !self.has_calls() {
-            self.first_call.notified().await;
+            self.counters.first_call.notified().await;
         }
     }
 
     pub(crate) fn has_open_connections(&self) -> bool {
-        lock(&self.open).iter().any(|key| Arc::strong_count(key) > 1)
+        lock(&self.counters.open).iter().any(|key| Arc::strong_count(key) > 1)
     }
 
     /// Removes and returns the series that have calls. With `includes_open`, also returns those
     /// that have only open connections.
     pub(crate) fn take_series(&self, includes_open: bool, now: Instant) -> Vec<v1::Series> {
-        let mut table = mem::take(&mut *lock(&self.calls));
+        let mut table = mem::take(&mut *lock(&self.counters.calls));
         for (connections, key) in self.open_connections() {
             if includes_open || table.contains(&key) {
                 table.add_open_connections(SeriesKey::clone(&key), connections);
@@ -111,7 +124,7 @@ impl Traffic {
     }
 
     fn open_connections(&self) -> Vec<(usize, Arc<SeriesKey>)> {
-        let mut open = lock(&self.open);
+        let mut open = lock(&self.counters.open);
         open.retain(|key| Arc::strong_count(key) > 1);
         open.iter().map(|key| (Arc::strong_count(key) - 1, Arc::clone(key))).collect()
     }

@@ -17,17 +17,19 @@
 //!
 //! This is a separate crate so that it can have its own optimization profile. Generic and `async`
 //! functions are compiled in the crate that uses them. [`Bidirectional`] therefore implements
-//! `Future` only for the sidecar's five pairs of stream types, and `poll` is neither generic nor
+//! `Future` only for the sidecar's six pairs of stream types, and `poll` is neither generic nor
 //! inlined.
 #![forbid(unsafe_code)]
 
 mod budget;
 mod limit;
+mod origin_tls;
 mod public_tls;
 mod stalls;
 mod tls;
 
 pub use limit::{limit_memory, memory_limit};
+pub use origin_tls::OriginTlsStream;
 pub use public_tls::PublicTlsStream;
 pub use stalls::{
     CONNECTION_BYTES, Group, MemoryPressure, OpenConnectionGuard, StalledConnectionGuard,
@@ -114,6 +116,16 @@ pub struct Bidirectional<'a, A, B> {
 
 /// Copies an inbound connection, from a remote sidecar to the local application.
 impl Future for Bidirectional<'_, TlsStream, TcpStream> {
+    type Output = io::Result<()>;
+
+    #[inline(never)]
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        poll_both_directions(self.get_mut(), cx)
+    }
+}
+
+/// Copies a terminating gateway's connection, from a remote sidecar to a TLS server.
+impl Future for Bidirectional<'_, TlsStream, OriginTlsStream> {
     type Output = io::Result<()>;
 
     #[inline(never)]
@@ -278,6 +290,14 @@ impl CopyStream for TcpStream {
 }
 
 impl CopyStream for PublicTlsStream {
+    const HAS_EXPLICIT_END: bool = false;
+
+    fn tcp(&self) -> &TcpStream {
+        self.tcp()
+    }
+}
+
+impl CopyStream for OriginTlsStream {
     const HAS_EXPLICIT_END: bool = false;
 
     fn tcp(&self) -> &TcpStream {

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use lictor_copy::TlsStream;
+use lictor_copy::{OriginTlsStream, TlsStream};
 use rustls::AlertDescription;
 use socket2::SockRef;
 use tokio::{
@@ -40,6 +40,8 @@ const RESET_WAIT: Duration = Duration::from_millis(50);
 pub enum Socket {
     /// To the local application, or to a gateway's backend without a sidecar.
     Application(TcpStream),
+    /// From a terminating gateway to a TLS server outside the mesh.
+    Origin(Box<OriginTlsStream>),
     Instance(Box<InstanceSocket>),
 }
 
@@ -109,13 +111,19 @@ impl Socket {
     fn tcp(&self) -> &TcpStream {
         match self {
             Self::Application(tcp) => tcp,
+            Self::Origin(tls) => tls.tcp(),
             Self::Instance(instance) => instance.stream.tcp(),
         }
+    }
+
+    fn is_to_sidecar(&self) -> bool {
+        matches!(self, Self::Instance(_))
     }
 
     fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
         match self {
             Self::Application(tcp) => Pin::new(tcp),
+            Self::Origin(tls) => Pin::new(&mut **tls),
             Self::Instance(instance) => Pin::new(&mut instance.stream),
         }
     }
@@ -127,6 +135,7 @@ impl Socket {
     ) -> Poll<io::Result<()>> {
         match self {
             Self::Application(tcp) => Pin::new(tcp).poll_read(cx, buffer),
+            Self::Origin(tls) => Pin::new(&mut **tls).poll_read(cx, buffer),
             Self::Instance(instance) => match instance.trust.is_trusted() {
                 true => Pin::new(&mut instance.stream).poll_read(cx, buffer),
                 false => Poll::Ready(Err(io::Error::other("the peer's root CA was removed"))),
@@ -184,8 +193,8 @@ impl Transport {
             }
             // The kernel reports EPIPE only if the peer's reset follows its FIN. The application
             // has then closed the socket without reading all of the request's head.
-            Socket::Application(tcp) => {
-                let error = tcp.take_error().ok().flatten();
+            Socket::Application(_) | Socket::Origin(_) => {
+                let error = self.socket.tcp().take_error().ok().flatten();
                 is_reused.load(Relaxed)
                     && !has_body.load(Relaxed)
                     && error.is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
@@ -202,8 +211,8 @@ impl Transport {
             && has_ended.load(Relaxed)
             && !has_read.load(Relaxed)
             && !has_body.load(Relaxed);
-        if may_cross_fin && let Socket::Application(tcp) = &self.socket {
-            _ = timeout(RESET_WAIT, tcp.ready(Interest::ERROR)).await;
+        if may_cross_fin && !self.socket.is_to_sidecar() {
+            _ = timeout(RESET_WAIT, self.socket.tcp().ready(Interest::ERROR)).await;
         }
         self.proves_unreached(is_lictor_peer)
     }
@@ -211,15 +220,16 @@ impl Transport {
     /// Fails if the application has just closed a reused connection, and a request with a body is
     /// about to be sent. Such a request could not be retried afterwards.
     fn check_before_write(&self) -> io::Result<()> {
-        let (Socket::Application(tcp), progress) = (&self.socket, &self.progress) else {
+        if self.socket.is_to_sidecar() {
             return Ok(());
-        };
+        }
+        let progress = &self.progress;
         let is_first_write = progress.writes.load(Relaxed) == 0;
         if !(is_first_write && progress.has_body.load(Relaxed) && progress.is_reused.load(Relaxed))
         {
             return Ok(());
         }
-        match SockRef::from(tcp).peek(&mut [MaybeUninit::uninit()]) {
+        match SockRef::from(self.socket.tcp()).peek(&mut [MaybeUninit::uninit()]) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
             _ => Err(io::ErrorKind::BrokenPipe.into()),
         }
@@ -331,7 +341,7 @@ impl AsyncWrite for Transport {
         let written = Splice::poll_write(&mut splice, bytes, |bytes| {
             let written = ready!(socket.writer().poll_write(cx, bytes));
             // A TLS write can fail after it has sent a part of the bytes.
-            if written.is_ok() || matches!(socket, Socket::Instance(_)) {
+            if written.is_ok() || !matches!(socket, Socket::Application(_)) {
                 progress.writes.store(progress.writes.load(Relaxed).saturating_add(1), Relaxed);
             }
             Poll::Ready(written)

@@ -18,8 +18,12 @@
 //! An ingress gateway gets a second certificate for its listeners, which is also renewed when its
 //! host names change. In the first certificate, the names would enlarge every request to a backend,
 //! through `x-forwarded-client-cert`.
+//!
+//! A terminating gateway also gets a certificate for each linked service. Each one is maintained by
+//! its own task, and its failures are never fatal.
 
 use std::{
+    collections::BTreeMap,
     convert::Infallible,
     pin::pin,
     sync::Arc,
@@ -30,16 +34,19 @@ use lictor_api::{
     error::chain,
     mesh::{PROTOCOL_VERSION, pacing, v1},
 };
-use lictor_runtime::Backoff;
+use lictor_runtime::{Backoff, Tasks};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, transport::Channel};
 
 use crate::{
+    access_log::failures::FailedPeer,
     config::{Servers, Subject},
     control::{servers, snapshot::Snapshot, state::State},
     error, metrics,
+    outcome::{Class, Outcome, Side},
     tls::material::{CertificateError, Leaf, LeafSummary, Roots},
 };
 
@@ -55,6 +62,8 @@ const RENEW_JITTER: f64 = 0.05;
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Limits the renewal rate if the local clock and the servers' clocks disagree.
 const MIN_RENEWAL_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum number of concurrent signing requests for linked services.
+const MAX_LINKED_SIGN_CALLS: usize = 4;
 
 /// A failure to obtain a certificate.
 #[derive(Debug, thiserror::Error)]
@@ -67,6 +76,11 @@ pub(crate) enum Error {
     Status { service: String, source: Box<tonic::Status> },
     #[error("the certificate from the server is not usable")]
     Certificate(#[from] CertificateError),
+    #[error(
+        "the server issued a certificate for {issued:?} instead of {service:?}; check that the \
+         gateway's terminating-gateway entry links the service"
+    )]
+    OtherService { service: String, issued: String },
 }
 
 impl Error {
@@ -103,36 +117,83 @@ pub(crate) async fn run(
             wait_for_other_names(state, &[]).await;
             Box::pin(maintain(config, state, connection, Purpose::GatewayListeners)).await
         } => ended,
+        never = maintain_linked_services(config, state, connection) => match never {},
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
     Identity,
     GatewayListeners,
+    /// The semaphore limits the signing requests of all linked services.
+    LinkedService(&'a Semaphore),
+}
+
+/// Runs one task for each served linked service. Dropping the future stops the tasks.
+async fn maintain_linked_services(
+    config: &Servers,
+    gateway: &State,
+    connection: &watch::Sender<Option<Channel>>,
+) -> Infallible {
+    let mut changes = gateway.linked.subscribe();
+    // This cannot fail, because `gateway` owns the sender.
+    drop(changes.wait_for(|services| !services.is_empty()).await);
+    let permits = Semaphore::new(MAX_LINKED_SIGN_CALLS);
+    let (shared, tasks) = (Arc::new((config.clone(), connection.clone(), permits)), Tasks::new());
+    let mut running = BTreeMap::<String, (Arc<State>, DropGuard)>::new();
+    loop {
+        let services = changes.borrow_and_update().clone();
+        running
+            .retain(|name, (known, _)| services.get(name).is_some_and(|it| Arc::ptr_eq(it, known)));
+        for (name, state) in services {
+            if running.contains_key(&name) {
+                continue;
+            }
+            let (shared, stop) = (Arc::clone(&shared), CancellationToken::new());
+            running.insert(name, (Arc::clone(&state), stop.clone().drop_guard()));
+            tasks.spawn_transient("certificate of a linked service", async move {
+                let (config, connection, permits) = &*shared;
+                let purpose = Purpose::LinkedService(permits);
+                let renewals = Box::pin(maintain(config, &state, connection, purpose));
+                drop(stop.run_until_cancelled(renewals).await);
+            });
+        }
+        _ = changes.changed().await;
+    }
 }
 
 async fn maintain(
     config: &Servers,
     state: &State,
     connection: &watch::Sender<Option<Channel>>,
-    purpose: Purpose,
+    purpose: Purpose<'_>,
 ) -> Result<Infallible, error::Error> {
-    let is_for_listeners = purpose == Purpose::GatewayListeners;
+    let is_for_listeners = matches!(purpose, Purpose::GatewayListeners);
+    let is_linked = matches!(purpose, Purpose::LinkedService(_));
     // Retry quickly until the first certificate is issued, because in a pod the requests fail until
-    // the operator has registered the service.
-    let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
+    // the operator has registered the service. Thousands of linked services would overload the CA.
+    let longest_pause = if is_linked { pacing::SIGN_RETRY.1 } else { Duration::from_secs(2) };
+    let mut backoff = Backoff::new(Duration::from_millis(200), longest_pause);
     let mut issued: Option<LeafSummary> = None;
     let mut outage = OutageLogger::default();
     let (mut failures, mut needs_new_connection) = (0_u32, false);
     loop {
-        let service = service_name(config, state).await;
+        let (service, permit) = match purpose {
+            Purpose::LinkedService(permits) => {
+                let permit = permits.acquire().await.ok();
+                (registered_service(&state.snapshot.borrow()).unwrap_or_default(), permit)
+            }
+            _ => (service_name(config, state).await, None),
+        };
         let known = registered_service(&state.snapshot.borrow());
         let known_roots = state.snapshot.borrow().roots.clone();
         let gateway_names = gateway_names(&state.snapshot.borrow()).to_vec();
         let is_renewal = !is_for_listeners && has_usable_certificate(state, known.as_deref());
         let channel = connection.borrow().clone().filter(|_| !needs_new_connection);
-        match sign(config, channel, &service, is_for_listeners, is_renewal).await {
+        // Boxed, so that the future is small between renewals.
+        let signed = Box::pin(sign(config, channel, &service, purpose, is_renewal)).await;
+        drop(permit);
+        match signed {
             Ok((leaf, roots)) => {
                 let summary = leaf.summary().clone();
                 tracing::info!(spiffe_id = %summary.spiffe_id, lifetime = ?lifetime(&summary),
@@ -143,7 +204,7 @@ async fn maintain(
                     state.certs.set_first_roots(Arc::clone(roots));
                 }
                 match purpose {
-                    Purpose::Identity => state.certs.set_leaf(leaf),
+                    Purpose::Identity | Purpose::LinkedService(_) => state.certs.set_leaf(leaf),
                     Purpose::GatewayListeners => drop(state.listener_leaf.send_replace(Some(leaf))),
                 }
                 tokio::select! {
@@ -157,7 +218,7 @@ async fn maintain(
             }
             Err(Error::Status { source, .. })
                 if issued.is_none()
-                    && !is_for_listeners
+                    && matches!(purpose, Purpose::Identity)
                     && servers::is_fatal_at_startup(&config.credential, source.code()) =>
             {
                 return Err(error::Error::Refused { what: "a certificate", status: source });
@@ -166,6 +227,9 @@ async fn maintain(
                 metrics::certificate_failed();
                 state.server_failure.send_replace(Some(failure.reason()));
                 outage.report(&failure, issued.as_ref());
+                if is_linked && failures == 0 {
+                    record_link_failure(state, &service, &failure);
+                }
                 failures = failures.wrapping_add(1);
                 needs_new_connection = !failure.is_connect_failure()
                     && pacing::retries_sign_on_new_connection(failures, failure.is_rate_limited());
@@ -173,6 +237,13 @@ async fn maintain(
             }
         }
     }
+}
+
+/// A gateway stays ready without a linked certificate, so readiness cannot show the cause.
+fn record_link_failure(state: &State, service: &str, failure: &Error) {
+    let reason = format!("failed to obtain a certificate: {}", failure.reason());
+    let outcome = Outcome::because(Class::NotReady, reason);
+    state.failures.record_failure(Side::Inbound, service, FailedPeer::default(), &outcome);
 }
 
 /// Limits warnings to two per outage: when it begins, and when the certificate expires during it.
@@ -216,7 +287,7 @@ async fn sign(
     config: &Servers,
     channel: Option<Channel>,
     service: &str,
-    includes_gateway_names: bool,
+    purpose: Purpose<'_>,
     is_renewal: bool,
 ) -> Result<(Leaf, Option<Arc<Roots>>), Error> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
@@ -225,7 +296,7 @@ async fn sign(
         protocol_version: PROTOCOL_VERSION,
         csr_der: csr.der().to_vec(),
         service: service.to_owned(),
-        includes_gateway_names,
+        includes_gateway_names: matches!(purpose, Purpose::GatewayListeners),
         is_renewal,
     };
     let status = |source: tonic::Status| Error::Status {
@@ -247,7 +318,13 @@ async fn sign(
     let chain = response.chain_der.into_iter().map(CertificateDer::from).collect();
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let roots = response.roots.map(Roots::try_from).transpose()?;
-    Ok((Leaf::from_der(chain, key)?, roots.map(Arc::new)))
+    let leaf = Leaf::from_der(chain, key)?;
+    // A pod gets its own certificate if it requests a name that is not linked.
+    let issued = leaf.summary().spiffe_id.service_name().unwrap_or_default();
+    if matches!(purpose, Purpose::LinkedService(_)) && !issued.eq_ignore_ascii_case(service) {
+        return Err(Error::OtherService { service: service.to_owned(), issued: issued.to_owned() });
+    }
+    Ok((leaf, roots.map(Arc::new)))
 }
 
 /// Returns whether peers accept the current certificate as that of the `registered` service.

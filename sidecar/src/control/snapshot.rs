@@ -62,6 +62,19 @@ pub(crate) struct Snapshot {
     pub(crate) gateway: Option<Arc<v1::Gateway>>,
     /// The routes of a gateway.
     pub(crate) virtual_hosts: Arc<VirtualHosts>,
+    /// The services of a terminating gateway, by name. The error is the reason why the gateway
+    /// refuses a service's connections.
+    pub(crate) linked_services: Arc<BTreeMap<String, Result<Arc<LinkedService>, String>>>,
+}
+
+/// A service outside the mesh, for which a terminating gateway acts as the sidecar.
+#[derive(Debug)]
+pub(crate) struct LinkedService {
+    pub(crate) proxy: Arc<v1::Proxy>,
+    /// The intentions, without [`Snapshot::revoked`].
+    pub(crate) policy: Policy,
+    pub(crate) tls: Option<v1::OriginTls>,
+    pub(crate) rewrites_host: bool,
 }
 
 impl StaleFilter {
@@ -169,7 +182,33 @@ impl Snapshot {
             &message.removed_virtual_hosts,
             &mut rejected,
         );
+        self.apply_linked_services(message.linked_services, &message.removed_linked_services);
         rejected
+    }
+
+    fn apply_linked_services(&mut self, changed: Vec<v1::LinkedService>, removed: &[String]) {
+        for name in removed {
+            Arc::make_mut(&mut self.linked_services).remove(name);
+        }
+        for message in changed {
+            let linked = if message.problem.is_empty() {
+                let service = message.service.clone();
+                Ok(Arc::new(LinkedService {
+                    proxy: Arc::new(v1::Proxy { service, ..message.proxy.unwrap_or_default() }),
+                    policy: message.intentions.unwrap_or_default().into(),
+                    tls: message.tls,
+                    rewrites_host: message.rewrites_host,
+                }))
+            } else {
+                Err(message.problem)
+            };
+            Arc::make_mut(&mut self.linked_services).insert(message.service, linked);
+        }
+    }
+
+    /// Returns the settings of a linked service, unless it has a problem.
+    pub(crate) fn served_service(&self, name: &str) -> Option<&Arc<LinkedService>> {
+        self.linked_services.get(name)?.as_ref().ok()
     }
 
     fn apply_virtual_hosts(

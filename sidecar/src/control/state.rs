@@ -4,6 +4,9 @@
 //! channel, so a reader can take the latest value or wait for the first. The policy has its own
 //! channel, because every open connection waits for policy changes and should not wake for other
 //! changes.
+//!
+//! A terminating gateway has another [`State`] for each linked service. Publishing a configuration
+//! updates them too, so intentions still apply to open connections after a hot restart.
 
 use std::{
     collections::BTreeMap,
@@ -17,9 +20,10 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    access_log::failures::Failures,
+    access_log::failures::{FailedPeer, Failures},
     control::snapshot::Snapshot,
     net::dial::DnsCache,
+    outcome::{Class, Outcome, Side},
     policy::Policy,
     target::{Bind, UpstreamKey},
     telemetry::Telemetry,
@@ -30,9 +34,11 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) certs: Certs,
+    /// Whether mesh handshakes offer a post-quantum key exchange.
+    pub(crate) post_quantum: bool,
     /// The mesh certificate with the host names of an ingress gateway.
     pub(crate) listener_leaf: watch::Sender<Option<Leaf>>,
-    pub(crate) dns: DnsCache,
+    pub(crate) dns: Arc<DnsCache>,
     pub(crate) snapshot: watch::Sender<Arc<Snapshot>>,
     pub(crate) policy: watch::Sender<Option<Arc<Policy>>>,
     /// Upstreams from flags or annotations.
@@ -57,6 +63,8 @@ pub(crate) struct State {
     pub(crate) replaced: CancellationToken,
     /// The proxies of the application's other services.
     pub(crate) others: Vec<Arc<Self>>,
+    /// The services that a terminating gateway serves, by name.
+    pub(crate) linked: watch::Sender<BTreeMap<String, Arc<Self>>>,
 }
 
 /// The progress of the traffic reports, which a shutdown waits for.
@@ -95,8 +103,9 @@ impl State {
     pub(crate) fn new(local_upstreams: Vec<Upstream>, post_quantum: bool) -> Self {
         Self {
             certs: Certs::new(post_quantum),
+            post_quantum,
             listener_leaf: watch::Sender::default(),
-            dns: DnsCache::default(),
+            dns: Arc::default(),
             snapshot: watch::Sender::default(),
             policy: watch::Sender::default(),
             local_upstreams: watch::Sender::new(Arc::new(local_upstreams)),
@@ -112,21 +121,86 @@ impl State {
             drained: CancellationToken::new(),
             replaced: CancellationToken::new(),
             others: Vec::new(),
+            linked: watch::Sender::default(),
         }
     }
 
     /// Publishes a new configuration to all components.
     pub(crate) fn publish(&self, snapshot: Snapshot) {
-        if let Some(roots) = &snapshot.roots {
-            self.certs.set_roots(Arc::clone(roots));
-        }
         if let Some(proxy) = &snapshot.proxy {
             self.telemetry.configure(&proxy.service, proxy.http.as_ref());
+        }
+        let before = Arc::clone(&self.snapshot.borrow());
+        self.report_link_problems(&before, &snapshot);
+        self.publish_to_linked_services(&before, &snapshot);
+        self.replace_snapshot(snapshot);
+    }
+
+    fn replace_snapshot(&self, snapshot: Snapshot) {
+        if let Some(roots) = &snapshot.roots {
+            self.certs.set_roots(Arc::clone(roots));
         }
         // Publish the policy last. Connections wait for it, and then need the proxy's settings.
         let policy = snapshot.policy.clone();
         self.snapshot.send_replace(Arc::new(snapshot));
         self.policy.send_if_modified(|current| mem::replace(current, policy) != *current);
+    }
+
+    fn report_link_problems(&self, before: &Snapshot, now: &Snapshot) {
+        for (service, linked) in now.linked_services.iter() {
+            let Err(problem) = linked else { continue };
+            if matches!(before.linked_services.get(service), Some(Err(known)) if known == problem) {
+                continue;
+            }
+            tracing::warn!(
+                ?service,
+                ?problem,
+                "linked service cannot be used, rejecting its connections"
+            );
+            let outcome = Outcome::because(Class::Unsupported, problem);
+            self.failures.record_failure(Side::Inbound, service, FailedPeer::default(), &outcome);
+        }
+    }
+
+    fn publish_to_linked_services(&self, before: &Snapshot, now: &Snapshot) {
+        let affects_all = before.roots != now.roots || !Arc::ptr_eq(&before.revoked, &now.revoked);
+        self.linked.send_if_modified(|states| {
+            let mut has_other_services = false;
+            for (_, state) in states.extract_if(.., |name, _| now.served_service(name).is_none()) {
+                // This ends the service's open connections.
+                state.policy.send_replace(Some(Arc::new(Policy::without_rules(false))));
+                has_other_services = true;
+            }
+            for (name, linked) in now.linked_services.iter() {
+                let Ok(linked) = linked else { continue };
+                let known = before.served_service(name);
+                if !affects_all && known.is_some_and(|known| Arc::ptr_eq(known, linked)) {
+                    continue;
+                }
+                let state = states.entry(name.clone()).or_insert_with(|| {
+                    has_other_services = true;
+                    Arc::new(self.for_linked_service(name))
+                });
+                let policy = linked.policy.clone().with_revoked(Arc::clone(&now.revoked));
+                state.replace_snapshot(Snapshot {
+                    roots: now.roots.clone(),
+                    proxy: Some(Arc::clone(&linked.proxy)),
+                    policy: Some(Arc::new(policy)),
+                    ..Snapshot::default()
+                });
+            }
+            has_other_services
+        });
+    }
+
+    fn for_linked_service(&self, name: &str) -> Self {
+        Self {
+            dns: Arc::clone(&self.dns),
+            failures: Arc::clone(&self.failures),
+            telemetry: Arc::clone(&self.telemetry),
+            traffic: Arc::new(self.traffic.for_linked_service(name)),
+            ..Self::new(Vec::new(), self.post_quantum)
+        }
     }
 
     pub(crate) fn has_no_identity(&self) -> bool {
@@ -151,4 +225,63 @@ pub(crate) async fn wait_until_set<T: Clone>(
     let mut changes = watch.subscribe();
     let value = tokio::time::timeout(limit, changes.wait_for(Option::is_some)).await;
     value.ok()?.ok()?.clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_api::{mesh::v1, pod::PodId};
+
+    use super::*;
+
+    fn link(service: &str, problem: &str) -> v1::LinkedService {
+        let intentions = Some(v1::Intentions { default_allow: true, ..<_>::default() });
+        let (service, problem) = (service.to_owned(), problem.to_owned());
+        v1::LinkedService { service, problem, intentions, ..<_>::default() }
+    }
+
+    fn apply(state: &State, message: v1::WatchResponse) {
+        let mut snapshot = Snapshot::clone(&state.snapshot.borrow());
+        assert!(snapshot.apply(message).is_empty());
+        state.publish(snapshot);
+    }
+
+    #[test]
+    fn revocations_and_removals_reach_linked_services() {
+        let gateway = State::new(Vec::new(), true);
+        let linked_services = vec![link("bank", ""), link("db", "")];
+        apply(&gateway, v1::WatchResponse { linked_services, ..<_>::default() });
+        let states = gateway.linked.borrow().clone();
+        let admits = |pod: u64| {
+            ["bank", "db"].map(|service| {
+                let policy = states[service].policy.borrow().clone().unwrap();
+                policy.admit("web", Some(PodId(pod))).is_ok()
+            })
+        };
+        assert_eq!(admits(1), [true, true]);
+
+        let revocation =
+            v1::Revocation { service: "web".into(), revoked: vec![1], reinstated: Vec::new() };
+        apply(&gateway, v1::WatchResponse { revocations: vec![revocation], ..<_>::default() });
+        assert_eq!([admits(1), admits(2)], [[false, false], [true, true]]);
+
+        let removed_linked_services = vec!["db".to_owned()];
+        apply(&gateway, v1::WatchResponse { removed_linked_services, ..<_>::default() });
+        assert_eq!(admits(2), [true, false]);
+        assert_eq!(Vec::from_iter(gateway.linked.borrow().keys().cloned()), ["bank"]);
+    }
+
+    #[test]
+    fn problem_stops_a_linked_service_and_is_reported_once() {
+        let gateway = State::new(Vec::new(), true);
+        let mut failures = gateway.failures.subscribe();
+        for (problem, is_reported) in [("", false), ("one", true), ("one", false), ("two", true)] {
+            let linked_services = vec![link("db", problem)];
+            apply(
+                &gateway,
+                v1::WatchResponse { snapshot: true, linked_services, ..<_>::default() },
+            );
+            assert_eq!(failures.borrow_and_update().has_changed(), is_reported, "{problem}");
+            assert_eq!(gateway.linked.borrow().is_empty(), !problem.is_empty());
+        }
+    }
 }

@@ -64,6 +64,7 @@ impl Inbound {
             client_certificate: client_certificate::header_value(&caller, client.peer.chain()),
             caller,
             port: client.port,
+            backend: client.backend.clone(),
             is_lictor_peer: client.offers_mesh && client.opened.is_none_or(|it| it == Stream::Http),
             was_http2: client.alpn == Some(Alpn::Http2),
             is_over_limit: counted.is_err(),
@@ -93,7 +94,7 @@ impl Inbound {
             tokio::select! {
                 revoked = self.wait_until_revoked(&requests.caller, &session) => revoked,
                 revoked = self.watch_certificate(peer, &requests, &session) => revoked,
-                never = self.close_after_renewal(identity, &session) => match never {},
+                never = self.close_when_outdated(identity, &requests, &session) => match never {},
             }
         });
         let ending = tokio::select! {
@@ -169,15 +170,21 @@ impl Inbound {
         }
     }
 
-    /// Closes the connection gracefully once this sidecar has a new certificate or new roots.
-    async fn close_after_renewal(
+    /// Closes the connection gracefully once this sidecar has a new certificate or new roots, or
+    /// once its backend is removed.
+    async fn close_when_outdated(
         &self,
         identity: &Arc<Identity>,
+        requests: &InboundRequests,
         session: &Session,
     ) -> std::convert::Infallible {
         let mut identities = self.state.certs.current().subscribe();
         let is_new = |now: &Option<_>| now.as_ref().is_none_or(|now| !Arc::ptr_eq(now, identity));
-        drop(identities.wait_for(is_new).await);
+        let renewed = async { drop(identities.wait_for(is_new).await) };
+        match &requests.backend {
+            Some(backend) => _ = Box::pin(backend.retired.run_until_cancelled(renewed)).await,
+            None => renewed.await,
+        }
         session.close();
         std::future::pending().await
     }

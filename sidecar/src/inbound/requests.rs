@@ -24,7 +24,7 @@ use lictor_l7::{
 };
 use tokio::time::timeout;
 
-use super::Inbound;
+use super::{Inbound, backend::Backend};
 use crate::{
     authorization::{Admission, Caller, Refusal},
     l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest},
@@ -45,6 +45,8 @@ pub(super) struct InboundRequests {
     pub(super) caller: Caller,
     /// The application port that the client asked for. `None` is the default port.
     pub(super) port: Option<u16>,
+    /// Takes the place of the application at a terminating gateway.
+    pub(super) backend: Option<Arc<Backend>>,
     /// The value of `x-forwarded-client-cert`.
     pub(super) client_certificate: Option<HeaderValue>,
     /// Whether the client is a sidecar that understands the markers of the sidecar protocol.
@@ -136,6 +138,9 @@ impl InboundRequests {
                 "the client's certificate has expired",
             ));
         }
+        if let Some(backend) = &self.backend {
+            backend.check_is_routed()?;
+        }
         if self.is_over_limit { Err(Self::over_limit()) } else { Ok(()) }
     }
 
@@ -171,12 +176,16 @@ impl InboundRequests {
             None => drop(head.headers.remove(CLIENT_CERTIFICATE)),
         }
         let is_http2 = self.application_speaks_http2(proxy) && !exchange.is_websocket();
-        let Exchange { record, upload, deadlines, .. } = exchange;
-        *deadlines = Deadlines::start(RequestTimeouts {
+        exchange.deadlines = Deadlines::start(RequestTimeouts {
             total: Duration::from_millis(settings.map_or(0, |it| it.request_timeout_ms)),
             total_setting: "LocalRequestTimeoutMs",
             ..RequestTimeouts::default()
         });
+        if let Some(backend) = &self.backend {
+            let client = self.caller.address.ip();
+            return Box::pin(backend.forward(head, exchange, client, is_http2)).await;
+        }
+        let Exchange { record, upload, deadlines, .. } = exchange;
         deadlines
             .limit(upload, self.send(head, upload, &mut record.telemetry, proxy, is_http2))
             .await
@@ -217,8 +226,12 @@ impl InboundRequests {
         Err(upload.take_failure().unwrap_or_else(|| Outcome::because(Class::DialFailed, reason)))
     }
 
-    /// Makes sure that the pool has a connection to the application.
+    /// Makes sure that the pool has a connection to the application. A backend has one pool per
+    /// instance, and only a request selects the instance.
     pub(super) async fn connect_to_application(&self) -> Result<(), Outcome> {
+        if let Some(backend) = &self.backend {
+            return backend.check_is_routed();
+        }
         let proxy = self.inbound.proxy_settings();
         self.open_connection(&proxy, self.application_speaks_http2(&proxy))
             .await

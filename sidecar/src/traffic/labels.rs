@@ -2,8 +2,8 @@
 
 use lictor_api::{names::prefix, spiffe::is_service_name, traffic::v1};
 
-/// Maximum length of a datacenter, subset or route name. Service names have the same limit, so a
-/// full report stays below the maximum message size.
+/// Maximum length of a label that is not validated. Service names have the same limit, so a full
+/// report stays below the maximum message size.
 const MAX_NAME_BYTES: usize = 128;
 
 /// The identifying fields of a [`v1::Series`]. The data path borrows the strings.
@@ -16,6 +16,8 @@ pub(crate) struct Labels<S> {
     upstream: S,
     subset: S,
     route: S,
+    gateway: S,
+    linked_service: S,
 }
 
 /// Owned labels, with service and datacenter names in lower case.
@@ -40,6 +42,15 @@ impl<'a> Labels<&'a str> {
         Self { peer_datacenter: datacenter.unwrap_or_default(), ..self }
     }
 
+    /// Returns these labels for an outbound call through `gateway`. `None` is a direct call.
+    pub(crate) fn through_gateway(self, gateway: Option<&'a str>) -> Self {
+        Self { gateway: gateway.unwrap_or_default(), ..self }
+    }
+
+    pub(super) fn with_linked_service(&self, linked_service: &'a str) -> Self {
+        Self { linked_service, ..*self }
+    }
+
     /// Returns these labels for an HTTP request. `route` is empty if the request has no route.
     pub(crate) fn with_http_route(self, route: &'a str) -> Self {
         Self { is_http: true, route, ..self }
@@ -52,6 +63,8 @@ impl<'a> Labels<&'a str> {
             && self.upstream.eq_ignore_ascii_case(&key.upstream)
             && self.subset == key.subset.as_str()
             && self.route == key.route.as_str()
+            && self.gateway.eq_ignore_ascii_case(&key.gateway)
+            && self.linked_service.eq_ignore_ascii_case(&key.linked_service)
     }
 
     /// Returns `None` if the peer is not a valid service name, which the leader would reject.
@@ -64,6 +77,8 @@ impl<'a> Labels<&'a str> {
             upstream: self.upstream.to_ascii_lowercase(),
             subset: prefix(self.subset, MAX_NAME_BYTES).to_owned(),
             route: prefix(self.route, MAX_NAME_BYTES).to_owned(),
+            gateway: prefix(self.gateway, MAX_NAME_BYTES).to_ascii_lowercase(),
+            linked_service: prefix(self.linked_service, MAX_NAME_BYTES).to_ascii_lowercase(),
         })
     }
 }
@@ -75,7 +90,17 @@ impl Labels<String> {
     }
 
     pub(super) fn into_message(self, counts: v1::Series) -> v1::Series {
-        let Self { is_inbound, is_http, peer, peer_datacenter, upstream, subset, route } = self;
-        v1::Series { is_inbound, is_http, peer, peer_datacenter, upstream, subset, route, ..counts }
+        v1::Series {
+            is_inbound: self.is_inbound,
+            is_http: self.is_http,
+            peer: self.peer,
+            peer_datacenter: self.peer_datacenter,
+            upstream: self.upstream,
+            subset: self.subset,
+            route: self.route,
+            gateway: self.gateway,
+            linked_service: self.linked_service,
+            ..counts
+        }
     }
 }

@@ -48,6 +48,7 @@ fn stale_hint_does_not_mix_series() {
         Labels::inbound("api").in_datacenter(Some("dc2")),
         Labels::outbound("api", "api", ""),
         Labels::outbound("db", "db", ""),
+        Labels::outbound("db", "db", "").through_gateway(Some("egress")),
         Labels::outbound("old", "db", ""),
         Labels::outbound("old", "db", "v2"),
         Labels::outbound("old", "db", "v2").with_http_route(""),
@@ -57,7 +58,17 @@ fn stale_hint_does_not_mix_series() {
         traffic.count_call(labels, &hint, request(now, 1, None));
     }
     let calls: Vec<u32> = traffic.take_series(true, now).iter().map(|it| it.calls).collect();
-    assert_eq!(calls, [2; 8]);
+    assert_eq!(calls, [2; 9]);
+}
+
+#[test]
+fn linked_services_report_separate_series_through_their_gateway() {
+    let (gateway, labels) = (Traffic::default(), Labels::inbound("web"));
+    let _open = ["DB", "bank"]
+        .map(|service| gateway.for_linked_service(service).count_connection(&labels, Class::Ok));
+    let series = gateway.take_series(true, Instant::now());
+    let counts = series.iter().map(|it| (&*it.linked_service, it.calls, it.open_connections));
+    assert_eq!(Vec::from_iter(counts), [("db", 1, 1), ("bank", 1, 1)]);
 }
 
 #[test]
@@ -94,7 +105,7 @@ fn full_report_keeps_all_calls_within_the_limits() {
     for number in 0..1_100 {
         let peer = format!("{number:0128}");
         for labels in [Labels::outbound(&long[..128], &peer, &long), Labels::inbound(&peer)] {
-            let labels = labels.in_datacenter(Some(&long));
+            let labels = labels.in_datacenter(Some(&long)).through_gateway(Some(&long));
             connections.push(traffic.count_connection(&labels, Class::Ok));
             let labels = labels.with_http_route(&long);
             for status in 500..510 {

@@ -27,6 +27,7 @@ mod renewal;
 mod reuse;
 mod settings;
 mod target_ports;
+mod terminating;
 mod traffic;
 mod transfer;
 mod unix_agent;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use lictor_copy::{Bytes, Group, PublicTlsStream, TlsStream, bidirectional};
+use lictor_copy::{Bytes, Group, OriginTlsStream, PublicTlsStream, TlsStream, bidirectional};
 use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -75,6 +75,23 @@ impl ClientStream<'_> {
             Self::Public(tls) => bidirectional(*tls, &mut *application, counts, group).await?,
         }
         drop(SockRef::from(&*application).set_linger(None));
+        Ok(())
+    }
+
+    /// Like [`Self::copy_to_application`], for a TLS server behind a terminating gateway.
+    pub(super) async fn copy_to_origin(
+        &mut self,
+        origin: &mut OriginTlsStream,
+        counts: &Bytes,
+        group: Group,
+    ) -> io::Result<()> {
+        let Self::Mesh(client) = self else {
+            return Err(io::Error::other("both sockets are outside the mesh"));
+        };
+        drop(origin.tcp().set_zero_linger());
+        drop(SockRef::from(origin.tcp()).set_tcp_user_timeout(None));
+        bidirectional(&mut **client, &mut *origin, counts, group).await?;
+        drop(SockRef::from(origin.tcp()).set_linger(None));
         Ok(())
     }
 }

@@ -31,6 +31,12 @@ impl<C: ConnectionRecord, R> HttpServer<'_, C, R> {
                     let copied = client.copy_to_application(&mut application, counts, group).await;
                     copied.map_err(Outcome::copy_failed)
                 }
+                Socket::Origin(mut origin) => {
+                    send_early_bytes(client.io(), &from_destination).await?;
+                    send_early_bytes(&mut *origin, &from_client).await?;
+                    let copied = client.copy_to_origin(&mut origin, counts, group).await;
+                    copied.map_err(Outcome::copy_failed)
+                }
                 Socket::Instance(instance) => {
                     let InstanceSocket { mut stream, mut trust } = *instance;
                     send_early_bytes(client.io(), &from_destination).await?;

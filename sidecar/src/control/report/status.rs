@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::client::ReportClient;
 use crate::{
     access_log::failures::Failure,
-    control::{servers, state::State},
+    control::{servers, snapshot::Snapshot, state::State},
     outcome::Side,
     tls::certs::Identity,
 };
@@ -37,6 +37,7 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_secs(20);
 pub(super) struct StatusTracker {
     identities: watch::Receiver<Option<Arc<Identity>>>,
     failures: watch::Receiver<VecDeque<Failure>>,
+    snapshots: watch::Receiver<Arc<Snapshot>>,
     replaced: CancellationToken,
     /// The certificate expiry in the latest status.
     reported_expiry: Option<SystemTime>,
@@ -51,6 +52,7 @@ impl StatusTracker {
         Self {
             identities: state.certs.current().subscribe(),
             failures: state.failures.subscribe(),
+            snapshots: state.snapshot.subscribe(),
             replaced: state.replaced.clone(),
             reported_expiry: None,
             has_new_failure: false,
@@ -69,7 +71,9 @@ impl StatusTracker {
     /// certificate yet, or if the status is not enabled.
     pub(super) fn take(&mut self, reporter: &Reporter) -> Option<v1::SidecarStatus> {
         self.reported_expiry = certificate_expiry(self.identities.borrow_and_update().as_deref());
-        let failures = newest_failures(&self.failures.borrow_and_update(), &reporter.service);
+        let linked = Arc::clone(&self.snapshots.borrow().linked_services);
+        let is_own = |service: &str| service == reporter.service || linked.contains_key(service);
+        let failures = newest_failures(&self.failures.borrow_and_update(), is_own);
         self.has_new_failure = false;
         self.next_periodic_report = Instant::now() + extended(REPORT_PERIOD);
         let expiry = self.reported_expiry?.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -140,16 +144,19 @@ fn certificate_expiry(identity: Option<&Identity>) -> Option<SystemTime> {
     identity.map(|identity| identity.leaf().not_after)
 }
 
-/// Returns the failures to report for the proxy of `service`, newest first.
+/// Returns the failures to report for one proxy, newest first.
 ///
 /// The proxies of an application with several services share one list of failures. Each proxy
-/// reports all outbound failures, but only its own inbound failures.
-fn newest_failures(failures: &VecDeque<Failure>, service: &str) -> Vec<v1::ConnectionFailure> {
+/// reports all outbound failures, but only the inbound failures of its own or linked services.
+fn newest_failures(
+    failures: &VecDeque<Failure>,
+    is_own: impl Fn(&str) -> bool,
+) -> Vec<v1::ConnectionFailure> {
     let truncate = |text: &str| prefix(text, MAX_REPORTED_TEXT_BYTES).to_owned();
     failures
         .iter()
         .rev()
-        .filter(|failure| failure.side == Side::Outbound || failure.service == service)
+        .filter(|failure| failure.side == Side::Outbound || is_own(&failure.service))
         .take(MAX_REPORTED_FAILURES)
         .map(|failure| v1::ConnectionFailure {
             time: i64::try_from(failure.unix_seconds).unwrap_or(i64::MAX),
@@ -184,7 +191,7 @@ mod tests {
         }
         record_outcome(&state, Side::Inbound, "web", Class::Denied);
         record_outcome(&state, Side::Inbound, "web-admin", Class::Denied);
-        let failures = newest_failures(&state.failures.subscribe().borrow(), "web");
+        let failures = newest_failures(&state.failures.subscribe().borrow(), |it| it == "web");
         let services: Vec<&str> = failures.iter().map(|failure| &*failure.service).collect();
         assert_eq!(services, ["web", "9", "8", "7", "6", "5", "4", "3"]);
     }

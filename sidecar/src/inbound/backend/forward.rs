@@ -1,0 +1,137 @@
+//! Sends one HTTP request to the instances of a backend.
+//!
+//! INVARIANT: a request that may have reached an instance is never sent again. Retries are left to
+//! the caller's sidecar, which knows the route.
+
+use std::{net::IpAddr, time::Instant};
+
+use http::{HeaderValue, Request, Response, Uri, header, request::Parts, uri::Scheme};
+use lictor_l7::{
+    headers::build_request,
+    pool::{MAX_HTTP2_CONNECTIONS, SendError, UpstreamBody},
+    request_body::ClientBody,
+};
+
+use super::dialer::{Dialer, as_dial_failure};
+use crate::{
+    l7::TrackedRequest,
+    outcome::{Class, Outcome},
+    upstream::{ClusterHandle, Failover},
+};
+
+/// Maximum number of closed pooled connections that one request tries without blaming the instance.
+const MAX_STALE_CONNECTIONS: u32 = 3;
+
+pub(super) struct Forwarding<'a> {
+    pub(super) cluster: &'a ClusterHandle,
+    pub(super) head: &'a mut Parts,
+    pub(super) upload: &'a ClientBody,
+    pub(super) record: &'a mut TrackedRequest,
+    pub(super) is_http2: bool,
+    pub(super) rewrites_host: bool,
+}
+
+impl Forwarding<'_> {
+    /// Tries instances until the request may have reached one.
+    pub(super) async fn send(
+        &mut self,
+        mut failover: Failover<'_>,
+        dialer: &Dialer<'_>,
+    ) -> Result<Response<UpstreamBody>, Outcome> {
+        let original_host = self.head.headers.get(header::HOST).cloned();
+        let mut stale_connections = 0;
+        while let Some((lease, attempt)) = dialer.lease_next(&mut failover, self.is_http2).await {
+            let Some(body) = self.upload.begin_attempt() else { break };
+            if self.rewrites_host {
+                let host =
+                    host_header(&attempt.instance.host, attempt.instance.port, dialer.uses_tls());
+                if let Some(host) = host.or_else(|| original_host.clone()) {
+                    self.head.headers.insert(header::HOST, host);
+                }
+            }
+            let mut request = build_request(self.head, self.is_http2, body)?;
+            if self.is_http2 && dialer.uses_tls() {
+                set_https_scheme(&mut request);
+            }
+            let is_reused = lease.is_reused;
+            self.record.telemetry.set_destination(lease.address());
+            let attempt = &*self.record.attempt.insert(attempt);
+            let SendError { is_unreached, reason } = match lease.send(request).await {
+                Ok(response) => {
+                    attempt.succeeded(Instant::now());
+                    self.cluster.record_response(attempt, is_server_error(&response));
+                    return Ok(response);
+                }
+                Err(error) => error,
+            };
+            let Some(attempt) = self.record.attempt.take() else { break };
+            if let Some(failure) = self.upload.take_failure() {
+                return Err(failure);
+            }
+            failover.set_last_failure(&attempt.instance, Class::UpstreamReset, &reason);
+            if !is_unreached {
+                self.cluster.record_response(&attempt, true);
+                break;
+            }
+            attempt.instance.http_pool.drop_idle_connections();
+            let is_stale = match self.is_http2 {
+                true => stale_connections + 1 < MAX_HTTP2_CONNECTIONS,
+                false => is_reused && stale_connections < MAX_STALE_CONNECTIONS,
+            };
+            if is_stale {
+                stale_connections += 1;
+                failover.allow_again(&attempt);
+            } else {
+                failover.record_failure(&attempt, Class::ConnectFailed, &reason);
+            }
+            if !self.upload.abort_for_retry(|| true) {
+                break;
+            }
+        }
+        Err(self.upload.take_failure().unwrap_or_else(|| as_dial_failure(failover.into_failure())))
+    }
+}
+
+/// Returns the `host` header for an instance, or `None` if it has only an IP address.
+fn host_header(host: &str, port: u16, uses_tls: bool) -> Option<HeaderValue> {
+    if host.parse::<IpAddr>().is_ok() {
+        return None;
+    }
+    let (host, default_port) = (host.trim_end_matches('.'), if uses_tls { 443 } else { 80 });
+    let authority = if port == default_port { host.to_owned() } else { format!("{host}:{port}") };
+    HeaderValue::try_from(authority).ok()
+}
+
+/// Some HTTP/2 servers reject a request whose scheme differs from the connection's.
+fn set_https_scheme<B>(request: &mut Request<B>) {
+    let mut parts = request.uri().clone().into_parts();
+    parts.scheme = Some(Scheme::HTTPS);
+    if let Ok(uri) = Uri::from_parts(parts) {
+        *request.uri_mut() = uri;
+    }
+}
+
+/// The gRPC statuses are those that correspond to an HTTP server error.
+fn is_server_error(response: &Response<UpstreamBody>) -> bool {
+    let grpc_status = response.headers().get("grpc-status").map(HeaderValue::as_bytes);
+    response.status().is_server_error()
+        || matches!(grpc_status, Some(b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_header_omits_the_default_port_and_ip_addresses() {
+        for (host, port, uses_tls, expected) in [
+            ("bank.test.", 443, true, Some("bank.test")),
+            ("bank.test", 80, false, Some("bank.test")),
+            ("bank.test", 443, false, Some("bank.test:443")),
+            ("bank.test", 80, true, Some("bank.test:80")),
+            ("2001:db8::1", 80, false, None),
+        ] {
+            assert_eq!(host_header(host, port, uses_tls), expected.map(HeaderValue::from_static));
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! TLS origination from a terminating gateway to a linked service.
+//!
+//! The files are read on demand, so an idle service costs no I/O.
+//!
+//! INVARIANT: while a file is unreadable or invalid, no new call is forwarded. Sessions
+//! are never resumed, because resumption would skip verification against a changed CA file.
+
+use std::{
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use aws_lc_rs::digest::{SHA256, digest};
+use lictor_api::{
+    error::chain,
+    mesh::v1,
+    tls::{Roots, ServerVerifier, provider},
+};
+use lictor_copy::OriginTlsStream;
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, client::Resumption, sign::SingleCertAndKey,
+};
+use rustls_pki_types::ServerName;
+use tokio::{
+    net::TcpStream,
+    sync::Mutex,
+    task::{JoinHandle, spawn_blocking},
+    time::timeout,
+};
+
+use crate::pem_file;
+
+/// How long the content of the files is used before they are read again.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// The same after an error. It is short, because tools replace a certificate and its key in turn.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+const PROTOCOL_FIX: &str = "set Protocol in the service-defaults to one that the server supports";
+
+/// The client is always set. The `Option` gives it the type of a pool's generation.
+type Loaded = Result<Arc<Option<TlsClient>>, String>;
+
+/// One set of TLS settings, and the latest content of its files.
+#[derive(Debug)]
+pub(crate) struct OriginTls {
+    settings: v1::OriginTls,
+    files: Mutex<Files>,
+}
+
+#[derive(Debug, Default)]
+struct Files {
+    /// The latest result, and its expiry.
+    cached: Option<(Loaded, Instant)>,
+    /// Kept after a timeout, so that a hanging file system blocks only one thread.
+    reading: Option<JoinHandle<Loaded>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum HttpVersion {
+    Http1,
+    Http2,
+}
+
+/// The TLS configurations for one content of the files.
+#[derive(Debug)]
+pub(super) struct TlsClient {
+    settings: v1::OriginTls,
+    /// The SHA-256 of the files.
+    fingerprint: Vec<u8>,
+    tcp: Arc<ClientConfig>,
+    http1: Arc<ClientConfig>,
+    http2: Arc<ClientConfig>,
+}
+
+impl OriginTls {
+    pub(crate) fn new(settings: v1::OriginTls) -> Self {
+        Self { settings, files: Mutex::default() }
+    }
+
+    /// Returns the current client. Its address changes only if the files have changed.
+    pub(super) async fn client(&self) -> Loaded {
+        let mut files = self.files.lock().await;
+        let previous = match &files.cached {
+            Some((loaded, expiry)) if Instant::now() < *expiry => return loaded.clone(),
+            Some((Ok(client), _)) => Some(Arc::clone(client)),
+            _ => None,
+        };
+        files.reading.take_if(|reading| reading.is_finished());
+        let settings = self.settings.clone();
+        let reading =
+            files.reading.get_or_insert_with(|| spawn_blocking(move || load(settings, previous)));
+        let finished = timeout(READ_TIMEOUT, reading).await;
+        let loaded = match finished {
+            Ok(joined) => joined.unwrap_or_else(|error| Err(chain(&error))),
+            Err(_) => Err(format!(
+                "reading CAFile {:?} or the client certificate took more than {READ_TIMEOUT:?}; \
+                 check the gateway's file system",
+                self.settings.ca_path
+            )),
+        };
+        let lifetime = if loaded.is_ok() { RELOAD_INTERVAL } else { RETRY_INTERVAL };
+        files.cached = Some((loaded.clone(), Instant::now() + lifetime));
+        loaded
+    }
+}
+
+/// Reads the files, and blocks meanwhile. Returns `previous` if they are unchanged.
+fn load(settings: v1::OriginTls, previous: Option<Arc<Option<TlsClient>>>) -> Loaded {
+    let read = |field: &str, path: &str| {
+        pem_file::read(path).map_err(|error| {
+            format!("failed to read {field} {path:?} on the gateway's host: {}", chain(&error))
+        })
+    };
+    let ca = read("CAFile", &settings.ca_path)?;
+    let (certificate, key) = match &settings.client {
+        Some(paths) => {
+            (read("CertFile", &paths.certificate_path)?, read("KeyFile", &paths.private_key_path)?)
+        }
+        None => (String::new(), String::new()),
+    };
+    let content = [ca.as_str(), certificate.as_str(), key.as_str()].join("\0");
+    let fingerprint = digest(&SHA256, content.as_bytes()).as_ref().to_vec();
+    if let Some(previous) = previous
+        && matches!(&*previous, Some(client) if client.fingerprint == fingerprint)
+    {
+        return Ok(previous);
+    }
+    let tcp = build_config(&settings, &ca, &certificate, &key)?;
+    let [http1, http2] = ["http/1.1", "h2"].map(|protocol| {
+        let mut config = tcp.clone();
+        config.alpn_protocols = vec![protocol.as_bytes().to_vec()];
+        Arc::new(config)
+    });
+    Ok(Arc::new(Some(TlsClient { settings, fingerprint, tcp: Arc::new(tcp), http1, http2 })))
+}
+
+fn build_config(
+    settings: &v1::OriginTls,
+    ca: &str,
+    certificate: &str,
+    key: &str,
+) -> Result<ClientConfig, String> {
+    let mut roots = Roots::empty();
+    roots.add_parsable_certificates(pem_file::parse_certificates(ca).unwrap_or_default());
+    if roots.is_empty() {
+        let path = &settings.ca_path;
+        return Err(format!("CAFile {path:?} is not valid; it needs certificates in PEM format"));
+    }
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| chain(&error))?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier(roots)));
+    let mut config = match &settings.client {
+        None => builder.with_no_client_auth(),
+        Some(v1::KeyPairFiles { certificate_path, private_key_path }) => {
+            let pair = pem_file::parse_key_pair(certificate, key).map_err(|error| {
+                format!("CertFile {certificate_path:?} with KeyFile {private_key_path:?}: {error}")
+            })?;
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))
+        }
+    };
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+impl TlsClient {
+    /// Runs the handshake with the instance at `host`. `version` is `None` for a TCP stream.
+    pub(super) async fn connect(
+        &self,
+        tcp: TcpStream,
+        host: &str,
+        version: Option<HttpVersion>,
+    ) -> io::Result<Box<OriginTlsStream>> {
+        let configured = self.settings.server_name.as_str();
+        let name = if configured.is_empty() { host } else { configured };
+        let name = ServerName::try_from(name.trim_end_matches('.').to_owned()).map_err(|_| {
+            io::Error::other(format!("{name:?} is not a valid server name; set SNI to a DNS name"))
+        })?;
+        let config = match version {
+            None => &self.tcp,
+            Some(HttpVersion::Http1) => &self.http1,
+            Some(HttpVersion::Http2) => &self.http2,
+        };
+        let secured = OriginTlsStream::connect(tcp, Arc::clone(config), name).await;
+        let stream = secured.map_err(|error| io::Error::other(self.explain(&error)))?;
+        if version == Some(HttpVersion::Http2) && stream.alpn_protocol().is_none() {
+            let reason = format!("the server does not offer HTTP/2 through ALPN; {PROTOCOL_FIX}");
+            return Err(io::Error::other(reason));
+        }
+        Ok(stream)
+    }
+
+    /// Describes a failed handshake and its fix.
+    fn explain(&self, error: &io::Error) -> String {
+        use CertificateError as Certificate;
+        use rustls::Error as Tls;
+        let cause = chain(error);
+        let fix = match error.get_ref().and_then(|inner| inner.downcast_ref::<Tls>()) {
+            Some(Tls::InvalidCertificate(
+                Certificate::NotValidForName | Certificate::NotValidForNameContext { .. },
+            )) => "set SNI to a name in the server's certificate",
+            Some(Tls::InvalidCertificate(
+                Certificate::UnknownIssuer | Certificate::BadSignature,
+            )) => {
+                let path = &self.settings.ca_path;
+                return format!("{cause}; add the server's CA to CAFile {path:?}");
+            }
+            Some(Tls::InvalidMessage(_)) => "check the port, or remove CAFile to use plaintext",
+            Some(Tls::AlertReceived(AlertDescription::NoApplicationProtocol)) => PROTOCOL_FIX,
+            Some(Tls::AlertReceived(AlertDescription::HandshakeFailure)) => {
+                "check SNI, and whether the server needs a client certificate (CertFile, KeyFile)"
+            }
+            Some(
+                Tls::AlertReceived(AlertDescription::ProtocolVersion) | Tls::PeerIncompatible(_),
+            ) => "the server must support TLS 1.2 or TLS 1.3",
+            _ => return cause,
+        };
+        format!("{cause}; {fix}")
+    }
+}

@@ -1,0 +1,52 @@
+//! Reads and parses the certificate and key files that a gateway's configuration names.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read as _},
+};
+
+use lictor_api::{error::chain, text_file};
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
+
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// Reads a file, and blocks meanwhile. The comments of a CA bundle may have any encoding.
+pub(crate) fn read(path: &str) -> io::Result<String> {
+    // Opening a pipe would block.
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
+        let reason = format!("not a regular file of up to {MAX_FILE_BYTES} bytes");
+        return Err(io::Error::other(reason));
+    }
+    let mut bytes = Vec::new();
+    File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&text_file::to_utf8(bytes)?).into_owned())
+}
+
+/// Returns at least one certificate.
+pub(crate) fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let pem = normalize(pem);
+    let parsed = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let certificates = parsed.ok().filter(|certificates| !certificates.is_empty());
+    certificates.ok_or_else(|| "the certificate is not in PEM format".to_owned())
+}
+
+/// The errors omit the parser's details, which can quote the key.
+pub(crate) fn parse_key_pair(certificate: &str, key: &str) -> Result<CertifiedKey, String> {
+    let certificates = parse_certificates(certificate)?;
+    let key = PrivateKeyDer::from_pem_slice(normalize(key).as_bytes())
+        .map_err(|_| "the private key is not in PEM format, or it is encrypted")?;
+    lictor_api::tls::key_pair(certificates, key).map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => {
+            "the private key does not match the first certificate; put it before its CAs".to_owned()
+        }
+        other => chain(&other),
+    })
+}
+
+/// Removes a BOM, indentation and carriage returns.
+fn normalize(pem: &str) -> String {
+    let lines = pem.trim_start_matches('\u{feff}').lines().map(str::trim);
+    lines.flat_map(|line| [line, "\n"]).collect()
+}
