@@ -662,9 +662,9 @@ section! {
             enable_agent_tls_for_checks: Option<Value> { ignored, example: "true" },
             /// There is no xDS server.
             enable_xds_load_balancing: Option<Value> { ignored, example: "false" },
-            /// Mesh gateways are not supported. Use `retry_join_wan`.
+            /// Servers do not federate through mesh gateways. Use `retry_join_wan`.
             primary_gateways: Option<Value> { ignored, example: r#"["gw:443"]"# },
-            /// Mesh gateways are not supported.
+            /// Servers do not federate through mesh gateways.
             primary_gateways_interval: Option<Value> { ignored, example: r#""30s""# },
             /// The Raft log does not use BoltDB.
             raft_boltdb: Option<Value> { ignored, example: r#"{"NoFreelistSync":true}"# },

@@ -60,7 +60,7 @@ pub struct EnvoyCommand {
     /// With -gateway: register the gateway with the agent
     #[arg(long)]
     register: bool,
-    /// With -gateway: name of the gateway; ingress-gateway or api-gateway by default
+    /// With -gateway: name of the gateway; KIND-gateway by default
     #[arg(long)]
     service: Option<String>,
     #[command(flatten)]
@@ -114,7 +114,7 @@ too, but gets no configuration, because the agent does not serve xDS yet.
 
 The file contains the ACL token. Keep it private.
 
-Without -bootstrap, -gateway ingress or api runs lictor's proxy, like 'lictor connect proxy'.
+Without -bootstrap, -gateway runs lictor's proxy, like 'lictor connect proxy'.
 
 Examples:
   lictor connect envoy -bootstrap -sidecar-for web > bootstrap.json
@@ -133,12 +133,6 @@ Examples:
             return Box::pin(self.into_gateway_command().run()).await;
         }
         let bootstrap = self.build().await?;
-        if self.gateway_flags.gateway.is_some_and(|kind| !kind.is_supported()) {
-            output::print_error_line(
-                "Warning: this gateway will carry no traffic. Mesh and terminating gateways are \
-                 not supported yet.",
-            );
-        }
         output::print_bytes(bootstrap.to_json().as_bytes())?;
         Ok(ExitCode::SUCCESS)
     }
@@ -147,12 +141,9 @@ Examples:
 impl EnvoyCommand {
     fn check_flags(&self) -> anyhow::Result<()> {
         let sidecar_for = non_empty_flag(&self.sidecar_for);
-        if let Some(kind) = self.gateway_flags.gateway {
+        self.gateway_flags.check()?;
+        if self.gateway_flags.kind().is_some() {
             ensure!(sidecar_for.is_none(), "-sidecar-for cannot be used with -gateway");
-            // Nomad needs a bootstrap file for every kind of gateway.
-            if self.register || !self.bootstrap {
-                kind.ensure_supported()?;
-            }
         } else if let Some(flag) = self.gateway_only_flag() {
             bail!("{flag} requires -gateway");
         } else if !self.bootstrap {
@@ -207,7 +198,7 @@ impl EnvoyCommand {
 
     async fn build(&self) -> anyhow::Result<Bootstrap> {
         let (api, client) = (self.agent.config()?, self.agent.client()?);
-        let target = match self.gateway_flags.gateway {
+        let target = match self.gateway_flags.kind() {
             Some(kind) => Box::pin(self.gateway_target(kind, &client)).await?,
             None => self.sidecar_target(&client).await?,
         };
@@ -249,7 +240,7 @@ impl EnvoyCommand {
             return Ok(Target {
                 id: id.to_owned(),
                 service: service.unwrap_or(id).to_owned(),
-                health_listener: self.gateway_flags.health_listener()?,
+                health_listener: self.gateway_flags.health_listener(kind)?,
             });
         }
         let selection = Selection { service, proxy_id, register: self.register };

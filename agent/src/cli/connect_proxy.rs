@@ -18,7 +18,7 @@ use lictor_api::{
     client::{self, Client, Token},
     similar::most_similar,
     types::{agent::AgentService, catalog::ServiceKind},
-    upstream::{self, MeshGatewayMode, Upstream},
+    upstream::{self, Upstream},
 };
 use lictor_cli::{Subcommand, api_flags::ApiFlags, child::ShutdownSignals, log_level, output};
 use lictor_config::runtime::Log;
@@ -50,7 +50,7 @@ pub struct ProxyCommand {
     #[arg(long, env = "CONNECT_PROXY_ID")]
     proxy_id: Option<String>,
     /// Name of the service to represent, which does not have to be registered; with -gateway, the
-    /// gateway's name, ingress-gateway or api-gateway by default
+    /// gateway's name, KIND-gateway by default
     #[arg(long)]
     service: Option<String>,
     /// Upstream service and its local port, as name:port or name:port:datacenter; repeatable
@@ -123,9 +123,10 @@ impl Subcommand for ProxyCommand {
     const PATH: &'static str = "connect proxy";
     const ABOUT: &'static str = "Run the mesh proxy of a service, or a gateway";
     const DETAILS: &'static str = "\
-A gateway takes its listeners from the config entry with its name. The port of -address serves only
-the health check, so each gateway on a machine needs its own. Several instances of one gateway on an
-agent also need their own -proxy-id, which defaults to the gateway's name.
+An ingress or API gateway takes its listeners from the config entry with its name, and the port of
+-address serves only its health check. A terminating or mesh gateway accepts traffic at -address.
+Each gateway on a machine needs its own port there. Several instances of one gateway on an agent
+also need their own -proxy-id, which defaults to the gateway's name.
 
 Examples:
   lictor connect proxy -sidecar-for web
@@ -134,6 +135,10 @@ Examples:
       Run a client-only proxy that forwards 127.0.0.1:9191 to the service db.
   lictor connect proxy -gateway ingress -register -service edge
       Register and run the ingress gateway edge.
+  lictor connect proxy -gateway terminating -register -service egress
+      Register and run a gateway to the services in the terminating-gateway entry egress.
+  lictor connect proxy -gateway mesh -register -wan-address dc1.example.com:443
+      Register and run a mesh gateway that other datacenters reach at dc1.example.com:443.
   kill -USR2 PID
       Upgrade a running proxy to the installed binary. Its ports stay open, and existing
       connections continue in the old process for up to an hour.";
@@ -193,7 +198,7 @@ impl ProxyCommand {
         let upstreams = self.upstreams()?;
         let (address, tls) = self.agent(&api, client.base())?;
         // This may register a gateway, so it follows the validation of the other flags.
-        let Role { subject, registration, health_listener } = match self.gateway_flags.gateway {
+        let Role { subject, registration, health_listener } = match self.gateway_flags.kind() {
             Some(kind) => Box::pin(self.gateway_role(kind, client)).await?,
             None => self.sidecar_role(client).await?,
         };
@@ -220,13 +225,13 @@ impl ProxyCommand {
     /// Rejects the flags of gateways without `-gateway`, and the flags of sidecars with it.
     fn check_gateway_flags(&self) -> anyhow::Result<()> {
         let flags = &self.gateway_flags;
-        let Some(kind) = flags.gateway else {
+        flags.check()?;
+        if flags.kind().is_none() {
             return match flags.has_address().then_some("-address").or(flags.registration_flag()) {
                 Some(flag) => bail!("{flag} requires -gateway"),
                 None => Ok(()),
             };
-        };
-        kind.ensure_supported()?;
+        }
         let Some(flag) = first_set_flag(&[
             ("-sidecar-for", non_empty_flag(&self.sidecar_for).is_some()),
             ("-upstream", !self.upstream.is_empty()),
@@ -238,11 +243,17 @@ impl ProxyCommand {
         };
         bail!(
             "{flag} cannot be used with -gateway. -service and -proxy-id select the gateway, and \
-             config entries define its listeners and backends."
+             config entries define its backends."
         )
     }
 
     async fn gateway_role(&self, kind: GatewayKind, client: &Client) -> anyhow::Result<Role> {
+        if self.gateway_flags.has_address() && !self.register && !kind.has_health_listener() {
+            output::print_error_line(
+                "Warning: -address has no effect without -register: the gateway listens at its \
+                 registered address",
+            );
+        }
         let selection = Selection {
             service: non_empty_flag(&self.service),
             proxy_id: non_empty_flag(&self.proxy_id),
@@ -321,16 +332,6 @@ impl ProxyCommand {
         let mut list = Vec::new();
         for text in &self.upstream {
             for upstream in upstream::parse(&normalize_upstream(text))? {
-                if matches!(
-                    upstream.mesh_gateway_mode,
-                    Some(MeshGatewayMode::Local | MeshGatewayMode::Remote)
-                ) {
-                    output::print_error_line(format!(
-                        "Warning: mesh_gateway_mode of the upstream {:?} has no effect: \
-                         connections go directly to other datacenters",
-                        upstream.service
-                    ));
-                }
                 upstream::push(&mut list, upstream)?;
             }
         }
@@ -528,9 +529,12 @@ mod tests {
             command.check_gateway_flags().map_err(|error| error.to_string())
         };
         check("-gateway api -register -service edge -proxy-id edge-1 -address :1").unwrap();
+        check("-mesh-gateway -register -wan-address a:1").unwrap();
         for (flags, expected) in [
-            ("-gateway mesh", "mesh-gateway is not supported yet"),
-            ("-gateway terminating -register", "terminating-gateway is not supported yet"),
+            ("-mesh-gateway -gateway api", "alias of -gateway mesh"),
+            ("-mesh-gateway -upstream db:1", "-upstream cannot"),
+            ("-gateway mesh -expose-servers", "with retry_join_wan"),
+            ("-service web -wan-address a:1", "-wan-address requires -gateway"),
             ("-gateway api -sidecar-for web", "-sidecar-for cannot be used with -gateway"),
             ("-gateway api -upstream db:1", "-upstream cannot"),
             ("-gateway ingress -listen :1", "-listen cannot"),

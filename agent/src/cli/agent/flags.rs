@@ -219,7 +219,7 @@ pub(super) struct Flags {
     /// Ignored; for Consul compatibility (the web UI is built in)
     #[arg(long, help_heading = "Ignored flags")]
     ui_dir: Option<String>,
-    /// Ignored; mesh gateways are not supported, so use -retry-join-wan
+    /// Ignored; servers do not federate through mesh gateways, so use -retry-join-wan
     #[arg(long, help_heading = "Ignored flags")]
     primary_gateway: Vec<String>,
 }

@@ -30,6 +30,14 @@ async fn gateway_address_becomes_the_health_listener() {
 }
 
 #[tokio::test]
+async fn terminating_and_mesh_gateways_have_no_health_listener() {
+    for kind in ["-gateway terminating", "-gateway mesh", "-mesh-gateway"] {
+        let flags = format!("-grpc-addr unix://s {kind} -address 127.0.0.1:19100");
+        assert_eq!(build(&flags).await.unwrap().gateway_health_listener, None, "{kind}");
+    }
+}
+
+#[tokio::test]
 async fn enables_tls_by_scheme_or_ca_and_omits_keys() {
     let key = rcgen::KeyPair::generate().unwrap();
     let ca = rcgen::CertificateParams::default().self_signed(&key).unwrap();
@@ -65,8 +73,7 @@ async fn reports_invalid_flags() {
         ("-bootstrap=false", "'lictor connect proxy -proxy-id web-proxy'"),
         ("-register", "-register requires -gateway"),
         ("-gateway api -sidecar-for web", "-sidecar-for cannot be used with -gateway"),
-        ("-gateway mesh -register", "not supported yet"),
-        ("-gateway terminating -bootstrap=false", "not supported yet"),
+        ("-gateway mesh -expose-servers", "-expose-servers is not supported"),
         ("-gateway api -memory-mib 64", "Pass --memory-mib"),
     ] {
         let message = build(flags).await.unwrap_err();

@@ -5,7 +5,10 @@ mod address;
 mod instances;
 mod kind;
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv6Addr, SocketAddr},
+};
 
 use anyhow::{Context, bail, ensure};
 use lictor_api::{GoDuration, client::Client, spiffe::is_service_name};
@@ -13,8 +16,8 @@ use serde_json::{Value, json};
 
 pub(crate) use self::kind::GatewayKind;
 use self::{
-    address::{GatewayAddress, is_local, parse_bind_address},
-    instances::Services,
+    address::{GatewayAddress, is_local, parse_bind_address, parse_wan_address},
+    instances::{BIND_ADDRESSES_KEY, Services},
 };
 use super::registration::Registration;
 
@@ -23,17 +26,27 @@ const DEREGISTER_AFTER_CRITICAL: GoDuration = GoDuration::from_secs(6 * 3600);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct GatewayFlags {
-    /// Kind of gateway to run; mesh and terminating are not supported yet
+    /// Kind of gateway to run
     #[arg(long, value_enum)]
-    pub(crate) gateway: Option<GatewayKind>,
+    gateway: Option<GatewayKind>,
+    /// Deprecated alias of -gateway mesh
+    #[arg(long, hide = true)]
+    mesh_gateway: bool,
     /// With -gateway: address of the registration and its health check, as IP:PORT, :PORT or an
     /// address template; the registered address or :8443 by default
     #[arg(long)]
     address: Option<String>,
-    /// With -gateway and -register: address for the gateway's listeners, as NAME=IP:PORT; their
-    /// ports come from the config entry; repeatable
+    /// With -gateway and -register: address at which other datacenters reach the gateway, as
+    /// HOST:PORT or an address template; -address by default
+    #[arg(long)]
+    wan_address: Option<String>,
+    /// With -gateway and -register: address to listen on instead of -address, as NAME=IP:PORT;
+    /// ingress and API gateways take their ports from the config entry; repeatable
     #[arg(long)]
     bind_address: Vec<String>,
+    /// Rejected; servers do not federate through mesh gateways
+    #[arg(long, hide = true)]
+    expose_servers: bool,
     /// With -gateway and -register: time after which the agent deregisters a gateway with a failing
     /// check; 6h by default
     #[arg(long)]
@@ -58,10 +71,36 @@ pub(crate) struct Gateway {
     pub(super) registration: Option<Registration>,
 }
 
+/// A gateway's service definition, and the address to which its check connects.
+struct Definition {
+    service: Value,
+    check_target: SocketAddr,
+}
+
 impl GatewayFlags {
+    /// Returns the kind of gateway to run, or `None` for a sidecar.
+    pub(crate) fn kind(&self) -> Option<GatewayKind> {
+        self.gateway.or(self.mesh_gateway.then_some(GatewayKind::Mesh))
+    }
+
+    /// Rejects the flags that are unsupported or that contradict each other.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        ensure!(
+            !self.mesh_gateway || self.kind() == Some(GatewayKind::Mesh),
+            "-mesh-gateway is a deprecated alias of -gateway mesh; remove it to run another kind"
+        );
+        ensure!(
+            !self.expose_servers,
+            "-expose-servers is not supported, because servers do not federate through mesh \
+             gateways. Remove the flag, and connect the servers directly with retry_join_wan."
+        );
+        Ok(())
+    }
+
     /// Returns the name of a flag that is set and only affects a gateway's registration.
     pub(crate) fn registration_flag(&self) -> Option<&'static str> {
         first_set_flag(&[
+            ("-wan-address", self.wan_address_text().is_some()),
             ("-bind-address", !self.bind_address.is_empty()),
             ("-deregister-after-critical", self.deregister_after_critical.is_some()),
         ])
@@ -71,9 +110,9 @@ impl GatewayFlags {
         self.address_text().is_some()
     }
 
-    /// Returns the address of the health listener, if `-address` is set.
-    pub(crate) fn health_listener(&self) -> anyhow::Result<Option<SocketAddr>> {
-        Ok(self.address()?.map(GatewayAddress::health_listener))
+    /// Returns the address of the health listener, if `-address` is set and `kind` has one.
+    pub(crate) fn health_listener(&self, kind: GatewayKind) -> anyhow::Result<Option<SocketAddr>> {
+        Ok(health_listener(kind, self.address()?))
     }
 
     /// Registers the gateway with `-register`, and finds it on the agent otherwise.
@@ -96,7 +135,7 @@ impl GatewayFlags {
         Ok(Gateway {
             id: found.id.to_string(),
             service: found.service.to_string(),
-            health_listener: address.map(GatewayAddress::health_listener),
+            health_listener: health_listener(kind, address),
             registration: None,
         })
     }
@@ -111,15 +150,16 @@ impl GatewayFlags {
         let id = selection.proxy_id.unwrap_or(service);
         let address = self.address()?.unwrap_or_default();
         let definition = self.definition(kind, service, id, address)?;
-        instances::check_conflicts(&list_services(client).await?, kind, id, address).await?;
-        let registration = Registration::of_gateway(id, definition);
+        let services = list_services(client).await?;
+        instances::check_conflicts(&services, kind, id, definition.check_target).await?;
+        let registration = Registration::of_gateway(id, definition.service);
         // The proxy exits if the agent does not know its ID, so this cannot wait for `maintain`.
         let registered = registration.register(client).await;
         registered.with_context(|| format!("Error registering service {service:?}"))?;
         Ok(Gateway {
             id: id.to_owned(),
             service: service.to_owned(),
-            health_listener: Some(address.health_listener()),
+            health_listener: health_listener(kind, Some(address)),
             registration: Some(registration),
         })
     }
@@ -131,11 +171,16 @@ impl GatewayFlags {
         service: &str,
         id: &str,
         address: GatewayAddress,
-    ) -> anyhow::Result<Value> {
+    ) -> anyhow::Result<Definition> {
         ensure!(
             is_service_name(service),
             "-service {service:?} must have 1 to 128 letters, digits, '-', '_' or '.'"
         );
+        let bind_addresses = self.bind_addresses(kind, address)?;
+        let check_target = match kind.has_health_listener() {
+            true => address.check_target(),
+            false => address.check_target_among(&Vec::from_iter(bind_addresses.values().copied())),
+        };
         let reap_after = self.deregister_after_critical.unwrap_or(DEREGISTER_AFTER_CRITICAL);
         let mut definition = json!({
             "Kind": kind.name(),
@@ -144,12 +189,11 @@ impl GatewayFlags {
             "Port": address.port,
             "Check": {
                 "Name": format!("{} listening", kind.name()),
-                "TCP": address.check_target().to_string(),
+                "TCP": check_target.to_string(),
                 "Interval": "10s",
                 "DeregisterCriticalServiceAfter": reap_after,
             },
         });
-        let bind_addresses = self.bind_addresses()?;
         if let Some(ip) = address.advertised_ip() {
             ensure!(
                 is_local(ip) || !bind_addresses.is_empty(),
@@ -161,13 +205,23 @@ impl GatewayFlags {
             definition["TaggedAddresses"] =
                 json!({ "lan": service_address(SocketAddr::new(ip, address.port)) });
         }
-        if !bind_addresses.is_empty() {
-            definition["Proxy"] = json!({ "Config": {
-                "envoy_gateway_no_default_bind": true,
-                "envoy_gateway_bind_addresses": bind_addresses,
-            } });
+        if let Some(text) = self.wan_address_text() {
+            let wan = parse_wan_address(text, address.port);
+            let wan = wan.with_context(|| format!("-wan-address {text:?}"))?;
+            definition["TaggedAddresses"]["wan"] = json!(wan);
         }
-        Ok(definition)
+        if !bind_addresses.is_empty() {
+            let config = &mut definition["Proxy"]["Config"];
+            config["envoy_gateway_no_default_bind"] = json!(true);
+            for (name, socket) in bind_addresses {
+                config[BIND_ADDRESSES_KEY][name] = service_address(socket);
+            }
+        }
+        Ok(Definition { service: definition, check_target })
+    }
+
+    fn wan_address_text(&self) -> Option<&str> {
+        self.wan_address.as_deref().filter(|text| !text.is_empty())
     }
 
     fn address_text(&self) -> Option<&str> {
@@ -179,18 +233,37 @@ impl GatewayFlags {
         GatewayAddress::parse(text).map(Some).with_context(|| format!("-address {text:?}"))
     }
 
-    fn bind_addresses(&self) -> anyhow::Result<BTreeMap<&str, Value>> {
-        let mut addresses = BTreeMap::new();
+    fn bind_addresses(
+        &self,
+        kind: GatewayKind,
+        address: GatewayAddress,
+    ) -> anyhow::Result<BTreeMap<&str, SocketAddr>> {
+        let mut sockets = BTreeMap::new();
         for text in &self.bind_address {
-            let (name, address) =
-                parse_bind_address(text).with_context(|| format!("-bind-address {text:?}"))?;
+            let (name, socket) = parse_bind_address(text, address.port)
+                .with_context(|| format!("-bind-address {text:?}"))?;
             ensure!(
-                addresses.insert(name, service_address(address)).is_none(),
+                kind.has_health_listener() || is_local(socket.ip()),
+                "-bind-address {text:?}: {} is not an address of this machine. Use a local \
+                 address or 0.0.0.0, and put a public address in -address or -wan-address.",
+                socket.ip()
+            );
+            ensure!(
+                sockets.insert(name, socket).is_none(),
                 "-bind-address {text:?}: the name {name:?} is used twice"
             );
         }
-        Ok(addresses)
+        // `[::]` cannot be registered, and a gateway without an address listens only on IPv4.
+        let any_ipv6 = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
+        if sockets.is_empty() && address.ip == Some(any_ipv6) && !kind.has_health_listener() {
+            sockets.insert("default", SocketAddr::new(any_ipv6, address.port));
+        }
+        Ok(sockets)
     }
+}
+
+fn health_listener(kind: GatewayKind, address: Option<GatewayAddress>) -> Option<SocketAddr> {
+    address.filter(|_| kind.has_health_listener()).map(GatewayAddress::health_listener)
 }
 
 /// Returns the first name that is paired with `true`.

@@ -1,10 +1,11 @@
-//! Parses the values of `-address` and `-bind-address`.
+//! Parses the values of `-address`, `-bind-address` and `-wan-address`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
-use anyhow::{Context, anyhow, bail};
-use lictor_api::types::agent::AgentService;
+use anyhow::{Context, anyhow, ensure};
+use lictor_api::types::{agent::AgentService, catalog::ServiceAddress};
 use lictor_cli::interfaces::render_address;
+use rustls_pki_types::DnsName;
 
 /// COMPAT: the port that Consul registers for a gateway by default.
 const DEFAULT_PORT: u16 = 8443;
@@ -27,23 +28,16 @@ impl Default for GatewayAddress {
 impl GatewayAddress {
     /// Parses `IP:PORT`, `IP` or `:PORT`. The text may be an address template.
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
-        let rendered = render_address(text).map_err(|error| anyhow!(error))?;
-        let rendered = rendered.trim();
-        let (host, port) = match rendered.rsplit_once(':') {
-            Some((host, port)) if parse_ip(rendered).is_none() => (host, port.parse::<u16>().ok()),
-            _ => (rendered, Some(DEFAULT_PORT)),
-        };
-        let port = port.filter(|port| *port != 0).context("the port must be from 1 to 65535")?;
-        let ip = match host {
-            // Without this error, a mistyped interface name would select all interfaces.
-            "" if text.trim_start().starts_with("{{") => {
-                bail!("the template matches no address on this machine")
-            }
-            "" => None,
-            _ => Some(parse_ip(host).with_context(|| {
-                format!("{host:?} is not an IP address; write IP:PORT or :PORT")
-            })?),
-        };
+        Self::parse_with_default_port(text, DEFAULT_PORT)
+    }
+
+    fn parse_with_default_port(text: &str, default_port: u16) -> anyhow::Result<Self> {
+        let (host, port) = split_host_port(text, default_port)?;
+        let ip = parse_ip(&host);
+        ensure!(
+            ip.is_some() || host.is_empty(),
+            "{host:?} is not an IP address; write IP:PORT or :PORT"
+        );
         Ok(Self { ip, port })
     }
 
@@ -68,14 +62,66 @@ impl GatewayAddress {
         let ip = self.advertised_ip().filter(|ip| is_local(*ip));
         SocketAddr::new(ip.unwrap_or(LOOPBACK), self.port)
     }
+
+    /// Returns the check's target for a gateway without a health listener. `sockets` replace the
+    /// registered address, if there are any. The socket that local callers use is preferred.
+    pub(super) fn check_target_among(self, sockets: &[SocketAddr]) -> SocketAddr {
+        let best = sockets.iter().min_by_key(|socket| {
+            let has_other_ip = !socket.ip().is_unspecified() && Some(socket.ip()) != self.ip;
+            (socket.port() != self.port, has_other_ip)
+        });
+        match best {
+            Some(any) if any.ip().is_unspecified() => SocketAddr::new(LOOPBACK, any.port()),
+            Some(socket) => *socket,
+            None => self.check_target(),
+        }
+    }
 }
 
 /// Parses `NAME=IP:PORT`.
-pub(super) fn parse_bind_address(text: &str) -> anyhow::Result<(&str, SocketAddr)> {
+pub(super) fn parse_bind_address(
+    text: &str,
+    default_port: u16,
+) -> anyhow::Result<(&str, SocketAddr)> {
     let pair = text.split_once('=').filter(|(name, _)| !name.is_empty());
     let (name, address) = pair.context("expected NAME=IP:PORT, as in lan=10.0.0.5:8443")?;
-    let GatewayAddress { ip, port } = GatewayAddress::parse(address)?;
+    let GatewayAddress { ip, port } =
+        GatewayAddress::parse_with_default_port(address, default_port)?;
     Ok((name, SocketAddr::new(ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), port)))
+}
+
+/// Parses `HOST:PORT` or `HOST`. A host name is kept, so that other datacenters resolve it.
+pub(super) fn parse_wan_address(text: &str, default_port: u16) -> anyhow::Result<ServiceAddress> {
+    let (host, port) = split_host_port(text, default_port)?;
+    let address = match parse_ip(&host) {
+        Some(ip) => (!ip.is_unspecified()).then(|| ip.to_string()),
+        None => DnsName::try_from(host.as_str()).is_ok().then(|| host.clone()),
+    };
+    let address = address.with_context(|| {
+        format!(
+            "other datacenters cannot connect to {host:?}; write an IP address or a host name, as \
+             in gateway.example.com:{port}"
+        )
+    })?;
+    Ok(ServiceAddress { address, port })
+}
+
+/// Renders an address template and splits the result. The host is empty for `:PORT`.
+fn split_host_port(text: &str, default_port: u16) -> anyhow::Result<(String, u16)> {
+    let rendered = render_address(text).map_err(|error| anyhow!(error))?;
+    let rendered = rendered.trim();
+    ensure!(!rendered.contains("://"), "write the address without a scheme");
+    let (host, port) = match rendered.rsplit_once(':') {
+        Some((host, port)) if parse_ip(rendered).is_none() => (host, port.parse::<u16>().ok()),
+        _ => (rendered, Some(default_port)),
+    };
+    let port = port.filter(|port| *port != 0).context("the port must be from 1 to 65535")?;
+    // Without this error, a mistyped interface name would select all interfaces.
+    ensure!(
+        !host.is_empty() || !text.trim_start().starts_with("{{"),
+        "the template matches no address on this machine"
+    );
+    Ok((host.to_owned(), port))
 }
 
 /// Returns whether this machine can listen on `ip`.

@@ -3,13 +3,19 @@
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use anyhow::{bail, ensure};
-use lictor_api::types::{agent::AgentService, gateway::is_gateway};
+use lictor_api::types::{
+    agent::AgentService,
+    catalog::ServiceAddress,
+    gateway::{is_gateway, is_sni_gateway},
+};
 use lictor_sidecar::handover::has_predecessor;
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{address::GatewayAddress, kind::GatewayKind};
 
-/// Timeout for connecting to the health listener of another gateway on this machine.
+/// The key of `Proxy.Config` that holds the values of `-bind-address`.
+pub(super) const BIND_ADDRESSES_KEY: &str = "envoy_gateway_bind_addresses";
+/// Timeout for connecting to the check's target of another gateway on this machine.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The services of an agent that the token may read, by ID.
@@ -60,20 +66,19 @@ fn describe(gateways: &[&AgentService]) -> String {
 }
 
 /// Fails if registering the gateway `id` would replace another service, or if the gateway would
-/// share its health check's address with a running gateway. Such a check would pass for both.
+/// share the `target` of its check with a running gateway. Such a check would pass for both.
 ///
 /// The registration that a crashed gateway left behind is no conflict.
 pub(super) async fn check_conflicts(
     services: &Services,
     kind: GatewayKind,
     id: &str,
-    address: GatewayAddress,
+    target: SocketAddr,
 ) -> anyhow::Result<()> {
-    let target = address.check_target();
     if let Some(previous) = services.get(id) {
         ensure!(
             previous.kind == kind.service_kind(),
-            "The ID {id:?} belongs to a service that is not an {}. Choose another -service or \
+            "The ID {id:?} belongs to a service whose kind is not {}. Choose another -service or \
              -proxy-id.",
             kind.name()
         );
@@ -88,22 +93,39 @@ pub(super) async fn check_conflicts(
             None => {}
         }
     }
-    let other =
-        services.values().find(|it| is_gateway(it.kind) && check_target(it) == Some(target));
-    if let Some(other) = other {
+    let next_port = target.port().checked_add(1).unwrap_or(u16::MAX - 1);
+    if !kind.has_health_listener() {
+        // Any listener would pass the check, and callers would then connect to the wrong program.
+        ensure!(
+            has_predecessor() || !is_listening(target).await,
+            "Another program already listens at {target}. Choose another port, such as \
+             {next_port}, in -address or -bind-address."
+        );
+    } else if let Some(other) = services.values().find(|it| check_target(it) == Some(target)) {
         ensure!(
             !is_listening(target).await,
             "The gateway {:?} already uses {target} for its health check. Choose another port, as \
-             in -address :{}.",
-            other.id,
-            target.port().checked_add(1).unwrap_or(u16::MAX - 1)
+             in -address :{next_port}.",
+            other.id
         );
     }
     Ok(())
 }
 
-fn check_target(gateway: &AgentService) -> Option<SocketAddr> {
-    GatewayAddress::of_service(gateway).map(GatewayAddress::check_target)
+/// Returns `None` for a service that is no gateway or has no port.
+fn check_target(service: &AgentService) -> Option<SocketAddr> {
+    let address = GatewayAddress::of_service(service)?;
+    if is_sni_gateway(service.kind) {
+        return Some(address.check_target_among(&bound_sockets(service).unwrap_or_default()));
+    }
+    is_gateway(service.kind).then(|| address.check_target())
+}
+
+/// Reads the bind addresses in the form in which `-register` writes them.
+fn bound_sockets(gateway: &AgentService) -> Option<Vec<SocketAddr>> {
+    let value = gateway.proxy.as_ref()?.config.get(BIND_ADDRESSES_KEY)?;
+    let addresses: BTreeMap<String, ServiceAddress> = serde_json::from_value(value.clone()).ok()?;
+    addresses.values().map(|it| Some(SocketAddr::new(it.address.parse().ok()?, it.port))).collect()
 }
 
 async fn is_listening(address: SocketAddr) -> bool {

@@ -1,7 +1,6 @@
 //! The values of `-gateway`.
 
-use anyhow::ensure;
-use lictor_api::types::catalog::ServiceKind;
+use lictor_api::types::{catalog::ServiceKind, gateway::is_sni_gateway};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum GatewayKind {
@@ -31,17 +30,8 @@ impl GatewayKind {
         }
     }
 
-    /// Returns whether lictor's proxy can run as this kind of gateway.
-    pub(crate) fn is_supported(self) -> bool {
-        matches!(self, Self::Api | Self::Ingress)
-    }
-
-    pub(crate) fn ensure_supported(self) -> anyhow::Result<()> {
-        ensure!(
-            self.is_supported(),
-            "A {} is not supported yet; -gateway must be ingress or api",
-            self.name()
-        );
-        Ok(())
+    /// The other kinds listen on their registered port, so the check connects to that listener.
+    pub(crate) fn has_health_listener(self) -> bool {
+        !is_sni_gateway(self.service_kind())
     }
 }

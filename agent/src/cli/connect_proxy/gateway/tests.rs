@@ -5,16 +5,17 @@ use lictor_api::{
 use lictor_cli::go_flags::parse;
 
 use super::{
-    GatewayKind::{Api, Ingress},
+    GatewayKind::{Api, Ingress, Mesh, Terminating},
     *,
 };
 
 fn definition(service: &str, words: &[&str]) -> Result<Value, String> {
     let flags: GatewayFlags = parse(words).unwrap();
     let built = flags.address().and_then(|address| {
-        flags.definition(Ingress, service, "edge-1", address.unwrap_or_default())
+        let kind = flags.kind().unwrap_or(Ingress);
+        flags.definition(kind, service, "edge-1", address.unwrap_or_default())
     });
-    built.map_err(|error| chain(error.as_ref()))
+    built.map(|built| built.service).map_err(|error| chain(error.as_ref()))
 }
 
 fn services(rows: &[(ServiceKind, &str, &str, u16)]) -> Services {
@@ -78,6 +79,40 @@ fn bind_addresses_allow_an_advertised_address_behind_nat() {
 }
 
 #[test]
+fn check_of_a_mesh_gateway_connects_to_a_socket_that_it_binds() {
+    for (flags, expected) in [
+        ("-address=:9000", "127.0.0.1:9000"),
+        ("-address=127.0.0.2:9000", "127.0.0.2:9000"),
+        ("-address=[2001:db8::1]:443 -bind-address=a=:9000", "127.0.0.1:9000"),
+        ("-address=127.0.0.2:9000 -bind-address=a=127.0.0.3", "127.0.0.3:9000"),
+        ("-address=:9000 -bind-address=a=:443 -bind-address=b=127.0.0.2:9000", "127.0.0.2:9000"),
+    ] {
+        let words = Vec::from_iter(flags.split(' ').chain(["-gateway=mesh"]));
+        assert_eq!(definition("edge", &words).unwrap()["Check"]["TCP"], expected, "{flags}");
+    }
+    let any_ipv6 = definition("edge", &["-gateway=mesh", "-address=[::]:9000"]).unwrap();
+    let expected = json!({ "default": { "Address": "::", "Port": 9000 } });
+    assert_eq!(any_ipv6["Proxy"]["Config"][BIND_ADDRESSES_KEY], expected);
+}
+
+#[test]
+fn wan_address_need_not_be_local() {
+    for (text, address, port) in [
+        ("dc1.example.com:443", "dc1.example.com", 443),
+        ("[2001:db8::1]:443", "2001:db8::1", 443),
+        ("{{ `192.0.2.1` }}", "192.0.2.1", 9000),
+    ] {
+        let wan = format!("-wan-address={text}");
+        let words = ["-gateway=mesh", "-address=127.0.0.2:9000", wan.as_str()];
+        let expected = json!({
+            "lan": { "Address": "127.0.0.2", "Port": 9000 },
+            "wan": { "Address": address, "Port": port },
+        });
+        assert_eq!(definition("edge", &words).unwrap()["TaggedAddresses"], expected);
+    }
+}
+
+#[test]
 fn invalid_flags_name_the_value_and_the_fix() {
     for (words, expected) in [
         (&["-address=edge.example:80"][..], "\"edge.example\" is not an IP address"),
@@ -86,6 +121,10 @@ fn invalid_flags_name_the_value_and_the_fix() {
         (&["-address=[2001:db8::1]:80"], "add -bind-address lan=0.0.0.0:80"),
         (&["-bind-address=127.0.0.1:80"], "expected NAME=IP:PORT"),
         (&["-bind-address=a=:80", "-bind-address=a=:81"], "\"a\" is used twice"),
+        (&["-gateway=mesh", "-bind-address=a=[2001:db8::1]:80"], "not an address of this machine"),
+        (&["-wan-address=0.0.0.0:443"], "cannot connect to \"0.0.0.0\""),
+        (&["-wan-address=:443"], "write an IP address or a host name"),
+        (&["-wan-address=https://dc1.example.com"], "without a scheme"),
     ] {
         let message = definition("edge", words).unwrap_err();
         assert!(message.contains(expected), "{words:?}: {message}");
@@ -125,22 +164,30 @@ async fn registration_conflicts_only_with_running_gateways_and_other_kinds() {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let crashed = socket.local_addr().unwrap().port();
-    let services = services(&[
+    let mut services = services(&[
         (ServiceKind::IngressGateway, "running", "edge", running),
         (ServiceKind::IngressGateway, "crashed", "edge", crashed),
+        (ServiceKind::MeshGateway, "with-nat", "mesh", crashed),
         (ServiceKind::Typical, "web", "web", 0),
     ]);
-    for (id, port, expected) in [
-        ("running", running, Some("is already running")),
-        ("crashed", crashed, None),
-        ("running", crashed, Some("its own ID with -proxy-id")),
-        ("crashed", 1, None),
-        ("new", crashed, None),
-        ("new", running, Some("\"running\" already uses")),
-        ("web", 1, Some("is not an ingress-gateway")),
+    let bind_address = format!("-bind-address=lan=:{running}");
+    let with_nat = definition("mesh", &["-gateway=mesh", bind_address.as_str()]).unwrap();
+    services.get_mut("with-nat").unwrap().proxy =
+        serde_json::from_value(with_nat["Proxy"].clone()).unwrap();
+    for (kind, id, port, expected) in [
+        (Ingress, "running", running, Some("is already running")),
+        (Ingress, "crashed", crashed, None),
+        (Ingress, "running", crashed, Some("its own ID with -proxy-id")),
+        (Ingress, "crashed", 1, None),
+        (Ingress, "new", crashed, None),
+        (Ingress, "new", running, Some("\"running\" already uses")),
+        (Ingress, "web", 1, Some("kind is not ingress-gateway")),
+        (Mesh, "with-nat", crashed, Some("is already running")),
+        (Terminating, "new", crashed, None),
+        (Terminating, "new", running, Some("Another program already listens")),
     ] {
-        let address = GatewayAddress { ip: None, port };
-        match (instances::check_conflicts(&services, Ingress, id, address).await, expected) {
+        let target = SocketAddr::from(([127, 0, 0, 1], port));
+        match (instances::check_conflicts(&services, kind, id, target).await, expected) {
             (Ok(()), None) => {}
             (Err(error), Some(text)) => assert!(error.to_string().contains(text), "{error}"),
             (checked, _) => panic!("{id}: expected {expected:?}: {checked:?}"),
