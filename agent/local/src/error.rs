@@ -44,6 +44,8 @@ pub enum RegistrationError {
     /// A gateway's `envoy_gateway_bind_addresses` setting is invalid.
     #[error("Validation failed: Proxy.Config.envoy_gateway_bind_addresses: {0}")]
     InvalidBindAddress(String),
+    #[error("Validation failed: {field} must be none, local or remote, not {mode:?}")]
+    InvalidMeshGatewayMode { field: String, mode: String },
     /// The `sidecar_service` block is invalid, or no sidecar port is free.
     #[error("Invalid SidecarService: {0}")]
     InvalidSidecar(String),

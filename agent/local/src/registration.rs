@@ -23,8 +23,9 @@ use lictor_api::{
     },
 };
 
-pub use gateway::validate_bind_addresses;
-pub use proxy::{validate_expose, validate_upstreams};
+pub(crate) use gateway::is_any_gateway;
+pub use gateway::validate_gateway;
+pub use proxy::{validate_expose, validate_mesh_gateway_modes, validate_upstreams};
 
 use super::{
     check_kind::{CheckKind, is_alias},

@@ -336,8 +336,11 @@ impl LocalRegistrations {
             }
         };
         let proxies = [Some(&service), sidecar.as_ref()].into_iter().flatten();
-        proxies.flat_map(|it| &it.proxy).try_for_each(registration::validate_expose)?;
-        registration::validate_bind_addresses(&service)?;
+        for proxy in proxies.flat_map(|it| &it.proxy) {
+            registration::validate_expose(proxy)?;
+            registration::validate_mesh_gateway_modes(proxy)?;
+        }
+        registration::validate_gateway(&service)?;
         self.warn_about_replaced_checks(&service.checks);
         Ok(Registration { service, sidecar })
     }

@@ -5,14 +5,18 @@ use std::{sync::Arc, time::Duration};
 use lictor_api::types::{agent::CheckDefinition, health::CheckStatus};
 use lictor_config::runtime::CheckDialing;
 use lictor_transport::dial::Dialer;
-use tokio::time::{MissedTickBehavior, sleep};
+use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use super::{Outcome, docker, grpc, h2ping, http, os_service, script, tcp, udp};
-use crate::{LocalCheck, LocalState, check_kind::IntervalCheck};
+use crate::{LocalCheck, LocalState, check_kind::IntervalCheck, registration::is_any_gateway};
 
 /// Maximum delay before a check runs for the first time. Without this limit, a healthy service
 /// could stay critical for a whole check interval after registration.
 const MAX_FIRST_RUN_DELAY: Duration = Duration::from_secs(1);
+/// A gateway registers before it listens, so its first TCP check may fail. The check is then
+/// repeated at this interval, for up to [`GATEWAY_START_TIMEOUT`].
+const GATEWAY_START_INTERVAL: Duration = Duration::from_millis(500);
+const GATEWAY_START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Counts consecutive results for the success and failure thresholds of a check.
 #[derive(Debug, Default)]
@@ -68,7 +72,14 @@ pub(super) async fn run(
     // Wait for a random time, so that checks registered together do not all run at once.
     sleep(every.min(MAX_FIRST_RUN_DELAY).mul_f64(rand::random::<f64>())).await;
     let outcome = run_once(kind, definition, &dialer, &local.check_dialing(), &mut orphans).await;
+    let is_starting = outcome.status == CheckStatus::Critical && probes_gateway(local, check, kind);
     report_outcome(local, check, &mut streak, outcome);
+    if is_starting {
+        let listening = Box::pin(wait_for_listener(local, &dialer, definition));
+        if let Ok(outcome) = timeout(GATEWAY_START_TIMEOUT, listening).await {
+            report_outcome(local, check, &mut streak, outcome);
+        }
+    }
     sleep(every.mul_f64(rand::random_range(0.5..1.0))).await;
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -77,6 +88,29 @@ pub(super) async fn run(
         let outcome =
             run_once(kind, definition, &dialer, &local.check_dialing(), &mut orphans).await;
         report_outcome(local, check, &mut streak, outcome);
+    }
+}
+
+/// A check with a failure threshold is excluded, because it has to count its failures.
+fn probes_gateway(local: &LocalState, check: &LocalCheck, kind: IntervalCheck) -> bool {
+    let table = local.snapshot();
+    let service = table.service(&check.check.service_id);
+    matches!(kind, IntervalCheck::Tcp)
+        && check.definition.failures_before_critical <= 1
+        && service.is_some_and(|it| is_any_gateway(it.service.kind))
+}
+
+async fn wait_for_listener(
+    local: &LocalState,
+    dialer: &Dialer,
+    definition: &CheckDefinition,
+) -> Outcome {
+    loop {
+        sleep(GATEWAY_START_INTERVAL).await;
+        let outcome = tcp::run(definition, dialer, &local.check_dialing()).await;
+        if outcome.status == CheckStatus::Passing {
+            return outcome;
+        }
     }
 }
 

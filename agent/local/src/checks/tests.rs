@@ -115,6 +115,26 @@ async fn ttl_check_expires_and_recovers() {
     runners.stop().await;
 }
 
+#[tokio::test]
+async fn new_gateway_passes_soon_after_it_listens() {
+    let socket = refusing_socket();
+    let address = socket.local_addr().unwrap();
+    let check = json!({"tcp": address.to_string(), "interval": "1h", "status": "passing"});
+    let runners = RunnerFixture::start(&json!([
+        {"kind": "mesh-gateway", "name": "mesh", "port": address.port(), "check": check}]));
+    let (id, mut changes) = ("service:mesh", runners.local.changes());
+    let passed = async {
+        while runners.check_result(id).unwrap().0 != CheckStatus::Critical {
+            changes.changed().await.unwrap();
+        }
+        let _listener = socket.listen(1).unwrap();
+        let output = format!("TCP connect {address}: Success");
+        runners.wait_for_result(id, CheckStatus::Passing, &output).await;
+    };
+    tokio::time::timeout(Duration::from_secs(20), passed).await.unwrap();
+    runners.stop().await;
+}
+
 /// An agent may run thousands of TTL checks, so their futures must stay small.
 #[tokio::test]
 async fn ttl_runner_future_is_small() {

@@ -1,9 +1,13 @@
-//! Validation of the proxy settings of ingress and API gateways.
+//! Validation of the registrations of gateways.
 
 use std::net::IpAddr;
 
 use lictor_api::{
-    types::{agent::ServiceDefinition, catalog::ServiceKind, gateway::is_gateway},
+    types::{
+        agent::ServiceDefinition,
+        catalog::ServiceKind,
+        gateway::{is_gateway, is_sni_gateway},
+    },
     wire::same_key,
 };
 use serde_json::Value;
@@ -21,13 +25,27 @@ const GATEWAY_KEYS: [&str; 4] = [
 
 /// Returns the additional keys of `proxy.config` that a service of this kind supports.
 pub(super) fn supported_keys(kind: ServiceKind) -> &'static [&'static str] {
-    if is_gateway(kind) { &GATEWAY_KEYS } else { &[] }
+    if is_any_gateway(kind) { &GATEWAY_KEYS } else { &[] }
 }
 
-/// Validates the bind addresses of a new registration. Ignoring an invalid address could make the
-/// gateway listen on more interfaces than intended.
-pub fn validate_bind_addresses(definition: &ServiceDefinition) -> Result<(), RegistrationError> {
-    let proxy = definition.proxy.as_ref().filter(|_| is_gateway(definition.kind));
+pub(crate) fn is_any_gateway(kind: ServiceKind) -> bool {
+    is_gateway(kind) || is_sni_gateway(kind)
+}
+
+/// Validates a new registration, if it is a gateway.
+pub fn validate_gateway(definition: &ServiceDefinition) -> Result<(), RegistrationError> {
+    if is_sni_gateway(definition.kind) && definition.port == 0 {
+        return Err(RegistrationError::Contradiction(
+            "Port must be non-zero for a terminating or mesh gateway; set it to the port that \
+             sidecars connect to, such as 8443",
+        ));
+    }
+    validate_bind_addresses(definition)
+}
+
+/// Ignoring an invalid address could make the gateway listen on more interfaces than intended.
+fn validate_bind_addresses(definition: &ServiceDefinition) -> Result<(), RegistrationError> {
+    let proxy = definition.proxy.as_ref().filter(|_| is_any_gateway(definition.kind));
     let settings = proxy.into_iter().flat_map(|proxy| &proxy.config);
     let settings = settings.filter(|(key, _)| same_key(key, BIND_ADDRESSES_KEY));
     for block in settings.flat_map(|(_, value)| blocks(value)) {

@@ -6,6 +6,7 @@ use std::{
 };
 
 use lictor_api::{
+    names::prefix,
     proxy_config::check_proxy_setting,
     spiffe::is_service_name,
     types::{
@@ -13,6 +14,7 @@ use lictor_api::{
         catalog::{ConnectProxyConfig, ExposePath, ServiceKind, Upstream},
         config_entry::check_service_protocol,
     },
+    upstream::MeshGatewayMode,
 };
 
 use super::{gateway, is_connect_native};
@@ -46,6 +48,8 @@ const SUPPORTED_UPSTREAM_KEYS: [&str; 4] =
 const NOMAD_PROXY_KEYS: [&str; 1] = ["envoy_stats_tags"];
 /// Maximum number of paths that one proxy exposes. Each has a listener of its own.
 const MAX_EXPOSED_PATHS: usize = 256;
+/// Maximum length of an invalid mode in an error.
+const MAX_SHOWN_MODE_BYTES: usize = 64;
 
 pub(super) fn validate_kind(definition: &ServiceDefinition) -> Result<(), RegistrationError> {
     let connect = definition.connect.as_ref();
@@ -191,6 +195,24 @@ pub fn validate_expose(proxy: &ConnectProxyConfig) -> Result<(), RegistrationErr
     Ok(())
 }
 
+/// Validates the modes of a new registration. With an unknown mode, connections could bypass the
+/// mesh gateways.
+pub fn validate_mesh_gateway_modes(proxy: &ConnectProxyConfig) -> Result<(), RegistrationError> {
+    let check = |parent: &str, mode: &str| {
+        if mode.is_empty() || MeshGatewayMode::parse(mode).is_some() {
+            return Ok(());
+        }
+        Err(RegistrationError::InvalidMeshGatewayMode {
+            field: format!("{parent}.MeshGateway.Mode"),
+            mode: prefix(mode, MAX_SHOWN_MODE_BYTES).to_owned(),
+        })
+    };
+    for (index, upstream) in proxy.upstreams.iter().enumerate() {
+        check(&format!("Proxy.Upstreams[{index}]"), &upstream.mesh_gateway.mode)?;
+    }
+    check("Proxy", &proxy.mesh_gateway.mode)
+}
+
 /// Returns whether `path` is empty (unset) or a valid Unix socket path.
 fn is_socket_path(path: &str) -> bool {
     path.is_empty() || (path.starts_with('/') && path.len() <= MAX_SOCKET_PATH_BYTES)
@@ -229,13 +251,8 @@ fn invalid_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
 }
 
 fn unsupported_settings(kind: ServiceKind, proxy: &ConnectProxyConfig) -> Vec<String> {
-    let uses_gateway = |mode: &str| !matches!(mode, "" | "none");
-    let named = uses_gateway(&proxy.mesh_gateway.mode).then(|| "mesh_gateway".to_owned());
-    let has_upstream_gateway = proxy.upstreams.iter().any(|it| uses_gateway(&it.mesh_gateway.mode));
-    let named =
-        named.into_iter().chain(has_upstream_gateway.then(|| "upstreams.mesh_gateway".to_owned()));
     let uses_peer = proxy.upstreams.iter().any(|upstream| !upstream.destination_peer.is_empty());
-    let named = named.chain(uses_peer.then(|| "upstreams.destination_peer".to_owned()));
+    let named = uses_peer.then(|| "upstreams.destination_peer".to_owned());
     let is_known = |key: &str| {
         SUPPORTED_PROXY_KEYS.contains(&key)
             || NOMAD_PROXY_KEYS.contains(&key)
@@ -246,7 +263,7 @@ fn unsupported_settings(kind: ServiceKind, proxy: &ConnectProxyConfig) -> Vec<St
     let of_upstreams = of_upstreams.filter(|key| !SUPPORTED_UPSTREAM_KEYS.contains(&key.as_str()));
     let opaque = own.map(|key| format!("config.{key}"));
     let opaque = opaque.chain(of_upstreams.map(|key| format!("upstreams.config.{key}")));
-    BTreeSet::from_iter(named.chain(opaque)).into_iter().collect()
+    BTreeSet::from_iter(opaque.chain(named)).into_iter().collect()
 }
 
 #[cfg(test)]
@@ -256,25 +273,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nomad_gateway_keys_are_supported_only_for_ingress_and_api_gateways() {
+    fn nomad_gateway_keys_are_supported_only_for_gateways() {
         let config = json!({"connect_timeout_ms": 5000, "envoy_gateway_bind_addresses": {},
             "envoy_gateway_bind_tagged_addresses": false, "envoy_gateway_no_default_bind": true,
             "envoy_stats_tags": []});
         let config = serde_json::from_value(config).unwrap();
         let proxy = ConnectProxyConfig { config, ..ConnectProxyConfig::default() };
-        let kinds =
-            [ServiceKind::IngressGateway, ServiceKind::ApiGateway, ServiceKind::MeshGateway];
-        assert_eq!(kinds.map(|kind| unsupported_settings(kind, &proxy).len()), [0, 0, 4]);
+        let kinds = [
+            ServiceKind::IngressGateway,
+            ServiceKind::ApiGateway,
+            ServiceKind::MeshGateway,
+            ServiceKind::TerminatingGateway,
+            ServiceKind::ConnectProxy,
+        ];
+        assert_eq!(kinds.map(|kind| unsupported_settings(kind, &proxy).len()), [0, 0, 0, 0, 4]);
     }
 
     #[test]
-    fn upstream_datacenter_is_supported_but_its_mesh_gateway_is_not() {
-        for (mode, expected) in [("none", &[][..]), ("local", &["upstreams.mesh_gateway"][..])] {
-            let upstream = json!({"Datacenter": "dc2", "MeshGateway": {"Mode": mode}});
-            let upstreams = serde_json::from_value(json!([upstream])).unwrap();
-            let proxy = ConnectProxyConfig { upstreams, ..ConnectProxyConfig::default() };
-            assert_eq!(unsupported_settings(ServiceKind::ConnectProxy, &proxy), expected);
-        }
+    fn upstream_datacenter_and_mesh_gateway_are_supported() {
+        let upstream = json!({"Datacenter": "dc2", "MeshGateway": {"Mode": "local"}});
+        let proxy = json!({"MeshGateway": {"Mode": "remote"}, "Upstreams": [upstream]});
+        let proxy = serde_json::from_value(proxy).unwrap();
+        assert_eq!(unsupported_settings(ServiceKind::ConnectProxy, &proxy), [""; 0]);
     }
 
     #[test]

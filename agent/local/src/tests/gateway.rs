@@ -27,3 +27,36 @@ fn invalid_bind_addresses_are_rejected() {
         register(&local, &gateway(&addresses)).unwrap();
     }
 }
+
+#[test]
+fn terminating_and_mesh_gateways_need_a_port_and_valid_bind_addresses() {
+    let local = open(&json!({}));
+    for kind in ["terminating-gateway", "mesh-gateway"] {
+        let mut gateway = json!({ "Kind": kind, "Name": "out" });
+        let message = register(&local, &gateway).unwrap_err().to_string();
+        assert!(message.contains("Port must be non-zero"), "{message}");
+        gateway["Port"] = json!(8443);
+        register(&local, &gateway).unwrap();
+        gateway["Proxy"]["Config"]["envoy_gateway_bind_addresses"] = json!({"lan": "eth0"});
+        let message = register(&local, &gateway).unwrap_err().to_string();
+        assert!(message.contains("Address must be an IP"), "{message}");
+    }
+}
+
+#[test]
+fn unknown_mesh_gateway_mode_is_rejected() {
+    let local = open(&json!({}));
+    let web = |own: &str, of_upstream: &str| {
+        let upstream = json!({"DestinationName": "db", "LocalBindPort": 1234,
+            "MeshGateway": {"Mode": of_upstream}});
+        let proxy = json!({"MeshGateway": {"Mode": own}, "Upstreams": [upstream]});
+        json!({"Name": "web", "Port": 80, "Connect": {"SidecarService": {"Proxy": proxy}}})
+    };
+    for (definition, field) in [(web("far", ""), "Proxy"), (web("", "far"), "Proxy.Upstreams[0]")] {
+        let message = register(&local, &definition).unwrap_err().to_string();
+        let expected =
+            format!("{field}.MeshGateway.Mode must be none, local or remote, not \"far\"");
+        assert!(message.ends_with(&expected), "{message}");
+    }
+    register(&local, &web("local", "none")).unwrap();
+}
