@@ -11,6 +11,7 @@
 //! After a successful write, [`write_warning`] reports unapplied settings and likely mistakes.
 
 mod empty_subsets;
+mod links;
 mod misspelled_names;
 mod mistakes;
 mod restrictions;

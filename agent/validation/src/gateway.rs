@@ -1,9 +1,10 @@
-//! Checks that gateways can use their listeners, routes and certificates.
+//! Checks that gateways can use their listeners, routes, certificates and linked services.
 //!
 //! Each error starts with the path of the invalid field.
 
 mod certificates;
 mod hosts;
+mod links;
 mod listeners;
 mod mistakes;
 mod routes;
@@ -16,6 +17,7 @@ use lictor_api::types::config_entry::JwtRequirement;
 pub use self::certificates::check_key_pair;
 pub(crate) use self::{
     certificates::{check_certificate_files, check_inline_certificate},
+    links::{check_destination, check_terminating_gateway},
     listeners::{check_api_gateway, check_ingress_gateway},
     mistakes::{
         api_gateway_mistakes, http_route_mistakes, ingress_gateway_mistakes, tcp_route_mistakes,

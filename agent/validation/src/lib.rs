@@ -37,12 +37,14 @@ pub fn check_sidecar_settings(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
         ConfigEntry::ServiceDefaults(defaults) => {
             proxy_settings::check_header_limit(defaults.max_request_headers_kb)
                 .and_then(|()| request_rules::check_rate_limits(defaults))
+                .and_then(|()| gateway::check_destination(defaults))
         }
         ConfigEntry::ServiceIntentions(intentions) => request_rules::check_intentions(intentions),
         ConfigEntry::ServiceResolver(resolver) => request_rules::check_resolver(resolver),
         ConfigEntry::ServiceRouter(router) => request_rules::check_router(router),
         ConfigEntry::ServiceSplitter(splitter) => request_rules::check_splitter(splitter),
         ConfigEntry::TcpRoute(route) => gateway::check_tcp_route(route),
+        ConfigEntry::TerminatingGateway(entry) => gateway::check_terminating_gateway(entry),
         _ => Ok(()),
     };
     checked.map_err(InvalidEntry::Rule)

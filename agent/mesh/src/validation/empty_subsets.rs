@@ -1,4 +1,4 @@
-//! Warnings about subsets whose filter matches none of their service's mesh instances.
+//! Warnings about subsets whose filter matches none of their service's instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use lictor_api::{
     similar::most_similar,
     types::config_entry::{ConfigEntry, ResolverSubset},
 };
-use lictor_core::state::Instance;
+use lictor_core::state::{Instance, catalog::links::Link};
 use lictor_filter::{Comparison, wanted_values};
 use lictor_validation::{MAX_WARNINGS, quote};
 
@@ -86,7 +86,10 @@ fn check_subset(
         return None;
     }
     // The availability is known only if the viewer may see every instance.
-    let instances = inspection.state.catalog.connect_instances(service);
+    let catalog = &inspection.state.catalog;
+    let link = catalog.link(service);
+    let external = link.into_iter().flat_map(Link::instances);
+    let instances = catalog.connect_instances(service).chain(external);
     let instances: Vec<_> = instances.take(MAX_SAMPLED_INSTANCES).collect();
     let mut comparisons = wanted_values(filter);
     comparisons.truncate(MAX_COMPARISONS);
@@ -99,8 +102,9 @@ fn check_subset(
             format!("register a matching instance, or correct {}{existing}", quote(filter))
         }
     };
+    let noun = if link.is_some() { "instance" } else { "mesh instance" };
     Some(format!(
-        "the subset {} matches no mesh instance of {}, so it cannot serve traffic: {fix} in the \
+        "the subset {} matches no {noun} of {}, so it cannot serve traffic: {fix} in the \
          service-resolver entry",
         quote(name),
         quote(service)

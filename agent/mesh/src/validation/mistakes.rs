@@ -10,8 +10,11 @@ use lictor_core::{
 use lictor_validation::{MAX_WARNINGS, likely_mistakes};
 
 use super::{
-    empty_subsets::empty_subsets, misspelled_names::misspelled_names,
-    unknown_parents::unknown_parents, warnings::unapplied_settings,
+    empty_subsets::empty_subsets,
+    links::{links_with_sidecars, shared_addresses},
+    misspelled_names::{misspelled_links, misspelled_names},
+    unknown_parents::unknown_parents,
+    warnings::unapplied_settings,
 };
 use crate::inspection::Inspection;
 
@@ -22,8 +25,19 @@ pub fn write_warning(inspection: Inspection<'_>, entry: &ConfigEntry) -> Option<
     let mut mistakes = likely_mistakes(entry);
     mistakes.extend(match entry {
         ConfigEntry::HttpRoute(route) => unknown_parents(inspection, &route.parents),
+        ConfigEntry::ServiceDefaults(defaults) if defaults.destination.is_some() => {
+            let state = state_with_entry(inspection.state, entry);
+            shared_addresses(Inspection { state: &state, ..inspection }, entry)
+        }
         ConfigEntry::ServiceIntentions(intentions) => misspelled_names(inspection, intentions),
         ConfigEntry::TcpRoute(route) => unknown_parents(inspection, &route.parents),
+        ConfigEntry::TerminatingGateway(gateway) => {
+            let state = state_with_entry(inspection.state, entry);
+            let mut warnings = shared_addresses(Inspection { state: &state, ..inspection }, entry);
+            warnings.extend(misspelled_links(inspection, gateway));
+            warnings.extend(links_with_sidecars(inspection, gateway));
+            warnings
+        }
         _ => Vec::new(),
     });
     if matches!(entry.kind(), SERVICE_RESOLVER | SERVICE_ROUTER | SERVICE_SPLITTER) {

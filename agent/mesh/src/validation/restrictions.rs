@@ -11,7 +11,7 @@ use lictor_api::{
     types::{
         catalog::ConnectProxyConfig,
         config_entry::{
-            ConfigEntry, EnvoyExtension, GLOBAL, MESH, MeshConfig, ProxyDefaults, ServiceDefaults,
+            ConfigEntry, EnvoyExtension, GLOBAL, ProxyDefaults, ServiceDefaults,
             ext_authz::{EXT_AUTHZ, ExtAuthz},
         },
     },
@@ -39,7 +39,6 @@ pub fn lost_restrictions(entries: &ConfigEntries, entry: &ConfigEntry) -> Vec<St
             lost.extend(defaults.envoy_extensions.iter().filter_map(extension_fault));
             lost.extend(rate_limit_fault(entries, defaults));
             lost.extend(upstream_override_fault(defaults));
-            lost.extend(destination_fault(entries, defaults));
         }
         _ => {}
     }
@@ -144,15 +143,4 @@ fn upstream_override_fault(defaults: &ServiceDefaults) -> Option<String> {
     upstreams
         .any(|it| !it.envoy_listener_json.is_empty() || !it.envoy_cluster_json.is_empty())
         .then(|| format!("EnvoyListenerJSON or EnvoyClusterJSON of an upstream {NO_OVERRIDES}"))
-}
-
-/// In Consul, a terminating gateway checks the intentions of an external destination.
-fn destination_fault(entries: &ConfigEntries, defaults: &ServiceDefaults) -> Option<String> {
-    let mesh = entries.find::<MeshConfig>(MESH);
-    let is_blocked = mesh.is_some_and(|mesh| mesh.transparent_proxy.mesh_destinations_only);
-    (defaults.destination.is_some() && !is_blocked).then(|| {
-        "transparent proxies connect directly to the addresses in Destination, without intentions \
-         or the TLS settings of a terminating gateway"
-            .to_owned()
-    })
 }

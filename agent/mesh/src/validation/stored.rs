@@ -100,6 +100,7 @@ fn sidecar_effect(entry: &ConfigEntry) -> &'static str {
         ConfigEntry::ServiceRouter(_) | ConfigEntry::ServiceSplitter(_) => {
             "sidecars may ignore all routes of the service, so requests can reach the wrong service"
         }
+        ConfigEntry::TerminatingGateway(_) => "connections to the linked service may fail",
         _ => field_effect(entry),
     }
 }

@@ -2,9 +2,12 @@
 
 use lictor_api::{
     names::prefix,
-    types::config_entry::{ConfigEntry, unapplied::UnappliedEntry},
+    types::config_entry::{
+        ConfigEntry, MESH, MeshConfig, ServiceDefaults, ServiceResolver, TERMINATING_GATEWAY,
+        unapplied::UnappliedEntry,
+    },
 };
-use lictor_core::state::ConfigEntries;
+use lictor_core::state::{ConfigEntries, catalog::links::ALL_SERVICES};
 
 use crate::chain;
 
@@ -15,15 +18,43 @@ const MAX_ERROR_BYTES: usize = 500;
 /// `entries`. Returns `None` if all settings apply.
 pub fn unapplied_settings(entries: &ConfigEntries, entry: &ConfigEntry) -> Option<UnappliedEntry> {
     let unapplied = entry.unapplied();
-    let ConfigEntry::ServiceResolver(resolver) = entry else { return unapplied };
-    let has_hashing = resolver.load_balancer.iter().any(|it| !it.hash_policies.is_empty());
-    let is_http = chain::is_http(&chain::protocol(entries, entry.name()));
-    if !has_hashing || is_http {
-        return unapplied;
+    let warning = match entry {
+        ConfigEntry::ServiceDefaults(defaults) => unlinked_destination(entries, defaults),
+        ConfigEntry::ServiceResolver(resolver) => hashing_without_http(entries, resolver),
+        _ => None,
+    };
+    match warning {
+        Some(warning) => Some(append_warning(entry, unapplied, &warning)),
+        None => unapplied,
     }
+}
+
+fn unlinked_destination(entries: &ConfigEntries, defaults: &ServiceDefaults) -> Option<String> {
+    let is_match = |name: &str| name == ALL_SERVICES || name.eq_ignore_ascii_case(&defaults.name);
+    let has_link = |entry: &ConfigEntry| {
+        let ConfigEntry::TerminatingGateway(gateway) = entry else { return false };
+        gateway.services.iter().any(|service| is_match(&service.name))
+    };
+    if defaults.destination.is_none() || entries.list(TERMINATING_GATEWAY).any(|it| has_link(it)) {
+        return None;
+    }
+    let mesh = entries.find::<MeshConfig>(MESH);
+    let effect = match mesh.is_some_and(|mesh| mesh.transparent_proxy.mesh_destinations_only) {
+        true => "cannot reach its addresses",
+        false => "connect to its addresses directly, without intentions",
+    };
+    Some(format!(
+        "Destination is not applied until a terminating-gateway entry links the service: \
+         transparent proxies {effect}"
+    ))
+}
+
+fn hashing_without_http(entries: &ConfigEntries, resolver: &ServiceResolver) -> Option<String> {
+    let has_hashing = resolver.load_balancer.iter().any(|it| !it.hash_policies.is_empty());
+    let is_http = chain::is_http(&chain::protocol(entries, &resolver.name));
     let warning = "LoadBalancer.HashPolicies are not applied while the service has the protocol \
                    tcp, not even SourceIP: connections go to random instances";
-    Some(append_warning(entry, unapplied, warning))
+    (has_hashing && !is_http).then(|| warning.to_owned())
 }
 
 /// Shortens an error, and makes it one line of printable ASCII.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lictor_api::types::config_entry::{
     API_GATEWAY, ConfigEntry, HTTP_ROUTE, INGRESS_GATEWAY, InvalidEntry, JWT_PROVIDER, MESH,
-    PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
+    PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS, TERMINATING_GATEWAY,
     kinds::{self, Field, Type},
     list, text,
 };
@@ -122,6 +122,8 @@ pub(super) fn restricts_access(document: &Value) -> bool {
         }
         // Without the route, a less specific route can take its requests.
         HTTP_ROUTE => list(document, "Rules").iter().any(requires_jwt),
+        // Without the links, callers connect to destinations directly.
+        TERMINATING_GATEWAY => !list(document, "Services").is_empty(),
         kind => kind == SERVICE_INTENTIONS || RESTRICTING_KINDS.contains(&kind),
     }
 }

@@ -1,4 +1,5 @@
 mod certificates;
+mod links;
 mod listeners;
 mod routes;
 

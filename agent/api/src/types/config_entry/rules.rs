@@ -108,7 +108,8 @@ fn check_service_defaults(entry: &ServiceDefaults) -> Checked {
         if address.contains(['*', ' ', '/']) {
             return Err(format!(
                 "Destination address '{address}' is invalid Could not validate address {address} \
-                 as an IP or Hostname"
+                 as an IP or Hostname; write it as in api.example.com, without a scheme, path, \
+                 prefix length or wildcard"
             ));
         }
     }

@@ -1,3 +1,5 @@
+use lictor_api::wire;
+use lictor_core::feature_level::FEATURE_LEVEL;
 use serde_json::{Value, json};
 
 use super::*;
@@ -175,4 +177,89 @@ fn route_with_a_misspelled_parent_gets_a_warning() {
     for route in [route("PUBLIC", "https"), route("public", ""), route("internal", "https")] {
         assert_eq!(warning(&state, &route), "");
     }
+}
+
+fn linking(services: &[&str]) -> ConfigEntry {
+    let services: Value = services.iter().map(|name| json!({"Name": name})).collect();
+    entry("terminating-gateway", "egress", json!({"Services": services}))
+}
+
+fn destination(service: &str, address: &str, port: u16) -> ConfigEntry {
+    let destination = json!({"Addresses": [address], "Port": port});
+    entry("service-defaults", service, json!({"Destination": destination}))
+}
+
+/// Adds the unlinked destination `billing` to [`mesh_with_api`].
+fn mesh_with_destination() -> State {
+    let mut state = mesh_with_api();
+    state.cluster.feature_level = FEATURE_LEVEL;
+    store(&mut state, destination("billing", "billing.example", 443));
+    state
+}
+
+#[test]
+fn destination_needs_a_link() {
+    let mut state = mesh_with_destination();
+    let billing = destination("billing", "billing.example", 443);
+    for link in ["Billing", "*"] {
+        store(&mut state, linking(&["other"]));
+        assert_warns(&state, &billing, "directly, without intentions");
+        store(&mut state, linking(&[link]));
+        assert_eq!(warning(&state, &billing), "", "{link}");
+    }
+}
+
+#[test]
+fn link_to_a_misspelled_name_or_a_mesh_service_gets_a_warning() {
+    let state = &mesh_with_destination();
+    let without_access = caller(r#"service "biling" { policy = "read" }"#);
+    for (name, expected) in [("biling", r#"did you mean "billing"?"#), ("api", "has sidecars")] {
+        assert_warns(state, &linking(&[name]), expected);
+        assert_eq!(write_warning(inspect(state, Some(&without_access)), &linking(&[name])), None);
+    }
+    assert_eq!(warning(state, &linking(&["billing", "aip", "future", "*"])), "");
+}
+
+#[test]
+fn linked_destinations_should_not_share_an_address_and_a_port() {
+    let mut state = mesh_with_destination();
+    let (copy, expected) =
+        (destination("copy", "Billing.example.", 443), r#""billing" and "copy""#);
+    store(&mut state, copy.clone());
+    assert_eq!(warning(&state, &linking(&["copy"])), "");
+    assert_warns(&state, &linking(&["*"]), expected);
+    store(&mut state, linking(&["*"]));
+    assert_warns(&state, &copy, expected);
+    assert_eq!(warning(&state, &destination("third", "billing.example", 80)), "");
+    let only_copy = caller(r#"service "copy" { policy = "write" }"#);
+    assert_eq!(write_warning(inspect(&state, Some(&only_copy)), &copy), None);
+}
+
+#[test]
+fn intentions_know_destinations_and_linked_services() {
+    let mut state = mesh_with_destination();
+    assert_warns(&state, &deny(&["*"], "biling"), r#"did you mean "billing"?"#);
+    store(&mut state, destination("apis", "apis.example", 443));
+    store(&mut state, linking(&["biling"]));
+    for service in ["apis", "biling"] {
+        assert_eq!(warning(&state, &deny(&["*"], service)), "", "{service}");
+    }
+}
+
+#[test]
+fn subsets_of_a_linked_service_select_its_external_instances() {
+    let mut state = mesh_with_destination();
+    let request = json!({"Node": "outside", "Address": "192.0.2.2", "Datacenter": "dc1",
+        "Service": {"ID": "db", "Service": "db", "Port": 5432, "Meta": {"role": "primary"}}});
+    let command = Command::Register(Box::new(wire::from_value(request).unwrap()));
+    let index = state.index + 1;
+    fsm::apply(&mut state, index, command, &mut ChangedTopics::default());
+    store(&mut state, linking(&["*"]));
+    let resolver = |service: &str, role: &str| {
+        let subset = json!({"Filter": format!("Service.Meta.role == {role}")});
+        entry("service-resolver", service, json!({"Subsets": {"main": subset}}))
+    };
+    assert_warns(&state, &resolver("db", "primry"), r#"write "primary" instead of "primry""#);
+    assert_eq!(warning(&state, &resolver("db", "primary")), "");
+    assert_eq!(warning(&state, &resolver("billing", "primry")), "");
 }

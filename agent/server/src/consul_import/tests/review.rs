@@ -56,7 +56,7 @@ fn entries_that_fail_closed_are_named_with_their_effect() {
             json!({"Sources": [{"Name": "a", "Permissions": permissions}]}),
             "callers are denied",
         ),
-        ("service-defaults", json!({"MeshGateway": {"Mode": "local"}}), "no mesh or terminating"),
+        ("service-defaults", json!({"ExternalSNI": "db.example"}), "ExternalSNI is stored"),
         (
             "ingress-gateway",
             json!({"Listeners": [{"Port": 0, "Services": [{"Name": "db"}]}]}),
@@ -79,6 +79,26 @@ fn entries_that_fail_closed_are_named_with_their_effect() {
         assert!(warnings.contains(expected), "{expected}: {warnings}");
         assert_eq!(risks, "", "{expected}");
     }
+}
+
+#[test]
+fn destinations_and_links_are_restored_and_reviewed() {
+    let destination = |address: &str| {
+        web_entry("service-defaults", json!({"Destination": {"Addresses": [address], "Port": 443}}))
+    };
+    let gateway = |link: Value| web_entry("terminating-gateway", json!({"Services": [link]}));
+    let (link, without_ca) = (json!({"Name": "web"}), json!({"Name": "web", "SNI": "db.example"}));
+    let (warnings, risks) = review(&[destination("db.example"), gateway(link)]);
+    assert!(!warnings.contains("/web") && risks.is_empty(), "{warnings}{risks}");
+    let (warnings, _) = review(&[destination("db.example")]);
+    assert!(warnings.contains("Destination is not applied"), "{warnings}");
+    let (warnings, _) = review(&[destination("db.example:443"), gateway(without_ca.clone())]);
+    for expected in ["restored, but a write would reject it", "Destination.Port", "add CAFile"] {
+        assert!(warnings.contains(expected), "{expected}: {warnings}");
+    }
+    let exported = json!({"Kind": "terminating-gateway", "Name": "out", "Services": [without_ca]});
+    let (_, risks) = split_warnings(&review_exported_entries(vec![exported]));
+    assert!(risks.contains("terminating-gateway/out"), "{risks}");
 }
 
 #[test]
@@ -112,7 +132,6 @@ fn lost_restrictions_of_entries_weaken_security() {
         ),
         (json!({"Protocol": "http", "RateLimits": limits(bad_route)}), "Routes[0]"),
         (json!({"UpstreamConfig": {"Defaults": {"EnvoyClusterJSON": "{}"}}}), "EnvoyClusterJSON"),
-        (json!({"Destination": {"Addresses": ["db.example"], "Port": 443}}), "without intentions"),
         (json!({"OnlyOnMondays": true}), "OnlyOnMondays"),
         (json!({"Mode": "sideways", "MaxInboundConnections": 5}), "skipped"),
     ] {

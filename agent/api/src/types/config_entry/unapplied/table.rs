@@ -2,8 +2,7 @@
 
 use crate::types::config_entry::{
     ConfigEntry, EXPORTED_SERVICES, FailoverTarget, JwksCluster, JwtProvider, MeshConfig,
-    MeshGatewaySettings, ProxyDefaults, ServiceDefaults, ServiceResolver, TERMINATING_GATEWAY,
-    UpstreamSettings,
+    ProxyDefaults, ServiceDefaults, ServiceResolver, UpstreamSettings,
     schema::{Schema, is_empty},
 };
 
@@ -47,7 +46,6 @@ type UpstreamSetting = (&'static str, fn(&UpstreamSettings) -> bool);
 
 use Setting::{Defaults, Jwt, Mesh, Overrides, Proxy, Resolver, Service};
 
-const GATEWAY_MODE: UpstreamSetting = ("MeshGateway.Mode", |u| uses_gateway(&u.mesh_gateway));
 const BALANCE: UpstreamSetting =
     ("BalanceOutboundConnections", |u| is_set(&u.balance_outbound_connections));
 const CLUSTER_JSON: UpstreamSetting = ("EnvoyClusterJSON", |u| is_set(&u.envoy_cluster_json));
@@ -60,7 +58,6 @@ const PEER: UpstreamSetting = ("Peer", |u| is_set(&u.peer));
 const CA_PROVIDER_PATH: &str =
     "JSONWebKeySet.Remote.JWKSCluster.TLSCertificates.CaCertificateProviderInstance";
 
-const NO_GATEWAYS: &str = "lictor has no mesh or terminating gateways";
 const NO_PEERING: &str = "lictor has no peering";
 const NO_ENVOY: &str = "sidecars do not use Envoy's settings";
 
@@ -76,7 +73,6 @@ const fn fields(settings: &'static [Setting], consequence: &'static str) -> Limi
 
 /// All config entry kinds and fields that servers store but that have no effect on traffic.
 pub(super) const TABLE: &[Limitation] = &[
-    whole(&[TERMINATING_GATEWAY], NO_GATEWAYS),
     whole(&[EXPORTED_SERVICES], NO_PEERING),
     fields(
         &[
@@ -114,20 +110,8 @@ pub(super) const TABLE: &[Limitation] = &[
         consequence: "other sidecars always require mTLS",
     },
     fields(
-        &[
-            Service("MeshGateway.Mode", |e| uses_gateway(&e.mesh_gateway)),
-            Proxy("MeshGateway.Mode", |e| uses_gateway(&e.mesh_gateway)),
-        ],
-        NO_GATEWAYS,
-    ),
-    fields(&[Defaults(GATEWAY_MODE)], NO_GATEWAYS),
-    fields(&[Overrides(GATEWAY_MODE)], NO_GATEWAYS),
-    fields(
-        &[
-            Service("Destination", |e| is_set(&e.destination)),
-            Service("ExternalSNI", |e| is_set(&e.external_sni)),
-        ],
-        "sidecars do not route to external services",
+        &[Service("ExternalSNI", |e| is_set(&e.external_sni))],
+        "sidecars reach external services only through a terminating gateway",
     ),
     fields(
         &[
@@ -191,10 +175,6 @@ fn is_set(field: &impl Schema) -> bool {
 
 fn is_strict(mutual_tls_mode: &str) -> bool {
     matches!(mutual_tls_mode, "" | "strict")
-}
-
-fn uses_gateway(settings: &MeshGatewaySettings) -> bool {
-    !matches!(settings.mode.as_str(), "" | "none")
 }
 
 fn failover_targets(resolver: &ServiceResolver) -> impl Iterator<Item = &FailoverTarget> {

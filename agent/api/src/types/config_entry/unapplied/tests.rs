@@ -36,14 +36,17 @@ const APPLIED: &[&str] = &[
     "mesh.TransparentProxy",
     "proxy-defaults.AccessLogs.Enabled",
     "proxy-defaults.Expose.Paths",
+    "proxy-defaults.MeshGateway",
     "proxy-defaults.Mode",
     "proxy-defaults.PrioritizeByLocality",
     "proxy-defaults.TransparentProxy",
+    "service-defaults.Destination",
     "service-defaults.Expose.Paths",
     "service-defaults.LocalConnectTimeoutMs",
     "service-defaults.LocalRequestTimeoutMs",
     "service-defaults.MaxInboundConnections",
     "service-defaults.MaxRequestHeadersKB",
+    "service-defaults.MeshGateway",
     "service-defaults.Mode",
     "service-defaults.Protocol",
     "service-defaults.RateLimits",
@@ -67,11 +70,13 @@ const APPLIED: &[&str] = &[
     "service-router",
     "service-splitter",
     "tcp-route",
+    "terminating-gateway",
 ];
 /// The applied fields below `UpstreamConfig.Defaults` and `UpstreamConfig.Overrides`.
 const APPLIED_TO_UPSTREAMS: &[&str] = &[
     "ConnectTimeoutMs",
     "Limits",
+    "MeshGateway",
     "Name",
     "PassiveHealthCheck.BaseEjectionTime",
     "PassiveHealthCheck.EnforcingConsecutive5xx",
@@ -144,9 +149,8 @@ fn every_field_is_either_applied_or_in_the_table() {
 
 #[test]
 fn unapplied_kind_warns_for_the_whole_entry() {
-    let found = unapplied(json!({"Kind": "terminating-gateway", "Name": "out"})).unwrap();
-    let expected = "terminating-gateway entries are stored but not applied: lictor has no mesh or \
-                    terminating gateways";
+    let found = unapplied(json!({"Kind": "exported-services", "Name": "default"})).unwrap();
+    let expected = "exported-services entries are stored but not applied: lictor has no peering";
     assert_eq!((found.partial, found.warning.as_str()), (false, expected));
     assert!(kinds().contains(&UnappliedKind { kind: found.kind, warning: found.warning }));
 }
@@ -155,7 +159,8 @@ fn unapplied_kind_warns_for_the_whole_entry() {
 fn applied_and_empty_fields_get_no_warning() {
     for entry in [
         json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http",
-            "MutualTLSMode": "strict", "MeshGateway": {"Mode": "none"}, "Expose": {"Checks": false},
+            "MutualTLSMode": "strict", "MeshGateway": {"Mode": "local"},
+            "Expose": {"Checks": false},
             "UpstreamConfig": {"Overrides": [{"Name": "db", "Limits": {"MaxConnections": 1}}]}}),
         json!({"Kind": "proxy-defaults", "AccessLogs": {"Enabled": true},
             "Config": {"protocol": "http", "envoy_prometheus_bind_addr": "0.0.0.0:9102"}}),
