@@ -22,7 +22,7 @@ use lictor_api::{
     contract::CONSUL_SERVICE,
     types::{
         config_entry::unapplied::REPORT_PATH,
-        gateway::GATEWAYS_PATH,
+        gateway::{GATEWAYS_PATH, PATHS_PARAMETER},
         traffic::{EMPTY_TARGETS_PATH, TRAFFIC_PATH},
     },
 };
@@ -74,7 +74,8 @@ renewal is overdue.
 
 Failing calls in the mesh and subsets that match no instance count as broken. Denied calls cause a
 warning. So do a gateway without a healthy instance, an unhealthy status of a gateway or route, and
-a backend that denies its gateway.
+a backend that denies its gateway. It also warns about a Destination that no terminating gateway
+links, and about a mesh gateway mode that is in use without a healthy mesh gateway.
 
 Examples:
   lictor doctor
@@ -158,7 +159,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         let (calls, empty_targets, gateways, federation, ()) = tokio::join!(
             fetch_evidence(client, TRAFFIC_PATH, &[]),
             fetch_evidence(client, EMPTY_TARGETS_PATH, &[]),
-            Box::pin(fetch_evidence(client, GATEWAYS_PATH, &[])),
+            Box::pin(fetch_evidence(client, GATEWAYS_PATH, &[(PATHS_PARAMETER, "")])),
             Box::pin(Federation::fetch(client)),
             entries::retry_if_slow(client, &mut facts.unapplied),
         );

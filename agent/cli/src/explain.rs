@@ -9,6 +9,8 @@ mod connection;
 mod evidence;
 mod facts;
 mod gateway;
+mod hop_facts;
+mod hops;
 mod judge;
 mod naming;
 mod pods;
@@ -109,6 +111,9 @@ calls of that request's route.
 A target in another datacenter is checked there, so the token must be valid there too. Its
 sidecars are not probed.
 
+The gateway step shows the mesh gateways and terminating gateways before a target, and their recent
+failures. It cannot see a mesh gateway mode in a sidecar's flags or a pod's upstream annotation.
+
 Exit codes: 0 if the destination is reachable, 1 if it is not, 2 if the result is unknown. The code
 is also 1 if at least 1% of the calls to a target fail, a route is shadowed, or an intention denies
 a failover target. A source pod without a transparent proxy causes a warning, because the catalog
@@ -179,6 +184,7 @@ impl ExplainCommand {
             facts.shown = probe_sidecars(&facts, is_local(client.base())).await;
         }
         if has_leader {
+            Box::pin(hop_facts::gather(config, &mut facts)).await;
             let (report, ()) = tokio::join!(
                 Box::pin(fetch_report(client)),
                 Box::pin(evidence::gather(client, &mut facts)),
@@ -267,6 +273,7 @@ impl ExplainCommand {
             upstream: UpstreamChoice::default(),
             routing,
             remote: Vec::new(),
+            hops: Vec::new(),
             has_request: !request.is_empty(),
             roots,
             unapplied,

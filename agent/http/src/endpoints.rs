@@ -22,6 +22,7 @@ mod near;
 mod operator;
 mod pprof;
 mod prepared_query;
+mod remote_mesh;
 mod routes;
 mod service_route;
 mod session;

@@ -98,7 +98,8 @@ impl Search<'_> {
             remote_datacenter(target, inspection.datacenter).unwrap_or_default().to_owned()
         };
         let problem = targets_in_failover_order(chain, node)
-            .find_map(|it| Some(inspection.remote_problem(it)?.describe(&datacenter(it))));
+            .find_map(|it| Some(inspection.remote_problem(it)?.describe(&datacenter(it))))
+            .or_else(|| inspection.link_problem(primary));
         is_empty.then(|| EmptyTarget {
             datacenter: datacenter(primary),
             problem: problem.unwrap_or_default(),

@@ -2,12 +2,15 @@
 //!
 //! The explanation evaluates the same compiled routes and permissions that sidecars receive.
 
+mod caller_mode;
 mod conditions;
 mod decision;
 pub mod gateway_report;
 mod gateway_stage;
 mod gateway_view;
 mod header_changes;
+mod hops;
+pub mod path_report;
 mod service_backends;
 
 use http::request::Parts;
@@ -15,15 +18,17 @@ use lictor_api::{
     ServiceName,
     mesh::v1,
     types::{
+        catalog::Upstream,
         config_entry::{ChainOverrides, InvalidEntry},
         explain::{
             ExplainedRoute, ExplainedSplit, ExplainedTarget, ForwardedRequest, IntentionDecision,
             RouteExplanation,
         },
+        gateway::{PathProblem, is_gateway},
         health::CheckStatus,
         prepared_query::ServiceQuery,
     },
-    upstream::is_other_datacenter,
+    upstream::{MeshGatewayMode, is_other_datacenter},
 };
 use lictor_core::{
     acl::{Access, Caller, Resource},
@@ -32,9 +37,11 @@ use lictor_core::{
 use lictor_rules::{HeaderEditor, InvalidRule, MatchList, PrefixRewrite, shadowing_route};
 
 use self::{
+    caller_mode::{is_query, registered_mode, upstream_service},
     conditions::describe_conditions,
     gateway_stage::{ClientRequest, explain_gateway},
     header_changes::change_headers,
+    hops::{GatewayPath, PathFinder},
     service_backends::{count_identity_only_pods, explain_outside_backend},
 };
 pub use self::{
@@ -44,11 +51,12 @@ pub use self::{
 };
 use crate::{
     chain::{self, CompiledChain, Location},
+    mesh_gateway::target_mode,
     normalization::request_normalization,
     proxy::{RequestHandling, ext_authz_extensions},
     remote::RemoteMesh,
     routing::{compile_routes, tcp_route},
-    targets::{Catalogs, ResolvedTarget},
+    targets::{Catalogs, ResolvedTarget, is_selective},
 };
 
 /// No further split is explained once this many targets are listed.
@@ -82,8 +90,8 @@ pub enum Resolution<'a> {
     Chain,
     /// The discovery chain of an upstream that names this datacenter.
     ChainIn(&'a str),
-    /// A prepared query that selects the destination.
-    PreparedQuery(&'a ServiceQuery),
+    /// A prepared query that selects the destination. `name` is the name or ID in the upstream.
+    PreparedQuery { name: &'a str, query: &'a ServiceQuery },
     /// The source is in another datacenter, and has already chosen the local instances.
     Direct,
 }
@@ -91,6 +99,42 @@ pub enum Resolution<'a> {
 impl<'a> RouteQuery<'a> {
     fn catalogs(self, state: &'a State) -> Catalogs<'a> {
         Catalogs { state, datacenter: self.datacenter, remote: self.remote }
+    }
+
+    /// Returns the mesh gateway mode that the source sets, if the viewer may read the source. The
+    /// first proxy with a matching upstream stands for all.
+    fn source_mode(self, state: &State) -> Option<MeshGatewayMode> {
+        let source = ServiceName::from(self.source);
+        if self.viewer.is_some_and(|viewer| !viewer.may(&Access::read_service(&source))) {
+            return None;
+        }
+        let gateways = state.catalog.service_instances(self.source);
+        let gateways = gateways.filter(|it| is_gateway(it.service.kind));
+        let proxies = state.catalog.connect_instances(self.source).chain(gateways);
+        let proxies = Vec::from_iter(proxies.map(|it| &**it.service));
+        let declared = proxies.iter().find_map(|&proxy| {
+            let upstream = proxy.proxy.upstreams.iter().find(|it| self.is_upstream(state, it))?;
+            Some((proxy, upstream))
+        });
+        let (proxy, upstream) = declared.unzip();
+        let proxy = proxy.or(proxies.first().copied());
+        registered_mode(state, self.source, proxy, upstream, self.destination)
+    }
+
+    /// Returns whether `upstream` is the one to explain.
+    fn is_upstream(self, state: &State, upstream: &Upstream) -> bool {
+        let start = match self.resolution {
+            Resolution::PreparedQuery { name, .. } => {
+                return is_query(upstream) && upstream.destination_name.eq_ignore_ascii_case(name);
+            }
+            Resolution::ChainIn(name) => name,
+            Resolution::Chain | Resolution::Direct => self.datacenter,
+        };
+        let named = upstream.datacenter.as_str();
+        let named = if named.is_empty() { self.datacenter } else { named };
+        named.eq_ignore_ascii_case(start)
+            && upstream_service(state, self.source, upstream)
+                .is_some_and(|service| service.eq_ignore_ascii_case(self.destination))
     }
 }
 
@@ -111,7 +155,7 @@ pub fn explain_routes(
             };
         }
         Resolution::ChainIn(_) => return explain_chain(state, query, ""),
-        Resolution::PreparedQuery(prepared) => catalogs.resolve_query(prepared),
+        Resolution::PreparedQuery { query: prepared, .. } => catalogs.resolve_query(prepared),
         Resolution::Direct => {
             vec![catalogs.resolve(None, query.destination, |it| it.status != CheckStatus::Critical)]
         }
@@ -211,6 +255,7 @@ fn explain_chain(
 struct RouteExplainer<'a> {
     state: &'a State,
     query: RouteQuery<'a>,
+    source_mode: Option<MeshGatewayMode>,
     targets_left: usize,
     is_truncated: bool,
     shadowed_route: String,
@@ -219,7 +264,8 @@ struct RouteExplainer<'a> {
 impl<'a> RouteExplainer<'a> {
     fn new(state: &'a State, query: RouteQuery<'a>) -> Self {
         let (targets_left, shadowed_route) = (MAX_LISTED_TARGETS, String::new());
-        Self { state, query, targets_left, is_truncated: false, shadowed_route }
+        let source_mode = query.source_mode(state);
+        Self { state, query, source_mode, targets_left, is_truncated: false, shadowed_route }
     }
 
     /// Explains the route that the request takes, or all routes if there is no request.
@@ -348,22 +394,45 @@ impl<'a> RouteExplainer<'a> {
     }
 
     fn explain_target(&self, resolved: ResolvedTarget) -> ExplainedTarget {
-        let ResolvedTarget { service, subset, datacenter, peer, healthy, problem, is_stale } =
-            resolved;
-        let is_readable = self.may_read_service(&service);
-        let problem = problem.filter(|_| is_readable);
-        let sees_all_nodes = self.query.viewer.is_none_or(|it| it.may_read_all(Resource::Node));
-        // Without data from the datacenter, the count reveals nothing about its nodes.
-        let is_visible = (is_readable && sees_all_nodes) || (problem.is_some() && !is_stale);
+        let is_readable = self.may_read_service(&resolved.service);
+        let mode = match is_readable && !resolved.datacenter.is_empty() {
+            true => target_mode(&self.state.config_entries, &resolved.service, self.source_mode),
+            false => MeshGatewayMode::None,
+        };
+        let is_selective_query = matches!(
+            self.query.resolution, Resolution::PreparedQuery { query, .. } if is_selective(query)
+        );
+        let finder =
+            PathFinder { catalogs: self.query.catalogs(self.state), viewer: self.query.viewer };
+        let path = match is_readable {
+            true => finder.find(&resolved, mode, is_selective_query),
+            false => GatewayPath::default(),
+        };
+        let ResolvedTarget { service, subset, datacenter, peer, external, .. } = resolved;
+        let remote_problem = resolved.problem.filter(|_| is_readable);
+        let remote_problem = remote_problem
+            .map(|it| PathProblem { problem: it.describe(&datacenter), fix: it.fix() });
+        let is_visible = is_readable && finder.sees_all_nodes() && !path.is_hidden;
+        let (healthy, problem) = match path.problem {
+            // Without data from the datacenter, the count reveals nothing about its nodes.
+            _ if remote_problem.is_some() && !resolved.is_stale => (Some(0), remote_problem),
+            Some(problem) if is_visible => (Some(0), Some(problem)),
+            _ => (is_visible.then_some(resolved.healthy), remote_problem),
+        };
+        let PathProblem { problem, fix } = problem.unwrap_or_default();
+        let used_mode = Some(mode).filter(|mode| *mode != MeshGatewayMode::None);
         ExplainedTarget {
-            problem: problem.map(|it| it.describe(&datacenter)).unwrap_or_default(),
-            fix: problem.map(|it| it.fix()).unwrap_or_default(),
             service,
             subset,
             datacenter,
             peer,
-            healthy: is_visible.then_some(healthy),
+            healthy,
+            problem,
+            fix,
             decision: None,
+            mesh_gateway_mode: used_mode.map(|mode| mode.to_string()).unwrap_or_default(),
+            gateways: path.hops,
+            external: external.filter(|_| is_visible),
         }
     }
 

@@ -8,7 +8,8 @@ use lictor_api::{
 };
 use lictor_core::{
     acl::{Caller, DefaultPolicy, Permissions, Principal, Rules},
-    fsm::{self, Command, ConfigEntryCommand},
+    feature_level::LINKED_SERVICES_LEVEL,
+    fsm::{self, ClusterCommand, Command, ConfigEntryCommand},
     state::{State, watch::ChangedTopics},
 };
 use serde_json::{Value, json};
@@ -24,6 +25,18 @@ pub(crate) fn mesh_with_api() -> State {
     store(&mut state, entry("proxy-defaults", "global", json!({"Config": {"protocol": "http"}})));
     register(&mut state, "api", "v1", "passing");
     register(&mut state, "api", "v2", "critical");
+    state
+}
+
+/// Adds the passing external service `db` to [`mesh_with_api`]. The gateway `egress` links it with
+/// TLS, but does not run.
+pub(crate) fn mesh_with_external_db() -> State {
+    let mut state = mesh_with_api();
+    let command = ClusterCommand { id: "id".to_owned(), feature_level: LINKED_SERVICES_LEVEL };
+    apply(&mut state, Command::Cluster(command));
+    register_instance(&mut state, json!({"Service": "db", "Port": 5432}), "passing");
+    let services = json!({"Services": [{"Name": "db", "CAFile": "ca.pem"}]});
+    store(&mut state, entry("terminating-gateway", "egress", services));
     state
 }
 
@@ -76,6 +89,19 @@ pub(crate) fn register(state: &mut State, service: &str, version: &str, status: 
             "Check": {"CheckID": "node", "Name": "node", "Status": status}});
         apply(state, Command::Register(Box::new(wire::from_value(request).unwrap())));
     }
+}
+
+/// Registers or replaces an instance, on a node with the name of its service.
+pub(crate) fn register_instance(state: &mut State, mut service: Value, status: &str) {
+    let name = service["Service"].clone();
+    service["ID"] = name.clone();
+    let request = json!({"Node": name, "Address": "192.0.2.2", "Datacenter": "dc1",
+        "Service": service, "Check": {"CheckID": "node", "Name": "node", "Status": status}});
+    apply(state, Command::Register(Box::new(wire::from_value(request).unwrap())));
+}
+
+pub(crate) fn register_gateway(state: &mut State, kind: &str, name: &str, status: &str) {
+    register_instance(state, json!({"Kind": kind, "Service": name, "Port": 8443}), status);
 }
 
 /// Returns the operator's registration of a gateway's pod in the cluster `kubernetes`.

@@ -7,7 +7,7 @@ use lictor_api::{
 };
 use lictor_core::{
     acl::{Access, Caller, ListedAs, Resource},
-    state::{Instance, State},
+    state::{Instance, State, catalog::links::Link},
 };
 use lictor_rules::shadowing_route;
 
@@ -15,7 +15,7 @@ use crate::{
     chain::{self, CompiledChain, Location, Target},
     remote::{RemoteMesh, RemoteProblem},
     routing::{SubsetFilter, compile_routes, is_in_datacenter, remote_datacenter, tcp_route},
-    targets::Catalogs,
+    targets::{Catalogs, has_healthy_gateway},
 };
 
 /// The state to inspect, and who asks.
@@ -35,7 +35,7 @@ pub struct Inspection<'a> {
 /// The instances of a service or subset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Availability {
-    /// At least one instance is healthy.
+    /// At least one instance is healthy. An external instance also needs a healthy gateway.
     Healthy,
     /// No instance is healthy. `matching` of the service's `total` instances pass the filter.
     Unavailable { matching: usize, total: usize },
@@ -49,6 +49,12 @@ impl Inspection<'_> {
     pub(crate) fn may_read_service(&self, service: &str) -> bool {
         self.viewer
             .is_none_or(|viewer| viewer.may(&Access::read_service(&ServiceName::from(service))))
+    }
+
+    pub(crate) fn may_see_instance(&self, instance: &Instance<'_>) -> bool {
+        self.viewer.is_none_or(|viewer| {
+            viewer.may_see_instance(&instance.node.name, instance.service, ListedAs::MeshEndpoint)
+        })
     }
 
     /// Returns the discovery chain of `service` and its routes, or `None` if the chain is invalid.
@@ -71,6 +77,16 @@ impl Inspection<'_> {
     /// Returns why this server has no current instances of a target in another datacenter.
     pub(crate) fn remote_problem(&self, target: &Target) -> Option<RemoteProblem> {
         self.catalogs().problem(remote_datacenter(target, self.datacenter)?, &target.service)
+    }
+
+    /// Returns why a linked target has no endpoints. The viewer must see its instances.
+    pub(crate) fn link_problem(&self, target: &Target) -> Option<String> {
+        let (datacenter, service) = (remote_datacenter(target, self.datacenter), &target.service);
+        let link = self.catalogs().service_link(datacenter, service)?;
+        Some(match has_healthy_gateway(link) {
+            true => format!("{service:?} is linked, and needs a healthy external instance"),
+            false => format!("no terminating gateway of {service:?} has a healthy instance"),
+        })
     }
 
     pub(crate) fn target_availability(&self, target: &Target) -> Availability {
@@ -97,11 +113,20 @@ impl Inspection<'_> {
         }
         // Sidecars get no instances for an invalid filter.
         let filter = SubsetFilter::compile(subset).ok();
-        let (mut matching, mut total) = (0, 0);
-        for instance in self.catalogs().instances(datacenter, service) {
+        let link = self.catalogs().service_link(datacenter, service);
+        let has_gateway = link.is_some_and(has_healthy_gateway);
+        let destination = link.and_then(|link| link.destination.as_ref());
+        let addresses = destination.map_or(0, |destination| destination.addresses.len());
+        if addresses > 0 && has_gateway && filter.is_some() {
+            return Availability::Healthy;
+        }
+        let (mut matching, mut total) = (addresses, addresses);
+        let sidecars = self.catalogs().instances(datacenter, service).map(|it| (it, true));
+        let external = link.into_iter().flat_map(Link::instances).map(|it| (it, has_gateway));
+        for (instance, is_reachable) in sidecars.chain(external) {
             total += 1;
             if let Some(filter) = filter.as_ref().filter(|filter| filter.matches(&instance)) {
-                if filter.is_healthy(&instance) {
+                if is_reachable && filter.is_healthy(&instance) {
                     return Availability::Healthy;
                 }
                 matching += 1;
@@ -117,15 +142,21 @@ impl Inspection<'_> {
     /// them.
     fn may_see_all_instances(&self, datacenter: Option<&str>, service: &str) -> bool {
         let Some(viewer) = self.viewer else { return true };
-        let is_visible = |it: Instance<'_>| {
-            viewer.may_see_instance(&it.node.name, it.service, ListedAs::MeshEndpoint)
-        };
+        let catalogs = self.catalogs();
+        let link = catalogs.service_link(datacenter, service);
+        let linked = link.into_iter().flat_map(|link| link.gateways().chain(link.instances()));
+        let local_link = link.filter(|_| datacenter.is_none());
+        let mut entries = local_link.into_iter().flat_map(|link| catalogs.linking_entries(link));
         self.may_read_service(service)
             && viewer.may_read_all(Resource::Node)
-            && self.catalogs().instances(datacenter, service).all(is_visible)
+            && entries.all(|entry| self.may_read_service(&entry.name))
+            && catalogs
+                .instances(datacenter, service)
+                .chain(linked)
+                .all(|it| self.may_see_instance(&it))
     }
 
-    fn catalogs(&self) -> Catalogs<'_> {
+    pub(crate) fn catalogs(&self) -> Catalogs<'_> {
         Catalogs { state: self.state, datacenter: self.datacenter, remote: self.remote }
     }
 }

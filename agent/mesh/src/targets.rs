@@ -2,8 +2,19 @@
 
 use std::iter;
 
-use lictor_api::{types::prepared_query::ServiceQuery, upstream::is_other_datacenter};
-use lictor_core::state::{Instance, State, prepared_query::matches_query};
+use lictor_api::{
+    names::join_host_port,
+    types::{
+        config_entry::TerminatingGateway, explain::ExternalEndpoints, health::CheckStatus,
+        prepared_query::ServiceQuery,
+    },
+    upstream::is_other_datacenter,
+};
+use lictor_core::state::{
+    Instance, State,
+    catalog::links::{ALL_SERVICES, Link},
+    prepared_query::matches_query,
+};
 
 use crate::{
     chain::{CompiledChain, Target},
@@ -13,6 +24,8 @@ use crate::{
 
 /// Maximum number of datacenters that a prepared query upstream fails over to.
 const MAX_QUERY_DATACENTERS: usize = 64;
+/// Maximum length of [`ExternalEndpoints::addresses`].
+const MAX_LISTED_ADDRESSES: usize = 8;
 
 /// The mesh instances that one server knows.
 #[derive(Clone, Copy)]
@@ -31,7 +44,10 @@ pub(crate) struct ResolvedTarget {
     /// Empty for the local datacenter.
     pub(crate) datacenter: String,
     pub(crate) peer: String,
+    /// Includes `external` if a terminating gateway is healthy.
     pub(crate) healthy: usize,
+    /// Set if the target is reached through terminating gateways.
+    pub(crate) external: Option<ExternalEndpoints>,
     pub(crate) problem: Option<RemoteProblem>,
     /// Whether `healthy` counts the last known instances of an unreachable datacenter.
     pub(crate) is_stale: bool,
@@ -49,6 +65,35 @@ impl<'a> Catalogs<'a> {
         let key = datacenter.map(|datacenter| RemoteKey::new(datacenter, service));
         let remote = remote.zip(key).map(|(remote, key)| remote.endpoints(&key));
         local.into_iter().flatten().chain(remote.into_iter().flatten())
+    }
+
+    /// Returns the last known gateways of a service. [`ALL_SERVICES`] returns the mesh gateways.
+    pub(crate) fn link(self, datacenter: Option<&str>, service: &str) -> Option<&'a Link> {
+        match datacenter {
+            Some(datacenter) => self.remote?.link(&RemoteKey::new(datacenter, service)),
+            None => self.state.catalog.link(service),
+        }
+    }
+
+    /// Like [`Self::link`], but never returns the mesh gateways.
+    pub(crate) fn service_link(self, datacenter: Option<&str>, service: &str) -> Option<&'a Link> {
+        self.link(datacenter, service).filter(|_| service != ALL_SERVICES)
+    }
+
+    /// Returns the entries that define a local link.
+    pub(crate) fn linking_entries(
+        self,
+        link: &'a Link,
+    ) -> impl Iterator<Item = &'a TerminatingGateway> + use<'a> {
+        let entries = &self.state.config_entries;
+        link.linked_by
+            .iter()
+            .filter_map(move |name| entries.find::<TerminatingGateway>(name.as_str()))
+    }
+
+    /// Like [`Self::problem`], but returns `None` if the last known instances are still in use.
+    pub(crate) fn unavailability(self, datacenter: &str, service: &str) -> Option<RemoteProblem> {
+        self.problem(datacenter, service).filter(|_| !self.is_stale(datacenter, service))
     }
 
     /// Returns why the instances of a service in another datacenter are not current.
@@ -72,7 +117,11 @@ impl<'a> Catalogs<'a> {
                 filter.as_ref().is_some_and(|filter| filter.includes_healthy(instance))
             });
             let (subset, peer) = (target.service_subset.clone(), target.peer.clone());
-            ResolvedTarget { subset, peer, ..resolved }
+            match filter {
+                Some(_) => ResolvedTarget { subset, peer, ..resolved },
+                // A destination ignores the filter, but proxies reject the target.
+                None => ResolvedTarget { subset, peer, healthy: 0, external: None, ..resolved },
+            }
         };
         targets_in_failover_order(chain, node).map(resolve).collect()
     }
@@ -82,7 +131,10 @@ impl<'a> Catalogs<'a> {
         let failover = query_failover(query, self.datacenter, self.remote);
         let datacenters = iter::once(None).chain(failover.iter().map(|key| Some(&*key.datacenter)));
         let targets = datacenters.map(|datacenter| {
-            self.resolve(datacenter, &query.service, |instance| {
+            // A query uses terminating gateways only for a service without sidecars.
+            let has_sidecar = self.instances(datacenter, &query.service).next().is_some();
+            let link = self.service_link(datacenter, &query.service).filter(|_| !has_sidecar);
+            self.resolve_with_link(datacenter, &query.service, link, |instance| {
                 matches_query(query, &instance.to_check_service_node())
             })
         });
@@ -96,20 +148,73 @@ impl<'a> Catalogs<'a> {
         service: &str,
         is_healthy: impl Fn(&Instance<'_>) -> bool,
     ) -> ResolvedTarget {
-        let subscription = datacenter.and_then(|name| self.subscription(name, service));
+        let link = self.service_link(datacenter, service);
+        self.resolve_with_link(datacenter, service, link, is_healthy)
+    }
+
+    fn resolve_with_link(
+        self,
+        datacenter: Option<&str>,
+        service: &str,
+        link: Option<&Link>,
+        is_healthy: impl Fn(&Instance<'_>) -> bool,
+    ) -> ResolvedTarget {
+        let external = link.map(|link| external_endpoints(link, &is_healthy));
+        let reachable = external.as_ref().filter(|_| link.is_some_and(has_healthy_gateway));
+        let sidecars = self.instances(datacenter, service).filter(is_healthy).count();
         ResolvedTarget {
             service: service.to_owned(),
             datacenter: datacenter.unwrap_or_default().to_owned(),
-            healthy: self.instances(datacenter, service).filter(is_healthy).count(),
+            healthy: sidecars + reachable.map_or(0, |external| external.healthy),
+            external,
             problem: datacenter.and_then(|name| self.problem(name, service)),
-            is_stale: matches!(subscription, Some(RemoteService::Stale(_))),
+            is_stale: datacenter.is_some_and(|name| self.is_stale(name, service)),
             ..ResolvedTarget::default()
         }
+    }
+
+    fn is_stale(self, datacenter: &str, service: &str) -> bool {
+        matches!(self.subscription(datacenter, service), Some(RemoteService::Stale(_)))
     }
 
     fn subscription(self, datacenter: &str, service: &str) -> Option<&'a RemoteService> {
         Some(self.remote?.get(&RemoteKey::new(datacenter, service)))
     }
+}
+
+pub(crate) fn has_healthy_gateway(link: &Link) -> bool {
+    link.gateways().any(|gateway| gateway.status != CheckStatus::Critical)
+}
+
+fn external_endpoints(
+    link: &Link,
+    is_healthy: &impl Fn(&Instance<'_>) -> bool,
+) -> ExternalEndpoints {
+    let all: Vec<(&str, u16)> = match &link.destination {
+        Some(destination) => {
+            let port = u16::try_from(destination.port).unwrap_or_default();
+            destination.addresses.iter().map(|address| (address.as_str(), port)).collect()
+        }
+        None => {
+            let healthy = link.instances().filter(is_healthy);
+            healthy.map(|it| (it.address(), it.service.port)).collect()
+        }
+    };
+    let listed = all.iter().filter(|(_, port)| *port != 0).take(MAX_LISTED_ADDRESSES);
+    ExternalEndpoints {
+        healthy: all.len(),
+        addresses: listed.map(|(host, port)| join_host_port(host, *port)).collect(),
+        is_destination: link.destination.is_some(),
+    }
+}
+
+/// Returns whether a prepared query has filters, which a gateway cannot apply.
+pub(crate) fn is_selective(query: &ServiceQuery) -> bool {
+    query.only_passing
+        || !query.tags.is_empty()
+        || !query.node_meta.is_empty()
+        || !query.service_meta.is_empty()
+        || !query.ignore_check_ids.is_empty()
 }
 
 /// Returns the targets in other datacenters that a prepared query fails over to, in order.

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{gateway::GatewayExplanation, intention::Intention};
+use super::{catalog::ServiceKind, gateway::GatewayExplanation, intention::Intention};
 use crate::contract::META_K8S_CLUSTER;
 
 /// Path of the endpoint that returns a [`RouteExplanation`].
@@ -106,11 +106,12 @@ pub struct ExplainedTarget {
     /// Empty for the local datacenter.
     pub datacenter: String,
     pub peer: String,
-    /// The number of healthy instances. `None` if the caller may not read the service and all
-    /// nodes.
+    /// The number of healthy instances that proxies can reach. `None` if the caller may not read
+    /// the service, its gateways and all nodes.
     pub healthy: Option<usize>,
-    /// Why the servers have no current endpoints from `datacenter`. If set, `healthy` counts the
-    /// last known endpoints, which get traffic only if no other target is healthy.
+    /// Why a gateway or a link is missing, or why the servers have no current endpoints from
+    /// `datacenter`. If set, `healthy` is 0 or counts the last known endpoints, which get traffic
+    /// only if no other target is healthy.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub problem: String,
     /// The remedy for `problem`. Commands are in backticks.
@@ -119,6 +120,53 @@ pub struct ExplainedTarget {
     /// The decision if this standby target became active. `None` for the active target, for a
     /// remote target, and if the caller may not read the target's intentions.
     pub decision: Option<IntentionDecision>,
+    /// `local` or `remote` if the traffic passes mesh gateways. Empty otherwise.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub mesh_gateway_mode: String,
+    /// The gateways that the caller may read, in path order. Gateways with the same kind and
+    /// datacenter are alternatives.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gateways: Vec<GatewayHop>,
+    /// Set if a terminating gateway links the service and `healthy` is visible.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub external: Option<ExternalEndpoints>,
+}
+
+/// A mesh gateway or a terminating gateway on the way to a target.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct GatewayHop {
+    pub kind: ServiceKind,
+    pub name: String,
+    /// Empty for the local datacenter.
+    pub datacenter: String,
+    /// `None` if the caller may not read all nodes.
+    pub healthy_instances: Option<usize>,
+    /// Whether the gateway connects to the service with TLS. Set only for a terminating gateway in
+    /// the local datacenter.
+    #[serde(rename = "UsesTLS", skip_serializing_if = "Option::is_none")]
+    pub uses_tls: Option<bool>,
+    /// The name that the gateway verifies. If empty, the endpoint's host name or IP address.
+    #[serde(rename = "SNI", skip_serializing_if = "String::is_empty")]
+    pub sni: String,
+    /// Why the gateway refuses the target's connections. Proxies do not fail over in this case.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub problem: String,
+    /// The remedy for `problem`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub fix: String,
+}
+
+/// The endpoints that a terminating gateway connects to.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ExternalEndpoints {
+    /// The number of healthy instances, or of the addresses of a destination.
+    pub healthy: usize,
+    /// The first few of them as `HOST:PORT`. Instances without a port are omitted.
+    pub addresses: Vec<String>,
+    /// Whether they come from `Destination` in `service-defaults`.
+    pub is_destination: bool,
 }
 
 /// The result of checking intentions for a connection, for one request or for any request.

@@ -1,4 +1,4 @@
-//! Descriptions of ingress and API gateways, for `lictor explain`, `lictor doctor` and the web UI.
+//! Descriptions of gateways, for `lictor explain`, `lictor doctor` and the web UI.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,9 @@ use crate::namespace::is_namespace_name;
 /// Path of the endpoint that returns a [`GatewayReport`].
 pub const GATEWAYS_PATH: &str = "/v1/internal/gateways";
 
+/// Query parameter that adds [`GatewayReport::path_problems`].
+pub const PATHS_PARAMETER: &str = "paths";
+
 /// The `x-lictor-reason` of a request that matches no route of a gateway.
 pub const NO_ROUTE_REASON: &str = "no_route";
 
@@ -24,8 +27,20 @@ pub const INVALID_ROUTE_REASON: &str = "invalid_route";
 pub struct GatewayReport {
     pub gateways: Vec<GatewaySummary>,
     pub problems: Vec<StatusProblem>,
+    /// Listed only with [`PATHS_PARAMETER`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub path_problems: Vec<PathProblem>,
     /// Whether the report ended at a size limit or the time limit.
     pub is_truncated: bool,
+}
+
+/// A missing terminating gateway, mesh gateway or link.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct PathProblem {
+    pub problem: String,
+    /// Commands are in backticks.
+    pub fix: String,
 }
 
 /// A gateway and its backends.

@@ -189,7 +189,8 @@ pub struct EmptyTarget {
     /// Empty for the local datacenter.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub datacenter: String,
-    /// Why the servers have no current endpoints of the target or of a failover target.
+    /// Why the servers have no current endpoints of the target or of a failover target, or why a
+    /// terminating gateway provides none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub problem: String,
 }

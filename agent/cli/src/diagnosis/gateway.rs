@@ -2,7 +2,7 @@
 
 use lictor_api::types::{
     catalog::ServiceKind,
-    config_entry::{API_GATEWAY, INGRESS_GATEWAY, StatusCondition},
+    config_entry::{API_GATEWAY, INGRESS_GATEWAY, StatusCondition, TERMINATING_GATEWAY},
     gateway::StatusProblem,
     gateway_api::ObjectName,
 };
@@ -14,12 +14,20 @@ pub(crate) const GATEWAY: &str = "gateway";
 
 /// Returns the kind of a gateway's config entry.
 pub(crate) fn entry_kind(kind: ServiceKind) -> &'static str {
-    if kind == ServiceKind::ApiGateway { API_GATEWAY } else { INGRESS_GATEWAY }
+    match kind {
+        ServiceKind::ApiGateway => API_GATEWAY,
+        ServiceKind::TerminatingGateway => TERMINATING_GATEWAY,
+        _ => INGRESS_GATEWAY,
+    }
 }
 
 /// Returns the noun for a gateway in findings.
 pub(crate) fn gateway_label(kind: ServiceKind, is_kubernetes: bool) -> &'static str {
-    if is_kubernetes { "Kubernetes gateway" } else { entry_kind(kind) }
+    match kind {
+        _ if is_kubernetes => "Kubernetes gateway",
+        ServiceKind::MeshGateway => "mesh-gateway",
+        _ => entry_kind(kind),
+    }
 }
 
 /// Returns the command that shows the status and the events of a Kubernetes object.
@@ -37,7 +45,7 @@ pub(crate) fn read_command(kind: &str, name: &str) -> String {
 }
 
 pub(crate) fn start_command(kind: ServiceKind, name: &str) -> String {
-    let flag = if kind == ServiceKind::ApiGateway { "api" } else { "ingress" };
+    let flag = gateway_label(kind, false).trim_end_matches("-gateway");
     format!("lictor connect proxy -gateway {flag} -register -service {}", shell_quote(name))
 }
 

@@ -1,4 +1,4 @@
-//! The checks of `lictor doctor` for ingress and API gateways.
+//! The checks of `lictor doctor` for gateways.
 
 use lictor_api::types::gateway::{GatewayBackend, GatewayReport, GatewaySummary};
 
@@ -28,6 +28,9 @@ pub(super) fn findings(evidence: &Evidence<GatewayReport>, owners: &NameOwners) 
     let gateways = &report.gateways;
     let mut findings = limit(gateways.iter().filter_map(stopped_finding), "gateways do not run");
     findings.extend(limit(report.problems.iter().map(status_finding), "statuses are unhealthy"));
+    let paths = report.path_problems.iter();
+    let paths = paths.map(|it| Finding::new(Verdict::Warning, GATEWAY, &it.problem, &it.fix));
+    findings.extend(limit(paths, "gateways or links are missing"));
     let denials = gateways.iter().flat_map(|gateway| {
         gateway.backends.iter().filter_map(move |backend| denial_finding(gateway, backend, owners))
     });
@@ -148,6 +151,12 @@ mod tests {
         let [stopped, denial] = &found[..] else { panic!("{found:?}") };
         assert!(stopped.mend.ends_with("kubectl -n shop describe gateway edge"), "{stopped:?}");
         assert!(denial.mend.contains("{name: edge, action: allow}"), "{denial:?}");
+    }
+
+    #[test]
+    fn missing_gateway_or_link_is_a_warning() {
+        let found = check(json!({"PathProblems": [{"Problem": "no link", "Fix": "link it"}]}));
+        assert_eq!(found, [Finding::new(Verdict::Warning, GATEWAY, "no link", "link it")]);
     }
 
     #[test]

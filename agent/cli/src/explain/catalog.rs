@@ -34,7 +34,7 @@ const KUBERNETES_HINT: &str = "; pods with a sidecar are registered automaticall
 /// Reports where the source runs. An unregistered source is only a warning, because it can still
 /// have a sidecar.
 pub(super) fn source_service_finding(facts: &ExplainFacts) -> Finding {
-    let CatalogEntries { name, instances, endpoints } = &facts.source;
+    let CatalogEntries { name, instances, endpoints, .. } = &facts.source;
     match instances {
         Err(missing) => Finding::unknown("source", missing),
         Ok(rows) if rows.is_empty() && endpoints.as_ref().is_ok_and(Vec::is_empty) => {
@@ -91,7 +91,7 @@ fn source_sidecar_problem(
 /// Reports the local address on which the source service's sidecar accepts connections for the
 /// destination service, or warns if no such upstream is registered.
 pub(super) fn upstream_finding(facts: &ExplainFacts) -> Option<Finding> {
-    let CatalogEntries { name: source, instances, endpoints } = &facts.source;
+    let CatalogEntries { name: source, instances, endpoints, .. } = &facts.source;
     let (instances, proxies) = match (instances, endpoints) {
         (Ok(instances), Ok(proxies)) => (instances, proxies),
         (Ok(_), Err(missing)) => return Some(Finding::unknown("upstream", missing)),
@@ -175,7 +175,7 @@ fn registered_upstream_finding(
 
 /// Reports where the destination runs, or suggests a similar service name.
 pub(super) fn destination_service_finding(facts: &ExplainFacts) -> Finding {
-    let CatalogEntries { name, instances, endpoints } = &facts.destination;
+    let CatalogEntries { name, instances, endpoints, .. } = &facts.destination;
     match instances {
         Err(missing) => Finding::unknown("destination", missing),
         Ok(rows) if rows.is_empty() && endpoints.as_ref().is_ok_and(Vec::is_empty) => {
@@ -235,7 +235,7 @@ pub(super) fn sidecar_health_finding(facts: &ExplainFacts, target: &CatalogEntri
         let id = instances.map(|row| row.service.id.as_str()).next().unwrap_or(name);
         let mend = format!(
             "add connect {{ sidecar_service {{}} }} to its definition, lictor reload, and run \
-             lictor connect proxy -sidecar-for {}",
+             lictor connect proxy -sidecar-for {}; or link it in a terminating-gateway entry",
             shell_quote(id)
         );
         let text = format!("{name} is registered without a sidecar to accept mesh connections");

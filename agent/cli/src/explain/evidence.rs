@@ -68,21 +68,22 @@ async fn fetch_reported_failures(client: &Client, facts: &ExplainFacts) -> Vec<C
         let Some(row) = failing else { return Vec::new() };
         let path = format!("/v1/health/connect/{}", escape(&row.destination));
         let proxies = fetch(client, &path, &[], "").await;
-        fetch_failures(client, &proxies, "inbound").await
+        fetch_failures(client, &proxies, Some("inbound")).await
     };
     let (outbound, inbound, target) = tokio::join!(
-        fetch_failures(client, facts.source_proxies(), "outbound"),
-        fetch_failures(client, &facts.destination.endpoints, "inbound"),
+        fetch_failures(client, facts.source_proxies(), Some("outbound")),
+        fetch_failures(client, &facts.destination.endpoints, Some("inbound")),
         Box::pin(target),
     );
     outbound.into_iter().chain(inbound).chain(target).collect()
 }
 
-/// A missing report is ignored, because reports only add error messages to the counts.
-async fn fetch_failures(
+/// A missing report is ignored, because reports only add error messages to the counts. `None`
+/// selects both sides.
+pub(super) async fn fetch_failures(
     client: &Client,
     proxies: &Fetched<Vec<CheckServiceNode>>,
-    side: &str,
+    side: Option<&str>,
 ) -> Vec<ConnectionFailure> {
     let proxies = proxies.iter().flatten().take(MAX_REPORTS_PER_SERVICE);
     let reports = join_all(proxies.map(|proxy| fetch_report(client, proxy))).await;
@@ -91,7 +92,7 @@ async fn fetch_failures(
         let timestamp_seconds = time.parse::<jiff::Timestamp>().ok()?.as_second();
         Some(ConnectionFailure { timestamp_seconds, ..failure })
     });
-    failures.filter(|failure| failure.side == side).collect()
+    failures.filter(|failure| side.is_none_or(|side| failure.side == side)).collect()
 }
 
 async fn fetch_report(client: &Client, proxy: &CheckServiceNode) -> Fetched<SidecarReport> {

@@ -53,6 +53,7 @@ pub(super) struct ExplainFacts {
     /// The routes and targets of the destination. `None` if the agent is too old to explain them.
     pub(super) routing: Fetched<Option<RouteExplanation>>,
     pub(super) remote: Vec<RemoteTarget>,
+    pub(super) hops: Vec<HopFacts>,
     /// Whether `routing` was requested for one HTTP request.
     pub(super) has_request: bool,
     pub(super) roots: Fetched<CaRootList>,
@@ -246,6 +247,15 @@ pub(super) struct RemoteTarget {
     pub(super) inbound: Fetched<ExplainedSplit>,
 }
 
+/// The instances and the reported failures of a terminating gateway or a mesh gateway.
+#[derive(Debug)]
+pub(super) struct HopFacts {
+    /// Empty for the local datacenter.
+    pub(super) datacenter: String,
+    pub(super) entries: CatalogEntries,
+    pub(super) failures: Vec<ConnectionFailure>,
+}
+
 /// The catalog entries of a service.
 #[derive(Debug)]
 pub(super) struct CatalogEntries {
@@ -254,6 +264,38 @@ pub(super) struct CatalogEntries {
     pub(super) instances: Fetched<Vec<CheckServiceNode>>,
     /// The service's sidecars and its mesh-native instances.
     pub(super) endpoints: Fetched<Vec<CheckServiceNode>>,
+    /// Whether a terminating gateway is registered for the service.
+    pub(super) is_linked: bool,
+}
+
+impl CatalogEntries {
+    /// Removes the terminating gateways from `endpoints`. They refuse the probe for sidecars.
+    pub(super) fn new(
+        name: &str,
+        instances: Fetched<Vec<CheckServiceNode>>,
+        mut endpoints: Fetched<Vec<CheckServiceNode>>,
+    ) -> Self {
+        let is_hop = |row: &CheckServiceNode| row.service.kind == ServiceKind::TerminatingGateway;
+        let is_linked = endpoints.iter().flatten().any(is_hop);
+        if let Ok(rows) = &mut endpoints {
+            rows.retain(|row| !is_hop(row));
+        }
+        Self { name: name.to_owned(), instances, endpoints, is_linked }
+    }
+
+    /// Returns whether the service needs a terminating gateway instead of sidecars. `targets` are
+    /// its explained targets.
+    pub(super) fn is_external<'a>(
+        &self,
+        mut targets: impl Iterator<Item = &'a ExplainedTarget>,
+    ) -> bool {
+        let needs_gateway = |target: &ExplainedTarget| {
+            !target.problem.is_empty()
+                || target.gateways.iter().any(|hop| hop.kind == ServiceKind::TerminatingGateway)
+        };
+        self.endpoints.iter().flatten().next().is_none()
+            && (self.is_linked || targets.any(needs_gateway))
+    }
 }
 
 /// The admin address of a sidecar and its recent failures.

@@ -13,7 +13,7 @@ use super::{
     authorization, catalog, connection,
     facts::ExplainFacts,
     gateway::{self, LISTENER},
-    naming, pods, remote,
+    hops, naming, pods, remote,
     replication::replication_finding,
     routing::{self, DestinationShare},
     service_backend, traffic,
@@ -92,22 +92,32 @@ fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     let share = DestinationShare::from_facts(facts);
     let destination = catalog::destination_service_finding(facts);
-    let has_instances = share != DestinationShare::Nothing && destination.verdict == Verdict::Ok;
+    let is_external = facts.destination.is_external(hops::own_targets(facts));
+    let has_instances =
+        !is_external && share != DestinationShare::Nothing && destination.verdict == Verdict::Ok;
     // A name that routes or redirects to other services needs no registration of its own.
-    if has_instances || share == DestinationShare::All {
+    if has_instances || share == DestinationShare::All && !is_external {
         findings.push(destination);
     }
     let unapplied = facts.unapplied.iter().filter(|entry| affects_connection(entry, facts));
     findings.extend(unapplied_findings(unapplied));
     findings.extend(remote::instance_findings(facts));
     findings.extend(routing::route_findings(facts));
+    findings.extend(hops::hop_findings(facts));
     findings.extend(remote::failover_findings(facts));
     if !has_instances {
-        if share != DestinationShare::All {
+        if is_external || share != DestinationShare::All {
             findings.extend(authorization::authorization_findings(facts));
+        }
+        if is_external {
+            findings.extend(connection::certificate_findings(facts));
         }
         return findings;
     }
+    // A terminating gateway still serves the destination if its sidecars fail.
+    let has_gateway =
+        hops::own_targets(facts).any(|it| it.external.is_some() && it.healthy > Some(0));
+    let share = if has_gateway { DestinationShare::Part } else { share };
     findings.extend(catalog::duplicate_instance_finding(facts));
     let health = service_backend::identity_only_finding(facts)
         .unwrap_or_else(|| catalog::sidecar_health_finding(facts, &facts.destination));

@@ -1,6 +1,6 @@
 //! The steps of `lictor explain` for targets in other datacenters.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, iter};
 
 use lictor_api::types::explain::{ExplainedSplit, ExplainedTarget};
 
@@ -20,6 +20,9 @@ pub(super) fn instance_findings(facts: &ExplainFacts) -> Vec<Finding> {
     for split in all_splits(explanation) {
         for target in split.targets.first().into_iter().chain(split.active()) {
             let Some(remote) = facts.remote_target(split, target) else { continue };
+            if remote.entries.is_external(iter::once(target)) {
+                continue;
+            }
             let limit = if target.healthy == Some(0) { on_failure } else { Verdict::Warning };
             for finding in catalog_findings(facts, &remote.entries) {
                 let finding = Finding { verdict: finding.verdict.min(limit), ..finding };
@@ -127,7 +130,7 @@ fn failover_finding(
 }
 
 fn catalog_findings(facts: &ExplainFacts, entries: &CatalogEntries) -> Vec<Finding> {
-    let CatalogEntries { name, instances, endpoints } = entries;
+    let CatalogEntries { name, instances, endpoints, .. } = entries;
     match (instances, endpoints) {
         (Err(missing), _) | (_, Err(missing)) => {
             let finding = unknown("destination", missing);
@@ -161,7 +164,7 @@ fn unknown(subject: &'static str, missing: &FetchError) -> Finding {
 }
 
 /// Several routes can share a target.
-fn push_once(findings: &mut Vec<Finding>, finding: Finding) {
+pub(super) fn push_once(findings: &mut Vec<Finding>, finding: Finding) {
     if !findings.contains(&finding) {
         findings.push(finding);
     }

@@ -8,7 +8,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lictor_api::{
     client::{Client, Config},
-    types::explain::{DIRECT_PARAMETER, EXPLAIN_PATH, ExplainedSplit, RouteExplanation},
+    types::{
+        catalog::ServiceKind,
+        explain::{
+            DIRECT_PARAMETER, EXPLAIN_PATH, ExplainedSplit, ExplainedTarget, GatewayHop,
+            RouteExplanation,
+        },
+    },
 };
 
 use super::{
@@ -52,6 +58,9 @@ pub(super) fn add_targets(facts: &mut ExplainFacts, targets: Vec<RemoteTarget>) 
         for (index, call) in calls.iter().enumerate() {
             let found = targets.iter().find(|target| target.call == *call);
             let Some(Ok(inbound)) = found.map(|target| &target.inbound) else { continue };
+            if let Some(there) = inbound.targets.first() {
+                add_terminating_gateways(&mut split.targets[index], there);
+            }
             if index == split.active_target {
                 split.is_http = inbound.is_http;
                 split.local_request_timeout_ms = inbound.local_request_timeout_ms;
@@ -63,6 +72,24 @@ pub(super) fn add_targets(facts: &mut ExplainFacts, targets: Vec<RemoteTarget>) 
         }
     }
     facts.remote = targets;
+}
+
+/// Adds what only the target's datacenter knows: the TLS settings, the gateways that do not run,
+/// and a missing link.
+fn add_terminating_gateways(target: &mut ExplainedTarget, there: &ExplainedTarget) {
+    let is_external = target.external.is_some() || target.healthy == Some(0);
+    if is_external && !there.gateways.is_empty() {
+        target.gateways.retain(|hop| hop.kind != ServiceKind::TerminatingGateway);
+        for hop in &there.gateways {
+            target
+                .gateways
+                .push(GatewayHop { datacenter: target.datacenter.clone(), ..hop.clone() });
+        }
+    }
+    if target.healthy == Some(0) && !there.problem.is_empty() {
+        target.problem.clone_from(&there.problem);
+        target.fix = format!("in datacenter {}, {}", target.datacenter, there.fix);
+    }
 }
 
 async fn examine(config: &Config, source: &str, call: RemoteCall) -> Option<RemoteTarget> {

@@ -40,5 +40,5 @@ pub(super) async fn catalog_entries(
         fetch_with_timeout(limit, client, &service, &[], REQUIRED_PERMISSIONS),
         fetch_with_timeout(limit, client, &connect, &merged, REQUIRED_PERMISSIONS)
     );
-    CatalogEntries { name: name.to_owned(), instances, endpoints }
+    CatalogEntries::new(name, instances, endpoints)
 }

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use lictor_api::{
     GoDuration,
-    types::explain::{ExplainedRoute, ExplainedSplit, ExplainedTarget, RouteExplanation},
+    types::{
+        catalog::ServiceKind,
+        explain::{ExplainedRoute, ExplainedSplit, ExplainedTarget, RouteExplanation},
+    },
 };
 
 use super::facts::ExplainFacts;
@@ -82,10 +85,19 @@ pub(super) fn unexplained_upstream_finding(facts: &ExplainFacts) -> Option<Findi
     })
 }
 
+/// Returns whether only terminating gateways lead to `target`, and all of them refuse it.
+pub(super) fn is_refused(target: &ExplainedTarget) -> bool {
+    let gateways = target.gateways.iter().filter(|hop| hop.kind == ServiceKind::TerminatingGateway);
+    let mut used = gateways.filter(|hop| hop.healthy_instances != Some(0)).peekable();
+    target.external.as_ref().is_some_and(|external| Some(external.healthy) == target.healthy)
+        && used.peek().is_some()
+        && used.all(|hop| !hop.problem.is_empty())
+}
+
 /// Returns the verdict for a split that fails. The destination is unreachable only if all fail.
 pub(super) fn failure_verdict(explanation: &RouteExplanation) -> Verdict {
     let fails = |split: &ExplainedSplit| {
-        split.active().is_none_or(|target| target.healthy == Some(0))
+        split.active().is_none_or(|target| target.healthy == Some(0) || is_refused(target))
             || split.decision.as_ref().is_some_and(|decision| !decision.allowed)
     };
     let is_total = !explanation.is_truncated && all_splits(explanation).all(fails);

@@ -3,7 +3,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::fixtures::{
-    api_resolver, caller, entry, inspect, mesh_with_api, register, remote_api, store,
+    api_resolver, caller, entry, inspect, mesh_with_api, mesh_with_external_db, register,
+    register_gateway, remote_api, store,
 };
 
 /// Returns a mesh that splits the requests for `api` between `v1` and `subset`.
@@ -92,6 +93,23 @@ fn tcp_redirect_is_checked() {
     let found = empty_targets(&state);
     assert_eq!(Vec::from_iter(found.iter().map(|it| (&*it.service, it.percent))), [("sql", 100.0)]);
     register(&mut state, "sql", "v1", "warning");
+    assert!(empty_targets(&state).is_empty());
+}
+
+#[test]
+fn linked_target_is_empty_until_its_gateway_is_healthy() {
+    let mut state = mesh_with_external_db();
+    store(&mut state, entry("service-resolver", "sql", json!({"Redirect": {"Service": "db"}})));
+    let found = empty_targets(&state);
+    let expected = (1, "no terminating gateway of \"db\" has a healthy instance");
+    assert_eq!((found[0].service_instances, &*found[0].problem), expected);
+
+    let rules = [r#"service "sql""#, r#"service "db""#, r#"node_prefix """#];
+    let viewer = caller(&rules.map(|rule| format!("{rule} {{ policy = \"read\" }}")).join("\n"));
+    let found = find_empty_targets(inspect(&state, Some(&viewer)));
+    assert!(found.targets.is_empty() && found.is_filtered);
+
+    register_gateway(&mut state, "terminating-gateway", "egress", "passing");
     assert!(empty_targets(&state).is_empty());
 }
 

@@ -61,7 +61,8 @@ pub fn report_gateways(
     let mut problems = reporter.problems(&views);
     reporter.limit(&mut problems);
     let gateways = views.into_iter().filter_map(|view| reporter.summarize(view)).collect();
-    (GatewayReport { gateways, problems, is_truncated: reporter.is_truncated }, is_filtered)
+    let is_truncated = reporter.is_truncated;
+    (GatewayReport { gateways, problems, is_truncated, ..GatewayReport::default() }, is_filtered)
 }
 
 fn all_gateways(state: &State) -> Vec<(ServiceKind, &str)> {

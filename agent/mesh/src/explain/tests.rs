@@ -1,5 +1,6 @@
 mod datacenters;
 mod gateways;
+mod hops;
 mod kubernetes_gateways;
 
 use std::sync::Arc;

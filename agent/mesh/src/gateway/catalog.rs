@@ -1,16 +1,22 @@
 //! Lists the services behind gateways, and the gateways in front of a service.
 
+use std::collections::BTreeMap;
+
 use lictor_api::{
     contract::CONSUL_SERVICE,
+    names::fold,
     types::{
         catalog::ServiceKind,
         config_entry::{
-            ConfigEntry, INGRESS_GATEWAY, IngressGateway, IngressListener, TERMINATING_GATEWAY,
-            TerminatingGateway,
+            ConfigEntry, INGRESS_GATEWAY, IngressGateway, IngressListener, ServiceDefaults,
+            TERMINATING_GATEWAY, TerminatingGateway,
         },
     },
 };
-use lictor_core::state::{Instance, State};
+use lictor_core::{
+    feature_level::LINKED_SERVICES_LEVEL,
+    state::{Instance, State},
+};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -55,6 +61,9 @@ pub struct GatewayService {
     /// by name.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub from_wildcard: bool,
+    /// `destination` if `service-defaults` has the service's addresses. Terminating gateways only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_kind: Option<&'static str>,
     /// Raft index at which the gateway's config entry was created.
     pub create_index: u64,
     /// Raft index at which the gateway's config entry last changed.
@@ -93,21 +102,7 @@ pub fn services(state: &State, gateway: &str) -> Vec<GatewayService> {
         }
     }
     if let Some(entry) = state.config_entries.find::<TerminatingGateway>(gateway) {
-        for service in &entry.services {
-            let template = GatewayService {
-                gateway: ServiceReference { name: entry.name.clone() },
-                gateway_kind: TERMINATING_GATEWAY,
-                ca_file: service.ca_file.clone(),
-                cert_file: service.cert_file.clone(),
-                key_file: service.key_file.clone(),
-                sni: service.sni.clone(),
-                create_index: entry.create_index,
-                modify_index: entry.modify_index,
-                ..GatewayService::default()
-            };
-            let is_eligible = |name: &str| !is_in_mesh(state, name);
-            found.extend(expand_wildcard(state, &service.name, &template, &is_eligible));
-        }
+        found.extend(linked_services(state, entry));
     }
     // Sort by the JSON-encoded service name, then by port.
     let key = |link: &GatewayService| {
@@ -118,6 +113,40 @@ pub fn services(state: &State, gateway: &str) -> Vec<GatewayService> {
     found.sort_by_cached_key(|link| (key(link), link.from_wildcard));
     found.dedup_by_key(|link| key(link));
     found
+}
+
+fn linked_services(state: &State, entry: &TerminatingGateway) -> Vec<GatewayService> {
+    let listed = BTreeMap::from_iter(entry.services.iter().map(|it| (fold(&it.name), it)));
+    let names: Vec<&str> = if state.cluster.feature_level >= LINKED_SERVICES_LEVEL {
+        state.catalog.services_linked_by(&entry.name).map(|link| link.name.as_str()).collect()
+    } else {
+        // The catalog has no links until all servers are upgraded.
+        let named = entry.services.iter().map(|it| it.name.as_str()).filter(|it| *it != WILDCARD);
+        let is_unnamed = |name: &&str| !listed.contains_key(&*fold(name));
+        let others = typical_services(state).filter(is_unnamed);
+        named.chain(others.filter(|name| !has_mesh_endpoint(state, name))).collect()
+    };
+    let rows = names.into_iter().filter_map(|name| {
+        let named = listed.get(&*fold(name));
+        let service = named.or(listed.get(WILDCARD))?;
+        let defaults = state.config_entries.find::<ServiceDefaults>(name);
+        let is_destination = defaults.is_some_and(|entry| entry.destination.is_some());
+        Some(GatewayService {
+            gateway: ServiceReference { name: entry.name.clone() },
+            service: ServiceReference { name: name.to_owned() },
+            gateway_kind: TERMINATING_GATEWAY,
+            ca_file: service.ca_file.clone(),
+            cert_file: service.cert_file.clone(),
+            key_file: service.key_file.clone(),
+            sni: service.sni.clone(),
+            from_wildcard: named.is_none(),
+            service_kind: is_destination.then_some("destination"),
+            create_index: entry.create_index,
+            modify_index: entry.modify_index,
+            ..GatewayService::default()
+        })
+    });
+    rows.collect()
 }
 
 /// Copies `template` for the named service, or for every eligible service if `name` is `*`.
@@ -171,12 +200,19 @@ pub(super) fn typical_services(state: &State) -> impl Iterator<Item = &str> {
     state.catalog.service_names().map(|name| &**name).filter(is_typical)
 }
 
+/// Returns whether a service has a sidecar, a mesh-native instance or a terminating gateway.
 pub(super) fn is_in_mesh(state: &State, service: &str) -> bool {
+    has_mesh_endpoint(state, service)
+        || service != WILDCARD && state.catalog.link(service).is_some()
+}
+
+fn has_mesh_endpoint(state: &State, service: &str) -> bool {
     state.catalog.connect_instances(service).next().is_some()
 }
 
-/// Returns whether the wildcard `*` in an ingress listener matches `service`. The service must be
-/// in the mesh and use the listener's protocol.
+/// Returns whether the wildcard `*` in an ingress listener matches `service`. The service must
+/// have its own mesh endpoints and use the listener's protocol.
 pub(super) fn listener_can_serve(state: &State, listener: &IngressListener, service: &str) -> bool {
-    is_in_mesh(state, service) && protocol(&state.config_entries, service) == listener.protocol
+    has_mesh_endpoint(state, service)
+        && protocol(&state.config_entries, service) == listener.protocol
 }

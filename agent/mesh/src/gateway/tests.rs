@@ -8,6 +8,7 @@ use lictor_core::{
 use serde_json::{Value, json};
 
 use super::*;
+use crate::fixtures::{entry, mesh_with_external_db, store};
 
 /// Returns a state with `web` in the mesh, `db` outside of it, and these entries.
 fn state_with_entries(entries: &[Value]) -> State {
@@ -41,7 +42,8 @@ fn service_names_in_order(rows: &[GatewayService]) -> Vec<&str> {
 fn lists_named_and_wildcard_gateway_services() {
     let state = state_with_entries(&[
         json!({"Kind": "terminating-gateway", "Name": "out",
-            "Services": [{"Name": "*", "SNI": "any"}, {"Name": "api", "SNI": "api"}]}),
+            "Services": [{"Name": "*", "CAFile": "ca.pem", "SNI": "any"},
+                {"Name": "api", "CAFile": "ca.pem", "SNI": "api"}]}),
         json!({"Kind": "ingress-gateway", "Name": "in", "Listeners": [
             {"Port": 1, "Services": [{"Name": "web"}]}]}),
     ]);
@@ -57,6 +59,19 @@ fn lists_named_and_wildcard_gateway_services() {
     let gateways = |service| ingress(&state, service).map(|one| one.service.service.clone());
     assert_eq!(gateways("Web").collect::<Vec<_>>(), ["in"]);
     assert_eq!(gateways("db").count(), 0);
+}
+
+#[test]
+fn lists_the_links_of_the_catalog_with_destinations() {
+    let mut state = mesh_with_external_db();
+    let destination = json!({"Destination": {"Addresses": ["example.com"], "Port": 443}});
+    store(&mut state, entry("service-defaults", "site", destination));
+    let listed = json!({"Services": [{"Name": "*"}, {"Name": "DB", "CAFile": "ca.pem"}]});
+    store(&mut state, entry("terminating-gateway", "egress", listed));
+    let rows = services(&state, "egress");
+    assert_eq!(service_names_in_order(&rows), ["DB", "site"]);
+    let details = rows.iter().map(|row| (&*row.ca_file, row.from_wildcard, row.service_kind));
+    assert_eq!(Vec::from_iter(details), [("ca.pem", false, None), ("", true, Some("destination"))]);
 }
 
 #[test]

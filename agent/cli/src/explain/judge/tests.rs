@@ -4,6 +4,7 @@
 mod calls;
 mod datacenters;
 mod gateways;
+mod hops;
 mod namespaces;
 mod routing;
 
@@ -56,6 +57,7 @@ fn healthy_facts() -> ExplainFacts {
         name: name.to_owned(),
         instances: Ok(from_json(json!([health_entry_json(name, 80, &passing)]))),
         endpoints: Ok(from_json(json!([health_entry_json("db-sidecar-proxy", 21000, &passing)]))),
+        is_linked: false,
     };
     let certificate = Certificate {
         identity: format!("spiffe://{DOMAIN}/ns/default/dc/dc1/svc/db"),
@@ -77,6 +79,7 @@ fn healthy_facts() -> ExplainFacts {
         upstream: UpstreamChoice::default(),
         routing: Ok(None),
         remote: Vec::new(),
+        hops: Vec::new(),
         has_request: false,
         roots: Ok(CaRootList {
             active_root_id: "r".to_owned(),
@@ -177,8 +180,7 @@ fn reports_missing_registrations() {
         Verdict::Broken,
         "no service dbb is registered; did you mean db?",
         |facts| {
-            let name = "dbb".to_owned();
-            facts.destination = CatalogEntries { name, instances: none(), endpoints: none() };
+            facts.destination = CatalogEntries::new("dbb", none(), none());
         },
     );
     assert_fault_is_reported(Verdict::Broken, "registered without a sidecar", |facts| {
@@ -188,8 +190,7 @@ fn reports_missing_registrations() {
         Verdict::Warning,
         "no service wbe is registered; did you mean web?",
         |facts| {
-            let name = "wbe".to_owned();
-            facts.source = CatalogEntries { name, instances: none(), endpoints: none() };
+            facts.source = CatalogEntries::new("wbe", none(), none());
         },
     );
     assert_fault_is_reported(Verdict::Warning, "web is registered without a sidecar", |facts| {

@@ -15,7 +15,10 @@ use crate::{
             last_failure_age,
         },
     },
-    explain::facts::{ConnectionFailure, ExplainFacts},
+    explain::{
+        facts::{ConnectionFailure, ExplainFacts},
+        routing::all_splits,
+    },
 };
 
 /// Older entries of a sidecar's report are not about the calls of the last minute. The margin
@@ -84,11 +87,41 @@ fn reported_error<'a>(
         .max_by_key(|it| (it.is_inbound(), it.timestamp_seconds))
 }
 
+/// Returns the next step for a failure to reach a target behind gateways.
+fn gateway_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<String> {
+    let splits = facts.explanation().into_iter().flat_map(all_splits);
+    let target = splits.flat_map(|split| &split.targets).find(|target| {
+        target.service.eq_ignore_ascii_case(&row.destination)
+            && target.datacenter.eq_ignore_ascii_case(&row.destination_datacenter)
+    })?;
+    let (first, last) = (target.gateways.first()?, target.gateways.last()?);
+    let service = &target.service;
+    match reason {
+        "no_endpoints" if !target.fix.is_empty() => Some(target.fix.clone()),
+        "connect_failed" => Some(format!(
+            "check that the gateway {} runs, and that the caller reaches its address",
+            first.name
+        )),
+        "handshake_failed" => Some(format!(
+            "check the log of each gateway on the way to {service}, starting with {}",
+            first.name
+        )),
+        "dial_failed" if target.external.is_some() => Some(format!(
+            "check that the gateway {} reaches {service}, and the TLS settings in its entry",
+            last.name
+        )),
+        _ => None,
+    }
+}
+
 fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, error: &str) -> String {
     let (service, target) = (&row.destination, describe_subset(&row.destination, &row.subset));
     if let Some(object) = parse_service_host(service).filter(|_| row.is_outside_mesh) {
         let command = describe_command("service", &object);
         return format!("check the Service's ports, and the log of its pods: {command}");
+    }
+    if let Some(advice) = gateway_advice(facts, row, reason) {
+        return advice;
     }
     let protocol = facts.explanation().map_or("", |explanation| explanation.protocol.as_str());
     // The protocol cannot be the cause if the sidecar fails to connect.

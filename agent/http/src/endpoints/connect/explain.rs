@@ -9,9 +9,11 @@ use lictor_api::{
         config_entry::{
             API_GATEWAY, HTTP_ROUTE, INGRESS_GATEWAY, JWT_PROVIDER, MESH, PROXY_DEFAULTS,
             SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER,
-            SERVICE_SPLITTER, TCP_ROUTE,
+            SERVICE_SPLITTER, TCP_ROUTE, TERMINATING_GATEWAY,
         },
-        explain::{DIRECT_PARAMETER, RouteExplanation, UPSTREAM_DATACENTER_PARAMETER},
+        explain::{
+            DIRECT_PARAMETER, ExplainedTarget, RouteExplanation, UPSTREAM_DATACENTER_PARAMETER,
+        },
         prepared_query::PreparedQuery,
     },
     upstream::PREPARED_QUERY,
@@ -23,19 +25,18 @@ use lictor_core::{
 };
 use lictor_mesh::{
     explain::{Resolution, RouteQuery, explain_routes},
-    remote::{RemoteKey, RemoteMesh, RemoteProblem, RemoteService},
+    remote::{RemoteKey, RemoteMesh},
 };
 use lictor_runtime::pool;
-use tokio::time::timeout;
 
 use super::{
     intentions::source_and_destination,
     sample_request::{has_host, sample_request},
 };
-use crate::{Context, HttpError, Request, Response, ResponseExt};
+use crate::{Context, HttpError, Request, Response, ResponseExt, endpoints::remote_mesh};
 
 /// The kinds of config entries that an explanation depends on.
-const ENTRY_KINDS: [&str; 12] = [
+const ENTRY_KINDS: [&str; 13] = [
     API_GATEWAY,
     HTTP_ROUTE,
     INGRESS_GATEWAY,
@@ -48,10 +49,9 @@ const ENTRY_KINDS: [&str; 12] = [
     SERVICE_ROUTER,
     SERVICE_SPLITTER,
     TCP_ROUTE,
+    TERMINATING_GATEWAY,
 ];
 
-/// Maximum number of subscriptions to other datacenters that one request opens.
-const MAX_LOADED_SERVICES: usize = 64;
 /// Maximum wait for the targets of a new resolver. `lictor explain` waits one second for its first
 /// response.
 const RESOLVER_WAIT: Duration = Duration::from_millis(500);
@@ -67,10 +67,10 @@ const UPSTREAM_WAIT: Duration = Duration::from_secs(2);
 pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Response, HttpError> {
     let (source, written) = source_and_destination(&cx, &request)?;
     let prepared = match written.strip_prefix(PREPARED_QUERY) {
-        Some(name) => Some(find_query(&cx, name).await?),
+        Some(name) => Some((name.to_owned(), find_query(&cx, name).await?)),
         None => None,
     };
-    let destination = prepared.as_ref().map_or(written, |query| query.service.service.clone());
+    let destination = prepared.as_ref().map_or(written, |(_, query)| query.service.service.clone());
     let service = ServiceName::from(destination.as_str());
     cx.authorize(&Access::read_service(&service))?;
     let sample = sample_request(&request, &destination)?.map(Box::new);
@@ -81,7 +81,7 @@ pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Res
     let (meta, state) = cx.read(&request, topics, |state| Box::new(State::clone(state))).await?;
     cx.authorize(&Access::read_service(&service))?;
     let resolution = match (&prepared, request.param(UPSTREAM_DATACENTER_PARAMETER)) {
-        (Some(query), _) => Resolution::PreparedQuery(&query.service),
+        (Some((name, query)), _) => Resolution::PreparedQuery { name, query: &query.service },
         _ if request.has(DIRECT_PARAMETER) => {
             cx.agent.require_intentions(&state)?;
             Resolution::Direct
@@ -109,7 +109,7 @@ pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Res
     if !missing.is_empty() {
         let is_chain = matches!(resolution, Resolution::Chain);
         let max_wait = if is_chain { RESOLVER_WAIT } else { UPSTREAM_WAIT };
-        let loaded = Box::pin(load(&cx, missing, max_wait)).await?;
+        let loaded = Box::pin(remote_mesh::load(&cx, missing, max_wait)).await?;
         let query = RouteQuery { remote: Some(&loaded), ..query };
         explanation = pool::run(|| explain_routes(&state, query)).await?;
     }
@@ -127,35 +127,17 @@ async fn find_query(cx: &Context, name: &str) -> Result<Arc<PreparedQuery>, Http
     Ok(query)
 }
 
-/// Returns the remote targets without a first response. Only a target that the caller may read has
-/// a problem, so the caller cannot subscribe to other services.
+/// Returns the remote targets and mesh gateways without a first response. Only a target that the
+/// caller may read has a problem or a mode, so the caller cannot subscribe to other services.
 fn missing_services(explanation: &RouteExplanation, remote: &RemoteMesh) -> BTreeSet<RemoteKey> {
     let splits = explanation.routes.iter().flat_map(|route| &route.splits);
-    splits
-        .flat_map(|split| &split.targets)
-        .filter(|target| !target.problem.is_empty())
-        .map(|target| RemoteKey::new(&target.datacenter, &target.service))
-        .filter(|key| matches!(remote.get(key), RemoteService::Unavailable(RemoteProblem::Loading)))
-        .take(MAX_LOADED_SERVICES)
-        .collect()
-}
-
-/// Returns a snapshot that includes `missing`, unless a datacenter is too slow.
-async fn load(
-    cx: &Context,
-    missing: BTreeSet<RemoteKey>,
-    max_wait: Duration,
-) -> Result<RemoteMesh, HttpError> {
-    let services = &cx.agent.role.as_ref().ok_or(HttpError::NoServers)?.remote_services;
-    let known = cx.agent.forwarder.servers().datacenters();
-    // A mistyped datacenter must not cause a subscription, or a warning in the log.
-    let (wanted, unknown): (BTreeSet<_>, BTreeSet<_>) = missing
-        .into_iter()
-        .partition(|key| known.iter().any(|name| name.eq_ignore_ascii_case(&key.datacenter)));
-    let loaded = timeout(max_wait, services.load(&wanted)).await;
-    let mut remote = Arc::unwrap_or_clone(loaded.unwrap_or_else(|_| services.snapshot()));
-    for key in unknown {
-        remote.insert(key, RemoteService::Unavailable(RemoteProblem::Unknown));
-    }
-    Ok(remote)
+    let targets = splits.flat_map(|split| &split.targets).filter(|it| !it.datacenter.is_empty());
+    let keys = targets.flat_map(|target| {
+        let ExplainedTarget { service, datacenter, problem, mesh_gateway_mode, .. } = target;
+        let service = (!problem.is_empty()).then(|| RemoteKey::new(datacenter, service));
+        let gateways =
+            (!mesh_gateway_mode.is_empty()).then(|| RemoteKey::mesh_gateways(datacenter));
+        service.into_iter().chain(gateways)
+    });
+    remote_mesh::missing(keys, remote)
 }

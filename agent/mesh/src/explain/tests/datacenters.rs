@@ -74,7 +74,7 @@ fn prepared_query_filters_the_instances_of_each_datacenter() {
     for (tag, healthy) in [("stable", 1), ("canary", 0)] {
         let query = json!({"Service": "api", "Tags": [tag], "Failover": failover});
         let query: ServiceQuery = serde_json::from_value(query).unwrap();
-        let resolution = Resolution::PreparedQuery(&query);
+        let resolution = Resolution::PreparedQuery { name: "q", query: &query };
         let split = first_split(&State::default(), RouteQuery { resolution, ..QUERY });
         let expected = [("", Some(0)), ("current", Some(healthy)), ("foreign", Some(0))];
         assert_eq!(health(&split), expected, "{tag}");

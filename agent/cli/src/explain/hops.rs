@@ -1,0 +1,201 @@
+//! The steps of `lictor explain` for the mesh gateways and terminating gateways before a target.
+
+use lictor_api::types::{
+    catalog::ServiceKind,
+    explain::{ExplainedTarget, ExternalEndpoints, GatewayHop},
+};
+
+use super::{
+    catalog::unhealthy_cause,
+    facts::{ConnectionFailure, ExplainFacts, HopFacts},
+    remote::{in_datacenter, push_once},
+    routing::{all_splits, failure_verdict, is_refused, target_name},
+};
+use crate::diagnosis::{
+    FetchError, Finding, Verdict, format_duration,
+    gateway::{GATEWAY, gateway_label, start_command},
+    one_line,
+};
+
+/// Age in seconds up to which a gateway's failure is shown.
+const RECENT_FAILURE_SECONDS: i64 = 300;
+/// The service in a mesh gateway's failures to reach another datacenter.
+const REMOTE_GATEWAYS: &str = "mesh-gateway";
+
+/// Returns the destination's own local targets.
+pub(super) fn own_targets(facts: &ExplainFacts) -> impl Iterator<Item = &ExplainedTarget> {
+    let splits = facts.explanation().into_iter().flat_map(all_splits);
+    let targets = splits.flat_map(|split| &split.targets);
+    targets.filter(move |target| target.is_local() && facts.is_destination(&target.service))
+}
+
+/// Reports the gateways of the primary and the active targets.
+pub(super) fn hop_findings(facts: &ExplainFacts) -> Vec<Finding> {
+    let Some(explanation) = facts.explanation() else { return Vec::new() };
+    let on_failure = failure_verdict(explanation);
+    // In all other cases, the target step reports the problem.
+    let has_no_target_step = explanation.is_default_chain && !facts.has_request;
+    let mut findings = Vec::new();
+    for split in all_splits(explanation) {
+        for target in split.targets.first().into_iter().chain(split.active()) {
+            if has_no_target_step && !target.problem.is_empty() {
+                let (problem, fix) = (target.problem.as_str(), target.fix.as_str());
+                push_once(&mut findings, Finding::new(on_failure, GATEWAY, problem, fix));
+            }
+            for finding in target_findings(facts, target, on_failure) {
+                push_once(&mut findings, finding);
+            }
+        }
+    }
+    findings
+}
+
+fn target_findings(
+    facts: &ExplainFacts,
+    target: &ExplainedTarget,
+    on_failure: Verdict,
+) -> Vec<Finding> {
+    let (name, mode) = (target_name(target), &target.mesh_gateway_mode);
+    let mut findings = Vec::new();
+    if !mode.is_empty() {
+        let text = format!("calls to {name} use the mesh gateway mode {mode}");
+        findings.push(Finding::ok(GATEWAY, text));
+    }
+    let on_refusal = if is_refused(target) { on_failure } else { Verdict::Warning };
+    for hop in &target.gateways {
+        let examined = facts
+            .hops
+            .iter()
+            .find(|it| it.entries.name == hop.name && it.datacenter == hop.datacenter);
+        let health = Some(health_finding(hop, examined));
+        let failure = examined.and_then(|it| failure_finding(facts, target, hop, &it.failures));
+        let of_hop = [health, connection_finding(target, hop, on_refusal), failure];
+        findings.extend(of_hop.into_iter().flatten().map(|it| in_datacenter(it, &hop.datacenter)));
+    }
+    if target.healthy.is_none() && target.gateways.iter().any(|it| it.healthy_instances.is_some()) {
+        let missing = FetchError::Permission(format!("'service:read' on every gateway of {name}"));
+        findings.push(Finding::unknown(GATEWAY, &missing));
+    }
+    if let Some(external) = target.external.as_ref().filter(|it| !it.addresses.is_empty()) {
+        findings.push(Finding::ok("external", describe_external(&name, external)));
+    }
+    findings.extend(way_finding(facts, target));
+    findings
+}
+
+fn describe_hop(hop: &GatewayHop) -> String {
+    format!("the {} {}", gateway_label(hop.kind, false), hop.name)
+}
+
+/// A stopped gateway is only a warning here, because the target's problem decides the verdict.
+fn health_finding(hop: &GatewayHop, examined: Option<&HopFacts>) -> Finding {
+    let gateway = describe_hop(hop);
+    let text = match hop.healthy_instances {
+        None => {
+            let missing = FetchError::Permission("'node:read' on every node".to_owned());
+            let text = format!("the health of {gateway} is {missing}");
+            let mend = Finding::unknown(GATEWAY, &missing).mend;
+            return Finding::new(Verdict::Unknown, GATEWAY, text, mend);
+        }
+        Some(0) => format!("{gateway} has no healthy instance"),
+        Some(1) => format!("{gateway} has 1 healthy instance"),
+        Some(count) => format!("{gateway} has {count} healthy instances"),
+    };
+    let cause = examined.and_then(|HopFacts { entries, .. }| {
+        entries.instances.iter().flatten().find_map(|row| unhealthy_cause(entries, row))
+    });
+    match cause {
+        Some((why, mend)) => {
+            Finding::new(Verdict::Warning, GATEWAY, format!("{text}; {why}"), mend)
+        }
+        None if hop.healthy_instances == Some(0) => {
+            let mend = format!("start it: {}", start_command(hop.kind, &hop.name));
+            Finding::new(Verdict::Warning, GATEWAY, text, mend)
+        }
+        None => Finding::ok(GATEWAY, text),
+    }
+}
+
+/// Reports how a terminating gateway connects to the target, or why it refuses to.
+fn connection_finding(
+    target: &ExplainedTarget,
+    hop: &GatewayHop,
+    on_refusal: Verdict,
+) -> Option<Finding> {
+    let (gateway, service) = (describe_hop(hop), &target.service);
+    if !hop.problem.is_empty() {
+        let text = format!("{gateway} refuses the connections to {service}: {}", hop.problem);
+        return Some(Finding::new(on_refusal, GATEWAY, text, hop.fix.as_str()));
+    }
+    let tls = match (hop.uses_tls?, hop.sni.as_str()) {
+        (false, _) => "without TLS".to_owned(),
+        (true, "") => "with TLS, and verifies its host name or IP address".to_owned(),
+        (true, name) => format!("with TLS, and verifies the name {name}"),
+    };
+    Some(Finding::ok(GATEWAY, format!("{gateway} connects to {service} {tls}")))
+}
+
+/// Reports the gateway's newest failure that could affect the source's calls to the target.
+fn failure_finding(
+    facts: &ExplainFacts,
+    target: &ExplainedTarget,
+    hop: &GatewayHop,
+    failures: &[ConnectionFailure],
+) -> Option<Finding> {
+    let is_mesh = hop.kind == ServiceKind::MeshGateway;
+    let is_relevant = |failure: &&ConnectionFailure| {
+        let is_on_path = failure.service.eq_ignore_ascii_case(&target.service)
+            || is_mesh && hop.datacenter.is_empty() && failure.service == REMOTE_GATEWAYS;
+        let is_shared = failure.identity.is_empty() || failure.result == "dial_failed";
+        // The intention step shows whether a denial still applies.
+        is_on_path
+            && (is_shared || failure.is_from(&facts.source.name))
+            && failure.result != "denied"
+            && facts.now - failure.timestamp_seconds < RECENT_FAILURE_SECONDS
+    };
+    let newest = failures.iter().filter(is_relevant).max_by_key(|it| it.timestamp_seconds)?;
+    let text = format!(
+        "{} ago {} reported a failure: {}: {}",
+        format_duration(facts.now - newest.timestamp_seconds),
+        describe_hop(hop),
+        newest.result,
+        one_line(&newest.error)
+    );
+    let mend = match is_mesh {
+        true => "check the gateway's log, and that it reaches the next gateway or sidecar",
+        false => {
+            "check the gateway's log, its token's 'service:write' on the service, the TLS \
+                  settings in its entry, and that it reaches the service"
+        }
+    };
+    Some(Finding::new(Verdict::Warning, "last failure", text, mend))
+}
+
+fn describe_external(name: &str, external: &ExternalEndpoints) -> String {
+    let ExternalEndpoints { healthy, addresses, is_destination } = external;
+    let source = match (*is_destination, *healthy) {
+        (true, _) => "a Destination".to_owned(),
+        (false, 1) => "1 healthy external instance".to_owned(),
+        (false, count) => format!("{count} healthy external instances"),
+    };
+    let more = match healthy.saturating_sub(addresses.len()) {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    format!("{name} has {source}, at {}{more}", addresses.join(", "))
+}
+
+/// Names one healthy gateway of each hop.
+fn way_finding(facts: &ExplainFacts, target: &ExplainedTarget) -> Option<Finding> {
+    let is_usable = |hop: &&GatewayHop| hop.healthy_instances > Some(0) && hop.problem.is_empty();
+    let mut hops = Vec::from_iter(target.gateways.iter().filter(is_usable));
+    hops.dedup_by(|a, b| a.kind == b.kind && a.datacenter == b.datacenter);
+    let names = Vec::from_iter(hops.iter().map(|hop| match hop.datacenter.as_str() {
+        "" => hop.name.clone(),
+        datacenter => format!("{} in datacenter {datacenter}", hop.name),
+    }));
+    (target.healthy > Some(0) && !names.is_empty() && !is_refused(target)).then(|| {
+        let (source, names) = (&facts.source.name, names.join(" -> "));
+        Finding::ok("way", format!("{source} -> {names} -> {}", target_name(target)))
+    })
+}

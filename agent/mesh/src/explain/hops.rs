@@ -1,0 +1,284 @@
+//! Finds the mesh gateways and terminating gateways between a caller and a target.
+//!
+//! INVARIANT: a path has a problem only if proxies get no endpoints for the target.
+
+use std::collections::BTreeMap;
+
+use lictor_api::{
+    contract::{META_POD_UID, SERF_CHECK_ID},
+    names::fold,
+    spiffe::is_service_name,
+    types::{
+        catalog::ServiceKind,
+        config_entry::{
+            ConfigEntry, LinkedService, ServiceDefaults, TERMINATING_GATEWAY, TerminatingGateway,
+        },
+        explain::GatewayHop,
+        gateway::PathProblem,
+        health::CheckStatus,
+    },
+    upstream::MeshGatewayMode,
+};
+use lictor_core::{
+    acl::{Access, Caller, Resource},
+    feature_level::LINKED_SERVICES_LEVEL,
+    state::{
+        Instance,
+        catalog::links::{ALL_SERVICES, Link},
+    },
+};
+
+use crate::targets::{Catalogs, ResolvedTarget};
+
+/// Maximum number of alternative gateways that are listed for one hop.
+const MAX_LISTED_GATEWAYS: usize = 16;
+
+/// The gateways on the way to one target.
+#[derive(Debug, Default)]
+pub(super) struct GatewayPath {
+    /// The gateways that the viewer may read, in path order.
+    pub(super) hops: Vec<GatewayHop>,
+    /// The first reason why proxies get no endpoints.
+    pub(super) problem: Option<PathProblem>,
+    /// Whether the viewer may not read a gateway. The target's health would then reveal its health.
+    pub(super) is_hidden: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct PathFinder<'a> {
+    pub(super) catalogs: Catalogs<'a>,
+    /// `None` may read everything.
+    pub(super) viewer: Option<&'a Caller>,
+}
+
+/// The instances that share one gateway name.
+struct Gateway<'a> {
+    name: &'a str,
+    healthy: usize,
+    is_hidden: bool,
+}
+
+impl<'a> PathFinder<'a> {
+    /// The viewer must be allowed to read the target's service. `mode` must be `None` for a local
+    /// target.
+    pub(super) fn find(
+        self,
+        target: &ResolvedTarget,
+        mode: MeshGatewayMode,
+        is_selective_query: bool,
+    ) -> GatewayPath {
+        let mut path = GatewayPath::default();
+        if !target.peer.is_empty() {
+            return path;
+        }
+        let remote = Some(target.datacenter.as_str()).filter(|name| !name.is_empty());
+        if is_selective_query && (mode != MeshGatewayMode::None || target.external.is_some()) {
+            path.problem = Some(PathProblem {
+                problem: "a gateway cannot apply the filters of the prepared query".to_owned(),
+                fix: "remove Tags, NodeMeta, ServiceMeta, OnlyPassing and IgnoreCheckIDs from the \
+                      query, or use a subset of a service-resolver"
+                    .to_owned(),
+            });
+        }
+        if mode == MeshGatewayMode::Local {
+            self.add_mesh_gateways(&mut path, None);
+        }
+        if mode != MeshGatewayMode::None {
+            self.add_mesh_gateways(&mut path, remote);
+        }
+        match self.catalogs.link(remote, &target.service).filter(|_| target.external.is_some()) {
+            Some(link) => self.add_terminating_gateways(&mut path, target, link),
+            None if remote.is_none() => path.problem = self.missing_link(&target.service),
+            None => {}
+        }
+        path
+    }
+
+    /// Adds the mesh gateways of one datacenter. `None` means the local datacenter.
+    pub(super) fn add_mesh_gateways(self, path: &mut GatewayPath, remote: Option<&str>) {
+        let datacenter = remote.unwrap_or(self.catalogs.datacenter);
+        if let Some(problem) = remote.and_then(|it| self.catalogs.unavailability(it, ALL_SERVICES))
+        {
+            let problem = PathProblem { problem: problem.describe(datacenter), fix: problem.fix() };
+            path.problem.get_or_insert(problem);
+            return;
+        }
+        let link = self.catalogs.link(remote, ALL_SERVICES);
+        let gateways = self.group(Vec::new(), link);
+        if gateways.iter().all(|gateway| gateway.healthy == 0) {
+            let name = gateways.first().map_or("mesh-gateway", |gateway| gateway.name);
+            path.problem.get_or_insert(PathProblem {
+                problem: format!("datacenter {datacenter:?} has no healthy mesh gateway"),
+                fix: format!(
+                    "run `{}` in {datacenter:?}, or set MeshGateway.Mode to \"none\" if the \
+                     sidecars can reach each other directly",
+                    start_command("mesh", name)
+                ),
+            });
+        }
+        let hops = self.visible_hops(path, &gateways, ServiceKind::MeshGateway, remote);
+        path.hops.extend(hops);
+    }
+
+    /// Returns why callers cannot reach an external service that has no link.
+    pub(super) fn missing_link(self, service: &str) -> Option<PathProblem> {
+        let (catalog, entries) =
+            (&self.catalogs.state.catalog, &self.catalogs.state.config_entries);
+        if catalog.link(service).is_some() || catalog.connect_instances(service).next().is_some() {
+            return None;
+        }
+        let defaults = entries.find::<ServiceDefaults>(service);
+        let problem = if defaults.is_some_and(|entry| entry.destination.is_some()) {
+            format!("no terminating gateway links {service:?}, so its Destination has no effect")
+        } else if catalog.service_instances(service).next().is_some_and(is_external) {
+            format!(
+                "{service:?} is registered without a sidecar, and no terminating gateway links it"
+            )
+        } else {
+            return None;
+        };
+        let is_listed = entries.list(TERMINATING_GATEWAY).any(|entry| match &**entry {
+            ConfigEntry::TerminatingGateway(entry) => {
+                self.may_read(&entry.name) && listing(entry, service).is_some()
+            }
+            _ => false,
+        });
+        let is_too_old = self.catalogs.state.cluster.feature_level < LINKED_SERVICES_LEVEL;
+        let fix = match is_listed && is_too_old {
+            true => "upgrade all servers, because the terminating-gateway entry applies only then",
+            false => "add it to Services in a terminating-gateway entry, and run that gateway",
+        };
+        Some(PathProblem { problem, fix: fix.to_owned() })
+    }
+
+    pub(super) fn may_read(self, service: &str) -> bool {
+        self.viewer.is_none_or(|viewer| viewer.may(&Access::read_service(&service.into())))
+    }
+
+    pub(super) fn sees_all_nodes(self) -> bool {
+        self.viewer.is_none_or(|viewer| viewer.may_read_all(Resource::Node))
+    }
+
+    fn add_terminating_gateways(
+        self,
+        path: &mut GatewayPath,
+        target: &ResolvedTarget,
+        link: &'a Link,
+    ) {
+        let service = &target.service;
+        let remote = Some(target.datacenter.as_str()).filter(|name| !name.is_empty());
+        // The local entries do not describe the gateways of another datacenter.
+        let configured = match remote {
+            Some(_) => Vec::new(),
+            None => self.catalogs.linking_entries(link).map(|entry| entry.name.as_str()).collect(),
+        };
+        let gateways = self.group(configured, Some(link));
+        if target.healthy == 0 {
+            path.problem.get_or_insert(unreachable_link(target, &gateways));
+        }
+        let has_no_port =
+            target.external.as_ref().is_some_and(|it| it.healthy > 0 && it.addresses.is_empty());
+        for mut hop in self.visible_hops(path, &gateways, ServiceKind::TerminatingGateway, remote) {
+            let entry = self.catalogs.state.config_entries.find::<TerminatingGateway>(&hop.name);
+            if let Some(listing) =
+                entry.filter(|_| remote.is_none()).and_then(|it| listing(it, service))
+            {
+                describe_tls(&mut hop, listing);
+            }
+            if has_no_port && self.sees_all_nodes() {
+                hop.problem = format!("the instances of {service:?} have no port");
+                hop.fix = "register them with a Port".to_owned();
+            }
+            path.hops.push(hop);
+        }
+    }
+
+    /// Groups the gateways of `link` by name. The result includes `configured`, even if they do not
+    /// run.
+    fn group(self, configured: Vec<&'a str>, link: Option<&'a Link>) -> Vec<Gateway<'a>> {
+        let configured = configured.into_iter().map(|name| (name, false));
+        let registered = link.into_iter().flat_map(Link::gateways);
+        let registered =
+            registered.map(|it| (it.service.service.as_str(), it.status != CheckStatus::Critical));
+        let mut gateways = BTreeMap::new();
+        for (name, is_healthy) in configured.chain(registered) {
+            let new = Gateway { name, healthy: 0, is_hidden: false };
+            let gateway = gateways.entry(fold(name)).or_insert(new);
+            gateway.healthy += usize::from(is_healthy);
+            // ACL rules are case-sensitive, so each spelling is checked.
+            gateway.is_hidden |= !self.may_read(name);
+        }
+        gateways.into_values().collect()
+    }
+
+    /// Returns the gateways that the viewer may read, and marks `path` if there are others.
+    fn visible_hops(
+        self,
+        path: &mut GatewayPath,
+        gateways: &[Gateway<'_>],
+        kind: ServiceKind,
+        remote: Option<&str>,
+    ) -> Vec<GatewayHop> {
+        path.is_hidden |= gateways.iter().any(|gateway| gateway.is_hidden);
+        let visible = gateways.iter().filter(|gateway| !gateway.is_hidden);
+        let hops = visible.take(MAX_LISTED_GATEWAYS).map(|gateway| GatewayHop {
+            kind,
+            name: gateway.name.to_owned(),
+            datacenter: remote.unwrap_or_default().to_owned(),
+            healthy_instances: self.sees_all_nodes().then_some(gateway.healthy),
+            ..GatewayHop::default()
+        });
+        hops.collect()
+    }
+}
+
+/// Returns the command that starts a gateway. Omits a name that a shell could interpret.
+pub(super) fn start_command(kind: &str, name: &str) -> String {
+    let name = if is_service_name(name) { name } else { "NAME" };
+    format!("lictor connect proxy -gateway {kind} -register -service {name}")
+}
+
+/// Returns why a linked target has no endpoints.
+fn unreachable_link(target: &ResolvedTarget, gateways: &[Gateway<'_>]) -> PathProblem {
+    let service = &target.service;
+    if gateways.iter().all(|gateway| gateway.healthy == 0) {
+        let name = gateways.first().map_or("", |gateway| gateway.name);
+        return PathProblem {
+            problem: format!("no terminating gateway of {service:?} has a healthy instance"),
+            fix: format!(
+                "fix the gateway's health check, or run `{}`",
+                start_command("terminating", name)
+            ),
+        };
+    }
+    let scope = if target.subset.is_empty() { "" } else { " in this subset" };
+    PathProblem {
+        problem: format!("{service:?} has no healthy external instance{scope}"),
+        fix: "fix the health check of an instance, register one with PUT /v1/catalog/register, or \
+              set Destination in its service-defaults"
+            .to_owned(),
+    }
+}
+
+/// Returns whether neither an agent nor the operator has registered the instance.
+fn is_external(instance: Instance<'_>) -> bool {
+    instance.service.kind == ServiceKind::Typical
+        && !instance.service.meta.contains_key(META_POD_UID)
+        && instance.checks().all(|check| *check.check_id != *SERF_CHECK_ID)
+}
+
+/// Returns the settings of `service` in a gateway's entry. Its name takes precedence over `*`.
+fn listing<'e>(entry: &'e TerminatingGateway, service: &str) -> Option<&'e LinkedService> {
+    let find = |name: &str| entry.services.iter().rfind(|it| it.name.eq_ignore_ascii_case(name));
+    find(service).or_else(|| find(ALL_SERVICES))
+}
+
+fn describe_tls(hop: &mut GatewayHop, listing: &LinkedService) {
+    hop.uses_tls = Some(!listing.ca_file.is_empty());
+    hop.sni.clone_from(&listing.sni);
+    if listing.ca_file.is_empty() && !listing.sni.is_empty() {
+        hop.problem = "its entry sets SNI without CAFile".to_owned();
+        hop.fix =
+            "in the terminating-gateway entry, add CAFile to use TLS, or remove SNI".to_owned();
+    }
+}
