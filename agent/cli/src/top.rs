@@ -45,7 +45,7 @@ pub struct TopCommand {
     /// Output format: pretty or json
     #[arg(long, default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
-    /// Show only calls from or to this service
+    /// Show only calls from or to this service, or through this gateway
     service: Option<String>,
     #[command(flatten)]
     api: ApiFlags,
@@ -56,10 +56,11 @@ impl Subcommand for TopCommand {
     const ABOUT: &'static str = "Show live traffic and errors between services";
     const DETAILS: &'static str = "\
 Shows the last minute and refreshes every 2 seconds, until Ctrl-C. Failing rows come first. ROUTE
-is the position in the service-router entry, counted from 1. 'via' names the dialed service if it
-differs from the destination. A TCP connection counts as one request, and OPEN is the number of
-open TCP connections. NAME@DATACENTER is a service in another datacenter. Each datacenter shows the
-counts of its own sidecars, so use -datacenter to see the other side of such a call.
+is the position in the service-router entry, counted from 1. There, 'via' names the dialed service
+if it differs from the destination. In DESTINATION, 'via' names the terminating gateway or mesh
+gateway to which the caller connected. A TCP connection counts as one request, and OPEN is the
+number of open TCP connections. NAME@DATACENTER is a service in another datacenter. Each datacenter
+shows the counts of its own sidecars, so use -datacenter to see the other side of such a call.
 
 Examples:
   lictor top
@@ -139,8 +140,7 @@ impl TrafficQuery {
 }
 
 fn involves(row: &TrafficRow, pattern: Pattern<'_>) -> bool {
-    let names = [&row.source, &row.upstream, &row.destination];
-    names.iter().any(|name| !name.is_empty() && pattern.matches(name))
+    row.services().any(|name| pattern.matches(name))
 }
 
 /// Prints reports until a request fails permanently.
@@ -208,6 +208,13 @@ mod tests {
         let refused =
             anyhow::Error::new(ClientError::Transport { method: Method::GET, url, reason });
         assert!(is_temporary(&refused, true) && !is_temporary(&refused, false));
+    }
+
+    #[test]
+    fn gateway_selects_the_calls_through_it() {
+        let row = TrafficRow { gateway: "egress".to_owned(), ..TrafficRow::default() };
+        assert!(involves(&row, Pattern::parse("egress")));
+        assert!(!involves(&row, Pattern::parse("other")));
     }
 
     #[test]

@@ -3,15 +3,26 @@
 //! INVARIANT: no report is read before its sender is authorized. The node, proxy ID and service of
 //! a report come from the registration that the caller was authorized for, and never directly from
 //! the request. A stream ends at the first report after its caller has lost permission.
+//!
+//! INVARIANT: a series with a linked service reaches the leader only if its sender is a terminating
+//! gateway that may act for that service.
 
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
     mesh::v1::watch_request::Subject,
-    traffic::v1::{Instruction, Reporter, TrafficReport, traffic_server},
+    spiffe::is_service_name,
+    traffic::{
+        MAX_SERIES_PER_REPORT,
+        v1::{Instruction, Reporter, TrafficReport, traffic_server},
+    },
+    types::catalog::ServiceKind,
 };
-use lictor_core::state::WatchSet;
+use lictor_core::{
+    acl::Access,
+    state::{WatchSet, catalog::fold},
+};
 use lictor_node::Agent;
 use lictor_runtime::accept::Slot;
 use lictor_server::{Server, traffic::RoundParticipant};
@@ -21,6 +32,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{
     ResponseFuture, ResponseStream,
     admission::Admission,
+    gateway,
     identity::{self, Requester},
     subject::{self, Target},
 };
@@ -115,8 +127,9 @@ impl ReportStream {
             }
             report = self.incoming.message() => report?,
         };
-        let Some(report) = report else { return Ok(None) };
-        let (reporter, acknowledged, round) = (self.authorize()?, report.sequence, report.round);
+        let Some(mut report) = report else { return Ok(None) };
+        let reporter = self.authorize(&mut report)?;
+        let (acknowledged, round) = (report.sequence, report.round);
         // Boxed, so that the future of an idle stream stays small.
         let submitted = Box::pin(self.server.submit_traffic_report(reporter, report));
         self.shutdown.run_until_cancelled(submitted).await.ok_or_else(stopping)?;
@@ -126,11 +139,33 @@ impl ReportStream {
         Ok(Some(Instruction { acknowledged, ..Instruction::default() }))
     }
 
-    /// Returns the proxy that the caller may report for now.
-    fn authorize(&mut self) -> Result<Reporter, Status> {
-        self.target = self.target.follow(&self.agent.store.snapshot(), &mut WatchSet::default())?;
+    /// Returns the proxy that the caller may report for now. Removes the series of linked services
+    /// that it may not report for.
+    fn authorize(&mut self, report: &mut TrafficReport) -> Result<Reporter, Status> {
+        let state = self.agent.store.snapshot();
+        self.target = self.target.follow(&state, &mut WatchSet::default())?;
         let service = self.target.subject().service().to_owned();
-        identity::authorize(&self.agent, &self.requester, &service)?;
+        let caller = identity::authorize(&self.agent, &self.requester, &service)?;
+        let terminating = self.target.registration().filter(|it| {
+            it.kind == ServiceKind::TerminatingGateway
+                && gateway::authorize(&self.agent, &self.requester, &state, &self.target).is_ok()
+        });
+        let terminating = terminating.map(|it| fold(&it.service));
+        let may_act_for = |name: &str| {
+            // The link has the spelling that ACL rules and certificates use.
+            let is_linked =
+                terminating.as_ref().zip(state.catalog.link(name)).is_some_and(|(key, link)| {
+                    link.name.as_str() == name && link.linked_by.contains(key)
+                });
+            is_linked
+                && is_service_name(name)
+                && caller.as_ref().is_none_or(|it| it.may(&Access::Leaf { service: name }))
+        };
+        report.series.truncate(MAX_SERIES_PER_REPORT);
+        report.series.retain(|series| {
+            series.linked_service.is_empty()
+                || series.is_inbound && may_act_for(&series.linked_service)
+        });
         let (node, proxy_id) = match &self.target {
             Target::Service(_) => Default::default(),
             Target::Proxy { node, registration } | Target::Pod { node, registration, .. } => {

@@ -76,7 +76,7 @@ impl Server {
     }
 
     /// Returns once the leader has counted `report`, which can take as long as an outage. The
-    /// caller must have authorized `reporter`.
+    /// caller must have authorized `reporter`, and the linked service of each series.
     pub async fn submit_traffic_report(&self, reporter: Reporter, report: TrafficReport) {
         self.traffic.queue.submit(reporter, report).await;
     }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// Path of the endpoint that returns a [`TrafficSummary`].
 ///
-/// `?service=NAME` keeps the rows whose source, upstream or destination is this service.
+/// `?service=NAME` keeps the rows whose source, upstream, gateway or destination is this service.
 /// `?history` adds [`TrafficRow::history`].
 pub const TRAFFIC_PATH: &str = "/v1/internal/traffic";
 
@@ -24,12 +24,12 @@ pub struct TrafficSummary {
     pub since: String,
     /// The length of the period.
     pub seconds: u64,
-    /// Sorted by source, destination, their datacenters, subset and route.
+    /// Sorted by source, destination, their datacenters, subset, route and gateway.
     pub rows: Vec<TrafficRow>,
     pub coverage: Coverage,
 }
 
-/// The calls from one service to one subset of another service, over one route.
+/// The calls from one service to one subset of another service, over one route and gateway.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TrafficRow {
@@ -48,6 +48,10 @@ pub struct TrafficRow {
     /// The position in the `service-router` entry, counted from 1, or `default`. Empty for TCP, and
     /// if the destination has counted the calls.
     pub route: String,
+    /// The terminating gateway or mesh gateway to which the caller connected. If the destination
+    /// has counted the calls, only its terminating gateway is known.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub gateway: String,
     pub protocol: TrafficProtocol,
     pub counted_by: CountedBy,
     /// Whether a Kubernetes gateway calls a Service without mesh pods, and so without mTLS.
@@ -202,10 +206,14 @@ impl TrafficCounts {
 }
 
 impl TrafficRow {
-    /// Returns whether `service` is the source, the upstream or the destination. Ignores case.
+    /// Returns the source, the upstream, the gateway and the destination, without empty names.
+    pub fn services(&self) -> impl Iterator<Item = &str> {
+        let names = [&self.source, &self.upstream, &self.gateway, &self.destination];
+        names.into_iter().map(String::as_str).filter(|name| !name.is_empty())
+    }
+
+    /// Returns whether `service` is one of [`Self::services`]. Ignores case.
     pub fn involves(&self, service: &str) -> bool {
-        [&self.source, &self.upstream, &self.destination]
-            .iter()
-            .any(|name| name.eq_ignore_ascii_case(service))
+        self.services().any(|name| name.eq_ignore_ascii_case(service))
     }
 }

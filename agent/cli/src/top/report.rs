@@ -221,6 +221,19 @@ mod tests {
     }
 
     #[test]
+    fn gateway_follows_the_destination() {
+        let summary = json!({"Rows": [
+            {"Source": "web", "Destination": "db", "Gateway": "egress"},
+            {"Source": "web", "Destination": "api", "DestinationDatacenter": "dc2",
+             "Gateway": "border"},
+        ]});
+        let summary = serde_json::from_value(summary).unwrap();
+        let lines = lines(&Report::new(summary, Scope::default(), Period::Total, false));
+        assert!(lines[3].starts_with("web db via egress - "), "{lines:?}");
+        assert!(lines[4].starts_with("web api@dc2 via border - "), "{lines:?}");
+    }
+
+    #[test]
     fn remote_services_show_their_datacenter_and_the_command_for_the_other_side() {
         let summary = json!({"Rows": [
             {"Source": "web", "Destination": "api", "Route": "default"},

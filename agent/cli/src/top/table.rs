@@ -42,7 +42,7 @@ fn row_cells(row: &TrafficRow, period: Period) -> Vec<String> {
     let counts = period.counts(row);
     let mut cells = vec![
         format_service(&row.source, &row.source_datacenter),
-        format_service(&row.destination, &row.destination_datacenter),
+        format_destination(row),
         row.subset.clone(),
         format_route(row),
     ];
@@ -66,6 +66,11 @@ fn row_cells(row: &TrafficRow, period: Period) -> Vec<String> {
 
 fn format_service(name: &str, datacenter: &str) -> String {
     if datacenter.is_empty() { name.to_owned() } else { format!("{name}@{datacenter}") }
+}
+
+fn format_destination(row: &TrafficRow) -> String {
+    let service = format_service(&row.destination, &row.destination_datacenter);
+    if row.gateway.is_empty() { service } else { format!("{service} via {}", row.gateway) }
 }
 
 fn format_route(row: &TrafficRow) -> String {

@@ -1,5 +1,7 @@
 //! The stream of traffic reports.
 
+mod linked_services;
+
 use futures_util::stream;
 use lictor_api::{
     mesh::{ACL_TOKEN, v1::SidecarStatus},

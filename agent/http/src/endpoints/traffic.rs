@@ -50,8 +50,9 @@ async fn read_traffic(
     reading.summary.coverage = coverage(&state, &caller, &reading.reporting);
     for row in &mut reading.summary.rows {
         // The local catalog says nothing about a destination in another datacenter.
-        row.is_outside_mesh =
-            row.destination_datacenter.is_empty() && is_call_outside_mesh(&state, row);
+        row.is_outside_mesh = row.destination_datacenter.is_empty()
+            && state.catalog.link(&row.destination).is_none()
+            && is_call_outside_mesh(&state, row);
     }
     Ok(Some(reading))
 }
@@ -78,7 +79,7 @@ fn coverage(state: &State, caller: &Caller, reporting: &[ReportingProxy]) -> Cov
 }
 
 fn may_see_row(caller: &Caller, row: &TrafficRow) -> bool {
-    [&row.source, &row.upstream, &row.destination].iter().all(|name| may_read_service(caller, name))
+    row.services().all(|name| may_read_service(caller, name))
 }
 
 fn may_read_service(caller: &Caller, name: &str) -> bool {

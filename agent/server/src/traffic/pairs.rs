@@ -18,6 +18,7 @@ use lictor_core::{
 };
 use tokio::time::timeout;
 
+use super::window::own_service;
 use crate::{Server, ServerError};
 
 /// Maximum time that a slow log delays the acknowledgment of reports.
@@ -39,7 +40,7 @@ pub(super) fn command_for_news(
         let Some((reporter, report)) = reporter.as_ref().zip(report.as_ref()) else { continue };
         for series in report.series.iter().take(MAX_SERIES_PER_REPORT) {
             has_overflow |= series.peer.is_empty();
-            news.extend(sighting(&reporter.service, series).filter(|sighting| {
+            news.extend(sighting(own_service(reporter, series), series).filter(|sighting| {
                 state.observed_calls.is_news(sighting, time) && has_destination(state, series)
             }));
         }
@@ -74,6 +75,7 @@ fn has_destination(state: &State, series: &Series) -> bool {
     series.is_inbound
         || has_remote_endpoint(series)
         || state.catalog.connect_instances(&series.peer).next().is_some()
+        || state.catalog.link(&series.peer).is_some()
 }
 
 /// The catalog lacks the instances of other datacenters, so only the calls show that one exists.

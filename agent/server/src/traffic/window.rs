@@ -1,6 +1,7 @@
 //! The series of all services for the last 15 minutes, with limits on their number.
 //!
-//! INVARIANT: one end of every series is the service that its reporter was authorized for.
+//! INVARIANT: one end of every series is a service that its reporter was authorized for: its own,
+//! or a linked service of a terminating gateway.
 
 use std::{
     collections::{BTreeMap, HashMap, hash_map::Entry},
@@ -29,7 +30,7 @@ const MAX_CALLER_LAG: Millis = 90_000;
 
 #[derive(Default)]
 pub(super) struct Window {
-    /// By the reporting service.
+    /// By the reporting service. A terminating gateway reports as its linked services.
     services: HashMap<String, HashMap<Labels, Box<Series>>>,
     series_count: usize,
     /// By service and sequence ID.
@@ -50,6 +51,7 @@ struct Labels {
     upstream: String,
     subset: String,
     route: String,
+    gateway: String,
 }
 
 struct KnownReporter {
@@ -60,22 +62,29 @@ struct KnownReporter {
 
 impl Labels {
     /// Moves the labels out of `series`. Invalid names select the overflow series.
-    fn take_from(series: &mut v1::Series) -> Self {
+    fn take_from(series: &mut v1::Series, reporter: &str) -> Self {
+        let gateway = match (series.is_inbound, series.linked_service.is_empty()) {
+            (false, _) => mem::take(&mut series.gateway),
+            (true, false) => reporter.to_owned(),
+            (true, true) => String::new(),
+        };
         let v1::Series {
             is_inbound, is_http, peer, peer_datacenter, upstream, subset, route, ..
         } = series;
         let names = [peer, peer_datacenter, upstream, subset, route].map(mem::take);
         let [peer, mut peer_datacenter, upstream, subset, route] = names;
         peer_datacenter.make_ascii_lowercase();
+        let names = [&*peer, &*peer_datacenter, &*upstream, &*subset, &*gateway];
         // The route of an API gateway is `ENTRY/RULE`.
         let is_valid =
-            (route.splitn(2, '/').chain([&*peer, &*peer_datacenter, &*upstream, &*subset]))
-                .all(|name| name.is_empty() || is_service_name(name));
+            route.splitn(2, '/').chain(names).all(|name| name.is_empty() || is_service_name(name));
         let overflow = Self { is_inbound: *is_inbound, is_http: *is_http, ..Self::default() };
         match (is_valid && !peer.is_empty(), is_inbound) {
             (false, _) => overflow,
-            (true, true) => Self { peer, peer_datacenter, ..overflow },
-            (true, false) => Self { peer, peer_datacenter, upstream, subset, route, ..overflow },
+            (true, true) => Self { peer, peer_datacenter, gateway, ..overflow },
+            (true, false) => {
+                Self { peer, peer_datacenter, upstream, subset, route, gateway, ..overflow }
+            }
         }
     }
 
@@ -107,6 +116,7 @@ impl Labels {
                 .to_owned(),
             subset: self.subset.clone(),
             route: self.route.clone(),
+            gateway: self.gateway.clone(),
             protocol: if self.is_http { TrafficProtocol::Http } else { TrafficProtocol::Tcp },
             counted_by: if self.is_inbound { CountedBy::Destination } else { CountedBy::Source },
             ..row
@@ -129,7 +139,8 @@ impl Window {
         let origin = Origin { sidecar: reporter.sequence_id, round: report.round, sent };
         for mut reported in report.series.into_iter().take(MAX_SERIES_PER_REPORT) {
             if reported.calls > 0 || reported.open_connections > 0 {
-                let series = self.series_for(&reporter.service, Labels::take_from(&mut reported));
+                let labels = Labels::take_from(&mut reported, &reporter.service);
+                let series = self.series_for(own_service(&reporter, &reported), labels);
                 series.add(&reported, origin, now);
                 let first_call = series.first_call();
                 self.earliest = self.earliest.min(first_call.unwrap_or(0));
@@ -219,7 +230,9 @@ impl Window {
             let caller_reports_until = caller.last_activity.map(|time| time + MAX_CALLER_LAG);
             let mut side =
                 if destination.last_activity > caller_reports_until { destination } else { caller };
-            side.series.sort_by_key(|(_, it, _)| (&it.subset, &it.route, &it.upstream, it.is_http));
+            side.series.sort_by_key(|(_, it, _)| {
+                (&it.subset, &it.route, &it.gateway, &it.upstream, it.is_http)
+            });
             rows.extend(side.series.into_iter().map(|(service, labels, series)| {
                 let mut row = labels.apply_to(series.to_row(round, start, now), service);
                 if is_authorizer_down && row.status == TrafficStatus::Denied {
@@ -230,6 +243,12 @@ impl Window {
         }
         rows
     }
+}
+
+/// Returns the end of `series` that is not its peer.
+pub(super) fn own_service<'a>(reporter: &'a v1::Reporter, series: &'a v1::Series) -> &'a str {
+    let is_linked = series.is_inbound && !series.linked_service.is_empty();
+    if is_linked { &series.linked_service } else { &reporter.service }
 }
 
 /// The series that the callers or the destinations have reported for one pair of services.

@@ -17,14 +17,15 @@ use lictor_api::{
         catalog::{NodeService, ServiceKind},
         config_entry::{
             API_GATEWAY, HTTP_ROUTE, INGRESS_GATEWAY, PROXY_DEFAULTS, SERVICE_DEFAULTS, TCP_ROUTE,
+            TERMINATING_GATEWAY,
         },
         health::CheckStatus,
         kubernetes::is_identity_only,
     },
 };
 use lictor_core::{
-    acl::ListedAs,
-    state::{Instance, Topic, WatchSet},
+    acl::{Access, Caller, ListedAs},
+    state::{Instance, State, Topic, WatchSet},
 };
 use lictor_mesh::explain::GatewayView;
 use serde::Serialize;
@@ -44,8 +45,15 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_METRICS_BYTES: usize = 8 << 20;
 
 /// The kinds of config entries that the backends of gateways depend on.
-const BACKEND_KINDS: [&str; 6] =
-    [API_GATEWAY, HTTP_ROUTE, INGRESS_GATEWAY, PROXY_DEFAULTS, SERVICE_DEFAULTS, TCP_ROUTE];
+const BACKEND_KINDS: [&str; 7] = [
+    API_GATEWAY,
+    HTTP_ROUTE,
+    INGRESS_GATEWAY,
+    PROXY_DEFAULTS,
+    SERVICE_DEFAULTS,
+    TCP_ROUTE,
+    TERMINATING_GATEWAY,
+];
 
 /// Summary of one service. COMPAT: fields shared with Consul's UI endpoint have the same names.
 #[derive(Default, Serialize)]
@@ -69,9 +77,25 @@ struct ServiceSummary<'a> {
     /// The services that a gateway exposes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     backends: Vec<String>,
+    /// The terminating gateways that link the service, whether or not they run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    terminating_gateways: Vec<&'a str>,
+    /// The addresses that replace the instances of a linked service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    destination: Option<Destination<'a>>,
     /// The highest modify index among the instances and their checks.
     modify_index: u64,
 }
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Destination<'a> {
+    addresses: &'a [String],
+    port: i64,
+}
+
+/// Keyed by the name in lower case.
+type Summaries<'a> = BTreeMap<Cow<'a, str>, ServiceSummary<'a>>;
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -94,19 +118,60 @@ pub(crate) async fn services(cx: Context, request: Request) -> Result<Response, 
             caller.may_see_instance(&instance.node.name, instance.service, ListedAs::Instance)
         });
         let mut summaries = summarize_services(&instances);
+        let has_hidden_destination = add_destinations(&mut summaries, state, viewer);
+        let mut summaries = Vec::from_iter(summaries.into_values());
         for summary in &mut summaries {
+            summary.terminating_gateways = terminating_gateways(state, viewer, summary.name);
             if let Some(gateway) = GatewayView::new(state, viewer, summary.kind, summary.name) {
                 summary.backends = gateway.backends();
             }
         }
-        Ok(Response::json(&summaries)?.filtered(filtered))
+        Ok(Response::json(&summaries)?.filtered(filtered || has_hidden_destination))
     })
     .await
 }
 
-/// Groups instances into per-service summaries, sorted by name.
-fn summarize_services<'a>(instances: &[Instance<'a>]) -> Vec<ServiceSummary<'a>> {
-    let mut services: BTreeMap<Cow<'a, str>, ServiceSummary<'a>> = BTreeMap::new();
+/// Adds the linked destinations, which need no instances. Returns whether ACLs hide any.
+fn add_destinations<'a>(
+    summaries: &mut Summaries<'a>,
+    state: &'a State,
+    viewer: Option<&Caller>,
+) -> bool {
+    let catalog = &state.catalog;
+    let mut links =
+        Vec::from_iter(catalog.destinations().filter_map(|it| catalog.link(it.as_str())));
+    let filtered = retain_visible(viewer, &mut links, |caller, link| {
+        caller.may(&Access::read_service(&link.name))
+    });
+    for link in links {
+        let name = link.name.as_str();
+        let empty = || ServiceSummary { name, ..ServiceSummary::default() };
+        let summary = summaries.entry(fold(name)).or_insert_with(empty);
+        summary.destination = link
+            .destination
+            .as_ref()
+            .map(|it| Destination { addresses: &it.addresses, port: it.port });
+    }
+    filtered
+}
+
+/// Returns the readable gateways that link `service`.
+fn terminating_gateways<'a>(
+    state: &'a State,
+    viewer: Option<&Caller>,
+    service: &str,
+) -> Vec<&'a str> {
+    let keys = state.catalog.link(service).into_iter().flat_map(|link| &link.linked_by);
+    // The keys are in lower case, but ACL rules apply to the name as written.
+    let entries =
+        keys.filter_map(|key| state.config_entries.get(TERMINATING_GATEWAY, key.as_str()));
+    let may_read = |name: &str| viewer.is_none_or(|it| it.may(&Access::read_service(&name.into())));
+    entries.map(|entry| entry.name()).filter(|name| may_read(name)).collect()
+}
+
+/// Groups instances into per-service summaries.
+fn summarize_services<'a>(instances: &[Instance<'a>]) -> Summaries<'a> {
+    let mut services: Summaries<'a> = BTreeMap::new();
     for instance in instances {
         let service: &'a NodeService = instance.service;
         if is_identity_only(service) {
@@ -151,7 +216,7 @@ fn summarize_services<'a>(instances: &[Instance<'a>]) -> Vec<ServiceSummary<'a>>
     for row in services.values_mut() {
         row.upstream_datacenters.retain(|_, names| names.iter().any(|name| !name.is_empty()));
     }
-    services.into_values().collect()
+    services
 }
 
 /// `GET /v1/internal/ui/metrics-proxy/`: forwards a query to `ui_config.metrics_proxy`.

@@ -131,6 +131,46 @@ fn invalid_datacenter_counts_as_overflow() {
     }
 }
 
+fn through(gateway: &str, series: v1::Series) -> v1::Series {
+    v1::Series { gateway: gateway.to_owned(), ..series }
+}
+
+#[test]
+fn call_through_a_gateway_counts_once_and_names_the_gateway() {
+    let mut leader = Leader::default();
+    let calls = [through("west", successes("db", 2)), through("east", successes("db", 3))];
+    leader.report("web", calls.to_vec(), 0);
+    let accepted = [("web", 3), ("envoy", 5)].map(|(caller, calls)| v1::Series {
+        linked_service: "db".to_owned(),
+        ..inbound(successes(caller, calls))
+    });
+    leader.report("east", accepted.to_vec(), 0);
+    // Only a terminating gateway knows the gateway of an inbound call.
+    leader.report("web", vec![through("east", inbound(successes("job", 1)))], 0);
+    let rows = leader.window.rows(1, 0);
+    let rows = Vec::from_iter(
+        rows.iter().map(|row| (&*row.source, &*row.gateway, &*row.destination, row.total.requests)),
+    );
+    let expected = [
+        ("envoy", "east", "db", 5),
+        ("job", "", "web", 1),
+        ("web", "east", "db", 3),
+        ("web", "west", "db", 2),
+    ];
+    assert_eq!(rows, expected);
+}
+
+#[test]
+fn invalid_gateway_counts_as_overflow() {
+    let too_long = "g".repeat(129);
+    for name in ["egress\u{1b}[2J", too_long.as_str()] {
+        let mut leader = Leader::default();
+        leader.report("web", vec![through(name, successes("db", 1))], 0);
+        let row = leader.only_row(0);
+        assert_eq!((&*row.destination, &*row.gateway), (OVERFLOW_NAME, ""));
+    }
+}
+
 #[test]
 fn calls_leave_the_last_minute_and_then_the_period() {
     let mut leader = Leader::default();
