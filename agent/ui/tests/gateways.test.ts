@@ -1,4 +1,4 @@
-// An API gateway with its routes and certificate, on an agent of its own.
+// The pages of gateways. Each test has its own agent.
 
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
@@ -71,5 +71,47 @@ test('a gateway appears with its routes, statuses and backends, and without its 
   const shown = (await page.getByLabel('Entry').inputValue()) + (await page.content());
   expect(shown).toContain('BEGIN CERTIFICATE');
   expect(shown).not.toContain(keys.PrivateKey.split('\n')[1]);
+  await close(page);
+});
+
+test('terminating gateways and mesh gateways appear as hops, with their services and addresses', async () => {
+  const agent = await start();
+  const Upstreams = ['db', 'billing', 'api'].map((DestinationName, at) => ({ DestinationName, LocalBindPort: 5000 + at }));
+  for (const Service of [
+    ...['web', 'db', 'api'].map((name) => ({ Service: name })),
+    { Kind: 'connect-proxy', Service: 'web-sidecar-proxy', Port: 1, Proxy: { DestinationServiceName: 'web', Upstreams } },
+    { Kind: 'terminating-gateway', Service: 'egress', Port: 8443 },
+    { Kind: 'mesh-gateway', Service: 'border', Port: 8444, TaggedAddresses: { wan: { Address: '192.0.2.7', Port: 443 } } },
+  ]) {
+    await agent.ask('/v1/catalog/register', { Node: 'n', Address: '127.0.0.1', Service });
+  }
+  for (const entry of [
+    { Kind: 'service-defaults', Name: 'billing', Destination: { Addresses: ['billing.example.com'], Port: 443 } },
+    { Kind: 'terminating-gateway', Name: 'egress', Services: [{ Name: 'db', CAFile: `/${MARKUP}.pem`, SNI: 'db.example.com' }, { Name: 'billing' }] },
+  ]) {
+    await agent.ask('/v1/config', entry);
+  }
+
+  const page = await open(agent, '/ui/dc1/topology');
+  await page.getByRole('link', { name: /^egress;.*terminating gateway from web to/ }).waitFor();
+  await page.getByRole('link', { name: /^billing; destination billing.example.com:443; reached through the terminating gateway egress/ }).waitFor();
+  expect(await page.locator('.edge[aria-label="web to db: allowed, via egress"] .line').count()).toBe(2);
+  await isAccessible(page, 'the graph with a gateway');
+  await shoot(page, 'topology-gateway');
+
+  await page.goto(`${agent.url}/ui/dc1/services/billing`);
+  await page.getByText('billing is the destination billing.example.com:443').waitFor();
+  await page.getByText('Reached through the terminating gateway').getByRole('link', { name: 'egress' }).click();
+  const db = page.getByRole('table', { name: 'Linked services' }).getByRole('row').filter({ hasText: 'Verified name: db.example.com' });
+  await db.getByText(MARKUP).waitFor();
+  await page.getByText('No status report.').waitFor();
+  await isAccessible(page, 'the terminating gateway');
+  await shoot(page, 'terminating-gateway');
+
+  await page.goto(`${agent.url}/ui/dc1/services`);
+  await page.getByRole('row').filter({ hasText: 'mesh gateway' }).getByRole('link', { name: 'border' }).click();
+  await page.getByRole('row', { name: 'passing 127.0.0.1:8444 192.0.2.7:443' }).waitFor();
+  await page.getByText('No status report.').waitFor();
+  await shoot(page, 'mesh-gateway');
   await close(page);
 });

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { close, end, isAccessible, open, shoot, start, type Agent } from './support';
 
-const NO_GATEWAYS = 'terminating-gateway entries are stored but not applied: lictor has no mesh or terminating gateways';
+const NO_PEERING = 'exported-services entries are stored but not applied: lictor has no peering';
 const PARTLY_APPLIED = { Kind: 'service-defaults', Name: 'web', BalanceInboundConnections: 'exact_balance' };
 const IGNORED_SETTING = 'BalanceInboundConnections is stored but not applied';
 
@@ -30,24 +30,24 @@ test('the overview does not call a dev agent secure', async () => {
 test('an unapplied entry is marked in the editor, the list and the overview', async () => {
   await agent.ask('/v1/config', { Kind: 'service-defaults', Name: 'db', Protocol: 'http' });
   await agent.ask('/v1/config', PARTLY_APPLIED);
-  const page = await open(agent, '/ui/dc1/config/terminating-gateway/new');
+  const page = await open(agent, '/ui/dc1/config/exported-services/new');
   const note = page.getByRole('note');
-  await note.getByText(NO_GATEWAYS).waitFor();
-  await page.getByLabel('Entry').fill('{"Kind": "terminating-gateway", "Name": "edge", "Services": [{"Name": "billing"}]}');
+  await note.getByText(NO_PEERING).waitFor();
+  await page.getByLabel('Entry').fill('{"Kind": "exported-services", "Name": "default", "Services": [{"Name": "db", "Consumers": [{"Peer": "east"}]}]}');
   await page.getByRole('button', { name: 'Save' }).click();
-  await page.getByText(`Config entry saved. Warning: ${NO_GATEWAYS}`).waitFor();
+  await page.getByText(`Config entry saved. Warning: ${NO_PEERING}`).waitFor();
 
   const row = (kind: string, name: string) =>
     page.getByRole('row').filter({ has: page.locator(`a[href$="/${kind}/${name}"]`) });
-  await row('terminating-gateway', 'edge').getByText('Not applied', { exact: true }).waitFor();
-  await row('terminating-gateway', 'edge').getByText(NO_GATEWAYS).waitFor();
+  await row('exported-services', 'default').getByText('Not applied', { exact: true }).waitFor();
+  await row('exported-services', 'default').getByText(NO_PEERING).waitFor();
   await row('service-defaults', 'web').getByText('Partly applied').waitFor();
   expect(await row('service-defaults', 'db').innerText()).not.toContain('applied');
   await isAccessible(page, 'the list');
   await shoot(page, 'config-unapplied');
 
   await page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name: 'Overview' }).click();
-  await page.getByRole('listitem').filter({ hasText: NO_GATEWAYS }).getByText('Not applied', { exact: true }).waitFor();
+  await page.getByRole('listitem').filter({ hasText: NO_PEERING }).getByText('Not applied', { exact: true }).waitFor();
   await shoot(page, 'overview-unapplied');
   await page.getByRole('link', { name: 'service-defaults/web' }).click();
   await note.getByText(IGNORED_SETTING).waitFor();

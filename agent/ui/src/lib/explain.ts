@@ -4,14 +4,16 @@
 import { byVerdict, type Finding } from './findings';
 import { plural } from './format';
 import { endpointFinding, gatewayFindings, isServiceBackend, outsideMeshFindings } from './gateway-findings';
+import { isTerminatingGateway } from './gateways';
 import { isPod, withoutIdentityOnly } from './instance';
+import { describeDestination } from './linked-services';
 import { fold, type Decision } from './mesh';
 import { splitName, upstreamReference } from './namespace';
-import { authorizationFindings, destinationShare, routeFindings } from './route-findings';
-import type { IntentionDecision, RouteExplanation } from './routes';
+import { authorizationFindings, destinationShare, hopFindings, routeFindings } from './route-findings';
+import { allSplits, isLocalTarget, type IntentionDecision, type RouteExplanation } from './routes';
 import { sourceFinding, TRAFFIC_SUBJECT, trafficFindings } from './traffic-findings';
 import type { TrafficState } from './traffic-poll';
-import type { Instance, Roots, Upstream } from './types';
+import type { Destination, Instance, Roots, Upstream } from './types';
 import type { UnappliedEntry } from './unapplied';
 
 export type Facts = {
@@ -23,6 +25,8 @@ export type Facts = {
   /** Mesh endpoints of the one that is called. */
   endpoints: Instance[] | undefined;
   instances: Instance[] | undefined;
+  /** The addresses in the destination's `service-defaults` entry. */
+  external?: Destination;
   /** The decision for TCP connections to the destination. */
   decision: Decision;
   /** Absent if the servers are too old to explain routes. */
@@ -76,7 +80,7 @@ export function explain(facts: Facts): Finding[] {
   if (share === 'all') steps.push(...destinationFindings(facts));
   // A name that routes to other services needs no registration of its own, and those services can still respond.
   else if (share === 'part' && facts.instances?.length) steps.push(...destinationFindings(facts).map(atMostWarning));
-  if (routing) steps.push(...routeFindings(routing, facts));
+  if (routing) steps.push(...hopFindings(routing), ...routeFindings(routing, facts));
   steps.push(...authorizationFindings(routing, facts, connectionDecision(facts.decision)));
   for (const entry of facts.unapplied.filter((entry) => affects(entry, source, destination))) {
     add('warning', 'config entry', `${entry.Kind}/${entry.Name}: ${entry.Warning}`);
@@ -109,14 +113,21 @@ function destinationFindings(facts: Facts): Finding[] {
     steps.push({ verdict, subject, text, mend });
   };
   const healthy = instances?.filter(isHealthy).length;
-  if (!instances) add('unknown', 'destination', HIDDEN);
+  const isLinked = hasTerminatingGateway(facts);
+  if (facts.external && isLinked) add('ok', 'destination', `${destination} is the destination ${describeDestination(facts.external)}`);
+  else if (facts.external && endpoints?.length === 0) {
+    add('broken', 'destination', `no running terminating gateway links the destination ${destination}`, 'add it to a terminating-gateway entry, and start that gateway');
+  } else if (!instances) add('unknown', 'destination', HIDDEN);
   else if (!instances.length && hasOnlyIdentityOnlyPods) add('ok', 'destination', `${destination} has sidecars only`);
   else if (!instances.length) add('broken', 'destination', `no service ${destination} is registered`, 'lictor services register');
   else if (!healthy) add('broken', 'destination', `every instance of ${destination} is critical`, 'read the output of its health checks');
   else add('ok', 'destination', `${healthy} of ${plural(instances.length, 'instance')} of ${destination} ${healthy === 1 ? 'is' : 'are'} healthy`);
   const ready = endpoints?.filter(isHealthy).length;
   if (!endpoints) add('unknown', 'sidecars', HIDDEN);
-  else if (hasOnlyIdentityOnlyPods && routing && isServiceBackend(routing.Gateway, destination)) steps.push(endpointFinding(routing, destination));
+  else if (isLinked && endpoints.every((one) => isTerminatingGateway(one.Service))) {
+    // The steps from the routing name each gateway.
+    if (!ready) add('broken', 'gateway', `no terminating gateway of ${destination} is healthy`, 'start one, or read the output of its health checks');
+  } else if (hasOnlyIdentityOnlyPods && routing && isServiceBackend(routing.Gateway, destination)) steps.push(endpointFinding(routing, destination));
   else if (hasOnlyIdentityOnlyPods) {
     const text = `the pods of ${destination} have its identity but are not instances, so upstreams and DNS do not lead to them; transparent pods can call them by pod or Service address`;
     const parts = splitName(destination);
@@ -129,6 +140,13 @@ function destinationFindings(facts: Facts): Finding[] {
     add('broken', 'sidecars', `${destination} has no sidecar`, 'register it with connect { sidecar_service {} }');
   }
   return steps;
+}
+
+/** The mesh endpoints list only registered gateways. The routing also has those without an instance. */
+function hasTerminatingGateway({ destination, endpoints = [], routing }: Facts) {
+  const targets = routing ? allSplits(routing).flatMap((split) => split.Targets) : [];
+  const own = targets.filter((target) => isLocalTarget(target) && fold(target.Service) === fold(destination));
+  return [...endpoints.map((one) => one.Service), ...own.flatMap((target) => target.Gateways ?? [])].some(isTerminatingGateway);
 }
 
 const atMostWarning = (finding: Finding): Finding => (finding.verdict === 'ok' ? finding : { ...finding, verdict: 'warning' });

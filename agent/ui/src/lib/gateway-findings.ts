@@ -24,7 +24,7 @@ type Call = { source: string; destination: string };
 const finding = (verdict: Finding['verdict'], subject: string, text: string, mend = ''): Finding => ({ verdict, subject, text, mend });
 
 export const startCommand = (kind: string, name: string) =>
-  `lictor connect proxy -gateway ${kind === 'api-gateway' ? 'api' : 'ingress'} -register -service ${word(name)}`;
+  `lictor connect proxy -gateway ${kind.replace('-gateway', '')} -register -service ${word(name)}`;
 
 export const describeCommand = (kind: string, { Namespace, Name }: ObjectName) =>
   `kubectl -n ${word(Namespace)} describe ${kind.toLowerCase()} ${word(Name)}`;

@@ -1,4 +1,4 @@
-// Ingress and API gateways, as the servers describe them (agent/api/src/types/gateway.rs).
+// The kinds of gateways, and the routes of ingress and API gateways (agent/api/src/types/gateway.rs).
 
 export const GATEWAYS_PATH = '/v1/internal/gateways';
 
@@ -52,7 +52,11 @@ export type GatewayExplanation = Pick<GatewaySummary, 'Kind' | 'HasEntry' | 'Kub
   Problems: StatusProblem[];
 };
 
-export const isGateway = ({ Kind }: { Kind?: string }) => Kind === 'api-gateway' || Kind === 'ingress-gateway';
+export const isGateway = ({ Kind = '' }: { Kind?: string }) => Kind.endsWith('-gateway');
+
+export const isTerminatingGateway = ({ Kind }: { Kind?: string }) => Kind === 'terminating-gateway';
+
+export const isMeshGateway = ({ Kind }: { Kind?: string }) => Kind === 'mesh-gateway';
 
 export const kindName = (kind: string) => (kind === 'api-gateway' ? 'API gateway' : kind.replace('-', ' '));
 

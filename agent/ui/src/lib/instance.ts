@@ -3,9 +3,15 @@
 import { isProxy } from './mesh';
 import type { Check, Instance, Node, Status } from './types';
 
-export function addressOf(node: Node, service: Instance['Service']) {
-  const host = service.Address || node.Address;
-  return service.Port ? `${host.includes(':') ? `[${host}]` : host}:${service.Port}` : host;
+export const hostAndPort = (host: string, port: number) => (port ? `${host.includes(':') ? `[${host}]` : host}:${port}` : host);
+
+export const addressOf = (node: Node, service: Instance['Service']) => hostAndPort(service.Address || node.Address, service.Port);
+
+/** Returns the address that other datacenters use. It matches `wan_address` in agent/mesh/src/proxy/endpoints.rs. */
+export function wanAddressOf(node: Node, service: Instance['Service']) {
+  const wan = service.TaggedAddresses?.wan;
+  if (wan?.Address) return hostAndPort(wan.Address, wan.Port || service.Port);
+  return hostAndPort(service.Address || node.TaggedAddresses?.wan || node.Address, service.Port);
 }
 
 /** Selects the checks that affect an instance: its own checks and the checks of the node itself. */

@@ -95,7 +95,7 @@ export function sentence(one: Intention) {
 export const isOverflow = (name: string) => name === '(other)';
 
 /** The references (remote.ts) of two services with traffic between them. `upstream` is the name that `from` has dialed. */
-export type ObservedPair = { from: string; to: string; upstream: string; isOutsideMesh?: boolean };
+export type ObservedPair = { from: string; to: string; upstream: string; isOutsideMesh?: boolean; gateways?: string[] };
 
 /** Either end can be a namespace wildcard such as `*.prod`, or a reference to another datacenter (remote.ts). */
 export type Edge = {
@@ -106,7 +106,24 @@ export type Edge = {
   /** The name that `from` calls. It differs from `to` if a router, splitter or redirect leads there. */
   upstream: string;
   decision: Decision;
+  /** The terminating gateways and mesh gateways between the two ends. Each is an alternative to the others. */
+  gateways?: string[];
 };
+
+/** Returns the lowercase names of an edge's ends and gateways. */
+export const nodesOf = ({ from, to, gateways = [] }: Edge) => [from, ...gateways, to].map(fold);
+
+export const distinctNames = (names: string[]) => [...new Map(names.map((name) => [fold(name), name])).values()];
+
+/** Adds the gateways that link each destination, and those that calls have used. */
+function addGateways(edges: Edge[], services: Summary[], observed: ObservedPair[]) {
+  const linking = new Map(services.map((service) => [fold(service.Name), service.TerminatingGateways]));
+  const used = new Map(observed.map(({ from, to, gateways }) => [keyOf(fold(from), fold(to)), gateways]));
+  return edges.map((edge) => {
+    const gateways = distinctNames([...(linking.get(fold(edge.to)) ?? []), ...(used.get(keyOf(fold(edge.from), fold(edge.to))) ?? [])]);
+    return gateways.length ? { ...edge, gateways } : edge;
+  });
+}
 
 /** Returns the references that the sidecars of a service dial for one of its upstreams. */
 function dialedReferences({ UpstreamDatacenters: datacenters = {} }: Summary, upstream: string) {
@@ -163,17 +180,17 @@ export function edges(
     if (covers(from, focus)) add(focus, to, false);
     if (covers(to, focus)) add(from, focus, false);
   }
-  return [...found.values()];
+  return addGateways([...found.values()], services, observed);
 }
 
 /** Returns the lowercase names of the destinations that are outside the mesh. */
 export const outsideMesh = (edges: Edge[]) => new Set(edges.filter((edge) => edge.decision.isOutsideMesh).map((edge) => fold(edge.to)));
 
-/** Returns the services within `steps` connections of one, itself included. */
+/** Returns the services within `steps` connections of one, itself included. A gateway is near both ends of its connections. */
 export function neighborhood(edges: Edge[], name: string, steps: number): Set<string> {
   const near = new Set([fold(name)]);
   for (let step = 0; step < steps; step += 1) {
-    for (const edge of edges.filter((edge) => near.has(fold(edge.from)) || near.has(fold(edge.to)))) {
+    for (const edge of edges.filter((edge) => nodesOf(edge).some((node) => near.has(node)))) {
       near.add(fold(edge.from)).add(fold(edge.to));
     }
     // Of the services that are called by one that is near, not all callers are of interest.

@@ -3,11 +3,14 @@
 
 import type { Finding } from './findings';
 import { word } from './format';
+import { startCommand } from './gateway-findings';
+import { isMeshGateway } from './gateways';
 import { fold } from './mesh';
 import { describePattern, wildcardNamespace } from './namespace';
 import {
   activeTarget,
   allSplits,
+  describeGateway,
   describeRetries,
   describeTimeouts,
   hasHttpRoutes,
@@ -75,6 +78,26 @@ export function routeFindings(routing: RouteExplanation, call: Call): Finding[] 
   return findings;
 }
 
+/** Reports the gateways of the active targets. Gateways of the same kind and datacenter are alternatives. */
+export function hopFindings(routing: RouteExplanation): Finding[] {
+  const splits = allSplits(routing);
+  const findings = splits.flatMap((split) => {
+    const target = activeTarget(split);
+    return (target?.Gateways ?? []).map((gateway, _, all) => {
+      const { Kind, Name, Datacenter, HealthyInstances: healthy } = gateway;
+      const text = `calls to ${targetName(target!)} pass through the ${describeGateway(gateway)}`;
+      if (gateway.Problem) return finding(splits.length === 1 && healthy !== 0 ? 'broken' : 'warning', 'gateway', text, targetFix(gateway));
+      if (healthy) return finding('ok', 'gateway', text);
+      if (healthy === null) return finding('unknown', 'gateway', text, 'use a token with node:read on all nodes');
+      const hasAlternative = all.some((other) => other.Kind === Kind && other.Datacenter === Datacenter && other.HealthyInstances !== 0);
+      // A linked service can also have sidecars.
+      const isBroken = !hasAlternative && splits.length === 1 && (isMeshGateway(gateway) || target!.Healthy === 0);
+      return finding(isBroken ? 'broken' : 'warning', 'gateway', text, `start it: ${startCommand(Kind, Name)}`);
+    });
+  });
+  return [...new Map(findings.map((one) => [one.text, one])).values()];
+}
+
 function shadowFinding(route: Route, name: string, { destination }: Call) {
   const text = `${name} is unreachable, because route ${route.ShadowedBy} takes all of its requests`;
   // A router with a catch-all route replaces the default route on purpose.
@@ -110,6 +133,7 @@ function targetFinding(split: Split, call: Call, isHttp: boolean, onFailure: Ver
 
 function targetAdvice(primary: Target | undefined, { source, destination }: Call) {
   if (primary?.Subset) return `start an instance that matches the subset's filter in service-resolver/${primary.Service}`;
+  if (primary?.Gateways?.length) return `check the instances of ${targetName(primary)} and of its gateways`;
   if (primary?.Datacenter) return `start a healthy instance of ${targetName(primary)} with a sidecar`;
   if (primary && !isDestination(primary, destination)) return `check that service: lictor explain ${word(source)} ${word(primary.Service)}`;
   return `start a healthy instance of ${destination} with a sidecar`;

@@ -1,7 +1,19 @@
 // The routes of a service, as the servers explain them (agent/api/src/types/explain.rs).
 
 import { path } from './api';
-import type { GatewayExplanation } from './gateways';
+import { kindName, type GatewayExplanation } from './gateways';
+
+export type TargetGateway = {
+  Kind: string;
+  Name: string;
+  /** Empty for the local datacenter. */
+  Datacenter: string;
+  /** `null` if ACLs hide the instances. */
+  HealthyInstances: number | null;
+  /** Why the gateway refuses the target's connections. */
+  Problem?: string;
+  Fix?: string;
+};
 
 export type Target = {
   Service: string;
@@ -11,12 +23,14 @@ export type Target = {
   Peer: string;
   /** `null` if ACLs hide the instances. */
   Healthy: number | null;
-  /** Why the servers have no current endpoints from `Datacenter`. `Healthy` then counts the last known ones. */
+  /** Why a gateway is missing, or why the servers have no current endpoints from `Datacenter`. `Healthy` then counts the last known ones. */
   Problem?: string;
   /** The remedy for `Problem`. Commands are in backticks. */
   Fix?: string;
   /** `null` if ACLs hide the target's intentions. Older servers omit it. */
   Decision?: IntentionDecision | null;
+  /** The terminating gateways and mesh gateways that lead to the target. */
+  Gateways?: TargetGateway[];
 };
 
 export type IntentionDecision = {
@@ -82,15 +96,22 @@ export function targetName({ Service, Subset, Datacenter, Peer }: Target) {
   return `${Subset ? `subset ${Subset} of ` : ''}${Service}${location}`;
 }
 
+const countHealthy = (healthy: number) => `${healthy || 'no'} healthy ${healthy > 1 ? 'instances' : 'instance'}`;
+
 export function targetHealth({ Peer, Healthy, Problem }: Target) {
   if (Peer) return 'not supported';
   if (Healthy === null) return Problem || 'health hidden by ACLs';
-  const instances = `${Healthy || 'no'} healthy ${Healthy > 1 ? 'instances' : 'instance'}`;
+  const instances = countHealthy(Healthy);
   if (!Problem) return instances;
   return Healthy ? `${Problem}; last known: ${instances}` : Problem;
 }
 
-export const targetFix = ({ Fix }: Target) => Fix?.replaceAll('`', '') ?? '';
+export function describeGateway({ Kind, Name, Datacenter, HealthyInstances: healthy, Problem }: TargetGateway) {
+  const health = healthy === null ? 'health hidden by ACLs' : countHealthy(healthy);
+  return `${[kindName(Kind), Name, Datacenter && `in datacenter ${Datacenter}`].filter(Boolean).join(' ')} (${Problem || health})`;
+}
+
+export const targetFix = ({ Fix }: Target | TargetGateway) => Fix?.replaceAll('`', '') ?? '';
 
 const duration = (milliseconds: number) => (milliseconds < 1000 ? `${milliseconds}ms` : `${milliseconds / 1000}s`);
 

@@ -43,9 +43,9 @@ export const routeName = (route: string) => (route === 'default' ? 'the default 
 
 /** Returns a sentence such as `5% of 700 requests to subset v2 of api over route 1 failed in the last minute (http_500)`. */
 export function describeFailure(row: TrafficRow) {
-  const { Destination, Upstream, Subset, Route, Protocol, Status, Recent } = row;
+  const { Destination, Upstream, Subset, Route, Gateway, Protocol, Status, Recent } = row;
   const calls = plural(Recent.Requests, Protocol === 'http' ? 'request' : 'connection');
-  const target = (Subset ? `subset ${Subset} of ` : '') + describeReference(destinationOf(row));
+  const target = (Subset ? `subset ${Subset} of ` : '') + describeReference(destinationOf(row)) + (Gateway ? ` via ${Gateway}` : '');
   const router = Upstream && Upstream !== Destination ? ` of ${Upstream}` : '';
   const route = Route ? ` over ${routeName(Route)}${router}` : '';
   const result = Status === 'denied' ? `${Recent.Requests === 1 ? 'was' : 'were'} denied` : 'failed';

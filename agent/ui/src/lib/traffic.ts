@@ -1,7 +1,7 @@
 // Live traffic as the servers report it (agent/api/src/types/traffic.rs), and its totals per connection and subset.
 
 import { keyOf } from './format';
-import { fold, isOverflow, type ObservedPair } from './mesh';
+import { distinctNames, fold, isOverflow, type ObservedPair } from './mesh';
 import { reference } from './remote';
 
 export const TRAFFIC_PATH = '/v1/internal/traffic';
@@ -35,6 +35,8 @@ export type TrafficRow = TrafficCounts & {
   Upstream: string;
   Subset: string;
   Route: string;
+  /** The terminating gateway or mesh gateway to which the caller connected. */
+  Gateway?: string;
   Protocol: 'tcp' | 'http';
   CountedBy: 'source' | 'destination';
   /** Whether a Kubernetes gateway calls a Service without mesh pods, which has no page. */
@@ -87,7 +89,7 @@ export const pairKey = (source: string, destination: string) => keyOf(fold(sourc
 
 export const rowPairKey = (row: TrafficRow) => pairKey(sourceOf(row), destinationOf(row));
 
-export const rowKey = (row: TrafficRow) => keyOf(sourceOf(row), destinationOf(row), row.Upstream, row.Subset, row.Route, row.Protocol, row.CountedBy);
+export const rowKey = (row: TrafficRow) => keyOf(sourceOf(row), destinationOf(row), row.Upstream, row.Subset, row.Route, row.Gateway ?? '', row.Protocol, row.CountedBy);
 
 /** Sorts the most severe rows first. It ignores counts, so that rows keep their order between polls. */
 export const bySeverity = (a: TrafficRow, b: TrafficRow) => severity(b.Status) - severity(a.Status);
@@ -147,7 +149,9 @@ export function limitSubsets(subsets: SubsetTotals[], limit: number) {
 export function observedPairs(rows: TrafficRow[]): ObservedPair[] {
   return groupRows(rows, rowPairKey).map(([, group]) => {
     const row = group.find((row) => fold(row.Upstream) === fold(row.Destination)) ?? group[0]!;
-    return { from: sourceOf(row), to: destinationOf(row), upstream: row.Upstream || row.Destination, isOutsideMesh: row.IsOutsideMesh };
+    const pair = { from: sourceOf(row), to: destinationOf(row), upstream: row.Upstream || row.Destination, isOutsideMesh: row.IsOutsideMesh };
+    const gateways = distinctNames(group.flatMap((row) => row.Gateway ?? []));
+    return gateways.length ? { ...pair, gateways } : pair;
   });
 }
 
@@ -156,6 +160,8 @@ export const isInbound = (row: TrafficRow, service: string) => [row.Destination,
 
 /** Whether the local instances of `service` have made the calls. */
 export const isOutbound = (row: TrafficRow, service: string) => fold(sourceOf(row)) === fold(service);
+
+export const isForwarded = (row: TrafficRow, gateway: string) => fold(row.Gateway ?? '') === fold(gateway);
 
 /** Returns the local service whose page lists a row, or `undefined` if both ends are the overflow name. */
 export const owningService = (row: TrafficRow) =>

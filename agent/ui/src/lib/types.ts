@@ -21,7 +21,13 @@ export type Summary = {
   UpstreamDatacenters?: Record<string, string[]>;
   /** The services that a gateway exposes. */
   Backends?: string[];
+  /** The terminating gateways that link the service, whether or not they run. */
+  TerminatingGateways?: string[];
+  /** The addresses that replace the instances of a linked service. */
+  Destination?: Destination;
 };
+
+export type Destination = { Addresses: string[]; Port: number };
 
 export type Check = {
   Node: string;
@@ -41,6 +47,7 @@ export type Node = {
   ID: string;
   Node: string;
   Address: string;
+  TaggedAddresses?: Record<string, string> | null;
   Meta: Record<string, string> | null;
   ModifyIndex: number;
 };

@@ -179,7 +179,7 @@
       <dd>{total(services, all.length)}</dd>
       <dd class="quiet small">
         {#if all.length}
-          {all.filter((one) => one.ConnectedWithProxy).length} in the mesh, {plural(all.reduce((sum, one) => sum + one.InstanceCount, 0), 'instance')}
+          {all.filter((one) => one.ConnectedWithProxy || one.TerminatingGateways).length} in the mesh, {plural(all.reduce((sum, one) => sum + one.InstanceCount, 0), 'instance')}
         {/if}
       </dd>
     </div>

@@ -2,23 +2,24 @@
   import { path } from '../lib/api';
   import { isPassing } from '../lib/explain';
   import { keyOf, plural, word } from '../lib/format';
-  import { isGateway } from '../lib/gateways';
+  import { isGateway, isTerminatingGateway } from '../lib/gateways';
   import { addressOf, isIdentityOnly, withoutIdentityOnly, worstStatus } from '../lib/instance';
-  import { live } from '../lib/live.svelte';
+  import { describeDestination } from '../lib/linked-services';
+  import { live, SLOW_POLL } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { followTraffic, traffic } from '../lib/live-traffic.svelte';
-  import { covers, edges, fold, isProxy, otherwise, SIDECAR } from '../lib/mesh';
+  import { covers, distinctNames, edges, fold, isProxy, nodesOf, otherwise, SIDECAR } from '../lib/mesh';
   import { dnsName, listNamespaces, splitName } from '../lib/namespace';
   import { router, to, toInstance, toQuery } from '../lib/router.svelte';
   import { dashboard, settings } from '../lib/settings';
-  import type { Instance, Intention, Self, Summary } from '../lib/types';
+  import type { Destination, Instance, Intention, Self, Summary } from '../lib/types';
   import Chain from '../parts/Chain.svelte';
   import Checks from '../parts/Checks.svelte';
   import Connection from '../parts/Connection.svelte';
   import Copy from '../parts/Copy.svelte';
   import Empty from '../parts/Empty.svelte';
   import ExposingGateways from '../parts/ExposingGateways.svelte';
-  import Gateway from '../parts/Gateway.svelte';
+  import GatewayTab from '../parts/GatewayTab.svelte';
   import IntentionTable from '../parts/IntentionTable.svelte';
   import Page from '../parts/Page.svelte';
   import Picture, { MAX_SERVICES } from '../parts/Picture.svelte';
@@ -60,6 +61,11 @@
   let open = $state<Record<string, boolean>>({});
 
   const all = $derived(withoutIdentityOnly(instances.value ?? []));
+  const linkingGateways = $derived(distinctNames((proxies.value ?? []).filter((one) => isTerminatingGateway(one.Service)).map((one) => one.Service.Service)));
+  const hasNoInstances = $derived(instances.value?.length === 0);
+  const defaults = live<{ Destination?: Destination }>(() =>
+    hasNoInstances ? { path: path`/v1/config/service-defaults/${name}`, pollMs: SLOW_POLL } : undefined,
+  );
   const hasIdentityOnlyPods = $derived([...(instances.value ?? []), ...(proxies.value ?? [])].some((one) => isIdentityOnly(one.Service)));
   const rows = $derived(
     all
@@ -68,7 +74,7 @@
   );
   const around = $derived(
     edges((services.value ?? []).filter((one) => !isProxy(one)), intentions.value ?? [], otherwise(intentions), findTargets, name, traffic.pairs).filter(
-      (edge) => [edge.from, edge.to, edge.upstream].map(fold).includes(fold(name)),
+      (edge) => [...nodesOf(edge), fold(edge.upstream)].includes(fold(name)),
     ),
   );
   const deciding = $derived(
@@ -107,6 +113,12 @@
     {/if}
   {/snippet}
   <ExposingGateways service={name} />
+  {#if linkingGateways.length}
+    <p class="linked">
+      Reached through the terminating gateway
+      {#each linkingGateways as gateway, index (gateway)}{index ? ' or ' : ''}<a href={to('services', gateway, 'gateway')}>{gateway}</a>{/each}
+    </p>
+  {/if}
   <nav class="tabs" aria-label="About {name}">
     {#each tabs as [id, title] (id)}
       <a href={to('services', name, id)} aria-current={id === shown ? 'page' : undefined}>{title}</a>
@@ -114,12 +126,18 @@
   </nav>
 
   {#if shown === 'gateway'}
-    <Gateway {name} instances={instances.value} />
+    <GatewayTab {name} answer={instances} />
   {:else if shown === 'instances'}
     <Wait answer={instances}>
       {#snippet children(_all)}
         {#if !all.length && hasIdentityOnlyPods}
           <p class="quiet">{name} has only identity-only pods, such as Jobs. They can call other services, but they are not instances.</p>
+        {:else if defaults.value?.Destination}
+          <p>
+            {name} is the destination <code>{describeDestination(defaults.value.Destination)}</code>, which
+            <a href={to('config', 'service-defaults', name)}>service-defaults/{name}</a> defines.
+            {#if proxies.value && !linkingGateways.length}Calls need a terminating gateway that links it, but no instance of one is visible.{/if}
+          </p>
         {:else if !all.length}
           <Empty title="No instance of {name} is {instances.isPart ? 'visible to your token' : 'registered'}" command={`lictor services register -name ${word(name)} -port 8080`}>
             The service may have been deregistered, or the name may be misspelled. To register an instance, run:
@@ -137,7 +155,7 @@
                   <State state={stateOf(one)} />
                   <span class="id"><strong><a href={toInstance(name, one.Node.Node, one.Service.ID)}>{one.Service.ID}</a></strong> on <a href={to('nodes', one.Node.Node)}>{one.Node.Node}</a></span>
                   <code>{address(one)}</code>
-                  <span class="quiet small">{#if proxy}sidecar <State state={stateOf(proxy)} />{:else if isGateway(one.Service)}gateway{:else}no sidecar{/if}</span>
+                  <span class="quiet small">{#if proxy}sidecar <State state={stateOf(proxy)} />{:else if isGateway(one.Service)}gateway{:else if linkingGateways.length}via gateway{:else}no sidecar{/if}</span>
                   <button type="button" class="link small" aria-expanded={isOpen} onclick={() => (open[key] = !isOpen)}>
                     {plural(checks.length, 'check')}
                   </button>
@@ -176,9 +194,9 @@
             </div>
           {/if}
           <div class="stack">
-            <TrafficNotes services={around.flatMap((edge) => [fold(edge.from), fold(edge.to)])} />
+            <TrafficNotes services={around.flatMap(nodesOf)} />
             {#each around.slice(0, MAX_ROWS) as edge (keyOf(edge.from, edge.to))}
-              <Connection source={edge.from} destination={edge.to} upstream={edge.upstream} decision={edge.decision} changed={() => intentions.refresh()} />
+              <Connection source={edge.from} destination={edge.to} upstream={edge.upstream} gateways={edge.gateways} decision={edge.decision} changed={() => intentions.refresh()} />
             {/each}
           </div>
           <p class="next">
@@ -189,7 +207,7 @@
             {/if}
           </p>
         {:else if isAvailable('gateway')}
-          <p class="quiet">{name} has no visible mesh backends or recent calls. <a href={to('services', name, 'gateway')}>See its routes</a></p>
+          <p class="quiet">{name} has no visible mesh backends or recent calls. <a href={to('services', name, 'gateway')}>See its configuration</a></p>
         {:else}
           <Empty title="{name} has no upstreams or downstreams" command={SIDECAR}>
             Services connect through sidecar proxies, which encrypt traffic with mTLS. For example, to let {name} reach <code>db</code> at
@@ -238,6 +256,9 @@
 </Page>
 
 <style>
+  .linked {
+    margin-bottom: 8px;
+  }
   .tabs {
     display: flex;
     gap: 20px;

@@ -1,6 +1,7 @@
 <script lang="ts">
   import { count, keyOf, plural } from '../lib/format';
   import { isGateway, kindName } from '../lib/gateways';
+  import { describeLink } from '../lib/linked-services';
   import { live } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { decide, fold, isProxy, otherwise, worst } from '../lib/mesh';
@@ -77,10 +78,10 @@
 {#snippet serviceCells(one: Summary)}
   {const problem = $derived(meshProblem(one))}
   <td class={['cut', { isGrouped: namespaces.length }]}><a href={to('services', one.Name, isGateway(one) ? 'gateway' : 'instances')}>{one.Name}</a></td>
-  <td class="status"><State state={worst(one)} />{#if problem}<p class="bad small">{problem}</p>{/if}</td>
-  <td><Rods counts={one.Instances} /></td>
+  <td class="status">{#if one.Destination}<State state="none" word="not checked" />{:else}<State state={worst(one)} />{/if}{#if problem}<p class="bad small">{problem}</p>{/if}</td>
+  <td>{#if one.Destination}<span class="quiet small">destination</span>{:else}<Rods counts={one.Instances} />{/if}</td>
   <td class="wide cut quiet small">
-    {#if isProxy(one)}sidecar{:else if one.Kind}{kindName(one.Kind)}{one.Backends?.length ? `: ${one.Backends.slice(0, MAX_BACKENDS).join(', ')}${one.Backends.length > MAX_BACKENDS ? ', …' : ''}` : ''}{:else if one.Upstreams.length}upstreams: {#each one.Upstreams as to, at (at)}{at ? ', ' : ''}{#if isDenied(one.Name, to)}<span class="bad">{to} (denied)</span>{:else}{to}{/if}{/each}{:else if one.ConnectNative}native mTLS{:else if one.ConnectedWithProxy}has a sidecar{/if}
+    {#if isProxy(one)}sidecar{:else if one.Kind}{kindName(one.Kind)}{one.Backends?.length ? `: ${one.Backends.slice(0, MAX_BACKENDS).join(', ')}${one.Backends.length > MAX_BACKENDS ? ', …' : ''}` : ''}{:else if one.TerminatingGateways && !one.ConnectedWithProxy}{describeLink(one.TerminatingGateways)}{:else if one.Upstreams.length}upstreams: {#each one.Upstreams as to, at (at)}{at ? ', ' : ''}{#if isDenied(one.Name, to)}<span class="bad">{to} (denied)</span>{:else}{to}{/if}{/each}{:else if one.ConnectNative}native mTLS{:else if one.ConnectedWithProxy}has a sidecar{/if}
   </td>
   <td class="wide cut quiet small">{one.Tags.join(', ')}</td>
 {/snippet}

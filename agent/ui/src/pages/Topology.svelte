@@ -3,7 +3,7 @@
   import { live } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { followTraffic, traffic } from '../lib/live-traffic.svelte';
-  import { edges, fold, isProxy, neighborhood, otherwise, outcome, outsideMesh, SIDECAR, type Edge } from '../lib/mesh';
+  import { edges, fold, isProxy, neighborhood, nodesOf, otherwise, outcome, outsideMesh, SIDECAR, type Edge } from '../lib/mesh';
   import { QUERY, rate, traffic as sumMetrics, type Vector } from '../lib/metrics';
   import { countNodes, describePattern, listNamespaces, namespaceOf } from '../lib/namespace';
   import { selectedNamespace } from '../lib/namespace-lists';
@@ -62,7 +62,7 @@
       (edge) =>
         (!near || (near.has(fold(edge.from)) && near.has(fold(edge.to)))) &&
         (!only || (only === 'failing' ? isFailing(edge) : isDenied(edge))) &&
-        (!filter || [edge.from, edge.to].map(describeReference).join(' ').toLowerCase().includes(filter.toLowerCase())),
+        (!filter || [edge.from, ...(edge.gateways ?? []), edge.to].map(describeReference).join(' ').toLowerCase().includes(filter.toLowerCase())),
     ),
   );
   const flows = $derived(figures.value && sumMetrics(figures.value));
@@ -70,7 +70,7 @@
   const current = $derived(chosen && all.find((edge) => edge.from === chosen!.from && edge.to === chosen!.to));
 
   const choose = (edge: Edge) => (chosen = { from: edge.from, to: edge.to });
-  const nodes = $derived([...new Set(shown.flatMap((edge) => [fold(edge.from), fold(edge.to)]))]);
+  const nodes = $derived([...new Set(shown.flatMap(nodesOf))]);
   const many = $derived(nodes.length);
 </script>
 
@@ -124,7 +124,7 @@
           </ul>
         </div>
         {#if current}
-          <Connection source={current.from} destination={current.to} upstream={current.upstream} decision={current.decision} changed={() => intentions.refresh()} />
+          <Connection source={current.from} destination={current.to} upstream={current.upstream} gateways={current.gateways} decision={current.decision} changed={() => intentions.refresh()} />
         {/if}
         {#if shown.length || focus}
           {#if many <= MAX_SERVICES}
@@ -158,7 +158,10 @@
           >
             {#snippet row(edge)}
               <td class="cut"><ServiceLink name={edge.from} href={toTopology(edge.from)} /></td>
-              <td class="cut"><ServiceLink name={edge.to} href={toTopology(edge.to)} /></td>
+              <td class="cut">
+                <ServiceLink name={edge.to} href={toTopology(edge.to)} />
+                {#if edge.gateways}<span class="quiet small">via {edge.gateways.join(' or ')}</span>{/if}
+              </td>
               <td><State state={outcome(edge.decision)} /></td>
               {#if traffic.graph}
                 {const totals = $derived(totalsOf(edge))}

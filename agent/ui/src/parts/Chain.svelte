@@ -5,6 +5,7 @@
   import { reference } from '../lib/remote';
   import { to, toService } from '../lib/router.svelte';
   import {
+    describeGateway,
     describeRetries,
     describeTimeouts,
     explainPath,
@@ -48,6 +49,10 @@
           <a href={toService(reference(target.Service, target.Datacenter))}>{targetName(target)}</a>
         {/if}
         <span class="quiet small">{targetHealth(target)}{timeout ? `, connect timeout ${timeout}` : ''}</span>
+        {#each target.Gateways ?? [] as gateway, index (index)}
+          <span class={['small', gateway.HealthyInstances === 0 || gateway.Problem ? 'bad' : 'quiet']}>via {describeGateway(gateway)}</span>
+          {#if gateway.Fix}<span class="quiet small">Fix: {targetFix(gateway)}</span>{/if}
+        {/each}
         {#if target.Fix}<span class="quiet small">Fix: {targetFix(target)}</span>{/if}
       </li>
     {/each}

@@ -19,8 +19,8 @@
   import ServiceLink from './ServiceLink.svelte';
   import State from './State.svelte';
 
-  type Props = { source: string; destination: string; upstream?: string; decision: Decision; changed: () => void };
-  let { source, destination, upstream = serviceOf(destination), decision, changed }: Props = $props();
+  type Props = { source: string; destination: string; upstream?: string; gateways?: string[]; decision: Decision; changed: () => void };
+  let { source, destination, upstream = serviceOf(destination), gateways = [], decision, changed }: Props = $props();
 
   let error = $state<unknown>();
   let isExplained = $state(false);
@@ -89,6 +89,12 @@
   </div>
   {#if fold(upstream) !== fold(destinationName)}
     <p class="small quiet">{source} calls the upstream <a href={to('services', upstream, 'routing')}>{upstream}</a>, which routes to {describeReference(destination)}.</p>
+  {/if}
+  {#if gateways.length}
+    <p class="small quiet">
+      Calls pass through the gateway
+      {#each gateways as gateway, index (gateway)}{index ? ' or ' : ''}<a href={to('services', gateway, 'gateway')}>{gateway}</a>{/each}.
+    </p>
   {/if}
   {#if [source, destination].some(isRemote)}
     <p class="small quiet">Intentions ignore the caller's datacenter. A change applies to {sourceText} in every datacenter.</p>

@@ -6,6 +6,7 @@
   import { modal } from '../lib/dialog';
   import { explain, summary, upstreamDatacenter } from '../lib/explain';
   import { keyOf, word } from '../lib/format';
+  import { isTerminatingGateway } from '../lib/gateways';
   import { send } from '../lib/live.svelte';
   import { decide } from '../lib/mesh';
   import { words, type ApiError } from '../lib/errors';
@@ -13,7 +14,7 @@
   import { explainPath, hasHttpRoutes, type RouteExplanation } from '../lib/routes';
   import { TRAFFIC_PATH, type TrafficSummary } from '../lib/traffic';
   import { isUnsupported, TRAFFIC_TIMEOUT_MS, type TrafficState } from '../lib/traffic-poll';
-  import type { Instance, Intention, Roots } from '../lib/types';
+  import type { Destination, Instance, Intention, Roots } from '../lib/types';
   import { UNAPPLIED, type Unapplied } from '../lib/unapplied';
   import Copy from './Copy.svelte';
   import Field from './Field.svelte';
@@ -66,7 +67,7 @@
       const rows = json<Instance[]>(answer);
       return rows.length || !answer.isPart ? rows : undefined;
     };
-    const sidecars = await rows(path`/v1/health/connect/${source}`);
+    const sidecars = (await rows(path`/v1/health/connect/${source}`))?.filter((one) => !isTerminatingGateway(one.Service));
     const [endpoints, instances, matches, { Allowed }, roots, report, routing, traffic] = await Promise.all([
       rows(path`/v1/health/connect/${destination}`),
       rows(path`/v1/health/service/${destination}`),
@@ -89,7 +90,9 @@
     // Where none matches, what the servers say is the default.
     const decision = decide(Object.values(matches).flat(), source, destination, Allowed);
     const unapplied = report?.Entries ?? [];
-    return explain({ source, destination, callers, endpoints, instances, decision, routing, traffic, roots, unapplied, now: Date.now() });
+    const defaults = instances?.length ? undefined : await get<{ Destination?: Destination }>(path`/v1/config/service-defaults/${destination}`).catch(() => undefined);
+    const external = defaults?.Destination;
+    return explain({ source, destination, callers, endpoints, instances, external, decision, routing, traffic, roots, unapplied, now: Date.now() });
   }
 
   // The parent recreates its edge objects when the graph changes. That must not reload an open dialog.

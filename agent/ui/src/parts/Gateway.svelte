@@ -1,14 +1,12 @@
-<!-- A gateway's listeners, routes, status conditions and instance reports. -->
+<!-- The listeners, routes, status conditions and instance reports of an ingress gateway or an API gateway. -->
 <script lang="ts">
   import { path } from '../lib/api';
-  import { keyOf } from '../lib/format';
-  import { describeCommand, startCommand } from '../lib/gateway-findings';
+  import { describeCommand } from '../lib/gateway-findings';
   import {
     backendName,
     describeJwt,
     describeMatch,
     GATEWAYS_PATH,
-    isGateway,
     isHealthyCondition,
     kindName,
     ownResponse,
@@ -21,17 +19,14 @@
   } from '../lib/gateways';
   import { live } from '../lib/live.svelte';
   import { fold } from '../lib/mesh';
-  import { to, toInstance, toService } from '../lib/router.svelte';
+  import { to, toService } from '../lib/router.svelte';
   import type { Instance } from '../lib/types';
   import Conditions from './Conditions.svelte';
   import Copy from './Copy.svelte';
-  import Empty from './Empty.svelte';
-  import SidecarReport from './SidecarReport.svelte';
+  import GatewayReports from './GatewayReports.svelte';
   import State from './State.svelte';
   import Wait from './Wait.svelte';
 
-  /** The reports of further instances are on their own pages. */
-  const MAX_REPORTS = 3;
   const POLL_MS = 5000;
 
   let { name, instances }: { name: string; instances: Instance[] | undefined } = $props();
@@ -45,7 +40,6 @@
   const healthy = $derived((entry.value?.Status?.Conditions ?? []).filter(isHealthyCondition));
   const conditions = $derived([...(report.value?.Problems ?? []), ...healthy.map((Condition) => ({ Condition }))]);
   const denied = $derived(new Set(gateway?.Backends.filter((one) => one.DeniedTarget).map((one) => fold(one.Service))));
-  const own = $derived(instances?.filter((one) => isGateway(one.Service)));
 </script>
 
 {#snippet routeRow(route: GatewayRoute)}
@@ -107,17 +101,7 @@
         {/each}
         {#if isTruncated}<p class="quiet">Some routes are not shown. <code>lictor explain</code> lists the routes to one service.</p>{/if}
         {#if conditions.length}<section><h2>Status</h2><Conditions rows={conditions} /></section>{/if}
-        {#each own?.slice(0, MAX_REPORTS) ?? [] as { Node: { Node: node }, Service: { ID: id } } (keyOf(node, id))}
-          <section>
-            <h2>Report of <a href={toInstance(name, node, id)}>{id}</a> on {node}</h2>
-            <SidecarReport {node} {id} noun="gateway" />
-          </section>
-        {/each}
-        {#if own && own.length > MAX_REPORTS}
-          <p><a href={to('services', name, 'instances')}>See the other instances and their reports</a></p>
-        {:else if own && !own.length && !gateway.KubernetesGateway}
-          <Empty title="No instance of {name} is visible" command={startCommand(gateway.Kind, name)}>To start the gateway, run:</Empty>
-        {/if}
+        <GatewayReports {name} kind={gateway.Kind} {instances} isKubernetes={!!gateway.KubernetesGateway} />
       </div>
     {:else}
       <p class="quiet">{report.isPart ? `No gateway ${name} is visible to your token.` : `${name} is not a gateway.`}</p>

@@ -1,5 +1,6 @@
 <!-- Services and who calls whom, from left to right. A failing edge is thick, red and ends at a diamond.
-     A denied edge is dashed and ends at a bar. An edge with only an intention is dotted. -->
+     A denied edge is dashed and ends at a bar. An edge with only an intention is dotted.
+     An edge passes through the box of each of its gateways. -->
 <script module lang="ts">
   export { sample };
 
@@ -13,8 +14,10 @@
 <script lang="ts">
   import { curvePath, LABEL_SIZE, placeLabels, type Curve } from '../lib/edge-labels';
   import { keyOf, plural } from '../lib/format';
-  import { layout, singleColumn, widen } from '../lib/layout';
-  import { fold, isOverflow, outcome, outsideMesh, worst, type Edge } from '../lib/mesh';
+  import { kindName } from '../lib/gateways';
+  import { layout, singleColumn, widen, type Call } from '../lib/layout';
+  import { describeInstances, describeLink } from '../lib/linked-services';
+  import { fold, isOverflow, nodesOf, outcome, outsideMesh, worst, type Edge } from '../lib/mesh';
   import { rate, type Traffic } from '../lib/metrics';
   import { countNodes, describePattern, isWildcard } from '../lib/namespace';
   import { datacenterOf, isRemote, serviceOf } from '../lib/remote';
@@ -60,7 +63,7 @@
 
   const names = $derived.by(() => {
     const names = new Map<string, string>();
-    for (const { from, to } of edges) names.set(fold(from), from).set(fold(to), to);
+    for (const { from, to, gateways = [] } of edges) for (const name of [from, ...gateways, to]) names.set(fold(name), name);
     if (focus) names.set(fold(focus), focus);
     return names;
   });
@@ -72,7 +75,15 @@
       : { width: 168, height: metrics ? 44 : 30, across: 104, down: 30 },
   );
   const inset = $derived(isMany ? 5 : 7);
-  const calls = $derived(edges.map((edge) => ({ from: fold(edge.from), to: fold(edge.to) })));
+  const calls = $derived(edges.flatMap(legsOf));
+  /** The edges through each gateway, in the order of their lanes. */
+  const lanes = $derived.by(() => {
+    const lanes = new Map<string, Edge[]>();
+    for (const edge of edges) for (const name of edge.gateways?.map(fold) ?? []) lanes.set(name, lanes.get(name) ?? []).get(name)!.push(edge);
+    const height = (name: string) => plan.places.get(fold(name))!.y;
+    for (const through of lanes.values()) through.sort((a, b) => height(a.from) - height(b.from) || height(a.to) - height(b.to));
+    return lanes;
+  });
   const subsetsOf = (name: string) => (isMany ? undefined : traffic?.subsets.get(name)) ?? [];
   // A string compares by value, so a poll that changes only figures does not recompute the layout.
   const subsetCounts = $derived(JSON.stringify([...names.keys()].map((name) => [name, subsetsOf(name).length])));
@@ -83,8 +94,8 @@
   const size = $derived(
     isColumn ? { width: Math.min(260, availableWidth - GUTTER - 2 * MARGIN), height: 44, across: GUTTER, down: 12 } : wideSize,
   );
-  const isLoop = ({ from, to }: Edge) => fold(from) === fold(to);
-  const padding = $derived(2 * MARGIN + (!isColumn && edges.some(isLoop) ? LOOP + LABEL_SIZE.width : 0));
+  const isLoop = ({ from, to }: Call) => fold(from) === fold(to);
+  const padding = $derived(2 * MARGIN + (!isColumn && calls.some(isLoop) ? LOOP + LABEL_SIZE.width : 0));
   const plan = $derived(isColumn ? singleColumn(widePlan, size, extraHeight) : widen(widePlan, size, availableWidth - padding, MAX_GAP));
   const width = $derived(plan.width + padding);
   const letters = $derived(isColumn ? Math.floor(size.width / 8) : isMany ? 18 : 21);
@@ -105,19 +116,35 @@
     const place = isRemote(reference) ? ` in ${short(datacenterOf(reference), Math.floor(letters / 2))}` : '';
     return short(serviceOf(reference), letters - place.length) + place;
   }
-  const touches = (edge: Edge, name: string) => fold(edge.from) === name || fold(edge.to) === name;
+  const touches = (edge: Edge, name: string) => nodesOf(edge).includes(name);
 
   const edgesByService = $derived.by(() => {
     const index = new Map([...names.keys()].map((name) => [name, [] as Edge[]]));
-    for (const edge of edges) for (const name of new Set([fold(edge.from), fold(edge.to)])) index.get(name)!.push(edge);
+    for (const edge of edges) for (const name of new Set(nodesOf(edge))) index.get(name)!.push(edge);
     return index;
   });
-  const neighbors = $derived(new Set([near, ...(edgesByService.get(near) ?? []).flatMap((edge) => [fold(edge.from), fold(edge.to)])]));
+  const neighbors = $derived(new Set([near, ...(edgesByService.get(near) ?? []).flatMap(nodesOf)]));
   const totalsOf = (edge: Edge) => traffic?.pairs.get(pairKey(edge.from, edge.to));
   const isActive = (edge: Edge) => (totalsOf(edge)?.status ?? 'idle') !== 'idle';
 
-  function curve(edge: Edge): Curve {
-    const [from, to] = [plan.places.get(fold(edge.from))!, plan.places.get(fold(edge.to))!];
+  /** Returns the lines of an edge. A service with both sidecars and a gateway also has a direct line. */
+  function legsOf({ from, to, gateways = [] }: Edge): Call[] {
+    const legs = gateways.flatMap((gateway) => [{ from, to: gateway }, { from: gateway, to }]);
+    if (!legs.length || services.get(fold(to))?.ConnectedWithProxy) legs.push({ from, to });
+    return legs.map((leg) => ({ from: fold(leg.from), to: fold(leg.to) }));
+  }
+
+  /** Each edge crosses a gateway at its own height, so that a reader can follow it. */
+  function anchor(edge: Edge, name: string) {
+    const { x, y } = plan.places.get(name)!;
+    const through = lanes.get(name) ?? [];
+    const lane = through.indexOf(edge);
+    const spread = isColumn ? 14 : size.height;
+    return { x, y: lane < 0 ? y : y + spread * ((lane + 0.5) / through.length - 0.5) };
+  }
+
+  function curve(edge: Edge, leg: Call): Curve {
+    const [from, to] = [anchor(edge, leg.from), anchor(edge, leg.to)];
     const points = (x: number[], start: number, end: number) => x.map((x, at) => ({ x, y: at < 2 ? start : end })) as Curve;
     if (isColumn) {
       // Edges leave below the middle of a service and arrive above it, so the two directions do not overlap.
@@ -126,16 +153,21 @@
       return points([size.width, apex, apex, size.width + 5], start, end);
     }
     const right = from.x + size.width;
-    if (isLoop(edge)) return points([right, right + LOOP, right + LOOP, right + 5], from.y - 8, from.y + 8);
+    if (isLoop(leg)) return points([right, right + LOOP, right + LOOP, right + 5], from.y - 8, from.y + 8);
     const isBack = to.x <= from.x;
     const [x1, x2] = isBack ? [from.x, to.x + size.width + 5] : [right, to.x - 5];
     const bend = isBack ? -Math.max(40, (x1 - x2) / 2) : Math.max(28, (x2 - x1) / 2);
     return points([x1, x1 + bend, x2 - bend, x2], from.y, to.y);
   }
 
-  /** A loop is too small to carry its label, so the label goes beside it. */
-  const labelCurve = (edge: Edge) =>
-    curve(edge).map(({ x, y }) => ({ x: x + (isLoop(edge) && !isColumn ? LABEL_SIZE.width / 2 + 4 : 0), y })) as Curve;
+  function labelCurve(edge: Edge) {
+    const legs = legsOf(edge);
+    // The lines from one caller to a gateway are close together, so their labels go behind the gateway.
+    const isShared = lanes.get(legs[0]!.to)?.some((other) => other !== edge && fold(other.from) === fold(edge.from));
+    const leg = (isShared && legs[1]) || legs[0]!;
+    // A loop is too small to carry its label, so the label goes beside it.
+    return curve(edge, leg).map(({ x, y }) => ({ x: x + (isLoop(leg) && !isColumn ? LABEL_SIZE.width / 2 + 4 : 0), y })) as Curve;
+  }
 
   /** Later edges are drawn on top, so failing ones come last. */
   const stackedEdges = $derived(KINDS.flatMap((kind) => edges.filter((edge) => kindOf(edge) === kind)));
@@ -160,7 +192,9 @@
     });
   });
 
-  function how({ decision, isDeclared }: Edge) {
+  const how = (edge: Edge) => describeDecision(edge) + (edge.gateways ? `, via ${edge.gateways.join(' or ')}` : '');
+
+  function describeDecision({ decision, isDeclared }: Edge) {
     if (decision.isPart) return isDeclared ? 'decided per request' : 'decided per request, but not an upstream';
     const word = outcome(decision);
     if (word === 'allow') return isDeclared ? 'allowed' : 'allowed, but not an upstream';
@@ -178,6 +212,7 @@
   function describeUnregistered(name: string) {
     if (isWildcard(name) || isOverflow(name)) return '';
     if (isRemote(name)) return 'in another datacenter';
+    if (lanes.has(name)) return 'gateway without an instance in this datacenter';
     return outside.has(name) ? 'outside the mesh' : 'not registered';
   }
 
@@ -186,9 +221,12 @@
     const own = edgesByService.get(name) ?? [];
     const to = own.filter((edge) => fold(edge.from) === name).map((edge) => `${describePattern(edge.to)} (${how(edge)})`);
     const from = own.filter((edge) => fold(edge.to) === name).map((edge) => `${describePattern(edge.from)} (${how(edge)})`);
+    const forwarded = lanes.get(name)?.map((edge) => `${describePattern(edge.from)} to ${describePattern(edge.to)}`);
     return [
       describePattern(title),
-      service ? `${plural(service.InstanceCount, 'instance')}, ${worst(service)}` : describeUnregistered(name),
+      service ? describeInstances(service) + (service.Destination ? '' : `, ${worst(service)}`) : describeUnregistered(name),
+      describeLink(service?.TerminatingGateways),
+      forwarded && `${service?.Kind ? kindName(service.Kind) : 'gateway'} from ${forwarded.join(', ')}`,
       to.length && `connects to ${to.join(', ')}`,
       from.length && `receives connections from ${from.join(', ')}`,
       ...subsetsOf(name).map((subset) =>
@@ -224,7 +262,6 @@
   {#each stackedEdges as edge (keyOf(edge.from, edge.to))}
     {const kind = $derived(kindOf(edge))}
     {const totals = $derived(totalsOf(edge))}
-    {const path = $derived(curvePath(curve(edge)))}
     <g
       class={[`edge ${kind}`, { isIdle: traffic && !isActive(edge) && kind !== 'denied', isChosen: chosen && chosen.from === edge.from && chosen.to === edge.to, isOfNear: near && touches(edge, near) }]}
       role="button"
@@ -233,8 +270,11 @@
       onclick={() => choose(edge)}
       onkeydown={(event) => event.key === 'Enter' && choose(edge)}
     >
-      <path class="reach" d={path} />
-      <path class="line" d={path} marker-end="url(#end-{kind})" />
+      {#each legsOf(edge) as leg, index (index)}
+        {const path = $derived(curvePath(curve(edge, leg)))}
+        <path class="reach" d={path} />
+        <path class="line" d={path} marker-end="url(#end-{kind})" />
+      {/each}
     </g>
   {/each}
   {#each names as [name, title] (name)}
@@ -246,17 +286,17 @@
       href={isOverflow(name) ? undefined : toTopology(title)}
       role={isOverflow(name) ? 'img' : undefined}
       aria-label={about(name, title)}
-      class={[`node ${service ? worst(service) : 'none'}`, { isNamespace: isWildcard(name), isRemote: isRemote(name), isFocus: name === fold(focus), isOfNear: neighbors.has(name) }]}
+      class={[`node ${service ? worst(service) : 'none'}`, { isNamespace: isWildcard(name), isRemote: isRemote(name), isGateway: lanes.has(name), isFocus: name === fold(focus), isOfNear: neighbors.has(name) }]}
       onmouseenter={() => (near = name)}
       onmouseleave={() => (near = '')}
       onfocus={() => (near = name)}
       onblur={() => (near = '')}
     >
       <title>{describePattern(title)}</title>
-      <rect x={place.x} y={place.y - size.height / 2} width={size.width} {height} rx="4" />
+      <rect x={place.x} y={place.y - size.height / 2} width={size.width} {height} rx={lanes.has(name) ? 12 : 4} />
       <path class="rod" d="M{place.x + 9} {place.y - size.height / 2 + inset}v{height - 2 * inset}" />
       <text x={place.x + 18} y={place.y + (metrics ? -3 : 4.5)}>{caption(title)}</text>
-      {#if metrics && !isWildcard(name) && !isOverflow(name) && !outside.has(name) && !isRemote(name)}
+      {#if metrics && !isWildcard(name) && !isOverflow(name) && !outside.has(name) && !isRemote(name) && !lanes.has(name)}
         <text class="figures" x={place.x + 18} y={place.y + 13}>
           {figures ? rate(figures.all) : 'no traffic'}{#if figures?.denied}<tspan class="refused">, {rate(figures.denied)} denied</tspan>{/if}
         </text>
@@ -377,6 +417,12 @@
   .isRemote rect {
     stroke: var(--edge);
     stroke-dasharray: none;
+  }
+  .isGateway rect {
+    fill: var(--ground);
+  }
+  .isGateway:where(:not(.critical)) rect {
+    stroke: var(--edge);
   }
   .node:hover rect,
   .node:focus-visible rect,

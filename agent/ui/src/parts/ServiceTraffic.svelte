@@ -3,7 +3,7 @@
   import { count, span } from '../lib/format';
   import { traffic } from '../lib/live-traffic.svelte';
   import { fold } from '../lib/mesh';
-  import { isInbound, isOutbound, sumHistory } from '../lib/traffic';
+  import { isForwarded, isInbound, isOutbound, sumHistory } from '../lib/traffic';
   import { latency } from '../lib/traffic-text';
   import Choice from './Choice.svelte';
   import MinuteChart from './MinuteChart.svelte';
@@ -14,10 +14,12 @@
 
   let period = $state('recent');
 
-  const directions = $derived([
+  const own = $derived([
     { direction: 'Inbound' as const, rows: traffic.rows.filter((row) => isInbound(row, name)) },
     { direction: 'Outbound' as const, rows: traffic.rows.filter((row) => isOutbound(row, name)) },
   ]);
+  const forwarded = $derived({ direction: 'Forwarded' as const, rows: traffic.rows.filter((row) => isForwarded(row, name)) });
+  const directions = $derived(forwarded.rows.length ? [forwarded, ...own.filter(({ rows }) => rows.length)] : own);
   const services = $derived([name, ...traffic.pairs.flatMap(({ from, to }) => [from, to])].map(fold));
 </script>
 

@@ -1,4 +1,4 @@
-<!-- The inbound or outbound traffic rows of one service, most severe first. -->
+<!-- The inbound, outbound or forwarded traffic rows of one service, most severe first. -->
 <script lang="ts">
   import { count, word } from '../lib/format';
   import { fold } from '../lib/mesh';
@@ -9,7 +9,7 @@
   import ServiceLink from './ServiceLink.svelte';
   import State from './State.svelte';
 
-  type Props = { service: string; direction: 'Inbound' | 'Outbound'; rows: TrafficRow[]; isWholePeriod: boolean };
+  type Props = { service: string; direction: 'Inbound' | 'Outbound' | 'Forwarded'; rows: TrafficRow[]; isWholePeriod: boolean };
   let { service, direction, rows, isWholePeriod }: Props = $props();
 
   const MAX_ROWS = 100;
@@ -21,6 +21,8 @@
     if (direction === 'Inbound' && fold(destinationOf(row)) !== fold(service)) return `routed to ${describeReference(destinationOf(row))}`;
     return row.Upstream && fold(row.Upstream) !== fold(row.Destination) ? `via ${row.Upstream}` : '';
   }
+
+  const gatewayNote = ({ Gateway }: TrafficRow) => (Gateway && direction !== 'Forwarded' ? `via gateway ${Gateway}` : '');
 </script>
 
 <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
@@ -28,6 +30,7 @@
   <table aria-label="{direction} traffic">
     <thead>
       <tr>
+        {#if direction === 'Forwarded'}<th scope="col">Source</th>{/if}
         <th scope="col">{direction === 'Inbound' ? 'Source' : 'Destination'}</th>
         <th scope="col" style:width="6rem">Subset</th>
         <th scope="col" style:width="5rem">Route</th>
@@ -42,9 +45,10 @@
         {const peer = $derived(direction === 'Inbound' ? sourceOf(row) : destinationOf(row))}
         {const failure = $derived(counts.Failures[0])}
         <tr>
+          {#if direction === 'Forwarded'}<td class="cut"><ServiceLink name={sourceOf(row)} href={toServiceTab(sourceOf(row), 'traffic')} /></td>{/if}
           <td class="cut">
             <ServiceLink name={peer} href={toServiceTab(peer, 'traffic')} isOutsideMesh={direction === 'Outbound' && row.IsOutsideMesh} />
-            <span class="quiet small">{routingNote(row)}</span>
+            <span class="quiet small">{[routingNote(row), gatewayNote(row)].filter(Boolean).join(', ')}</span>
           </td>
           <td class="cut">{row.Subset || (row.CountedBy === 'destination' ? 'unknown' : '–')}</td>
           <td class="cut">{row.Protocol === 'tcp' ? 'TCP' : row.Route || 'unknown'}</td>
