@@ -396,6 +396,26 @@ fn move_late_services_to_end(best: &mut [&Service]) {
     best.sort_by_key(|service| created(service) > first + INSTALL_WINDOW_SECONDS);
 }
 
+/// Checks that `namespace` owns the service name, or can become its owner.
+pub fn check_available(service: &str, namespace: &str, owners: &Owners) -> Result<(), ClaimError> {
+    let folded = fold(service);
+    let claimed = owners.get(&*folded).map(String::as_str);
+    if let Some(owner) = suffix_owner(owners, &folded)
+        && owner != namespace
+        && claimed != Some(namespace)
+    {
+        let (service, owner) = (service.to_owned(), owner.to_owned());
+        return Err(ClaimError::ForeignSuffix { service, owner });
+    }
+    match check_owner(service, namespace, claimed) {
+        Err(claim::ClaimError::Unclaimed(_)) if !is_below_name_limit(owners, namespace) => {
+            Err(ClaimError::TooMany(namespace.to_owned()))
+        }
+        Ok(()) | Err(claim::ClaimError::Unclaimed(_)) => Ok(()),
+        Err(taken) => Err(taken.into()),
+    }
+}
+
 /// Checks that the pod may use the service name: no other namespace owns the name, and the pod's
 /// ServiceAccount or a selecting Service has that name. The error is published in an Event.
 pub fn check_claim(
@@ -407,23 +427,7 @@ pub fn check_claim(
 ) -> Result<(), ClaimError> {
     let service = name.service.clone();
     let namespace = pod.namespace().unwrap_or_default();
-    let folded = fold(&name.service);
-    let claimed = owners.get(&*folded).map(String::as_str);
-    if let Some(owner) = suffix_owner(owners, &folded)
-        && owner != namespace
-        && claimed != Some(&namespace)
-    {
-        return Err(ClaimError::ForeignSuffix { service, owner: owner.to_owned() });
-    }
-    match check_owner(&service, &namespace, claimed) {
-        // The namespace would become the owner of this unowned service name, so it must be below
-        // its limit of owned names.
-        Err(claim::ClaimError::Unclaimed(_)) if !is_below_name_limit(owners, &namespace) => {
-            return Err(ClaimError::TooMany(namespace));
-        }
-        Ok(()) | Err(claim::ClaimError::Unclaimed(_)) => {}
-        Err(taken) => return Err(taken.into()),
-    }
+    check_available(&service, &namespace, owners)?;
     let matches_name = |given: &str| naming.matches_catalog_name(given, &namespace, &service);
     if selecting.iter().any(|selecting| matches_name(&selecting.name_any())) {
         return Ok(());

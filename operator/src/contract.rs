@@ -136,8 +136,25 @@ pub fn gateway_objects() -> String {
     format!("{MANAGED_BY_LABEL}={OPERATOR},{GATEWAY_NAME_LABEL}")
 }
 
+// === The chart's gateways ===
+
+/// Pod annotation: `terminating-gateway`, `ingress-gateway` or `mesh-gateway`.
+pub const GATEWAY_KIND: &str = "gateway-kind";
+/// Pod annotation: the gateway's name in the catalog, which is also that of its config entry.
+pub const GATEWAY_SERVICE_NAME: &str = "gateway-consul-service-name";
+/// Pod annotation: the port on which a mesh gateway listens.
+pub const GATEWAY_CONTAINER_PORT: &str = "mesh-gateway-container-port";
+/// Pod annotation: the source of the address at which other datacenters reach the gateway.
+pub const GATEWAY_WAN_SOURCE: &str = "gateway-wan-address-source";
+/// Pod annotation: the address for the source `Static`.
+pub const GATEWAY_WAN_STATIC: &str = "gateway-wan-address-static";
+/// Pod annotation: the port at which other datacenters reach the gateway.
+pub const GATEWAY_WAN_PORT: &str = "gateway-wan-port";
+
 // === catalog ===
 
+/// Tag of the service address at which other datacenters reach an instance.
+pub const WAN_ADDRESS_TAG: &str = "wan";
 /// Full key of an annotation on the leader election Lease. Its value is the name that identifies
 /// this Kubernetes cluster in catalog metadata.
 pub const LEASE_CLUSTER: &str = "lictor.dev/cluster";

@@ -9,6 +9,7 @@
 //! reviewed and compared as YAML.
 
 mod convert;
+pub mod ingress_gateway;
 pub mod jwt_provider;
 pub mod mesh;
 pub mod proxy_defaults;
@@ -20,13 +21,15 @@ pub mod service_intentions;
 pub mod service_resolver;
 pub mod service_router;
 pub mod service_splitter;
+pub mod terminating_gateway;
 
 use kube::api::ApiResource;
 use lictor_api::{
     namespace::{DEFAULT, Pattern},
     types::config_entry::{
-        GLOBAL, JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
-        SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
+        GLOBAL, INGRESS_GATEWAY, JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS,
+        SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
+        TERMINATING_GATEWAY,
     },
 };
 use serde_json::{Value, json};
@@ -58,7 +61,7 @@ pub struct Kind {
 
 /// All kinds, in sync order. Intentions come first, so that a deny rule never waits for other
 /// kinds.
-pub static KINDS: [Kind; 9] = [
+pub static KINDS: [Kind; 11] = [
     kind("ServiceIntentions", "serviceintentions", SERVICE_INTENTIONS),
     kind("JWTProvider", "jwtproviders", JWT_PROVIDER),
     Kind { only_name: Some(GLOBAL), ..kind("ProxyDefaults", "proxydefaults", PROXY_DEFAULTS) },
@@ -67,6 +70,8 @@ pub static KINDS: [Kind; 9] = [
     kind("ServiceSplitter", "servicesplitters", SERVICE_SPLITTER),
     kind("ServiceRouter", "servicerouters", SERVICE_ROUTER),
     Kind { only_name: Some(MESH), ..kind("Mesh", "meshes", MESH) },
+    kind("TerminatingGateway", "terminatinggateways", TERMINATING_GATEWAY),
+    kind("IngressGateway", "ingressgateways", INGRESS_GATEWAY),
     kind("Registration", "registrations", REGISTRATION),
 ];
 
@@ -81,12 +86,20 @@ impl Kind {
         self.entry == REGISTRATION
     }
 
-    /// Returns whether the config entry with this name applies to all services. A JWT provider
-    /// does, because the intentions of any service can trust it.
-    pub fn is_mesh_wide(&self, entry_name: &str) -> bool {
+    /// Returns whether the config entry with this name and `spec` can affect all services.
+    ///
+    /// The intentions of any service can trust a JWT provider. A gateway can expose any service, or
+    /// get its certificate. A linked `destination` redirects the traffic of all transparent proxies.
+    pub fn is_mesh_wide(&self, entry_name: &str, spec: &Value) -> bool {
         self.only_name.is_some()
             || self.entry == JWT_PROVIDER
+            || self.is_gateway()
+            || self.entry == SERVICE_DEFAULTS && !spec["destination"].is_null()
             || matches!(Pattern::parse(entry_name), Pattern::Any | Pattern::Namespace(DEFAULT))
+    }
+
+    fn is_gateway(&self) -> bool {
+        [INGRESS_GATEWAY, TERMINATING_GATEWAY].contains(&self.entry)
     }
 
     /// Returns whether the kind's entries are part of a discovery chain, and can therefore send a
@@ -119,6 +132,10 @@ impl Kind {
             SERVICE_SPLITTER => schema::generate_schema::<service_splitter::ServiceSplitter>(),
             SERVICE_ROUTER => schema::generate_schema::<service_router::ServiceRouter>(),
             MESH => schema::generate_schema::<mesh::Mesh>(),
+            INGRESS_GATEWAY => schema::generate_schema::<ingress_gateway::IngressGateway>(),
+            TERMINATING_GATEWAY => {
+                schema::generate_schema::<terminating_gateway::TerminatingGateway>()
+            }
             _ => schema::generate_schema::<registration::Registration>(),
         }
     }

@@ -24,6 +24,8 @@ use lictor_api::{
     },
 };
 
+use crate::contract::WAN_ADDRESS_TAG;
+
 /// Transaction verb for a check-and-set write.
 const CAS_WRITE_VERB: &str = "cas";
 /// Transaction verb for a check-and-set delete.
@@ -194,7 +196,9 @@ impl InstanceSummary {
 fn digest(instance: &Instance) -> u64 {
     let service = &instance.service;
     let check = (&instance.check.check_id, instance.has_identity_only_check());
-    let place = (&service.address, service.port, &service.ports, &service.locality);
+    // The servers add other tagged addresses.
+    let wan = service.tagged_addresses.get(WAN_ADDRESS_TAG);
+    let place = (&service.address, service.port, &service.ports, &service.locality, wan);
     let fields = (&service.kind, &service.service, &service.tags, &service.meta, &service.proxy);
     let text = serde_json::to_vec(&(check, place, fields, service.weights));
     let mut hasher = DefaultHasher::new();

@@ -3,12 +3,13 @@
 //! IDs, metadata keys, node names and check fields match Consul on Kubernetes, so that its tools
 //! work. Only `managed-by` and `k8s-cluster` are specific to lictor. Each service of a pod has one
 //! instance and one proxy, each with a readiness check. An identity-only pod has only the proxy
-//! ([`identity`]). A gateway pod has only an instance ([`gateway`]). Finished pods and pods without
-//! an IP address are not registered.
+//! ([`identity`]). A gateway pod has only an instance ([`gateway`], [`chart_gateway`]). Finished pods
+//! and pods without an IP address are not registered.
 //!
 //! INVARIANT: an invalid edit of a running pod never takes it out of service. The pod keeps its
 //! registration for as long as it may use the name.
 
+mod chart_gateway;
 mod gateway;
 mod identity;
 mod settings;
@@ -36,6 +37,7 @@ use lictor_api::{
 };
 
 use self::{
+    chart_gateway::ChartGateway,
     identity::{PodIdentity, Role},
     settings::pod_settings,
 };
@@ -44,7 +46,7 @@ use crate::{
     claims::{self, Name, Naming, Owners},
     contract::{
         POD_NAME_VARIABLE, PROXY_CONFIG, SERVICE_META, SERVICE_PORT, SERVICE_TAGS,
-        VIRTUAL_NODE_SUFFIX,
+        VIRTUAL_NODE_SUFFIX, WAN_ADDRESS_TAG,
     },
     injection::validate::validate,
     plan::{DesiredInstances, Instance, identity_only_check, readiness, virtual_node},
@@ -67,6 +69,12 @@ pub struct Notice {
     pub note: String,
 }
 
+impl Notice {
+    fn about_pod(pod: &Pod, reason: &'static str, note: String) -> Self {
+        Self { about: pod.object_ref(&()), reason, note }
+    }
+}
+
 /// Inputs to registration other than the pod itself.
 #[derive(Debug, Clone, Copy)]
 pub struct PodContext<'a> {
@@ -87,6 +95,10 @@ pub struct PodContext<'a> {
     pub has_id_conflict: bool,
     /// This cluster's name.
     pub cluster: &'a str,
+    /// The namespace of the Helm release.
+    pub release_namespace: &'a str,
+    /// Whether the Gateway API is on.
+    pub has_gateway_api: bool,
     /// The naming of the pod's namespace.
     pub naming: Naming,
     /// Whether the servers support routes. Older servers issue no certificate to a proxy without an
@@ -107,6 +119,11 @@ pub struct DesiredState {
     pub notices: Vec<Notice>,
 }
 
+/// Returns whether the pod is a gateway that asks for none of the chart's kinds.
+pub fn is_api_gateway(pod: &Pod) -> bool {
+    pod::is_gateway(pod) && !chart_gateway::is_requested(pod)
+}
+
 /// Computes the desired catalog state of a pod.
 ///
 /// `registered` is the service that the pod is currently registered under (the last one, for a
@@ -123,17 +140,32 @@ pub fn desired_state(
     let namespace = pod.namespace().unwrap_or_default();
     let held_name =
         registered.filter(|service| claims::owner(owners, service) == Some(&*namespace));
+    let has_gateway_kind = pod::is_gateway(pod) && chart_gateway::is_requested(pod);
+    let is_chart_gateway =
+        has_gateway_kind && chart_gateway::is_allowed(pod, context.release_namespace);
     if pod.metadata.deletion_timestamp.is_some() || context.is_terminating {
-        // The Service may be deleted before the pod, so keep the existing registration.
+        // The Service may be deleted before the pod, so keep the existing registration. A chart's
+        // gateway may lose its WAN address with the Service.
         if held_name.is_some() {
-            desired.wanted = DesiredInstances::Same(place.status);
+            let status = if is_chart_gateway { CheckStatus::Critical } else { place.status };
+            desired.wanted = DesiredInstances::Same(status);
         }
         return desired;
     }
-    if pod::is_gateway(pod) {
-        return gateway_state(pod, held_name, place, context, owners);
+    if is_chart_gateway {
+        return chart_gateway_state(pod, held_name, place, context, owners);
     }
-    sidecar_state(pod, registered, held_name, place, context, owners)
+    if !pod::is_gateway(pod) {
+        return sidecar_state(pod, registered, held_name, place, context, owners);
+    }
+    if context.has_gateway_api {
+        desired = api_gateway_state(pod, held_name, place, context, owners);
+    }
+    if has_gateway_kind {
+        let note = chart_gateway::not_allowed_message(context.release_namespace);
+        desired.notices.push(Notice::about_pod(pod, "GatewayNotAllowed", note));
+    }
+    desired
 }
 
 /// Computes the desired catalog state of a running injected pod. `held_name` is `registered` if the
@@ -155,9 +187,7 @@ fn sidecar_state(
         context.naming,
     );
     let names = &identity.names;
-    let mut notice = |reason, note| {
-        desired.notices.push(Notice { about: pod.object_ref(&()), reason, note });
-    };
+    let mut notice = |reason, note| desired.notices.push(Notice::about_pod(pod, reason, note));
     pod_warnings(pod, &identity, owners).for_each(|(reason, note)| notice(reason, note));
     let mut instances = Vec::new();
     for (at, (name, public_port)) in names.iter().zip(POD_PROXY_PORT..).enumerate() {
@@ -218,37 +248,84 @@ fn sidecar_state(
     desired
 }
 
-/// Computes the desired catalog state of a running gateway pod. Annotations have no effect on it.
-fn gateway_state(
+/// Computes the desired catalog state of a Gateway's running pod. Annotations have no effect on it.
+fn api_gateway_state(
     pod: &Pod,
     held_name: Option<&str>,
     place: Placement,
     context: PodContext<'_>,
     owners: &mut Owners,
 ) -> DesiredState {
-    let name = match gateway::service_name(pod, held_name, owners, context.naming) {
-        Ok(name) => name,
-        Err(note) => {
-            let notice = Notice { about: pod.object_ref(&()), reason: "ServiceNameTaken", note };
-            return DesiredState { notices: vec![notice], ..DesiredState::default() };
+    match gateway::service_name(pod, held_name, owners, context.naming) {
+        Ok(name) => {
+            let port = gateway::lowest_port(pod, context.services);
+            let instance =
+                place.gateway_instance(pod, ServiceKind::ApiGateway, &name, port, context);
+            gateway_state(pod, instance, place, context, owners)
         }
+        Err(note) => {
+            let notices = vec![Notice::about_pod(pod, "ServiceNameTaken", note)];
+            DesiredState { notices, ..DesiredState::default() }
+        }
+    }
+}
+
+/// Computes the desired catalog state of a running terminating, ingress or mesh gateway pod. Its
+/// name never gets a namespace suffix, because it must match the name of its config entry.
+fn chart_gateway_state(
+    pod: &Pod,
+    held_name: Option<&str>,
+    place: Placement,
+    context: PodContext<'_>,
+    owners: &mut Owners,
+) -> DesiredState {
+    let unchanged = |reason, note| DesiredState {
+        wanted: held_name
+            .map_or(DesiredInstances::Nothing, |_| DesiredInstances::Same(place.status)),
+        notices: vec![Notice::about_pod(pod, reason, note)],
+        ..DesiredState::default()
     };
-    let (namespace, pod_name) = (pod.namespace().unwrap_or_default(), pod.name_any());
-    owners.entry(fold(&name).into_owned()).or_insert_with(|| namespace.clone());
-    let uid = pod.uid().filter(|_| context.has_id_conflict);
-    let service = NodeService {
-        kind: ServiceKind::ApiGateway,
-        id: instance_id(&pod_name, &name, uid.as_deref()).into(),
-        service: name.as_str().into(),
-        address: place.address.clone(),
-        port: gateway::lowest_port(pod, context.services),
-        meta: operator_meta(pod, pod::service_account(pod), context.cluster).into(),
-        locality: context.locality.cloned().map(Box::new),
-        ..NodeService::default()
+    let ChartGateway { kind, name, port, wan } = match ChartGateway::of(pod, context.services) {
+        Ok(gateway) => gateway,
+        Err(error) => return unchanged("InvalidAnnotation", error.to_string()),
     };
-    let check = readiness((&namespace, &pod_name), &place.node, &service.id, place.status);
+    if let Err(error) = claims::check_available(&name, context.release_namespace, owners) {
+        let note = format!("{error}; you can also rename the gateway in the chart's values");
+        return unchanged("ServiceNameTaken", note);
+    }
+    let mut instance = place.gateway_instance(pod, kind, &name, port, context);
+    let mut notices = Vec::new();
+    match wan {
+        Ok(wan) => {
+            let tagged = wan.map(|address| (WAN_ADDRESS_TAG.to_owned(), address));
+            instance.service.tagged_addresses.extend(tagged);
+        }
+        // Without a WAN address, other datacenters would connect to the pod's own address.
+        Err(problem) => {
+            let note = format!(
+                "the gateway is unhealthy until it has a WAN address, because {problem}; if this \
+                 persists, change the gateway's service.type in the chart's values"
+            );
+            instance.check.status = CheckStatus::Critical;
+            instance.check.output.clone_from(&note);
+            notices.push(Notice::about_pod(pod, "NoWANAddress", note));
+        }
+    }
+    DesiredState { notices, ..gateway_state(pod, instance, place, context, owners) }
+}
+
+/// Returns the state in which a gateway pod has only `instance`, and claims the instance's name.
+fn gateway_state(
+    pod: &Pod,
+    instance: Instance,
+    place: Placement,
+    context: PodContext<'_>,
+    owners: &mut Owners,
+) -> DesiredState {
+    let name = instance.service.service.to_string();
+    owners.entry(fold(&name).into_owned()).or_insert_with(|| pod.namespace().unwrap_or_default());
     DesiredState {
-        wanted: DesiredInstances::Instances(vec![Instance { service, check }]),
+        wanted: DesiredInstances::Instances(vec![instance]),
         node: Some(place.into_node(context.cluster)),
         services: vec![name],
         notices: Vec::new(),
@@ -429,6 +506,30 @@ impl Placement {
 
     fn into_node(self, cluster: &str) -> Node {
         virtual_node(self.node, self.node_address, cluster)
+    }
+
+    fn gateway_instance(
+        &self,
+        pod: &Pod,
+        kind: ServiceKind,
+        name: &str,
+        port: u16,
+        context: PodContext<'_>,
+    ) -> Instance {
+        let (namespace, pod_name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+        let uid = pod.uid().filter(|_| context.has_id_conflict);
+        let service = NodeService {
+            kind,
+            id: instance_id(&pod_name, name, uid.as_deref()).into(),
+            service: name.into(),
+            address: self.address.clone(),
+            port,
+            meta: operator_meta(pod, pod::service_account(pod), context.cluster).into(),
+            locality: context.locality.cloned().map(Box::new),
+            ..NodeService::default()
+        };
+        let check = readiness((&namespace, &pod_name), &self.node, &service.id, self.status);
+        Instance { service, check }
     }
 
     /// Returns the catalog records for one service of the pod.

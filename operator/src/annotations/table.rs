@@ -152,6 +152,19 @@ pub const OTHERS: &[[&str; 3]] = &[
     ["sidecar-proxy-cpu-limit", "Gateway", "CPU limit of each gateway pod"],
     ["sidecar-proxy-memory-request", "Gateway", "memory request of each gateway pod"],
     ["sidecar-proxy-memory-limit", "Gateway", "memory limit of each gateway pod"],
+    ["gateway-kind", "gateway pod",
+        "`terminating-gateway`, `ingress-gateway` or `mesh-gateway`; applies only in the chart's \
+         namespace"],
+    ["gateway-consul-service-name", "gateway pod", "the gateway's service name"],
+    ["mesh-gateway-container-port", "gateway pod",
+        "port on which a mesh gateway listens; the default is 8443"],
+    ["gateway-wan-address-source", "gateway pod",
+        "source of the [WAN address](datacenters.md#connect-separate-pod-networks): `Service`, \
+         `NodeIP`, `NodeName` or `Static`"],
+    ["gateway-wan-address-static", "gateway pod", "WAN address for the source `Static`"],
+    ["gateway-wan-port", "gateway pod",
+        "port of the WAN address; the default is the Service's port for the source `Service`, \
+         otherwise the gateway's port"],
 ];
 
 /// Annotations and labels that the operator sets.
@@ -197,8 +210,9 @@ pub const WITHOUT_EFFECT: &[[&str; 3]] = &[
     ["connect-inject-mount-volume", "", "lictor provides no files to other containers"],
     ["consul-sidecar-access-log-*", "", "the sidecar already logs each connection"],
     ["envoy-extra-args", "", "the sidecar is not Envoy"],
-    ["gateway-*", "", "create a Gateway resource, and set the gateway annotations on it"],
-    ["mesh-gateway-container-port", "", "mesh gateways are not supported"],
+    ["gateway-*", "",
+        "a pod with a sidecar cannot be a gateway; use a Gateway resource or the chart's gateways"],
+    ["mesh-gateway-container-port", "", "use the chart value meshGateway.containerPort"],
     ["consul-namespace", "", "a pod's [namespace](namespaces.md) in the mesh follows from its Kubernetes namespace"],
     ["dual-stack", "", "the sidecar listens on IPv4 and IPv6"],
     ["mesh-inject", "", "use connect-inject instead"],

@@ -7,7 +7,9 @@
 use lictor_api::{
     contract::META_K8S_CLUSTER,
     names::fold,
-    types::config_entry::{ConfigEntry, InvalidEntry, SERVICE_INTENTIONS, text},
+    types::config_entry::{
+        ConfigEntry, InvalidEntry, SERVICE_INTENTIONS, TERMINATING_GATEWAY, list, text,
+    },
     wire::same_key,
 };
 use serde_json::{Map, Value};
@@ -39,6 +41,9 @@ impl Kind {
         {
             fields.extend(destination);
         }
+        if self.entry == TERMINATING_GATEWAY {
+            remove_workload_fields(&mut fields);
+        }
         // Authorization was based on the object's kind and name, so the spec must not override
         // them.
         fields.retain(|key, _| !["Kind", "Name", "Meta"].iter().any(|own| same_key(own, key)));
@@ -66,8 +71,8 @@ impl Kind {
                 let meta = Map::from_iter([(META_K8S_CLUSTER.to_owned(), Value::from("any"))]);
                 let unapplied = self.config_entry(object, spec, meta).ok()?.unapplied();
                 let unapplied = unapplied.map(|it| format!("{}; remove these fields", it.warning));
-                let warnings: Vec<String> =
-                    unapplied.into_iter().chain(mode_warning(spec)).collect();
+                let warnings = [unapplied, mode_warning(spec), workload_warning(spec)];
+                let warnings: Vec<String> = warnings.into_iter().flatten().collect();
                 (!warnings.is_empty()).then(|| warnings.join("; "))
             }
         }
@@ -80,6 +85,24 @@ fn mode_warning(spec: &Value) -> Option<String> {
     (!text(spec, "mode").is_empty()).then(|| {
         "mode applies only to sidecars outside Kubernetes; for pods, set the annotation \
          lictor.dev/transparent-proxy"
+            .to_owned()
+    })
+}
+
+/// Removes the fields of a TerminatingGateway that describe its pods. The chart defines those.
+fn remove_workload_fields(spec: &mut Map<String, Value>) {
+    spec.shift_remove("deployment");
+    let services = spec.get_mut("services").and_then(Value::as_array_mut).into_iter().flatten();
+    for service in services.filter_map(Value::as_object_mut) {
+        service.shift_remove("secretRef");
+    }
+}
+
+fn workload_warning(spec: &Value) -> Option<String> {
+    let has_secret = list(spec, "services").iter().any(|it| !it["secretRef"].is_null());
+    (has_secret || !spec["deployment"].is_null()).then(|| {
+        "deployment and secretRef are not applied; define the gateway's pods and extraVolumes in \
+         the chart value terminatingGateways"
             .to_owned()
     })
 }

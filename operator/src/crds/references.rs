@@ -6,18 +6,18 @@
 mod intentions;
 
 use lictor_api::{
-    names::fold,
+    names::{ANY, fold},
     namespace::{self, qualify, qualify_reference},
     types::config_entry::{
-        PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER,
-        SERVICE_SPLITTER,
+        INGRESS_GATEWAY, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER,
+        SERVICE_ROUTER, SERVICE_SPLITTER, TERMINATING_GATEWAY,
     },
     wire::same_key,
 };
 use serde_json::{Map, Value};
 
 use super::Kind;
-use crate::claims::{Owners, is_qualified};
+use crate::claims::{Owners, is_namespace_record, is_qualified};
 
 /// A custom resource in which every service has its catalog name.
 #[derive(Debug, Clone, PartialEq)]
@@ -53,6 +53,8 @@ fn reference_paths(kind: &Kind) -> &'static [ReferencePath] {
         ],
         SERVICE_DEFAULTS => &[(&["upstreamConfig", "overrides", "*"], "name"), EXT_AUTHZ_TARGET],
         PROXY_DEFAULTS => &[EXT_AUTHZ_TARGET],
+        TERMINATING_GATEWAY => &[(&["services", "*"], "name")],
+        INGRESS_GATEWAY => &[(&["listeners", "*", "services", "*"], "name")],
         _ => &[],
     }
 }
@@ -77,9 +79,15 @@ pub fn resolve(
     let own =
         kind.is_chain_kind().then(|| name.strip_suffix(&format!(".{namespace}")).unwrap_or(name));
     for (path, field) in reference_paths(kind) {
-        visit(&mut spec, path, &mut |object| resolver.rewrite(object, field, own));
+        visit(&mut spec, path, &mut |object| {
+            if kind.is_gateway() && object.get(*field).is_some_and(|name| name == ANY) {
+                resolver.check_gateway_wildcard(&take_text(object, "namespace"));
+            } else {
+                resolver.rewrite(object, field, own);
+            }
+        });
     }
-    is_unusable |= kind.is_chain_kind() && resolver.problem.is_some();
+    is_unusable |= (kind.is_chain_kind() || kind.is_gateway()) && resolver.problem.is_some();
     let names_service = kind.is_chain_kind() || kind.entry == SERVICE_DEFAULTS;
     let name =
         if names_service { resolver.resolve_in_own_namespace(name) } else { name.to_owned() };
@@ -146,6 +154,23 @@ impl Resolver<'_> {
             let resolved = self.resolve(name, namespace);
             let resolved = resolved.unwrap_or_else(|| qualify(name, namespace).into_owned());
             object.insert(field.to_owned(), resolved.into());
+        }
+    }
+
+    /// Records a problem if `namespace` narrows a gateway's `*`, which covers all namespaces.
+    fn check_gateway_wildcard(&mut self, namespace: &str) {
+        let covers_all = match namespace {
+            "" | ANY => true,
+            namespace::DEFAULT => !self.owners.keys().any(|name| is_namespace_record(name)),
+            _ => false,
+        };
+        if !covers_all {
+            self.problem.get_or_insert_with(|| {
+                format!(
+                    "the service \"*\" of a gateway covers all namespaces: remove namespace \
+                     {namespace:?}, or list its services"
+                )
+            });
         }
     }
 

@@ -129,6 +129,19 @@ impl JsonSchema for Namespace {
     }
 }
 
+/// A [`Namespace`], or `*` for all namespaces.
+pub struct NamespaceOrAny;
+
+impl JsonSchema for NamespaceOrAny {
+    fn schema_name() -> Cow<'static, str> {
+        "NamespaceOrAny".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({"type": "string", "maxLength": 63, "pattern": "^([*]|[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$"})
+    }
+}
+
 /// A Consul Enterprise namespace or partition name. The schema rejects values other than `default`,
 /// because ignoring them would make the reference match a different service.
 pub struct Tenancy;

@@ -36,7 +36,8 @@ pub struct ServiceDefaults {
     pub external_sni: Option<String>,
     /// Settings for connections from this service to its upstreams.
     pub upstream_config: Option<Upstreams>,
-    /// Addresses and port of a service outside the mesh.
+    /// Addresses and port of a service outside the mesh, which a TerminatingGateway can link. Only
+    /// objects in the administrators' namespaces may set it.
     pub destination: Option<Destination>,
     /// Maximum number of concurrent inbound connections per instance. 0 means no limit.
     pub max_inbound_connections: Option<u32>,

@@ -36,8 +36,9 @@ fn check_fields(schema: &Value, of: &Type, path: &str) {
                 let is_refused = rule.is_some_and(|rule| rule.starts_with("self in ['',"));
                 // `destination` provides the entry's name.
                 let is_destination = path == "service-intentions.destination";
-                // The operator merges a `namespace` into the name beside it.
-                assert!(is_refused || is_destination || name == "namespace", "{path}");
+                // The operator merges a `namespace` into the name beside it, and removes the others.
+                let is_removed = ["namespace", "deployment", "secretRef"].contains(&name.as_str());
+                assert!(is_refused || is_destination || is_removed, "{path}");
             }
         }
         Type::List(of) => check_fields(&schema["items"], of, path),
@@ -74,4 +75,19 @@ fn check_cost(schema: &Value, times: u64, path: &str) {
 #[test]
 fn cel_rules_stay_within_cost_limit() {
     KINDS.iter().for_each(|kind| check_cost(&kind.spec(), 1, kind.name));
+}
+
+#[test]
+fn terminating_gateway_is_stored_without_its_workload_fields() {
+    let kind = KINDS.iter().find(|kind| kind.entry == TERMINATING_GATEWAY).unwrap();
+    let entry = |spec: &Value| kind.config_entry("out", spec, serde_json::Map::new()).unwrap();
+    let plain = json!({"services": [{"name": "db", "caFile": "/ca.pem"}]});
+    assert_eq!(kind.warning("out", &plain), None);
+    for spec in [
+        json!({"services": [{"name": "db", "caFile": "/ca.pem", "secretRef": {"name": "ca"}}]}),
+        json!({"services": plain["services"], "deployment": {"replicas": 2}}),
+    ] {
+        assert_eq!(entry(&spec), entry(&plain));
+        assert!(kind.warning("out", &spec).unwrap().contains("chart value terminatingGateways"));
+    }
 }

@@ -18,7 +18,7 @@ use lictor_api::{
         ENV_SERVER_NAME, ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT, POD_FILES,
         REDIRECTED_PORT,
     },
-    upstream::{MeshGatewayMode, Upstream},
+    upstream::Upstream,
 };
 use serde_json::{Value, json};
 
@@ -508,12 +508,6 @@ fn missing_name_warning(
 fn setting_warnings(pod: &Pod, upstreams: &[Upstream], sidecar: &config::Sidecar) -> Vec<String> {
     let mut setting_warnings = Vec::new();
     for upstream in upstreams {
-        if upstream.mesh_gateway_mode.is_some_and(|mode| mode != MeshGatewayMode::None) {
-            setting_warnings.push(format!(
-                "upstream {upstream}: mesh_gateway_mode has no effect, because sidecars connect \
-                 directly to other datacenters"
-            ));
-        }
         if upstream.destination_port.is_some() {
             setting_warnings.push(format!(
                 "upstream {upstream} connects to the service's default port: to reach another \

@@ -32,11 +32,16 @@ pub(super) fn service_name(
     Ok(name.service)
 }
 
-/// Returns the lowest listener port, or 0 if it is unknown. Only the Gateway's Service lists the
+/// Returns the gateway's Service, which has the name of the pod's ServiceAccount.
+pub(super) fn own_service<'a>(pod: &Pod, services: &[&'a Service]) -> Option<&'a Service> {
+    services.iter().copied().find(|service| {
+        service.name_any() == pod::service_account(pod) && pod::matches_selector(service, pod)
+    })
+}
+
+/// Returns the lowest listener port, or 0 if it is unknown. Only the gateway's Service lists the
 /// listeners.
 pub(super) fn lowest_port(pod: &Pod, services: &[&Service]) -> u16 {
-    let own = services.iter().filter(|service| {
-        service.name_any() == pod::service_account(pod) && pod::matches_selector(service, pod)
-    });
-    own.flat_map(|service| pod::target_ports(pod, service)).min().unwrap_or_default()
+    let lowest = own_service(pod, services).and_then(|own| pod::target_ports(pod, own).min());
+    lowest.unwrap_or_default()
 }

@@ -66,6 +66,8 @@ fn context<'a>(services: &'a [&Service], foreign_nodes: &'a BTreeSet<NodeName>) 
         foreign_nodes,
         has_id_conflict: false,
         cluster: "east",
+        release_namespace: "lictor",
+        has_gateway_api: false,
         naming: Naming::Plain,
         supports_routes: true,
         protocols: None,

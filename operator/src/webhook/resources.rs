@@ -40,7 +40,7 @@ pub(super) fn admit(
     let spec = &resolve(kind, namespace, &name, written, &owners.into_iter().collect()).spec;
     let mut warnings = Vec::new();
     if let Some(namespace) = request.namespace.as_deref()
-        && kind.is_mesh_wide(&kind.entry_name(&name, spec))
+        && kind.is_mesh_wide(&kind.entry_name(&name, spec), spec)
         && !is_admin_namespace(namespace, config)
     {
         warnings.push(format!(
@@ -171,6 +171,9 @@ mod tests {
             ("ServiceIntentions", deny_all),
             ("ProxyDefaults", json!({})),
             ("Mesh", json!({})),
+            ("TerminatingGateway", json!({})),
+            ("IngressGateway", json!({})),
+            ("ServiceDefaults", json!({"destination": {"addresses": ["192.0.2.7"], "port": 443}})),
             ("JWTProvider", json!({"jsonWebKeySet": {"local": {"filename": "/keys.json"}}})),
         ] {
             for (namespace, is_warned) in [("shop", true), ("lictor", false), ("consul", false)] {

@@ -87,12 +87,13 @@ mod tests {
             ),
             ("ServiceDefaults", json!({"mutualTLSMode": "permissive"}), "True", ""),
             ("ServiceSplitter", json!({"splits": [{"weight": 100}]}), "True", ""),
+            ("ServiceDefaults", json!({"meshGateway": {"mode": "local"}}), "True", ""),
             (
                 "ServiceDefaults",
-                json!({"meshGateway": {"mode": "local"}}),
+                json!({"balanceInboundConnections": "exact_balance"}),
                 "False",
-                "MeshGateway.Mode is stored but not applied: lictor has no mesh or terminating \
-                 gateways; remove these fields",
+                "BalanceInboundConnections is stored but not applied: sidecars do not use Envoy's \
+                 settings; remove these fields",
             ),
         ] {
             let conditions = conditions(&object(kind, "shop/web", spec), None);

@@ -1,6 +1,7 @@
 //! Tests of pod registration against in-memory servers.
 
 mod chains;
+mod chart_gateways;
 mod gateways;
 mod identity;
 mod namespaces;

@@ -16,6 +16,7 @@ use std::{
 
 use k8s_openapi::api::core::v1::{
     Container, Namespace, Node, Pod, PodCondition, PodSpec, PodStatus, Service, ServiceSpec,
+    ServiceStatus,
 };
 use kube::{ResourceExt as _, api::ObjectMeta, core::PartialObjectMeta, runtime::watcher::Event};
 use lictor_api::{
@@ -478,7 +479,12 @@ fn strip_service(service: Service, ignores_consul: bool) -> Service {
     if ignores_consul {
         metadata.labels.iter_mut().for_each(remove_consul_keys);
     }
-    Service { metadata, spec, status: None }
+    // A load balancer's address is the WAN address of a gateway.
+    let load_balancer = service.status.and_then(|status| status.load_balancer);
+    let load_balancer = load_balancer.filter(|it| it.ingress.is_some());
+    let status = load_balancer
+        .map(|it| ServiceStatus { load_balancer: Some(it), ..ServiceStatus::default() });
+    Service { metadata, spec, status }
 }
 
 /// Drops unrelated annotations, and fields that change with every write.

@@ -216,3 +216,31 @@ fn service_defaults_are_stored_despite_an_unknown_namespace() {
         &spec["envoyExtensions"][0]["arguments"]["Config"]["GrpcService"]["Target"]["Service"];
     assert_eq!(*service, json!({"name": "authz.prod"}));
 }
+
+#[test]
+fn gateway_services_get_catalog_names() {
+    for (own, name, namespace, expected) in [
+        ("lictor", "ledger", "", Some("ledger")),
+        ("lictor", "api", "prod", Some("api.prod")),
+        ("lictor", "web", "shop", Some("web")),
+        ("lictor", "*", "*", Some("*")),
+        ("prod", "*", "", Some("*")),
+        ("prod", "ledger", "", Some("ledger.prod")),
+        ("prod", "ledger", "default", Some("ledger")),
+        ("lictor", "web", "shpo", None),
+        ("lictor", "*", "prod", None),
+        ("lictor", "*", "default", None),
+    ] {
+        let services = json!([{"name": name, "namespace": namespace}]);
+        let listeners = json!([{"port": 80, "protocol": "http", "services": services}]);
+        for (kind, spec, path) in [
+            ("TerminatingGateway", json!({"services": services}), "/services/0"),
+            ("IngressGateway", json!({"listeners": listeners}), "/listeners/0/services/0"),
+        ] {
+            let resolved = resolve_in(own, kind, &spec, &owners());
+            assert_eq!(resolved.name, "api", "a gateway's name is never qualified");
+            let service = resolved.spec.pointer(path).filter(|_| !resolved.is_unusable).cloned();
+            assert_eq!(service, expected.map(|name| json!({"name": name})), "{own}: {spec}");
+        }
+    }
+}

@@ -294,8 +294,7 @@ fn warns_about_unsupported_upstream_targets() {
     let (pod, config) = (pod(&[], &Value::Null), Config::for_tests());
     let warnings =
         sidecar(&pod, &upstreams, &config, AdmissionContext::default()).unwrap().warnings;
-    let [gateway, port] = &warnings[..] else { panic!("{warnings:?}") };
-    assert!(gateway.starts_with("upstream ledger:") && gateway.contains("has no effect"));
+    let [port] = &warnings[..] else { panic!("{warnings:?}") };
     assert!(port.starts_with("upstream web:") && port.contains("the service's default port"));
 }
 

@@ -246,7 +246,7 @@ fn warns_about_conflicting_and_ignored_annotations() {
         "lictor.dev/connect-service-upstreams": "db:5432:dc9?mesh_gateway_mode=local",
     })));
     let warnings = response.warnings.unwrap();
-    assert_eq!(warnings.len(), 3, "{warnings:?}");
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
 }
 
 #[test]
@@ -397,7 +397,7 @@ async fn a_custom_resource_is_reviewed_at_its_own_path() {
     review["request"]["kind"]["kind"] = "ServiceDefaults".into();
     review["request"]["object"] = json!({
         "apiVersion": "consul.hashicorp.com/v1alpha1", "kind": "ServiceDefaults",
-        "metadata": {"name": "web"}, "spec": {"meshGateway": {"mode": "local"}},
+        "metadata": {"name": "web"}, "spec": {"balanceInboundConnections": "exact_balance"},
     });
     let mut stream = TcpStream::connect(start_plaintext_webhook(&stop).await).await.unwrap();
     let response = post_to_path(&mut stream, "/check?timeout=2s", review.to_string()).await;

@@ -50,6 +50,8 @@ fn mesh_wide_entries_require_release_namespace() {
         ("ProxyDefaults", "global"),
         ("Mesh", "mesh"),
         ("JWTProvider", "payments"),
+        ("TerminatingGateway", "payments"),
+        ("IngressGateway", "payments"),
     ] {
         assert_eq!(check_write_permission(kind, "lictor", name, false), Ok(()));
         let refused = check_write_permission(kind, "bank", name, false).unwrap_err();

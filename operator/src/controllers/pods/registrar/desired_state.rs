@@ -149,8 +149,9 @@ impl<S: Servers> Registrar<'_, S> {
     }
 
     fn plan_pod(&mut self, view: &View, key: Key, planned: &mut PlannedBatch) {
+        let has_gateway_api = self.config.gateway_api.enabled;
         let pod =
-            view.get(&key).filter(|pod| self.config.gateway_api.enabled || !pod::is_gateway(pod));
+            view.get(&key).filter(|pod| has_gateway_api || !registration::is_api_gateway(pod));
         let uid = pod.as_ref().and_then(|pod| pod.uid()).unwrap_or_default();
         let known = self.pods.get(&key);
         let names = known.map(RegisteredPod::names).unwrap_or_default();
@@ -186,6 +187,8 @@ impl<S: Servers> Registrar<'_, S> {
                 foreign_nodes: &self.foreign_nodes,
                 has_id_conflict,
                 cluster: &self.config.cluster,
+                release_namespace: &self.config.namespace,
+                has_gateway_api,
                 naming,
                 supports_routes: self.supports_routes,
                 protocols: view.protocols(),

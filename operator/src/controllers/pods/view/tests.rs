@@ -87,6 +87,8 @@ fn stripped_pod_has_same_desired_state() {
             foreign_nodes: &foreign_nodes,
             has_id_conflict: false,
             cluster: "east",
+            release_namespace: "lictor",
+            has_gateway_api: false,
             naming: Naming::Plain,
             supports_routes: true,
         };
