@@ -9,7 +9,8 @@ set -euo pipefail
 if [ $# != 4 ]; then sed -n '5s/^# //p' "$0" >&2; exit 2; fi
 consul=$1 consul_namespace=$2 lictor=$3 lictor_namespace=$4
 group=consul.hashicorp.com
-adopted="jwtproviders meshes proxydefaults registrations servicedefaults serviceintentions serviceresolvers servicerouters servicesplitters"
+adopted="ingressgateways jwtproviders meshes proxydefaults registrations servicedefaults serviceintentions serviceresolvers"
+adopted+=" servicerouters servicesplitters terminatinggateways"
 directory=$(mktemp -d)
 trap 'rm -r "$directory"' EXIT
 

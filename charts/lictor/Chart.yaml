@@ -41,6 +41,8 @@ annotations:
       description: Harmless values of Consul's chart are accepted with a note. The notes list the defaults that differ.
     - kind: added
       description: The Gateway API, off by default. Consul's apiGateway values turn it on, and the operator can then read all Secrets.
+    - kind: added
+      description: Terminating, ingress and mesh gateways, with the CRDs TerminatingGateway and IngressGateway.
     - kind: removed
       description: The install and uninstall Jobs. The operator does their work.
   artifacthub.io/crds: |
@@ -89,3 +91,13 @@ annotations:
       name: registrations.consul.hashicorp.com
       displayName: Registration
       description: A service that runs outside of the cluster
+    - kind: TerminatingGateway
+      version: v1alpha1
+      name: terminatinggateways.consul.hashicorp.com
+      displayName: Terminating gateway
+      description: Links services outside the mesh to a terminating gateway
+    - kind: IngressGateway
+      version: v1alpha1
+      name: ingressgateways.consul.hashicorp.com
+      displayName: Ingress gateway
+      description: Listeners of an ingress gateway, and the services behind them

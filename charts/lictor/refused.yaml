@@ -8,7 +8,7 @@
 rejected:
   global.peering.enabled: cluster peering is not supported; remove the value if this cluster has no peers
   global.federation.createFederationSecret: the chart does not export the CA's private key; remove the value, and create the Secret as in docs/kubernetes/datacenters.md
-  global.federation.primaryGateways: mesh gateways are not supported; list the addresses of the primary's servers in global.federation.joinAddresses
+  global.federation.primaryGateways: servers cannot federate through mesh gateways; list the addresses of the primary's servers in global.federation.joinAddresses
   global.acls.createReplicationToken: the chart creates no replication token; remove the value, and create the token as in docs/kubernetes/datacenters.md
   global.adminPartitions.enabled: admin partitions are a Consul Enterprise feature; install one release in each cluster and remove the value
   global.acls.partitionToken.secretName: admin partitions are a Consul Enterprise feature; remove the value
@@ -63,9 +63,17 @@ rejected:
   connectInject.metricsAddress: use connectInject.metrics.address
   connectInject.networkPolicy.ports: use connectInject.networkPolicy.ingress
   apiGateway.managedGatewayClass.useHostPorts: pods of the Gateway API cannot use host ports; set gatewayAPI.service.type to NodePort or LoadBalancer
-  ingressGateways.enabled: the chart has no ingress gateways; use the Gateway API instead, with gatewayAPI.enabled, a Gateway and its routes
-  meshGateway.enabled: mesh gateways are not supported; remove the value if the sidecars of all datacenters reach each other directly
-  terminatingGateways.enabled: terminating gateways are not supported; let pods call external services directly
+  ingressGateways.defaults.consulNamespace:
+    onlyWith: global.enableConsulNamespaces
+    except: ["", default]
+    reason: the chart's gateways have unqualified names; remove the value, and use the gateway's plain name in intentions
+  terminatingGateways.defaults.consulNamespace:
+    onlyWith: global.enableConsulNamespaces
+    except: ["", default]
+    reason: the chart's gateways have unqualified names; remove the value, and use the gateway's plain name in intentions
+  meshGateway.globalMode: set meshGateway.mode in the ProxyDefaults resource
+  meshGateway.hostNetwork: gateways cannot use the host network; use meshGateway.hostPort, or set meshGateway.service.type to NodePort
+  meshGateway.service.enabled: {except: [true], reason: "the mesh gateway always has a Service; set meshGateway.service.type to ClusterIP to keep it internal"}
 
 # These keys are accepted and have no effect. The install notes list each one in use with its reason.
 ignored:
@@ -142,6 +150,9 @@ ignored:
   apiGateway.imageEnvoy: lictor uses its own proxy instead of Envoy
   apiGateway.logLevel: use global.logLevel
   apiGateway.serviceAccount.annotations: use spec.infrastructure.annotations of each Gateway
+  ingressGateways.defaults.consulNamespace: {except: ["", default], reason: the chart's gateways have unqualified names}
+  terminatingGateways.defaults.consulNamespace: {except: ["", default], reason: the chart's gateways have unqualified names}
+  meshGateway.imageEnvoy: lictor uses its own proxy instead of Envoy
   prometheus.enabled: the chart does not install Prometheus; use monitoring.monitors with your own Prometheus
   grafana.enabled: the chart does not install Grafana; use monitoring.dashboards with your own Grafana
 
@@ -166,7 +177,6 @@ unneeded:
   - global.gossipEncryption.autoGenerate
   - global.gossipEncryption.logLevel
   - global.metrics.disableAgentHostName
-  - global.metrics.enableGatewayMetrics
   - global.openshift.crds
   - global.openshift.isOcpGreaterthan4_18
   - global.openshift.upgradeTo419From418
@@ -192,4 +202,9 @@ unneeded:
   - connectInject.overrideAuthMethodName
   - connectInject.prepareDataplanesUpgrade
   - apiGateway.initCopyConsulContainer
+  - ingressGateways.defaults.initCopyConsulContainer
+  - terminatingGateways.defaults.initCopyConsulContainer
+  - meshGateway.enableHealthChecks
+  - meshGateway.initCopyConsulContainer
+  - meshGateway.initServiceInitContainer
   - webhookCertManager

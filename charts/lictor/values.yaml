@@ -3,7 +3,7 @@
 # string, such as affinity, tolerations and annotations, accept either a string or plain YAML.
 #
 # The chart's pods meet the Pod Security level "restricted", so you can enforce that level in its namespace. The only
-# exception is the optional CNI plugin.
+# exceptions are the optional CNI plugin and meshGateway.hostPort.
 #
 # values.schema.json and values.index.json are generated from this file. Types come from the defaults, and constraints
 # from the @schema lines.
@@ -100,8 +100,8 @@ global:
     replicationToken:
       secretName: ""
       secretKey: ""
-  # WAN federation with other datacenters. The servers and sidecars of all datacenters must reach each other's addresses
-  # directly, because mesh gateways are not supported. See docs/kubernetes/datacenters.md.
+  # WAN federation with other datacenters. The servers of all datacenters must reach each other's addresses directly.
+  # Sidecars can use meshGateway instead. See docs/kubernetes/datacenters.md.
   federation:
     # Opens the servers' WAN gossip port 8302. A primary datacenter needs no other value.
     enabled: false
@@ -120,6 +120,9 @@ global:
     # Serves the servers' metrics at /v1/agent/metrics?format=prometheus. This needs global.metrics.enabled, and the
     # scraper needs an ACL token with agent:read.
     enableAgentMetrics: false
+    # Adds prometheus.io/scrape annotations to the pods of terminating, ingress and mesh gateways. This needs
+    # global.metrics.enabled.
+    enableGatewayMetrics: true
     # A server metric is omitted after it has not changed for this long.
     agentMetricsRetentionTime: 1m
   openshift:
@@ -541,6 +544,150 @@ gatewayAPI:
   nodeSelector: null
   # @schema list
   tolerations: null
+
+# Terminating gateways put calls to services outside the mesh under intentions. See docs/kubernetes/egress.md. Like the
+# next two kinds of gateway, they run in the release's namespace, with the sidecar's image and its settings for metrics
+# and shutdown.
+terminatingGateways:
+  enabled: false
+  # If empty, global.logLevel is used.
+  # @schema ["", trace, debug, info, warn, error, TRACE, DEBUG, INFO, WARN, ERROR]
+  logLevel: ""
+  defaults:
+    replicas: 1
+    # Secrets and ConfigMaps to mount at /consul/userconfig/NAME, for the caFile, certFile and keyFile of linked services.
+    # @schema volumes
+    extraVolumes: []
+    # CPU and memory of each pod. Connections and requests may use half of the memory limit.
+    # @schema resources
+    resources: {requests: {cpu: 100m, memory: 64Mi}, limits: {memory: 256Mi}}
+    # @schema yaml
+    affinity: null
+    # They replace the default, which prefers a separate node for each pod.
+    # @schema list
+    topologySpreadConstraints: null
+    # @schema list
+    tolerations: null
+    # @schema yaml
+    nodeSelector: null
+    priorityClassName: ""
+    # @schema yaml
+    annotations: null
+    serviceAccount:
+      # @schema yaml
+      annotations: null
+  # Each entry has a `name` and may override the keys of `defaults`. Annotations are merged. The name is the gateway's
+  # service name, and the name of its TerminatingGateway resource.
+  # @schema {items: {allOf: [{$ref: "#/definitions/gateway"}, {$ref: "#/properties/terminatingGateways/properties/defaults"}]}}
+  gateways: [{name: terminating-gateway}]
+
+# Ingress gateways expose mesh services to other clients, as an alternative to gatewayAPI. See docs/kubernetes/ingress.md.
+ingressGateways:
+  enabled: false
+  # If empty, global.logLevel is used.
+  # @schema ["", trace, debug, info, warn, error, TRACE, DEBUG, INFO, WARN, ERROR]
+  logLevel: ""
+  defaults:
+    replicas: 1
+    service:
+      # @schema [ClusterIP, NodePort, LoadBalancer]
+      type: ClusterIP
+      # The ports of the gateway's listeners. Each entry may have a nodePort.
+      # @schema gatewayPorts
+      ports: [{port: 8080}, {port: 8443}]
+      # @schema yaml
+      annotations: null
+      # Additional fields for the spec of the Service.
+      # @schema yaml
+      additionalSpec: null
+    # Seconds that a terminating pod has to finish its connections. 0 means 10 more than
+    # connectInject.sidecarProxy.lifecycle.defaultShutdownGracePeriodSeconds.
+    # @schema {maximum: 86400}
+    terminationGracePeriodSeconds: 0
+    # CPU and memory of each pod. Connections and requests may use half of the memory limit.
+    # @schema resources
+    resources: {requests: {cpu: 100m, memory: 64Mi}, limits: {memory: 256Mi}}
+    # @schema yaml
+    affinity: null
+    # They replace the default, which prefers a separate node for each pod.
+    # @schema list
+    topologySpreadConstraints: null
+    # @schema list
+    tolerations: null
+    # @schema yaml
+    nodeSelector: null
+    priorityClassName: ""
+    # @schema yaml
+    annotations: null
+    serviceAccount:
+      # @schema yaml
+      annotations: null
+  # Each entry has a `name` and may override the keys of `defaults`. Annotations are merged. The name is the gateway's
+  # service name, and the name of its IngressGateway resource.
+  # @schema {items: {allOf: [{$ref: "#/definitions/gateway"}, {$ref: "#/properties/ingressGateways/properties/defaults"}]}}
+  gateways: [{name: ingress-gateway}]
+
+# A mesh gateway carries mesh traffic between datacenters whose pods cannot reach each other. See
+# docs/kubernetes/datacenters.md.
+meshGateway:
+  enabled: false
+  # If empty, global.logLevel is used.
+  # @schema ["", trace, debug, info, warn, error, TRACE, DEBUG, INFO, WARN, ERROR]
+  logLevel: ""
+  replicas: 1
+  # The address at which other datacenters reach the gateway.
+  wanAddress:
+    # Service follows the gateway's Service: its load balancer, its node port or its cluster IP. NodeIP and NodeName use
+    # the pod's node, and need hostPort or a node port. Static uses the value `static`.
+    # @schema [Service, NodeIP, NodeName, Static]
+    source: Service
+    # Port for all sources except Service.
+    # @schema port
+    port: 443
+    # IP address or host name for the source Static.
+    # @schema {maxLength: 253, pattern: "^([-A-Za-z0-9._]*|[0-9A-Fa-f.]*:[0-9A-Fa-f.]*:[0-9A-Fa-f.:]*)$"}
+    static: ""
+  service:
+    # @schema [LoadBalancer, NodePort, ClusterIP]
+    type: LoadBalancer
+    # @schema port
+    port: 443
+    # Node port for the types NodePort and LoadBalancer. With 0, Kubernetes assigns a port.
+    # @schema {maximum: 65535}
+    nodePort: 0
+    # @schema yaml
+    annotations: null
+    # Additional fields for the spec of the Service.
+    # @schema yaml
+    additionalSpec: null
+  # The gateway's service name in the catalog.
+  # @schema {maxLength: 63, pattern: "^([a-z0-9]([-_a-z0-9]*[a-z0-9])?)?$"}
+  consulServiceName: mesh-gateway
+  # @schema port
+  containerPort: 8443
+  # Port on the pod's node that leads to the gateway, or 0 for none. It needs the Pod Security level "privileged".
+  # @schema {maximum: 65535}
+  hostPort: 0
+  # @schema ["", ClusterFirst, ClusterFirstWithHostNet, Default]
+  dnsPolicy: ""
+  # CPU and memory of each pod. Connections and requests may use half of the memory limit.
+  # @schema resources
+  resources: {requests: {cpu: 100m, memory: 64Mi}, limits: {memory: 256Mi}}
+  # @schema yaml
+  affinity: null
+  # They replace the default, which prefers a separate node for each pod.
+  # @schema list
+  topologySpreadConstraints: null
+  # @schema list
+  tolerations: null
+  # @schema yaml
+  nodeSelector: null
+  priorityClassName: ""
+  # @schema yaml
+  annotations: null
+  serviceAccount:
+    # @schema yaml
+    annotations: null
 
 # Catalog sync registers Kubernetes Services in the catalog, even if their pods have no sidecar. See
 # docs/kubernetes/sync.md.

@@ -29,7 +29,7 @@ const HARMLESS_VALUES: [(&str, &str); 21] = [
     ("prometheus.enabled", "true"),
     ("ui.metrics.enabled", "true"),
     ("ui.service.nodePort.http", "30080"),
-    ("meshGateway", "{replicas: 2}"),
+    ("telemetryCollector", "{replicas: 2}"),
     ("connectInject.logLevel", "trace"),
     ("connectInject.envoyExtraArgs", "--log-level debug"),
     ("connectInject.centralConfig", "{enabled: true, defaultProtocol: http}"),
@@ -59,7 +59,7 @@ fn every_consul_chart_key_is_known() {
     let settings: Vec<_> = others.map(|key| format!("{key}=true")).collect();
     assert!(settings.len() > 100, "{settings:?}");
     let rejection = rejection(&helm, &settings.iter().map(String::as_str).collect::<Vec<_>>());
-    assert!(rejection.contains("meshGateway.enabled: mesh gateways"), "{rejection}");
+    assert!(rejection.contains("global.peering.enabled: cluster peering"), "{rejection}");
     assert!(!rejection.contains("unknown key"), "{rejection}");
 }
 
@@ -86,12 +86,12 @@ connectInject:
 syncCatalog: {enabled: true, toConsul: false}
 ui: {ingress: {enabled: true}}
 apiGateway: {enabled: true, managedGatewayClass: {useHostPorts: true}}
-ingressGateways: {enabled: true}
+meshGateway: {enabled: true, globalMode: local}
 "#;
     let rejection = render_values(&helm, values).expect_err("the values are not supported");
     for line in [
         "global.logjson: unknown key; did you mean logJSON?",
-        "global.federation.primaryGateways: mesh gateways are not supported",
+        "global.federation.primaryGateways: servers cannot federate through mesh gateways",
         "global.secretsBackend.vault.enabled: Vault is not supported; use Kubernetes Secrets",
         "set global.tls.caCert together with global.tls.caKey",
         "server.replicas is 2: use 1, 3 or 5",
@@ -105,7 +105,7 @@ ingressGateways: {enabled: true}
         "syncCatalog.toConsul: ",
         "ui.ingress.enabled needs ui.ingress.hosts",
         "apiGateway.managedGatewayClass.useHostPorts: pods of the Gateway API cannot",
-        "ingressGateways.enabled: the chart has no ingress gateways; use the Gateway API",
+        "meshGateway.globalMode: set meshGateway.mode in the ProxyDefaults resource",
     ] {
         assert!(rejection.contains(line), "{line:?} is not in {rejection}");
     }
@@ -133,7 +133,7 @@ fn disabled_features_need_no_note() {
     let helm = helm();
     let values = "
 client: {enabled: false, grpc: true}
-meshGateway: {enabled: false, replicas: 2}
+meshGateway: {enabled: false, hostNetwork: true, affinity: 'a: {{ template \"consul.fullname\" . }}'}
 apiGateway: {enabled: false, managedGatewayClass: {useHostPorts: true}}
 syncCatalog: {enabled: false, toK8S: true}
 server: {image: null}

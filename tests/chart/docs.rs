@@ -86,7 +86,8 @@ fn documented_commands_are_valid() {
     let reuses_values = |text: &str| text.contains(" --reuse-values");
     assert!(!reuses_values(&read("charts/lictor/templates/NOTES.txt")));
     let path = format!("{}:{}", programs.display(), env::var("PATH").unwrap_or_default());
-    let render = run(&helm, "template", "default", &["--set=connectInject.cni.enabled=true"]);
+    let features = "--set=connectInject.cni.enabled=true,terminatingGateways.enabled=true";
+    let render = run(&helm, "template", "default", &[features]);
     let render = render.expect("the values are valid");
     let pages = fs::read_dir(root().join("docs/kubernetes")).expect("there are pages");
     let pages = pages.map(|page| page.expect("a directory entry").path());

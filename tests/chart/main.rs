@@ -9,6 +9,7 @@ mod consul;
 mod docs;
 mod federation;
 mod gateway_api;
+mod gateways;
 mod goldens;
 mod lifecycle;
 mod monitoring;

@@ -97,6 +97,7 @@ fn operator_has_exactly_required_permissions() {
         "serviceintentions: patch",
     ];
     let kinds = [
+        "ingressgateways",
         "jwtproviders",
         "meshes",
         "proxydefaults",
@@ -106,6 +107,7 @@ fn operator_has_exactly_required_permissions() {
         "serviceresolvers",
         "servicerouters",
         "servicesplitters",
+        "terminatinggateways",
     ];
     let named = |fullname: &str| {
         let mut lines = always.map(str::to_owned).to_vec();

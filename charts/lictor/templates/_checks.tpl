@@ -7,10 +7,12 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- $_ := set .Values.AsMap "report" (dict "errors" list "notes" list "differences" list) }}
 {{- include "lictor.restoreDefaults" . }}
 {{- include "lictor.applyDeprecated" . }}
+{{- include "lictor.dropDisabledGateways" . }}
 {{- include "lictor.convertConsulValues" . }}
 {{- include "lictor.noteUnusedNamespaces" (list . $given) }}
 {{- include "lictor.prepareGatewayAPI" (list . $given) }}
 {{- include "lictor.checkKeys" (list . $given) }}
+{{- include "lictor.prepareGateways" . }}
 {{- include "lictor.prepareFederation" . }}
 {{- include "lictor.checkServers" . }}
 {{- with .Values.report.errors }}
@@ -48,7 +50,7 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- else if not (include "lictor.isParentOfAny" (list $path $listed)) }}
 {{- include "lictor.reject" (list $root (include "lictor.unknownKey" (list $path $key $known))) }}
 {{- else if not (include "lictor.isParentOfAny" (list $path $explained)) }}
-{{- /* Settings of an unsupported feature that is not turned on, such as meshGateway.replicas. */}}
+{{- /* Settings of an unsupported feature that is not turned on, such as telemetryCollector.replicas. */}}
 {{- $unneeded = append $unneeded $path }}
 {{- end }}
 {{- end }}

@@ -68,20 +68,31 @@
 
 {{/* Replaces the labels of Consul's pods in scheduling rules. The rules would otherwise match no pod. */}}
 {{- define "lictor.convertConsulSelectors" -}}
-{{- range $path, $kind := dict "server.affinity" "map" "server.topologySpreadConstraints" "slice" "connectInject.affinity" "map" "connectInject.topologySpreadConstraints" "slice" }}
-{{- $block := get $.Values.AsMap (splitList "." $path | first) }}
-{{- $key := splitList "." $path | last }}
+{{- range $path, $block := pick .Values.AsMap "server" "connectInject" "meshGateway" }}
+{{- include "lictor.convertSchedulingRules" (list $ $path $block) }}
+{{- end }}
+{{- range $path, $block := pick .Values.AsMap "terminatingGateways" "ingressGateways" }}
+{{- include "lictor.convertSchedulingRules" (list $ (printf "%s.defaults" $path) ($block.defaults | default dict)) }}
+{{- end }}
+{{- end }}
+
+{{/* Converts the scheduling rules of one block in place: (list . "PATH" BLOCK). */}}
+{{- define "lictor.convertSchedulingRules" -}}
+{{- $root := index . 0 }}
+{{- $block := index . 2 }}
+{{- range $key, $kind := dict "affinity" "map" "topologySpreadConstraints" "slice" }}
+{{- $path := printf "%s.%s" (index $ 1) $key }}
 {{- $text := get $block $key }}
 {{- $text = kindIs "string" $text | ternary $text (toYaml $text) }}
 {{- $text = regexReplaceAll `\{\{-?\s*(template|include)\s+"consul\.name"\s+[.$]\s*-?\}\}` $text "consul" }}
 {{- /* lictor.rejectConsulTemplates reports calls of Consul's other named templates. */}}
 {{- if and (contains "consul" $text) (not (regexMatch `(template|include) +"consul\.` $text)) }}
-{{- $parsed := include "lictor.yaml" (list $ $path $text $kind) | indent 2 | printf "rule:\n%s" | fromYaml }}
+{{- $parsed := include "lictor.yaml" (list $root $path $text $kind) | indent 2 | printf "rule:\n%s" | fromYaml }}
 {{- $original := toJson $parsed }}
-{{- include "lictor.convertNestedSelectors" (list $ $path $parsed) }}
+{{- include "lictor.convertNestedSelectors" (list $root $path $parsed) }}
 {{- $_ := set $block $key $parsed.rule }}
 {{- if ne $original (toJson $parsed) }}
-{{- include "lictor.note" (list $ (printf "%s selects Consul's pods: the chart replaced the labels with those of lictor's pods" $path)) }}
+{{- include "lictor.note" (list $root (printf "%s selects Consul's pods: the chart replaced the labels with those of lictor's pods" $path)) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -24,7 +24,7 @@ rules:
   # because a server-side apply request names its object.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [list, watch, create, patch]}
   # Read custom resources and update their status.
-  {{- $kinds := list "jwtproviders" "meshes" "proxydefaults" "registrations" "servicedefaults" "serviceintentions" "serviceresolvers" "servicerouters" "servicesplitters" }}
+  {{- $kinds := list "ingressgateways" "jwtproviders" "meshes" "proxydefaults" "registrations" "servicedefaults" "serviceintentions" "serviceresolvers" "servicerouters" "servicesplitters" "terminatinggateways" }}
   - {apiGroups: [consul.hashicorp.com], resources: [{{ join ", " $kinds }}], verbs: [list, watch]}
   - {apiGroups: [consul.hashicorp.com], resources: [{{ join "/status, " $kinds }}/status], verbs: [patch]}
   # Remove finalizers that earlier versions set.

@@ -95,6 +95,25 @@ gatewayAPI:
   copiedAnnotations: [external-dns.alpha.kubernetes.io/hostname]
   nodeSelector: {pool: 1}
   tolerations: [{key: edge, value: true, effect: NoExecute, tolerationSeconds: 30}]
+terminatingGateways:
+  enabled: true
+  defaults:
+    extraVolumes: [{type: secret, name: ledger.ca, items: [{key: ca.crt, path: ca.pem}]}, {type: configMap, name: roots}]
+    serviceAccount: {annotations: {example.com/role: egress}}
+    tolerations: [{key: mesh, operator: Exists}]
+ingressGateways:
+  enabled: true
+  logLevel: warn
+  defaults:
+    service: {type: NodePort, ports: [{port: 80, nodePort: 30080}], additionalSpec: {externalTrafficPolicy: Local}}
+    tolerations: [{key: mesh, operator: Exists}]
+  gateways: [{name: public, replicas: 2}]
+meshGateway:
+  enabled: true
+  wanAddress: {source: Static, static: gateway.example, port: 8443}
+  service: {annotations: {example.com/internal: true}}
+  tolerations: [{key: mesh, operator: Exists}]
+  priorityClassName: system-cluster-critical
 syncCatalog:
   enabled: true
   consulPrefix: k8s-
