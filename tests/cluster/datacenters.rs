@@ -1,7 +1,6 @@
 //! Replication and mesh traffic between two datacenters, through a failover, a root rotation,
 //! leader kills and a WAN partition.
 
-mod flow;
 mod mesh;
 mod site;
 mod writer;

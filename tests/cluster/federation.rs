@@ -18,7 +18,7 @@ use lictor_api::types::{
 use serde_json::{Value, json};
 
 const SERVERS: u8 = 3;
-const MANAGEMENT_TOKEN: &str = "5f1f6c52-7d0e-4a43-9a5b-0c1d2e3f4a01";
+pub(crate) const MANAGEMENT_TOKEN: &str = "5f1f6c52-7d0e-4a43-9a5b-0c1d2e3f4a01";
 const REPLICATION_TOKEN: &str = "5f1f6c52-7d0e-4a43-9a5b-0c1d2e3f4a02";
 const REPLICATION_ACCESSOR: &str = "5f1f6c52-7d0e-4a43-9a5b-0c1d2e3f4a03";
 /// Covers the longest backoff of replication on a busy host.
@@ -58,15 +58,32 @@ impl Federation {
 
     /// Starts a client agent in `dcNUMBER`, and waits until it reaches a leader.
     pub(crate) fn start_client(&self, number: u8) -> Machine {
-        let config = prepare_agents(&self.network, number, "client");
-        let address = Ipv4Addr::new(10, 0, 0, 10 * number + SERVERS + 1);
-        let mut client = self.network.machine(&format!("dc{number}-client"), address);
-        configure(&mut client, &config);
-        client.launch(&[]);
-        wait_for(&format!("{} to be ready", client.name()), || {
-            put(&client, "/v1/kv/ready", &json!(true))
-        });
+        let [client] = self.start_clients(number, ["client"]);
         client
+    }
+
+    /// Like [`Self::start_client`], with one agent for each name. Call it once per datacenter.
+    pub(crate) fn start_clients<const N: usize>(
+        &self,
+        number: u8,
+        names: [&str; N],
+    ) -> [Machine; N] {
+        let config = prepare_agents(&self.network, number, "client");
+        let mut last_octet = 10 * number + SERVERS;
+        let clients = names.map(|name| {
+            last_octet += 1;
+            let address = Ipv4Addr::new(10, 0, 0, last_octet);
+            let mut client = self.network.machine(&format!("dc{number}-{name}"), address);
+            configure(&mut client, &config);
+            client.launch(&[]);
+            client
+        });
+        for client in &clients {
+            wait_for(&format!("{} to be ready", client.name()), || {
+                put(client, "/v1/kv/ready", &json!(true))
+            });
+        }
+        clients
     }
 
     /// Returns the primary's servers, then the secondary's.

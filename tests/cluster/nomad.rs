@@ -157,6 +157,62 @@ fn transparent_job_reaches_virtual_name() {
     host.wait_for(&fetch_front_page_command(), "failed");
 }
 
+/// Returns a Nomad task group in bridge mode that runs only a gateway. `gateway` is the `gateway`
+/// block. `port` is published on the host and registered as the service's port.
+fn gateway_group(host: &Host, name: &str, port: Option<u16>, mut gateway: Value) -> Value {
+    gateway["Proxy"] = json!({});
+    let sidecar = sidecar_task(&host.machine.dir().join("bin/lictor-sidecar"));
+    let mut group = json!({
+        "Name": name,
+        "Networks": [{ "Mode": "bridge" }],
+        "Services": [{ "Name": name, "Connect": { "Gateway": gateway, "SidecarTask": sidecar } }],
+    });
+    if let Some(port) = port {
+        let published = json!({ "Label": "public", "Value": port, "To": port });
+        group["Networks"][0]["ReservedPorts"] = json!([published]);
+        group["Services"][0]["PortLabel"] = json!("public");
+    }
+    group
+}
+
+/// A request passes an ingress gateway, `front` and a terminating gateway, and ends at `legacy`.
+#[test]
+fn gateway_jobs_forward_traffic() {
+    const INGRESS_PORT: u16 = 8081;
+    const WAN_PORT: u16 = 8443;
+    tools::require(&["openssl"]);
+    let network = Network::new();
+    let host = Host::start(&network, false);
+    let mut legacy = task_group(&host, "legacy", "Legacy", &[], &json!({}));
+    legacy["Services"] = json!([{ "Name": "legacy", "PortLabel": "http" }]);
+    publish_port(&mut legacy);
+    let proxy = upstreams(&[("legacy", 5000)]);
+    let listener =
+        json!({ "Port": INGRESS_PORT, "Protocol": "tcp", "Services": [{ "Name": "front" }] });
+    let ingress = json!({ "Ingress": { "Listeners": [listener] } });
+    let terminating = json!({ "Terminating": { "Services": [{ "Name": "legacy" }] } });
+    host.submit(&[
+        legacy,
+        task_group(&host, "front", "Hello ", &["http://127.0.0.1:5000"], &proxy),
+        gateway_group(&host, "edge", Some(INGRESS_PORT), ingress),
+        gateway_group(&host, "egress", None, terminating),
+        gateway_group(&host, "border", Some(WAN_PORT), json!({ "Mesh": {} })),
+    ]);
+    let request = format!("curl -sf -m 8 http://{ADDRESS}:{INGRESS_PORT}/ || echo failed");
+    host.wait_for(&request, "Hello Legacy");
+    host.must("consul intention create -deny front legacy");
+    host.wait_for(&request, "failed");
+
+    // A mesh gateway passes TLS through, so the client sees the certificate of the sidecar.
+    let domain = host.run(&Host::query("connect/ca/roots", ".TrustDomain"));
+    let identity = format!(
+        "timeout 8 openssl s_client -connect {ADDRESS}:{WAN_PORT} \
+         -servername front.default.dc1.internal.{domain} 2> /dev/null | \
+         openssl x509 -noout -ext subjectAltName | grep -o '/svc/[a-z]*'"
+    );
+    host.wait_for(&identity, "/svc/front");
+}
+
 #[test]
 fn cni_plugin_checks_rules_and_reports_json_errors() {
     let network = Network::new();

@@ -6,6 +6,7 @@
 
 pub mod agent;
 pub mod binary;
+pub mod certificate;
 mod cgroup;
 pub mod deadline;
 pub mod fault;

@@ -6,11 +6,11 @@ use harness::{Machine, Process};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{
+use super::site::Site;
+use crate::{
+    federation::{Datacenter, Federation, get, put, send_until_accepted, wait_for},
     flow::{Flow, request_on, wait_for_response},
-    site::Site,
 };
-use crate::federation::{Datacenter, Federation, get, put, send_until_accepted, wait_for};
 
 const CALLER: &str = "web";
 /// Runs in both datacenters, and is called from both.

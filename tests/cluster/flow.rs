@@ -21,22 +21,22 @@ const STABLE_RESPONSES: usize = 5;
 struct Response {
     /// Comparable with the times in the logs.
     time: Timestamp,
-    /// The name of the application's datacenter. Empty if the connection failed.
+    /// Identifies the application. Empty if the connection failed.
     body: String,
 }
 
 /// A thread that sends the requests. It stops when this value is dropped.
-pub(super) struct Flow {
+pub(crate) struct Flow {
     name: String,
-    /// The datacenters that may respond.
-    allowed: Vec<&'static str>,
+    /// The bodies of successful responses.
+    allowed: Vec<String>,
     responses: Arc<Mutex<Vec<Response>>>,
     _stop: mpsc::Sender<()>,
 }
 
 impl Flow {
-    /// Waits for a response from the first of the `allowed` datacenters, and then starts the flow.
-    pub(super) fn start(machine: &Machine, port: u16, allowed: &[&'static str]) -> Self {
+    /// Waits for the first of the `allowed` responses, and then starts the flow.
+    pub(crate) fn start(machine: &Machine, port: u16, allowed: &[&str]) -> Self {
         wait_for_response(machine, port, allowed[0]);
         let (stop, stopped) = mpsc::channel();
         let responses = Arc::new(Mutex::new(Vec::new()));
@@ -49,20 +49,20 @@ impl Flow {
             }
         });
         let name = format!("port {port} of {}", machine.name());
-        Self { name, allowed: allowed.to_vec(), responses, _stop: stop }
+        let allowed = allowed.iter().map(|&body| body.to_owned()).collect();
+        Self { name, allowed, responses, _stop: stop }
     }
 
-    /// Waits until several new responses in a row come from `datacenter`.
-    pub(super) fn wait_for_route(&self, datacenter: &str) {
-        self.wait_for_new_responses(|body| body == datacenter);
+    /// Waits until several new responses in a row have the body `expected`.
+    pub(crate) fn wait_for_route(&self, expected: &str) {
+        self.wait_for_new_responses(|body| body == expected);
     }
 
     /// Waits for new responses, and asserts that no request has ever failed.
-    pub(super) fn assert_no_failures(&self, step: &str) {
+    pub(crate) fn assert_no_failures(&self, step: &str) {
         self.wait_for_new_responses(|_| true);
         let responses = self.responses.lock().unwrap();
-        let failed =
-            responses.iter().filter(|it| !self.allowed.iter().any(|name| it.body == *name));
+        let failed = responses.iter().filter(|it| !self.allowed.contains(&it.body));
         let failures: Vec<_> = failed.map(|it| format!("{}: {:?}", it.time, it.body)).collect();
         assert!(failures.is_empty(), "{} failed during {step}: {failures:#?}", self.name);
     }
@@ -85,13 +85,13 @@ fn request(port: u16) -> String {
 }
 
 /// Sends one request to a local port of `machine`. Returns the body, which is empty on failure.
-pub(super) fn request_on(machine: &Machine, port: u16) -> String {
+pub(crate) fn request_on(machine: &Machine, port: u16) -> String {
     machine.namespace().inside(|| request(port))
 }
 
-pub(super) fn wait_for_response(machine: &Machine, port: u16, datacenter: &str) {
-    wait_for(&format!("a response from {datacenter} on port {port} of {}", machine.name()), || {
+pub(crate) fn wait_for_response(machine: &Machine, port: u16, expected: &str) {
+    wait_for(&format!("the response {expected:?} on port {port} of {}", machine.name()), || {
         let body = request_on(machine, port);
-        if body == datacenter { Ok(()) } else { Err(format!("{body:?}")) }
+        if body == expected { Ok(()) } else { Err(format!("{body:?}")) }
     });
 }
