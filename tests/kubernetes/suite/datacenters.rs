@@ -43,16 +43,20 @@ pub(crate) fn secondary_shares_the_mesh(cluster: &Cluster) {
         });
     }
 
+    let both_calls_fail = || match [call_from_pod(REMOTE_UPSTREAM), primary.call_secondary()] {
+        [Err(_), Err(_)] => Ok(()),
+        responses => Err(format!("{responses:?}")),
+    };
+    let mode = json!({"meshGateway": {"mode": "local"}});
+    cluster.apply_resources(FEDERATED_NAMESPACE, "Synced", &[("ServiceDefaults", "api", mode)]);
+    eventually("the mode local needs the primary's mesh gateway", 20, both_calls_fail);
+    primary.start_mesh_gateway();
+    wait_for_response("a pod calls through mesh gateways", "vm", || call_from_pod(REMOTE_UPSTREAM));
+    wait_for_response("a pod is called through mesh gateways", "pod", || primary.call_secondary());
+
     // Both calls work right before the intention changes, so only the intention can block them.
-    wait_for_response("a pod calls the primary", "vm", || call_from_pod(REMOTE_UPSTREAM));
-    wait_for_response("a plain sidecar calls a pod", "pod", || primary.call_secondary());
     set_intention(cluster, "deny");
-    eventually("the intention blocks both directions", 20, || {
-        match [call_from_pod(REMOTE_UPSTREAM), primary.call_secondary()] {
-            [Err(_), Err(_)] => Ok(()),
-            responses => Err(format!("{responses:?}")),
-        }
-    });
+    eventually("the intention blocks both directions", 20, both_calls_fail);
 
     cluster.kubectl(&["delete", "namespace", SYSTEM, FEDERATED_NAMESPACE, "--wait=false"]);
     cluster.kubectl(&["delete", "crd", "-l", "app.kubernetes.io/name=lictor", "--wait=false"]);
@@ -66,6 +70,7 @@ fn install_secondary(cluster: &Cluster, primary: &Primary<'_>) {
     let values = json!({
         "global": {"imageRegistry": cluster.registry, "datacenter": "dc2", "federation": federation},
         "connectInject": {"replicas": 1},
+        "meshGateway": {"enabled": true, "replicas": 1, "service": {"type": "ClusterIP"}},
     });
     primary.write_file("dc2.yaml", &values.to_string());
     let headings = ["## 1. Create the Secret", "### The primary runs on VMs", "## 2. Install"];

@@ -49,7 +49,9 @@ pub(crate) const NEWCOMER_NAMESPACE: &str = "lictor-newcomer";
 pub(crate) const GATEWAY_NAMESPACE: &str = "lictor-gateway";
 /// Transparent namespace whose pods call another datacenter.
 pub(crate) const FEDERATED_NAMESPACE: &str = "lictor-federated";
-pub(crate) const ALL_NAMESPACES: [&str; 18] = [
+/// Transparent namespace whose pods use the chart's gateways.
+pub(crate) const EGRESS_NAMESPACE: &str = "lictor-egress";
+pub(crate) const ALL_NAMESPACES: [&str; 19] = [
     PROTECTED_NAMESPACE,
     SYSTEM,
     DEMO,
@@ -68,6 +70,7 @@ pub(crate) const ALL_NAMESPACES: [&str; 18] = [
     NEWCOMER_NAMESPACE,
     GATEWAY_NAMESPACE,
     FEDERATED_NAMESPACE,
+    EGRESS_NAMESPACE,
 ];
 
 /// The namespace labels that give every pod a transparent proxy.
@@ -291,9 +294,12 @@ impl Cluster {
             show(&["-n", namespace, "get", "events", "--sort-by=.lastTimestamp"]);
         }
         let ours = "serviceintentions,servicedefaults,serviceresolvers,servicesplitters,\
-                    servicerouters,proxydefaults,meshes,registrations,jwtproviders";
+                    servicerouters,proxydefaults,meshes,registrations,jwtproviders,\
+                    terminatinggateways,ingressgateways";
         show(&["get", ours, "-A"]);
-        for component in ["server", "operator"] {
+        for component in
+            ["server", "operator", "terminating-gateway", "ingress-gateway", "mesh-gateway"]
+        {
             let label = format!("app.kubernetes.io/component={component}");
             show(&["-n", SYSTEM, "logs", "-l", &label, "--prefix", "--tail=50"]);
         }

@@ -19,6 +19,7 @@
 
 mod admission;
 mod chain;
+mod chart_gateways;
 mod cni;
 mod datacenters;
 mod dns;
@@ -263,6 +264,15 @@ const PHASES: &[Phase] = &[
         ],
     ],
     &[sequence![
+        chart_gateways::deploy => "an upgrade adds a terminating, an ingress and a mesh gateway",
+        chart_gateways::only_allowed_pod_reaches_outside_server =>
+            "intentions decide which pod reaches a TLS server outside the mesh",
+        chart_gateways::tenant_links_nothing =>
+            "a TerminatingGateway outside the release's namespace has no effect",
+        chart_gateways::ingress_reaches_pod => "an IngressGateway exposes a pod",
+        chart_gateways::mesh_gateway_has_wan_address =>
+            "the mesh gateway is healthy and has a WAN address",
+        chart_gateways::remove => "disabled gateways leave the catalog",
         servers::scale_down_keeps_leader => "lowering server.replicas keeps a leader",
         migration::adopts_crds => "moving from Consul adopts its CRDs, and intentions hold",
         operator::deleted_keys_are_back => "deleted server keys are recreated",
@@ -287,5 +297,5 @@ const UNINSTALL_STEPS: [(&str, UninstallStep); 5] = [
 /// These phases run after the uninstall, because a cluster can have only one release.
 const PHASES_WITH_OWN_RELEASE: &[Phase] = &[&[sequence![
     datacenters::secondary_shares_the_mesh =>
-        "a secondary datacenter shares calls, failover and intentions with plain agents",
+        "a secondary datacenter shares calls, failover, gateways and intentions with plain agents",
 ]]];

@@ -6,7 +6,7 @@ use crate::kubectl::{Cluster, DEMO, SYSTEM, eventually, request};
 /// path for it, and a string expected in that API's response. `N` is replaced with a version
 /// number.
 #[rustfmt::skip]
-const VALID_RESOURCES: [[&str; 5]; 9] = [
+const VALID_RESOURCES: [[&str; 5]; 11] = [
     ["ServiceDefaults", "ledger", "{protocol: http, localConnectTimeoutMs: 900N}",
         "config/service-defaults/ledger", "900N"],
     ["ServiceResolver", "ledger", "{subsets: {vN: {onlyPassing: true}}}",
@@ -22,6 +22,11 @@ const VALID_RESOURCES: [[&str; 5]; 9] = [
         "config/jwt-provider/login", "\"vN\""],
     ["ProxyDefaults", "global", "{config: {by: vN}}", "config/proxy-defaults/global", "\"vN\""],
     ["Mesh", "mesh", "{tls: {incoming: {tlsMinVersion: TLSv1_N}}}", "config/mesh/mesh", "TLSv1_N"],
+    ["TerminatingGateway", "exit", "{services: [{name: vN}]}",
+        "config/terminating-gateway/exit", "\"vN\""],
+    ["IngressGateway", "entrance",
+        "{listeners: [{port: 9000, protocol: tcp, services: [{name: vN}]}]}",
+        "config/ingress-gateway/entrance", "\"vN\""],
     ["Registration", "ledger",
         "{node: ledger-host, address: 192.0.2.7, service: {name: ledger, port: 900N}}",
         "catalog/service/ledger", "900N"],

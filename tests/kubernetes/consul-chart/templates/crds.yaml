@@ -1,5 +1,6 @@
 {{- $group := "consul.hashicorp.com" }}
 {{- $definitions := list
+  (list "IngressGateway" "ingressgateways" $group)
   (list "JWTProvider" "jwtproviders" $group)
   (list "Mesh" "meshes" $group)
   (list "ProxyDefaults" "proxydefaults" $group)
@@ -9,6 +10,7 @@
   (list "ServiceResolver" "serviceresolvers" $group)
   (list "ServiceRouter" "servicerouters" $group)
   (list "ServiceSplitter" "servicesplitters" $group)
+  (list "TerminatingGateway" "terminatinggateways" $group)
   (list "Gateway" "gateways" "other.example.com") }}
 {{- range $definitions }}
 ---

@@ -37,7 +37,7 @@ const STOP_COMMANDS: &str = "\
 touch pids
 kill $(cat pids) || true
 for pid in $(cat pids); do timeout 30 tail -s 0.1 --pid=$pid -f /dev/null; done";
-const LOG_FILES: [&str; 3] = ["server.log", "api.log", "web.log"];
+const LOG_FILES: [&str; 4] = ["server.log", "api.log", "web.log", "gateway.log"];
 
 /// One server and the services `api` and `web` with their sidecars. Dropping this value stops them.
 pub(super) struct Primary<'a> {
@@ -74,6 +74,11 @@ impl<'a> Primary<'a> {
             primary.spawn(service, &format!("lictor connect proxy -sidecar-for {service}"));
         }
         primary
+    }
+
+    pub(super) fn start_mesh_gateway(&self) {
+        let flags = format!("-register -service mesh-gateway -address {}:18443", self.address);
+        self.spawn("gateway", &format!("lictor connect proxy -gateway mesh {flags}"));
     }
 
     /// Starts a process in the background, with its output in `NAME.log`.
