@@ -96,7 +96,7 @@ impl Egress {
             let service = json!({"Name": name, "Port": 8080});
             host.start_sidecar(service, &proxy, &create_token(&server, &[name]));
         }
-        // Root runs the agent and the sidecar, so only the connections of other users are redirected.
+        // The agent and the sidecar run as root, whose connections are not redirected.
         let output = shop.machine.sh(&format!(
             "consul connect redirect-traffic -token={MANAGEMENT_TOKEN} -proxy-uid 0 \
              -proxy-inbound-port 21000 -exclude-inbound-port 8301"
@@ -117,7 +117,7 @@ impl Egress {
         write_entry(&self.server, &entry);
     }
 
-    /// Registers the outside server `id` as an instance of `service`. `status` is that of its check.
+    /// Registers the outside server `id` as an instance of `service`, with a check in `status`.
     pub(super) fn register(&self, service: &str, id: &str, status: &str) {
         let mut servers = HTTP_SERVERS.into_iter().chain([("secure", 443)]);
         let (_, port) = servers.find(|(name, _)| *name == id).unwrap();

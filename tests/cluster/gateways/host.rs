@@ -117,7 +117,8 @@ pub(super) fn write_http_entries(agent: &Machine, caller: &str, service: &str) {
     let sources = json!([{"Name": caller, "Permissions": permissions}]);
     for entry in [
         json!({"Kind": "service-defaults", "Name": service, "Protocol": "http"}),
-        json!({"Kind": "service-resolver", "Name": service, "DefaultSubset": "v1", "Subsets": subsets}),
+        json!({"Kind": "service-resolver", "Name": service, "Subsets": subsets,
+            "DefaultSubset": "v1"}),
         json!({"Kind": "service-router", "Name": service, "Routes": [route]}),
         json!({"Kind": "service-intentions", "Name": service, "Sources": sources}),
     ] {

@@ -104,7 +104,9 @@ fn upgrade_release(cluster: &Cluster, enables_gateways: bool) {
         "ingressGateways": {
             "enabled": enables_gateways, "defaults": {"replicas": 1, "service": service},
         },
-        "meshGateway": {"enabled": enables_gateways, "replicas": 1, "service": {"type": "ClusterIP"}},
+        "meshGateway": {
+            "enabled": enables_gateways, "replicas": 1, "service": {"type": "ClusterIP"},
+        },
     });
     let command = "upgrade lictor charts/lictor --reset-then-reuse-values -f - --wait --timeout=2m";
     let arguments = Vec::from_iter(["-n", SYSTEM].into_iter().chain(command.split(' ')));
@@ -180,7 +182,7 @@ pub(crate) fn mesh_gateway_has_wan_address(cluster: &Cluster) {
     });
 }
 
-/// Leaves nothing in the release's namespace, which the uninstall steps compare with its first state.
+/// The uninstall steps fail if an object remains in the release's namespace.
 pub(crate) fn remove(cluster: &Cluster) {
     upgrade_release(cluster, false);
     let objects = administrator_resources().map(|(kind, name, _)| format!("{kind}/{name}"));
