@@ -84,9 +84,6 @@ use crate::{
     traffic::Labels,
 };
 
-/// Default idle timeout. Envoy uses the same value for TCP.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-
 /// How long an idle TLS connection from another sidecar stays open for reuse. This is longer than
 /// the time for which that sidecar pools the connection, so the connection is never closed just as
 /// it is reused.
@@ -354,7 +351,7 @@ impl Inbound {
             copied = application.copy(&mut *stream, &record.bytes, self.group) => {
                 copied.map_err(Outcome::copy_failed)
             }
-            idle = record.track_until_idle(self.idle_timeout()) => Err(idle),
+            idle = record.track_until_idle(self.state.idle_timeout()) => Err(idle),
         }?;
         drop(SockRef::from(application.tcp()).set_linger(None));
         Ok(())
@@ -517,17 +514,6 @@ impl Inbound {
         match snapshot.proxy.as_ref().map_or(0, |proxy| proxy.handshake_timeout_ms) {
             0 => self.limits.handshake_timeout,
             millis => Duration::from_millis(millis.into()),
-        }
-    }
-
-    /// Returns the registered `local_idle_timeout_ms`, where 0 means no limit. Consul applies it to
-    /// HTTP requests. This proxy applies it to connections of any protocol.
-    fn idle_timeout(&self) -> Duration {
-        let snapshot = self.state.snapshot.borrow();
-        match snapshot.proxy.as_ref().and_then(|proxy| proxy.local_idle_timeout_ms) {
-            None => IDLE_TIMEOUT,
-            Some(0) => Duration::MAX,
-            Some(millis) => Duration::from_millis(millis.into()),
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! COMPAT: the names have Consul's form, `[SUBSET.]SERVICE.NAMESPACE.DATACENTER.internal.DOMAIN`.
 
+use std::net::IpAddr;
+
 use lictor_api::{go, namespace};
 
 const MAX_NAME_BYTES: usize = 253;
@@ -28,6 +30,14 @@ pub(crate) fn datacenter_pattern(datacenter: &str, trust_domain: &str) -> String
 /// no dot, so the two never collide.
 pub(crate) fn destination_subset(address: &str) -> String {
     format!("destination.{address}")
+}
+
+/// Returns the one spelling of a destination's IP address or host name.
+pub(crate) fn canonical_address(address: &str) -> String {
+    match address.parse::<IpAddr>() {
+        Ok(ip) => ip.to_canonical().to_string(),
+        Err(_) => address.trim_end_matches('.').to_ascii_lowercase(),
+    }
 }
 
 /// Returns `[SUBSET.]SERVICE.NAMESPACE`. The namespace of a qualified name takes the place of

@@ -7,7 +7,7 @@
 //! An idle direction holds no buffer. Each worker thread has one scratch buffer of
 //! [`COPY_BUFFER_BYTES`], which is filled with all available data and written immediately. Bytes
 //! that the destination does not accept go into a temporary buffer. Nothing more is read until the
-//! kernel has taken them.
+//! kernel has taken them. Bulk data between two plain sockets goes through a [`pipe`] instead.
 //!
 //! INVARIANT: slow or stalled readers cannot make this process buffer without limit. Once the
 //! shared [`budget`] is used up, each connection buffers at most [`LOW_MEMORY_READ_BYTES`]. In
@@ -24,6 +24,7 @@
 mod budget;
 mod limit;
 mod origin_tls;
+mod pipe;
 mod public_tls;
 mod stalls;
 mod tls;
@@ -56,6 +57,9 @@ use tokio::{
 /// Size of each thread's copy buffer. It is large enough to amortize system calls, and small enough
 /// to stay in the CPU cache.
 const COPY_BUFFER_BYTES: usize = 256 * 1024;
+
+/// After a read of this size, the next one uses a pipe. Smaller messages are cheaper to copy.
+const MIN_BULK_BYTES: usize = 16 * 1024;
 
 /// Maximum number of bytes per read while memory is low. Each connection then buffers at most this
 /// many bytes.
@@ -233,6 +237,8 @@ trait CopyStream: AsyncRead + AsyncWrite + Unpin {
     /// Whether the end of the stream is an explicit message, which cannot be confused with an
     /// abort.
     const HAS_EXPLICIT_END: bool;
+    /// Whether the socket carries the stream's bytes unchanged.
+    const IS_PLAIN: bool = false;
 
     fn tcp(&self) -> &TcpStream;
 
@@ -283,6 +289,7 @@ trait CopyStream: AsyncRead + AsyncWrite + Unpin {
 
 impl CopyStream for TcpStream {
     const HAS_EXPLICIT_END: bool = false;
+    const IS_PLAIN: bool = true;
 
     fn tcp(&self) -> &TcpStream {
         self
@@ -387,6 +394,8 @@ struct CopyDirection {
     /// Whether a write to the source socket failed. If so, an end of stream from the source may
     /// hide a reset and must not be forwarded.
     is_aborted: bool,
+    /// Whether the last data was at least [`MIN_BULK_BYTES`].
+    is_bulk: bool,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -422,21 +431,7 @@ impl CopyDirection {
             return Poll::Pending;
         }
         if self.phase == CopyPhase::Open {
-            let is_memory_low = budget::is_memory_low();
-            let (read, pending) = THREAD_COPY_BUFFER.with_borrow_mut(|scratch| {
-                scratch.resize(COPY_BUFFER_BYTES, 0);
-                let end = if is_memory_low { LOW_MEMORY_READ_BYTES } else { COPY_BUFFER_BYTES };
-                let (read, pending) = self.poll_read_into_buffer(cx, from, &mut scratch[..end])?;
-                // Only this task updates the counter, so no atomic read-modify-write is needed.
-                total.store(total.load(Relaxed) + read as u64, Relaxed);
-                let is_last = self.phase == CopyPhase::Ending;
-                let written = to.write_without_blocking(cx, &mut scratch[..read], is_last)?;
-                self.unflushed |= written > 0;
-                if written < read {
-                    self.kept = scratch[written..read].to_vec();
-                }
-                Ok::<_, io::Error>((read, pending))
-            })?;
+            let (read, pending) = self.transfer(cx, from, to, total)?;
             let is_stalled = self.poll_flush_all(cx, to)?.is_pending();
             self.share.update(from, to, total.load(Relaxed), if is_stalled { read } else { 0 });
             if self.share.is_stalled() {
@@ -456,6 +451,44 @@ impl CopyDirection {
         ready!(Pin::new(&mut *to).poll_shutdown(cx))?;
         self.phase = CopyPhase::Ended;
         Poll::Ready(Ok(()))
+    }
+
+    /// Reads at most one buffer, and writes it or keeps it. Returns the number of bytes read, and
+    /// whether the next read would block.
+    fn transfer<R: CopyStream, W: CopyStream>(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut R,
+        to: &mut W,
+        total: &AtomicU64,
+    ) -> io::Result<(usize, bool)> {
+        // Only this task updates the counter, so no atomic read-modify-write is needed.
+        let count = |read: usize| total.store(total.load(Relaxed) + read as u64, Relaxed);
+        let is_memory_low = budget::is_memory_low();
+        if R::IS_PLAIN && W::IS_PLAIN && self.is_bulk && !is_memory_low && self.broken.is_none() {
+            let read = pipe::transfer(from.tcp(), to.tcp(), &mut self.kept)?;
+            if read > 0 {
+                count(read);
+                self.is_bulk = read >= MIN_BULK_BYTES;
+                return Ok((read, false));
+            }
+        }
+        THREAD_COPY_BUFFER.with_borrow_mut(|scratch| {
+            scratch.resize(COPY_BUFFER_BYTES, 0);
+            let end = if is_memory_low { LOW_MEMORY_READ_BYTES } else { COPY_BUFFER_BYTES };
+            let (read, pending) = self.poll_read_into_buffer(cx, from, &mut scratch[..end])?;
+            count(read);
+            if read > 0 {
+                self.is_bulk = read >= MIN_BULK_BYTES;
+            }
+            let is_last = self.phase == CopyPhase::Ending;
+            let written = to.write_without_blocking(cx, &mut scratch[..read], is_last)?;
+            self.unflushed |= written > 0;
+            if written < read {
+                self.kept = scratch[written..read].to_vec();
+            }
+            Ok((read, pending))
+        })
     }
 
     /// Writes and flushes all buffered bytes.

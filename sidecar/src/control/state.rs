@@ -31,6 +31,9 @@ use crate::{
     traffic::Traffic,
 };
 
+/// Default idle timeout. Envoy uses the same value for TCP.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) certs: Certs,
@@ -205,6 +208,16 @@ impl State {
 
     pub(crate) fn has_no_identity(&self) -> bool {
         self.snapshot.borrow().has_no_identity()
+    }
+
+    /// Returns the registered `local_idle_timeout_ms`, where 0 means no limit. Consul applies it to
+    /// HTTP requests. This proxy applies it to connections of any protocol.
+    pub(crate) fn idle_timeout(&self) -> Duration {
+        match self.snapshot.borrow().proxy.as_ref().and_then(|proxy| proxy.local_idle_timeout_ms) {
+            None => IDLE_TIMEOUT,
+            Some(0) => Duration::MAX,
+            Some(millis) => Duration::from_millis(millis.into()),
+        }
     }
 
     /// Returns the configured limit for the headers of a request, or 0 for the default.

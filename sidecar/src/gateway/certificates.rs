@@ -156,46 +156,13 @@ impl Certificate {
 }
 
 async fn read_files(files: v1::KeyPairFiles) -> Input {
-    let read = |path: &str| read_file(path).map_err(|error| format!("{path:?}: {error}"));
+    let read = |path: &str| pem_file::read(path).map_err(|error| format!("{path:?}: {error}"));
     let pair = tokio::task::spawn_blocking(move || {
         let certificate_pem = read(&files.certificate_path)?;
         Ok(v1::InlineKeyPair { certificate_pem, private_key_pem: read(&files.private_key_path)? })
     });
     let pair = pair.await.unwrap_or_else(|error| Err(chain(&error)));
     pair.map_or_else(Input::Unreadable, Input::Pem)
-}
-
-fn read_file(path: &str) -> io::Result<String> {
-    // Opening a pipe would block.
-    let metadata = fs::metadata(path)?;
-    if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
-        return Err(io::Error::other(format!(
-            "not a regular file of up to {MAX_FILE_BYTES} bytes"
-        )));
-    }
-    let mut bytes = Vec::new();
-    File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
-    text_file::decode(bytes)
-}
-
-/// The errors omit the parser's details, which can quote the key.
-fn parse_key_pair(pair: &v1::InlineKeyPair) -> Result<CertifiedKey, String> {
-    let [certificate, key] = [&pair.certificate_pem, &pair.private_key_pem].map(|pem| {
-        let lines = pem.trim_start_matches('\u{feff}').lines().map(str::trim);
-        lines.flat_map(|line| [line, "\n"]).collect::<String>()
-    });
-    let certificates =
-        CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>();
-    let certificates = certificates.ok().filter(|certificates| !certificates.is_empty());
-    let certificates = certificates.ok_or("the certificate is not in PEM format")?;
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
-        .map_err(|_| "the private key is not in PEM format, or it is encrypted")?;
-    lictor_api::tls::key_pair(certificates, key).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => {
-            "the private key does not match the first certificate; put it before its CAs".to_owned()
-        }
-        other => chain(&other),
-    })
 }
 
 /// Returns the DNS names of a certificate, or its common name if it has none.

@@ -87,7 +87,7 @@ impl Inbound {
             drain: &self.drain,
             closes_on: &self.drain.begun,
             max_header_bytes: self.state.max_header_bytes(),
-            idle_timeout: self.idle_timeout(),
+            idle_timeout: self.state.idle_timeout(),
         };
         let AuthenticatedClient { stream, peer, identity, .. } = client;
         let revoked = poll_when_woken(async {

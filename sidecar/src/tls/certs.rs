@@ -14,7 +14,7 @@ use std::{
 };
 
 use lictor_api::SpiffeId;
-use rustls::{ClientConfig, ServerConfig, client::Resumption, sign::CertifiedKey};
+use rustls::{ClientConfig, ServerConfig, client::Resumption, server::NoServerSessionStorage, sign::CertifiedKey};
 use rustls_pki_types::UnixTime;
 use tokio::sync::watch;
 
@@ -107,6 +107,8 @@ impl Identity {
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(leaf.resolver());
         server.send_tls13_tickets = 0;
+        // The default cache would allocate its table for each identity.
+        server.session_storage = Arc::new(NoServerSessionStorage {});
         // Allow extracting the traffic keys, because `lictor_copy` encrypts and decrypts the
         // records itself after the handshake.
         server.enable_secret_extraction = true;

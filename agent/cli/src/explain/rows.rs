@@ -200,7 +200,7 @@ pub(super) fn is_continuing(facts: &ExplainFacts, row: &TrafficRow, reason: &str
         && row.seconds_since_failure.is_some_and(|age| age <= max_age)
 }
 
-fn row_key(row: &TrafficRow) -> [&str; 7] {
+fn row_key(row: &TrafficRow) -> [&str; 8] {
     [
         &row.source,
         &row.source_datacenter,
@@ -209,6 +209,7 @@ fn row_key(row: &TrafficRow) -> [&str; 7] {
         &row.upstream,
         &row.subset,
         &row.route,
+        &row.gateway,
     ]
     .map(String::as_str)
 }

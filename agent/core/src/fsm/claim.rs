@@ -96,15 +96,16 @@ pub(super) fn is_namespace_claim(claim: &Claim) -> bool {
     Pattern::parse(&claim.service).is_wildcard()
 }
 
-/// Returns whether a service has an instance or a proxy outside Kubernetes. Kubernetes nodes are
-/// recognized by the metadata key `synthetic-node`, which only the Kubernetes operator and
-/// administrators can write.
+/// Returns whether a service has an instance, a proxy or a linked destination outside Kubernetes.
+/// Kubernetes nodes are recognized by the metadata key `synthetic-node`, which only the Kubernetes
+/// operator and administrators can write.
 fn runs_outside_kubernetes(state: &State, service: &str) -> bool {
     let proxies = state.catalog.connect_instances(service);
     let mut instances = state.catalog.service_instances(service).chain(proxies);
     // The `consul` service always counts as outside Kubernetes, because a new cluster's servers may
     // not have registered it yet.
     service.eq_ignore_ascii_case(CONSUL_SERVICE)
+        || state.catalog.link(service).is_some_and(|link| link.destination.is_some())
         || instances.any(|one| !one.node.meta.contains_key(META_SYNTHETIC_NODE))
 }
 

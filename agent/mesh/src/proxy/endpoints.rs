@@ -1,7 +1,5 @@
 //! Selects the endpoints of a proxy's upstream from the catalog.
 
-use std::net::IpAddr;
-
 use lictor_api::{
     ServiceName, SpiffeId,
     contract::POD_PROXY_PORT,
@@ -27,6 +25,7 @@ use crate::{
     locality::{Locality, locality_of},
     remote::RemoteKey,
     routing::SubsetFilter,
+    server_name::canonical_address,
 };
 
 const SAME_ZONE: usize = 0;
@@ -254,16 +253,13 @@ pub(super) fn serves_default_port_only(proxy: &NodeService) -> bool {
     proxy.port != POD_PROXY_PORT
 }
 
-/// Returns the addresses of a destination, each in its one spelling.
+/// Returns the addresses of a destination in their canonical form.
 pub(super) fn destination_addresses(
     destination: &ExternalDestination,
 ) -> impl Iterator<Item = v1::ExternalDestination> {
     let port = u32::try_from(destination.port).unwrap_or_default();
     destination.addresses.iter().map(move |address| v1::ExternalDestination {
-        address: match address.parse::<IpAddr>() {
-            Ok(ip) => ip.to_canonical().to_string(),
-            Err(_) => address.trim_end_matches('.').to_ascii_lowercase(),
-        },
+        address: canonical_address(address),
         port,
     })
 }

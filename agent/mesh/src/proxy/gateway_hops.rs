@@ -19,6 +19,7 @@ use super::{
 use crate::{
     remote::{RemoteKey, RemoteMesh, RemoteProblem, RemoteService},
     server_name::server_name,
+    targets::is_selective,
 };
 
 const OLD_PROXY: &str = "the sidecar or its client agent is too old to use gateways: upgrade both";
@@ -140,12 +141,7 @@ impl<'a> MeshGateways<'a> {
 
 /// Checks that a prepared query selects all healthy instances, because a gateway chooses among all.
 pub(super) fn check_query(query: &ServiceQuery) -> Result<(), String> {
-    let is_selective = query.only_passing
-        || !query.tags.is_empty()
-        || !query.node_meta.is_empty()
-        || !query.service_meta.is_empty()
-        || !query.ignore_check_ids.is_empty();
-    match is_selective {
+    match is_selective(query) {
         true => Err("a gateway cannot apply the filters of a prepared query: use a subset of a \
                      service-resolver"
             .to_owned()),

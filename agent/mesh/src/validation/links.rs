@@ -1,30 +1,22 @@
 //! Warnings about the services and destinations that terminating gateways link.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::collections::BTreeMap;
 
 use lictor_api::types::config_entry::{ConfigEntry, TerminatingGateway};
-use lictor_core::{
-    acl::ListedAs,
-    state::{Instance, catalog::links::Link},
-};
+use lictor_core::state::catalog::links::Link;
 use lictor_validation::{MAX_WARNINGS, quote};
 
-use crate::inspection::Inspection;
+use crate::{inspection::Inspection, server_name::canonical_address};
 
 /// Warns about linked services that are in the mesh already.
 pub(super) fn links_with_sidecars(
     inspection: Inspection<'_>,
     gateway: &TerminatingGateway,
 ) -> Vec<String> {
-    let is_visible = |it: Instance<'_>| {
-        inspection.viewer.is_none_or(|viewer| {
-            viewer.may_see_instance(&it.node.name, it.service, ListedAs::MeshEndpoint)
-        })
-    };
     let names = gateway.services.iter().map(|service| service.name.as_str());
     let in_mesh = names.take_while(|_| !(inspection.is_expired)()).filter(|name| {
         inspection.may_read_service(name)
-            && inspection.state.catalog.connect_instances(name).any(is_visible)
+            && inspection.state.catalog.connect_instances(name).any(|it| inspection.may_see_instance(&it))
     });
     let warnings = in_mesh.map(|name| {
         format!(
@@ -55,7 +47,7 @@ pub(super) fn shared_addresses(inspection: Inspection<'_>, entry: &ConfigEntry) 
         }
         let Some(destination) = &link.destination else { continue };
         for address in &destination.addresses {
-            let owner = *owners.entry((canonical(address), destination.port)).or_insert(link);
+            let owner = *owners.entry((canonical_address(address), destination.port)).or_insert(link);
             if owner.name != link.name && (is_written(owner) || is_written(link)) {
                 warnings.push(format!(
                     "the destinations {} and {} both have the address {} with port {}, so the \
@@ -69,11 +61,4 @@ pub(super) fn shared_addresses(inspection: Inspection<'_>, entry: &ConfigEntry) 
         }
     }
     warnings
-}
-
-fn canonical(address: &str) -> String {
-    match address.parse::<IpAddr>() {
-        Ok(ip) => ip.to_canonical().to_string(),
-        Err(_) => address.trim_end_matches('.').to_ascii_lowercase(),
-    }
 }

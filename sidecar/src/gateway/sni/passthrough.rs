@@ -168,7 +168,7 @@ impl Passthrough {
             copied = client.copy_to_application(&mut socket.0, &record.bytes, backend.group) => {
                 copied.map_err(Outcome::copy_failed)
             }
-            idle = record.track_until_idle(self.idle_timeout()) => Err(idle),
+            idle = record.track_until_idle(self.state.idle_timeout()) => Err(idle),
         }
     }
 
@@ -187,16 +187,7 @@ impl Passthrough {
         Ok(OpenHello { all: &self.open_hellos, hash })
     }
 
-    /// Returns the registered `local_idle_timeout_ms`, where 0 means no limit.
-    fn idle_timeout(&self) -> Duration {
-        let snapshot = self.state.snapshot.borrow();
-        match snapshot.proxy.as_ref().and_then(|proxy| proxy.local_idle_timeout_ms) {
-            None => IDLE_TIMEOUT,
-            Some(0) => Duration::MAX,
-            Some(millis) => Duration::from_millis(millis.into()),
-        }
-    }
-}
+    /// Returns the registered `local_idle_timeout_ms`, where 0 means no limit.}
 
 impl Backend {
     async fn connect(&self, record: &mut Record) -> Result<EstablishedStream, Outcome> {

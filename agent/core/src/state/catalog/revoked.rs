@@ -60,10 +60,12 @@ impl Catalog {
     }
 
     /// Revokes the certificates of a terminated pod. The revocation is stored under the pod's
-    /// service name.
+    /// service name, and for a terminating gateway also under the names of its linked services.
     pub(crate) fn revoke_pod_certificates(&mut self, change: &mut Change<'_>, pod: &EndedPod) {
         if let Some(id) = PodId::of_uid(&pod.uid) {
-            self.set_pod_revoked(change, Folded::from_mixed_case(&pod.service), id, true);
+            for service in self.certificate_names(&pod.service) {
+                self.set_pod_revoked(change, service, id, true);
+            }
         }
     }
 
@@ -104,8 +106,16 @@ impl Catalog {
         };
         let uid = gateway.meta.get(META_POD_UID).filter(|_| is_gateway);
         if let Some(id) = uid.and_then(|uid| PodId::of_uid(uid)) {
-            self.set_pod_revoked(change, fold(&gateway.service), id, false);
+            for service in self.certificate_names(&gateway.service) {
+                self.set_pod_revoked(change, service, id, false);
+            }
         }
+    }
+
+    /// Returns the names for which a pod of `service` can get certificates.
+    fn certificate_names(&self, service: &str) -> Vec<Folded<ServiceName>> {
+        let linked = self.services_linked_by(service).map(|link| fold(&link.name));
+        linked.chain([Folded::from_mixed_case(service)]).collect()
     }
 
     /// Copies the pod certificate revocations from `other` into this catalog. A snapshot restore

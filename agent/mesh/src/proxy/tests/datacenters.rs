@@ -226,6 +226,9 @@ fn resolver_targets_include_every_remote_service_of_every_chain() {
     let found = resolver_targets(&state.config_entries, "dc1", 100);
     let expected =
         [("dc2", "new"), ("dc2", "spare"), ("dc3", "db"), ("dc4", "x"), ("dc5", "moved")];
-    assert_eq!(found, expected.map(|(datacenter, name)| RemoteKey::new(datacenter, name)).into());
+    let with_gateways = expected.into_iter().flat_map(|(datacenter, name)| {
+        [RemoteKey::new(datacenter, name), RemoteKey::mesh_gateways(datacenter)]
+    });
+    assert_eq!(found, with_gateways.collect());
     assert!(resolver_targets(&state.config_entries, "dc1", 2).len() <= 2);
 }
