@@ -65,7 +65,14 @@ fn move_bytes(from: impl AsFd, to: impl AsFd, limit: usize) -> io::Result<usize>
 fn zero_if_blocked(moved: io::Result<usize>) -> io::Result<usize> {
     use io::ErrorKind::{Interrupted, PermissionDenied, Unsupported, WouldBlock};
     match moved {
-        Err(error) if matches!(error.kind(), WouldBlock | Interrupted | PermissionDenied | Unsupported) => Ok(0),
+        Err(error)
+            if matches!(
+                error.kind(),
+                WouldBlock | Interrupted | PermissionDenied | Unsupported
+            ) =>
+        {
+            Ok(0)
+        }
         moved => moved,
     }
 }

@@ -3,21 +3,14 @@
 //! INVARIANT: a certificate that is replaced by an unreadable, invalid or expired one stays in use. Tools
 //! replace the certificate file and the key file one after the other.
 
-use std::{
-    collections::BTreeMap,
-    fs::{self, File},
-    io::{self, Read as _},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::{
     error::chain,
     mesh::v1::{self, gateway_certificate::Source},
-    text_file,
 };
 use lictor_rules::gateway::HostPattern;
 use rustls::sign::CertifiedKey;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use x509_parser::{
     certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, time::ASN1Time,
 };
@@ -25,9 +18,8 @@ use x509_parser::{
 use crate::{
     access_log::failures::{FailedPeer, Failures},
     outcome::{Class, Outcome, Side},
+    pem_file,
 };
-
-const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A certificate with its key, and the names that it is valid for.
 #[derive(Debug)]
@@ -114,7 +106,9 @@ impl Loaded {
     fn load(&mut self, id: &str, input: Input, failures: &Failures) -> bool {
         let key = match &input {
             Input::Mesh(key) => Ok(Arc::clone(key)),
-            Input::Pem(pair) => parse_key_pair(pair).map(Arc::new),
+            Input::Pem(pair) => {
+                pem_file::parse_key_pair(&pair.certificate_pem, &pair.private_key_pem).map(Arc::new)
+            }
             Input::Unreadable(reason) => Err(reason.clone()),
         };
         self.input = Some(input);

@@ -88,7 +88,7 @@ impl Inbound {
             copied = bidirectional(client, &mut application, &record.bytes, self.group) => {
                 copied.map_err(Outcome::copy_failed)
             }
-            idle = record.track_until_idle(self.idle_timeout()) => Err(idle),
+            idle = record.track_until_idle(self.state.idle_timeout()) => Err(idle),
         }?;
         drop(SockRef::from(&application).set_linger(None));
         Ok(())

@@ -14,7 +14,10 @@ use std::{
 };
 
 use lictor_api::SpiffeId;
-use rustls::{ClientConfig, ServerConfig, client::Resumption, server::NoServerSessionStorage, sign::CertifiedKey};
+use rustls::{
+    ClientConfig, ServerConfig, client::Resumption, server::NoServerSessionStorage,
+    sign::CertifiedKey,
+};
 use rustls_pki_types::UnixTime;
 use tokio::sync::watch;
 

@@ -258,8 +258,8 @@ pub(super) fn destination_addresses(
     destination: &ExternalDestination,
 ) -> impl Iterator<Item = v1::ExternalDestination> {
     let port = u32::try_from(destination.port).unwrap_or_default();
-    destination.addresses.iter().map(move |address| v1::ExternalDestination {
-        address: canonical_address(address),
-        port,
-    })
+    destination
+        .addresses
+        .iter()
+        .map(move |address| v1::ExternalDestination { address: canonical_address(address), port })
 }

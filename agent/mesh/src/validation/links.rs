@@ -16,7 +16,11 @@ pub(super) fn links_with_sidecars(
     let names = gateway.services.iter().map(|service| service.name.as_str());
     let in_mesh = names.take_while(|_| !(inspection.is_expired)()).filter(|name| {
         inspection.may_read_service(name)
-            && inspection.state.catalog.connect_instances(name).any(|it| inspection.may_see_instance(&it))
+            && inspection
+                .state
+                .catalog
+                .connect_instances(name)
+                .any(|it| inspection.may_see_instance(&it))
     });
     let warnings = in_mesh.map(|name| {
         format!(
@@ -47,7 +51,8 @@ pub(super) fn shared_addresses(inspection: Inspection<'_>, entry: &ConfigEntry) 
         }
         let Some(destination) = &link.destination else { continue };
         for address in &destination.addresses {
-            let owner = *owners.entry((canonical_address(address), destination.port)).or_insert(link);
+            let owner =
+                *owners.entry((canonical_address(address), destination.port)).or_insert(link);
             if owner.name != link.name && (is_written(owner) || is_written(link)) {
                 warnings.push(format!(
                     "the destinations {} and {} both have the address {} with port {}, so the \

@@ -9,7 +9,6 @@ use std::{
     hash::{BuildHasher as _, RandomState},
     io, iter, mem,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use lictor_copy::Group;
@@ -32,8 +31,6 @@ use crate::{
     },
 };
 
-/// Default idle timeout. Envoy uses the same value for TCP.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// This many bytes identify a ClientHello. They include its random value, even if each record
 /// carries only one byte.
 const HELLO_PREFIX_BYTES: usize = 256;
@@ -186,8 +183,7 @@ impl Passthrough {
         }
         Ok(OpenHello { all: &self.open_hellos, hash })
     }
-
-    /// Returns the registered `local_idle_timeout_ms`, where 0 means no limit.}
+}
 
 impl Backend {
     async fn connect(&self, record: &mut Record) -> Result<EstablishedStream, Outcome> {

@@ -113,7 +113,7 @@ fn refusing_gateway_and_selective_query_are_reported() {
     let db = LinkedService { name: "db".to_owned(), sni: "db".to_owned(), ..Default::default() };
     let (name, services) = ("egress".to_owned(), vec![db]);
     let gateway = TerminatingGateway { name, services, ..Default::default() };
-    store(&mut state, ConfigEntry::TerminatingGateway(gateway));
+    store(&mut state, ConfigEntry::from(gateway));
     let found = target(&state, DB);
     assert_eq!(found.healthy, Some(1), "proxies do not fail over");
     assert_eq!(

@@ -1,4 +1,10 @@
-use lictor_api::{types::{catalog::Node, claim::{Claim, ClaimChanges, EndedPod, MACHINES}}, wire};
+use lictor_api::{
+    types::{
+        catalog::Node,
+        claim::{Claim, ClaimChanges, EndedPod, MACHINES},
+    },
+    wire,
+};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -127,8 +133,14 @@ fn end_of_a_gateway_pod_revokes_its_certificates_for_linked_services() {
     let (mut state, uid) = (new_state(), "11111111-2222-3333-4444-555555555555");
     apply(&mut state, link("egress", &["db"]));
     let ended = vec![EndedPod { service: "egress".to_owned(), uid: uid.to_owned() }];
-    apply(&mut state, Command::Claim(ClaimCommand::Update(ClaimChanges { ended, ..<_>::default() })));
-    assert_eq!(Vec::from_iter(state.catalog.revoked().keys().map(Folded::as_str)), ["db", "egress"]);
+    apply(
+        &mut state,
+        Command::Claim(ClaimCommand::Update(ClaimChanges { ended, ..<_>::default() })),
+    );
+    assert_eq!(
+        Vec::from_iter(state.catalog.revoked().keys().map(Folded::as_str)),
+        ["db", "egress"]
+    );
 
     let pod = json!({"Node": "n", "Address": "192.0.2.1", "Service":
         {"Kind": "terminating-gateway", "Service": "egress", "Meta": {META_POD_UID: uid}}});
@@ -142,7 +154,8 @@ fn namespace_cannot_claim_the_name_of_a_linked_destination() {
     apply(&mut state, link("egress", &["db"]));
     apply(&mut state, set_destination("db", true));
     let claim = Claim { service: "db".to_owned(), namespace: "shop".to_owned(), ..<_>::default() };
-    let command = ClaimCommand::update(&state, ClaimChanges { made: vec![claim], ..<_>::default() });
+    let command =
+        ClaimCommand::from_report(&state, ClaimChanges { made: vec![claim], ..<_>::default() });
     apply(&mut state, Command::Claim(command));
     assert_eq!(state.claims.owner("db"), Some(MACHINES));
 }
