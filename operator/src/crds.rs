@@ -86,16 +86,34 @@ impl Kind {
         self.entry == REGISTRATION
     }
 
-    /// Returns whether the config entry with this name and `spec` can affect all services.
+    /// Returns whether the config entry with this name can affect all services.
     ///
     /// The intentions of any service can trust a JWT provider. A gateway can expose any service, or
-    /// get its certificate. A linked `destination` redirects the traffic of all transparent proxies.
-    pub fn is_mesh_wide(&self, entry_name: &str, spec: &Value) -> bool {
+    /// get its certificate.
+    pub fn is_mesh_wide(&self, entry_name: &str) -> bool {
         self.only_name.is_some()
             || self.entry == JWT_PROVIDER
             || self.is_gateway()
-            || self.entry == SERVICE_DEFAULTS && !spec["destination"].is_null()
             || matches!(Pattern::parse(entry_name), Pattern::Any | Pattern::Namespace(DEFAULT))
+    }
+
+    /// Returns a warning if an object in `namespace` may not set its `destination`. A linked
+    /// destination redirects the traffic of all transparent proxies. The other fields still apply.
+    pub fn ignored_destination(
+        &self,
+        namespace: &str,
+        spec: &Value,
+        config: &Config,
+    ) -> Option<String> {
+        let has_destination = self.entry == SERVICE_DEFAULTS && !spec["destination"].is_null();
+        (has_destination && !is_admin_namespace(namespace, config)).then(|| {
+            format!(
+                "destination has no effect in namespace {namespace}, because it applies to all \
+                 pods; create it in namespace {}, or add {namespace} to the chart value \
+                 crds.adminNamespaces",
+                config.namespace
+            )
+        })
     }
 
     fn is_gateway(&self) -> bool {

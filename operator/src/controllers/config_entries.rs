@@ -344,7 +344,7 @@ impl<S: Servers> Controller<S> {
         let mut writes = Vec::new();
         for (object, outcome) in outcomes {
             let (before, wrote) = (self.current_conditions(&object), matches!(outcome, Ok(true)));
-            let now = conditions(&object, outcome.err());
+            let now = conditions(&object, outcome.err(), &self.context.config);
             let is_known = before.len() == now.len()
                 && before.iter().zip(&now).all(|(before, now)| is_same(before, now));
             // Earlier versions let the two times drift apart.

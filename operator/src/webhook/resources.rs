@@ -40,7 +40,7 @@ pub(super) fn admit(
     let spec = &resolve(kind, namespace, &name, written, &owners.into_iter().collect()).spec;
     let mut warnings = Vec::new();
     if let Some(namespace) = request.namespace.as_deref()
-        && kind.is_mesh_wide(&kind.entry_name(&name, spec), spec)
+        && kind.is_mesh_wide(&kind.entry_name(&name, spec))
         && !is_admin_namespace(namespace, config)
     {
         warnings.push(format!(
@@ -49,6 +49,7 @@ pub(super) fn admit(
             config.namespace
         ));
     }
+    warnings.extend(kind.ignored_destination(namespace, spec, config));
     let entry = kind.config_entry(&name, spec, Map::new());
     let mistakes = entry.as_ref().map(likely_mistakes).unwrap_or_default();
     // The CRD's schema checks the rest, and its messages use the resource's field names.

@@ -44,6 +44,10 @@ use super::{
 };
 use crate::{intention, routing::has_chain};
 
+/// The service name in the routes of a destination that the proxy's token may not read.
+const HIDDEN_DESTINATION: &str = "hidden-destination";
+const UNREADABLE_DESTINATION: &str = "the address belongs to a destination, and the proxy's token lacks 'service:read' on its service";
+
 /// The settings of the listener for redirected connections.
 #[derive(Debug, Clone, Copy)]
 pub struct Redirection {
@@ -156,21 +160,29 @@ impl TransparentListener {
         }
     }
 
-    /// Adds a route for each address of a linked destination, whatever the intentions allow. Without
-    /// the route, a denied caller would reach the address directly.
+    /// Adds a route for each address of a linked destination, whatever the intentions and the ACLs
+    /// allow. Without the route, a denied caller would reach the address directly.
     fn add_destination_routes(&self, service: &Folded<ServiceName>, routes: &mut Upstreams) {
         let (name, link) = (service.as_str(), self.view.mesh.link(service));
         let Some(destination) = link.and_then(|link| link.destination.as_ref()) else { return };
-        if !self.view.supports_sni || self.view.authorize_service(name).is_err() {
+        if !self.view.supports_sni {
             return;
         }
         let settings = self.settings_for(name);
-        let chain = self.view.chain(name, self.view.chain_options(&settings));
+        let is_readable = self.view.authorize_service(name).is_ok();
+        let chain = is_readable.then(|| self.view.chain(name, self.view.chain_options(&settings)));
+        let name = if is_readable { name } else { HIDDEN_DESTINATION };
         for destination in destination_addresses(destination) {
-            let resolved = Arc::new(self.view.resolve_destination(&chain, &destination.address));
-            let id = format!("{name}:destination:{}", destination.address);
+            let resolved = match &chain {
+                Some(chain) => self.view.resolve_destination(chain, &destination.address),
+                None => ResolvedUpstream::rejected(UNREADABLE_DESTINATION.to_owned()),
+            };
+            // Without the name, two services with the same address could share an ID.
+            let hash = self.view.cache.hash(service);
+            let prefix = if is_readable { name.to_owned() } else { format!("{hash:016x}") };
+            let id = format!("{prefix}:destination:{}", destination.address);
             let matches = RouteMatch::Destination(destination);
-            routes.insert(id, self.build_route(matches, name, resolved, &settings));
+            routes.insert(id, self.build_route(matches, name, Arc::new(resolved), &settings));
         }
     }
 

@@ -196,7 +196,7 @@ fn check_namespace(
     if object.kind.is_cluster_scoped() || is_admin_namespace(&namespace, config) {
         return Ok(());
     }
-    if object.kind.is_mesh_wide(name, object.spec()) {
+    if object.kind.is_mesh_wide(name) {
         return Err(Conflict::WholeMesh { release });
     }
     let service = name.to_owned();

@@ -6,6 +6,8 @@
 //! entry's metadata names the datacenter, the cluster and the source object. An entry without this
 //! metadata was created by another client, and the operator does not change it.
 
+use std::borrow::Cow;
+
 use lictor_api::{
     contract::{
         CONSUL_PREFIX, META_K8S_CLUSTER, META_K8S_PINNED_SOURCES, META_K8S_RESOURCE,
@@ -73,7 +75,11 @@ pub fn entry(object: &Object, config: &Config) -> Result<Entry, Conflict> {
     if object.kind.entry == REGISTRATION {
         return registration(object, config);
     }
-    let entry = object.kind.config_entry(object.name(), object.spec(), meta(object, config))?;
+    let mut spec = Cow::Borrowed(object.spec());
+    if object.kind.ignored_destination(object.namespace(), &spec, config).is_some() {
+        remove_fields(spec.to_mut(), &["destination"]);
+    }
+    let entry = object.kind.config_entry(object.name(), &spec, meta(object, config))?;
     entry.check_required_extensions()?;
     Ok(Entry::Config(entry))
 }

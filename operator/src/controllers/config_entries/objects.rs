@@ -80,8 +80,7 @@ impl Object {
     /// mesh-wide or cluster-scoped object.
     pub fn configured_service_name(&self) -> Option<String> {
         let name = self.kind.entry_name(self.name(), self.spec());
-        let is_service =
-            !self.kind.is_cluster_scoped() && !self.kind.is_mesh_wide(&name, self.spec());
+        let is_service = !self.kind.is_cluster_scoped() && !self.kind.is_mesh_wide(&name);
         (is_service && !name.is_empty()).then_some(name)
     }
 

@@ -7,7 +7,7 @@ use super::{
     conflict::{Conflict, UNKNOWN_NAMESPACE},
     objects::Object,
 };
-use crate::{crds::schema::Condition, servers::ServersError};
+use crate::{config::Config, crds::schema::Condition, servers::ServersError};
 
 /// The reason why an object is not synced.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +37,11 @@ impl From<&ServersError> for SyncFailure {
 }
 
 /// Returns the conditions of an object, without transition times.
-pub fn conditions(object: &Object, refusal: Option<SyncFailure>) -> Vec<Condition> {
+pub fn conditions(
+    object: &Object,
+    refusal: Option<SyncFailure>,
+    config: &Config,
+) -> Vec<Condition> {
     let condition = |name: &str, is_true: bool, reason: &str, message: String| Condition {
         r#type: name.to_owned(),
         status: if is_true { "True" } else { "False" }.to_owned(),
@@ -52,7 +56,9 @@ pub fn conditions(object: &Object, refusal: Option<SyncFailure>) -> Vec<Conditio
     }
     let synced = condition("Synced", true, "Synced", String::new());
     let unknown = object.resolved.as_ref().and_then(|resolved| resolved.problem.clone());
-    let effective = match (unknown, object.kind.warning(object.name(), object.spec())) {
+    let warning = object.kind.ignored_destination(object.namespace(), object.spec(), config);
+    let warning = warning.or_else(|| object.kind.warning(object.name(), object.spec()));
+    let effective = match (unknown, warning) {
         (Some(problem), _) => condition("Effective", false, UNKNOWN_NAMESPACE, problem),
         (None, Some(warning)) => condition("Effective", false, "NotFollowed", warning),
         (None, None) => condition("Effective", true, "Effective", String::new()),
@@ -96,7 +102,8 @@ mod tests {
                  settings; remove these fields",
             ),
         ] {
-            let conditions = conditions(&object(kind, "shop/web", spec), None);
+            let conditions =
+                conditions(&object(kind, "shop/web", spec), None, &Config::for_tests());
             let [synced, effective] = &conditions[..] else { panic!("{conditions:?}") };
             assert_eq!(synced.status, "True");
             assert_eq!((&*effective.status, &*effective.message), (status, message));
@@ -106,7 +113,11 @@ mod tests {
     #[test]
     fn an_object_that_is_not_synced_is_not_effective() {
         let failure = SyncFailure { reason: "Invalid", text: String::new() };
-        let conditions = conditions(&object("Mesh", "shop/mesh", json!({})), Some(failure));
+        let conditions = conditions(
+            &object("Mesh", "shop/mesh", json!({})),
+            Some(failure),
+            &Config::for_tests(),
+        );
         let shown: Vec<_> = conditions.iter().map(|it| (&*it.r#type, &*it.status)).collect();
         assert_eq!(shown, [("Synced", "False"), ("Effective", "False")]);
     }

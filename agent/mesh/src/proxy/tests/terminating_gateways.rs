@@ -197,3 +197,15 @@ fn denied_transparent_caller_still_sends_a_destination_to_the_gateway() {
     let removed = stream.next_update(&state, &web, options).0.unwrap().removed_upstreams;
     assert_eq!(removed, ["db:virtual", "pay:destination:pay.example"]);
 }
+
+#[test]
+fn destination_that_the_token_may_not_read_is_rejected_without_its_name() {
+    let mut state = mesh_with_linked_db();
+    link(&mut state, json!([{"Name": "pay"}]));
+    apply(&mut state, destination(&["192.0.2.7"]));
+    let viewer = caller_with_rules(r#"service "web" { policy = "write" }"#);
+    let response = snapshot(&state, &transparent_web_proxy(), Some(&viewer));
+    let [route] = response.upstreams.try_into().unwrap();
+    assert!(route.destination.is_some() && route.unsupported.contains("'service:read'"));
+    assert!(!format!("{route:?}").contains("pay"), "{route:?}");
+}

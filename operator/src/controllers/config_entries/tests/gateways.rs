@@ -4,7 +4,7 @@ use super::*;
 
 fn destination(resource: &str) -> Arc<Object> {
     let destination = json!({"addresses": ["api.example.com"], "port": 443});
-    object("ServiceDefaults", resource, json!({"destination": destination}))
+    object("ServiceDefaults", resource, json!({"destination": destination, "protocol": "http"}))
 }
 
 #[tokio::test]
@@ -44,8 +44,12 @@ async fn owner_of_a_name_can_neither_link_it_nor_give_it_a_destination() {
     ];
     let mut fixture = fixture(200, &objects).await;
     fixture.controller.reconcile().await;
-    assert_eq!(fixture.entries(), [""; 0]);
-    for object in &objects {
+    assert_eq!(fixture.entries().len(), 1);
+    let stored = fixture.stored_entry("service-defaults", "api");
+    assert_eq!((&stored["Protocol"], &stored["Destination"]), (&json!("http"), &Value::Null));
+    let effective = &fixture.controller.current_conditions(&objects[0])[1];
+    assert!(effective.message.starts_with("destination has no effect"), "{effective:?}");
+    for object in &objects[1..] {
         assert_eq!(fixture.controller.current_conditions(object)[0].reason, "DestinationNotOwned");
     }
 }
