@@ -45,7 +45,7 @@ spec:
                 - exact_balance
                 type: string
               destination:
-                description: Addresses and port of a service outside the mesh.
+                description: Addresses and port of a service outside the mesh, which a TerminatingGateway can link. Only objects in the administrators' namespaces may set it.
                 properties:
                   addresses:
                     description: IP addresses and host names.
