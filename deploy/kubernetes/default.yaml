@@ -301,6 +301,412 @@ metadata:
     app.kubernetes.io/name: lictor
     app.kubernetes.io/version: 0.1.0
     helm.sh/chart: lictor-0.1.0
+  name: ingressgateways.consul.hashicorp.com
+spec:
+  group: consul.hashicorp.com
+  names:
+    kind: IngressGateway
+    listKind: IngressGatewayList
+    plural: ingressgateways
+    shortNames:
+    - ingress-gateway
+    singular: ingressgateway
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - description: Whether the servers store the object
+      jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - description: Time of the last successful sync
+      jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - description: Whether all fields are applied
+      jsonPath: .status.conditions[?(@.type=="Effective")].status
+      name: Effective
+      type: string
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: Listeners of the ingress gateway that has this object's name.
+        properties:
+          spec:
+            description: Listeners of the ingress gateway that has this object's name.
+            properties:
+              defaults:
+                description: Limits for services that set none of their own.
+                properties:
+                  maxConcurrentRequests:
+                    description: Maximum number of concurrent requests.
+                    minimum: 0
+                    type: integer
+                  maxConnections:
+                    description: Maximum number of connections.
+                    minimum: 0
+                    type: integer
+                  maxPendingRequests:
+                    description: Maximum number of requests waiting for a connection.
+                    minimum: 0
+                    type: integer
+                  passiveHealthCheck:
+                    description: Settings for temporarily ejecting failing instances.
+                    properties:
+                      baseEjectionTime:
+                        description: Duration of an instance's first ejection.
+                        maxLength: 32
+                        pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                        type: string
+                      enforcingConsecutive5xx:
+                        description: Percentage chance that an instance is ejected
+                          after consecutive 5xx responses.
+                        maximum: 100
+                        minimum: 0
+                        type: integer
+                      interval:
+                        description: Interval between ejection checks.
+                        maxLength: 32
+                        pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                        type: string
+                      maxEjectionPercent:
+                        description: Maximum percentage of instances ejected at once.
+                        maximum: 100
+                        minimum: 0
+                        type: integer
+                      maxFailures:
+                        description: Number of consecutive failures that causes an
+                          ejection.
+                        minimum: 0
+                        type: integer
+                    type: object
+                type: object
+              listeners:
+                description: The gateway's ports, and the services behind them.
+                items:
+                  description: One port of the gateway.
+                  properties:
+                    port:
+                      description: Port in the gateway's pods. The chart value `service.ports`
+                        of the gateway must list it.
+                      maximum: 65535
+                      minimum: 1
+                      type: integer
+                    protocol:
+                      description: '`tcp` (the default), `http`, `http2` or `grpc`.
+                        It must match the services'' protocol.'
+                      maxLength: 4096
+                      type: string
+                    services:
+                      description: The exposed services. A `tcp` listener has exactly
+                        one.
+                      items:
+                        description: A service behind a listener.
+                        properties:
+                          hosts:
+                            description: Host names that select this service. The
+                              default is `NAME.ingress.*`.
+                            items:
+                              maxLength: 4096
+                              type: string
+                            maxItems: 1024
+                            type: array
+                          maxConcurrentRequests:
+                            description: Maximum number of concurrent requests.
+                            minimum: 0
+                            type: integer
+                          maxConnections:
+                            description: Maximum number of connections.
+                            minimum: 0
+                            type: integer
+                          maxPendingRequests:
+                            description: Maximum number of requests waiting for a
+                              connection.
+                            minimum: 0
+                            type: integer
+                          name:
+                            description: Name of the service, or `*` for all mesh
+                              services with the listener's protocol.
+                            maxLength: 4096
+                            type: string
+                          namespace:
+                            description: Kubernetes namespace of the service, or `default`
+                              for an unqualified name.
+                            maxLength: 63
+                            pattern: ^([*]|[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
+                            type: string
+                          partition:
+                            description: Consul admin partition. Only `default` is
+                              supported.
+                            maxLength: 253
+                            type: string
+                            x-kubernetes-validations:
+                            - message: 'is not supported: the mesh has no peers, sameness
+                                groups or partitions, and a Registration has no namespace'
+                              rule: self in ['', 'default']
+                          passiveHealthCheck:
+                            description: Settings for temporarily ejecting failing
+                              instances.
+                            properties:
+                              baseEjectionTime:
+                                description: Duration of an instance's first ejection.
+                                maxLength: 32
+                                pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                                type: string
+                              enforcingConsecutive5xx:
+                                description: Percentage chance that an instance is
+                                  ejected after consecutive 5xx responses.
+                                maximum: 100
+                                minimum: 0
+                                type: integer
+                              interval:
+                                description: Interval between ejection checks.
+                                maxLength: 32
+                                pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                                type: string
+                              maxEjectionPercent:
+                                description: Maximum percentage of instances ejected
+                                  at once.
+                                maximum: 100
+                                minimum: 0
+                                type: integer
+                              maxFailures:
+                                description: Number of consecutive failures that causes
+                                  an ejection.
+                                minimum: 0
+                                type: integer
+                            type: object
+                          requestHeaders:
+                            description: Changes to request headers.
+                            properties:
+                              add:
+                                additionalProperties:
+                                  maxLength: 4096
+                                  type: string
+                                description: Headers to add. Existing values are kept.
+                                maxProperties: 64
+                                type: object
+                              remove:
+                                description: Names of headers to remove.
+                                items:
+                                  maxLength: 4096
+                                  type: string
+                                maxItems: 64
+                                type: array
+                              set:
+                                additionalProperties:
+                                  maxLength: 4096
+                                  type: string
+                                description: Headers to set. Existing values are replaced.
+                                maxProperties: 64
+                                type: object
+                            type: object
+                          responseHeaders:
+                            description: Changes to response headers.
+                            properties:
+                              add:
+                                additionalProperties:
+                                  maxLength: 4096
+                                  type: string
+                                description: Headers to add. Existing values are kept.
+                                maxProperties: 64
+                                type: object
+                              remove:
+                                description: Names of headers to remove.
+                                items:
+                                  maxLength: 4096
+                                  type: string
+                                maxItems: 64
+                                type: array
+                              set:
+                                additionalProperties:
+                                  maxLength: 4096
+                                  type: string
+                                description: Headers to set. Existing values are replaced.
+                                maxProperties: 64
+                                type: object
+                            type: object
+                          tls:
+                            description: TLS settings for the service's hosts.
+                            properties:
+                              sds:
+                                description: A certificate from Envoy's secret discovery
+                                  service.
+                                properties:
+                                  certResource:
+                                    description: Name of the certificate.
+                                    maxLength: 4096
+                                    type: string
+                                  clusterName:
+                                    description: Envoy cluster of the discovery service.
+                                    maxLength: 4096
+                                    type: string
+                                type: object
+                            type: object
+                        type: object
+                      maxItems: 1024
+                      type: array
+                    tls:
+                      description: TLS settings for this listener.
+                      properties:
+                        cipherSuites:
+                          description: Allowed cipher suites.
+                          items:
+                            maxLength: 4096
+                            type: string
+                          maxItems: 64
+                          type: array
+                        enabled:
+                          description: Whether to serve TLS with a certificate from
+                            the mesh CA.
+                          type: boolean
+                        sds:
+                          description: A certificate from Envoy's secret discovery
+                            service.
+                          properties:
+                            certResource:
+                              description: Name of the certificate.
+                              maxLength: 4096
+                              type: string
+                            clusterName:
+                              description: Envoy cluster of the discovery service.
+                              maxLength: 4096
+                              type: string
+                          type: object
+                        tlsMaxVersion:
+                          description: Maximum TLS version.
+                          enum:
+                          - ""
+                          - TLS_AUTO
+                          - TLSv1_0
+                          - TLSv1_1
+                          - TLSv1_2
+                          - TLSv1_3
+                          type: string
+                        tlsMinVersion:
+                          description: Minimum TLS version.
+                          enum:
+                          - ""
+                          - TLS_AUTO
+                          - TLSv1_0
+                          - TLSv1_1
+                          - TLSv1_2
+                          - TLSv1_3
+                          type: string
+                      type: object
+                  type: object
+                maxItems: 64
+                type: array
+              tls:
+                description: TLS settings for all listeners.
+                properties:
+                  cipherSuites:
+                    description: Allowed cipher suites.
+                    items:
+                      maxLength: 4096
+                      type: string
+                    maxItems: 64
+                    type: array
+                  enabled:
+                    description: Whether to serve TLS with a certificate from the
+                      mesh CA.
+                    type: boolean
+                  sds:
+                    description: A certificate from Envoy's secret discovery service.
+                    properties:
+                      certResource:
+                        description: Name of the certificate.
+                        maxLength: 4096
+                        type: string
+                      clusterName:
+                        description: Envoy cluster of the discovery service.
+                        maxLength: 4096
+                        type: string
+                    type: object
+                  tlsMaxVersion:
+                    description: Maximum TLS version.
+                    enum:
+                    - ""
+                    - TLS_AUTO
+                    - TLSv1_0
+                    - TLSv1_1
+                    - TLSv1_2
+                    - TLSv1_3
+                    type: string
+                  tlsMinVersion:
+                    description: Minimum TLS version.
+                    enum:
+                    - ""
+                    - TLS_AUTO
+                    - TLSv1_0
+                    - TLSv1_1
+                    - TLSv1_2
+                    - TLSv1_3
+                    type: string
+                type: object
+            type: object
+          status:
+            description: Sync status of the object.
+            properties:
+              conditions:
+                description: '`Synced` reports whether the servers store the object.
+                  `Effective` reports whether all of its fields are applied.'
+                items:
+                  description: A standard Kubernetes status condition.
+                  properties:
+                    lastTransitionTime:
+                      description: Time of the last change of `status` or of the last
+                        sync, in RFC 3339 format.
+                      maxLength: 4096
+                      type: string
+                    message:
+                      description: Human-readable explanation.
+                      maxLength: 4096
+                      type: string
+                    observedGeneration:
+                      description: The `metadata.generation` that this condition describes.
+                      type: integer
+                    reason:
+                      description: Machine-readable reason, in CamelCase.
+                      maxLength: 4096
+                      type: string
+                    status:
+                      description: '`True` or `False`.'
+                      maxLength: 4096
+                      type: string
+                    type:
+                      description: '`Synced` or `Effective`.'
+                      maxLength: 4096
+                      type: string
+                  type: object
+                maxItems: 64
+                type: array
+              lastSyncedTime:
+                description: Time of the last successful sync, in RFC 3339 format.
+                maxLength: 4096
+                type: string
+            type: object
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+# Source: lictor/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    app.kubernetes.io/component: crd
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: lictor-0.1.0
   name: jwtproviders.consul.hashicorp.com
 spec:
   group: consul.hashicorp.com
@@ -1569,7 +1975,9 @@ spec:
                 - exact_balance
                 type: string
               destination:
-                description: Addresses and port of a service outside the mesh.
+                description: Addresses and port of a service outside the mesh, which
+                  a TerminatingGateway can link. Only objects in the administrators'
+                  namespaces may set it.
                 properties:
                   addresses:
                     description: IP addresses and host names.
@@ -3309,6 +3717,162 @@ spec:
     subresources:
       status: {}
 ---
+# Source: lictor/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    app.kubernetes.io/component: crd
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: lictor-0.1.0
+  name: terminatinggateways.consul.hashicorp.com
+spec:
+  group: consul.hashicorp.com
+  names:
+    kind: TerminatingGateway
+    listKind: TerminatingGatewayList
+    plural: terminatinggateways
+    shortNames:
+    - terminating-gateway
+    singular: terminatinggateway
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - description: Whether the servers store the object
+      jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - description: Time of the last successful sync
+      jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - description: Whether all fields are applied
+      jsonPath: .status.conditions[?(@.type=="Effective")].status
+      name: Effective
+      type: string
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: Links services outside the mesh to the terminating gateway that
+          has this object's name.
+        properties:
+          spec:
+            description: Links services outside the mesh to the terminating gateway
+              that has this object's name.
+            properties:
+              deployment:
+                description: Not applied. The chart value `terminatingGateways` defines
+                  the gateway's pods.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              services:
+                description: The linked services. The gateway gets a mesh certificate
+                  for each of them.
+                items:
+                  description: A service outside the mesh.
+                  properties:
+                    caFile:
+                      description: Path of the CA certificates in the gateway's pod.
+                        If set, the gateway connects with TLS.
+                      maxLength: 4096
+                      type: string
+                    certFile:
+                      description: Path of the gateway's client certificate. It requires
+                        `caFile` and `keyFile`.
+                      maxLength: 4096
+                      type: string
+                    disableAutoHostRewrite:
+                      description: Whether to keep the caller's `Host` header instead
+                        of using the service's host name.
+                      type: boolean
+                    keyFile:
+                      description: Path of the private key for `certFile`.
+                      maxLength: 4096
+                      type: string
+                    name:
+                      description: Name of the service, or `*` for all services outside
+                        the mesh.
+                      maxLength: 4096
+                      type: string
+                    namespace:
+                      description: Kubernetes namespace of the service, or `default`
+                        for an unqualified name.
+                      maxLength: 63
+                      pattern: ^([*]|[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$
+                      type: string
+                    secretRef:
+                      description: Not applied. Mount the Secret with the chart value
+                        `extraVolumes` of the gateway.
+                      properties:
+                        name:
+                          description: Name of the Secret.
+                          maxLength: 4096
+                          type: string
+                      type: object
+                    sni:
+                      description: Server name that the gateway sends and verifies.
+                        It requires `caFile`.
+                      maxLength: 4096
+                      type: string
+                  type: object
+                maxItems: 4096
+                type: array
+            type: object
+          status:
+            description: Sync status of the object.
+            properties:
+              conditions:
+                description: '`Synced` reports whether the servers store the object.
+                  `Effective` reports whether all of its fields are applied.'
+                items:
+                  description: A standard Kubernetes status condition.
+                  properties:
+                    lastTransitionTime:
+                      description: Time of the last change of `status` or of the last
+                        sync, in RFC 3339 format.
+                      maxLength: 4096
+                      type: string
+                    message:
+                      description: Human-readable explanation.
+                      maxLength: 4096
+                      type: string
+                    observedGeneration:
+                      description: The `metadata.generation` that this condition describes.
+                      type: integer
+                    reason:
+                      description: Machine-readable reason, in CamelCase.
+                      maxLength: 4096
+                      type: string
+                    status:
+                      description: '`True` or `False`.'
+                      maxLength: 4096
+                      type: string
+                    type:
+                      description: '`Synced` or `Effective`.'
+                      maxLength: 4096
+                      type: string
+                  type: object
+                maxItems: 64
+                type: array
+              lastSyncedTime:
+                description: Time of the last successful sync, in RFC 3339 format.
+                maxLength: 4096
+                type: string
+            type: object
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
 # Source: lictor/templates/cleanup-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -3365,8 +3929,8 @@ rules:
   # because a server-side apply request names its object.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [list, watch, create, patch]}
   # Read custom resources and update their status.
-  - {apiGroups: [consul.hashicorp.com], resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters], verbs: [list, watch]}
-  - {apiGroups: [consul.hashicorp.com], resources: [jwtproviders/status, meshes/status, proxydefaults/status, registrations/status, servicedefaults/status, serviceintentions/status, serviceresolvers/status, servicerouters/status, servicesplitters/status], verbs: [patch]}
+  - {apiGroups: [consul.hashicorp.com], resources: [ingressgateways, jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways], verbs: [list, watch]}
+  - {apiGroups: [consul.hashicorp.com], resources: [ingressgateways/status, jwtproviders/status, meshes/status, proxydefaults/status, registrations/status, servicedefaults/status, serviceintentions/status, serviceresolvers/status, servicerouters/status, servicesplitters/status, terminatinggateways/status], verbs: [patch]}
   # Remove finalizers that earlier versions set.
   - {apiGroups: [consul.hashicorp.com], resources: [serviceintentions], verbs: [patch]}
   # Set the caBundle of the operator's webhook.
@@ -4096,7 +4660,7 @@ webhooks:
     rules:
       - apiGroups: [consul.hashicorp.com]
         apiVersions: [v1alpha1]
-        resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters]
+        resources: [ingressgateways, jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways]
         operations: [CREATE, UPDATE]
         scope: "*"
       - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}

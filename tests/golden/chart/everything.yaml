@@ -186,6 +186,59 @@ metadata:
   annotations: {helm.sh/resource-policy: keep}
 automountServiceAccountToken: false
 ---
+# Source: lictor/templates/gateways.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: mesh-public
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: ingress-gateway
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+automountServiceAccountToken: false
+---
+# Source: lictor/templates/gateways.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: mesh-terminating-gateway
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: terminating-gateway
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+  annotations:
+    example.com/role: egress
+automountServiceAccountToken: false
+---
+# Source: lictor/templates/gateways.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: mesh-mesh-gateway
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: mesh-gateway
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+automountServiceAccountToken: false
+---
 # Source: lictor/templates/server-rbac.yaml
 # Servers review ServiceAccount tokens, publish the mesh root certificates and look up the other servers. External
 # servers need the same permissions.
@@ -674,8 +727,8 @@ rules:
   # because a server-side apply request names its object.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [list, watch, create, patch]}
   # Read custom resources and update their status.
-  - {apiGroups: [consul.hashicorp.com], resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters], verbs: [list, watch]}
-  - {apiGroups: [consul.hashicorp.com], resources: [jwtproviders/status, meshes/status, proxydefaults/status, registrations/status, servicedefaults/status, serviceintentions/status, serviceresolvers/status, servicerouters/status, servicesplitters/status], verbs: [patch]}
+  - {apiGroups: [consul.hashicorp.com], resources: [ingressgateways, jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways], verbs: [list, watch]}
+  - {apiGroups: [consul.hashicorp.com], resources: [ingressgateways/status, jwtproviders/status, meshes/status, proxydefaults/status, registrations/status, servicedefaults/status, serviceintentions/status, serviceresolvers/status, servicerouters/status, servicesplitters/status, terminatinggateways/status], verbs: [patch]}
   # Remove finalizers that earlier versions set.
   - {apiGroups: [consul.hashicorp.com], resources: [serviceintentions], verbs: [patch]}
   # Set the caBundle of the operator's webhook.
@@ -1037,6 +1090,90 @@ spec:
   loadBalancerSourceRanges:
   - 10.0.0.0/8
 ---
+# Source: lictor/templates/gateways.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: mesh-public
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: ingress-gateway
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+spec:
+  type: NodePort
+  
+  ipFamilyPolicy: PreferDualStack
+  selector:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: ingress-gateway
+    ingress-gateway-name: mesh-public
+  ports:
+    - {name: gateway-80, port: 80, targetPort: gateway-80, nodePort: 30080}
+  externalTrafficPolicy: Local
+---
+# Source: lictor/templates/gateways.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: mesh-terminating-gateway
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: terminating-gateway
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+spec:
+  type: ClusterIP
+  
+  ipFamilyPolicy: PreferDualStack
+  selector:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: terminating-gateway
+    terminating-gateway-name: mesh-terminating-gateway
+  ports:
+    - {name: gateway-8443, port: 8443, targetPort: gateway-8443}
+---
+# Source: lictor/templates/gateways.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: mesh-mesh-gateway
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: mesh-gateway
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+  annotations:
+    example.com/internal: "true"
+spec:
+  type: LoadBalancer
+  
+  ipFamilyPolicy: PreferDualStack
+  selector:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: mesh-gateway
+    mesh-gateway-name: mesh-mesh-gateway
+  ports:
+    - {name: gateway-443, port: 443, targetPort: gateway-8443}
+---
 # Source: lictor/templates/server-services.yaml
 apiVersion: v1
 kind: Service
@@ -1150,6 +1287,396 @@ spec:
     app.kubernetes.io/component: operator
   ports:
     - {name: webhook, port: 443, targetPort: webhook}
+---
+# Source: lictor/templates/gateways.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: mesh-public
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: ingress-gateway
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+spec:
+  replicas: 2
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: lictor
+      app.kubernetes.io/instance: lictor
+      app.kubernetes.io/component: ingress-gateway
+      ingress-gateway-name: mesh-public
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: lictor
+        app.kubernetes.io/instance: lictor
+        app.kubernetes.io/component: ingress-gateway
+        team: "platform"
+        tier: "1"
+        ingress-gateway-name: mesh-public
+        lictor.dev/connect-inject-status: gateway
+      annotations:
+        consul.hashicorp.com/connect-inject: "false"
+        lictor.dev/gateway-consul-service-name: public
+        lictor.dev/gateway-kind: ingress-gateway
+        lictor.dev/gateway-wan-address-source: Service
+    spec:
+      serviceAccountName: mesh-public
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      imagePullSecrets:
+        - name: registry
+        - name: mirror
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+        sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}]
+      terminationGracePeriodSeconds: 15
+      nodeSelector:
+        kubernetes.io/os: linux
+      tolerations:
+        - key: mesh
+          operator: Exists
+      topologySpreadConstraints:
+        - labelSelector:
+            matchLabels:
+              app.kubernetes.io/component: ingress-gateway
+              app.kubernetes.io/instance: lictor
+              app.kubernetes.io/name: lictor
+              ingress-gateway-name: mesh-public
+          maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+      containers:
+        - name: lictor-gateway
+          image: registry.example/lictor/lictor-sidecar:1.2.3
+          imagePullPolicy: Always
+          command: [/lictor-sidecar]
+          env:
+            - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
+            - {name: LICTOR_DRAIN, value: "5s"}
+            - {name: LICTOR_DRAIN_LISTENERS, value: "false"}
+            - {name: LICTOR_IGNORE_CONSUL_ANNOTATIONS, value: "true"}
+            - {name: LICTOR_LOG_JSON, value: "true"}
+            - {name: LICTOR_LOG_LEVEL, value: "warn"}
+            - {name: LICTOR_METRICS, value: "127.0.0.1:9102"}
+            - {name: LICTOR_METRICS_PATH, value: "/metrics"}
+            - {name: LICTOR_POST_QUANTUM, value: "false"}
+            - {name: LICTOR_READY, value: "[::]:21000"}
+            - {name: LICTOR_SERVERS, value: "mesh-server.mesh-system.svc:8503"}
+            - {name: LICTOR_SERVER_NAME, value: "server.tokyo.mesh.example"}
+            - {name: LICTOR_SHUTDOWN_DELAY, value: "5s"}
+            - {name: LICTOR_THREADS, value: "1"}
+          ports:
+            - {name: gateway-80, containerPort: 80}
+          startupProbe:
+            httpGet: {port: 21000, path: /ready}
+            periodSeconds: 1
+            timeoutSeconds: 3
+            failureThreshold: 60
+          readinessProbe:
+            httpGet: {port: 21000, path: /ready}
+            periodSeconds: 1
+            timeoutSeconds: 3
+          resources:
+            limits:
+              memory: 256Mi
+            requests:
+              cpu: 100m
+              memory: 64Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: lictor-sidecar, mountPath: /var/run/lictor, readOnly: true}
+      volumes:
+        # Kubelet starts the container once the servers have written the root certificates.
+        - name: lictor-sidecar
+          projected:
+            defaultMode: 292 # 0444
+            sources:
+              - serviceAccountToken: {audience: "lictor", expirationSeconds: 3600, path: token}
+              - configMap: {name: lictor-roots, items: [{key: roots.pem, path: roots.pem}]}
+              - downwardAPI:
+                  items:
+                    - {path: annotations, fieldRef: {fieldPath: metadata.annotations}}
+                    - {path: labels, fieldRef: {fieldPath: metadata.labels}}
+---
+# Source: lictor/templates/gateways.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: mesh-terminating-gateway
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: terminating-gateway
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+spec:
+  replicas: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: lictor
+      app.kubernetes.io/instance: lictor
+      app.kubernetes.io/component: terminating-gateway
+      terminating-gateway-name: mesh-terminating-gateway
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: lictor
+        app.kubernetes.io/instance: lictor
+        app.kubernetes.io/component: terminating-gateway
+        team: "platform"
+        tier: "1"
+        terminating-gateway-name: mesh-terminating-gateway
+        lictor.dev/connect-inject-status: gateway
+      annotations:
+        consul.hashicorp.com/connect-inject: "false"
+        lictor.dev/gateway-consul-service-name: terminating-gateway
+        lictor.dev/gateway-kind: terminating-gateway
+    spec:
+      serviceAccountName: mesh-terminating-gateway
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      imagePullSecrets:
+        - name: registry
+        - name: mirror
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+        sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}]
+      terminationGracePeriodSeconds: 15
+      nodeSelector:
+        kubernetes.io/os: linux
+      tolerations:
+        - key: mesh
+          operator: Exists
+      topologySpreadConstraints:
+        - labelSelector:
+            matchLabels:
+              app.kubernetes.io/component: terminating-gateway
+              app.kubernetes.io/instance: lictor
+              app.kubernetes.io/name: lictor
+              terminating-gateway-name: mesh-terminating-gateway
+          maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+      containers:
+        - name: lictor-gateway
+          image: registry.example/lictor/lictor-sidecar:1.2.3
+          imagePullPolicy: Always
+          command: [/lictor-sidecar]
+          env:
+            - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
+            - {name: LICTOR_DRAIN, value: "5s"}
+            - {name: LICTOR_DRAIN_LISTENERS, value: "false"}
+            - {name: LICTOR_IGNORE_CONSUL_ANNOTATIONS, value: "true"}
+            - {name: LICTOR_LOG_JSON, value: "true"}
+            - {name: LICTOR_LOG_LEVEL, value: "debug"}
+            - {name: LICTOR_METRICS, value: "127.0.0.1:9102"}
+            - {name: LICTOR_METRICS_PATH, value: "/metrics"}
+            - {name: LICTOR_POST_QUANTUM, value: "false"}
+            - {name: LICTOR_READY, value: "[::]:21000"}
+            - {name: LICTOR_SERVERS, value: "mesh-server.mesh-system.svc:8503"}
+            - {name: LICTOR_SERVER_NAME, value: "server.tokyo.mesh.example"}
+            - {name: LICTOR_SHUTDOWN_DELAY, value: "5s"}
+            - {name: LICTOR_THREADS, value: "1"}
+          ports:
+            - {name: gateway-8443, containerPort: 8443}
+          startupProbe:
+            httpGet: {port: 21000, path: /ready}
+            periodSeconds: 1
+            timeoutSeconds: 3
+            failureThreshold: 60
+          readinessProbe:
+            httpGet: {port: 21000, path: /ready}
+            periodSeconds: 1
+            timeoutSeconds: 3
+          resources:
+            limits:
+              memory: 256Mi
+            requests:
+              cpu: 100m
+              memory: 64Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: lictor-sidecar, mountPath: /var/run/lictor, readOnly: true}
+            - {name: userconfig-0, mountPath: "/consul/userconfig/ledger.ca", readOnly: true}
+            - {name: userconfig-1, mountPath: "/consul/userconfig/roots", readOnly: true}
+      volumes:
+        # Kubelet starts the container once the servers have written the root certificates.
+        - name: lictor-sidecar
+          projected:
+            defaultMode: 292 # 0444
+            sources:
+              - serviceAccountToken: {audience: "lictor", expirationSeconds: 3600, path: token}
+              - configMap: {name: lictor-roots, items: [{key: roots.pem, path: roots.pem}]}
+              - downwardAPI:
+                  items:
+                    - {path: annotations, fieldRef: {fieldPath: metadata.annotations}}
+                    - {path: labels, fieldRef: {fieldPath: metadata.labels}}
+        - name: userconfig-0
+          secret: {secretName: "ledger.ca", items: [{"key":"ca.crt","path":"ca.pem"}]}
+        - name: userconfig-1
+          configMap: {name: "roots"}
+---
+# Source: lictor/templates/gateways.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: mesh-mesh-gateway
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: mesh-gateway
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+spec:
+  replicas: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: lictor
+      app.kubernetes.io/instance: lictor
+      app.kubernetes.io/component: mesh-gateway
+      mesh-gateway-name: mesh-mesh-gateway
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: lictor
+        app.kubernetes.io/instance: lictor
+        app.kubernetes.io/component: mesh-gateway
+        team: "platform"
+        tier: "1"
+        mesh-gateway-name: mesh-mesh-gateway
+        lictor.dev/connect-inject-status: gateway
+      annotations:
+        consul.hashicorp.com/connect-inject: "false"
+        lictor.dev/gateway-consul-service-name: mesh-gateway
+        lictor.dev/gateway-kind: mesh-gateway
+        lictor.dev/gateway-wan-address-source: Static
+        lictor.dev/gateway-wan-address-static: gateway.example
+        lictor.dev/gateway-wan-port: "8443"
+        lictor.dev/mesh-gateway-container-port: "8443"
+    spec:
+      serviceAccountName: mesh-mesh-gateway
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      imagePullSecrets:
+        - name: registry
+        - name: mirror
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+        sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}]
+      terminationGracePeriodSeconds: 15
+      nodeSelector:
+        kubernetes.io/os: linux
+      tolerations:
+        - key: mesh
+          operator: Exists
+      topologySpreadConstraints:
+        - labelSelector:
+            matchLabels:
+              app.kubernetes.io/component: mesh-gateway
+              app.kubernetes.io/instance: lictor
+              app.kubernetes.io/name: lictor
+              mesh-gateway-name: mesh-mesh-gateway
+          maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+      priorityClassName: system-cluster-critical
+      containers:
+        - name: lictor-gateway
+          image: registry.example/lictor/lictor-sidecar:1.2.3
+          imagePullPolicy: Always
+          command: [/lictor-sidecar]
+          env:
+            - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
+            - {name: LICTOR_DRAIN, value: "5s"}
+            - {name: LICTOR_DRAIN_LISTENERS, value: "false"}
+            - {name: LICTOR_IGNORE_CONSUL_ANNOTATIONS, value: "true"}
+            - {name: LICTOR_LOG_JSON, value: "true"}
+            - {name: LICTOR_LOG_LEVEL, value: "debug"}
+            - {name: LICTOR_METRICS, value: "127.0.0.1:9102"}
+            - {name: LICTOR_METRICS_PATH, value: "/metrics"}
+            - {name: LICTOR_POST_QUANTUM, value: "false"}
+            - {name: LICTOR_READY, value: "[::]:21000"}
+            - {name: LICTOR_SERVERS, value: "mesh-server.mesh-system.svc:8503"}
+            - {name: LICTOR_SERVER_NAME, value: "server.tokyo.mesh.example"}
+            - {name: LICTOR_SHUTDOWN_DELAY, value: "5s"}
+            - {name: LICTOR_THREADS, value: "1"}
+          ports:
+            - {name: gateway-8443, containerPort: 8443}
+          startupProbe:
+            httpGet: {port: 21000, path: /ready}
+            periodSeconds: 1
+            timeoutSeconds: 3
+            failureThreshold: 60
+          readinessProbe:
+            httpGet: {port: 21000, path: /ready}
+            periodSeconds: 1
+            timeoutSeconds: 3
+          resources:
+            limits:
+              memory: 256Mi
+            requests:
+              cpu: 100m
+              memory: 64Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: lictor-sidecar, mountPath: /var/run/lictor, readOnly: true}
+      volumes:
+        # Kubelet starts the container once the servers have written the root certificates.
+        - name: lictor-sidecar
+          projected:
+            defaultMode: 292 # 0444
+            sources:
+              - serviceAccountToken: {audience: "lictor", expirationSeconds: 3600, path: token}
+              - configMap: {name: lictor-roots, items: [{key: roots.pem, path: roots.pem}]}
+              - downwardAPI:
+                  items:
+                    - {path: annotations, fieldRef: {fieldPath: metadata.annotations}}
+                    - {path: labels, fieldRef: {fieldPath: metadata.labels}}
 ---
 # Source: lictor/templates/operator.yaml
 apiVersion: apps/v1
@@ -1668,7 +2195,7 @@ webhooks:
     rules:
       - apiGroups: [consul.hashicorp.com]
         apiVersions: [v1alpha1]
-        resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters]
+        resources: [ingressgateways, jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways]
         operations: [CREATE, UPDATE]
         scope: "*"
       - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}

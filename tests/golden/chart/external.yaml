@@ -286,8 +286,8 @@ rules:
   # because a server-side apply request names its object.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [list, watch, create, patch]}
   # Read custom resources and update their status.
-  - {apiGroups: [consul.hashicorp.com], resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters], verbs: [list, watch]}
-  - {apiGroups: [consul.hashicorp.com], resources: [jwtproviders/status, meshes/status, proxydefaults/status, registrations/status, servicedefaults/status, serviceintentions/status, serviceresolvers/status, servicerouters/status, servicesplitters/status], verbs: [patch]}
+  - {apiGroups: [consul.hashicorp.com], resources: [ingressgateways, jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways], verbs: [list, watch]}
+  - {apiGroups: [consul.hashicorp.com], resources: [ingressgateways/status, jwtproviders/status, meshes/status, proxydefaults/status, registrations/status, servicedefaults/status, serviceintentions/status, serviceresolvers/status, servicerouters/status, servicesplitters/status, terminatinggateways/status], verbs: [patch]}
   # Remove finalizers that earlier versions set.
   - {apiGroups: [consul.hashicorp.com], resources: [serviceintentions], verbs: [patch]}
   # Set the caBundle of the operator's webhook.
@@ -794,7 +794,7 @@ webhooks:
     rules:
       - apiGroups: [consul.hashicorp.com]
         apiVersions: [v1alpha1]
-        resources: [jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters]
+        resources: [ingressgateways, jwtproviders, meshes, proxydefaults, registrations, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways]
         operations: [CREATE, UPDATE]
         scope: "*"
       - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
