@@ -5,7 +5,7 @@ use lictor_core::acl::PermissionDenied;
 use tokio::time::Instant;
 
 use super::{
-    registration::{Source, node_service},
+    registration::{Source, is_any_gateway, node_service},
     state::{LocalRegistrations, Registration},
 };
 
@@ -70,5 +70,9 @@ impl ServiceChange {
         // COMPAT: registering again restarts the check timers, so that a restarted service gets the
         // full time to become healthy.
         self.registered.iter().for_each(|check| table.restart_timers(check, now));
+        // A gateway registers when it starts, so its listener is about to open.
+        if is_any_gateway(self.registration.service.kind) {
+            self.registered.iter().for_each(|check| table.restart_critical_tcp_check(check));
+        }
     }
 }

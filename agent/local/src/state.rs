@@ -4,7 +4,8 @@
 //! This module is pure: callers pass in the current time.
 //!
 //! INVARIANT: a service's check is stored only while the service is registered. A check whose
-//! definition is unchanged keeps its status, its output and its running task.
+//! definition is unchanged keeps its status, its output and its running task. Only a new
+//! registration of a gateway restarts the task of a critical check.
 //!
 //! A change touches only one service instance, so its cost does not depend on the number of
 //! registrations. Only `set_check` updates the indexes derived from the checks.
@@ -64,8 +65,8 @@ pub struct LocalCheck {
     pub source: Source,
     /// Whether the check is part of its service's definition, as opposed to a standalone check.
     pub of_service: bool,
-    /// A counter that changes whenever the definition does. Results from an older generation are
-    /// ignored.
+    /// A counter that changes whenever the runner must restart, as for a new definition. Results
+    /// from an older generation are ignored.
     pub generation: u64,
     /// When the check turned critical, or `None` if it is not critical.
     pub critical_since: Option<Instant>,

@@ -17,7 +17,7 @@ use super::{
     NODE_MAINTENANCE_CHECK_ID, Registration, service_maintenance_check_id,
 };
 use crate::{
-    check_kind::CheckKind,
+    check_kind::{CheckKind, IntervalCheck},
     check_states::CheckState,
     registration::{self, Source},
 };
@@ -326,6 +326,20 @@ impl LocalRegistrations {
             local.ttl_deadline = local.ttl_deadline.map(|_| now + local.definition.ttl.0);
             local.critical_since = local.critical_since.map(|_| now);
         });
+    }
+
+    /// Restarts the runner of a critical TCP check, so that it does not wait for its interval.
+    pub(crate) fn restart_critical_tcp_check(&mut self, id: &CheckId) {
+        let is_due = self.checks.get(id).is_some_and(|local| {
+            let kind = CheckKind::from_definition(&local.definition);
+            local.check.status == CheckStatus::Critical
+                && matches!(kind, CheckKind::Interval(IntervalCheck::Tcp))
+        });
+        if is_due {
+            self.generation += 1;
+            let generation = self.generation;
+            self.change_check(id, |local| local.generation = generation);
+        }
     }
 
     /// Records that the postponed outputs of these checks were written to the catalog.

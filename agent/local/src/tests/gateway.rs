@@ -60,3 +60,23 @@ fn unknown_mesh_gateway_mode_is_rejected() {
     }
     register(&local, &web("local", "none")).unwrap();
 }
+
+#[test]
+fn identical_registration_restarts_only_the_critical_check_of_a_gateway() {
+    for (kind, status, is_restarted) in [
+        ("mesh-gateway", CheckStatus::Critical, true),
+        ("mesh-gateway", CheckStatus::Passing, false),
+        ("", CheckStatus::Critical, false),
+    ] {
+        let local = open(&json!({}));
+        let tcp = json!({"TCP": "127.0.0.1:8443", "Interval": "10s"});
+        let definition = json!({"Kind": kind, "Name": "out", "Port": 8443, "Check": tcp});
+        let generation = || local.snapshot().check("service:out").unwrap().generation;
+        register(&local, &definition).unwrap();
+        report(&local, "service:out", status, "result");
+        let before = generation();
+        register(&local, &definition).unwrap();
+        assert_eq!(generation() != before, is_restarted, "{kind} {status}");
+        assert_eq!(check(&local, "service:out").status, status);
+    }
+}
