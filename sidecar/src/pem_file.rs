@@ -39,7 +39,9 @@ pub(crate) fn parse_key_pair(certificate: &str, key: &str) -> Result<CertifiedKe
         .map_err(|_| "the private key is not in PEM format, or it is encrypted")?;
     lictor_api::tls::key_pair(certificates, key).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
-            "the private key does not match the first certificate; put it before its CAs".to_owned()
+            "the private key does not match the first certificate; use the certificate's own key, \
+             and put the certificate before its CAs"
+                .to_owned()
         }
         other => chain(&other),
     })

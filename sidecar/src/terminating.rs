@@ -7,6 +7,8 @@
 //! INVARIANT: a backend belongs to one linked service for its whole life. A connection is therefore
 //! always authorized with the intentions of the service that it reaches.
 
+mod file_monitor;
+
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -15,6 +17,7 @@ use std::{
 use lictor_api::mesh::v1;
 use tokio_util::sync::DropGuard;
 
+use self::file_monitor::{FileMonitor, TlsByService};
 use crate::{
     config::Limits,
     control::{snapshot::Snapshot, state::State},
@@ -34,6 +37,7 @@ pub(crate) struct LinkedServices {
     /// Holds the gateway's own state and the shared limits. It serves no connection.
     gateway: Inbound,
     table: Mutex<Table>,
+    file_monitor: FileMonitor,
 }
 
 #[derive(Debug, Default)]
@@ -65,7 +69,8 @@ struct Route {
 impl LinkedServices {
     pub(crate) fn new(state: &Arc<State>, limits: &Limits, drain: &Drain) -> Arc<Self> {
         let gateway = Inbound::new(Arc::clone(state), limits.clone(), drain.clone(), None);
-        Arc::new(Self { gateway, table: Mutex::default() })
+        let file_monitor = FileMonitor::start(Arc::clone(&state.failures), drain);
+        Arc::new(Self { gateway, table: Mutex::default(), file_monitor })
     }
 
     /// Applies a published configuration. Backends keep their connections and their health.
@@ -73,6 +78,7 @@ impl LinkedServices {
         let mut table = self.lock_table();
         self.update_services(&mut table.services, snapshot);
         let (mut routes, mut shared_tls) = (BTreeMap::new(), BTreeMap::new());
+        let mut tls_by_service = TlsByService::new();
         for (id, target) in &snapshot.targets {
             let Some(v1::SniRoute { server_name, linked_service }) = &target.sni_route else {
                 continue;
@@ -88,6 +94,7 @@ impl LinkedServices {
                     known.unwrap_or_else(|| Arc::new(OriginTls::new(settings.clone())))
                 }))
             });
+            tls_by_service.extend(tls.clone().map(|tls| (linked_service.clone(), tls)));
             let settings = BackendSettings {
                 tls,
                 rewrites_host: linked.rewrites_host,
@@ -102,6 +109,7 @@ impl LinkedServices {
             }
         }
         (table.routes, table.tls) = (routes, shared_tls);
+        self.file_monitor.update(tls_by_service);
     }
 
     /// The states can be newer than `snapshot`. Another update then follows.
@@ -126,6 +134,16 @@ impl LinkedServices {
 
     pub(crate) fn has_route(&self, server_name: &str) -> bool {
         self.lock_table().routes.contains_key(server_name)
+    }
+
+    /// Describes the problem of the linked service that `server_name` belongs to, if it has one.
+    pub(crate) fn explain_missing_route(&self, server_name: &str) -> Option<String> {
+        let linked = Arc::clone(&self.gateway.state.snapshot.borrow().linked_services);
+        linked.iter().find_map(|(service, settings)| {
+            let problem = settings.as_ref().err()?;
+            is_server_name_of(server_name, service)
+                .then(|| format!("the linked service {service:?} cannot be used: {problem}"))
+        })
     }
 
     /// Serves a connection whose unread ClientHello has `server_name`.
@@ -165,6 +183,17 @@ impl Route {
     }
 }
 
+/// Matches `[SUBSET.]SERVICE.NAMESPACE.DATACENTER.internal.DOMAIN`. The result is only for the log,
+/// because it misses hashed names.
+fn is_server_name_of(server_name: &str, service: &str) -> bool {
+    let labels = server_name.rsplit_once(".internal.").and_then(|(it, _)| it.rsplit_once('.'));
+    let Some((labels, _datacenter)) = labels else { return false };
+    let qualified = service.contains('.').then_some(labels);
+    let Some(name) = labels.strip_suffix(".default").or(qualified) else { return false };
+    let subset = name.strip_suffix(service.to_ascii_lowercase().as_str());
+    subset.is_some_and(|subset| subset.is_empty() || subset.ends_with('.'))
+}
+
 fn tls_key(v1::OriginTls { ca_path, client, server_name }: &v1::OriginTls) -> TlsKey {
     let client =
         client.as_ref().map(|it| (it.certificate_path.clone(), it.private_key_path.clone()));
@@ -179,4 +208,23 @@ fn start_key_prefetch(inbound: &Inbound) -> DropGuard {
         stop.run_until_cancelled(authorizer.prefetch_keys()).await;
     });
     guard
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_name_identifies_its_service() {
+        for (labels, service, expected) in [
+            ("db.default", "DB", true),
+            ("v2.db.default", "db", true),
+            ("api.prod", "api.prod", true),
+            ("api.prod", "prod", false),
+            ("mydb.default", "db", false),
+        ] {
+            let name = format!("{labels}.dc1.internal.td.consul");
+            assert_eq!(is_server_name_of(&name, service), expected, "{name} {service}");
+        }
+    }
 }

@@ -28,10 +28,10 @@ pub(crate) fn describe_failure(outcome: &Outcome, role: Role) -> String {
     let is_about_request = matches!(outcome.class, Class::BadRequest | Class::Unsupported);
     let (text, shows_reason) = match role {
         Role::Caller => ("the caller's sidecar", true),
-        Role::Destination => (
-            "the destination's sidecar",
-            is_about_request || outcome.class == Class::RequestTimeout,
-        ),
+        // A sidecar or a terminating gateway.
+        Role::Destination => {
+            ("the destination's proxy", is_about_request || outcome.class == Class::RequestTimeout)
+        }
         Role::Gateway => ("the gateway", is_about_request),
     };
     let reason = outcome.reason.as_deref().filter(|_| shows_reason);
@@ -67,7 +67,7 @@ mod tests {
         let outcome = Outcome::because(Class::Denied, "permission 2 denies it");
         let response = standard_response(&outcome, Role::Destination);
         assert_eq!(response.status(), 403);
-        assert_eq!(response.body(), "lictor: the destination's sidecar: denied\n");
+        assert_eq!(response.body(), "lictor: the destination's proxy: denied\n");
     }
 
     #[test]

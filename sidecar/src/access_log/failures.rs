@@ -1,6 +1,9 @@
 //! Remembers the last failed connection or request between this service and each other service, for
 //! `lictor explain` and the web UI.
 //!
+//! The standing problems of a terminating gateway's linked services are kept apart, so that newer
+//! failures cannot evict them.
+//!
 //! The list names peers, so it goes only to the admin listener and, in status reports, to the
 //! servers.
 //!
@@ -8,8 +11,10 @@
 //! peers.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    mem,
     net::SocketAddr,
+    sync::{Mutex, MutexGuard, PoisonError},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -22,6 +27,20 @@ use crate::outcome::{Class, Outcome, Side};
 
 /// Maximum number of entries. The oldest is evicted first.
 const MAX_FAILURES: usize = 64;
+/// The result that reports show for a standing problem.
+pub(crate) const LINK_UNUSABLE: &str = "link_unusable";
+
+/// Where a standing problem of a linked service was found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ProblemSource {
+    Servers,
+    TlsFiles,
+}
+
+/// Standing problems by source and service name.
+type LinkProblems = BTreeMap<ProblemSource, BTreeMap<String, String>>;
+
+pub(crate) type FailureTexts = BTreeSet<(String, &'static str, String)>;
 
 /// One failed connection or request.
 #[derive(Debug)]
@@ -76,6 +95,7 @@ impl Failure {
 pub(crate) struct Failures {
     /// Ordered from oldest to newest.
     last: watch::Sender<VecDeque<Failure>>,
+    link_problems: Mutex<LinkProblems>,
     /// Limits the rate of log lines separately for each result.
     pub(crate) log_throttle: LogThrottle,
 }
@@ -92,9 +112,8 @@ impl Failures {
         if !outcome.class.is_failure() {
             return;
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let failure = Failure {
-            unix_seconds: now.as_secs(),
+            unix_seconds: unix_seconds_now(),
             side,
             service: service.to_owned(),
             peer: peer.address,
@@ -112,16 +131,91 @@ impl Failures {
         });
     }
 
-    /// Subscribes to the list of failures, which is ordered from oldest to newest.
+    /// Removes the inbound failures of `service`.
+    pub(crate) fn forget_inbound(&self, service: &str) {
+        self.last.send_if_modified(|last| {
+            let count = last.len();
+            last.retain(|it| it.side != Side::Inbound || it.service != service);
+            last.len() != count
+        });
+    }
+
+    /// Replaces the standing problems from `source`, and logs the new ones. Removes the failures
+    /// that quote a resolved problem.
+    pub(crate) fn set_link_problems(&self, source: ProblemSource, new: BTreeMap<String, String>) {
+        let old = mem::replace(self.lock_link_problems().entry(source).or_default(), new.clone());
+        if old == new {
+            return;
+        }
+        for (service, problem) in &new {
+            if old.get(service) != Some(problem) {
+                tracing::warn!(
+                    service = service.as_str(),
+                    problem = problem.as_str(),
+                    "linked service cannot be used, rejecting its connections"
+                );
+            }
+        }
+        let resolved = old.iter().filter(|(service, problem)| new.get(*service) != Some(*problem));
+        let resolved: BTreeSet<&str> = resolved.map(|(_, problem)| problem.as_str()).collect();
+        self.last.send_modify(|last| {
+            last.retain(|it| !resolved.iter().any(|problem| it.error.ends_with(*problem)));
+        });
+    }
+
+    /// Returns up to `limit` linked services with their standing problems.
+    pub(crate) fn link_problems(&self, limit: usize) -> Vec<(String, String)> {
+        let problems = self.lock_link_problems();
+        let first = problems.values().flatten().take(limit);
+        first.map(|(service, problem)| (service.clone(), problem.clone())).collect()
+    }
+
+    fn lock_link_problems(&self) -> MutexGuard<'_, LinkProblems> {
+        self.link_problems.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the service, result and error of each failure and standing problem.
+    pub(crate) fn texts(&self) -> FailureTexts {
+        let problems = self.link_problems(MAX_FAILURES).into_iter();
+        let mut texts: FailureTexts =
+            problems.map(|(service, problem)| (service, LINK_UNUSABLE, problem)).collect();
+        let last = self.last.borrow();
+        texts.extend(
+            last.iter().map(|it| (it.service.clone(), it.class.as_str(), it.error.clone())),
+        );
+        texts
+    }
+
+    /// Subscribes to the list of failures, which is ordered from oldest to newest. A change of the
+    /// standing problems also notifies the subscriber.
     pub(crate) fn subscribe(&self) -> watch::Receiver<VecDeque<Failure>> {
         self.last.subscribe()
     }
 
     /// Returns the failures as a JSON array. `reporter` is the sidecar's own service.
     pub(crate) fn to_json(&self, reporter: &str) -> String {
-        let failures = Value::from_iter(self.last.borrow().iter().map(|it| it.to_json(reporter)));
-        failures.to_string()
+        let mut failures = Vec::from_iter(self.last.borrow().iter().map(|it| it.to_json(reporter)));
+        for (service, error) in self.link_problems(MAX_FAILURES) {
+            let problem = Failure {
+                unix_seconds: unix_seconds_now(),
+                side: Side::Inbound,
+                service,
+                peer: None,
+                identity: String::new(),
+                datacenter: String::new(),
+                class: Class::Unsupported,
+                error,
+            };
+            let mut entry = problem.to_json(reporter);
+            entry["Result"] = Value::from(LINK_UNUSABLE);
+            failures.push(entry);
+        }
+        Value::Array(failures).to_string()
     }
+}
+
+pub(crate) fn unix_seconds_now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 #[cfg(test)]

@@ -20,10 +20,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    access_log::failures::{FailedPeer, Failures},
+    access_log::failures::{Failures, ProblemSource},
     control::snapshot::Snapshot,
     net::dial::DnsCache,
-    outcome::{Class, Outcome, Side},
     policy::Policy,
     target::{Bind, UpstreamKey},
     telemetry::Telemetry,
@@ -134,7 +133,7 @@ impl State {
             self.telemetry.configure(&proxy.service, proxy.http.as_ref());
         }
         let before = Arc::clone(&self.snapshot.borrow());
-        self.report_link_problems(&before, &snapshot);
+        self.update_link_failures(&before, &snapshot);
         self.publish_to_linked_services(&before, &snapshot);
         self.replace_snapshot(snapshot);
     }
@@ -149,20 +148,24 @@ impl State {
         self.policy.send_if_modified(|current| mem::replace(current, policy) != *current);
     }
 
-    fn report_link_problems(&self, before: &Snapshot, now: &Snapshot) {
-        for (service, linked) in now.linked_services.iter() {
-            let Err(problem) = linked else { continue };
-            if matches!(before.linked_services.get(service), Some(Err(known)) if known == problem) {
-                continue;
-            }
-            tracing::warn!(
-                ?service,
-                ?problem,
-                "linked service cannot be used, rejecting its connections"
-            );
-            let outcome = Outcome::because(Class::Unsupported, problem);
-            self.failures.record_failure(Side::Inbound, service, FailedPeer::default(), &outcome);
+    fn update_link_failures(&self, before: &Snapshot, now: &Snapshot) {
+        if Arc::ptr_eq(&before.linked_services, &now.linked_services) {
+            return;
         }
+        let mut problems = BTreeMap::new();
+        for (service, linked) in now.linked_services.iter() {
+            match linked {
+                Ok(linked) => {
+                    if before.served_service(service).is_some_and(|old| old.tls != linked.tls) {
+                        self.failures.forget_inbound(service);
+                    }
+                }
+                Err(problem) => {
+                    problems.insert(service.clone(), problem.clone());
+                }
+            }
+        }
+        self.failures.set_link_problems(ProblemSource::Servers, problems);
     }
 
     fn publish_to_linked_services(&self, before: &Snapshot, now: &Snapshot) {
@@ -245,6 +248,10 @@ mod tests {
     use lictor_api::{mesh::v1, pod::PodId};
 
     use super::*;
+    use crate::{
+        access_log::failures::FailedPeer,
+        outcome::{Class, Outcome, Side},
+    };
 
     fn link(service: &str, problem: &str) -> v1::LinkedService {
         let intentions = Some(v1::Intentions { default_allow: true, ..<_>::default() });
@@ -287,7 +294,9 @@ mod tests {
     fn problem_stops_a_linked_service_and_is_reported_once() {
         let gateway = State::new(Vec::new(), true);
         let mut failures = gateway.failures.subscribe();
-        for (problem, is_reported) in [("", false), ("one", true), ("one", false), ("two", true)] {
+        for (problem, is_reported) in
+            [("", false), ("one", true), ("one", false), ("two", true), ("", true)]
+        {
             let linked_services = vec![link("db", problem)];
             apply(
                 &gateway,
@@ -295,6 +304,25 @@ mod tests {
             );
             assert_eq!(failures.borrow_and_update().has_changed(), is_reported, "{problem}");
             assert_eq!(gateway.linked.borrow().is_empty(), !problem.is_empty());
+            assert_eq!(gateway.failures.link_problems(8).len(), usize::from(!problem.is_empty()));
+            assert!(failures.borrow().is_empty());
         }
+    }
+
+    #[test]
+    fn changed_tls_settings_remove_the_failures_of_their_service() {
+        let gateway = State::new(Vec::new(), true);
+        let mut linked_services = vec![link("bank", ""), link("db", "")];
+        let first =
+            v1::WatchResponse { linked_services: linked_services.clone(), ..<_>::default() };
+        apply(&gateway, first);
+        let (peer, failed) = (FailedPeer::default(), Outcome::new(Class::DialFailed));
+        for service in ["bank", "db"] {
+            gateway.failures.record_failure(Side::Inbound, service, peer, &failed);
+        }
+        linked_services[0].tls = Some(v1::OriginTls::default());
+        apply(&gateway, v1::WatchResponse { linked_services, ..<_>::default() });
+        let services = Vec::from_iter(gateway.failures.texts().into_iter().map(|text| text.0));
+        assert_eq!(services, ["db"]);
     }
 }

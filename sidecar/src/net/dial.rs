@@ -77,10 +77,22 @@ impl DialError {
 impl DnsCache {
     /// Connects to a host name or IP address. The caller must apply a timeout.
     pub(crate) async fn dial(&self, host: &str, port: u16) -> Result<TcpStream, DialError> {
+        self.dial_and_track(host, port, &mut false).await
+    }
+
+    /// Like [`Self::dial`]. After a timeout, `is_resolving` tells whether the lookup was running.
+    pub(crate) async fn dial_and_track(
+        &self,
+        host: &str,
+        port: u16,
+        is_resolving: &mut bool,
+    ) -> Result<TcpStream, DialError> {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(connect_address((address, port).into()).await?);
         }
+        *is_resolving = true;
         let addresses = self.lookup(host, DNS_CACHE_TTL).await?;
+        *is_resolving = false;
         Ok(connect(&addresses, port).await?)
     }
 
@@ -240,6 +252,8 @@ mod tests {
         // DNS cannot resolve `known.invalid`, so the connection can succeed only through the cache.
         names.cache_addresses("known.invalid", vec![address.ip()], Instant::now());
         assert!(names.dial("known.invalid", address.port()).await.is_ok());
-        assert!(names.dial("localhost", address.port()).await.is_ok());
+        let mut is_resolving = true;
+        assert!(names.dial_and_track("localhost", address.port(), &mut is_resolving).await.is_ok());
+        assert!(!is_resolving);
     }
 }

@@ -19,12 +19,18 @@ use crate::{
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Outbound {
-    /// Fails if the mesh forbids destinations outside the mesh.
-    pub(super) fn check_pass_through(&self, to: SocketAddr) -> Result<(), Outcome> {
+    /// Fails if the mesh forbids destinations outside the mesh. `host` is the name that the client
+    /// asked for, if it is known.
+    pub(super) fn check_pass_through(
+        &self,
+        to: SocketAddr,
+        host: Option<&str>,
+    ) -> Result<(), Outcome> {
         let snapshot = self.cluster.state.snapshot.borrow();
         if !snapshot.proxy.as_ref().is_some_and(|proxy| proxy.mesh_destinations_only) {
             return Ok(());
         }
+        let to = host.map_or_else(|| to.to_string(), |host| format!("{host:?} at {to}"));
         let reason = format_args!(
             "{to} is not a mesh service, and the mesh config entry forbids other destinations \
              (MeshDestinationsOnly)"
@@ -43,7 +49,7 @@ impl Outbound {
     ) -> Outcome {
         record.dst_addr = Some(to);
         record.is_pending_call = false;
-        if let Err(forbidden) = self.check_pass_through(to) {
+        if let Err(forbidden) = self.check_pass_through(to, None) {
             return forbidden;
         }
         let limit = self.cluster.limits.connect_timeout;

@@ -104,7 +104,11 @@ impl Redirected {
             let selected = Box::pin(self.select_host(&hosts, &accepted.stream, dialed)).await;
             drop(hosts);
             match selected {
-                Selected::Outside => {}
+                Selected::Outside(host) => {
+                    if let Err(forbidden) = upstream.check_pass_through(dialed, host.as_deref()) {
+                        return refuse(&upstream, accepted, dialed, &forbidden);
+                    }
+                }
                 Selected::Stream(found) => (upstream, destination) = (found, Destination::Any),
                 Selected::Requests { first, is_proxy_client } => {
                     let upstream = first.unwrap_or(upstream);

@@ -167,7 +167,15 @@ impl RequestRecord {
         match (self.failure.take(), self.reported_failure) {
             (Some(outcome), _) => outcome,
             (None, Some(class)) => {
-                Outcome::because(class, "reported by the destination's sidecar; see its log")
+                let reason = match &self.details.gateway {
+                    // A mesh gateway only passes the response through.
+                    Some(gateway) => format!(
+                        "reported by the destination's proxy at or behind gateway {:?}; see its log",
+                        gateway.name
+                    ),
+                    None => "reported by the destination's sidecar; see its log".to_owned(),
+                };
+                Outcome::because(class, reason)
             }
             (None, None) => Outcome::new(if self.is_complete { Class::Ok } else { Class::Reset }),
         }

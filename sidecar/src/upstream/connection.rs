@@ -90,6 +90,8 @@ pub(crate) enum Error {
     NoCertificate,
     #[error("no response within {0:?}")]
     TimedOut(Duration),
+    #[error("the DNS lookup got no response within {0:?}; check the name servers")]
+    LookupTimedOut(Duration),
     #[error("connection denied by intention")]
     Denied,
     #[error("the destination's application is not accepting connections")]
@@ -105,9 +107,11 @@ impl Error {
         match self {
             Self::Handshake(error) => handshake::failure(error).class,
             Self::NoCertificate => Class::IdentityRefused,
-            Self::Dial(_) | Self::GatewayClosed(_) | Self::TimedOut(_) | Self::Http(_) => {
-                Class::ConnectFailed
-            }
+            Self::Dial(_)
+            | Self::GatewayClosed(_)
+            | Self::TimedOut(_)
+            | Self::LookupTimedOut(_)
+            | Self::Http(_) => Class::ConnectFailed,
             Self::Denied => Class::Denied,
             Self::NoApplication => Class::DialFailed,
         }
@@ -179,8 +183,14 @@ async fn dial_tcp(
     instance: &Instance,
     limit: Duration,
 ) -> Result<(TcpStream, SocketAddr), Error> {
-    let dialed = timeout(limit, dns.dial(&instance.host, instance.port)).await;
-    let tcp = dialed.map_err(|_| Error::TimedOut(limit))??;
+    let mut is_resolving = false;
+    let dialed =
+        timeout(limit, dns.dial_and_track(&instance.host, instance.port, &mut is_resolving)).await;
+    let tcp = match dialed {
+        Ok(connected) => connected?,
+        Err(_) if is_resolving => return Err(Error::LookupTimedOut(limit)),
+        Err(_) => return Err(Error::TimedOut(limit)),
+    };
     let address = configure_socket(&tcp).map_err(DialError::from)?;
     Ok((tcp, address))
 }

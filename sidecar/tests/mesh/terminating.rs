@@ -220,6 +220,8 @@ async fn gateway_presents_its_client_certificate() {
     };
     egress.update("bank", |linked| linked.tls.as_mut().unwrap().client = Some(client));
     expect_page(bind, "GET /", "alpn=").await;
+    write_file(folder.path(), "client.key", &ca.server_leaf("other.test").1);
+    egress.expect_failure(bind, "use the certificate's own key").await;
 }
 
 #[tokio::test]
@@ -244,4 +246,31 @@ async fn failing_services_do_not_affect_a_working_one() {
     }
     round_trip(&mut open, b"still open").await;
     drop(open_echo(working).await);
+}
+
+#[tokio::test]
+async fn status_lists_standing_problems_without_a_call_until_they_are_fixed() {
+    let (egress, folder) = (Egress::start().await, tempfile::tempdir().unwrap());
+    // Only a registered proxy has a status.
+    egress.server.mesh.update_sidecar_config(GATEWAY, |config| {
+        config.proxy.as_mut().unwrap().proxy_id = GATEWAY.to_owned();
+    });
+    let tls = origin_tls(&write_file(folder.path(), "ca.pem", "no certificate"), "bank.test");
+    let closed = [external(unused_address())];
+    egress.link("bank", Protocol::Tcp, tls, &closed).await;
+    egress.link("db", Protocol::Tcp, None, &closed).await;
+    egress.update("db", |linked| linked.problem = "Permission denied".to_owned());
+    let unusable = || {
+        let reports = egress.server.mesh.reports.received_from(GATEWAY);
+        let status = reports.into_iter().rev().find_map(|it| it.report.status);
+        let failures = status.unwrap_or_default().failures.into_iter();
+        let problems = failures.take_while(|it| it.is_inbound && it.result == "link_unusable");
+        Vec::from_iter(problems.map(|it| it.service))
+    };
+    eventually("both problems are reported", || async { unusable() == ["db", "bank"] }).await;
+    assert!(egress.failures().await.contains("it needs certificates in PEM format"));
+
+    write_file(folder.path(), "ca.pem", &Ca::new("bank.test").pem());
+    egress.update("db", |linked| linked.problem.clear());
+    eventually("no problem is reported", || async { unusable().is_empty() }).await;
 }

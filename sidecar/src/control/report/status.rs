@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::client::ReportClient;
 use crate::{
-    access_log::failures::Failure,
+    access_log::failures::{Failure, FailureTexts, Failures, LINK_UNUSABLE, unix_seconds_now},
     control::{servers, snapshot::Snapshot, state::State},
     outcome::Side,
     tls::certs::Identity,
@@ -30,6 +30,8 @@ use crate::{
 
 /// Minimum time between two reports that are triggered by connection failures.
 const MIN_FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for a terminating gateway whose failures or standing problems have a new text.
+const MIN_NEW_TEXT_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// First delay before a failed `Mesh.Report` is retried. Jitter shortens the delay by up to half.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(20);
 
@@ -37,6 +39,7 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_secs(20);
 pub(super) struct StatusTracker {
     identities: watch::Receiver<Option<Arc<Identity>>>,
     failures: watch::Receiver<VecDeque<Failure>>,
+    failure_store: Arc<Failures>,
     snapshots: watch::Receiver<Arc<Snapshot>>,
     replaced: CancellationToken,
     /// The certificate expiry in the latest status.
@@ -44,6 +47,9 @@ pub(super) struct StatusTracker {
     has_new_failure: bool,
     /// The earliest time at which a connection failure may trigger a report.
     next_failure_report: Instant,
+    /// The texts at the time of the latest status. Only a terminating gateway keeps them.
+    reported_texts: FailureTexts,
+    next_text_comparison: Instant,
     next_periodic_report: Instant,
 }
 
@@ -52,11 +58,14 @@ impl StatusTracker {
         Self {
             identities: state.certs.current().subscribe(),
             failures: state.failures.subscribe(),
+            failure_store: Arc::clone(&state.failures),
             snapshots: state.snapshot.subscribe(),
             replaced: state.replaced.clone(),
             reported_expiry: None,
             has_new_failure: false,
             next_failure_report: Instant::now(),
+            reported_texts: FailureTexts::new(),
+            next_text_comparison: Instant::now(),
             next_periodic_report: Instant::now(),
         }
     }
@@ -73,7 +82,13 @@ impl StatusTracker {
         self.reported_expiry = certificate_expiry(self.identities.borrow_and_update().as_deref());
         let linked = Arc::clone(&self.snapshots.borrow().linked_services);
         let is_own = |service: &str| service == reporter.service || linked.contains_key(service);
-        let failures = newest_failures(&self.failures.borrow_and_update(), is_own);
+        if is_terminating_gateway(&self.snapshots) {
+            self.reported_texts = self.failure_store.texts();
+        }
+        let newest = newest_failures(&self.failures.borrow_and_update(), is_own);
+        let mut failures = standing_problems(&self.failure_store);
+        failures.extend(newest);
+        failures.truncate(MAX_REPORTED_FAILURES);
         self.has_new_failure = false;
         self.next_periodic_report = Instant::now() + extended(REPORT_PERIOD);
         let expiry = self.reported_expiry?.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -96,6 +111,10 @@ impl StatusTracker {
             reported_expiry,
             has_new_failure,
             next_failure_report,
+            failure_store,
+            snapshots,
+            reported_texts,
+            next_text_comparison,
             ..
         } = self;
         let renewed = async {
@@ -109,7 +128,18 @@ impl StatusTracker {
                 pending::<()>().await;
             }
             *has_new_failure = true;
-            sleep_until(*next_failure_report).await;
+            if is_terminating_gateway(snapshots) {
+                loop {
+                    sleep_until(*next_text_comparison).await;
+                    let now = Instant::now();
+                    *next_text_comparison = now + MIN_NEW_TEXT_REPORT_INTERVAL;
+                    if now >= *next_failure_report || failure_store.texts() != *reported_texts {
+                        break;
+                    }
+                }
+            } else {
+                sleep_until(*next_failure_report).await;
+            }
             *next_failure_report = Instant::now() + MIN_FAILURE_REPORT_INTERVAL;
         };
         tokio::select! {
@@ -144,6 +174,31 @@ fn certificate_expiry(identity: Option<&Identity>) -> Option<SystemTime> {
     identity.map(|identity| identity.leaf().not_after)
 }
 
+fn is_terminating_gateway(snapshots: &watch::Receiver<Arc<Snapshot>>) -> bool {
+    let snapshot = snapshots.borrow();
+    let listener = snapshot.gateway.as_ref().and_then(|gateway| gateway.sni_listener.as_ref());
+    listener.is_some_and(|listener| listener.terminates_tls)
+}
+
+fn standing_problems(failures: &Failures) -> Vec<v1::ConnectionFailure> {
+    let time = i64::try_from(unix_seconds_now()).unwrap_or(i64::MAX);
+    let problems = failures.link_problems(MAX_REPORTED_FAILURES).into_iter();
+    problems
+        .map(|(service, problem)| v1::ConnectionFailure {
+            time,
+            is_inbound: true,
+            service: truncate(&service),
+            identity: String::new(),
+            result: LINK_UNUSABLE.to_owned(),
+            error: truncate(&problem),
+        })
+        .collect()
+}
+
+fn truncate(text: &str) -> String {
+    prefix(text, MAX_REPORTED_TEXT_BYTES).to_owned()
+}
+
 /// Returns the failures to report for one proxy, newest first.
 ///
 /// The proxies of an application with several services share one list of failures. Each proxy
@@ -152,7 +207,6 @@ fn newest_failures(
     failures: &VecDeque<Failure>,
     is_own: impl Fn(&str) -> bool,
 ) -> Vec<v1::ConnectionFailure> {
-    let truncate = |text: &str| prefix(text, MAX_REPORTED_TEXT_BYTES).to_owned();
     failures
         .iter()
         .rev()
@@ -224,6 +278,24 @@ mod tests {
             let longest = expected_delay.mul_f64(1.1) + Duration::from_millis(10);
             let delay = start.elapsed();
             assert!((expected_delay..longest).contains(&delay), "{class:?}: {delay:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn terminating_gateway_reports_a_new_text_within_a_second() {
+        let state = State::new(Vec::new(), false);
+        let sni_listener = Some(v1::SniListener { terminates_tls: true, ..<_>::default() });
+        let gateway = Some(Arc::new(v1::Gateway { sni_listener, ..<_>::default() }));
+        state.publish(Snapshot { gateway, ..Snapshot::default() });
+        let mut tracker = StatusTracker::new(&state);
+        for (class, seconds) in
+            [(Class::Denied, 0), (Class::DialFailed, 1), (Class::DialFailed, 10)]
+        {
+            drop(tracker.take(&Reporter::default()));
+            let start = Instant::now();
+            record_outcome(&state, Side::Inbound, "db", class);
+            tracker.wait_until_due().await;
+            assert_eq!(start.elapsed().as_secs(), seconds, "{class:?}");
         }
     }
 }

@@ -102,7 +102,11 @@ impl Dispatcher {
                 drop(self);
                 return served.await;
             }
-            Routes::Terminating(_) => {}
+            Routes::Terminating(services) => {
+                if let Some(reason) = services.explain_missing_route(&name) {
+                    return self.refuse(accepted, &Outcome::because(Class::NoRoute, reason));
+                }
+            }
         }
         let reason = format!("the gateway has no service with the server name {name:?}");
         self.refuse(accepted, &Outcome::because(Class::NoRoute, reason));

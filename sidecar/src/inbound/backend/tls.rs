@@ -1,7 +1,5 @@
 //! TLS origination from a terminating gateway to a linked service.
 //!
-//! The files are read on demand, so an idle service costs no I/O.
-//!
 //! INVARIANT: while a file is unreadable or invalid, no new call is forwarded. Sessions
 //! are never resumed, because resumption would skip verification against a changed CA file.
 
@@ -76,6 +74,17 @@ pub(super) struct TlsClient {
 impl OriginTls {
     pub(crate) fn new(settings: v1::OriginTls) -> Self {
         Self { settings, files: Mutex::default() }
+    }
+
+    /// Returns the paths of the CAs, and of the client certificate and its key.
+    pub(crate) fn paths(&self) -> (&str, Option<(&str, &str)>) {
+        let client = self.settings.client.as_ref();
+        let client = client.map(|it| (it.certificate_path.as_str(), it.private_key_path.as_str()));
+        (&self.settings.ca_path, client)
+    }
+
+    pub(crate) async fn find_file_problem(&self) -> Option<String> {
+        self.client().await.err()
     }
 
     /// Returns the current client. Its address changes only if the files have changed.

@@ -31,7 +31,8 @@ pub(super) struct HostDestinations {
 /// The way to serve a connection.
 #[derive(Debug)]
 pub(super) enum Selected {
-    Outside,
+    /// Holds the host that the client has named.
+    Outside(Option<String>),
     /// Forward the bytes to this TCP destination.
     Stream(Arc<Outbound>),
     /// Route each HTTP request by its host.
@@ -101,7 +102,7 @@ impl HostDestinations {
                 );
                 Selected::Refused(Some(found), Outcome::because(Class::Unsupported, reason))
             }
-            None if !is_http_client => Selected::Outside,
+            None if !is_http_client => Selected::Outside(host),
             first => Selected::Requests { first, is_proxy_client },
         }
     }
@@ -176,7 +177,7 @@ mod tests {
 
     fn describe(selected: Selected) -> String {
         match selected {
-            Selected::Outside => "outside".to_owned(),
+            Selected::Outside(host) => host.unwrap_or_else(|| "outside".to_owned()),
             Selected::Stream(found) => found.cluster.service(),
             Selected::Requests { .. } => "requests".to_owned(),
             Selected::Refused(..) => "refused".to_owned(),
@@ -193,7 +194,7 @@ mod tests {
             (both, Http, Some("db.localhost"), unknown, "db"),
             (both, Tls, Some("api.localhost"), unknown, "refused"),
             (both, Http, Some("api.localhost"), unknown, "requests"),
-            (both, Tls, Some("other.localhost"), resolved, "outside"),
+            (both, Tls, Some("other.localhost"), resolved, "other.localhost"),
             (both, Http, Some("other.localhost"), resolved, "requests"),
             (both, Other, None, unknown, "outside"),
             (both, Other, None, resolved, "refused"),

@@ -132,7 +132,9 @@ impl HostRequests {
         match found.map(|upstream| upstream.router()) {
             Some(Some(router)) => Ok(RequestRoute::Destination(router)),
             Some(None) => Ok(RequestRoute::Misdirected("the host is a TCP destination")),
-            None => redirected.original.check_pass_through(to).map(|()| RequestRoute::Outside),
+            None => {
+                redirected.original.check_pass_through(to, host).map(|()| RequestRoute::Outside)
+            }
         }
     }
 

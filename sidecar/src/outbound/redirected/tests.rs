@@ -209,3 +209,16 @@ async fn service_that_leaves_the_mesh_is_passed_through_at_once() {
     set_upstreams(redirected, vec![]);
     assert_outside(redirected, "240.0.0.1:80");
 }
+
+#[tokio::test]
+async fn forbidden_destination_is_named_by_its_host() {
+    let original = redirected().original;
+    let proxy = lictor_api::mesh::v1::Proxy { mesh_destinations_only: true, ..<_>::default() };
+    original
+        .cluster
+        .state
+        .publish(Snapshot { proxy: Some(Arc::new(proxy)), ..Snapshot::default() });
+    let checked = original.check_pass_through(socket("192.0.2.1:443"), Some("shop.test"));
+    let reason = checked.unwrap_err().reason.unwrap();
+    assert!(reason.starts_with("\"shop.test\" at 192.0.2.1:443 is not"), "{reason}");
+}
