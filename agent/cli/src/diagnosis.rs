@@ -7,11 +7,13 @@
 //! as `unknown`, never as `ok`.
 
 pub(crate) mod gateway;
+pub(crate) mod links;
 pub(crate) mod mtls;
 pub(crate) mod owners;
 pub(crate) mod probe;
 pub(crate) mod reach;
 pub(crate) mod replication;
+pub(crate) mod reports;
 pub(crate) mod traffic;
 
 use std::{
@@ -27,7 +29,7 @@ use lictor_api::{
     client::{Answer, Client, ClientError},
     contract::{FILTERED_HEADER, MAY_BE_FILTERED_HEADER},
     error::{chain, plain},
-    names::prefix,
+    names::{fold, prefix},
     types::{
         config_entry::unapplied::{self, REPORT_PATH, UnappliedEntry},
         connect::CaRootList,
@@ -388,6 +390,18 @@ pub(crate) async fn unapplied_entries(client: &Client) -> Vec<UnappliedEntry> {
     report.unwrap_or_default().entries
 }
 
+/// Returns whether the only fault of `entry` is a `Destination` that no gateway links.
+fn is_unlinked_destination(entry: &UnappliedEntry) -> bool {
+    entry.warning.starts_with("Destination is not applied until") && !entry.warning.contains("; ")
+}
+
+/// Returns whether `entry` only repeats `problem`, the server's description of a missing link.
+pub(crate) fn repeats_missing_link(entry: &UnappliedEntry, problem: &str) -> bool {
+    is_unlinked_destination(entry)
+        && fold(problem)
+            .starts_with(&format!("no terminating gateway links {:?}", fold(&entry.name)))
+}
+
 /// Returns a warning for each config entry that is not fully applied, up to a limit.
 pub(crate) fn unapplied_findings<'a>(
     entries: impl IntoIterator<Item = &'a UnappliedEntry>,
@@ -399,6 +413,9 @@ pub(crate) fn unapplied_findings<'a>(
         let flags =
             format!("-kind {} -name {}", shell_quote(&entry.kind), shell_quote(&entry.name));
         let mend = match entry.partial {
+            true if is_unlinked_destination(entry) => {
+                "add it to Services in a terminating-gateway entry, and run that gateway".to_owned()
+            }
             true => format!(
                 "correct or remove these settings; lictor config read {flags} shows the entry"
             ),

@@ -6,6 +6,7 @@ mod entries;
 mod facts;
 mod gateways;
 mod judge;
+mod links;
 mod replication;
 mod traffic;
 mod wildcards;
@@ -23,7 +24,7 @@ use lictor_api::{
     types::{
         config_entry::unapplied::REPORT_PATH,
         gateway::{GATEWAYS_PATH, PATHS_PARAMETER},
-        traffic::{EMPTY_TARGETS_PATH, TRAFFIC_PATH},
+        traffic::EMPTY_TARGETS_PATH,
     },
 };
 use tokio::{task::JoinSet, time::timeout};
@@ -36,12 +37,13 @@ use super::{
         fetch, fetch_unfiltered, format_help, now,
         probe::{self, PortState, is_local},
         reach, send,
-        traffic::{fetch_evidence, no_leader},
+        traffic::{fetch_evidence, fetch_traffic, no_leader},
     },
     resolve::{DnsResult, probe_name},
 };
 use bypass::MeshBypassServices;
 use facts::{CriticalCheck, DnsProbe, DoctorFacts};
+use links::LinkReports;
 use replication::Federation;
 use wildcards::NamespaceWildcards;
 
@@ -147,6 +149,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         traffic: no_leader(),
         empty_targets: no_leader(),
         gateways: no_leader(),
+        links: LinkReports::default(),
         federation: Federation::default(),
         ports: BTreeMap::new(),
         dns: None,
@@ -156,15 +159,16 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
     (facts.ports, facts.dns, facts.webhook) =
         tokio::join!(probe_ports(&facts), probe_dns(&facts), probe_webhook(&facts));
     if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
-        let (calls, empty_targets, gateways, federation, ()) = tokio::join!(
-            fetch_evidence(client, TRAFFIC_PATH, &[]),
+        let (calls, empty_targets, gateways, links, federation, ()) = tokio::join!(
+            fetch_traffic(client, &[]),
             fetch_evidence(client, EMPTY_TARGETS_PATH, &[]),
             Box::pin(fetch_evidence(client, GATEWAYS_PATH, &[(PATHS_PARAMETER, "")])),
+            Box::pin(LinkReports::fetch(client)),
             Box::pin(Federation::fetch(client)),
             entries::retry_if_slow(client, &mut facts.unapplied),
         );
         (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
-        facts.gateways = gateways;
+        (facts.gateways, facts.links) = (gateways, links);
     }
     Ok(facts)
 }

@@ -25,7 +25,8 @@ pub(crate) fn entry_kind(kind: ServiceKind) -> &'static str {
 pub(crate) fn gateway_label(kind: ServiceKind, is_kubernetes: bool) -> &'static str {
     match kind {
         _ if is_kubernetes => "Kubernetes gateway",
-        ServiceKind::MeshGateway => "mesh-gateway",
+        ServiceKind::MeshGateway => "mesh gateway",
+        ServiceKind::TerminatingGateway => "terminating gateway",
         _ => entry_kind(kind),
     }
 }
@@ -45,7 +46,7 @@ pub(crate) fn read_command(kind: &str, name: &str) -> String {
 }
 
 pub(crate) fn start_command(kind: ServiceKind, name: &str) -> String {
-    let flag = gateway_label(kind, false).trim_end_matches("-gateway");
+    let flag = gateway_label(kind, false).trim_end_matches("gateway").trim_end_matches([' ', '-']);
     format!("lictor connect proxy -gateway {flag} -register -service {}", shell_quote(name))
 }
 

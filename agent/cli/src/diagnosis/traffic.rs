@@ -1,11 +1,11 @@
 //! Reads live traffic for `lictor explain` and `lictor doctor`, and describes it in words.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use http::StatusCode;
 use lictor_api::{
     client::Client,
-    types::traffic::{FailureCount, TrafficRow},
+    types::traffic::{FailureCount, TRAFFIC_PATH, TrafficRow, TrafficStatus, TrafficSummary},
 };
 use serde::de::DeserializeOwned;
 
@@ -48,6 +48,55 @@ pub(crate) async fn fetch_evidence<T: DeserializeOwned>(
     let is_filtered = is_filtered(&response);
     let value = decode(check_status(response, "'service:read'"))?;
     Ok(Some(Visible { value, is_filtered }))
+}
+
+pub(crate) async fn fetch_traffic(
+    client: &Client,
+    query: &[(&str, &str)],
+) -> Evidence<TrafficSummary> {
+    let mut traffic: Evidence<TrafficSummary> = fetch_evidence(client, TRAFFIC_PATH, query).await;
+    if let Ok(Some(summary)) = &mut traffic {
+        mark_gateway_recoveries(&mut summary.value.rows);
+    }
+    traffic
+}
+
+/// Calls that fail before a gateway is chosen have their own row, which gets no later successes.
+/// Marks such a row as recovered if a later call on its route has succeeded through a gateway.
+pub(crate) fn mark_gateway_recoveries(rows: &mut [TrafficRow]) {
+    let mut success_ages = BTreeMap::new();
+    for row in rows.iter().filter(|row| !row.gateway.is_empty()) {
+        let Some(age) = row.seconds_since_success else { continue };
+        let newest = success_ages.entry(route_key(row)).or_insert(age);
+        *newest = age.min(*newest);
+    }
+    for row in rows.iter_mut().filter(|row| row.gateway.is_empty() && row.has_last_call_failed) {
+        let counts = if row.status == TrafficStatus::Idle { &row.total } else { &row.recent };
+        // Other failures come from sidecars, which the target may have besides its gateways.
+        let has_reached_nothing = counts.failures.iter().all(|it| {
+            matches!(it.reason.as_str(), "no_endpoints" | "connect_failed" | "unsupported")
+        });
+        let success_age = success_ages.get(&route_key(row));
+        if has_reached_nothing
+            && success_age.is_some_and(|age| Some(*age) < row.seconds_since_failure)
+        {
+            row.has_last_call_failed = false;
+            row.status = row.status.min(TrafficStatus::Recovered);
+        }
+    }
+}
+
+fn route_key(row: &TrafficRow) -> [String; 7] {
+    [
+        &row.source,
+        &row.source_datacenter,
+        &row.destination,
+        &row.destination_datacenter,
+        &row.upstream,
+        &row.subset,
+        &row.route,
+    ]
+    .map(String::clone)
 }
 
 pub(crate) fn visible<T>(evidence: &Evidence<T>) -> Option<&T> {
@@ -140,6 +189,12 @@ pub(crate) fn is_application_error(reason: &str) -> bool {
 fn describe_reason(row: &TrafficRow, reason: &str) -> String {
     let meaning = match reason {
         "connect_failed" | "dial_failed" if row.is_outside_mesh => "the endpoint is unreachable",
+        "connect_failed" if !row.gateway.is_empty() => {
+            "a gateway is unreachable or refuses the connection"
+        }
+        "dial_failed" if !row.gateway.is_empty() => {
+            "the destination's gateway or sidecar cannot reach the application"
+        }
         "jwt_refused" => "a required JWT is missing or invalid",
         "external_denied" => "the ext-authz service denied the call or failed",
         "no_endpoints" => "no healthy instance",
@@ -158,6 +213,30 @@ fn describe_reason(row: &TrafficRow, reason: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn later_success_through_a_gateway_is_a_recovery() {
+        for (reason, success_age, expected) in [
+            ("no_endpoints", 1, TrafficStatus::Recovered),
+            ("no_endpoints", 9, TrafficStatus::Failing),
+            ("http_500", 1, TrafficStatus::Failing),
+        ] {
+            let mut rows: Vec<TrafficRow> = serde_json::from_value(serde_json::json!([
+                {"Status": "failing", "SecondsSinceFailure": 5, "HasLastCallFailed": true,
+                    "Recent": {"Failures": [{"Reason": reason, "Count": 3}]}},
+                {"Status": "ok", "Gateway": "egress", "SecondsSinceSuccess": success_age},
+            ]))
+            .unwrap();
+            mark_gateway_recoveries(&mut rows);
+            assert_eq!(rows[0].status, expected, "{reason} {success_age}");
+        }
+    }
+
+    #[test]
+    fn failure_through_a_gateway_does_not_blame_a_sidecar() {
+        let row = TrafficRow { gateway: "egress".to_owned(), ..TrafficRow::default() };
+        assert!(describe_reason(&row, "connect_failed").contains("a gateway is unreachable"));
+    }
 
     #[test]
     fn path_names_the_other_datacenter() {

@@ -4,11 +4,18 @@ use std::time::Duration;
 
 use lictor_api::{
     client::Client,
-    types::config_entry::unapplied::{REPORT_PATH, Report},
+    types::{
+        config_entry::unapplied::{REPORT_PATH, Report},
+        gateway::GatewayReport,
+    },
 };
 use tokio::time::timeout;
 
-use crate::diagnosis::{FetchError, Fetched, Finding, Verdict, decode, unapplied_findings};
+use crate::diagnosis::{
+    FetchError, Fetched, Finding, Verdict, decode, repeats_missing_link,
+    traffic::{Evidence, visible},
+    unapplied_findings,
+};
 
 /// Longer than the servers' own time limit for validating entries.
 const SLOW_REVIEW_TIMEOUT: Duration = Duration::from_secs(15);
@@ -26,7 +33,11 @@ pub(super) async fn retry_if_slow(client: &Client, report: &mut Fetched<Report>)
     }
 }
 
-pub(super) fn findings(report: &Fetched<Report>, has_leader: bool) -> Vec<Finding> {
+pub(super) fn findings(
+    report: &Fetched<Report>,
+    gateways: &Evidence<GatewayReport>,
+    has_leader: bool,
+) -> Vec<Finding> {
     let incomplete = |text: String| {
         let mend = "try again when the servers are less busy, or pass a token that can read fewer \
                     services";
@@ -34,7 +45,11 @@ pub(super) fn findings(report: &Fetched<Report>, has_leader: bool) -> Vec<Findin
     };
     match report {
         Ok(Report { entries, unchecked, .. }) => {
-            let mut findings = unapplied_findings(entries);
+            let problems =
+                visible(gateways).map(|it| it.path_problems.as_slice()).unwrap_or_default();
+            let mut findings = unapplied_findings(entries.iter().filter(|entry| {
+                !problems.iter().any(|it| repeats_missing_link(entry, &it.problem))
+            }));
             if *unchecked > 0 {
                 findings.push(incomplete(format!(
                     "{unchecked} config entries were not validated in time"

@@ -12,7 +12,10 @@ use lictor_api::types::{
 };
 use serde::Deserialize;
 
-use super::{bypass::MeshBypassServices, replication::Federation, wildcards::NamespaceWildcards};
+use super::{
+    bypass::MeshBypassServices, links::LinkReports, replication::Federation,
+    wildcards::NamespaceWildcards,
+};
 use crate::{
     diagnosis::{Fetched, probe::PortState, traffic::Evidence},
     resolve::DnsResult,
@@ -46,6 +49,7 @@ pub(super) struct DoctorFacts {
     pub(super) traffic: Evidence<TrafficSummary>,
     pub(super) empty_targets: Evidence<Vec<EmptyTarget>>,
     pub(super) gateways: Evidence<GatewayReport>,
+    pub(super) links: LinkReports,
     pub(super) federation: Federation,
     /// Port probe results by address.
     pub(super) ports: BTreeMap<String, PortState>,

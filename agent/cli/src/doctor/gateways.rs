@@ -13,7 +13,11 @@ use crate::diagnosis::{
 /// Maximum number of findings for each kind of problem.
 const MAX_LISTED: usize = 5;
 
-pub(super) fn findings(evidence: &Evidence<GatewayReport>, owners: &NameOwners) -> Vec<Finding> {
+pub(super) fn findings(
+    evidence: &Evidence<GatewayReport>,
+    unusable_links: Vec<Finding>,
+    owners: &NameOwners,
+) -> Vec<Finding> {
     let incomplete = |text: String| {
         Finding::new(Verdict::Unknown, GATEWAY, text, "check each route with lictor explain")
     };
@@ -31,6 +35,7 @@ pub(super) fn findings(evidence: &Evidence<GatewayReport>, owners: &NameOwners) 
     let paths = report.path_problems.iter();
     let paths = paths.map(|it| Finding::new(Verdict::Warning, GATEWAY, &it.problem, &it.fix));
     findings.extend(limit(paths, "gateways or links are missing"));
+    findings.extend(limit(unusable_links.into_iter(), "links may be unusable"));
     let denials = gateways.iter().flat_map(|gateway| {
         gateway.backends.iter().filter_map(move |backend| denial_finding(gateway, backend, owners))
     });
@@ -117,7 +122,7 @@ mod tests {
     fn check(report: Value) -> Vec<Finding> {
         let value = serde_json::from_value(report).unwrap();
         let owners = NameOwners::from_pairs(&[("*.shop", "shop")]);
-        findings(&Ok(Some(Visible { value, is_filtered: false })), &owners)
+        findings(&Ok(Some(Visible { value, is_filtered: false })), Vec::new(), &owners)
     }
 
     #[test]

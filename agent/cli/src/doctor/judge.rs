@@ -106,7 +106,11 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     let (replication, other_datacenters) = facts.federation.findings();
     findings.extend(replication);
     findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
-    findings.extend(gateways::findings(&facts.gateways, &facts.namespace_wildcards.owners));
+    findings.extend(gateways::findings(
+        &facts.gateways,
+        facts.links.warnings(),
+        &facts.namespace_wildcards.owners,
+    ));
     findings.extend(critical_services_finding(facts));
     findings.extend(advertised_address_finding(facts));
     findings.extend(clock_skew_findings(facts));
@@ -134,7 +138,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     }
     findings.extend(facts.mesh_bypass_services.bypass_warnings());
     findings.extend(facts.namespace_wildcards.warnings());
-    findings.extend(entries::findings(&facts.unapplied, has_leader));
+    findings.extend(entries::findings(&facts.unapplied, &facts.gateways, has_leader));
     // The summary quotes the first warning, which should be about this datacenter.
     findings.extend(other_datacenters);
     findings

@@ -306,15 +306,17 @@ fn sidecar_local_address(host: &str, port: u16) -> String {
 /// Describes the nodes on which a service runs. If the registered service name differs from `name`
 /// in letter case, the description includes the registered name.
 pub(super) fn describe_instances(name: &str, rows: &[CheckServiceNode]) -> String {
-    let nodes: Vec<&str> = rows.iter().map(|row| row.node.name.as_str()).collect();
+    let mut nodes: Vec<&str> = rows.iter().map(|row| row.node.name.as_str()).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
     let spelled = match rows.first() {
         Some(row) if row.service.service != *name => format!(" (as {})", row.service.service),
         _ => String::new(),
     };
     match nodes[..] {
         [] => format!("{name} has sidecars only"),
-        [node] => format!("{name}{spelled} runs on {node}"),
-        _ => format!("{name}{spelled} has {} instances, on {}", nodes.len(), nodes.join(", ")),
+        [node] if rows.len() == 1 => format!("{name}{spelled} runs on {node}"),
+        _ => format!("{name}{spelled} has {} instances, on {}", rows.len(), nodes.join(", ")),
     }
 }
 

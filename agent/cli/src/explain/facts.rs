@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use lictor_api::{
-    SpiffeId,
     names::join_host_port,
     types::{
         catalog::{ServiceKind, Upstream},
         config_entry::unapplied::UnappliedEntry,
         connect::CaRootList,
-        explain::{ExplainedSplit, ExplainedTarget, ForwardedRequest, RouteExplanation},
+        explain::{
+            ExplainedSplit, ExplainedTarget, ForwardedRequest, GatewayHop, RouteExplanation,
+        },
         gateway::{GatewayExplanation, is_gateway},
         gateway_api::{ObjectName, PodGateway},
         health::{CheckServiceNode, CheckStatus},
@@ -19,8 +20,8 @@ use lictor_api::{
     },
     upstream::is_other_datacenter,
 };
-use serde::Deserialize;
 
+pub(super) use crate::diagnosis::reports::ConnectionFailure;
 use crate::diagnosis::{
     FetchError, Fetched,
     mtls::MtlsModeSettings,
@@ -175,6 +176,15 @@ impl ExplainFacts {
         queries.map(|(_, upstream)| upstream.destination_name.as_str())
     }
 
+    /// Returns the failures of each reporting instance of a gateway.
+    pub(super) fn hop_reports(&self, hop: &GatewayHop) -> &[Vec<ConnectionFailure>] {
+        self.hop_facts(hop).map(|it| it.reports.as_slice()).unwrap_or_default()
+    }
+
+    pub(super) fn hop_facts(&self, hop: &GatewayHop) -> Option<&HopFacts> {
+        self.hops.iter().find(|it| it.entries.name == hop.name && it.datacenter == hop.datacenter)
+    }
+
     pub(super) fn remote_target(
         &self,
         split: &ExplainedSplit,
@@ -253,7 +263,8 @@ pub(super) struct HopFacts {
     /// Empty for the local datacenter.
     pub(super) datacenter: String,
     pub(super) entries: CatalogEntries,
-    pub(super) failures: Vec<ConnectionFailure>,
+    /// The failures of each healthy instance that reports.
+    pub(super) reports: Vec<Vec<ConnectionFailure>>,
 }
 
 /// The catalog entries of a service.
@@ -300,38 +311,6 @@ impl CatalogEntries {
 
 /// The admin address of a sidecar and its recent failures.
 pub(super) type SidecarFailures = (String, Fetched<Vec<ConnectionFailure>>);
-
-/// A connection failure recorded by a sidecar.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub(super) struct ConnectionFailure {
-    /// The service of the sidecar. Empty in status reports, and on an older sidecar's admin port.
-    pub(super) reporter: String,
-    pub(super) timestamp_seconds: i64,
-    /// Direction of the failed connection as seen by the sidecar: `inbound` or `outbound`.
-    pub(super) side: String,
-    /// The destination service.
-    pub(super) service: String,
-    /// Address of the other sidecar, or empty.
-    pub(super) peer: String,
-    /// SPIFFE ID of the other sidecar, or empty.
-    pub(super) identity: String,
-    pub(super) result: String,
-    pub(super) error: String,
-}
-
-impl ConnectionFailure {
-    pub(super) fn is_inbound(&self) -> bool {
-        self.side == "inbound"
-    }
-
-    /// Returns whether the other sidecar has the identity of `service`.
-    pub(super) fn is_from(&self, service: &str) -> bool {
-        let identity: Option<SpiffeId> = self.identity.parse().ok();
-        let name = identity.as_ref().and_then(SpiffeId::service_name);
-        name.is_some_and(|name| name.eq_ignore_ascii_case(service))
-    }
-}
 
 fn is_query(upstream: &Upstream) -> bool {
     upstream.destination_type == "prepared_query"

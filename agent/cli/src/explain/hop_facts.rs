@@ -9,11 +9,11 @@ use lictor_api::{
 };
 
 use super::{
-    evidence::fetch_failures,
     facts::{ExplainFacts, HopFacts},
     requests::catalog_entries,
     routing::all_splits,
 };
+use crate::diagnosis::reports::fetch_gateway_reports;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of gateways to examine.
@@ -49,6 +49,7 @@ async fn examine(config: &Config, hop: GatewayHop) -> Option<HopFacts> {
     if let Ok(rows) = &mut entries.instances {
         rows.retain(|row| row.service.kind == hop.kind);
     }
-    let failures = Box::pin(fetch_failures(&client, &entries.instances, None)).await;
-    Some(HopFacts { datacenter: hop.datacenter, entries, failures })
+    let instances = entries.instances.as_deref().unwrap_or_default();
+    let reports = Box::pin(fetch_gateway_reports(&client, instances)).await;
+    Some(HopFacts { datacenter: hop.datacenter, entries, reports })
 }

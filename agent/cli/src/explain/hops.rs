@@ -14,6 +14,7 @@ use super::{
 use crate::diagnosis::{
     FetchError, Finding, Verdict, format_duration,
     gateway::{GATEWAY, gateway_label, start_command},
+    links::{link_problem, unusable_link_finding},
     one_line,
 };
 
@@ -63,13 +64,15 @@ fn target_findings(
     }
     let on_refusal = if is_refused(target) { on_failure } else { Verdict::Warning };
     for hop in &target.gateways {
-        let examined = facts
-            .hops
-            .iter()
-            .find(|it| it.entries.name == hop.name && it.datacenter == hop.datacenter);
-        let health = Some(health_finding(hop, examined));
-        let failure = examined.and_then(|it| failure_finding(facts, target, hop, &it.failures));
-        let of_hop = [health, connection_finding(target, hop, on_refusal), failure];
+        let health = health_finding(target, hop, facts.hop_facts(hop));
+        let of_hop = match link_finding(facts, target, hop) {
+            Some(unusable) => [health, Some(unusable), None],
+            None => [
+                health,
+                connection_finding(target, hop, on_refusal),
+                failure_finding(facts, target, hop),
+            ],
+        };
         findings.extend(of_hop.into_iter().flatten().map(|it| in_datacenter(it, &hop.datacenter)));
     }
     if target.healthy.is_none() && target.gateways.iter().any(|it| it.healthy_instances.is_some()) {
@@ -83,19 +86,44 @@ fn target_findings(
     findings
 }
 
+/// Reports that a terminating gateway cannot serve the target.
+pub(super) fn link_finding(
+    facts: &ExplainFacts,
+    target: &ExplainedTarget,
+    hop: &GatewayHop,
+) -> Option<Finding> {
+    // The gateway repeats a problem that the servers have found in its entry.
+    if !hop.problem.is_empty() {
+        return None;
+    }
+    let finding = unusable_link_finding(&hop.name, &target.service, facts.hop_reports(hop))?;
+    let gateways = target.gateways.iter().filter(|it| it.kind == ServiceKind::TerminatingGateway);
+    let mut reports = gateways.flat_map(|it| facts.hop_reports(it));
+    // A target without instances gets no traffic, and has its own finding.
+    let is_broken =
+        target.healthy != Some(0) && reports.all(|it| link_problem(it, &target.service).is_some());
+    Some(if is_broken { Finding { verdict: Verdict::Broken, ..finding } } else { finding })
+}
+
 fn describe_hop(hop: &GatewayHop) -> String {
     format!("the {} {}", gateway_label(hop.kind, false), hop.name)
 }
 
 /// A stopped gateway is only a warning here, because the target's problem decides the verdict.
-fn health_finding(hop: &GatewayHop, examined: Option<&HopFacts>) -> Finding {
+fn health_finding(
+    target: &ExplainedTarget,
+    hop: &GatewayHop,
+    examined: Option<&HopFacts>,
+) -> Option<Finding> {
     let gateway = describe_hop(hop);
+    let is_in_problem =
+        hop.healthy_instances == Some(0) && target.problem.contains(gateway_label(hop.kind, false));
     let text = match hop.healthy_instances {
         None => {
             let missing = FetchError::Permission("'node:read' on every node".to_owned());
             let text = format!("the health of {gateway} is {missing}");
             let mend = Finding::unknown(GATEWAY, &missing).mend;
-            return Finding::new(Verdict::Unknown, GATEWAY, text, mend);
+            return Some(Finding::new(Verdict::Unknown, GATEWAY, text, mend));
         }
         Some(0) => format!("{gateway} has no healthy instance"),
         Some(1) => format!("{gateway} has 1 healthy instance"),
@@ -104,7 +132,9 @@ fn health_finding(hop: &GatewayHop, examined: Option<&HopFacts>) -> Finding {
     let cause = examined.and_then(|HopFacts { entries, .. }| {
         entries.instances.iter().flatten().find_map(|row| unhealthy_cause(entries, row))
     });
-    match cause {
+    Some(match cause {
+        Some((why, mend)) if is_in_problem => Finding::new(Verdict::Warning, GATEWAY, why, mend),
+        None if is_in_problem => return None,
         Some((why, mend)) => {
             Finding::new(Verdict::Warning, GATEWAY, format!("{text}; {why}"), mend)
         }
@@ -113,7 +143,7 @@ fn health_finding(hop: &GatewayHop, examined: Option<&HopFacts>) -> Finding {
             Finding::new(Verdict::Warning, GATEWAY, text, mend)
         }
         None => Finding::ok(GATEWAY, text),
-    }
+    })
 }
 
 /// Reports how a terminating gateway connects to the target, or why it refuses to.
@@ -140,7 +170,6 @@ fn failure_finding(
     facts: &ExplainFacts,
     target: &ExplainedTarget,
     hop: &GatewayHop,
-    failures: &[ConnectionFailure],
 ) -> Option<Finding> {
     let is_mesh = hop.kind == ServiceKind::MeshGateway;
     let is_relevant = |failure: &&ConnectionFailure| {
@@ -151,9 +180,11 @@ fn failure_finding(
         is_on_path
             && (is_shared || failure.is_from(&facts.source.name))
             && failure.result != "denied"
+            && !failure.is_unusable_link()
             && facts.now - failure.timestamp_seconds < RECENT_FAILURE_SECONDS
     };
-    let newest = failures.iter().filter(is_relevant).max_by_key(|it| it.timestamp_seconds)?;
+    let failures = facts.hop_reports(hop).iter().flatten();
+    let newest = failures.filter(is_relevant).max_by_key(|it| it.timestamp_seconds)?;
     let text = format!(
         "{} ago {} reported a failure: {}: {}",
         format_duration(facts.now - newest.timestamp_seconds),
@@ -161,14 +192,28 @@ fn failure_finding(
         newest.result,
         one_line(&newest.error)
     );
-    let mend = match is_mesh {
-        true => "check the gateway's log, and that it reaches the next gateway or sidecar",
-        false => {
-            "check the gateway's log, its token's 'service:write' on the service, the TLS \
-                  settings in its entry, and that it reaches the service"
+    Some(Finding::new(Verdict::Warning, "last failure", text, failure_advice(hop, newest)))
+}
+
+fn failure_advice(hop: &GatewayHop, failure: &ConnectionFailure) -> &'static str {
+    let is_mesh = hop.kind == ServiceKind::MeshGateway;
+    match failure.result.as_str() {
+        _ if is_mesh && failure.service == REMOTE_GATEWAYS => {
+            "check the WAN address (-wan-address) of the other datacenter's mesh gateways, and \
+             that this gateway reaches it"
         }
-    };
-    Some(Finding::new(Verdict::Warning, "last failure", text, mend))
+        _ if is_mesh => "check the gateway's log, and that it reaches the next gateway or sidecar",
+        "dial_failed" if hop.uses_tls == Some(false) => {
+            "check that the gateway reaches the service"
+        }
+        "dial_failed" => {
+            "check that the gateway reaches the service, and the TLS settings in its entry"
+        }
+        "revoked" => {
+            "connect again; the gateway closes connections after a change of intentions or root CAs"
+        }
+        _ => "look up the reason in docs/traffic/errors.md, and check the gateway's log",
+    }
 }
 
 fn describe_external(name: &str, external: &ExternalEndpoints) -> String {

@@ -19,8 +19,8 @@ use super::{
     service_backend, traffic,
 };
 use crate::diagnosis::{
-    DiagnosisReport, FetchError, Finding, Verdict, gateway::GATEWAY, traffic::TRAFFIC,
-    unapplied_findings,
+    DiagnosisReport, FetchError, Finding, Verdict, gateway::GATEWAY, repeats_missing_link,
+    traffic::TRAFFIC, unapplied_findings,
 };
 
 /// A failure of these steps can leave other calls working.
@@ -99,7 +99,10 @@ fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
     if has_instances || share == DestinationShare::All && !is_external {
         findings.push(destination);
     }
-    let unapplied = facts.unapplied.iter().filter(|entry| affects_connection(entry, facts));
+    let unapplied = facts.unapplied.iter().filter(|entry| {
+        affects_connection(entry, facts)
+            && !hops::own_targets(facts).any(|it| repeats_missing_link(entry, &it.problem))
+    });
     findings.extend(unapplied_findings(unapplied));
     findings.extend(remote::instance_findings(facts));
     findings.extend(routing::route_findings(facts));

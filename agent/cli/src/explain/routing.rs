@@ -218,7 +218,16 @@ fn target_finding(
                 true => "requests get 503 (x-lictor-reason: no_endpoints)",
                 false => "connections are closed",
             };
-            Finding::new(on_failure, "target", format!("{text}; {result}"), mend)
+            let text = format!("{text}; {result}");
+            if split.active().is_some_and(|target| is_unlinked_subset(target, facts)) {
+                let name = &facts.destination.name;
+                let text =
+                    format!("{name} has no sidecar, and no terminating gateway links it: {text}");
+                let mend = "add or correct its name in Services of a terminating-gateway entry, or \
+                            give it a sidecar";
+                return Finding::new(on_failure, "target", text, mend);
+            }
+            Finding::new(on_failure, "target", text, mend)
         }
         Some(_) if split.active_target > 0 => {
             let text = format!("{text}; failover is active{}", describe_order(split));
@@ -229,6 +238,17 @@ fn target_finding(
         }
         Some(_) => Finding::ok("target", format!("{text}{}", describe_order(split))),
     }
+}
+
+/// Returns whether a subset is empty because no instance of its service is reachable from the mesh.
+fn is_unlinked_subset(target: &ExplainedTarget, facts: &ExplainFacts) -> bool {
+    let entries = &facts.destination;
+    is_destination(target, facts)
+        && !target.subset.is_empty()
+        && target.problem.is_empty()
+        && !entries.is_linked
+        && entries.endpoints.as_ref().is_ok_and(Vec::is_empty)
+        && entries.instances.as_ref().is_ok_and(|rows| !rows.is_empty())
 }
 
 fn target_advice(facts: &ExplainFacts, split: &ExplainedSplit) -> String {

@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 
 use lictor_api::{
     contract::{META_POD_UID, SERF_CHECK_ID},
-    names::fold,
+    names::{fold, prefix},
     spiffe::is_service_name,
     types::{
         catalog::ServiceKind,
         config_entry::{
-            ConfigEntry, LinkedService, ServiceDefaults, TERMINATING_GATEWAY, TerminatingGateway,
+            ConfigEntry, LinkedService, ServiceDefaults, ServiceResolver, TERMINATING_GATEWAY,
+            TerminatingGateway,
         },
         explain::GatewayHop,
         gateway::PathProblem,
@@ -28,10 +29,12 @@ use lictor_core::{
     },
 };
 
-use crate::targets::{Catalogs, ResolvedTarget};
+use crate::targets::{Catalogs, ResolvedTarget, has_healthy_gateway};
 
 /// Maximum number of alternative gateways that are listed for one hop.
 const MAX_LISTED_GATEWAYS: usize = 16;
+/// Maximum length of a subset filter in a problem.
+const MAX_FILTER_BYTES: usize = 200;
 
 /// The gateways on the way to one target.
 #[derive(Debug, Default)]
@@ -174,7 +177,9 @@ impl<'a> PathFinder<'a> {
         };
         let gateways = self.group(configured, Some(link));
         if target.healthy == 0 {
-            path.problem.get_or_insert(unreachable_link(target, &gateways));
+            let problem = self.unmatched_filter(target, link);
+            path.problem
+                .get_or_insert(problem.unwrap_or_else(|| unreachable_link(target, &gateways)));
         }
         let has_no_port =
             target.external.as_ref().is_some_and(|it| it.healthy > 0 && it.addresses.is_empty());
@@ -191,6 +196,24 @@ impl<'a> PathFinder<'a> {
             }
             path.hops.push(hop);
         }
+    }
+
+    /// Returns a problem if only the subset's filter leaves a linked target without endpoints.
+    fn unmatched_filter(self, target: &ResolvedTarget, link: &Link) -> Option<PathProblem> {
+        let ResolvedTarget { service, subset, .. } = target;
+        let resolver = self.catalogs.state.config_entries.find::<ServiceResolver>(service)?;
+        let filter = prefix(&resolver.subsets.get(subset)?.filter, MAX_FILTER_BYTES);
+        let has_instance = link.instances().any(|it| it.status != CheckStatus::Critical);
+        (!filter.is_empty() && has_instance && has_healthy_gateway(link)).then(|| PathProblem {
+            problem: format!(
+                "the filter of subset {subset:?} matches no healthy external instance of \
+                 {service:?}: {filter}"
+            ),
+            fix:
+                "correct the filter in the service-resolver entry, or register a healthy instance \
+                  that matches it"
+                    .to_owned(),
+        })
     }
 
     /// Groups the gateways of `link` by name. The result includes `configured`, even if they do not

@@ -1,6 +1,9 @@
 //! Finds the missing terminating gateways, links and mesh gateways of the whole datacenter.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use lictor_api::{
     names::fold,
@@ -24,6 +27,7 @@ use crate::{
     inspection::Inspection,
     mesh_gateway::target_mode,
     routing::remote_datacenter,
+    targets::has_healthy_gateway,
 };
 
 /// Maximum number of problems in a report.
@@ -125,7 +129,9 @@ pub fn find_path_problems(
         missing_mesh_gateway(finder, datacenter.as_deref(), example)
     });
     let gateways = entries.list(TERMINATING_GATEWAY).take_while(|_| is_in_time());
-    let stopped = gateways.filter_map(|entry| stopped_gateway(finder, entry.name()));
+    let used = LazyCell::new(|| used_destinations(inspection));
+    let is_used = |destination: &str| used.contains(&*fold(destination));
+    let stopped = gateways.filter_map(|entry| stopped_gateway(finder, entry.name(), is_used));
     let defaults = entries.list(SERVICE_DEFAULTS).take_while(|_| is_in_time());
     let unlinked = defaults.filter_map(|entry| match &**entry {
         ConfigEntry::ServiceDefaults(it)
@@ -152,7 +158,33 @@ fn missing_mesh_gateway(
     Some(PathProblem { problem: format!("{example}, but {problem}"), fix })
 }
 
-fn stopped_gateway(finder: PathFinder<'_>, name: &str) -> Option<PathProblem> {
+/// Returns the linked destinations that registered proxies may call locally, in lower case.
+fn used_destinations(inspection: Inspection<'_>) -> BTreeSet<String> {
+    let state = inspection.state;
+    let mut used = BTreeSet::new();
+    for instance in state.catalog.instances().take_while(|_| !(inspection.is_expired)()) {
+        let proxy = &**instance.service;
+        let caller = proxy.proxy_identity().filter(|name| inspection.may_read_service(name));
+        let Some(caller) = caller else { continue };
+        if proxy.proxy.mode == "transparent" {
+            return state.catalog.destinations().map(|it| fold(it.as_str()).into_owned()).collect();
+        }
+        for upstream in &proxy.proxy.upstreams {
+            if !is_other_datacenter(&upstream.datacenter, inspection.datacenter)
+                && let Some(service) = upstream_service(state, caller, upstream)
+            {
+                used.insert(fold(&service).into_owned());
+            }
+        }
+    }
+    used
+}
+
+fn stopped_gateway(
+    finder: PathFinder<'_>,
+    name: &str,
+    is_used: impl Fn(&str) -> bool,
+) -> Option<PathProblem> {
     let catalog = &finder.catalogs.state.catalog;
     let is_running = catalog.service_instances(name).any(|it| {
         it.service.kind == ServiceKind::TerminatingGateway && it.status != CheckStatus::Critical
@@ -160,7 +192,14 @@ fn stopped_gateway(finder: PathFinder<'_>, name: &str) -> Option<PathProblem> {
     if is_running || !finder.may_read(name) || !finder.sees_all_nodes() {
         return None;
     }
-    let mut links = catalog.services_linked_by(name).filter(|link| finder.may_read(&link.name));
+    let mut links = catalog.services_linked_by(name).filter(|link| {
+        // Entries are replicated, so the service may exist only in another datacenter.
+        let is_needed = match link.destination {
+            Some(_) => is_used(link.name.as_str()),
+            None => link.instances().next().is_some(),
+        };
+        is_needed && !has_healthy_gateway(link) && finder.may_read(&link.name)
+    });
     let first = links.next()?.name.as_str();
     let others = match links.count() {
         0 => String::new(),

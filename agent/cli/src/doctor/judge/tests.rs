@@ -61,6 +61,7 @@ fn healthy_facts() -> DoctorFacts {
         traffic: Ok(Some(Visible::default())),
         empty_targets: Ok(Some(Visible::default())),
         gateways: Ok(Some(Visible::default())),
+        links: crate::doctor::links::LinkReports::default(),
         federation: Federation::default(),
         ports: BTreeMap::from([("10.0.0.1:8301".to_owned(), PortState::Open)]),
         dns: Some(DnsProbe {
@@ -406,4 +407,16 @@ fn suggests_more_replicas_without_a_leader_on_kubernetes() {
     let findings = evaluate_facts(&facts);
     let leader = findings.iter().find(|finding| finding.subject == "leader").unwrap();
     assert!(leader.mend.contains("server.replicas"), "{leader:?}");
+}
+
+#[test]
+fn unlinked_destination_is_reported_once() {
+    let entry = json!({"Kind": "service-defaults", "Name": "site", "Partial": true,
+        "Warning": "Destination is not applied until a terminating-gateway entry links it"});
+    let problem = "no terminating gateway links \"site\", so its Destination has no effect";
+    assert_fault_is_reported(Verdict::Warning, problem, |facts| {
+        facts.unapplied = Ok(from_json(json!({"Entries": [entry]})));
+        let value = from_json(json!({"PathProblems": [{"Problem": problem, "Fix": "link it"}]}));
+        facts.gateways = Ok(Some(Visible { value, is_filtered: false }));
+    });
 }

@@ -1,6 +1,8 @@
 //! Adds a sidecar's error message and a next step to failed calls.
 
 use lictor_api::types::{
+    catalog::ServiceKind,
+    explain::GatewayHop,
     gateway::parse_service_host,
     traffic::{FailureCount, TrafficRow},
 };
@@ -17,6 +19,8 @@ use crate::{
     },
     explain::{
         facts::{ConnectionFailure, ExplainFacts},
+        hops::link_finding,
+        remote::in_datacenter,
         routing::all_splits,
     },
 };
@@ -93,18 +97,49 @@ fn gateway_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Optio
     let target = splits.flat_map(|split| &split.targets).find(|target| {
         target.service.eq_ignore_ascii_case(&row.destination)
             && target.datacenter.eq_ignore_ascii_case(&row.destination_datacenter)
+            && (row.subset.is_empty() || target.subset == row.subset)
     })?;
+    // A gateway that was never registered is not among the target's gateways.
+    if reason == "no_endpoints" && !target.fix.is_empty() {
+        return Some(target.fix.clone());
+    }
     let (first, last) = (target.gateways.first()?, target.gateways.last()?);
-    let service = &target.service;
+    let unusable = target.gateways.iter().find_map(|hop| {
+        link_finding(facts, target, hop).map(|it| in_datacenter(it, &hop.datacenter).mend)
+    });
+    let is_remote =
+        |hop: &&GatewayHop| hop.kind == ServiceKind::MeshGateway && !hop.datacenter.is_empty();
+    let wan = target.gateways.iter().find(is_remote).map(|hop| {
+        format!(
+            "check that the WAN address (-wan-address) of {} in datacenter {} is correct and \
+             reachable; then ",
+            hop.name, hop.datacenter
+        )
+    });
+    let (service, wan) = (&target.service, wan.unwrap_or_default());
+    // A call without a gateway has gone to a sidecar, if the target has any.
+    let has_sidecar = facts.is_destination(service)
+        && facts.destination.endpoints.iter().flatten().next().is_some();
+    let is_terminated =
+        last.kind == ServiceKind::TerminatingGateway && !(has_sidecar && row.gateway.is_empty());
     match reason {
-        "no_endpoints" if !target.fix.is_empty() => Some(target.fix.clone()),
+        "connect_failed" | "handshake_failed" | "dial_failed" if unusable.is_some() => unusable,
         "connect_failed" => Some(format!(
-            "check that the gateway {} runs, and that the caller reaches its address",
+            "{wan}check that the gateway {} runs, and that the caller reaches its address",
             first.name
         )),
         "handshake_failed" => Some(format!(
-            "check the log of each gateway on the way to {service}, starting with {}",
+            "{wan}check the log of each gateway on the way to {service}, starting with {}",
             first.name
+        )),
+        "denied" if is_terminated => Some(format!(
+            "allow the calls with an intention; if one allows them, check the log of the gateway \
+             {} for the cause and for a lost connection to the servers",
+            last.name
+        )),
+        "jwt_refused" if is_terminated => Some(format!(
+            "send a valid JWT; the log of the gateway {} says why one was refused",
+            last.name
         )),
         "dial_failed" if target.external.is_some() => Some(format!(
             "check that the gateway {} reaches {service}, and the TLS settings in its entry",

@@ -190,3 +190,31 @@ fn report_lists_missing_gateways_and_links() {
     store(&mut state, entry("terminating-gateway", "egress", json!({"Services": [{"Name": "*"}]})));
     assert!(problems(&state, &remote_with_gateway("passing"), None).is_empty());
 }
+
+#[test]
+fn stopped_gateway_is_reported_only_if_local_callers_need_it() {
+    let mut state = mesh_with_external_db();
+    register_gateway(&mut state, "terminating-gateway", "egress", "passing");
+    add_destination(&mut state, "site");
+    let services = json!({"Services": [{"Name": "db"}, {"Name": "far"}, {"Name": "site"}]});
+    store(&mut state, entry("terminating-gateway", "egress2", services));
+    assert!(problems(&state, &RemoteMesh::default(), None).is_empty());
+
+    let sidecar = json!({"Kind": "connect-proxy", "Service": "web-proxy", "Port": 21000,
+        "Proxy": {"DestinationServiceName": "web", "Mode": "transparent"}});
+    register_instance(&mut state, sidecar, "passing");
+    assert_eq!(
+        problems(&state, &RemoteMesh::default(), None),
+        ["the terminating gateway \"egress2\" links \"site\", but has no healthy instance"]
+    );
+}
+
+#[test]
+fn filter_without_a_matching_external_instance_is_named() {
+    let mut state = mesh_with_external_db();
+    register_gateway(&mut state, "terminating-gateway", "egress", "passing");
+    let subsets =
+        json!({"DefaultSubset": "v9", "Subsets": {"v9": {"Filter": "Service.Port == 9"}}});
+    store(&mut state, entry("service-resolver", "db", subsets));
+    assert_blocked(&target(&state, DB), "instance of \"db\": Service.Port == 9");
+}

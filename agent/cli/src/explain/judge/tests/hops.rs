@@ -4,11 +4,12 @@ use serde_json::{Value, json};
 
 use super::{
     NOW, assert_fault_is_reported, explain_summary, from_json, health_entry_json, healthy_facts,
-    routing::allowed_split,
+    routing::{allowed_split, route_to},
 };
 use crate::{
-    diagnosis::{FetchError, Verdict},
+    diagnosis::{FetchError, Finding, Verdict, traffic::Visible},
     explain::{
+        catalog::describe_instances,
         facts::{CatalogEntries, ExplainFacts, HopFacts, RemoteTarget},
         judge::evaluate_facts,
         remote_facts::{add_targets, select_calls},
@@ -66,7 +67,7 @@ fn linked_destination_needs_no_registration_or_sidecar() {
     let mut facts = healthy_facts();
     call(&mut facts, &linked(json!({})));
     let texts = [
-        "the terminating-gateway egress has 1 healthy instance",
+        "the terminating gateway egress has 1 healthy instance",
         "db has a Destination, at db.example.com:5432",
         "web -> egress -> db",
         "no intention matches, and the default allows it",
@@ -123,7 +124,8 @@ fn recent_failure_of_the_gateway_is_shown() {
             let failures = from_json(json!([{"TimestampSeconds": NOW - age, "Side": "inbound",
                 "Service": service, "Result": "dial_failed", "Error": "unknown issuer"}]));
             let entries = unregistered("egress");
-            facts.hops = vec![HopFacts { datacenter: String::new(), entries, failures }];
+            facts.hops =
+                vec![HopFacts { datacenter: String::new(), entries, reports: vec![failures] }];
         });
     }
 }
@@ -145,7 +147,7 @@ fn other_datacenter_adds_its_tls_setting_and_its_problem() {
     respond_from_dc2(&mut facts, &linked(json!({})));
     let texts = [
         "calls to db in datacenter dc2 use the mesh gateway mode local",
-        "in datacenter dc2, the terminating-gateway egress connects to db with TLS, and verifies \
+        "in datacenter dc2, the terminating gateway egress connects to db with TLS, and verifies \
          its host name or IP address",
         "web -> near -> far in datacenter dc2 -> egress in datacenter dc2 -> db in datacenter dc2",
     ];
@@ -156,4 +158,99 @@ fn other_datacenter_adds_its_tls_setting_and_its_problem() {
         let there = json!({"Service": "db", "Healthy": 0, "Problem": "not linked", "Fix": "link"});
         respond_from_dc2(facts, &there);
     });
+}
+
+fn report_from_egress(facts: &mut ExplainFacts, reports: Value) {
+    let (entries, reports) = (unregistered("egress"), from_json(reports));
+    facts.hops = vec![HopFacts { datacenter: String::new(), entries, reports }];
+}
+
+fn fail_calls(facts: &mut ExplainFacts, reason: &str, datacenter: &str) {
+    let row = json!({"Source": "web", "Destination": "db", "DestinationDatacenter": datacenter,
+        "Status": "failing", "HasLastCallFailed": true,
+        "Recent": {"Requests": 1, "Errors": 1, "Failures": [{"Reason": reason, "Count": 1}]}});
+    let value = from_json(json!({"Rows": [row]}));
+    facts.traffic = Ok(Some(Visible { value, is_filtered: false }));
+}
+
+fn problems(facts: &ExplainFacts) -> Vec<Finding> {
+    evaluate_facts(facts).into_iter().filter(|it| it.verdict != Verdict::Ok).collect()
+}
+
+#[test]
+fn unusable_link_is_broken_if_all_instances_report_it() {
+    let unusable = json!({"TimestampSeconds": NOW - 9000, "Side": "inbound", "Service": "db",
+        "Result": "link_unusable",
+        "Error": "token with AccessorID 'a1' lacks permission 'service:write' on \"db\""});
+    let mut facts = healthy_facts();
+    call(&mut facts, &linked(json!({})));
+    report_from_egress(&mut facts, json!([[unusable], []]));
+    assert_eq!(Vec::from_iter(problems(&facts).iter().map(|it| it.verdict)), [Verdict::Warning]);
+
+    report_from_egress(&mut facts, json!([[unusable], [unusable]]));
+    fail_calls(&mut facts, "connect_failed", "");
+    let found = problems(&facts);
+    let fix = "lictor acl token update -accessor-id a1 -append-service-identity db";
+    assert!(found.len() == 2 && found.iter().all(|it| it.mend.ends_with(fix)), "{found:?}");
+    assert!(explain_summary(&facts).starts_with("web does not reach db: the terminating gateway"));
+}
+
+#[test]
+fn stopped_gateway_and_missing_link_are_reported_once() {
+    let stopped = "no terminating gateway of \"db\" has a healthy instance";
+    let mut facts = healthy_facts();
+    call(&mut facts, &linked(json!({"Healthy": 0, "Gateways": [egress(0)], "Problem": stopped})));
+    assert_eq!(problems(&facts).len(), 1, "{:?}", problems(&facts));
+
+    let unlinked = "no terminating gateway links \"db\", so its Destination has no effect";
+    call(&mut facts, &json!({"Service": "db", "Healthy": 0, "Problem": unlinked}));
+    facts.unapplied = from_json(json!([{"Kind": "service-defaults", "Name": "db", "Partial": true,
+        "Warning": "Destination is not applied until a terminating-gateway entry links it"}]));
+    assert_eq!(problems(&facts).len(), 1, "{:?}", problems(&facts));
+}
+
+#[test]
+fn failed_calls_get_the_fix_of_their_gateway() {
+    let far = json!({"Kind": "mesh-gateway", "Name": "far", "Datacenter": "dc2",
+        "HealthyInstances": 1});
+    let remote = json!({"Service": "db", "Datacenter": "dc2", "Healthy": 1, "Gateways": [far]});
+    let missing = json!({"Service": "db", "Datacenter": "dc2", "Healthy": 0, "Problem": "none",
+        "Fix": "run a mesh gateway"});
+    for (target, reason, fix) in [
+        (missing, "no_endpoints", "run a mesh gateway"),
+        (remote, "connect_failed", "(-wan-address) of far in datacenter dc2"),
+        (linked(json!({})), "jwt_refused", "the log of the gateway egress"),
+    ] {
+        let mut facts = healthy_facts();
+        call(&mut facts, &target);
+        fail_calls(&mut facts, reason, target["Datacenter"].as_str().unwrap_or_default());
+        let finding = problems(&facts).pop().unwrap();
+        assert!(finding.subject == "traffic" && finding.mend.contains(fix), "{finding:?}");
+    }
+}
+
+#[test]
+fn revoked_connection_does_not_blame_the_gateway_settings() {
+    let mut facts = healthy_facts();
+    call(&mut facts, &linked(json!({})));
+    let failure = json!({"TimestampSeconds": NOW, "Service": "db", "Result": "revoked"});
+    report_from_egress(&mut facts, json!([[failure]]));
+    assert!(problems(&facts)[0].mend.starts_with("connect again"));
+}
+
+#[test]
+fn subset_without_a_link_blames_the_link() {
+    let mut facts = healthy_facts();
+    facts.destination.endpoints = Ok(Vec::new());
+    let subset = json!([{"Service": "db", "Subset": "v1", "Healthy": 0}]);
+    route_to(&mut facts, &json!([allowed_split(100, &subset)]));
+    let summary = explain_summary(&facts);
+    assert!(summary.starts_with("web does not reach db: db has no sidecar, and no"), "{summary}");
+}
+
+#[test]
+fn node_with_two_instances_is_listed_once() {
+    let rows = healthy_facts().destination.instances.unwrap();
+    let rows = [rows[0].clone(), rows[0].clone()];
+    assert_eq!(describe_instances("db", &rows), "db has 2 instances, on n1");
 }

@@ -1,0 +1,97 @@
+//! Reads the status reports of sidecars and gateways from the leader.
+
+use futures_util::future::join_all;
+use lictor_api::{
+    SpiffeId,
+    client::{Client, escape},
+    types::health::{CheckServiceNode, CheckStatus},
+};
+use serde::Deserialize;
+
+use super::fetch;
+
+/// Maximum number of proxies per service whose status report is read.
+const MAX_REPORTS_PER_SERVICE: usize = 8;
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct SidecarReport {
+    failures: Vec<ReportedFailure>,
+}
+
+#[derive(Deserialize)]
+struct ReportedFailure {
+    #[serde(rename = "Time")]
+    time: String,
+    #[serde(flatten)]
+    failure: ConnectionFailure,
+}
+
+/// A connection failure recorded by a sidecar.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct ConnectionFailure {
+    /// The service of the sidecar. Empty in status reports, and on an older sidecar's admin port.
+    pub(crate) reporter: String,
+    pub(crate) timestamp_seconds: i64,
+    /// Direction of the failed connection as seen by the sidecar: `inbound` or `outbound`.
+    pub(crate) side: String,
+    /// The destination service.
+    pub(crate) service: String,
+    /// Address of the other sidecar, or empty.
+    pub(crate) peer: String,
+    /// SPIFFE ID of the other sidecar, or empty.
+    pub(crate) identity: String,
+    pub(crate) result: String,
+    pub(crate) error: String,
+}
+
+impl ConnectionFailure {
+    pub(crate) fn is_inbound(&self) -> bool {
+        self.side == "inbound"
+    }
+
+    /// Returns whether the other sidecar has the identity of `service`.
+    pub(crate) fn is_from(&self, service: &str) -> bool {
+        let identity: Option<SpiffeId> = self.identity.parse().ok();
+        let name = identity.as_ref().and_then(SpiffeId::service_name);
+        name.is_some_and(|name| name.eq_ignore_ascii_case(service))
+    }
+
+    /// Returns whether a terminating gateway cannot serve `self.service` at all. The gateway reports
+    /// this until it is fixed, so its age does not matter.
+    pub(crate) fn is_unusable_link(&self) -> bool {
+        self.result == "link_unusable"
+    }
+}
+
+/// Returns the failures of each proxy that has a report.
+pub(crate) async fn fetch_reports(
+    client: &Client,
+    proxies: &[CheckServiceNode],
+) -> Vec<Vec<ConnectionFailure>> {
+    let proxies = proxies.iter().take(MAX_REPORTS_PER_SERVICE);
+    let reports = join_all(proxies.map(|proxy| fetch_report(client, proxy))).await;
+    reports.into_iter().flatten().collect()
+}
+
+/// Like [`fetch_reports`], but skips critical instances, which get no connections.
+pub(crate) async fn fetch_gateway_reports(
+    client: &Client,
+    instances: &[CheckServiceNode],
+) -> Vec<Vec<ConnectionFailure>> {
+    let mut healthy = instances.to_vec();
+    healthy.retain(|row| row.checks.iter().all(|check| check.status != CheckStatus::Critical));
+    fetch_reports(client, &healthy).await
+}
+
+async fn fetch_report(client: &Client, proxy: &CheckServiceNode) -> Option<Vec<ConnectionFailure>> {
+    let path = format!("/v1/internal/ui/sidecar/{}", escape(proxy.service.id.as_str()));
+    let report: SidecarReport =
+        fetch(client, &path, &[("node", proxy.node.name.as_str())], "").await.ok()?;
+    let failures = report.failures.into_iter().filter_map(|ReportedFailure { time, failure }| {
+        let timestamp_seconds = time.parse::<jiff::Timestamp>().ok()?.as_second();
+        Some(ConnectionFailure { timestamp_seconds, ..failure })
+    });
+    Some(failures.collect())
+}
