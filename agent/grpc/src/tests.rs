@@ -85,7 +85,7 @@ impl TestAgent {
         let agent = running.agent().clone();
         let routes = service(agent.clone(), shutdown.clone());
         let serving = tokio::spawn(serve(
-            Api { agent, routes: &[] },
+            Api { agent, routes: lictor_http::endpoints::ROUTES },
             vec![Listener::Tcp(listener)],
             Some(Grpc { routes, listeners: vec![Listener::Tcp(grpc_listener)] }),
             limits,

@@ -96,9 +96,11 @@ impl Egress {
             let service = json!({"Name": name, "Port": 8080});
             host.start_sidecar(service, &proxy, &create_token(&server, &[name]));
         }
-        // The agent and the sidecar run as root, whose connections are not redirected.
+        // The agent and the sidecar run as root, whose connections are not redirected. The kernel
+        // redirects a connection to a virtual IP only if it has a route.
         let output = shop.machine.sh(&format!(
-            "consul connect redirect-traffic -token={MANAGEMENT_TOKEN} -proxy-uid 0 \
+            "ip route add 240.0.0.0/4 dev eth0 && \
+             consul connect redirect-traffic -token={MANAGEMENT_TOKEN} -proxy-uid 0 \
              -proxy-inbound-port 21000 -exclude-inbound-port 8301"
         ));
         assert!(output.status.success(), "{output:?}");

@@ -202,7 +202,7 @@ fn describe_reason(row: &TrafficRow, reason: &str) -> String {
         "invalid_route" => "the gateway cannot serve the route",
         "connect_failed" => "the destination's sidecar is unreachable",
         "handshake_failed" | "identity_refused" => "mTLS failed",
-        "dial_failed" => "the destination's sidecar cannot reach its application",
+        "dial_failed" => "the destination's proxy cannot reach its application or service",
         "upstream_reset" => "the destination sent no valid response",
         _ if is_application_error(reason) => "an error response of the application",
         _ => return reason.to_owned(),

@@ -131,9 +131,13 @@ impl<'a> PathFinder<'a> {
             return None;
         }
         let defaults = entries.find::<ServiceDefaults>(service);
-        let problem = if defaults.is_some_and(|entry| entry.destination.is_some()) {
+        let has_destination = defaults.is_some_and(|entry| entry.destination.is_some());
+        // In a mesh without terminating gateways, a registered service more likely needs a sidecar.
+        let has_gateways = entries.list(TERMINATING_GATEWAY).next().is_some();
+        let problem = if has_destination {
             format!("no terminating gateway links {service:?}, so its Destination has no effect")
-        } else if catalog.service_instances(service).next().is_some_and(is_external) {
+        } else if has_gateways && catalog.service_instances(service).next().is_some_and(is_external)
+        {
             format!(
                 "{service:?} is registered without a sidecar, and no terminating gateway links it"
             )
@@ -149,7 +153,10 @@ impl<'a> PathFinder<'a> {
         let is_too_old = self.catalogs.state.cluster.feature_level < LINKED_SERVICES_LEVEL;
         let fix = match is_listed && is_too_old {
             true => "upgrade all servers, because the terminating-gateway entry applies only then",
-            false => "add it to Services in a terminating-gateway entry, and run that gateway",
+            false if has_destination => {
+                "add it to Services in a terminating-gateway entry, and run that gateway"
+            }
+            false => "give it a sidecar, or add it to Services in a terminating-gateway entry",
         };
         Some(PathProblem { problem, fix: fix.to_owned() })
     }
