@@ -3,11 +3,10 @@
 //! INVARIANT: a chain is compiled again only if one of its config entries has changed. The
 //! endpoints of a target are selected again only if one of its instances has changed.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    iter,
-    sync::Arc,
-};
+mod gateways;
+mod prepared_query;
+
+use std::{collections::BTreeSet, sync::Arc};
 
 use lictor_api::{
     ServiceName,
@@ -30,7 +29,7 @@ use lictor_core::{
 use prost::Message as _;
 
 use super::{
-    CompileOptions, FoundQuery,
+    CompileOptions,
     cache::{
         ChainInputs, ChainKey, CompileCache, ResolvedPort, RestrictedViewer, ServicePortsKey,
         SharedCandidates, SharedChain, TargetInputs, TargetKey, UpstreamInputs, UpstreamKey,
@@ -38,21 +37,16 @@ use super::{
     config::{Endpoint, ResolvedUpstream},
     endpoints::{Candidates, CatalogReader, TargetSelector, is_visible, pod_endpoint},
     failover::FindCandidates,
-    gateway_hops::{MeshGateways, check_query},
+    gateway_hops::MeshGateways,
     memo::{Computed, Identity},
-    upstream_chain::{ChainContext, ChainOptions, UpstreamChain, UpstreamResolver, UpstreamTarget},
+    upstream_chain::{ChainContext, ChainOptions, UpstreamChain},
     upstream_settings::UpstreamSettings,
 };
 use crate::{
     chain::Location,
     locality::Locality,
-    mesh_gateway::target_mode,
     remote::{RemoteKey, RemoteMesh},
-    routing::{
-        SubsetFilter, TARGET_KINDS, add_chain_targets, has_chain, route_to_service, service_key,
-    },
-    server_name::destination_subset,
-    targets::query_failover,
+    routing::{TARGET_KINDS, add_chain_targets, has_chain, service_key},
 };
 
 /// The approximate memory use of a cluster or a route, without its strings and lists.
@@ -195,38 +189,6 @@ impl MeshView {
         })
     }
 
-    /// Like [`Self::resolve`], for one address of the destination of the chain's service.
-    pub(super) fn resolve_destination(
-        &self,
-        chain: &SharedChain,
-        address: &str,
-    ) -> ResolvedUpstream {
-        let subset_name = &destination_subset(address);
-        self.resolve_with(&chain.chain, &|target| {
-            let link = self.link(target).filter(|_| target.is_local(chain.key.service.as_str()));
-            let Some(link) = link else { return self.find_authorized(chain, target) };
-            let (mut candidates, subset) = (Candidates::default(), SubsetFilter::all());
-            let target = TargetSelector { subset_name, subset, ..*target };
-            self.reader().add_terminating_gateways(&mut candidates, &target, link)?;
-            Ok(candidates.share())
-        })
-    }
-
-    /// Returns the instances of a local target, as a mesh gateway connects to them.
-    pub(super) fn resolve_passthrough(&self, target: &TargetSelector<'_>) -> Arc<ResolvedUpstream> {
-        let key = UpstreamKey::MeshGatewayBackend(self.target_key(target));
-        self.resolve_once(key, self.inputs([&service_key(target.service)], &[]), || {
-            let found = self.find_candidates(target).unwrap_or_default();
-            let endpoints = found.tiers.iter().flat_map(|tier| tier.iter()).map(|it| Endpoint {
-                spiffe_id: String::new(),
-                gateway: None,
-                is_plaintext: true,
-                ..it.clone()
-            });
-            ResolvedUpstream::from_endpoints(endpoints.collect(), None)
-        })
-    }
-
     fn find_authorized(
         &self,
         chain: &SharedChain,
@@ -250,62 +212,6 @@ impl MeshView {
             self.mesh_gateways(),
             find_candidates,
         )
-    }
-
-    /// Returns the endpoints that a prepared query selects, here or else in its failover targets.
-    /// Also returns the subscriptions to other datacenters that the result needs.
-    pub(super) fn resolve_query(
-        &self,
-        found: &FoundQuery,
-        options: ChainOptions<'_>,
-    ) -> (Arc<ResolvedUpstream>, Vec<RemoteKey>) {
-        let FoundQuery { query, bearer } = found;
-        let service = service_key(&query.service.service);
-        let mode = target_mode(&self.entries, service.as_str(), options.gateway_mode);
-        let failover = query_failover(&query.service, &self.datacenter, Some(&self.remote));
-        let datacenters = iter::once(None).chain(failover.iter().map(|it| Some(&*it.datacenter)));
-        let targets = datacenters.map(|datacenter| UpstreamTarget {
-            gateway_mode: mode,
-            ..UpstreamTarget::all_instances(service.as_str(), datacenter)
-        });
-        let route = route_to_service(service.as_str(), options.protocol);
-        let chain = UpstreamChain {
-            own: UpstreamResolver { targets: targets.collect(), ..UpstreamResolver::default() },
-            routes: Vec::from_iter(route.filter(|_| self.supports_http)).into(),
-            others: BTreeMap::new(),
-        };
-        let remote_services = Vec::from_iter(chain.remote_services());
-        let viewer = bearer.as_ref().map_or_else(|| self.viewer.clone(), restricted);
-        let key = UpstreamKey::PreparedQuery {
-            id: query.id.clone(),
-            chain: self
-                .chain_key(service.as_str(), ChainOptions { gateway_mode: Some(mode), ..options }),
-            viewer: viewer.clone(),
-        };
-        let inputs = UpstreamInputs {
-            query: Some(query.clone()),
-            query_failover: remote_services.clone(),
-            ..self.inputs([&service, &service_key(ALL_SERVICES)], &remote_services)
-        };
-        let resolved = self.resolve_once(key, inputs, || {
-            let reader = CatalogReader { viewer: viewer.as_ref().map(|it| &it.0), ..self.reader() };
-            let mut resolved = self.resolve_with(&chain, &|target| {
-                let mut found = reader.select_by_query(query, target, self.instances(target))?;
-                let link = self.link(target).filter(|_| self.instances(target).next().is_none());
-                if link.is_some() || target.remote.is_some() && mode != MeshGatewayMode::None {
-                    check_query(&query.service)?;
-                }
-                if let Some(link) = link {
-                    reader.add_terminating_gateways(&mut found, target, link)?;
-                }
-                Ok(found.share())
-            });
-            if failover.is_empty() {
-                resolved.own.active_target = None;
-            }
-            resolved
-        });
-        (resolved, remote_services)
     }
 
     /// Returns the pods of a service, as endpoints that are reached by their own addresses.
