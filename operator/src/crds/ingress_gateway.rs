@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 
 use super::{
-    schema::{HeaderModifiers, NamespaceOrAny, Tenancy},
+    schema::{Duration, HeaderModifiers, NamespaceOrAny, Tenancy},
     service_defaults::PassiveHealthCheck,
 };
 
@@ -59,6 +59,36 @@ pub struct Listener {
     /// The exposed services. A `tcp` listener has exactly one.
     #[schemars(length(max = 1024))]
     pub services: Option<Vec<ExposedService>>,
+    /// How the listener learns the address of its clients, and how it limits them.
+    pub clients: Option<Clients>,
+    /// Redirects the requests that clients send without TLS.
+    #[schemars(rename = "redirectToHTTPS")]
+    pub https_redirect: Option<HttpsRedirect>,
+}
+
+/// The clients of a listener, and the load balancers in front of it.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase")]
+pub struct Clients {
+    /// Whether each connection starts with a PROXY protocol header.
+    pub proxy_protocol: Option<bool>,
+    /// Number of HTTP proxies that append to `x-forwarded-for`.
+    pub trusted_hops: Option<u32>,
+    /// Addresses or networks of the proxies. An empty list trusts every peer.
+    #[schemars(length(max = 1024))]
+    pub trusted_proxies: Option<Vec<String>>,
+    /// Maximum number of connections of one client.
+    pub max_connections: Option<u32>,
+}
+
+/// A redirect from HTTP to HTTPS.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase")]
+pub struct HttpsRedirect {
+    /// The port that clients use for HTTPS. The default is 443.
+    pub port: Option<u16>,
+    /// 301, 302, 303, 307 or 308. The default is 308.
+    pub status_code: Option<u16>,
 }
 
 /// A service behind a listener.
@@ -80,8 +110,28 @@ pub struct ExposedService {
     pub request_headers: Option<HeaderModifiers>,
     /// Changes to response headers.
     pub response_headers: Option<HeaderModifiers>,
+    /// Cross-origin resource sharing.
+    pub cors: Option<Cors>,
     #[schemars(flatten)]
     pub limits: ServiceLimits,
+}
+
+/// The origins whose scripts may call a service.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase")]
+pub struct Cors {
+    /// Origins such as `https://example.com` or `https://*.example.com`, or `*`.
+    pub allow_origins: Option<Vec<String>>,
+    /// Allowed methods, or `*`.
+    pub allow_methods: Option<Vec<String>>,
+    /// Allowed request headers, or `*`.
+    pub allow_headers: Option<Vec<String>>,
+    /// Response headers that scripts may read.
+    pub expose_headers: Option<Vec<String>>,
+    /// Whether requests may carry cookies. It cannot be combined with the origin `*`.
+    pub allow_credentials: Option<bool>,
+    /// How long browsers cache a preflight response.
+    pub max_age: Option<Duration>,
 }
 
 /// TLS settings for the hosts of one service.

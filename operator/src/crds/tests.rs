@@ -4,7 +4,10 @@
 use std::{fs, path::Path};
 
 use lictor_api::{
-    types::config_entry::kinds::{self, Type},
+    types::config_entry::{
+        ConfigEntry,
+        kinds::{self, Type},
+    },
     wire::same_key,
 };
 
@@ -90,4 +93,24 @@ fn terminating_gateway_is_stored_without_its_workload_fields() {
         assert_eq!(entry(&spec), entry(&plain));
         assert!(kind.warning("out", &spec).unwrap().contains("chart value terminatingGateways"));
     }
+}
+
+#[test]
+fn ingress_gateway_has_the_options_that_consul_lacks() {
+    let kind = KINDS.iter().find(|kind| kind.name == "IngressGateway").unwrap();
+    let cors = json!({"allowOrigins": ["https://example.com"], "maxAge": "10m"});
+    let listener = json!({
+        "port": 8080, "protocol": "http", "services": [{"name": "web", "cors": cors}],
+        "clients": {"trustedHops": 1, "trustedProxies": ["10.0.0.0/24"]}, "redirectToHTTPS": {},
+    });
+    let schema = &kind.spec()["properties"]["listeners"]["items"]["properties"];
+    assert!(listener.as_object().unwrap().keys().all(|field| schema[field].is_object()));
+    assert!(schema["services"]["items"]["properties"]["cors"].is_object());
+
+    let entry = kind.config_entry("in", &json!({"listeners": [listener]}), serde_json::Map::new());
+    let Ok(ConfigEntry::IngressGateway(gateway)) = entry else { panic!("{entry:?}") };
+    let listener = &gateway.listeners[0];
+    assert_eq!(listener.clients.as_ref().unwrap().trusted_proxies, ["10.0.0.0/24"]);
+    assert!(listener.https_redirect.is_some());
+    assert_eq!(listener.services[0].cors.as_ref().unwrap().allow_origins, ["https://example.com"]);
 }
