@@ -18,6 +18,7 @@ mod real_clients;
 mod resolvers;
 mod retries;
 mod routers;
+mod terminating_gateway;
 mod timeouts;
 mod traffic;
 mod unusual_messages;

@@ -2,7 +2,7 @@
 
 mod fixture;
 
-use std::{fs, net::SocketAddr, path::Path};
+use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
 use lictor_api::mesh::v1::{self, Protocol, text_match::Comparison};
 use rustls::version::{TLS12, TLS13};
@@ -14,7 +14,7 @@ use tokio::{
 
 use self::fixture::{CALLER, Egress, GATEWAY, expect_page, external, start_tls_server};
 use crate::support::{
-    Ca, HttpApplication, TEST_TIMEOUT, eventually, exchange, request, round_trip,
+    Ca, HttpApplication, Server, TEST_TIMEOUT, eventually, exchange, request, round_trip,
     start_echo_server, unused_address,
 };
 
@@ -82,6 +82,24 @@ async fn denying_or_unlinking_ends_only_the_connections_of_that_service() {
     });
     expect_reset(&mut to_queue).await;
     assert!(exchange(queue, b"ping").await.unwrap_or_default().is_empty());
+}
+
+#[tokio::test]
+async fn certificates_of_linked_services_are_renewed_without_interruption() {
+    let egress = Egress::start_with(Server::start(Duration::from_secs(6))).await;
+    let echo = [external(start_echo_server().await)];
+    let db = egress.link("db", Protocol::Tcp, None, &echo).await;
+    let mut open = open_echo(db).await;
+    let signed = egress.server.mesh.watch_signed_count();
+    // The caller, the gateway and `db` each renew twice. By then, their first certificates expire.
+    let traffic = async {
+        while *signed.borrow() < 9 {
+            assert_eq!(exchange(db, b"ping").await.unwrap(), b"ping");
+            round_trip(&mut open, b"the old connection").await;
+        }
+    };
+    timeout(TEST_TIMEOUT, traffic).await.expect("two renewals in time");
+    assert_eq!(exchange(db, b"ping").await.unwrap(), b"ping");
 }
 
 #[tokio::test]

@@ -81,6 +81,36 @@ impl Mesh {
         self.register_and_start(id, definition, sidecar, &[]);
     }
 
+    /// Registers an instance of `service` that has no sidecar. Its application responds with `id`.
+    pub(crate) fn start_external_instance(&self, service: &str, id: &str) -> Application {
+        let application = Application::start(id);
+        let registration = json!({
+            "Node": "outside", "Address": "127.0.0.1",
+            "Service": { "ID": id, "Service": service, "Port": application.port },
+        });
+        assert_eq!(self.agent.put("/v1/catalog/register", &registration.to_string()), "true");
+        application
+    }
+
+    /// Starts a terminating gateway for all services without a sidecar.
+    pub(crate) fn start_terminating_gateway(&mut self) {
+        let name = "egress";
+        self.write_entry("terminating-gateway", name, json!({ "Services": [{ "Name": "*" }] }));
+        let definition = json!({
+            "Kind": "terminating-gateway", "Name": name,
+            "Address": "127.0.0.1", "Port": ports::free(),
+        });
+        assert_eq!(self.agent.put("/v1/agent/service/register", &definition.to_string()), "");
+        let admin = Client::new(ports::free());
+        let mut command = Command::new(binary("lictor"));
+        command.args(["connect", "proxy", "-gateway", "terminating", "-proxy-id", name]);
+        command.args(["-admin-bind", &format!("127.0.0.1:{}", admin.port)]);
+        command.env("CONSUL_HTTP_ADDR", self.agent.url(""));
+        let process = Process::start(&mut command, &self.agent.dir().join("egress.log"));
+        admin.wait_until_ready("the terminating gateway");
+        self.sidecars.push((name.to_owned(), process));
+    }
+
     /// Starts the sidecar of [`CALLER`], and returns a client for each upstream.
     pub(crate) fn start_caller<const N: usize>(&mut self, upstreams: [&str; N]) -> [Client; N] {
         let clients = upstreams.map(|_| Client::new(ports::free()));
@@ -145,6 +175,18 @@ impl Pair {
 
     pub(crate) fn start_in(mut mesh: Mesh) -> Self {
         let application = mesh.start_instance("api", "api-1");
+        Self::with_application(mesh, application)
+    }
+
+    /// A terminating gateway takes the place of the instance's sidecar.
+    pub(crate) fn start_behind_gateway() -> Self {
+        let mut mesh = Mesh::start("http");
+        let application = mesh.start_external_instance("api", "api-1");
+        mesh.start_terminating_gateway();
+        Self::with_application(mesh, application)
+    }
+
+    fn with_application(mut mesh: Mesh, application: Application) -> Self {
         let [client] = mesh.start_caller(["api"]);
         client.wait_for_outcome("GET /", "api-1");
         Self { mesh, application, client }

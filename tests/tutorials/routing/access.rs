@@ -15,9 +15,17 @@ use crate::rig::{
 
 #[test]
 fn destination_sidecar_authorizes_each_request() {
-    let pair = Pair::start();
+    check_authorization(&Pair::start());
+}
+
+#[test]
+fn terminating_gateway_authorizes_each_request() {
+    check_authorization(&Pair::start_behind_gateway());
+}
+
+fn check_authorization(pair: &Pair) {
     run_checks!(
-        &pair,
+        pair,
         [
             client_certificate_header_cannot_be_forged,
             first_matching_permission_decides,

@@ -39,7 +39,11 @@ pub(super) struct Egress {
 
 impl Egress {
     pub(super) async fn start() -> Self {
-        let (server, address, admin) = (Server::start(HOUR), unused_address(), unused_address());
+        Self::start_with(Server::start(HOUR)).await
+    }
+
+    pub(super) async fn start_with(server: Server) -> Self {
+        let (address, admin) = (unused_address(), unused_address());
         server.mesh.update_sidecar_config(GATEWAY, |config| {
             let addresses = vec![address.to_string()];
             let sni_listener = Some(v1::SniListener { addresses, terminates_tls: true });
