@@ -388,6 +388,31 @@ spec:
                 items:
                   description: One port of the gateway.
                   properties:
+                    clients:
+                      description: How the listener learns the address of its clients,
+                        and how it limits them.
+                      properties:
+                        maxConnections:
+                          description: Maximum number of connections of one client.
+                          minimum: 0
+                          type: integer
+                        proxyProtocol:
+                          description: Whether each connection starts with a PROXY
+                            protocol header.
+                          type: boolean
+                        trustedHops:
+                          description: Number of HTTP proxies that append to `x-forwarded-for`.
+                          minimum: 0
+                          type: integer
+                        trustedProxies:
+                          description: Addresses or networks of the proxies. An empty
+                            list trusts every peer.
+                          items:
+                            maxLength: 4096
+                            type: string
+                          maxItems: 1024
+                          type: array
+                      type: object
                     port:
                       description: Port in the gateway's pods. The chart value `service.ports`
                         of the gateway must list it.
@@ -399,12 +424,70 @@ spec:
                         It must match the services'' protocol.'
                       maxLength: 4096
                       type: string
+                    redirectToHTTPS:
+                      description: Redirects the requests that clients send without
+                        TLS.
+                      properties:
+                        port:
+                          description: The port that clients use for HTTPS. The default
+                            is 443.
+                          maximum: 65535
+                          minimum: 0
+                          type: integer
+                        statusCode:
+                          description: 301, 302, 303, 307 or 308. The default is 308.
+                          maximum: 65535
+                          minimum: 0
+                          type: integer
+                      type: object
                     services:
                       description: The exposed services. A `tcp` listener has exactly
                         one.
                       items:
                         description: A service behind a listener.
                         properties:
+                          cors:
+                            description: Cross-origin resource sharing.
+                            properties:
+                              allowCredentials:
+                                description: Whether requests may carry cookies. It
+                                  cannot be combined with the origin `*`.
+                                type: boolean
+                              allowHeaders:
+                                description: Allowed request headers, or `*`.
+                                items:
+                                  maxLength: 4096
+                                  type: string
+                                maxItems: 64
+                                type: array
+                              allowMethods:
+                                description: Allowed methods, or `*`.
+                                items:
+                                  maxLength: 4096
+                                  type: string
+                                maxItems: 64
+                                type: array
+                              allowOrigins:
+                                description: Origins such as `https://example.com`
+                                  or `https://*.example.com`, or `*`.
+                                items:
+                                  maxLength: 4096
+                                  type: string
+                                maxItems: 64
+                                type: array
+                              exposeHeaders:
+                                description: Response headers that scripts may read.
+                                items:
+                                  maxLength: 4096
+                                  type: string
+                                maxItems: 64
+                                type: array
+                              maxAge:
+                                description: How long browsers cache a preflight response.
+                                maxLength: 32
+                                pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                                type: string
+                            type: object
                           hosts:
                             description: Host names that select this service. The
                               default is `NAME.ingress.*`.
