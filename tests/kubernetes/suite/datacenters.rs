@@ -43,6 +43,8 @@ pub(crate) fn secondary_shares_the_mesh(cluster: &Cluster) {
         });
     }
 
+    // The failover would send the primary's call to its own `api` while no gateway is reachable.
+    cluster.kubectl(&["-n", FEDERATED_NAMESPACE, "delete", "serviceresolver", "api"]);
     let both_calls_fail = || match [call_from_pod(REMOTE_UPSTREAM), primary.call_secondary()] {
         [Err(_), Err(_)] => Ok(()),
         responses => Err(format!("{responses:?}")),
