@@ -95,6 +95,14 @@ pub(super) async fn identify(
     }
 }
 
+/// The service for which a caller may get a certificate.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct AuthorizedService {
+    pub(super) name: String,
+    /// Whether the caller is a terminating gateway's pod, and has the name only through a link.
+    pub(super) is_linked: bool,
+}
+
 /// Returns the service for which `requester` may get a certificate. For a pod, this can differ from
 /// the `requested` service.
 ///
@@ -105,15 +113,18 @@ pub(super) async fn authorized_service(
     agent: &Agent,
     requester: &Requester,
     requested: &str,
-) -> Result<String, Status> {
+) -> Result<AuthorizedService, Status> {
     match requester {
         Requester::Other(..) => {
             authorize(agent, requester, requested)?;
-            Ok(requested.to_owned())
+            Ok(AuthorizedService { name: requested.to_owned(), is_linked: false })
         }
         Requester::Pod { identity, pod } => {
             let service = wait_for_registration(agent, identity, pod, |owner, state| {
-                owner.service_name(state, requested)
+                let name = owner.service_name(state, requested)?;
+                let is_linked = name != requested && owner.serves_link(state, requested);
+                let name = if is_linked { requested.to_owned() } else { name };
+                Some(AuthorizedService { name, is_linked })
             });
             service.await
         }

@@ -21,7 +21,7 @@ use lictor_node::Agent;
 use lictor_server::ca::{
     CaError,
     limiter::Priority,
-    sign::{CertificateRequestError, check_service_name},
+    sign::{CertificateRequestError, ServiceGrant, check_service_name},
 };
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status};
@@ -30,7 +30,7 @@ use super::{
     ResponseFuture, ResponseStream,
     admission::{Admission, not_a_server},
     check_request_limits, gateway,
-    identity::{self, Requester},
+    identity::{self, AuthorizedService, Requester},
     report::authorize_report,
     subject, unnamed_pod,
     watch::Watch,
@@ -60,7 +60,7 @@ impl Mesh {
             check_request_limits(&self.agent, false)?;
             let requester = self.admission.identify(&request).await?;
             let request = request.into_inner();
-            let service =
+            let AuthorizedService { name: service, is_linked } =
                 identity::authorized_service(&self.agent, &requester, &request.service).await?;
             let authority = self.agent.authority().ok_or_else(not_a_server)?;
             let pod = requester.pod().and_then(|pod| PodId::of_uid(&pod.uid));
@@ -69,8 +69,9 @@ impl Mesh {
                 false => Vec::new(),
             };
             let priority = if request.is_renewal { Priority::Renewal } else { Priority::Urgent };
-            let signed =
-                authority.sign_with_priority(&request.csr_der, &service, pod, &names, priority);
+            let grant =
+                ServiceGrant { service: &service, pod, names: &names, is_server_only: is_linked };
+            let signed = authority.sign_grant(&request.csr_der, grant, priority);
             let signed = signed.await.map_err(status)?;
             tracing::debug!(service, spiffe_id = %signed.spiffe_id, "certificate signed");
             Ok(Response::new(SignResponse {

@@ -55,23 +55,23 @@ impl<'a> PodRegistrations<'a> {
 
     /// Returns the service name for the pod's certificate. If the pod has several names, the
     /// `requested` name is preferred, and then the name of the newest registration.
-    ///
-    /// A terminating gateway may also request the services that its config entry links.
     pub(super) fn service_name(self, state: &State, requested: &str) -> Option<String> {
-        if let Some(link) = state.catalog.link(requested).filter(|link| link.name == *requested)
-            && self.owned_entries(state).any(|entry| {
-                entry.service.kind == ServiceKind::TerminatingGateway
-                    && link.linked_by.contains(&fold(&entry.service.service))
-            })
-        {
-            return Some(requested.to_owned());
-        }
         self.owned_entries(state)
             .filter_map(|entry| Some((identity_granted_by_entry(entry.service)?, entry.service)))
             .max_by_key(|&(name, entry)| {
                 (self.is_name(name, requested), entry.create_index, entry.id.as_str())
             })
             .map(|(name, _)| name.to_owned())
+    }
+
+    /// Returns whether the pod is a terminating gateway whose config entry links `service`.
+    pub(super) fn serves_link(self, state: &State, service: &str) -> bool {
+        state.catalog.link(service).filter(|link| link.name == *service).is_some_and(|link| {
+            self.owned_entries(state).any(|entry| {
+                entry.service.kind == ServiceKind::TerminatingGateway
+                    && link.linked_by.contains(&fold(&entry.service.service))
+            })
+        })
     }
 
     /// Returns the pod's newest proxy and its node. If `service` is set, only proxies of that

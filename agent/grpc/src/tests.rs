@@ -480,7 +480,7 @@ async fn pod_gets_its_registered_service_name() {
     register_pod(shared).await;
     // The pod requests `payments`, but gets the service that it is registered for.
     let service = identity::authorized_service(shared, &pod(), "payments").await.unwrap();
-    assert_eq!(service, "web");
+    assert_eq!((&*service.name, service.is_linked), ("web", false));
     let requested = Some(Subject::Service("payments".to_owned()));
     let target = subject::find(shared, &pod(), requested, "").await.unwrap();
     assert_eq!(target.subject().service(), "web");

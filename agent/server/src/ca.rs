@@ -54,7 +54,7 @@ use at_rest::KeyEncryption;
 use leaf::LeafCache;
 use limiter::{Priority, SigningLimiter};
 use roots::NewRoot;
-use sign::{CertificateIdentity, CertificateRequestError, IssuedLeafCertificate};
+use sign::{CertificateIdentity, CertificateRequestError, IssuedLeafCertificate, ServiceGrant};
 
 /// How long a request waits for the first leader to initialize the CA.
 const CA_INIT_TIMEOUT: Duration = Duration::from_secs(7);
@@ -354,36 +354,23 @@ impl MeshCa {
         service: &str,
         pod: Option<PodId>,
     ) -> Result<SignedLeafCertificate, CaError> {
-        self.sign_with_names(csr_der, service, pod, &[]).await
+        let grant = ServiceGrant { service, pod, ..ServiceGrant::default() };
+        self.sign_grant(csr_der, grant, Priority::Urgent).await
     }
 
-    /// Like [`Self::sign`], but adds DNS names and IP addresses. They must come from
-    /// [`lictor_mesh::gateway_names::mesh_certificate_names`].
-    pub async fn sign_with_names(
+    /// Like [`Self::sign`], for any grant. `priority` applies under the rate limit.
+    pub async fn sign_grant(
         &self,
         csr_der: &[u8],
-        service: &str,
-        pod: Option<PodId>,
-        names: &[String],
-    ) -> Result<SignedLeafCertificate, CaError> {
-        self.sign_with_priority(csr_der, service, pod, names, Priority::Urgent).await
-    }
-
-    /// Like [`Self::sign_with_names`], with the request's priority under the rate limit.
-    pub async fn sign_with_priority(
-        &self,
-        csr_der: &[u8],
-        service: &str,
-        pod: Option<PodId>,
-        names: &[String],
+        grant: ServiceGrant<'_>,
         priority: Priority,
     ) -> Result<SignedLeafCertificate, CaError> {
+        let service = grant.service;
         sign::check_service_name(service)?;
         let ca = self.wait_for_signing_slot(&format!("service/{service}"), priority).await?;
         let spiffe_id = SpiffeId::service(&ca.trust_domain(), &self.datacenter, service);
         let key = sign::validate_csr_and_get_public_key(csr_der, &spiffe_id)?;
-        let identity =
-            CertificateIdentity::Service { datacenter: &self.datacenter, service, pod, names };
+        let identity = CertificateIdentity::Service { datacenter: &self.datacenter, grant };
         let issued = issue(&ca, &key, identity).await?;
         Ok(SignedLeafCertificate { issued, spiffe_id, ca })
     }

@@ -131,8 +131,9 @@ impl Identity {
     /// one of its roots. Otherwise no peer will accept the certificate.
     pub(crate) fn is_trusted(&self) -> bool {
         let Some((leaf, intermediates)) = self.leaf.chain().split_first() else { return false };
+        // The certificate of a linked service may be valid only for the server role.
         self.leaf().spiffe_id.trust_domain() == self.roots.trust_domain()
-            && verify_chain(&self.roots, leaf, intermediates, UnixTime::now(), Role::Client).is_ok()
+            && verify_chain(&self.roots, leaf, intermediates, UnixTime::now(), Role::Server).is_ok()
     }
 
     /// Returns the roots that peers are verified with.

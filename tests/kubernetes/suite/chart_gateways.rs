@@ -157,6 +157,22 @@ pub(crate) fn only_allowed_pod_reaches_outside_server(cluster: &Cluster) {
     }
 }
 
+pub(crate) fn linked_certificate_is_only_for_servers(cluster: &Cluster) {
+    let roots = get(cluster, "/v1/connect/ca/roots");
+    let (_, rest) = roots.split_once(r#""TrustDomain":""#).unwrap_or_else(|| panic!("{roots}"));
+    let domain = rest.split('"').next().unwrap_or_default();
+    let selector = "terminating-gateway-name";
+    let query = ["-n", SYSTEM, "get", "pods", "-l", selector, "-o=jsonpath={..status.podIP}"];
+    let address = cluster.kubectl(&query);
+    let read_usages = format!(
+        "timeout 5 openssl s_client -connect {address}:8443 \
+         -servername {REGISTERED}.default.dc1.internal.{domain} < /dev/null 2> /dev/null | \
+         openssl x509 -noout -ext extendedKeyUsage"
+    );
+    let usages = cluster.exec(DEMO, "outside", &read_usages).unwrap_or_else(|it| panic!("{it}"));
+    assert!(usages.contains("Server Auth") && !usages.contains("Client Auth"), "{usages}");
+}
+
 /// A link gives the gateway a service's identity, so only an administrator may create one.
 pub(crate) fn tenant_links_nothing(cluster: &Cluster) {
     let spec = json!({"services": [{"name": ALLOWED_POD}]});

@@ -267,6 +267,8 @@ const PHASES: &[Phase] = &[
         chart_gateways::deploy => "an upgrade adds a terminating, an ingress and a mesh gateway",
         chart_gateways::only_allowed_pod_reaches_outside_server =>
             "intentions decide which pod reaches a TLS server outside the mesh",
+        chart_gateways::linked_certificate_is_only_for_servers =>
+            "a terminating gateway cannot call under a linked name",
         chart_gateways::tenant_links_nothing =>
             "a TerminatingGateway outside the release's namespace has no effect",
         chart_gateways::ingress_reaches_pod => "an IngressGateway exposes a pod",

@@ -274,7 +274,7 @@ fn stream_follows_renamed_pod_to_its_own_proxy_on_the_same_port() {
 #[test]
 fn only_a_terminating_gateway_gets_the_names_that_its_entry_links() {
     let (identity, pod) = identity();
-    for (kind, expected) in [("terminating-gateway", "billing"), ("mesh-gateway", "public")] {
+    for (kind, expected) in [("terminating-gateway", true), ("mesh-gateway", false)] {
         let mut state = state_with_claims();
         let mut commands = vec![Command::Cluster(ClusterCommand {
             id: "cluster".to_owned(),
@@ -296,8 +296,9 @@ fn only_a_terminating_gateway_gets_the_names_that_its_entry_links() {
         gateway["Service"]["Meta"]["k8s-service-name"] = json!("web-account");
         register(&mut state, &gateway);
         let owner = PodRegistrations::new(&identity, &pod);
-        let names = ["billing", "BILLING", "payroll", "web", "*"]
-            .map(|it| owner.service_name(&state, it).unwrap());
-        assert_eq!(names, [expected, "public", "public", "public", "public"]);
+        let served =
+            ["billing", "BILLING", "payroll", "web", "*"].map(|it| owner.serves_link(&state, it));
+        assert_eq!(served, [expected, false, false, false, false]);
+        assert_eq!(owner.service_name(&state, "billing").as_deref(), Some("public"));
     }
 }

@@ -213,6 +213,28 @@ async fn only_a_pod_with_its_service_account_acts_as_a_kubernetes_gateway() {
 }
 
 #[tokio::test]
+async fn gateway_pod_has_a_linked_name_only_through_the_link() {
+    let agent = TestAgent::start().await;
+    let shared = agent.running.agent();
+    claim_web(shared, "shop").await;
+    let mut gateway = crate::registration::tests::instance("web");
+    gateway["Service"]["Kind"] = json!("terminating-gateway");
+    gateway["Service"]["Meta"]["k8s-service-name"] = json!("web-account");
+    let command = Command::Register(Box::new(wire::from_value(gateway).unwrap()));
+    agent.raft_server().propose(command).await.unwrap();
+    let services = json!([{"Name": "db"}]);
+    let entry = json!({"Kind": "terminating-gateway", "Name": "web", "Services": services});
+    agent.store_entry(entry).await;
+    for (requested, expected) in
+        [("db", ("db", true)), ("web", ("web", false)), ("queue", ("web", false))]
+    {
+        let service = identity::authorized_service(shared, &pod(), requested).await.unwrap();
+        assert_eq!((&*service.name, service.is_linked), expected);
+    }
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn client_agent_relays_the_streams_and_reports_of_a_gateway() {
     let ca = Ca::new();
     let remote = TestServer::start(&ca, |_| ()).await;

@@ -39,6 +39,19 @@ const MAX_CSR_BYTES: usize = 16 * 1024;
 /// clients that compute the renewal time from `not_before` still renew the certificate in time.
 const BACKDATE_DIVISOR: u32 = 8;
 
+/// What the holder of a mesh certificate may do.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ServiceGrant<'a> {
+    pub service: &'a str,
+    /// If set, the certificate is revoked when this pod is removed.
+    pub pod: Option<PodId>,
+    /// DNS names and IP addresses of an ingress gateway. They must come from
+    /// [`lictor_mesh::gateway_names::mesh_certificate_names`].
+    pub names: &'a [String],
+    /// Whether the holder may only accept calls for the service, and not make calls under its name.
+    pub is_server_only: bool,
+}
+
 /// The subject of a certificate.
 #[derive(Debug, Clone, Copy)]
 pub enum CertificateIdentity<'a> {
@@ -46,11 +59,7 @@ pub enum CertificateIdentity<'a> {
     Service {
         /// The issuing datacenter.
         datacenter: &'a str,
-        service: &'a str,
-        /// If set, the certificate is revoked when this pod is removed.
-        pod: Option<PodId>,
-        /// DNS names and IP addresses. Only an ingress gateway has any.
-        names: &'a [String],
+        grant: ServiceGrant<'a>,
     },
     /// A client agent (`auto_encrypt`).
     Agent {
@@ -204,7 +213,9 @@ pub fn issue_identity_certificate(
     let not_before = now - MAX_BACKDATE.min(lifetime / BACKDATE_DIVISOR);
     let not_after = (now + lifetime).min(root_end);
     let serial = match identity {
-        CertificateIdentity::Service { pod: Some(pod), .. } => pod.serial(rand::random()).to_vec(),
+        CertificateIdentity::Service { grant: ServiceGrant { pod: Some(pod), .. }, .. } => {
+            pod.serial(rand::random()).to_vec()
+        }
         _ => (rand::random::<u128>() >> 1 | 1 << 120).to_be_bytes().to_vec(),
     };
 
@@ -222,8 +233,12 @@ pub fn issue_identity_certificate(
         KeyUsagePurpose::DataEncipherment,
         KeyUsagePurpose::KeyAgreement,
     ];
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+    params.extended_key_usages = match identity {
+        CertificateIdentity::Service { grant, .. } if grant.is_server_only => {
+            vec![ExtendedKeyUsagePurpose::ServerAuth]
+        }
+        _ => vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth],
+    };
     let leaf = params
         .signed_by(key, &issuer)
         .map_err(CaError::wrap_certificate_error("signing a certificate"))?;
@@ -255,8 +270,8 @@ pub(super) fn verify_test_leaf(
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let roots = vec![CaRoot { active: true, ..new.root.clone() }];
     let ca = CertificateAuthority { roots, signing_key: new.key.clone(), ..ca.clone() };
-    let identity =
-        CertificateIdentity::Service { datacenter: "dc1", service: "test", pod: None, names: &[] };
+    let grant = ServiceGrant { service: "test", ..ServiceGrant::default() };
+    let identity = CertificateIdentity::Service { datacenter: "dc1", grant };
     let leaf = issue_identity_certificate(&ca, &KeyPair::generate()?, identity, SystemTime::now())?;
     let mut trusted = Roots::empty();
     trusted.add(roots::parse_pem_certificate(trusted_pem)?)?;
@@ -291,8 +306,8 @@ fn subject_alternative_names(
 ) -> Result<Vec<SanType>, CaError> {
     let invalid = |source| CaError::Certificate { action: "naming a certificate", source };
     let (names, id) = match identity {
-        CertificateIdentity::Service { datacenter, service, names, pod: _ } => {
-            (names, Some(SpiffeId::service(&ca.trust_domain(), datacenter, service)))
+        CertificateIdentity::Service { datacenter, grant } => {
+            (grant.names, Some(SpiffeId::service(&ca.trust_domain(), datacenter, grant.service)))
         }
         CertificateIdentity::Agent { datacenter, node, names } => {
             (names, Some(SpiffeId::agent(&ca.trust_domain(), datacenter, node)))

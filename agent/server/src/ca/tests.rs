@@ -3,11 +3,15 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use lictor_api::GoDuration;
+use lictor_api::{
+    GoDuration,
+    tls::{Purpose, Roots},
+};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, KeyPair,
     KeyUsagePurpose, SanType,
 };
+use rustls_pki_types::UnixTime;
 use x509_parser::{
     certificate::X509Certificate,
     extensions::{GeneralName, ParsedExtension},
@@ -125,6 +129,22 @@ async fn leaf_has_service_identity_and_verifies() {
     for purpose in ["sslclient", "sslserver"] {
         let verdict = openssl_verify(&roots, &chain, purpose);
         assert!(verdict.contains(": OK"), "{verdict}");
+    }
+}
+
+#[tokio::test]
+async fn server_only_leaf_is_rejected_as_a_client() {
+    let authority = initialized_authority(&test_ca_config()).await;
+    for is_server_only in [false, true] {
+        let grant = ServiceGrant { service: "web", is_server_only, ..ServiceGrant::default() };
+        let signed = authority.sign_grant(&csr_with_uris(&[]), grant, Priority::Urgent).await;
+        let SignedLeafCertificate { issued, ca, .. } = signed.unwrap();
+        let mut trusted = Roots::empty();
+        trusted.add(roots::parse_pem_certificate(&ca.bundle_pem()).unwrap()).unwrap();
+        let accepted = [Purpose::Server, Purpose::Client].map(|purpose| {
+            trusted.verify(purpose, &issued.chain[0], &issued.chain[1..], UnixTime::now()).is_ok()
+        });
+        assert_eq!(accepted, [true, !is_server_only]);
     }
 }
 

@@ -11,7 +11,9 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::{
     ca::{
+        limiter::Priority,
         roots,
+        sign::ServiceGrant,
         tests::{csr_with_uris, test_ca_config},
     },
     testing::start_single_server,
@@ -108,7 +110,8 @@ impl VaultFixture {
     /// Asserts that a peer that trusts only `root` accepts a new leaf certificate.
     async fn assert_new_leaf_is_trusted_by(&self, root: &str) {
         let (csr, names) = (csr_with_uris(&[]), ["*.ingress.consul".to_owned()]);
-        let signed = self.authority.sign_with_names(&csr, "web", None, &names).await.unwrap();
+        let grant = ServiceGrant { service: "web", names: &names, ..ServiceGrant::default() };
+        let signed = self.authority.sign_grant(&csr, grant, Priority::Urgent).await.unwrap();
         let mut trusted = Roots::empty();
         trusted.add(roots::parse_pem_certificate(root).unwrap()).unwrap();
         let (leaf, intermediates) = signed.issued.chain.split_first().unwrap();
