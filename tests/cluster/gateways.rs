@@ -23,4 +23,5 @@ fn terminating_gateway_controls_access_to_external_services() {
     linked_services::explain_and_top_name_the_gateway(&egress);
     destinations::transparent_caller_reaches_virtual_address(&egress);
     destinations::transparent_caller_obeys_links_and_intentions(&egress);
+    destinations::only_an_administrator_changes_a_linked_destination(&egress);
 }

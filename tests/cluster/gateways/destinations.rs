@@ -7,7 +7,7 @@ use super::{
         Egress, HTTP_HOST, MAIL_HOST, OTHER_TLS_HOST, OUTSIDE_ADDRESS, SHOP, SHOP_ADDRESS,
         TLS_HOST, dig, through_gateway,
     },
-    host::{NO_RESPONSE, curl, write_entry, write_intention},
+    host::{NO_RESPONSE, create_token, curl, write_entry, write_intention},
 };
 
 struct Destination {
@@ -104,4 +104,29 @@ pub(super) fn transparent_caller_obeys_links_and_intentions(egress: &Egress) {
     for Destination { name, call, .. } in &destinations {
         shop.wait_for_output(call, &directly(name));
     }
+}
+
+pub(super) fn only_an_administrator_changes_a_linked_destination(egress: &Egress) {
+    let owner = create_token(&egress.server, &["books", "films"]);
+    let is_accepted = |name: &str, protocol: &str, port: Option<u16>| {
+        let destination = port.map(|port| json!({"Addresses": ["192.0.2.7"], "Port": port}));
+        let entry = json!({"Kind": "service-defaults", "Name": name, "Protocol": protocol,
+            "Destination": destination});
+        let output =
+            egress.server.sh(&format!("echo '{entry}' | consul config write -token={owner} -"));
+        let is_denied = String::from_utf8_lossy(&output.stderr).contains("mesh:write");
+        assert_ne!(output.status.success(), is_denied, "{output:?}");
+        !is_denied
+    };
+    assert!(is_accepted("books", "tcp", Some(1)), "nothing links the service");
+
+    egress.link(&json!([{"Name": "BOOKS"}]));
+    assert!(!is_accepted("books", "tcp", Some(2)));
+    assert!(is_accepted("books", "http", Some(1)), "the destination is unchanged");
+    assert!(is_accepted("films", "tcp", Some(3)), "the link names another service");
+    assert!(is_accepted("films", "tcp", None));
+
+    egress.link(&json!([{"Name": "*"}]));
+    assert!(!is_accepted("films", "tcp", Some(3)));
+    assert!(is_accepted("books", "tcp", None), "the owner may remove the destination");
 }

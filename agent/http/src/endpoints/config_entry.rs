@@ -10,7 +10,7 @@ use lictor_api::{
     names::fold,
     types::config_entry::{
         ConfigEntry, InvalidEntry, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
-        SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
+        SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER, ServiceDefaults, TERMINATING_GATEWAY,
         kinds::{self, Field},
         unapplied::{self, Report},
     },
@@ -19,7 +19,7 @@ use lictor_config::files;
 use lictor_core::{
     acl::Access,
     fsm::{Command, ConfigEntryCommand},
-    state::{ConfigEntries, State, Topic, WatchSet},
+    state::{ConfigEntries, State, Topic, WatchSet, catalog::links::ALL_SERVICES},
 };
 use lictor_filter::Filter;
 use lictor_mesh::{gateway, intention, validation};
@@ -88,6 +88,29 @@ pub(super) fn authorize_routing_targets(
     Ok(())
 }
 
+/// Requires `mesh:write` to set new addresses for a linked destination. They redirect the
+/// connections of all transparent proxies, so the owner of one service must not choose them.
+async fn authorize_destination(cx: &Context, entry: &ConfigEntry) -> Result<(), HttpError> {
+    let ConfigEntry::ServiceDefaults(written) = entry else { return Ok(()) };
+    if written.destination.is_none() {
+        return Ok(());
+    }
+    let entries = &cx.current().await?.config_entries;
+    let stored = entries.find::<ServiceDefaults>(&written.name);
+    if stored.is_some_and(|stored| stored.destination == written.destination) {
+        return Ok(());
+    }
+    // The catalog's links are not enough: `*` links a service only once it has a destination.
+    let is_linked = entries.list(TERMINATING_GATEWAY).any(|entry| match &**entry {
+        ConfigEntry::TerminatingGateway(gateway) => gateway
+            .services
+            .iter()
+            .any(|it| it.name == ALL_SERVICES || fold(&it.name) == fold(&written.name)),
+        _ => false,
+    });
+    if is_linked { cx.authorize(&Access::Mesh { write: true }) } else { Ok(()) }
+}
+
 /// `PUT /v1/config`: writes an entry, optionally with `?cas`. Returns whether it was written.
 pub(super) async fn put(cx: Context, request: Request) -> Result<Response, HttpError> {
     let syntax = |error: serde_json::Error| InvalidEntry::Document(error.to_string());
@@ -104,6 +127,7 @@ pub(super) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
         }
     }
     authorize_routing_targets(&cx, &entry)?;
+    authorize_destination(&cx, &entry).await?;
     let expected = request.number("cas")?;
     if !propose(&cx, ConfigEntryCommand::Upsert { entry: entry.clone(), expected }).await? {
         return Response::json(&false);
