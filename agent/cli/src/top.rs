@@ -26,7 +26,7 @@ use self::{
 use crate::{
     Subcommand,
     api_flags::ApiFlags,
-    diagnosis::{fetch, is_filtered, owners::NameOwners, traffic::mark_gateway_recoveries},
+    diagnosis::{fetch, is_filtered, owners::NameOwners},
     go_flags::FlagOrder,
     output,
     traffic_api::decode_response,
@@ -121,7 +121,6 @@ impl TrafficQuery {
         let response = self.client.get(TRAFFIC_PATH, &query).await?;
         let is_partial = is_filtered(&response);
         let mut summary: TrafficSummary = decode_response(response)?;
-        mark_gateway_recoveries(&mut summary.rows);
         summary.rows.retain(|row| involves(row, pattern));
         let scope =
             Scope { service: self.service.as_deref(), datacenter: self.datacenter.as_deref() };

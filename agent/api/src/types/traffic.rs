@@ -213,6 +213,20 @@ impl TrafficRow {
         names.into_iter().map(String::as_str).filter(|name| !name.is_empty())
     }
 
+    /// Returns the labels that identify the row, except for [`Self::gateway`].
+    pub fn route_labels(&self) -> [&str; 7] {
+        [
+            &self.source,
+            &self.source_datacenter,
+            &self.destination,
+            &self.destination_datacenter,
+            &self.upstream,
+            &self.subset,
+            &self.route,
+        ]
+        .map(String::as_str)
+    }
+
     /// Returns whether `service` is one of [`Self::services`]. Ignores case.
     pub fn involves(&self, service: &str) -> bool {
         self.services().any(|name| name.eq_ignore_ascii_case(service))

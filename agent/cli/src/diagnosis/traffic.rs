@@ -1,11 +1,11 @@
 //! Reads live traffic for `lictor explain` and `lictor doctor`, and describes it in words.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use http::StatusCode;
 use lictor_api::{
     client::Client,
-    types::traffic::{FailureCount, TRAFFIC_PATH, TrafficRow, TrafficStatus, TrafficSummary},
+    types::traffic::{FailureCount, TRAFFIC_PATH, TrafficRow, TrafficSummary},
 };
 use serde::de::DeserializeOwned;
 
@@ -54,49 +54,7 @@ pub(crate) async fn fetch_traffic(
     client: &Client,
     query: &[(&str, &str)],
 ) -> Evidence<TrafficSummary> {
-    let mut traffic: Evidence<TrafficSummary> = fetch_evidence(client, TRAFFIC_PATH, query).await;
-    if let Ok(Some(summary)) = &mut traffic {
-        mark_gateway_recoveries(&mut summary.value.rows);
-    }
-    traffic
-}
-
-/// Calls that fail before a gateway is chosen have their own row, which gets no later successes.
-/// Marks such a row as recovered if a later call on its route has succeeded through a gateway.
-pub(crate) fn mark_gateway_recoveries(rows: &mut [TrafficRow]) {
-    let mut success_ages = BTreeMap::new();
-    for row in rows.iter().filter(|row| !row.gateway.is_empty()) {
-        let Some(age) = row.seconds_since_success else { continue };
-        let newest = success_ages.entry(route_key(row)).or_insert(age);
-        *newest = age.min(*newest);
-    }
-    for row in rows.iter_mut().filter(|row| row.gateway.is_empty() && row.has_last_call_failed) {
-        let counts = if row.status == TrafficStatus::Idle { &row.total } else { &row.recent };
-        // Other failures come from sidecars, which the target may have besides its gateways.
-        let has_reached_nothing = counts.failures.iter().all(|it| {
-            matches!(it.reason.as_str(), "no_endpoints" | "connect_failed" | "unsupported")
-        });
-        let success_age = success_ages.get(&route_key(row));
-        if has_reached_nothing
-            && success_age.is_some_and(|age| Some(*age) < row.seconds_since_failure)
-        {
-            row.has_last_call_failed = false;
-            row.status = row.status.min(TrafficStatus::Recovered);
-        }
-    }
-}
-
-fn route_key(row: &TrafficRow) -> [String; 7] {
-    [
-        &row.source,
-        &row.source_datacenter,
-        &row.destination,
-        &row.destination_datacenter,
-        &row.upstream,
-        &row.subset,
-        &row.route,
-    ]
-    .map(String::clone)
+    fetch_evidence(client, TRAFFIC_PATH, query).await
 }
 
 pub(crate) fn visible<T>(evidence: &Evidence<T>) -> Option<&T> {
@@ -213,24 +171,6 @@ fn describe_reason(row: &TrafficRow, reason: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn later_success_through_a_gateway_is_a_recovery() {
-        for (reason, success_age, expected) in [
-            ("no_endpoints", 1, TrafficStatus::Recovered),
-            ("no_endpoints", 9, TrafficStatus::Failing),
-            ("http_500", 1, TrafficStatus::Failing),
-        ] {
-            let mut rows: Vec<TrafficRow> = serde_json::from_value(serde_json::json!([
-                {"Status": "failing", "SecondsSinceFailure": 5, "HasLastCallFailed": true,
-                    "Recent": {"Failures": [{"Reason": reason, "Count": 3}]}},
-                {"Status": "ok", "Gateway": "egress", "SecondsSinceSuccess": success_age},
-            ]))
-            .unwrap();
-            mark_gateway_recoveries(&mut rows);
-            assert_eq!(rows[0].status, expected, "{reason} {success_age}");
-        }
-    }
 
     #[test]
     fn failure_through_a_gateway_does_not_blame_a_sidecar() {

@@ -200,16 +200,6 @@ pub(super) fn is_continuing(facts: &ExplainFacts, row: &TrafficRow, reason: &str
         && row.seconds_since_failure.is_some_and(|age| age <= max_age)
 }
 
-fn row_key(row: &TrafficRow) -> [&str; 8] {
-    [
-        &row.source,
-        &row.source_datacenter,
-        &row.destination,
-        &row.destination_datacenter,
-        &row.upstream,
-        &row.subset,
-        &row.route,
-        &row.gateway,
-    ]
-    .map(String::as_str)
+fn row_key(row: &TrafficRow) -> ([&str; 7], &str) {
+    (row.route_labels(), &row.gateway)
 }

@@ -1,6 +1,11 @@
 //! Decides whether the successful calls after the last failure show that a series has recovered.
 
-use lictor_api::traffic::v1;
+use std::collections::BTreeMap;
+
+use lictor_api::{
+    traffic::v1,
+    types::traffic::{TrafficRow, TrafficStatus},
+};
 
 /// Scattered failures have ended if the successes after them would be less likely than this.
 const MAX_CHANCE: f64 = 0.001;
@@ -55,5 +60,31 @@ impl Recovery {
         let successes = self.successes.min(calls.saturating_sub(errors));
         let earlier_share = errors as f64 / (calls - successes) as f64;
         (1.0 - earlier_share).powf(successes as f64) < MAX_CHANCE
+    }
+}
+
+/// Calls that fail before a gateway is chosen have their own row, which gets no later successes.
+/// Marks such a row as recovered if a later call on its route has succeeded through a gateway.
+pub(super) fn mark_gateway_recoveries(rows: &mut [TrafficRow]) {
+    let route = |row: &TrafficRow| row.route_labels().map(str::to_owned);
+    let mut success_ages = BTreeMap::new();
+    for row in rows.iter().filter(|row| !row.gateway.is_empty()) {
+        let Some(age) = row.seconds_since_success else { continue };
+        let newest = success_ages.entry(route(row)).or_insert(age);
+        *newest = age.min(*newest);
+    }
+    for row in rows.iter_mut().filter(|row| row.gateway.is_empty() && row.has_last_call_failed) {
+        let counts = if row.status == TrafficStatus::Idle { &row.total } else { &row.recent };
+        // Other failures come from sidecars, which the target may have besides its gateways.
+        let has_reached_nothing = counts.failures.iter().all(|it| {
+            matches!(it.reason.as_str(), "no_endpoints" | "connect_failed" | "unsupported")
+        });
+        let success_age = success_ages.get(&route(row));
+        if has_reached_nothing
+            && success_age.is_some_and(|age| Some(*age) < row.seconds_since_failure)
+        {
+            row.has_last_call_failed = false;
+            row.status = row.status.min(TrafficStatus::Recovered);
+        }
     }
 }

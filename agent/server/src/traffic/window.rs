@@ -16,7 +16,10 @@ use lictor_api::{
     types::traffic::{CountedBy, OVERFLOW_NAME, TrafficProtocol, TrafficRow, TrafficStatus},
 };
 
-use super::series::{Millis, Origin, PERIOD, Series};
+use super::{
+    recovery::mark_gateway_recoveries,
+    series::{Millis, Origin, PERIOD, Series},
+};
 
 /// Maximum number of series. The caller and the destination of a call have one each.
 const MAX_SERIES: usize = 20_000;
@@ -241,6 +244,7 @@ impl Window {
                 row
             }));
         }
+        mark_gateway_recoveries(&mut rows);
         rows
     }
 }

@@ -161,6 +161,26 @@ fn call_through_a_gateway_counts_once_and_names_the_gateway() {
 }
 
 #[test]
+fn later_success_through_a_gateway_is_a_recovery() {
+    for (reason, success_time, expected) in [
+        ("no_endpoints", 9000, TrafficStatus::Recovered),
+        ("no_endpoints", 1000, TrafficStatus::Failing),
+        ("http_500", 9000, TrafficStatus::Failing),
+    ] {
+        let mut leader = Leader::default();
+        let mut reports =
+            [(5000, failures(3, 3, reason)), (success_time, through("east", successes("api", 1)))];
+        reports.sort_by_key(|(time, _)| *time);
+        for (time, series) in reports {
+            leader.report("web", vec![series], time);
+        }
+        let direct = &leader.window.rows(1, 10_000)[0];
+        assert_eq!((&*direct.gateway, direct.status), ("", expected), "{reason} {success_time}");
+        assert_eq!(direct.has_last_call_failed, expected == TrafficStatus::Failing);
+    }
+}
+
+#[test]
 fn invalid_gateway_counts_as_overflow() {
     let too_long = "g".repeat(129);
     for name in ["egress\u{1b}[2J", too_long.as_str()] {
