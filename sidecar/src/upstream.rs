@@ -11,6 +11,7 @@ mod failover;
 mod handle;
 mod handshake_limit;
 pub(crate) mod pool;
+pub(crate) mod request_result;
 
 pub(crate) use self::{
     connect::{EstablishedStream, OpenError, StreamOpener, connect},

@@ -11,10 +11,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, request::Parts};
+use http::{HeaderMap, Response, StatusCode, request::Parts};
 use lictor_l7::{
     headers::{REASON, UNREACHED, build_request, remove_sidecar_markers},
-    pool::{Lease, MAX_HTTP2_CONNECTIONS, SendError, UpstreamBody},
+    pool::{Lease, SendError, UpstreamBody},
     request_body::ClientBody,
     transport::{InstanceSocket, Socket},
 };
@@ -39,15 +39,13 @@ use crate::{
         cluster::{Attempt, Instance, Selection},
         connection::{self, Connected, Purpose, Timeouts},
         pool::Connection,
+        request_result::{ClosedConnection, GRPC_STATUS, StaleConnections, is_server_error},
     },
 };
 
 /// The longest pause before the first retry. It doubles with each retry, up to the maximum.
 const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(25);
 const MAX_RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// Maximum number of closed pooled connections that one request tries without blaming the instance.
-const MAX_STALE_CONNECTIONS: u32 = 3;
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// One request on its way to a cluster.
 pub(super) struct Forwarding<'a> {
@@ -102,7 +100,7 @@ impl Forwarding<'_> {
             if is_unsupported { Outcome { class: Class::NoEndpoints, ..outcome } } else { outcome }
         })?;
         failover.avoid(failed);
-        let mut stale_connections = 0;
+        let mut stale_connections = StaleConnections::default();
         while let Some((lease, attempt)) = self.lease_connection(&mut failover).await {
             let Some(body) = self.upload.begin_attempt() else { break };
             let request = build_request(self.head, self.is_http2, body)?;
@@ -141,17 +139,9 @@ impl Forwarding<'_> {
                         failed.push(Arc::clone(&attempt.instance));
                         break;
                     }
-                    attempt.instance.http_pool.drop_idle_connections();
-                    let is_stale = match is_plaintext && self.is_http2 {
-                        true => stale_connections + 1 < MAX_HTTP2_CONNECTIONS,
-                        false => is_reused && stale_connections < MAX_STALE_CONNECTIONS,
-                    };
-                    if is_stale {
-                        stale_connections += 1;
-                        failover.allow_again(&attempt);
-                    } else {
-                        failover.record_failure(&attempt, Class::ConnectFailed, &reason);
-                    }
+                    let is_http2_application = is_plaintext && self.is_http2;
+                    let closed = ClosedConnection { is_reused, is_http2_application };
+                    stale_connections.record(&mut failover, &attempt, closed, &reason);
                 }
             }
             if !self.upload.abort_for_retry(|| true) {
@@ -183,14 +173,6 @@ impl Forwarding<'_> {
         };
         Box::pin(failover.connect(Some(first), |instance| Box::pin(dialer.lease(instance)))).await
     }
-}
-
-/// Returns whether a response counts as a failure in passive health checks. The gRPC statuses are
-/// those that correspond to an HTTP server error.
-fn is_server_error(response: &Response<UpstreamBody>) -> bool {
-    let grpc_status = response.headers().get(GRPC_STATUS).map(HeaderValue::as_bytes);
-    response.status().is_server_error()
-        || matches!(grpc_status, Some(b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
 }
 
 fn is_retriable(conditions: &RetryConditions, result: &Forwarded) -> bool {

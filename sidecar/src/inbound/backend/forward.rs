@@ -8,7 +8,7 @@ use std::{net::IpAddr, time::Instant};
 use http::{HeaderValue, Request, Response, Uri, header, request::Parts, uri::Scheme};
 use lictor_l7::{
     headers::build_request,
-    pool::{MAX_HTTP2_CONNECTIONS, SendError, UpstreamBody},
+    pool::{SendError, UpstreamBody},
     request_body::ClientBody,
 };
 
@@ -16,11 +16,11 @@ use super::dialer::{Dialer, as_dial_failure};
 use crate::{
     l7::TrackedRequest,
     outcome::{Class, Outcome},
-    upstream::{ClusterHandle, Failover},
+    upstream::{
+        ClusterHandle, Failover,
+        request_result::{ClosedConnection, StaleConnections, is_server_error},
+    },
 };
-
-/// Maximum number of closed pooled connections that one request tries without blaming the instance.
-const MAX_STALE_CONNECTIONS: u32 = 3;
 
 pub(super) struct Forwarding<'a> {
     pub(super) cluster: &'a ClusterHandle,
@@ -39,7 +39,7 @@ impl Forwarding<'_> {
         dialer: &Dialer<'_>,
     ) -> Result<Response<UpstreamBody>, Outcome> {
         let original_host = self.head.headers.get(header::HOST).cloned();
-        let mut stale_connections = 0;
+        let mut stale_connections = StaleConnections::default();
         while let Some((lease, attempt)) = dialer.lease_next(&mut failover, self.is_http2).await {
             let Some(body) = self.upload.begin_attempt() else { break };
             if self.rewrites_host {
@@ -73,17 +73,8 @@ impl Forwarding<'_> {
                 self.cluster.record_response(&attempt, true);
                 break;
             }
-            attempt.instance.http_pool.drop_idle_connections();
-            let is_stale = match self.is_http2 {
-                true => stale_connections + 1 < MAX_HTTP2_CONNECTIONS,
-                false => is_reused && stale_connections < MAX_STALE_CONNECTIONS,
-            };
-            if is_stale {
-                stale_connections += 1;
-                failover.allow_again(&attempt);
-            } else {
-                failover.record_failure(&attempt, Class::ConnectFailed, &reason);
-            }
+            let closed = ClosedConnection { is_reused, is_http2_application: self.is_http2 };
+            stale_connections.record(&mut failover, &attempt, closed, &reason);
             if !self.upload.abort_for_retry(|| true) {
                 break;
             }
@@ -109,13 +100,6 @@ fn set_https_scheme<B>(request: &mut Request<B>) {
     if let Ok(uri) = Uri::from_parts(parts) {
         *request.uri_mut() = uri;
     }
-}
-
-/// The gRPC statuses are those that correspond to an HTTP server error.
-fn is_server_error(response: &Response<UpstreamBody>) -> bool {
-    let grpc_status = response.headers().get("grpc-status").map(HeaderValue::as_bytes);
-    response.status().is_server_error()
-        || matches!(grpc_status, Some(b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
 }
 
 #[cfg(test)]

@@ -1,0 +1,56 @@
+//! Decides what the result of an HTTP request says about the instance that it was sent to.
+
+use http::{HeaderName, HeaderValue, Response};
+use lictor_l7::pool::MAX_HTTP2_CONNECTIONS;
+
+use super::{Failover, cluster::Attempt};
+use crate::outcome::Class;
+
+pub(crate) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+
+/// Maximum number of closed pooled connections that one request tries without blaming the instance.
+const MAX_STALE_CONNECTIONS: u32 = 3;
+
+/// Returns whether a response counts as a failure in passive health checks. The gRPC statuses are
+/// those that correspond to an HTTP server error.
+pub(crate) fn is_server_error<B>(response: &Response<B>) -> bool {
+    let grpc_status = response.headers().get(GRPC_STATUS).map(HeaderValue::as_bytes);
+    response.status().is_server_error()
+        || matches!(grpc_status, Some(b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
+}
+
+/// The connection on which a request has failed before it reached the instance.
+#[derive(Clone, Copy)]
+pub(crate) struct ClosedConnection {
+    pub(crate) is_reused: bool,
+    /// Whether it is an HTTP/2 connection to an application, and not to a sidecar.
+    pub(crate) is_http2_application: bool,
+}
+
+/// The number of closed pooled connections that one request has tried.
+#[derive(Default)]
+pub(crate) struct StaleConnections(u32);
+
+impl StaleConnections {
+    /// Lets the request try the instance again if the connection may only have been stale.
+    /// Otherwise records a failure of the instance.
+    pub(crate) fn record(
+        &mut self,
+        failover: &mut Failover<'_>,
+        attempt: &Attempt,
+        connection: ClosedConnection,
+        reason: &str,
+    ) {
+        attempt.instance.http_pool.drop_idle_connections();
+        let is_stale = match connection.is_http2_application {
+            true => self.0 + 1 < MAX_HTTP2_CONNECTIONS,
+            false => connection.is_reused && self.0 < MAX_STALE_CONNECTIONS,
+        };
+        if is_stale {
+            self.0 += 1;
+            failover.allow_again(attempt);
+        } else {
+            failover.record_failure(attempt, Class::ConnectFailed, reason);
+        }
+    }
+}
