@@ -214,6 +214,27 @@ fn gateway_jobs_forward_traffic() {
 }
 
 #[test]
+fn documented_binding_rule_lets_a_terminating_gateway_serve_its_link() {
+    let network = Network::new();
+    let host = Host::start(&network, true);
+    let manual = include_str!("../../docs/nomad.md");
+    let (_, rest) = manual.split_once("lictor acl binding-rule create").unwrap();
+    let (flags, _) = rest.split_once("\n```").unwrap();
+    host.must(&format!("consul acl binding-rule create{flags}"));
+    let mut legacy = task_group(&host, "legacy", "Legacy", &[], &json!({}));
+    legacy["Services"] = json!([{ "Name": "legacy", "PortLabel": "http" }]);
+    publish_port(&mut legacy);
+    let proxy = upstreams(&[("legacy", 5000)]);
+    let mut front = task_group(&host, "front", "Hello ", &["http://127.0.0.1:5000"], &proxy);
+    publish_port(&mut front);
+    front["Networks"][0]["ReservedPorts"][0]["Value"] = json!(8081);
+    let terminating = json!({ "Terminating": { "Services": [{ "Name": "legacy" }] } });
+    host.submit(&[legacy, front, gateway_group(&host, "egress", None, terminating)]);
+    host.must("consul intention create front legacy");
+    host.wait_for(&format!("curl -sf -m 8 http://{ADDRESS}:8081/"), "Hello Legacy");
+}
+
+#[test]
 fn cni_plugin_checks_rules_and_reports_json_errors() {
     let network = Network::new();
     let machine = network.machine("cni", ADDRESS);

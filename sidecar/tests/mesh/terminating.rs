@@ -85,6 +85,29 @@ async fn denying_or_unlinking_ends_only_the_connections_of_that_service() {
 }
 
 #[tokio::test]
+async fn connection_limit_applies_to_each_linked_service() {
+    let (egress, echo) = (Egress::start().await, [external(start_echo_server().await)]);
+    let db = egress.link("db", Protocol::Tcp, None, &echo).await;
+    let queue = egress.link("queue", Protocol::Tcp, None, &echo).await;
+    let mut open = open_echo(db).await;
+    let set_limit = |limit: u32| {
+        egress.update("db", |it| it.proxy.as_mut().unwrap().max_inbound_connections = limit);
+    };
+
+    set_limit(1);
+    eventually("a second connection is refused", || async {
+        exchange(db, b"ping").await.unwrap_or_default().is_empty()
+            && egress.failures().await.contains("max_inbound_connections")
+    })
+    .await;
+    round_trip(&mut open, b"still open").await;
+    let _to_queue = [open_echo(queue).await, open_echo(queue).await];
+
+    set_limit(3);
+    drop(open_echo(db).await);
+}
+
+#[tokio::test]
 async fn certificates_of_linked_services_are_renewed_without_interruption() {
     let egress = Egress::start_with(Server::start(Duration::from_secs(6))).await;
     let echo = [external(start_echo_server().await)];
