@@ -342,7 +342,7 @@ impl Inbound {
             // Poll the authorization branches first, so that a client that was denied while the
             // application was being dialed cannot send any data.
             biased;
-            reason = wait_until_denied(source, pod, &mut policy) => {
+            reason = wait_until_denied(source, pod, &mut policy, backend.is_some()) => {
                 Err(Outcome::because(Class::Revoked, reason))
             }
             () = peer.wait_until_distrusted(self.state.certs.current().subscribe()) => {
@@ -592,6 +592,7 @@ async fn wait_until_denied(
     source: &str,
     pod: Option<PodId>,
     policy: &mut watch::Receiver<Option<Arc<Policy>>>,
+    is_linked: bool,
 ) -> &'static str {
     let is_denied =
         |policy: &Option<Arc<Policy>>| authorize_client(policy.as_deref(), source, pod).is_err();
@@ -601,6 +602,8 @@ async fn wait_until_denied(
     };
     match authorize_client(policy.as_deref(), source, pod) {
         Err(Denied::PodGone) => "the client's pod is gone",
+        // A gateway also ends the connections of an unlinked service by denying them.
+        _ if is_linked => "the link was removed, or an intention now denies the connection",
         _ => "an intention now denies the connection",
     }
 }

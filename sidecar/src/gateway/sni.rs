@@ -103,7 +103,8 @@ impl SniGateway {
 
 fn parse_addresses(settings: &v1::SniListener) -> Result<Vec<SocketAddr>, String> {
     if settings.addresses.is_empty() {
-        let error = "the gateway has no port; register it with one, such as -address IP:PORT";
+        let error = "the gateway has no listen address; register it with a port, and check \
+                     envoy_gateway_no_default_bind in its registration and in proxy-defaults";
         return Err(error.to_owned());
     }
     let parse = |address: &String| {

@@ -108,7 +108,11 @@ impl Dispatcher {
                 }
             }
         }
-        let reason = format!("the gateway has no service with the server name {name:?}");
+        let hint = match &self.routes {
+            Routes::Mesh(_) => "; its token may lack 'service:read' on the service",
+            Routes::Terminating(_) => "",
+        };
+        let reason = format!("the gateway has no service with the server name {name:?}{hint}");
         self.refuse(accepted, &Outcome::because(Class::NoRoute, reason));
     }
 
