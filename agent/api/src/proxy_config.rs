@@ -1,7 +1,18 @@
-//! Checks the values of the HTTP and tracing keys in a proxy's opaque `Config`. Sidecars treat an
-//! invalid value as absent, so the write or registration must report it.
+//! Checks the values in a proxy's opaque `Config`. Proxies treat an invalid value as absent, so the
+//! write or registration must report it.
+
+use std::{net::IpAddr, slice};
 
 use serde_json::Value;
+
+use crate::wire::same_key;
+
+/// The key of a gateway's additional listen addresses, by name.
+pub const GATEWAY_BIND_ADDRESSES: &str = "envoy_gateway_bind_addresses";
+/// The key that makes a gateway listen on its tagged addresses too.
+pub const GATEWAY_BIND_TAGGED_ADDRESSES: &str = "envoy_gateway_bind_tagged_addresses";
+/// The key that stops a gateway from listening on its registered address.
+pub const GATEWAY_NO_DEFAULT_BIND: &str = "envoy_gateway_no_default_bind";
 
 /// The largest limit for the size of a request's headers, in KiB.
 pub const MAX_REQUEST_HEADERS_KB: u32 = 8192;
@@ -41,6 +52,85 @@ pub fn check_proxy_setting(key: &str, value: &Value) -> Result<(), String> {
         return Ok(());
     }
     Err(format!("Config.{key} must be {expected}, not {value}"))
+}
+
+/// Returns what is wrong with the value of a key that [`check_proxy_setting`] does not cover. Consul
+/// stores such values, so they cause only a warning.
+pub fn find_value_problem(key: &str, value: &Value) -> Option<String> {
+    let (is_valid, expected) = match key {
+        _ if value.is_null() || *value == "" => return None,
+        "connect_timeout_ms"
+        | "handshake_timeout_ms"
+        | "local_connect_timeout_ms"
+        | "local_idle_timeout_ms" => {
+            (is_whole_number_up_to(value, u32::MAX), "a whole number of milliseconds")
+        }
+        "max_inbound_connections" => (is_whole_number_up_to(value, u32::MAX), "a whole number"),
+        GATEWAY_BIND_TAGGED_ADDRESSES | GATEWAY_NO_DEFAULT_BIND => {
+            (read_flag(value).is_some(), "true or false")
+        }
+        GATEWAY_BIND_ADDRESSES => {
+            return check_bind_addresses(value).err().map(|it| format!("Config.{key}: {it}"));
+        }
+        _ => return None,
+    };
+    (!is_valid).then(|| format!("Config.{key} must be {expected}, not {value}"))
+}
+
+/// Reads a boolean. COMPAT: Consul also accepts numbers, and the strings of Go's `ParseBool`.
+pub fn read_flag(value: &Value) -> Option<bool> {
+    match value {
+        Value::Bool(flag) => Some(*flag),
+        Value::Number(number) => Some(number.as_f64() != Some(0.0)),
+        Value::String(text) => match &*text.to_ascii_lowercase() {
+            "1" | "t" | "true" => Some(true),
+            "0" | "f" | "false" => Some(false),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Checks the value of [`GATEWAY_BIND_ADDRESSES`].
+///
+/// # Errors
+/// The message names the first invalid address.
+pub fn check_bind_addresses(value: &Value) -> Result<(), String> {
+    for block in blocks(value) {
+        let Some(addresses) = block.as_object() else {
+            return Err(format!("expected a map from names to an address and a port, not {block}"));
+        };
+        for (name, value) in addresses {
+            let checked = blocks(value).iter().try_for_each(check_address);
+            checked.map_err(|problem| format!("{name:?}: {problem}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// COMPAT: a block in HCL may be decoded as a list of objects.
+fn blocks(value: &Value) -> &[Value] {
+    match value {
+        Value::Null => &[],
+        Value::Array(items) => items,
+        other => slice::from_ref(other),
+    }
+}
+
+fn check_address(block: &Value) -> Result<(), String> {
+    let field = |name: &str| {
+        let mut fields = block.as_object().into_iter().flatten();
+        fields.find(|(key, _)| same_key(key, name)).map_or(&Value::Null, |(_, value)| value)
+    };
+    let (address, port) = (field("Address"), field("Port"));
+    if address.as_str().and_then(|text| text.parse::<IpAddr>().ok()).is_none() {
+        return Err(format!("Address must be an IP address such as 0.0.0.0, not {address}"));
+    }
+    let number = port.as_u64().or_else(|| port.as_str()?.parse().ok());
+    if port.is_null() || number.is_some_and(|number| u16::try_from(number).is_ok()) {
+        return Ok(());
+    }
+    Err(format!("Port must be a whole number up to 65535, not {port}"))
 }
 
 /// Reads a number that may be written as a string.

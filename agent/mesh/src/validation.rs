@@ -11,6 +11,7 @@
 //! After a successful write, [`write_warning`] reports unapplied settings and likely mistakes.
 
 mod empty_subsets;
+mod gateway_targets;
 mod links;
 mod misspelled_names;
 mod mistakes;

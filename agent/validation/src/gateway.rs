@@ -17,7 +17,7 @@ use lictor_api::types::config_entry::JwtRequirement;
 pub use self::certificates::check_key_pair;
 pub(crate) use self::{
     certificates::{check_certificate_files, check_inline_certificate},
-    links::{check_destination, check_terminating_gateway},
+    links::{check_destination, check_terminating_gateway, terminating_gateway_mistakes},
     listeners::{check_api_gateway, check_ingress_gateway},
     mistakes::{
         api_gateway_mistakes, http_route_mistakes, ingress_gateway_mistakes, tcp_route_mistakes,

@@ -17,7 +17,7 @@ use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry};
 pub use self::{
     gateway::check_key_pair,
     mistakes::{MAX_WARNINGS, likely_mistakes},
-    quote::quote,
+    quote::{printable, quote},
     request_rules::check_source,
 };
 

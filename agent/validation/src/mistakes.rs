@@ -11,7 +11,7 @@ use lictor_api::{
 };
 use lictor_rules::{permission, retry_policy, route_match, shadowing_route};
 
-use crate::{gateway, quote::quote};
+use crate::{gateway, proxy_settings::proxy_config_mistakes, quote::quote};
 
 /// Maximum number of warnings about mistakes in one write. They have to fit into a header.
 pub const MAX_WARNINGS: usize = 5;
@@ -24,10 +24,12 @@ pub fn likely_mistakes(entry: &ConfigEntry) -> Vec<String> {
         ConfigEntry::ApiGateway(entry) => gateway::api_gateway_mistakes(entry),
         ConfigEntry::HttpRoute(route) => gateway::http_route_mistakes(route),
         ConfigEntry::IngressGateway(entry) => gateway::ingress_gateway_mistakes(entry),
+        ConfigEntry::ProxyDefaults(defaults) => proxy_config_mistakes(defaults),
         ConfigEntry::ServiceDefaults(defaults) => rate_limit_mistakes(defaults),
         ConfigEntry::ServiceIntentions(intentions) => intention_mistakes(intentions),
         ConfigEntry::ServiceRouter(router) => router_mistakes(router),
         ConfigEntry::TcpRoute(route) => gateway::tcp_route_mistakes(route),
+        ConfigEntry::TerminatingGateway(entry) => gateway::terminating_gateway_mistakes(entry),
         _ => Vec::new(),
     };
     warnings.truncate(MAX_WARNINGS);

@@ -7,7 +7,7 @@ use std::{
 
 use lictor_api::{
     names::prefix,
-    proxy_config::check_proxy_setting,
+    proxy_config::{check_proxy_setting, find_value_problem},
     spiffe::is_service_name,
     types::{
         agent::ServiceDefinition,
@@ -247,16 +247,22 @@ fn invalid_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
     let protocols = configs.filter_map(|(path, config)| {
         Some(check_service_protocol(path, config.get("protocol")?.as_str()?))
     });
-    settings.chain(protocols).filter_map(Result::err).collect()
+    let values = proxy.config.iter().filter_map(|(key, value)| find_value_problem(key, value));
+    settings.chain(protocols).filter_map(Result::err).chain(values).collect()
 }
 
 fn unsupported_settings(kind: ServiceKind, proxy: &ConnectProxyConfig) -> Vec<String> {
     let uses_peer = proxy.upstreams.iter().any(|upstream| !upstream.destination_peer.is_empty());
-    let named = uses_peer.then(|| "upstreams.destination_peer".to_owned());
-    let is_known = |key: &str| {
-        SUPPORTED_PROXY_KEYS.contains(&key)
-            || NOMAD_PROXY_KEYS.contains(&key)
-            || gateway::supported_keys(kind).contains(&key)
+    let is_gateway = gateway::is_any_gateway(kind);
+    let fields = [
+        ("upstreams.destination_peer", uses_peer),
+        ("expose", is_gateway && (proxy.expose.checks || !proxy.expose.paths.is_empty())),
+    ];
+    let named = fields.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned());
+    let is_known = |key: &str| match is_gateway {
+        _ if NOMAD_PROXY_KEYS.contains(&key) => true,
+        true => gateway::supports_key(kind, key),
+        false => SUPPORTED_PROXY_KEYS.contains(&key),
     };
     let own = proxy.config.keys().filter(|key| !is_known(key));
     let of_upstreams = proxy.upstreams.iter().flat_map(|upstream| upstream.config.keys());
@@ -287,6 +293,20 @@ mod tests {
             ServiceKind::ConnectProxy,
         ];
         assert_eq!(kinds.map(|kind| unsupported_settings(kind, &proxy).len()), [0, 0, 0, 0, 4]);
+    }
+
+    #[test]
+    fn gateways_do_not_support_the_settings_of_an_application() {
+        let config =
+            json!({"bind_port": 1, "max_inbound_connections": 1, "tracing_propagation": ""});
+        let proxy = json!({"Config": config, "Expose": {"Checks": true}});
+        let proxy = serde_json::from_value(proxy).unwrap();
+        let unsupported = |kind| unsupported_settings(kind, &proxy).join(" ");
+        let common = "config.bind_port config.max_inbound_connections";
+        assert_eq!(unsupported(ServiceKind::ApiGateway), format!("{common} expose"));
+        let expected = format!("{common} config.tracing_propagation expose");
+        assert_eq!(unsupported(ServiceKind::TerminatingGateway), expected);
+        assert_eq!(unsupported(ServiceKind::ConnectProxy), "");
     }
 
     #[test]

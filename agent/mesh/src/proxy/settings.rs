@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use lictor_api::wire::same_key;
+use lictor_api::{proxy_config::read_flag, wire::same_key};
 use serde_json::Value;
 
 static JSON_NULL: Value = Value::Null;
@@ -25,11 +25,7 @@ impl OpaqueConfig<'_> {
     }
 
     pub(super) fn is_true(&self, key: &str) -> bool {
-        match self.0.get(key) {
-            Some(Value::Bool(flag)) => *flag,
-            Some(Value::String(text)) => matches!(&*text.to_ascii_lowercase(), "1" | "t" | "true"),
-            other => other.and_then(number).is_some_and(|number| number != 0),
-        }
+        self.0.get(key).and_then(read_flag).unwrap_or_default()
     }
 
     pub(super) fn milliseconds(&self, key: &str) -> Option<Duration> {

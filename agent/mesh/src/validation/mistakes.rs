@@ -11,6 +11,7 @@ use lictor_validation::{MAX_WARNINGS, likely_mistakes};
 
 use super::{
     empty_subsets::empty_subsets,
+    gateway_targets::{inbound_settings_of_gateway, intentions_of_gateway},
     links::{links_with_sidecars, shared_addresses},
     misspelled_names::{misspelled_links, misspelled_names},
     unknown_parents::unknown_parents,
@@ -29,7 +30,14 @@ pub fn write_warning(inspection: Inspection<'_>, entry: &ConfigEntry) -> Option<
             let state = state_with_entry(inspection.state, entry);
             shared_addresses(Inspection { state: &state, ..inspection }, entry)
         }
-        ConfigEntry::ServiceIntentions(intentions) => misspelled_names(inspection, intentions),
+        ConfigEntry::ServiceDefaults(defaults) => {
+            Vec::from_iter(inbound_settings_of_gateway(inspection, defaults))
+        }
+        ConfigEntry::ServiceIntentions(intentions) => {
+            let mut warnings = Vec::from_iter(intentions_of_gateway(inspection, intentions));
+            warnings.extend(misspelled_names(inspection, intentions));
+            warnings
+        }
         ConfigEntry::TcpRoute(route) => unknown_parents(inspection, &route.parents),
         ConfigEntry::TerminatingGateway(gateway) => {
             let state = state_with_entry(inspection.state, entry);

@@ -3,12 +3,12 @@
 
 use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry, unapplied::UnappliedEntry};
 use lictor_core::state::ConfigEntries;
-use lictor_validation::check_sidecar_settings;
+use lictor_validation::{check_sidecar_settings, printable};
 
 use super::{
     check_entry,
     restrictions::http_authorization_fault,
-    warnings::{append_warning, printable, unapplied_settings},
+    warnings::{append_warning, unapplied_settings},
 };
 use crate::{chain, intention};
 

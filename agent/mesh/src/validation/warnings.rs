@@ -1,18 +1,12 @@
 //! Warnings about stored config entries that sidecars cannot apply in full.
 
-use lictor_api::{
-    names::prefix,
-    types::config_entry::{
-        ConfigEntry, MESH, MeshConfig, ServiceDefaults, ServiceResolver, TERMINATING_GATEWAY,
-        unapplied::UnappliedEntry,
-    },
+use lictor_api::types::config_entry::{
+    ConfigEntry, MESH, MeshConfig, ServiceDefaults, ServiceResolver, TERMINATING_GATEWAY,
+    unapplied::UnappliedEntry,
 };
 use lictor_core::state::{ConfigEntries, catalog::links::ALL_SERVICES};
 
 use crate::chain;
-
-/// Maximum length of a validation error in a warning.
-const MAX_ERROR_BYTES: usize = 500;
 
 /// Describes the settings of `entry` that have no effect, including those that depend on the other
 /// `entries`. Returns `None` if all settings apply.
@@ -55,12 +49,6 @@ fn hashing_without_http(entries: &ConfigEntries, resolver: &ServiceResolver) -> 
     let warning = "LoadBalancer.HashPolicies are not applied while the service has the protocol \
                    tcp, not even SourceIP: connections go to random instances";
     (has_hashing && !is_http).then(|| warning.to_owned())
-}
-
-/// Shortens an error, and makes it one line of printable ASCII.
-pub(super) fn printable(error: &str) -> String {
-    let words: Vec<&str> = prefix(error, MAX_ERROR_BYTES).split_whitespace().collect();
-    words.join(" ").replace(|character: char| !(' '..='~').contains(&character), "?")
 }
 
 pub(super) fn append_warning(

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use lictor_api::{
     names::fold,
+    spiffe::is_service_name,
     types::config_entry::{LinkedService, ServiceDefaults, TerminatingGateway},
 };
 use rustls::pki_types::ServerName;
 
 use super::{Checked, check_each};
-use crate::quote::quote;
+use crate::{MAX_WARNINGS, quote::quote};
 
 pub(crate) fn check_terminating_gateway(gateway: &TerminatingGateway) -> Checked {
     let mut spellings = BTreeMap::new();
@@ -24,6 +25,19 @@ pub(crate) fn check_terminating_gateway(gateway: &TerminatingGateway) -> Checked
         }
         check_server_name(service)
     })
+}
+
+pub(crate) fn terminating_gateway_mistakes(gateway: &TerminatingGateway) -> Vec<String> {
+    let names = gateway.services.iter().map(|service| service.name.as_str());
+    let invalid = names.filter(|name| *name != "*" && !is_service_name(name));
+    let warnings = invalid.map(|name| {
+        format!(
+            "the gateway cannot serve {}: write * on its own, or a name of 1 to 128 letters, \
+             digits, '-', '_' or '.'",
+            quote(name)
+        )
+    });
+    warnings.take(MAX_WARNINGS).collect()
 }
 
 fn check_server_name(service: &LinkedService) -> Checked {

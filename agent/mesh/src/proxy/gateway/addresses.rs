@@ -6,7 +6,13 @@ use std::{
     slice,
 };
 
-use lictor_api::{contract::META_POD_UID, types::catalog::NodeService};
+use lictor_api::{
+    contract::META_POD_UID,
+    proxy_config::{
+        GATEWAY_BIND_ADDRESSES, GATEWAY_BIND_TAGGED_ADDRESSES, GATEWAY_NO_DEFAULT_BIND,
+    },
+    types::catalog::NodeService,
+};
 use serde_json::Value;
 
 use crate::proxy::settings::{OpaqueConfig, find_json_field, number};
@@ -46,15 +52,15 @@ fn registered_sockets(registered: &NodeService, config: OpaqueConfig<'_>) -> BTr
         ))
     };
     let mut sockets = BTreeSet::new();
-    if !config.is_true("envoy_gateway_no_default_bind") {
+    if !config.is_true(GATEWAY_NO_DEFAULT_BIND) {
         sockets.extend(socket(&registered.address, 0).or_else(|| socket("", 0)));
     }
-    if config.is_true("envoy_gateway_bind_tagged_addresses") {
+    if config.is_true(GATEWAY_BIND_TAGGED_ADDRESSES) {
         let tagged = registered.tagged_addresses.values();
         sockets.extend(tagged.filter_map(|tagged| socket(&tagged.address, tagged.port)));
     }
     // HCL decodes each block as a list of objects.
-    let blocks: &[Value] = match config.0.get("envoy_gateway_bind_addresses") {
+    let blocks: &[Value] = match config.0.get(GATEWAY_BIND_ADDRESSES) {
         Some(Value::Array(blocks)) => blocks,
         Some(block) => slice::from_ref(block),
         None => &[],

@@ -3,7 +3,9 @@ use lictor_core::feature_level::FEATURE_LEVEL;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fixtures::{api_resolver, caller, entry, inspect, mesh_with_api, register, store};
+use crate::fixtures::{
+    api_resolver, caller, entry, inspect, mesh_with_api, register, register_gateway, store,
+};
 
 fn warning(state: &State, entry: &ConfigEntry) -> String {
     write_warning(inspect(state, None), entry).unwrap_or_default()
@@ -218,6 +220,47 @@ fn link_to_a_misspelled_name_or_a_mesh_service_gets_a_warning() {
         assert_eq!(write_warning(inspect(state, Some(&without_access)), &linking(&[name])), None);
     }
     assert_eq!(warning(state, &linking(&["billing", "aip", "future", "*"])), "");
+}
+
+#[test]
+fn link_with_a_partial_wildcard_gets_a_warning() {
+    assert_warns(&State::default(), &linking(&["led*"]), r#"cannot serve "led*": write * on its"#);
+}
+
+#[test]
+fn gateway_has_no_intentions_or_inbound_settings() {
+    let mut state = mesh_with_destination();
+    store(&mut state, linking(&["billing"]));
+    register_gateway(&mut state, "mesh-gateway", "border", "passing");
+    let limit = |name: &str| entry("service-defaults", name, json!({"MaxInboundConnections": 1}));
+    let stranger = caller(r#"service "web" { policy = "read" }"#);
+    for name in ["egress", "border"] {
+        assert_warns(&state, &deny(&["*"], name), "neither allow nor block calls");
+        assert_warns(&state, &limit(name), "does not apply MaxInboundConnections");
+        assert_eq!(write_warning(inspect(&state, Some(&stranger)), &deny(&["*"], name)), None);
+        let protocol = entry("service-defaults", name, json!({"Protocol": "http"}));
+        assert_eq!(warning(&state, &protocol), "");
+    }
+    assert_eq!(warning(&state, &limit("api")), "");
+    assert_eq!(warning(&state, &deny(&["egress"], "api")), "");
+}
+
+#[test]
+fn proxy_defaults_report_ignored_values_and_closed_gateways() {
+    let defaults = |config: Value| entry("proxy-defaults", "global", json!({"Config": config}));
+    let state = &State::default();
+    for (config, expected) in [
+        (json!({"connect_timeout_ms": "5s"}), r#"whole number of milliseconds, not "5s""#),
+        (json!({"max_inbound_connections": -1}), "max_inbound_connections must be a whole number"),
+        (json!({"envoy_gateway_no_default_bind": "yes"}), r#"true or false, not "yes""#),
+        (json!({"envoy_gateway_bind_addresses": {"a": {"adress": "::"}}}), "must be an IP address"),
+        (json!({"envoy_gateway_no_default_bind": true}), "closes the listeners of every gateway"),
+    ] {
+        assert_warns(state, &defaults(config), expected);
+    }
+    let valid = json!({"connect_timeout_ms": "5000", "envoy_gateway_no_default_bind": "true",
+        "envoy_gateway_bind_addresses": [{"a": [{"address": "::", "port": 8443}]}]});
+    assert_eq!(warning(state, &defaults(valid)), "");
 }
 
 #[test]

@@ -1,0 +1,62 @@
+//! Warnings about entries that treat a gateway as the destination of calls. A gateway applies only
+//! the intentions and inbound settings of the services behind it.
+
+use lictor_api::types::{
+    config_entry::{
+        API_GATEWAY, INGRESS_GATEWAY, ServiceDefaults, ServiceIntentions, TERMINATING_GATEWAY,
+    },
+    gateway::{is_gateway, is_sni_gateway},
+};
+use lictor_validation::quote;
+
+use crate::inspection::Inspection;
+
+pub(super) fn intentions_of_gateway(
+    inspection: Inspection<'_>,
+    intentions: &ServiceIntentions,
+) -> Option<String> {
+    is_only_a_gateway(inspection, &intentions.name).then(|| {
+        format!(
+            "the destination {} is a gateway, so these intentions neither allow nor block calls: \
+             name the services behind it instead",
+            quote(&intentions.name)
+        )
+    })
+}
+
+pub(super) fn inbound_settings_of_gateway(
+    inspection: Inspection<'_>,
+    defaults: &ServiceDefaults,
+) -> Option<String> {
+    let fields = [
+        ("MaxInboundConnections", defaults.max_inbound_connections != 0),
+        ("LocalConnectTimeoutMs", defaults.local_connect_timeout_ms != 0),
+        ("LocalRequestTimeoutMs", defaults.local_request_timeout_ms != 0),
+        ("RateLimits", defaults.rate_limits.is_some()),
+        ("EnvoyExtensions", !defaults.envoy_extensions.is_empty()),
+        ("Expose", !defaults.expose.paths.is_empty()),
+    ];
+    let set =
+        Vec::from_iter(fields.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)));
+    (!set.is_empty() && is_only_a_gateway(inspection, &defaults.name)).then(|| {
+        format!(
+            "{} is a gateway, which does not apply {} from its own entry: use the service-defaults \
+             of the services behind it",
+            quote(&defaults.name),
+            set.join(", ")
+        )
+    })
+}
+
+fn is_only_a_gateway(inspection: Inspection<'_>, name: &str) -> bool {
+    let (catalog, entries) = (&inspection.state.catalog, &inspection.state.config_entries);
+    let kinds = [API_GATEWAY, INGRESS_GATEWAY, TERMINATING_GATEWAY];
+    let has_entry = kinds.iter().any(|kind| entries.get(kind, name).is_some());
+    let mut instances =
+        catalog.service_instances(name).filter(|it| inspection.may_see_instance(it));
+    inspection.may_read_service(name)
+        && catalog.connect_instances(name).next().is_none()
+        && catalog.link(name).is_none()
+        && (has_entry
+            || instances.any(|it| is_gateway(it.service.kind) || is_sni_gateway(it.service.kind)))
+}
