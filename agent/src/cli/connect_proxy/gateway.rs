@@ -7,11 +7,12 @@ mod kind;
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
 use anyhow::{Context, bail, ensure};
 use lictor_api::{GoDuration, client::Client, spiffe::is_service_name};
+use lictor_cli::output;
 use serde_json::{Value, json};
 
 pub(crate) use self::kind::GatewayKind;
@@ -75,6 +76,7 @@ pub(crate) struct Gateway {
 struct Definition {
     service: Value,
     check_target: SocketAddr,
+    warnings: Vec<String>,
 }
 
 impl GatewayFlags {
@@ -150,6 +152,9 @@ impl GatewayFlags {
         let id = selection.proxy_id.unwrap_or(service);
         let address = self.address()?.unwrap_or_default();
         let definition = self.definition(kind, service, id, address)?;
+        for warning in &definition.warnings {
+            output::print_error_line(format!("Warning: {warning}"));
+        }
         let services = list_services(client).await?;
         instances::check_conflicts(&services, kind, id, definition.check_target).await?;
         let registration = Registration::of_gateway(id, definition.service);
@@ -177,10 +182,12 @@ impl GatewayFlags {
             "-service {service:?} must have 1 to 128 letters, digits, '-', '_' or '.'"
         );
         let bind_addresses = self.bind_addresses(kind, address)?;
+        let sockets = Vec::from_iter(bind_addresses.values().copied());
         let check_target = match kind.has_health_listener() {
             true => address.check_target(),
-            false => address.check_target_among(&Vec::from_iter(bind_addresses.values().copied())),
+            false => address.check_target_among(&sockets),
         };
+        let warnings = self.address_warnings(kind, address, &sockets);
         let reap_after = self.deregister_after_critical.unwrap_or(DEREGISTER_AFTER_CRITICAL);
         let mut definition = json!({
             "Kind": kind.name(),
@@ -217,7 +224,33 @@ impl GatewayFlags {
                 config[BIND_ADDRESSES_KEY][name] = service_address(socket);
             }
         }
-        Ok(Definition { service: definition, check_target })
+        Ok(Definition { service: definition, check_target, warnings })
+    }
+
+    /// Warns about registered addresses at which callers are unlikely to reach the gateway.
+    fn address_warnings(
+        &self,
+        kind: GatewayKind,
+        address: GatewayAddress,
+        sockets: &[SocketAddr],
+    ) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if !kind.has_health_listener() && address.is_closed_by(sockets) {
+            let ip = address.advertised_ip().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+            let socket = SocketAddr::new(ip, address.port);
+            warnings.push(format!(
+                "-bind-address replaces -address, so nothing listens at {socket} for callers in \
+                 this datacenter. Add -bind-address lan={socket}, unless that port is forwarded."
+            ));
+        }
+        let loopback = address.ip.filter(|ip| ip.is_loopback() && kind == GatewayKind::Mesh);
+        if let Some(ip) = loopback.filter(|_| self.wan_address_text().is_none()) {
+            warnings.push(format!(
+                "other datacenters will connect to the loopback address {ip}. Set -wan-address if \
+                 they run on other machines."
+            ));
+        }
+        warnings
     }
 
     fn wan_address_text(&self) -> Option<&str> {

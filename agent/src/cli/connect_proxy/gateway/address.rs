@@ -63,6 +63,17 @@ impl GatewayAddress {
         SocketAddr::new(ip.unwrap_or(LOOPBACK), self.port)
     }
 
+    /// Returns whether `sockets` replace this address without covering it. An address behind NAT
+    /// does not count, because its mapping is unknown.
+    pub(super) fn is_closed_by(self, sockets: &[SocketAddr]) -> bool {
+        let ip = self.advertised_ip();
+        let is_cover = |socket: &SocketAddr| {
+            socket.port() == self.port
+                && (socket.ip().is_unspecified() || ip.is_none_or(|ip| ip == socket.ip()))
+        };
+        !sockets.is_empty() && ip.is_none_or(is_local) && !sockets.iter().any(is_cover)
+    }
+
     /// Returns the check's target for a gateway without a health listener. `sockets` replace the
     /// registered address, if there are any. The socket that local callers use is preferred.
     pub(super) fn check_target_among(self, sockets: &[SocketAddr]) -> SocketAddr {

@@ -96,6 +96,26 @@ fn check_of_a_mesh_gateway_connects_to_a_socket_that_it_binds() {
 }
 
 #[test]
+fn unreachable_registered_address_gets_a_warning() {
+    for (kind, words, expected) in [
+        (Terminating, "-address=127.0.0.2:80 -bind-address=wan=127.0.0.2:81", "lan=127.0.0.2:80"),
+        (Terminating, "-address=127.0.0.2:80 -bind-address=wan=127.0.0.3:80", "lan=127.0.0.2:80"),
+        (Mesh, "-address=:80 -bind-address=wan=:81", "lan=0.0.0.0:80"),
+        (Mesh, "-address=127.0.0.1:80", "loopback address 127.0.0.1"),
+        (Mesh, "-address=127.0.0.1:80 -wan-address=dc1.example.com", ""),
+        (Mesh, "-address=[2001:db8::1]:443 -bind-address=a=:80", ""),
+        (Terminating, "-address=127.0.0.2:80 -bind-address=a=:81 -bind-address=b=:80", ""),
+        (Ingress, "-address=127.0.0.2:80 -bind-address=a=127.0.0.3", ""),
+    ] {
+        let flags: GatewayFlags = parse(&Vec::from_iter(words.split(' '))).unwrap();
+        let address = flags.address().unwrap().unwrap();
+        let warnings = flags.definition(kind, "edge", "edge", address).unwrap().warnings.concat();
+        assert!(warnings.contains(expected), "{words}: {warnings}");
+        assert_eq!(warnings.is_empty(), expected.is_empty(), "{words}: {warnings}");
+    }
+}
+
+#[test]
 fn wan_address_need_not_be_local() {
     for (text, address, port) in [
         ("dc1.example.com:443", "dc1.example.com", 443),
