@@ -29,6 +29,7 @@ use lictor_api::{
     client::{Answer, Client, ClientError},
     contract::{FILTERED_HEADER, MAY_BE_FILTERED_HEADER},
     error::{chain, plain},
+    mesh::MAX_REPORTED_TEXT_BYTES,
     names::{fold, prefix},
     types::{
         config_entry::unapplied::{self, REPORT_PATH, UnappliedEntry},
@@ -448,6 +449,13 @@ pub(crate) fn format_duration(seconds: i64) -> String {
 pub(crate) fn one_line(text: &str) -> String {
     let line = text.trim().lines().next().unwrap_or_default();
     prefix(&plain(line), MAX_TEXT_BYTES).to_owned()
+}
+
+/// Like [`one_line`], for the error in a proxy's report. It is not shortened further, because it
+/// ends with its fix.
+pub(crate) fn reported_line(error: &str) -> String {
+    let line = error.trim().lines().next().unwrap_or_default();
+    prefix(&plain(line), MAX_REPORTED_TEXT_BYTES).to_owned()
 }
 
 /// Quotes a name for a shell. Service names are untrusted, and users paste suggested fixes into

@@ -142,6 +142,10 @@ pub struct GatewayHop {
     pub datacenter: String,
     /// `None` if the caller may not read all nodes.
     pub healthy_instances: Option<usize>,
+    /// The `HOST:PORT` of the first few healthy instances. Set only for a mesh gateway in another
+    /// datacenter, if the caller may read all nodes.
+    #[serde(rename = "WANAddresses", skip_serializing_if = "Vec::is_empty")]
+    pub wan_addresses: Vec<String>,
     /// Whether the gateway connects to the service with TLS. Set only for a terminating gateway in
     /// the local datacenter.
     #[serde(rename = "UsesTLS", skip_serializing_if = "Option::is_none")]

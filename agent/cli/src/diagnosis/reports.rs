@@ -4,6 +4,7 @@ use futures_util::future::join_all;
 use lictor_api::{
     SpiffeId,
     client::{Client, escape},
+    names::fold,
     types::health::{CheckServiceNode, CheckStatus},
 };
 use serde::Deserialize;
@@ -56,6 +57,13 @@ impl ConnectionFailure {
         let identity: Option<SpiffeId> = self.identity.parse().ok();
         let name = identity.as_ref().and_then(SpiffeId::service_name);
         name.is_some_and(|name| name.eq_ignore_ascii_case(service))
+    }
+
+    /// Returns whether a mesh gateway has refused a server name of `service`. Such a failure has
+    /// the name only in its message.
+    pub(crate) fn is_missing_route_to(&self, service: &str) -> bool {
+        let has_name = |before| self.error.contains(&format!("{before}{}.default.", fold(service)));
+        self.result == "no_route" && (has_name('"') || has_name('.'))
     }
 
     /// Returns whether a terminating gateway cannot serve `self.service` at all. The gateway reports

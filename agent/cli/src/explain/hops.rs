@@ -15,7 +15,7 @@ use crate::diagnosis::{
     FetchError, Finding, Verdict, format_duration,
     gateway::{GATEWAY, gateway_label, start_command},
     links::{link_problem, unusable_link_finding},
-    one_line,
+    reported_line,
 };
 
 /// Age in seconds up to which a gateway's failure is shown.
@@ -129,6 +129,10 @@ fn health_finding(
         Some(1) => format!("{gateway} has 1 healthy instance"),
         Some(count) => format!("{gateway} has {count} healthy instances"),
     };
+    let text = match hop.wan_addresses.as_slice() {
+        [] => text,
+        addresses => format!("{text}, with the WAN address {}", addresses.join(", ")),
+    };
     let cause = examined.and_then(|HopFacts { entries, .. }| {
         entries.instances.iter().flatten().find_map(|row| unhealthy_cause(entries, row))
     });
@@ -162,19 +166,26 @@ fn connection_finding(
         (true, "") => "with TLS, and verifies its host name or IP address".to_owned(),
         (true, name) => format!("with TLS, and verifies the name {name}"),
     };
-    Some(Finding::ok(GATEWAY, format!("{gateway} connects to {service} {tls}")))
+    // Only such a caller keeps its own URL, and so is likely to add TLS of its own.
+    let is_destination = target.external.as_ref().is_some_and(|it| it.is_destination);
+    let note = match is_destination && hop.uses_tls == Some(true) {
+        true => "; the application must not use TLS itself",
+        false => "",
+    };
+    Some(Finding::ok(GATEWAY, format!("{gateway} connects to {service} {tls}{note}")))
 }
 
-/// Reports the gateway's newest failure that could affect the source's calls to the target.
-fn failure_finding(
-    facts: &ExplainFacts,
+/// Returns the gateway's newest failure that could affect the source's calls to the target.
+pub(super) fn newest_failure<'a>(
+    facts: &'a ExplainFacts,
     target: &ExplainedTarget,
     hop: &GatewayHop,
-) -> Option<Finding> {
+) -> Option<&'a ConnectionFailure> {
     let is_mesh = hop.kind == ServiceKind::MeshGateway;
     let is_relevant = |failure: &&ConnectionFailure| {
         let is_on_path = failure.service.eq_ignore_ascii_case(&target.service)
-            || is_mesh && hop.datacenter.is_empty() && failure.service == REMOTE_GATEWAYS;
+            || is_mesh && hop.datacenter.is_empty() && failure.service == REMOTE_GATEWAYS
+            || is_mesh && failure.is_missing_route_to(&target.service);
         let is_shared = failure.identity.is_empty() || failure.result == "dial_failed";
         // The intention step shows whether a denial still applies.
         is_on_path
@@ -184,23 +195,35 @@ fn failure_finding(
             && facts.now - failure.timestamp_seconds < RECENT_FAILURE_SECONDS
     };
     let failures = facts.hop_reports(hop).iter().flatten();
-    let newest = failures.filter(is_relevant).max_by_key(|it| it.timestamp_seconds)?;
+    failures.filter(is_relevant).max_by_key(|it| it.timestamp_seconds)
+}
+
+fn failure_finding(
+    facts: &ExplainFacts,
+    target: &ExplainedTarget,
+    hop: &GatewayHop,
+) -> Option<Finding> {
+    let newest = newest_failure(facts, target, hop)?;
     let text = format!(
         "{} ago {} reported a failure: {}: {}",
         format_duration(facts.now - newest.timestamp_seconds),
         describe_hop(hop),
         newest.result,
-        one_line(&newest.error)
+        reported_line(&newest.error)
     );
     Some(Finding::new(Verdict::Warning, "last failure", text, failure_advice(hop, newest)))
 }
 
-fn failure_advice(hop: &GatewayHop, failure: &ConnectionFailure) -> &'static str {
+pub(super) fn failure_advice(hop: &GatewayHop, failure: &ConnectionFailure) -> &'static str {
     let is_mesh = hop.kind == ServiceKind::MeshGateway;
     match failure.result.as_str() {
         _ if is_mesh && failure.service == REMOTE_GATEWAYS => {
             "check the WAN address (-wan-address) of the other datacenter's mesh gateways, and \
              that this gateway reaches it"
+        }
+        "no_route" | "no_endpoints" if is_mesh => {
+            "if the service has a healthy instance, give the gateway's token 'service:read' on it \
+             and 'node:read' on its nodes"
         }
         _ if is_mesh => "check the gateway's log, and that it reaches the next gateway or sidecar",
         "dial_failed" if hop.uses_tls == Some(false) => {
@@ -209,8 +232,12 @@ fn failure_advice(hop: &GatewayHop, failure: &ConnectionFailure) -> &'static str
         "dial_failed" => {
             "check that the gateway reaches the service, and the TLS settings in its entry"
         }
+        "too_many_connections" => {
+            "raise the limit that the gateway reports, or run more instances of the gateway"
+        }
         "revoked" => {
-            "connect again; the gateway closes connections after a change of intentions or root CAs"
+            "connect again; the gateway closes connections after a change of links, intentions or \
+             root CAs"
         }
         _ => "look up the reason in docs/traffic/errors.md, and check the gateway's log",
     }

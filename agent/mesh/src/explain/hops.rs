@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use lictor_api::{
     contract::{META_POD_UID, SERF_CHECK_ID},
-    names::{fold, prefix},
+    names::{fold, join_host_port, prefix},
     spiffe::is_service_name,
     types::{
         catalog::ServiceKind,
@@ -29,10 +29,15 @@ use lictor_core::{
     },
 };
 
-use crate::targets::{Catalogs, ResolvedTarget, has_healthy_gateway};
+use crate::{
+    proxy::wan_address,
+    targets::{Catalogs, ResolvedTarget, has_healthy_gateway},
+};
 
 /// Maximum number of alternative gateways that are listed for one hop.
 const MAX_LISTED_GATEWAYS: usize = 16;
+/// Maximum number of addresses that are listed for one gateway.
+const MAX_LISTED_ADDRESSES: usize = 3;
 /// Maximum length of a subset filter in a problem.
 const MAX_FILTER_BYTES: usize = 200;
 
@@ -57,7 +62,7 @@ pub(super) struct PathFinder<'a> {
 /// The instances that share one gateway name.
 struct Gateway<'a> {
     name: &'a str,
-    healthy: usize,
+    healthy: Vec<Instance<'a>>,
     is_hidden: bool,
 }
 
@@ -108,7 +113,7 @@ impl<'a> PathFinder<'a> {
         }
         let link = self.catalogs.link(remote, ALL_SERVICES);
         let gateways = self.group(Vec::new(), link);
-        if gateways.iter().all(|gateway| gateway.healthy == 0) {
+        if gateways.iter().all(|gateway| gateway.healthy.is_empty()) {
             let name = gateways.first().map_or("mesh-gateway", |gateway| gateway.name);
             path.problem.get_or_insert(PathProblem {
                 problem: format!("datacenter {datacenter:?} has no healthy mesh gateway"),
@@ -226,15 +231,16 @@ impl<'a> PathFinder<'a> {
     /// Groups the gateways of `link` by name. The result includes `configured`, even if they do not
     /// run.
     fn group(self, configured: Vec<&'a str>, link: Option<&'a Link>) -> Vec<Gateway<'a>> {
-        let configured = configured.into_iter().map(|name| (name, false));
+        let configured = configured.into_iter().map(|name| (name, None));
         let registered = link.into_iter().flat_map(Link::gateways);
-        let registered =
-            registered.map(|it| (it.service.service.as_str(), it.status != CheckStatus::Critical));
+        let registered = registered.map(|it| {
+            (it.service.service.as_str(), (it.status != CheckStatus::Critical).then_some(it))
+        });
         let mut gateways = BTreeMap::new();
-        for (name, is_healthy) in configured.chain(registered) {
-            let new = Gateway { name, healthy: 0, is_hidden: false };
+        for (name, healthy) in configured.chain(registered) {
+            let new = Gateway { name, healthy: Vec::new(), is_hidden: false };
             let gateway = gateways.entry(fold(name)).or_insert(new);
-            gateway.healthy += usize::from(is_healthy);
+            gateway.healthy.extend(healthy);
             // ACL rules are case-sensitive, so each spelling is checked.
             gateway.is_hidden |= !self.may_read(name);
         }
@@ -255,11 +261,20 @@ impl<'a> PathFinder<'a> {
             kind,
             name: gateway.name.to_owned(),
             datacenter: remote.unwrap_or_default().to_owned(),
-            healthy_instances: self.sees_all_nodes().then_some(gateway.healthy),
+            healthy_instances: self.sees_all_nodes().then_some(gateway.healthy.len()),
+            wan_addresses: match kind == ServiceKind::MeshGateway && remote.is_some() {
+                true if self.sees_all_nodes() => wan_addresses(&gateway.healthy),
+                _ => Vec::new(),
+            },
             ..GatewayHop::default()
         });
         hops.collect()
     }
+}
+
+fn wan_addresses(instances: &[Instance<'_>]) -> Vec<String> {
+    let addresses = instances.iter().take(MAX_LISTED_ADDRESSES).map(wan_address);
+    addresses.map(|(host, port)| join_host_port(host, port)).collect()
 }
 
 /// Returns the command that starts a gateway. Omits a name that a shell could interpret.
@@ -271,7 +286,7 @@ pub(super) fn start_command(kind: &str, name: &str) -> String {
 /// Returns why a linked target has no endpoints.
 fn unreachable_link(target: &ResolvedTarget, gateways: &[Gateway<'_>]) -> PathProblem {
     let service = &target.service;
-    if gateways.iter().all(|gateway| gateway.healthy == 0) {
+    if gateways.iter().all(|gateway| gateway.healthy.is_empty()) {
         let name = gateways.first().map_or("", |gateway| gateway.name);
         return PathProblem {
             problem: format!("no terminating gateway of {service:?} has a healthy instance"),

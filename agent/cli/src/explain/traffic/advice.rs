@@ -2,7 +2,7 @@
 
 use lictor_api::types::{
     catalog::ServiceKind,
-    explain::GatewayHop,
+    explain::{ExplainedTarget, GatewayHop},
     gateway::parse_service_host,
     traffic::{FailureCount, TrafficRow},
 };
@@ -11,7 +11,7 @@ use crate::{
     diagnosis::{
         Finding, Verdict,
         gateway::describe_command,
-        one_line, shell_quote,
+        reported_line, shell_quote,
         traffic::{
             TRAFFIC, describe_errors, describe_subset, dialed_service, is_application_error,
             last_failure_age,
@@ -19,7 +19,7 @@ use crate::{
     },
     explain::{
         facts::{ConnectionFailure, ExplainFacts},
-        hops::link_finding,
+        hops::{failure_advice, link_finding, newest_failure},
         remote::in_datacenter,
         routing::all_splits,
     },
@@ -28,6 +28,8 @@ use crate::{
 /// Older entries of a sidecar's report are not about the calls of the last minute. The margin
 /// allows for delayed reports and clock skew.
 const MAX_ERROR_AGE_SECONDS: i64 = 120;
+/// Maximum difference between the times at which two proxies report the same failure.
+const MAX_CLOCK_SKEW_SECONDS: i64 = 10;
 
 /// Reports the failed calls of `row`. The text starts with `context`.
 pub(super) fn failure_finding(
@@ -41,11 +43,17 @@ pub(super) fn failure_finding(
     let (errors, age) = (describe_errors(row, failure), last_failure_age(row));
     let mut text = format!("{context}{errors}; the last failure was {age} ago");
     let reported = reported_error(facts, row, reason);
+    if let Some((hop, cause)) = gateway_cause(facts, row, reason, reported) {
+        let error = reported_line(&cause.error);
+        let text = format!("{text}; the gateway {} reports: {error}", hop.name);
+        let finding = Finding::new(verdict, TRAFFIC, "", failure_advice(hop, cause));
+        return Finding { text, ..in_datacenter(finding, &hop.datacenter) };
+    }
     if let Some(reported) = reported {
         let reporter = if reported.is_inbound() { &row.destination } else { &row.source };
         let is_gateway = !reported.is_inbound() && facts.gateway_kind().is_some();
         let proxy = if is_gateway { "an instance" } else { "a sidecar" };
-        text = format!("{text}; {proxy} of {reporter} reports: {}", one_line(&reported.error));
+        text = format!("{text}; {proxy} of {reporter} reports: {}", reported_line(&reported.error));
     }
     let (reason, error) =
         reported.map_or((reason, ""), |it| (it.result.as_str(), it.error.as_str()));
@@ -91,14 +99,44 @@ fn reported_error<'a>(
         .max_by_key(|it| (it.is_inbound(), it.timestamp_seconds))
 }
 
-/// Returns the next step for a failure to reach a target behind gateways.
-fn gateway_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<String> {
+fn find_target<'a>(facts: &'a ExplainFacts, row: &TrafficRow) -> Option<&'a ExplainedTarget> {
     let splits = facts.explanation().into_iter().flat_map(all_splits);
-    let target = splits.flat_map(|split| &split.targets).find(|target| {
+    splits.flat_map(|split| &split.targets).find(|target| {
         target.service.eq_ignore_ascii_case(&row.destination)
             && target.datacenter.eq_ignore_ascii_case(&row.destination_datacenter)
             && (row.subset.is_empty() || target.subset == row.subset)
-    })?;
+    })
+}
+
+/// Returns the failure of a gateway that explains why the calls of `row` reach no application. The
+/// last gateway on the way knows the most. Its failure must not be older than the caller's.
+fn gateway_cause<'a>(
+    facts: &'a ExplainFacts,
+    row: &TrafficRow,
+    reason: &str,
+    of_caller: Option<&ConnectionFailure>,
+) -> Option<(&'a GatewayHop, &'a ConnectionFailure)> {
+    let is_unreached = matches!(reason, "connect_failed" | "handshake_failed" | "dial_failed");
+    let target = find_target(facts, row).filter(|_| is_unreached)?;
+    if target.gateways.iter().any(|hop| link_finding(facts, target, hop).is_some()) {
+        return None;
+    }
+    let oldest = of_caller.map_or(facts.now - MAX_ERROR_AGE_SECONDS, |failure| {
+        failure.timestamp_seconds - MAX_CLOCK_SKEW_SECONDS
+    });
+    target.gateways.iter().rev().find_map(|hop| {
+        let failure = newest_failure(facts, target, hop)?;
+        let is_cause = matches!(
+            failure.result.as_str(),
+            "connect_failed" | "dial_failed" | "no_endpoints" | "no_route" | "too_many_connections"
+        );
+        (is_cause && failure.timestamp_seconds >= oldest).then_some((hop, failure))
+    })
+}
+
+/// Returns the next step for a failure to reach a target behind gateways.
+fn gateway_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<String> {
+    let target = find_target(facts, row)?;
     // A gateway that was never registered is not among the target's gateways.
     if reason == "no_endpoints" && !target.fix.is_empty() {
         return Some(target.fix.clone());

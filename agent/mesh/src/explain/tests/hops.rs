@@ -154,6 +154,8 @@ fn mode_selects_the_mesh_gateways() {
         Vec::from_iter(found.gateways.iter().map(|it| (it.kind, &*it.name, &*it.datacenter)));
     assert_eq!(hops, [(MeshGateway, "near", ""), (MeshGateway, "far", "current")]);
     assert_eq!((found.healthy, &*found.mesh_gateway_mode), (Some(1), "local"));
+    assert!(found.gateways[0].wan_addresses.is_empty());
+    assert_eq!(found.gateways[1].wan_addresses, ["192.0.2.2:8443"]);
     let found = target(&state, RouteQuery { remote: Some(&critical), ..query });
     assert_blocked(&found, "\"current\" has no healthy mesh gateway");
 

@@ -136,11 +136,12 @@ fn other_datacenter_adds_its_tls_setting_and_its_problem() {
         json!({"Kind": kind, "Name": name, "Datacenter": datacenter,
             "HealthyInstances": 1})
     };
-    let hops = [
+    let mut hops = [
         hop("mesh-gateway", "near", ""),
         hop("mesh-gateway", "far", "dc2"),
         hop("terminating-gateway", "egress", "dc2"),
     ];
+    hops[1]["WANAddresses"] = json!(["a:1"]);
     let mut facts = healthy_facts();
     let changes = json!({"Datacenter": "dc2", "MeshGatewayMode": "local", "Gateways": hops});
     call(&mut facts, &linked(changes));
@@ -148,7 +149,8 @@ fn other_datacenter_adds_its_tls_setting_and_its_problem() {
     let texts = [
         "calls to db in datacenter dc2 use the mesh gateway mode local",
         "in datacenter dc2, the terminating gateway egress connects to db with TLS, and verifies \
-         its host name or IP address",
+         its host name or IP address; the application must not use TLS itself",
+        "in datacenter dc2, the mesh gateway far has 1 healthy instance, with the WAN address a:1",
         "web -> near -> far in datacenter dc2 -> egress in datacenter dc2 -> db in datacenter dc2",
     ];
     assert_reaches_with(&facts, &texts);
@@ -226,6 +228,31 @@ fn failed_calls_get_the_fix_of_their_gateway() {
         fail_calls(&mut facts, reason, target["Datacenter"].as_str().unwrap_or_default());
         let finding = problems(&facts).pop().unwrap();
         assert!(finding.subject == "traffic" && finding.mend.contains(fix), "{finding:?}");
+    }
+}
+
+#[test]
+fn failed_calls_quote_the_cause_that_a_gateway_reports() {
+    let mesh_gateway = json!({"Kind": "mesh-gateway", "Name": "egress", "HealthyInstances": 1});
+    let long = format!("{}; set SNI to a name in the server's certificate", "x".repeat(300));
+    let no_route = r#"no service with the server name "v1.db.default.dc1.internal.x""#;
+    for (gateway, reason, (service, result, error), fix) in [
+        (egress(1), "dial_failed", ("db", "too_many_connections", "limit"), "raise the limit"),
+        (egress(1), "connect_failed", ("db", "dial_failed", &*long), "TLS settings"),
+        (mesh_gateway, "connect_failed", ("", "no_route", no_route), "'service:read'"),
+    ] {
+        for (age, is_quoted) in [(5, true), (200, false)] {
+            let mut facts = healthy_facts();
+            call(&mut facts, &linked(json!({"Gateways": [gateway]})));
+            fail_calls(&mut facts, reason, "");
+            let failure = json!({"TimestampSeconds": NOW - age, "Side": "inbound",
+                "Service": service, "Result": result, "Error": error});
+            report_from_egress(&mut facts, json!([[failure]]));
+            let finding = problems(&facts).pop().unwrap();
+            let quote = format!("the gateway egress reports: {error}");
+            assert_eq!(finding.text.ends_with(&quote), is_quoted, "{finding:?}");
+            assert!(!is_quoted || finding.mend.contains(fix), "{finding:?}");
+        }
     }
 }
 
