@@ -321,7 +321,7 @@ async fn is_ready_once_it_listens() {
     let running =
         start(Config { gateway_health_listener: Some(health), ..config(server.address, name) });
     let reports = |problem: &str| running.handle.check().is_err_and(|it| it.contains(problem));
-    eventually("the missing port is reported", || async { reports("has no port") }).await;
+    eventually("the missing port is reported", || async { reports("has no listen address") }).await;
 
     let busy = TcpListener::bind(unused_address()).await.unwrap();
     let address = busy.local_addr().unwrap();
