@@ -39,7 +39,7 @@ const MAX_CSR_BYTES: usize = 16 * 1024;
 /// clients that compute the renewal time from `not_before` still renew the certificate in time.
 const BACKDATE_DIVISOR: u32 = 8;
 
-/// What the holder of a mesh certificate may do.
+/// The identity and the permitted uses of a mesh certificate.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ServiceGrant<'a> {
     pub service: &'a str,
