@@ -1,10 +1,34 @@
-//! Identifies the Envoy settings in Consul's data that can restrict access. Sidecars do not apply
-//! them, so an import must not drop them unnoticed.
+//! The supported versions of Envoy, and the settings that concern only Envoy.
+//!
+//! No proxy applies Envoy's extensions or JSON replacements. They can restrict access, so an import
+//! of Consul's data must not drop them unnoticed.
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::types::catalog::ConnectProxyConfig;
+
+/// One tested release of each supported minor version. Nomad runs the first one.
+pub const SUPPORTED_ENVOY_VERSIONS: [&str; 5] = ["1.40.2", "1.39.3", "1.38.3", "1.37.0", "1.36.4"];
+
+/// The key of a proxy's `Config` that holds the tracing settings of Envoy's HTTP listeners.
+pub const LISTENER_TRACING_KEY: &str = "envoy_listener_tracing_json";
+
+/// The keys of a proxy's `Config` that Envoy follows and lictor's sidecar ignores.
+pub const ENVOY_ONLY_KEYS: [&str; 12] = [
+    "envoy_dogstatsd_url",
+    "envoy_extra_static_clusters_json",
+    "envoy_extra_static_listeners_json",
+    "envoy_extra_stats_sinks_json",
+    LISTENER_TRACING_KEY,
+    "envoy_ready_bind_addr",
+    "envoy_stats_bind_addr",
+    "envoy_stats_config_json",
+    "envoy_stats_flush_interval",
+    "envoy_stats_tags",
+    "envoy_statsd_url",
+    "envoy_tracing_json",
+];
 
 /// Extensions that never reject traffic.
 const HARMLESS_EXTENSIONS: [&str; 2] = ["builtin/aws/lambda", "builtin/otel-access-logging"];

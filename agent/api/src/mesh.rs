@@ -65,3 +65,14 @@ pub const MAX_REPORTED_FAILURES: usize = 8;
 
 /// Maximum length of each string in a sidecar's status report. Longer strings are truncated.
 pub const MAX_REPORTED_TEXT_BYTES: usize = 512;
+
+/// The start of the version in the status report of an Envoy, as in `Envoy 1.40.2`.
+pub const ENVOY_VERSION_PREFIX: &str = "Envoy";
+
+/// The result of a reported failure if Envoy has rejected a part of its configuration. The report
+/// lists it until Envoy accepts that part.
+pub const CONFIG_REJECTED: &str = "config_rejected";
+
+/// The result of a reported failure if a setting cannot be translated for Envoy. The report lists
+/// it until the setting changes.
+pub const CONFIG_UNSUPPORTED: &str = "config_unsupported";

@@ -54,8 +54,8 @@ pub fn check_proxy_setting(key: &str, value: &Value) -> Result<(), String> {
     Err(format!("Config.{key} must be {expected}, not {value}"))
 }
 
-/// Returns what is wrong with the value of a key that [`check_proxy_setting`] does not cover. Consul
-/// stores such values, so they cause only a warning.
+/// Returns a warning for an invalid value of a key that [`check_proxy_setting`] does not cover. It
+/// is not an error, because Consul stores such values.
 pub fn find_value_problem(key: &str, value: &Value) -> Option<String> {
     let (is_valid, expected) = match key {
         _ if value.is_null() || *value == "" => return None,

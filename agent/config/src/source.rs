@@ -646,7 +646,7 @@ section! {
             unix_sockets: Option<Value> { ignored, example: r#"{"mode":"0777"}"# },
             /// Written by the test harness of Consul's Go client.
             version: Option<Value> { ignored, example: r#""1.0""# },
-            /// Rate limits of the Envoy control plane (xDS).
+            /// xDS updates have no rate limit. A slow Envoy gets fewer, larger updates.
             xds: Option<Value> { ignored, example: r#"{"update_max_per_second":250}"# },
             /// All ACL rules are always enforced.
             acl_enforce_version_8: Option<Value> { ignored, example: "true" },
@@ -660,7 +660,7 @@ section! {
             disable_http_unprintable_char_filter: Option<Value> { ignored, example: "true" },
             /// Health checks use the system's CAs and present no client certificate.
             enable_agent_tls_for_checks: Option<Value> { ignored, example: "true" },
-            /// There is no xDS server.
+            /// xDS streams are not rebalanced among the servers.
             enable_xds_load_balancing: Option<Value> { ignored, example: "false" },
             /// Servers do not federate through mesh gateways. Use `retry_join_wan`.
             primary_gateways: Option<Value> { ignored, example: r#"["gw:443"]"# },

@@ -3,7 +3,7 @@
 //! The configuration has two parts, because endpoints change far more often than anything else.
 //! [`compile`] returns the [`ProxyConfig`] and an [`UpstreamPlan`]. The plan compiles the
 //! [`ProxyUpstreams`], mostly from results that all proxies share. [`crate::stream`] translates
-//! both parts for lictor's sidecar.
+//! both parts for lictor's sidecar, and the crate `lictor-xds` does so for Envoy.
 //!
 //! INVARIANT: equal states compile to equal configurations, so a stream sends nothing unless a
 //! relevant record changed.
@@ -62,12 +62,10 @@ pub use self::{
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
     policy::{Policy, Revocations, Rule},
     request_handling::RequestHandling,
-    shared_list::SharedList,
+    shared_list::{Role, SharedList},
     transparent::{Redirection, TransparentListener},
 };
-pub(crate) use self::{
-    config::UpstreamHashes, external_authorization::ext_authz_extensions, shared_list::Role,
-};
+pub(crate) use self::{config::UpstreamHashes, external_authorization::ext_authz_extensions};
 pub use crate::normalization::request_normalization;
 use crate::{
     central,

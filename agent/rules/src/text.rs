@@ -84,7 +84,7 @@ impl TextMatcher {
     }
 
     /// Returns a text with which every matching ASCII value starts, if case is ignored.
-    pub(crate) fn literal_prefix(&self) -> &[u8] {
+    pub fn literal_prefix(&self) -> &[u8] {
         match &self.operation {
             Operation::Exact(text) | Operation::Prefix(text) => text,
             Operation::Regex(expression) => expression.literal_prefix().as_bytes(),

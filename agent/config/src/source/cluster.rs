@@ -74,7 +74,7 @@ section! {
         rpc_hold_timeout: Option<GoDuration> {
             default: "7s", bounds: "0s or more", reload: Restart, example: r#""8s""#
         },
-        /// There is no xDS server.
+        /// xDS streams are not rebalanced among the servers.
         enable_xds_load_balancing: Option<Value> { ignored, example: "false" },
         /// Keepalive interval of connections to servers.
         grpc_keepalive_interval: Option<Value> { ignored, example: r#""30s""# },

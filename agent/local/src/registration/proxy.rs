@@ -6,6 +6,7 @@ use std::{
 };
 
 use lictor_api::{
+    envoy_settings::ENVOY_ONLY_KEYS,
     names::prefix,
     proxy_config::{check_proxy_setting, find_value_problem},
     spiffe::is_service_name,
@@ -43,8 +44,8 @@ const SUPPORTED_PROXY_KEYS: [&str; 14] = [
 /// Keys of an upstream's `config` that the sidecar supports.
 const SUPPORTED_UPSTREAM_KEYS: [&str; 4] =
     ["connect_timeout_ms", "limits", "passive_health_check", "protocol"];
-/// Proxy settings that Nomad adds automatically. They are ignored without a warning, because the
-/// user did not write them.
+/// Proxy settings that Nomad adds automatically. They cause no message, because the user did not
+/// write them.
 const NOMAD_PROXY_KEYS: [&str; 1] = ["envoy_stats_tags"];
 /// Maximum number of paths that one proxy exposes. Each has a listener of its own.
 const MAX_EXPOSED_PATHS: usize = 256;
@@ -238,6 +239,11 @@ pub(super) fn warn_of_unsupported_settings(
     if !unsupported.is_empty() {
         tracing::warn!(target: "agent", service, settings = unsupported.join(", "), "the sidecar does not follow these settings of the proxy");
     }
+    let mut for_envoy = ENVOY_ONLY_KEYS.to_vec();
+    for_envoy.retain(|key| proxy.config.contains_key(*key) && !NOMAD_PROXY_KEYS.contains(key));
+    if kind == ServiceKind::ConnectProxy && !for_envoy.is_empty() {
+        tracing::info!(target: "agent", service, settings = for_envoy.join(", "), "only Envoy follows these settings of the proxy");
+    }
 }
 
 fn invalid_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
@@ -262,7 +268,7 @@ fn unsupported_settings(kind: ServiceKind, proxy: &ConnectProxyConfig) -> Vec<St
     let is_known = |key: &str| match is_gateway {
         _ if NOMAD_PROXY_KEYS.contains(&key) => true,
         true => gateway::supports_key(kind, key),
-        false => SUPPORTED_PROXY_KEYS.contains(&key),
+        false => SUPPORTED_PROXY_KEYS.contains(&key) || ENVOY_ONLY_KEYS.contains(&key),
     };
     let own = proxy.config.keys().filter(|key| !is_known(key));
     let of_upstreams = proxy.upstreams.iter().flat_map(|upstream| upstream.config.keys());

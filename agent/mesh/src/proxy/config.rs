@@ -15,6 +15,10 @@ use lictor_api::mesh::v1;
 use lictor_core::state::CertificateAuthority;
 
 use super::shared_list::SharedList;
+use crate::chain::DEFAULT_CONNECT_TIMEOUT;
+
+/// The default connect timeout of a TCP upstream without a resolver.
+const PLAIN_TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The root certificates that a proxy trusts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +50,17 @@ pub struct Upstream {
     pub service: String,
     pub settings: ClusterSettings,
     pub resolved: Arc<ResolvedUpstream>,
+}
+
+impl Upstream {
+    /// Returns the connect timeout of one of the upstream's clusters.
+    pub fn connect_timeout(&self, cluster: &Cluster) -> Duration {
+        let default = match self.resolved.routes.is_empty() {
+            true => PLAIN_TCP_CONNECT_TIMEOUT,
+            false => DEFAULT_CONNECT_TIMEOUT.0,
+        };
+        self.settings.connect_timeout.or(cluster.connect_timeout).unwrap_or(default)
+    }
 }
 
 /// The way in which traffic enters an [`Upstream`].

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use lictor_api::{
+    envoy_settings::LISTENER_TRACING_KEY,
     mesh::v1::{self, UpstreamRequest},
     types::{
         catalog::ConnectProxyConfig,
@@ -39,6 +40,8 @@ pub struct RequestHandling {
     /// The settings for both directions. `None` selects the defaults.
     pub settings: Option<v1::HttpSettings>,
     pub external_authorization: Vec<v1::ExternalAuthorization>,
+    /// The tracing settings of Envoy's HTTP listeners, as the user wrote them.
+    pub envoy_tracing_json: Option<String>,
 }
 
 impl RequestHandling {
@@ -69,7 +72,8 @@ impl RequestHandling {
     pub(super) fn outbound_only(entries: &ConfigEntries, config: OpaqueConfig<'_>) -> Self {
         let settings = compile_settings(entries, config);
         let settings = (settings != v1::HttpSettings::default()).then_some(settings);
-        Self { settings, ..Self::default() }
+        let envoy_tracing_json = config.non_empty_string(LISTENER_TRACING_KEY);
+        Self { settings, envoy_tracing_json, ..Self::default() }
     }
 
     /// Adapts the settings and `policy` to a proxy whose version handles only TCP. That proxy

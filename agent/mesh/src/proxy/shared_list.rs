@@ -1,4 +1,4 @@
-//! An immutable list that many proxies share, together with its hash and its wire encoding.
+//! An immutable list that many proxies share, together with its hash and its wire encodings.
 
 use std::{
     ops::Deref,
@@ -13,14 +13,16 @@ pub struct SharedList<T>(Option<Arc<Contents<T>>>);
 struct Contents<T> {
     items: Vec<T>,
     hash: OnceLock<u64>,
-    encodings: [OnceLock<Vec<u8>>; 2],
+    encodings: [OnceLock<Vec<u8>>; 4],
 }
 
 /// The use of a list of endpoints in a cluster. Each role has its own encoding.
-#[derive(Clone, Copy)]
-pub(crate) enum Role {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Role {
     Primary,
     Backup,
+    EnvoyPrimary,
+    EnvoyBackup,
 }
 
 impl<T> SharedList<T> {
@@ -30,7 +32,7 @@ impl<T> SharedList<T> {
     }
 
     /// Returns the result of the first call's `encode` for this role. An empty list has no bytes.
-    pub(crate) fn encode_once(&self, role: Role, encode: impl FnOnce(&[T]) -> Vec<u8>) -> &[u8] {
+    pub fn encode_once(&self, role: Role, encode: impl FnOnce(&[T]) -> Vec<u8>) -> &[u8] {
         let Some(list) = &self.0 else { return &[] };
         list.encodings[role as usize].get_or_init(|| encode(&list.items))
     }

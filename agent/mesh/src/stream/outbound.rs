@@ -1,21 +1,13 @@
 //! Converts a proxy's upstreams, HTTP routes and clusters to protobuf messages.
 
-use std::time::Duration;
-
 use lictor_api::mesh::v1;
 use prost::Message as _;
 
 use super::duration::saturating_millis;
-use crate::{
-    chain::DEFAULT_CONNECT_TIMEOUT,
-    proxy::{
-        Cluster, Endpoint, Entrance, ListenAddress, PodEndpoint, Role, RouteMatch, ServicePort,
-        Upstream,
-    },
+use crate::proxy::{
+    Cluster, Endpoint, Entrance, ListenAddress, PodEndpoint, Role, RouteMatch, ServicePort,
+    Upstream,
 };
-
-/// The default connect timeout of a TCP upstream without a resolver.
-const PLAIN_TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the ID of the cluster for a target of the upstream `id`.
 pub(super) fn cluster_id(id: &str, target: &str) -> String {
@@ -69,9 +61,9 @@ pub(super) fn routing_message(id: &str, routes: &[v1::Route]) -> v1::Routing {
 /// Encodes an upstream message that has nothing but endpoints.
 pub(super) fn encode_endpoints(endpoints: &[Endpoint], role: Role) -> Vec<u8> {
     let endpoints = endpoints.iter().cloned().map(endpoint_message).collect();
-    let message = match role {
-        Role::Primary => v1::Upstream { endpoints, ..v1::Upstream::default() },
-        Role::Backup => v1::Upstream { backup_endpoints: endpoints, ..v1::Upstream::default() },
+    let message = match role == Role::Primary {
+        true => v1::Upstream { endpoints, ..v1::Upstream::default() },
+        false => v1::Upstream { backup_endpoints: endpoints, ..v1::Upstream::default() },
     };
     message.encode_to_vec()
 }
@@ -88,10 +80,7 @@ fn service_port_message(port: &ServicePort) -> v1::ServicePort {
 
 /// Creates the message for a cluster of `upstream`, without a listener or endpoints.
 pub(super) fn cluster_message(id: String, upstream: &Upstream, cluster: &Cluster) -> v1::Upstream {
-    let (settings, is_tcp) = (&upstream.settings, upstream.resolved.routes.is_empty());
-    let default_timeout =
-        if is_tcp { PLAIN_TCP_CONNECT_TIMEOUT } else { DEFAULT_CONNECT_TIMEOUT.0 };
-    let timeout = settings.connect_timeout.or(cluster.connect_timeout).unwrap_or(default_timeout);
+    let (settings, timeout) = (&upstream.settings, upstream.connect_timeout(cluster));
     let limits = settings.limits.clone();
     v1::Upstream {
         id,

@@ -98,8 +98,8 @@ mod tests {
                 "ServiceDefaults",
                 json!({"balanceInboundConnections": "exact_balance"}),
                 "False",
-                "BalanceInboundConnections is stored but not applied: sidecars do not use Envoy's \
-                 settings; remove these fields",
+                "BalanceInboundConnections is stored but not applied: neither lictor's sidecar nor \
+                 Envoy receives such settings; remove these fields",
             ),
         ] {
             let conditions =

@@ -13,7 +13,7 @@ use super::{
     ConfigEntry, EnvoyExtension, InvalidEntry,
     ext_authz::{EXT_AUTHZ, ExtAuthz},
 };
-use crate::{contract::META_K8S_CLUSTER, names::prefix};
+use crate::{contract::META_K8S_CLUSTER, envoy_settings::ENVOY_ONLY_KEYS, names::prefix};
 
 /// Response header of a successful write, with the entry's [`UnappliedEntry::warning`].
 pub const WARNING_HEADER: &str = "x-lictor-warning";
@@ -157,14 +157,25 @@ impl Limitation {
                     self.consequence
                 ));
             }
+            (Scope::EnvoyOnlyConfig, ConfigEntry::ProxyDefaults(entry)) => {
+                let is_set = |key: &&str| entry.config.get(*key).is_some_and(|it| !it.is_null());
+                let keys = ENVOY_ONLY_KEYS.into_iter().filter(is_set);
+                let keys: Vec<String> = keys.map(|key| format!("Config.{key}")).collect();
+                let consequence = self.consequence;
+                return (!keys.is_empty())
+                    .then(|| format!("only Envoy applies {}: {consequence}", listed(&keys)));
+            }
             (Scope::Fields(settings), _) => settings
                 .iter()
                 .filter(|field| field.is_unapplied(entry))
                 .map(Setting::path)
                 .collect(),
             (Scope::ProxyConfigExcept(applied), ConfigEntry::ProxyDefaults(entry)) => {
-                let is_applied =
-                    |key: &str| applied.contains(&key) || key.eq_ignore_ascii_case("protocol");
+                let is_applied = |key: &str| {
+                    applied.contains(&key)
+                        || ENVOY_ONLY_KEYS.contains(&key)
+                        || key.eq_ignore_ascii_case("protocol")
+                };
                 let others =
                     entry.config.iter().filter(|(key, value)| !is_applied(key) && !value.is_null());
                 others.map(|(key, _)| format!("Config.{}", printable(key))).collect()

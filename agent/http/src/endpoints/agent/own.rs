@@ -44,7 +44,7 @@ pub(crate) async fn get_agent_self(cx: Context, request: Request) -> Result<Resp
         "Stats": agent_stats(agent, &config),
         "Meta": agent.local.node().meta,
         "xDS": {
-            "SupportedProxies": {},
+            "SupportedProxies": { "envoy": lictor_api::envoy_settings::SUPPORTED_ENVOY_VERSIONS },
             "Port": if grpc > 0 { grpc } else { grpc_tls },
             "Ports": { "Plaintext": grpc, "TLS": grpc_tls },
         },

@@ -22,8 +22,10 @@ pub(super) enum Scope {
     /// Fields that apply only to the sidecars of Kubernetes pods. An entry from a custom resource
     /// is meant for pods, so it gets no warning.
     PodsOnly(&'static [Setting]),
-    /// The keys of the opaque `Config` in `proxy-defaults`, except the listed keys.
+    /// The keys of the opaque `Config` in `proxy-defaults`, except the listed keys and Envoy's.
     ProxyConfigExcept(&'static [&'static str]),
+    /// The keys of the opaque `Config` in `proxy-defaults` that apply only to Envoy.
+    EnvoyOnlyConfig,
     /// The `EnvoyExtensions` other than a valid `builtin/ext-authz`.
     Extensions,
 }
@@ -59,7 +61,7 @@ const CA_PROVIDER_PATH: &str =
     "JSONWebKeySet.Remote.JWKSCluster.TLSCertificates.CaCertificateProviderInstance";
 
 const NO_PEERING: &str = "lictor has no peering";
-const NO_ENVOY: &str = "sidecars do not use Envoy's settings";
+const NO_ENVOY: &str = "neither lictor's sidecar nor Envoy receives such settings";
 
 /// Declares that all config entries of the given kinds have no effect.
 const fn whole(kinds: &'static [&'static str], consequence: &'static str) -> Limitation {
@@ -163,6 +165,7 @@ pub(super) const TABLE: &[Limitation] = &[
         ]),
         consequence: "sidecars ignore unknown keys",
     },
+    Limitation { scope: Scope::EnvoyOnlyConfig, consequence: "lictor's sidecar ignores such keys" },
     fields(&[Mesh("TLS", |e| is_set(&e.tls))], "sidecars always use TLS 1.3"),
     fields(&[Mesh("Peering", |e| is_set(&e.peering))], NO_PEERING),
     fields(&[Mesh("ValidateClusters", |e| e.validate_clusters)], NO_ENVOY),

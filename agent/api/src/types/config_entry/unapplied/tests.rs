@@ -187,7 +187,7 @@ fn unapplied_fields_are_named_with_their_consequence() {
         found.warning,
         "MutualTLSMode applies only to Kubernetes pods: other sidecars always require mTLS; \
          BalanceInboundConnections, UpstreamConfig.Overrides.EnvoyClusterJSON are stored but not \
-         applied: sidecars do not use Envoy's settings"
+         applied: neither lictor's sidecar nor Envoy receives such settings"
     );
 }
 
@@ -257,4 +257,13 @@ fn only_ext_authz_with_valid_arguments_is_applied() {
     assert!(warning.starts_with("the builtin/ext-authz extension is stored but"), "{warning}");
     let error = entry("builtin/lua", true, json!({})).check_required_extensions().unwrap_err();
     assert!(error.to_string().contains("runs only builtin/ext-authz"), "{error}");
+}
+
+#[test]
+fn bootstrap_keys_apply_only_to_envoy() {
+    let config = json!({"envoy_dogstatsd_url": "udp://127.0.0.1:8125", "envoy_stats_tags": null});
+    assert_eq!(
+        warning(json!({"Kind": "proxy-defaults", "Name": "global", "Config": config})),
+        "only Envoy applies Config.envoy_dogstatsd_url: lictor's sidecar ignores such keys"
+    );
 }
