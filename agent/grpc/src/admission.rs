@@ -46,6 +46,10 @@ impl Admission {
         Self::of_kind(agent, "traffic")
     }
 
+    pub(super) fn for_xds(agent: Arc<Agent>) -> Self {
+        Self::of_kind(agent, "xds")
+    }
+
     fn of_kind(agent: Arc<Agent>, kind: &'static str) -> Self {
         let open = STREAMS_OPEN.with(&[kind]);
         // Export the gauge before the first stream.

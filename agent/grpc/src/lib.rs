@@ -9,6 +9,7 @@
 mod admission;
 pub mod auto_encrypt;
 mod forward;
+mod framing;
 mod gateway;
 mod identity;
 mod mesh;
@@ -22,6 +23,7 @@ mod traffic;
 mod unnamed_pod;
 mod view_stream;
 mod watch;
+mod xds;
 
 use std::sync::Arc;
 
@@ -69,6 +71,7 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
         .max_decoding_message_size(MAX_CONFIGURATION_BYTES);
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()))
         .max_decoding_message_size(MAX_REPORT_BYTES);
+    let xds = xds::XdsService::for_server(agent.clone(), shutdown.clone());
     let replication = replication::Replication::new(agent.clone(), server.clone());
     let replication = ReplicationServer::new(replication)
         .max_decoding_message_size(MAX_CONFIGURATION_BYTES)
@@ -83,6 +86,7 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
         // The mesh service reports a cluster ID mismatch as UNAVAILABLE, which makes a sidecar
         // retry. FAILED_PRECONDITION would make the sidecar exit.
         .add_service(InterceptedService::new(mesh, within_cluster(Code::Unavailable)))
+        .add_service(InterceptedService::new(xds, within_cluster(Code::Unavailable)))
         .add_service(InterceptedService::new(traffic, within_cluster(Code::Unavailable)))
         .add_service(InterceptedService::new(
             auto_encrypt,
@@ -95,12 +99,15 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
     if agent.server().is_none() {
         let relay = relay::Relay::new(agent, shutdown);
         let traffic = TrafficServer::new(relay.clone()).max_decoding_message_size(MAX_REPORT_BYTES);
+        let xds = xds::XdsService::Relay(relay.clone());
         let mesh = RelayServer::new(relay).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
-        return Routes::new(mesh).add_service(traffic);
+        return Routes::new(mesh).add_service(traffic).add_service(xds);
     }
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()));
+    let traffic = traffic.max_decoding_message_size(MAX_REPORT_BYTES);
+    let xds = xds::XdsService::for_server(agent.clone(), shutdown.clone());
     let mesh = mesh_service::MeshService::new(mesh::Mesh::new(agent, shutdown));
-    Routes::new(mesh).add_service(traffic.max_decoding_message_size(MAX_REPORT_BYTES))
+    Routes::new(mesh).add_service(traffic).add_service(xds)
 }
 
 /// Counts a call against the same rate limits as HTTP requests.

@@ -165,7 +165,7 @@ fn check_upstreams(upstreams: &[UpstreamRequest]) -> Result<(), Status> {
 }
 
 /// Maps a CA error to a status. `UNAVAILABLE` and `RESOURCE_EXHAUSTED` are retryable.
-fn status(error: CaError) -> Status {
+pub(super) fn status(error: CaError) -> Status {
     match &error {
         CaError::NotInitialized
         | CaError::AwaitingPrimary(_)

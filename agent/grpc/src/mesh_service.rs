@@ -1,7 +1,4 @@
-//! Routes the calls of `lictor.mesh.v1.Mesh` on a server, and frames the responses of `Watch`.
-//!
-//! The generated server cannot send responses that are already encoded. It would also keep a buffer
-//! as large as the first snapshot until a stream ends.
+//! Routes the calls of `lictor.mesh.v1.Mesh` on a server, whose `Watch` responses are already encoded.
 
 use std::{
     convert::Infallible,
@@ -9,34 +6,25 @@ use std::{
     task::{Context, Poll},
 };
 
-use bytes::{BufMut as _, Bytes};
-use futures_util::{StreamExt as _, future::BoxFuture, stream};
-use http::{HeaderMap, header::CONTENT_TYPE};
-use http_body_util::StreamBody;
-use hyper::body::Frame;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use lictor_api::{
     mesh::v1::{WatchRequest, WatchResponse, mesh_server::SERVICE_NAME},
     traffic::SmallBufferCodec,
 };
-use lictor_mesh::stream::EncodedWatchResponse;
 use prost::Message;
 use tonic::{
     Request, Status, Streaming,
     body::Body,
     codec::Codec as _,
     codegen::Service,
-    metadata::GRPC_CONTENT_TYPE,
     server::{Grpc, NamedService, UnaryService},
 };
 
-use super::{MAX_CONFIGURATION_BYTES, ResponseFuture, ResponseStream, mesh::Mesh};
-
-/// Size of the compression flag and the length that precede a gRPC message.
-const PREFIX_BYTES: usize = 5;
-
-type Updates = ResponseStream<EncodedWatchResponse>;
-type HttpFuture = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
-type FrameResult = Result<Frame<Bytes>, Status>;
+use super::{
+    MAX_CONFIGURATION_BYTES, ResponseFuture,
+    framing::{HttpFuture, stream_response},
+    mesh::Mesh,
+};
 
 #[derive(Clone)]
 pub(super) struct MeshService(Arc<Mesh>);
@@ -106,7 +94,7 @@ async fn serve_watch(
         Err(status) => return Ok(status.into_http()),
     };
     Ok(match mesh.handle_watch(request).await {
-        Ok(updates) => stream_response(updates.into_inner()),
+        Ok(updates) => stream_response(updates.into_inner().map_ok(|update| update.0).boxed()),
         Err(status) => status.into_http(),
     })
 }
@@ -123,59 +111,14 @@ async fn read_request(request: http::Request<Body>) -> Result<Request<WatchReque
     Ok(Request::from_http(http::Request::from_parts(head, message)))
 }
 
-fn stream_response(updates: Updates) -> http::Response<Body> {
-    let frames = stream::unfold(Some(updates), next_frame);
-    let mut response = http::Response::new(Body::new(StreamBody::new(frames)));
-    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
-    response
-}
-
-/// Returns the next message, or the trailers that end the stream.
-async fn next_frame(updates: Option<Updates>) -> Option<(FrameResult, Option<Updates>)> {
-    let mut updates = updates?;
-    let update = updates.next().await.unwrap_or_else(|| Err(Status::ok("")));
-    Some(match update.and_then(|update| message_frame(&update)) {
-        Ok(frame) => (Ok(frame), Some(updates)),
-        Err(status) => {
-            let mut trailers = HeaderMap::new();
-            (status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)), None)
-        }
-    })
-}
-
-fn message_frame(update: &EncodedWatchResponse) -> FrameResult {
-    let size = update.0.len();
-    let length = u32::try_from(size).map_err(|_| {
-        Status::resource_exhausted(format!("an update of {size} bytes exceeds 4 GiB"))
-    })?;
-    let mut bytes: Vec<u8> = Vec::with_capacity(PREFIX_BYTES + size);
-    bytes.put_u8(0);
-    bytes.put_u32(length);
-    bytes.put_slice(&update.0);
-    Ok(Frame::data(Bytes::from(bytes)))
-}
-
 #[cfg(test)]
 mod tests {
-    use http_body_util::{BodyExt as _, Full};
+    use bytes::Bytes;
+    use http_body_util::Full;
     use tonic::Code;
 
     use super::*;
-
-    #[tokio::test]
-    async fn stream_keeps_no_sent_message_and_ends_with_its_status() {
-        for (error, code) in [(None, Code::Ok), (Some(Status::unavailable("")), Code::Unavailable)]
-        {
-            let first = Ok(EncodedWatchResponse(vec![7, 8]));
-            let updates = stream::iter([first].into_iter().chain(error.map(Err)));
-            let mut body = stream_response(updates.boxed()).into_body();
-            let message = body.frame().await.unwrap().unwrap().into_data().unwrap();
-            assert_eq!(message.to_vec(), [0, 0, 0, 0, 2, 7, 8]);
-            assert!(message.is_unique(), "the stream shares the message's buffer");
-            let trailers = body.frame().await.unwrap().unwrap().into_trailers().unwrap();
-            assert_eq!(Status::from_header_map(&trailers).unwrap().code(), code);
-        }
-    }
+    use crate::framing::PREFIX_BYTES;
 
     #[tokio::test]
     async fn request_needs_one_message_within_the_size_limit() {

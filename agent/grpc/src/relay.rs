@@ -30,8 +30,8 @@ use super::{ResponseFuture, ResponseStream, subject};
 
 #[derive(Clone)]
 pub(super) struct Relay {
-    agent: Arc<Agent>,
-    shutdown: CancellationToken,
+    pub(super) agent: Arc<Agent>,
+    pub(super) shutdown: CancellationToken,
 }
 
 impl Relay {
@@ -39,7 +39,7 @@ impl Relay {
         Self { agent, shutdown }
     }
 
-    async fn connect(&self) -> Result<Connection, Status> {
+    pub(super) async fn connect(&self) -> Result<Connection, Status> {
         let datacenter = self.agent.config.load().datacenter.clone();
         let connected = self.agent.forwarder.connect(&datacenter).await;
         Ok(connected.map_err(|error| Status::unavailable(error.to_string()))?.1)
@@ -53,7 +53,7 @@ impl Relay {
     ///
     /// Without credentials, this agent's default token is added. The server's default token applies
     /// only to the server's local clients.
-    fn prepare_forwarded_request<T>(&self, request: Request<T>) -> Request<T> {
+    pub(super) fn prepare_forwarded_request<T>(&self, request: Request<T>) -> Request<T> {
         let (metadata, _, message) = request.into_parts();
         let mut credentials = MetadataMap::new();
         for key in [AUTHORIZATION, ACL_TOKEN] {

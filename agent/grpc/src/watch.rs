@@ -1,4 +1,4 @@
-//! One stream of configuration updates to a sidecar or gateway.
+//! Follows the configuration of one sidecar or gateway, for its stream of updates.
 //!
 //! INVARIANT: a stream compiles an update only when its connection can take one. A slow client
 //! therefore receives the newest state in fewer, larger updates, and nothing is queued. A stream is
@@ -19,7 +19,9 @@ use lictor_cluster::{
 };
 use lictor_core::state::{State, WatchSet};
 use lictor_mesh::{
-    proxy::{self, CompileCache, CompileOptions, FoundQuery, ProxyConfig, UpstreamPlan},
+    proxy::{
+        self, CompileCache, CompileOptions, FoundQuery, ProxyConfig, ProxyUpstreams, UpstreamPlan,
+    },
     stream::{DeltaEncoder, EncodedWatchResponse},
 };
 use lictor_node::Agent;
@@ -61,10 +63,34 @@ pub(super) struct Watch {
     config_inputs: Subscription,
     /// Watches the inputs of [`UpstreamPlan::compile`].
     upstream_inputs: Subscription,
-    encoder: DeltaEncoder,
     has_logged_omitted_rules: bool,
     not_before: Instant,
     _slot: Slot,
+}
+
+/// The result of one compilation.
+pub(super) struct Compiled {
+    /// `None` if it is unchanged.
+    pub(super) config: Option<ProxyConfig>,
+    pub(super) upstreams: ProxyUpstreams,
+    pub(super) index: u64,
+}
+
+/// The updates for lictor's own proxy.
+struct MeshUpdates {
+    watch: Box<Watch>,
+    encoder: DeltaEncoder,
+}
+
+impl MeshUpdates {
+    fn new(watch: Box<Watch>) -> Box<Self> {
+        Box::new(Self { encoder: DeltaEncoder::new(watch.cache.clone()), watch })
+    }
+
+    async fn next(&mut self) -> Result<EncodedWatchResponse, Status> {
+        let encode = |it: Compiled| self.encoder.encode(it.config, it.upstreams, it.index);
+        self.watch.next(encode).await
+    }
 }
 
 impl Watch {
@@ -90,7 +116,6 @@ impl Watch {
             plan: UpstreamPlan::default(),
             config_inputs: Subscription::new(agent.store.clone()),
             upstream_inputs: Subscription::new(agent.store.clone()),
-            encoder: DeltaEncoder::new(role.compile_cache.clone()),
             has_logged_omitted_rules: false,
             not_before: Instant::now(),
             _slot: slot,
@@ -102,25 +127,37 @@ impl Watch {
         self: Box<Self>,
         shutdown: CancellationToken,
     ) -> ResponseStream<EncodedWatchResponse> {
-        let next_item = |state: Option<(Box<Self>, CancellationToken)>| async move {
-            let (mut watch, shutdown) = state?;
+        let next_item = |state: Option<(Box<MeshUpdates>, CancellationToken)>| async move {
+            let (mut updates, shutdown) = state?;
             let item = tokio::select! {
                 biased;
                 () = shutdown.cancelled() => Err(Status::unavailable("the server is stopping")),
-                item = watch.next() => item,
+                item = updates.next() => item,
             };
-            let state = item.is_ok().then_some((watch, shutdown));
+            let state = item.is_ok().then_some((updates, shutdown));
             Some((item, state))
         };
-        stream::unfold(Some((self, shutdown)), next_item).boxed()
+        stream::unfold(Some((MeshUpdates::new(self), shutdown)), next_item).boxed()
     }
 
-    /// Waits until the proxy's configuration changes, and returns the changes.
+    pub(super) fn target(&self) -> &Target {
+        &self.target
+    }
+
+    /// Checks that the caller may still act for the proxy's service.
+    pub(super) fn authorize(&self) -> Result<(), Status> {
+        identity::authorize(&self.agent, &self.requester, self.target.subject().service()).map(drop)
+    }
+
+    /// Compiles the configuration after each change, until `encode` returns an update. Cancel safe.
     ///
     /// # Errors
     /// The errors of [`Self::compile_changes`], or UNAVAILABLE if this server has lost contact with
     /// the leader.
-    async fn next(&mut self) -> Result<EncodedWatchResponse, Status> {
+    pub(super) async fn next<T>(
+        &mut self,
+        mut encode: impl FnMut(Compiled) -> Option<T>,
+    ) -> Result<T, Status> {
         let mut reloaded = self.agent.reloaded.subscribe();
         loop {
             tokio::select! {
@@ -139,7 +176,7 @@ impl Watch {
                 tokio::time::sleep_until(self.not_before).await;
             }
             let started = Instant::now();
-            let changes = self.compile_changes()?;
+            let changes = self.compile_changes()?.and_then(&mut encode);
             self.not_before = Instant::now() + self.pause_after(started.elapsed());
             if let Some(changes) = changes {
                 return Ok(changes);
@@ -155,12 +192,12 @@ impl Watch {
         }
     }
 
-    /// Returns the changes since the last call, if there are any.
+    /// Compiles the parts whose inputs have changed. Returns `None` until the CA is initialized.
     ///
     /// # Errors
     /// The error of [`Target::follow`]. PERMISSION_DENIED if the requester may no longer act for
     /// the service.
-    fn compile_changes(&mut self) -> Result<Option<EncodedWatchResponse>, Status> {
+    fn compile_changes(&mut self) -> Result<Option<Compiled>, Status> {
         let (agent, settings) = (&*self.agent, self.agent.config.load());
         let default_allow =
             std::mem::replace(&mut self.default_allow, settings.connect.default_allow);
@@ -225,7 +262,7 @@ impl Watch {
                  permissions, limits and ext-authz are not applied; upgrade both"
             );
         }
-        Ok(self.encoder.encode(config, upstreams, state.index))
+        Ok(Some(Compiled { config, upstreams, index: state.index }))
     }
 }
 

@@ -1,1 +1,41 @@
-//! xDS.
+//! Serves Envoy as a sidecar, through the incremental (delta) variant of its xDS protocol.
+//!
+//! [`Translator`] turns the configuration that [`lictor_mesh::proxy`] compiles into Envoy's
+//! resources. [`Session`] decides which of them to send next on one stream.
+//!
+//! INVARIANT: this crate uses no clock, randomness or I/O.
+//!
+//! INVARIANT: equal configurations give equal bytes, also on different servers. The generated maps
+//! encode in random order, so no message may have a map with several entries.
+//!
+//! INVARIANT: a security rule that cannot be translated, or that Envoy rejects, denies the traffic
+//! that it covers. It is then listed as a [`Problem`].
+
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod endpoints;
+mod inbound;
+mod listener;
+mod matcher;
+mod message;
+mod outbound;
+mod path_pattern;
+mod request;
+mod resource;
+mod routes;
+mod session;
+mod tls;
+mod tracing;
+mod translator;
+mod transparent;
+
+pub use self::{
+    request::{EnvoyVersion, Greeting, Node, Rejection, Request},
+    resource::{Kind, Problem, Resources},
+    session::{Session, TooManyNames},
+    translator::Translator,
+};
+
+#[cfg(test)]
+mod fixtures;

@@ -13,23 +13,23 @@ use super::*;
 use crate::tests::TestAgent;
 
 /// Returns a stream for the service `web` with the upstream `db`.
-fn web_service_watch(agent: &Arc<Agent>, requester: Requester) -> Box<Watch> {
+fn web_service_watch(agent: &Arc<Agent>, requester: Requester) -> Box<MeshUpdates> {
     let db = UpstreamRequest { service: "db".to_owned(), bind_port: 9191, ..<_>::default() };
     let request = WatchRequest { protocol_version: 1, upstreams: vec![db], ..<_>::default() };
     let slot = ConnectionLimiter::with_connection_limits(1, 0)
         .try_take_connection_slot(Ipv4Addr::LOCALHOST.into())
         .unwrap();
     let target = Target::Service("web".to_owned());
-    Watch::new(agent, requester, target, request, slot).unwrap()
+    MeshUpdates::new(Watch::new(agent, requester, target, request, slot).unwrap())
 }
 
-async fn local_watch(agent: &Arc<Agent>) -> Box<Watch> {
+async fn local_watch(agent: &Arc<Agent>) -> Box<MeshUpdates> {
     let requester = identity::identify(agent, &<_>::default(), Some(Peer::Unix)).await;
     web_service_watch(agent, requester.unwrap())
 }
 
-async fn next_update(watch: &mut Watch) -> WatchResponse {
-    let update = tokio::time::timeout(Duration::from_secs(10), watch.next()).await;
+async fn next_update(updates: &mut MeshUpdates) -> WatchResponse {
+    let update = tokio::time::timeout(Duration::from_secs(10), updates.next()).await;
     update.expect("an update in time").unwrap().to_message().unwrap()
 }
 
@@ -39,18 +39,20 @@ async fn only_its_own_token_and_no_endpoint_outdates_the_config_of_a_stream() {
     let agent = test.running.agent();
     test.store_service_token("own", "web", false).await;
     let (credential, caller) = agent.acl.caller(Some("own")).await.unwrap();
-    let mut watch = web_service_watch(agent, Requester::Other(credential, caller));
-    next_update(&mut watch).await;
+    let mut updates = web_service_watch(agent, Requester::Other(credential, caller));
+    next_update(&mut updates).await;
     // The server's own writes may have raced with the first compilation.
-    while watch.config_inputs.changed().now_or_never().is_some() {
-        watch.compile_changes().unwrap();
+    while updates.watch.config_inputs.changed().now_or_never().is_some() {
+        updates.watch.compile_changes().unwrap();
     }
     test.store_service_token("other", "web", false).await;
     test.register_db_proxy_on_node("node", "passing").await;
-    assert!(watch.upstream_inputs.take_change() && !watch.config_inputs.take_change());
+    assert!(
+        updates.watch.upstream_inputs.take_change() && !updates.watch.config_inputs.take_change()
+    );
     test.store_service_token("own", "web", true).await;
-    assert!(watch.config_inputs.take_change());
-    drop(watch);
+    assert!(updates.watch.config_inputs.take_change());
+    drop(updates);
     test.stop().await;
 }
 
@@ -65,11 +67,12 @@ async fn required_authorization_denies_unless_the_request_declares_http_support(
     let command = Box::new(ConfigEntryCommand::Upsert { entry, expected: None });
     agent.server().unwrap().propose(Command::ConfigEntry(command)).await.unwrap();
     for supports_http in [false, true] {
-        let mut watch = local_watch(agent).await;
-        (watch.request.protocol_version, watch.request.supports_http) = (u32::MAX, supports_http);
-        let intentions = next_update(&mut watch).await.intentions.unwrap();
+        let mut updates = local_watch(agent).await;
+        (updates.watch.request.protocol_version, updates.watch.request.supports_http) =
+            (u32::MAX, supports_http);
+        let intentions = next_update(&mut updates).await.intentions.unwrap();
         assert_eq!(intentions.default_allow, supports_http);
-        assert_eq!(watch.has_logged_omitted_rules, !supports_http);
+        assert_eq!(updates.watch.has_logged_omitted_rules, !supports_http);
     }
     test.stop().await;
 }
@@ -77,21 +80,23 @@ async fn required_authorization_denies_unless_the_request_declares_http_support(
 #[tokio::test]
 async fn slow_stream_gets_the_newest_state_and_keeps_no_endpoints() {
     let test = TestAgent::start().await;
-    let mut watch = local_watch(test.running.agent()).await;
+    let mut updates = local_watch(test.running.agent()).await;
     let mut kept = Vec::new();
     for nodes in [0..1, 1..100] {
         for node in nodes.clone() {
             test.register_db_proxy_on_node(&format!("node-{node}"), "passing").await;
         }
-        assert_eq!(next_update(&mut watch).await.upstreams[0].endpoints.len(), nodes.end);
-        kept.push(format!("{:?}", watch.encoder).len());
+        assert_eq!(next_update(&mut updates).await.upstreams[0].endpoints.len(), nodes.end);
+        kept.push(format!("{:?}", updates.encoder).len());
     }
     assert!(kept[1] < kept[0] + 100, "{kept:?}");
     test.register_db_proxy_on_node("node-0", "critical").await;
     test.register_db_proxy_on_node("node-100", "passing").await;
-    let replaced = next_update(&mut watch).await;
+    let replaced = next_update(&mut updates).await;
     assert!(replaced.upstreams[0].endpoints.iter().any(|it| it.node == "node-100"));
-    assert!(watch.compile_changes().unwrap().is_none(), "sent an update without a change");
-    drop(watch);
+    let Compiled { config, upstreams, index } = updates.watch.compile_changes().unwrap().unwrap();
+    let repeated = updates.encoder.encode(config, upstreams, index);
+    assert!(repeated.is_none(), "sent an update without a change");
+    drop(updates);
     test.stop().await;
 }

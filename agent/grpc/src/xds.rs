@@ -1,0 +1,168 @@
+//! Envoy's aggregated discovery service (ADS), in its incremental variant.
+//!
+//! INVARIANT: a stream is authorized like a `Watch` stream. It gets the configuration and the
+//! certificate of one registered sidecar, whatever resources it requests.
+
+mod relay;
+mod status;
+mod stream;
+
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use lictor_api::{
+    mesh::v1::{WatchRequest, watch_request::Subject},
+    types::catalog::NodeService,
+};
+use lictor_node::Agent;
+use lictor_xds::{Greeting, Node};
+use prost::Message as _;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Status, Streaming, body::Body, codegen::Service, server::NamedService};
+
+use self::{status::StatusReporter, stream::EnvoyStream};
+use crate::{
+    admission::Admission,
+    framing::{HttpFuture, request_messages, stream_response},
+    gateway,
+    identity::Requester,
+    relay::Relay,
+    subject,
+    watch::Watch,
+};
+
+const DELTA_PATH: &str =
+    "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
+/// gRPC metadata key with the name of the client agent that relays a stream.
+const NODE_KEY: &str = "x-lictor-node-bin";
+/// Maximum size of a request. After a reconnect, one request lists all clusters or endpoints.
+const MAX_REQUEST_BYTES: usize = 2 << 20;
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub(super) enum XdsService {
+    Server(Arc<XdsServer>),
+    Relay(Relay),
+}
+
+pub(super) struct XdsServer {
+    agent: Arc<Agent>,
+    shutdown: CancellationToken,
+    admission: Admission,
+}
+
+/// A stream whose first request has arrived.
+struct Opening {
+    node: Node,
+    first: Bytes,
+    rest: Streaming<Bytes>,
+}
+
+impl XdsService {
+    pub(super) fn for_server(agent: Arc<Agent>, shutdown: CancellationToken) -> Self {
+        let admission = Admission::for_xds(agent.clone());
+        Self::Server(Arc::new(XdsServer { agent, shutdown, admission }))
+    }
+
+    async fn serve(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
+        if request.uri().path() != DELTA_PATH {
+            return Err(Status::unimplemented("set the api_type of ads_config to DELTA_GRPC"));
+        }
+        let (metadata, extensions, body) = Request::from_http(request).into_parts();
+        let head = Request::from_parts(metadata, extensions, ());
+        match self {
+            Self::Server(server) => server.serve(head, body).await,
+            Self::Relay(relay) => relay::forward(&relay, head, body).await,
+        }
+    }
+}
+
+impl NamedService for XdsService {
+    const NAME: &'static str = "envoy.service.discovery.v3.AggregatedDiscoveryService";
+}
+
+impl Service<http::Request<Body>> for XdsService {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = HttpFuture;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let service = self.clone();
+        Box::pin(async move { Ok(service.serve(request).await.unwrap_or_else(Status::into_http)) })
+    }
+}
+
+impl XdsServer {
+    async fn serve(&self, head: Request<()>, body: Body) -> Result<http::Response<Body>, Status> {
+        let slot = self.admission.admit_stream(&head)?;
+        let requester = self.admission.identify(&head).await?;
+        if matches!(requester, Requester::Pod { .. }) {
+            return Err(Status::failed_precondition(
+                "Envoy is supported on VMs and Nomad only; a pod needs lictor-sidecar",
+            ));
+        }
+        let opening = Opening::read(body).await?;
+        let node = head.metadata().get_bin(NODE_KEY).and_then(|name| name.to_bytes().ok());
+        let node = String::from_utf8_lossy(node.as_deref().unwrap_or_default());
+        let requested = Subject::ProxyId(opening.node.id.clone());
+        let target = subject::find(&self.agent, &requester, Some(requested), &node).await?;
+        let server = self.admission.server()?.clone();
+        let reporter = StatusReporter::new(server, &target, opening.node.version());
+        if let Some(gateway) = gateway::find(&target) {
+            let message = describe_gateway(gateway);
+            reporter.submit_refusal(&message).await;
+            return Err(Status::failed_precondition(message));
+        }
+        let watch = Watch::new(&self.agent, requester, target, capabilities(), slot)?;
+        let stream = EnvoyStream::new(self.agent.clone(), watch, reporter, opening)?;
+        Ok(stream_response(stream.into_responses(self.shutdown.clone())))
+    }
+}
+
+impl Opening {
+    /// Decodes only the node, because the caller is not authorized yet.
+    async fn read(body: Body) -> Result<Self, Status> {
+        let mut rest = request_messages(body, MAX_REQUEST_BYTES);
+        let first = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, rest.message()).await;
+        let first = first.map_err(|_| Status::deadline_exceeded("the stream has sent no request"));
+        let first = first??.unwrap_or_default();
+        let node = Greeting::decode(&*first).map_err(invalid_request)?.node;
+        let node = node.filter(|node| !node.id.is_empty()).ok_or_else(|| {
+            Status::invalid_argument("node.id must be the service ID of a registered sidecar")
+        })?;
+        Ok(Self { node, first, rest })
+    }
+}
+
+/// Describes Envoy to the compiler. It lacks target ports and sources such as `*.NAMESPACE`.
+fn capabilities() -> WatchRequest {
+    WatchRequest {
+        protocol_version: 2,
+        supports_http: true,
+        supports_authorization_body: true,
+        supports_sni: true,
+        ..WatchRequest::default()
+    }
+}
+
+fn describe_gateway(gateway: &NodeService) -> String {
+    let (id, kind) = (&gateway.id, gateway.kind.to_string());
+    let kind = kind.trim_end_matches("-gateway");
+    format!(
+        "Envoy cannot run the gateway {id}; run 'lictor connect proxy -gateway {kind} -proxy-id \
+         {id}', or set Nomad's connect.gateway_image to the image of lictor-sidecar"
+    )
+}
+
+fn invalid_request(error: prost::DecodeError) -> Status {
+    Status::invalid_argument(format!("the request is not a DeltaDiscoveryRequest: {error}"))
+}

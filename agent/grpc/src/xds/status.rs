@@ -1,0 +1,135 @@
+//! Submits the status report of an Envoy, which cannot report by itself.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use lictor_api::{
+    mesh::{
+        CONFIG_UNSUPPORTED, ENVOY_VERSION_PREFIX, MAX_REPORTED_FAILURES, REPORT_PERIOD,
+        v1::{ConnectionFailure, SidecarStatus},
+    },
+    server::{PROTOCOL_VERSION, v1::StoreSidecarReportRequest},
+    types::connect::LeafCert,
+};
+use lictor_server::Server;
+use lictor_xds::{EnvoyVersion, Problem};
+use tokio::time::{Instant, sleep_until};
+
+use crate::subject::Target;
+
+/// Changes within this time go into one report.
+const REPORT_DELAY: Duration = Duration::from_millis(500);
+/// While there are problems, the interval between reports and between retries of rejected resources.
+const PROBLEM_PERIOD: Duration = Duration::from_secs(15);
+
+pub(super) struct StatusReporter {
+    server: Arc<Server>,
+    /// The report without its status.
+    identity: StoreSidecarReportRequest,
+    status: SidecarStatus,
+    problems: Vec<Problem>,
+    due: Instant,
+    retry_at: Instant,
+    /// Resolves to whether the leader has the report.
+    submission: Option<BoxFuture<'static, bool>>,
+}
+
+impl StatusReporter {
+    pub(super) fn new(server: Arc<Server>, target: &Target, version: Option<EnvoyVersion>) -> Self {
+        let identity = StoreSidecarReportRequest {
+            protocol_version: PROTOCOL_VERSION,
+            node: target.node().unwrap_or_default().to_owned(),
+            proxy_id: target.registration().map(|it| it.id.to_string()).unwrap_or_default(),
+            service: target.subject().service().to_owned(),
+            status: None,
+        };
+        let number = version.map(|version| format!(" {version}")).unwrap_or_default();
+        let version = format!("{ENVOY_VERSION_PREFIX}{number}");
+        Self {
+            server,
+            identity,
+            status: SidecarStatus { version, ..SidecarStatus::default() },
+            problems: Vec::new(),
+            due: Instant::now() + REPORT_DELAY,
+            retry_at: Instant::now(),
+            submission: None,
+        }
+    }
+
+    /// Reports that the proxy gets no configuration at all.
+    pub(super) async fn submit_refusal(mut self, message: &str) {
+        let message = message.to_owned();
+        let problem = Problem { result: CONFIG_UNSUPPORTED, upstream: None, message };
+        self.status.failures = vec![self.failure(&problem)];
+        self.submit().await;
+    }
+
+    pub(super) fn set_certificate(&mut self, leaf: &LeafCert) {
+        let expiry = leaf.valid_before.parse::<jiff::Timestamp>();
+        self.status.certificate_expires_at = expiry.map_or(0, jiff::Timestamp::as_second);
+        self.due = self.due.min(Instant::now() + REPORT_DELAY);
+    }
+
+    pub(super) fn set_problems<'a>(&mut self, problems: impl Iterator<Item = &'a Problem>) {
+        let problems: Vec<&Problem> = problems.take(MAX_REPORTED_FAILURES).collect();
+        if problems.iter().copied().eq(&self.problems) {
+            return;
+        }
+        for problem in problems.iter().filter(|problem| !self.problems.contains(problem)) {
+            let StoreSidecarReportRequest { node, proxy_id, .. } = &self.identity;
+            let error = &problem.message;
+            tracing::warn!(
+                node,
+                proxy_id,
+                error,
+                "a part of an Envoy's configuration is not applied"
+            );
+        }
+        if self.problems.is_empty() {
+            self.retry_at = Instant::now() + PROBLEM_PERIOD;
+        }
+        self.status.failures = problems.iter().map(|problem| self.failure(problem)).collect();
+        self.problems = problems.into_iter().cloned().collect();
+        self.due = self.due.min(Instant::now() + REPORT_DELAY);
+    }
+
+    /// Submits the reports that are due. Returns when it is time to retry the rejected resources.
+    /// Cancel safe.
+    pub(super) async fn report_until_retry(&mut self) {
+        loop {
+            if let Some(submission) = &mut self.submission {
+                if !submission.await {
+                    self.due = self.due.min(Instant::now() + PROBLEM_PERIOD);
+                }
+                self.submission = None;
+            }
+            let has_problems = !self.problems.is_empty();
+            if has_problems && self.retry_at <= self.due {
+                sleep_until(self.retry_at).await;
+                self.retry_at = Instant::now() + PROBLEM_PERIOD;
+                return;
+            }
+            sleep_until(self.due).await;
+            self.due = Instant::now() + if has_problems { PROBLEM_PERIOD } else { REPORT_PERIOD };
+            self.submission = Some(self.submit());
+        }
+    }
+
+    fn submit(&self) -> BoxFuture<'static, bool> {
+        let status = Some(self.status.clone());
+        let (server, report) =
+            (self.server.clone(), StoreSidecarReportRequest { status, ..self.identity.clone() });
+        Box::pin(async move { server.submit_sidecar_report(report).await.is_ok() })
+    }
+
+    fn failure(&self, problem: &Problem) -> ConnectionFailure {
+        ConnectionFailure {
+            time: jiff::Timestamp::now().as_second(),
+            is_inbound: problem.upstream.is_none(),
+            service: problem.upstream.as_ref().unwrap_or(&self.identity.service).clone(),
+            identity: String::new(),
+            result: problem.result.to_owned(),
+            error: problem.message.clone(),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! One stream to an authorized Envoy.
+//!
+//! INVARIANT: the stream is polled by its connection. It reads requests and compiles updates only
+//! while the connection can take a response.
+//!
+//! INVARIANT: responses are never logged, because they contain a private key.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, future::BoxFuture, stream};
+use lictor_api::types::connect::LeafCert;
+use lictor_node::Agent;
+use lictor_server::ca::CaError;
+use lictor_xds::{Request, Session, Translator};
+use prost::Message as _;
+use tokio_util::sync::CancellationToken;
+use tonic::{Status, Streaming};
+
+use super::{Opening, invalid_request, status::StatusReporter};
+use crate::{
+    ResponseStream,
+    admission::not_a_server,
+    mesh,
+    watch::{Compiled, Watch},
+};
+
+/// Maximum duration of one wait for the renewal of a certificate.
+const RENEWAL_WAIT: Duration = Duration::from_secs(3600);
+const SIGNING_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct EnvoyStream {
+    agent: Arc<Agent>,
+    watch: Box<Watch>,
+    /// The service of the certificate.
+    service: String,
+    next_leaf: BoxFuture<'static, Result<LeafCert, Status>>,
+    requests: Streaming<Bytes>,
+    translator: Translator,
+    session: Session,
+    reporter: StatusReporter,
+}
+
+impl EnvoyStream {
+    pub(super) fn new(
+        agent: Arc<Agent>,
+        watch: Box<Watch>,
+        reporter: StatusReporter,
+        opening: Opening,
+    ) -> Result<Box<Self>, Status> {
+        let service = watch.target().subject().service().to_owned();
+        let mut stream = Box::new(Self {
+            next_leaf: Box::pin(leaf_after(agent.clone(), service.clone(), 0)),
+            agent,
+            watch,
+            service,
+            requests: opening.rest,
+            translator: Translator::new(opening.node.version()),
+            session: Session::default(),
+            reporter,
+        });
+        stream.receive(&opening.first)?;
+        Ok(stream)
+    }
+
+    /// Returns the encoded responses. They end after the first error.
+    pub(super) fn into_responses(
+        self: Box<Self>,
+        shutdown: CancellationToken,
+    ) -> ResponseStream<Vec<u8>> {
+        let next_item = |state: Option<(Box<Self>, CancellationToken)>| async move {
+            let (mut stream, shutdown) = state?;
+            let item = tokio::select! {
+                biased;
+                () = shutdown.cancelled() => Err(Status::unavailable("the server is stopping")),
+                item = stream.next() => item.transpose()?,
+            };
+            let state = item.is_ok().then_some((stream, shutdown));
+            Some((item, state))
+        };
+        stream::unfold(Some((self, shutdown)), next_item).boxed()
+    }
+
+    /// Returns the next response, or `None` once Envoy has ended its requests.
+    async fn next(&mut self) -> Result<Option<Vec<u8>>, Status> {
+        loop {
+            if let Some(response) = self.session.next_response() {
+                // The response may have waited for a request since the last compilation.
+                self.watch.authorize()?;
+                return Ok(Some(response));
+            }
+            self.reporter.set_problems(self.session.problems());
+            let translate = |Compiled { config, upstreams, .. }| {
+                self.translator.update(config.as_ref(), upstreams);
+                Some(())
+            };
+            tokio::select! {
+                request = self.requests.message() => match request? {
+                    Some(request) => self.receive(&request)?,
+                    None => return Ok(None),
+                },
+                compiled = self.watch.next(translate) => {
+                    compiled?;
+                    self.publish()?;
+                }
+                leaf = &mut self.next_leaf => self.set_certificate(&leaf?)?,
+                () = self.reporter.report_until_retry() => self.session.retry_rejected(),
+            }
+        }
+    }
+
+    fn receive(&mut self, request: &[u8]) -> Result<(), Status> {
+        let request = Request::decode(request).map_err(invalid_request)?;
+        self.session.receive(request).map_err(|error| Status::resource_exhausted(error.to_string()))
+    }
+
+    fn set_certificate(&mut self, leaf: &LeafCert) -> Result<(), Status> {
+        let (agent, service) = (self.agent.clone(), self.service.clone());
+        self.next_leaf = Box::pin(leaf_after(agent, service, leaf.modify_index));
+        self.reporter.set_certificate(leaf);
+        self.translator.set_certificate(leaf);
+        self.publish()
+    }
+
+    fn publish(&mut self) -> Result<(), Status> {
+        if self.watch.target().subject().service() != self.service {
+            return Err(Status::unavailable("the sidecar was registered for another service"));
+        }
+        if let Some(resources) = self.translator.resources() {
+            self.session.set_resources(resources);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the service's certificate and key as soon as their index differs from `index`.
+async fn leaf_after(agent: Arc<Agent>, service: String, index: u64) -> Result<LeafCert, Status> {
+    let authority = agent.authority().ok_or_else(not_a_server)?;
+    loop {
+        match authority.service_leaf_certificate(&service, index, RENEWAL_WAIT).await {
+            Ok(leaf) if leaf.modify_index == index => {}
+            Ok(leaf) => return Ok(leaf),
+            Err(CaError::RateLimited) => tokio::time::sleep(SIGNING_RETRY_INTERVAL).await,
+            Err(error) => return Err(mesh::status(error)),
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Translates the clusters of upstreams, and builds clusters for fixed addresses.
+
+use std::{collections::HashMap, time::Duration};
+
+use envoy_types::pb::{
+    envoy::{
+        config::{
+            cluster::v3::{
+                self as envoy, CircuitBreakers,
+                circuit_breakers::{Thresholds, thresholds::RetryBudget},
+                cluster::{
+                    ClusterDiscoveryType, CommonLbConfig, DiscoveryType, DnsLookupFamily,
+                    EdsClusterConfig, LbConfig, LbPolicy, LeastRequestLbConfig, RingHashLbConfig,
+                },
+            },
+            core::v3::{Address, Http2ProtocolOptions, address},
+            endpoint::v3::{ClusterLoadAssignment, LocalityLbEndpoints},
+        },
+        extensions::upstreams::http::v3::{
+            HttpProtocolOptions,
+            http_protocol_options::{
+                ExplicitHttpConfig, UpstreamProtocolOptions, explicit_http_config::ProtocolConfig,
+            },
+        },
+        r#type::v3::Percent,
+    },
+    google::protobuf::UInt64Value,
+};
+use lictor_api::mesh::v1::{self, Protocol, load_balancer::Policy};
+use lictor_mesh::{
+    proxy::{Cluster, ClusterLimits, Upstream},
+    server_name::server_name,
+};
+use prost::{Message as _, Name as _};
+
+use crate::{
+    endpoints,
+    message::{duration, from_stream, is_ip, number, pack, positive},
+    resource::{Content, Group, Kind, Resource},
+};
+
+/// The default of lictor's sidecar for connections and requests. Envoy's own default is 1,024.
+const DEFAULT_LIMIT: u32 = 10_000;
+/// Retries that may run at once, even if they exceed 20% of the active requests.
+const MIN_CONCURRENT_RETRIES: u32 = 10;
+/// Interval at which Envoy restores endpoints whose ejection has ended.
+const EJECTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// One cluster of an upstream.
+pub(crate) struct UpstreamCluster<'a> {
+    pub(crate) name: String,
+    pub(crate) upstream: &'a Upstream,
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) protocol: Protocol,
+    pub(crate) trust_domain: &'a str,
+    pub(crate) datacenter: &'a str,
+}
+
+impl UpstreamCluster<'_> {
+    /// Adds the cluster and its endpoints to `group`.
+    pub(crate) fn translate(&self, group: &mut Group) {
+        let mut message = self.without_endpoints();
+        let mut dependents = Vec::new();
+        if endpoints::has_host_names(self.cluster) {
+            resolve_host_names(&mut message);
+            message.load_assignment = Some(endpoints::assignment(&self.name, self.cluster));
+        } else {
+            // The endpoints select the cluster's TLS settings. With a name for each version of the
+            // cluster, the old version never gets the endpoints of the new one.
+            let version = Content::new(message.encode_to_vec()).version;
+            let name = format!("{}#{version}", self.name);
+            let bytes = endpoints::encode_assignment(&name, self.cluster);
+            group.add(Resource::new(Kind::Endpoints, &name, bytes));
+            dependents.push((Kind::Endpoints, name.clone()));
+            message.cluster_discovery_type = discovery(DiscoveryType::Eds);
+            message.eds_cluster_config =
+                Some(EdsClusterConfig { eds_config: from_stream(), service_name: name });
+        }
+        let mut resource = Resource { dependents, ..resource(&message) };
+        // After a restart, a server may not know a remote target whose endpoints Envoy still has.
+        if self.cluster.endpoints.is_empty() {
+            resource.kept_versions = self.cluster.pending_targets.iter().map(version_end).collect();
+        } else if let Some(target) = &self.cluster.active_target {
+            resource.content.version.push_str(&version_end(target));
+        }
+        group.add(resource);
+    }
+
+    fn without_endpoints(&self) -> envoy::Cluster {
+        let limits = &self.upstream.settings.limits;
+        let (default_socket, transport_socket_matches) = endpoints::transport_sockets(self.cluster);
+        let (policy, lb_config) = load_balancer(self.cluster.load_balancer.unwrap_or_default());
+        let timeout = self.upstream.connect_timeout(self.cluster);
+        envoy::Cluster {
+            alt_stat_name: self.metrics_name(),
+            transport_socket: Some(default_socket),
+            transport_socket_matches,
+            lb_policy: policy.into(),
+            lb_config,
+            // In panic mode, Envoy would use the ejected endpoints.
+            common_lb_config: Some(CommonLbConfig {
+                healthy_panic_threshold: Some(Percent { value: 0.0 }),
+                ..CommonLbConfig::default()
+            }),
+            circuit_breakers: circuit_breakers(Some(limits)),
+            outlier_detection: Some(outlier_detection(limits)),
+            ..base(&self.name, self.protocol, timeout)
+        }
+    }
+
+    /// COMPAT: dashboards for Consul find the destination in this form of the name.
+    fn metrics_name(&self) -> String {
+        let target = self.cluster.active_target.as_ref();
+        let service = target.map_or(&self.upstream.service, |it| &it.service);
+        let datacenter = target.map(|it| it.datacenter.as_str()).filter(|it| !it.is_empty());
+        let subset = target.map_or("", |it| &it.subset);
+        server_name(service, subset, datacenter.unwrap_or(self.datacenter), self.trust_domain)
+    }
+}
+
+/// Returns a cluster with one address, and without TLS.
+pub(crate) fn fixed(
+    name: &str,
+    address: Address,
+    protocol: Protocol,
+    connect_timeout: Duration,
+) -> envoy::Cluster {
+    let mut cluster = base(name, protocol, connect_timeout);
+    if matches!(&address.address, Some(address::Address::SocketAddress(it)) if !is_ip(&it.address))
+    {
+        resolve_host_names(&mut cluster);
+    }
+    let lb_endpoints = vec![endpoints::endpoint_at(address)];
+    cluster.load_assignment = Some(ClusterLoadAssignment {
+        cluster_name: name.to_owned(),
+        endpoints: vec![LocalityLbEndpoints { lb_endpoints, ..Default::default() }],
+        ..ClusterLoadAssignment::default()
+    });
+    cluster
+}
+
+/// Returns a cluster that connects to the address which the application dialed.
+pub(crate) fn original_destination(name: &str, connect_timeout: Duration) -> envoy::Cluster {
+    envoy::Cluster {
+        cluster_discovery_type: discovery(DiscoveryType::OriginalDst),
+        lb_policy: LbPolicy::ClusterProvided.into(),
+        ..base(name, Protocol::Tcp, connect_timeout)
+    }
+}
+
+pub(crate) fn resource(cluster: &envoy::Cluster) -> Resource {
+    Resource::new(Kind::Cluster, &cluster.name, cluster.encode_to_vec())
+}
+
+fn base(name: &str, protocol: Protocol, connect_timeout: Duration) -> envoy::Cluster {
+    let http2 = matches!(protocol, Protocol::Http2 | Protocol::Grpc).then(|| {
+        let config = ProtocolConfig::Http2ProtocolOptions(Http2ProtocolOptions::default());
+        let explicit = ExplicitHttpConfig { protocol_config: Some(config) };
+        let options = HttpProtocolOptions {
+            upstream_protocol_options: Some(UpstreamProtocolOptions::ExplicitHttpConfig(explicit)),
+            ..HttpProtocolOptions::default()
+        };
+        (HttpProtocolOptions::full_name(), pack(options))
+    });
+    envoy::Cluster {
+        name: name.to_owned(),
+        // Envoy rejects a timeout of zero.
+        connect_timeout: duration(connect_timeout.max(Duration::from_millis(1))),
+        circuit_breakers: circuit_breakers(None),
+        typed_extension_protocol_options: HashMap::from_iter(http2),
+        ..envoy::Cluster::default()
+    }
+}
+
+fn discovery(kind: DiscoveryType) -> Option<ClusterDiscoveryType> {
+    Some(ClusterDiscoveryType::Type(kind.into()))
+}
+
+fn resolve_host_names(cluster: &mut envoy::Cluster) {
+    cluster.cluster_discovery_type = discovery(DiscoveryType::StrictDns);
+    cluster.dns_lookup_family = DnsLookupFamily::V4Preferred.into();
+}
+
+/// Returns the end of a cluster's version, which names the target of its endpoints.
+fn version_end(target: &v1::ServiceSubset) -> String {
+    format!("@{}/{}/{}", target.datacenter, target.service, target.subset)
+}
+
+fn circuit_breakers(limits: Option<&ClusterLimits>) -> Option<CircuitBreakers> {
+    let or_default = |limit: Option<u32>| number(limit.unwrap_or(DEFAULT_LIMIT));
+    let min_retry_concurrency = number(MIN_CONCURRENT_RETRIES);
+    let thresholds = Thresholds {
+        max_connections: or_default(limits.and_then(|it| it.max_connections)),
+        max_requests: or_default(limits.and_then(|it| it.max_concurrent_requests)),
+        max_pending_requests: limits.and_then(|it| number(it.max_pending_requests?)),
+        retry_budget: Some(RetryBudget { min_retry_concurrency, ..RetryBudget::default() }),
+        ..Thresholds::default()
+    };
+    Some(CircuitBreakers { thresholds: vec![thresholds], ..CircuitBreakers::default() })
+}
+
+fn outlier_detection(limits: &ClusterLimits) -> envoy::OutlierDetection {
+    let settings = limits.outlier_detection.as_ref();
+    let ejection_time = settings.map(|it| it.base_ejection_time).filter(|it| !it.is_zero());
+    envoy::OutlierDetection {
+        consecutive_5xx: settings.and_then(|it| positive(it.max_failures)),
+        base_ejection_time: ejection_time.and_then(duration),
+        max_ejection_percent: settings.and_then(|it| number(it.max_ejection_percent?)),
+        enforcing_consecutive_5xx: settings.and_then(|it| number(it.enforcing_percent?)),
+        enforcing_success_rate: number(0),
+        interval: duration(EJECTION_CHECK_INTERVAL),
+        ..envoy::OutlierDetection::default()
+    }
+}
+
+fn load_balancer(balancer: v1::LoadBalancer) -> (LbPolicy, Option<LbConfig>) {
+    let size = |value: u64| (value > 0).then_some(UInt64Value { value });
+    match balancer.policy() {
+        Policy::Default | Policy::RoundRobin => (LbPolicy::RoundRobin, None),
+        Policy::Random => (LbPolicy::Random, None),
+        Policy::Maglev => (LbPolicy::Maglev, None),
+        Policy::LeastRequest => {
+            // Envoy compares at least two endpoints.
+            let choice_count = number(balancer.choice_count.max(2));
+            let config = LeastRequestLbConfig { choice_count, ..Default::default() };
+            (LbPolicy::LeastRequest, Some(LbConfig::LeastRequestLbConfig(config)))
+        }
+        Policy::RingHash => {
+            let config = RingHashLbConfig {
+                minimum_ring_size: size(balancer.min_ring_size),
+                maximum_ring_size: size(balancer.max_ring_size),
+                ..RingHashLbConfig::default()
+            };
+            (LbPolicy::RingHash, Some(LbConfig::RingHashLbConfig(config)))
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Encodes the endpoints of an upstream's cluster.
+//!
+//! Protobuf merges concatenated messages. Each list of endpoints is therefore encoded once for all
+//! proxies, and then appended to the fields of one proxy.
+
+use std::collections::{BTreeSet, HashMap};
+
+use envoy_types::pb::{
+    envoy::config::{
+        cluster::v3::cluster::TransportSocketMatch,
+        core::v3::{Address, Metadata, TransportSocket},
+        endpoint::v3::{
+            self as envoy, ClusterLoadAssignment, LbEndpoint, LocalityLbEndpoints,
+            cluster_load_assignment::Policy, lb_endpoint::HostIdentifier,
+        },
+    },
+    google::protobuf::{Struct, Value, value::Kind},
+};
+use lictor_mesh::proxy::{Cluster, Endpoint, Role};
+use prost::Message as _;
+
+use crate::{
+    message::{is_ip, number, socket_address},
+    tls,
+};
+
+/// The metadata by which Envoy selects the TLS settings of an endpoint.
+const MATCH_NAMESPACE: &str = "envoy.transport_socket_match";
+/// With this factor, the backups get traffic only when nearly all endpoints are ejected.
+const OVERPROVISIONING_PERCENT: u32 = 100_000;
+/// Keeps the sum of the weights in the largest cluster within 32 bits.
+const MAX_WEIGHT: u32 = 32_767;
+
+/// The identity and the TLS server name of an endpoint.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Peer<'a>(&'a str, &'a str);
+
+impl<'a> Peer<'a> {
+    fn of(endpoint: &'a Endpoint) -> Self {
+        Self(&endpoint.spiffe_id, endpoint.gateway.as_ref().map_or("", |hop| &hop.server_name))
+    }
+
+    fn selector(self) -> Struct {
+        let kind = Some(Kind::StringValue(format!("{} {}", self.0, self.1)));
+        Struct { fields: HashMap::from([("peer".to_owned(), Value { kind })]) }
+    }
+}
+
+/// Returns the TLS settings of the first endpoint, and those that other endpoints select.
+///
+/// A cluster without endpoints gets settings that accept no server.
+pub(crate) fn transport_sockets(cluster: &Cluster) -> (TransportSocket, Vec<TransportSocketMatch>) {
+    let first = cluster.endpoints.first().map_or(Peer("none", ""), Peer::of);
+    let all = cluster.endpoints.iter().chain(cluster.backup_endpoints.iter()).map(Peer::of);
+    let others = BTreeSet::from_iter(all.filter(|peer| *peer != first));
+    let matches = others.into_iter().enumerate().map(|(position, peer)| TransportSocketMatch {
+        name: format!("peer_{position}"),
+        r#match: Some(peer.selector()),
+        transport_socket: Some(tls::mesh_client(peer.0, peer.1)),
+    });
+    (tls::mesh_client(first.0, first.1), matches.collect())
+}
+
+/// Returns whether Envoy must resolve host names, which it does only for inline endpoints.
+pub(crate) fn has_host_names(cluster: &Cluster) -> bool {
+    cluster.endpoints.iter().chain(cluster.backup_endpoints.iter()).any(|it| !is_ip(&it.address))
+}
+
+pub(crate) fn assignment(name: &str, cluster: &Cluster) -> ClusterLoadAssignment {
+    let lists =
+        [(&cluster.endpoints, Role::EnvoyPrimary), (&cluster.backup_endpoints, Role::EnvoyBackup)];
+    let endpoints = lists.into_iter().filter_map(|(list, role)| priority(list, role)).collect();
+    ClusterLoadAssignment { endpoints, ..empty_assignment(name) }
+}
+
+/// Returns the bytes of [`assignment`].
+pub(crate) fn encode_assignment(name: &str, cluster: &Cluster) -> Vec<u8> {
+    let lists =
+        [(&cluster.endpoints, Role::EnvoyPrimary), (&cluster.backup_endpoints, Role::EnvoyBackup)];
+    let [primary, backup] = lists.map(|(list, role)| {
+        list.encode_once(role, |list| {
+            let endpoints = Vec::from_iter(priority(list, role));
+            ClusterLoadAssignment { endpoints, ..Default::default() }.encode_to_vec()
+        })
+    });
+    [&empty_assignment(name).encode_to_vec(), primary, backup].concat()
+}
+
+pub(crate) fn endpoint_at(address: Address) -> LbEndpoint {
+    let endpoint = envoy::Endpoint { address: Some(address), ..Default::default() };
+    LbEndpoint { host_identifier: Some(HostIdentifier::Endpoint(endpoint)), ..Default::default() }
+}
+
+fn empty_assignment(name: &str) -> ClusterLoadAssignment {
+    let overprovisioning_factor = number(OVERPROVISIONING_PERCENT);
+    ClusterLoadAssignment {
+        cluster_name: name.to_owned(),
+        policy: Some(Policy { overprovisioning_factor, ..Policy::default() }),
+        ..ClusterLoadAssignment::default()
+    }
+}
+
+fn priority(list: &[Endpoint], role: Role) -> Option<LocalityLbEndpoints> {
+    let is_primary = role == Role::EnvoyPrimary;
+    // Backups always name their peer, because their list is shared by clusters with other defaults.
+    let default = Some(Peer::of(list.first()?)).filter(|_| is_primary);
+    let endpoints = list.iter().filter(|endpoint| endpoint.weight > 0).map(|endpoint| {
+        let peer = Peer::of(endpoint);
+        let metadata = (Some(peer) != default).then(|| Metadata {
+            filter_metadata: HashMap::from([(MATCH_NAMESPACE.to_owned(), peer.selector())]),
+            ..Metadata::default()
+        });
+        LbEndpoint {
+            metadata,
+            load_balancing_weight: number(endpoint.weight.min(MAX_WEIGHT)),
+            ..endpoint_at(socket_address(&endpoint.address, endpoint.port.into()))
+        }
+    });
+    Some(LocalityLbEndpoints {
+        lb_endpoints: endpoints.collect(),
+        priority: u32::from(!is_primary),
+        ..LocalityLbEndpoints::default()
+    })
+}

@@ -1,0 +1,164 @@
+//! The parts that all listeners share: sockets, the TCP proxy and the HTTP connection manager.
+
+use std::time::Duration;
+
+use envoy_types::pb::{
+    envoy::{
+        config::{
+            accesslog::v3::{AccessLog, access_log},
+            core::v3::{Address, TrafficDirection},
+            listener::v3::{Filter, FilterChain, Listener, filter},
+        },
+        extensions::{
+            access_loggers::stream::v3::StdoutAccessLog,
+            filters::{
+                http::router::v3::Router,
+                network::{
+                    http_connection_manager::v3::{
+                        HttpConnectionManager, HttpFilter, Rds,
+                        http_connection_manager::{RouteSpecifier, Tracing, UpgradeConfig},
+                        http_filter,
+                    },
+                    tcp_proxy::v3::{TcpProxy, tcp_proxy::ClusterSpecifier},
+                },
+            },
+        },
+    },
+    google::protobuf::Any,
+};
+use lictor_mesh::proxy::ProxyConfig;
+use prost::Message as _;
+
+use crate::{
+    message::{duration, flag, from_stream, pack, positive, socket_address},
+    resource::{Content, Group, Kind, Resource},
+    tracing,
+};
+
+/// The settings of one proxy that apply to all of its listeners and clusters.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Settings {
+    pub(crate) service: String,
+    pub(crate) trust_domain: String,
+    pub(crate) datacenter: String,
+    max_header_kib: u32,
+    logs_requests: bool,
+    tracing: Option<Tracing>,
+}
+
+impl Settings {
+    /// Adds the cluster of a trace collector, or the problem of the tracing settings, to `group`.
+    pub(crate) fn new(config: &ProxyConfig, group: &mut Group) -> Self {
+        let http = config.request_handling.settings.as_ref();
+        Self {
+            service: config.service.clone(),
+            trust_domain: config.trust_bundle.trust_domain.clone(),
+            datacenter: config.trust_bundle.datacenter.clone(),
+            max_header_kib: http.map_or(0, |it| it.max_header_bytes.div_ceil(1024)),
+            logs_requests: http.is_some_and(|it| it.log_requests),
+            tracing: tracing::translate(config, group),
+        }
+    }
+
+    /// Encodes the listener that `build` returns.
+    ///
+    /// Only Envoy can validate a user's tracing settings. If it rejects them, it gets the listener
+    /// without them, so that a typo in `proxy-defaults` does not stop all traffic.
+    pub(crate) fn listener_resource(&self, build: impl Fn(&Self) -> Listener) -> Resource {
+        let listener = build(self);
+        let mut resource = Resource::new(Kind::Listener, &listener.name, listener.encode_to_vec());
+        if self.tracing.is_some() {
+            let bytes = build(&Self { tracing: None, ..self.clone() }).encode_to_vec();
+            if bytes != resource.content.bytes {
+                resource.fallbacks.push(Some(Content::new(bytes)));
+            }
+        }
+        resource
+    }
+
+    /// Returns a connection manager without an idle timeout, whose last filter is the router.
+    pub(crate) fn http_manager(
+        &self,
+        stat_prefix: &str,
+        routes: RouteSpecifier,
+        mut http_filters: Vec<HttpFilter>,
+    ) -> HttpConnectionManager {
+        http_filters.push(http_filter("envoy.filters.http.router", pack(Router::default())));
+        let websocket = UpgradeConfig { upgrade_type: "websocket".into(), ..Default::default() };
+        HttpConnectionManager {
+            stat_prefix: stat_prefix.to_owned(),
+            route_specifier: Some(routes),
+            http_filters,
+            upgrade_configs: vec![websocket],
+            stream_idle_timeout: duration(Duration::ZERO),
+            max_request_headers_kb: positive(self.max_header_kib),
+            access_log: self.access_log(),
+            tracing: Some(self.tracing.clone().unwrap_or_else(tracing::only_on_request)),
+            ..HttpConnectionManager::default()
+        }
+    }
+
+    /// Returns a proxy without an idle timeout.
+    pub(crate) fn tcp_proxy(&self, stat_prefix: &str, cluster: &str) -> TcpProxy {
+        TcpProxy {
+            stat_prefix: stat_prefix.to_owned(),
+            cluster_specifier: Some(ClusterSpecifier::Cluster(cluster.to_owned())),
+            idle_timeout: duration(Duration::ZERO),
+            access_log: self.access_log(),
+            ..TcpProxy::default()
+        }
+    }
+
+    fn access_log(&self) -> Vec<AccessLog> {
+        Vec::from_iter(self.logs_requests.then(|| AccessLog {
+            name: "envoy.access_loggers.stdout".to_owned(),
+            config_type: Some(access_log::ConfigType::TypedConfig(
+                pack(StdoutAccessLog::default()),
+            )),
+            filter: None,
+        }))
+    }
+}
+
+pub(crate) fn listener(
+    name: &str,
+    address: Address,
+    direction: TrafficDirection,
+    filter_chains: Vec<FilterChain>,
+) -> Listener {
+    Listener {
+        name: name.to_owned(),
+        address: Some(address),
+        traffic_direction: direction.into(),
+        filter_chains,
+        // Two Envoys could otherwise share a port, and forward its connections under two identities.
+        enable_reuse_port: flag(false),
+        ..Listener::default()
+    }
+}
+
+pub(crate) fn bind_address(host: &str, port: u32) -> Address {
+    socket_address(if host == "localhost" { "127.0.0.1" } else { host }, port)
+}
+
+pub(crate) fn named_routes(name: &str) -> RouteSpecifier {
+    RouteSpecifier::Rds(Rds { config_source: from_stream(), route_config_name: name.to_owned() })
+}
+
+pub(crate) fn network_filter(name: &str, config: Any) -> Filter {
+    let name = format!("envoy.filters.network.{name}");
+    Filter { name, config_type: Some(filter::ConfigType::TypedConfig(config)) }
+}
+
+pub(crate) fn http_manager_filter(manager: HttpConnectionManager) -> Filter {
+    network_filter("http_connection_manager", pack(manager))
+}
+
+pub(crate) fn tcp_proxy_filter(proxy: TcpProxy) -> Filter {
+    network_filter("tcp_proxy", pack(proxy))
+}
+
+pub(crate) fn http_filter(name: &str, config: Any) -> HttpFilter {
+    let config_type = Some(http_filter::ConfigType::TypedConfig(config));
+    HttpFilter { name: name.to_owned(), config_type, ..HttpFilter::default() }
+}

@@ -1,0 +1,79 @@
+//! Translates one upstream into its clusters, its routes and its local listener.
+
+use std::collections::BTreeMap;
+
+use envoy_types::pb::envoy::config::{
+    core::v3::TrafficDirection,
+    listener::v3::{Filter, FilterChain},
+};
+use lictor_api::mesh::v1::Protocol;
+use lictor_mesh::proxy::{Entrance, ListenAddress, Upstream};
+
+use crate::{
+    cluster::UpstreamCluster,
+    listener::{
+        Settings, bind_address, http_manager_filter, listener, named_routes, tcp_proxy_filter,
+    },
+    message::unix_address,
+    resource::{Group, Kind, Resource},
+    routes,
+};
+
+pub(crate) fn translate(id: &str, upstream: &Upstream, settings: &Settings) -> Group {
+    let (mut group, resolved) = (Group::for_upstream(&upstream.service), &*upstream.resolved);
+    let splits = resolved.routes.iter().flat_map(|route| &route.splits);
+    let mut protocols = BTreeMap::from_iter(splits.map(|it| (it.cluster.as_str(), it.protocol())));
+    if resolved.routes.is_empty() {
+        protocols.insert("", Protocol::Tcp);
+    }
+    for (target, protocol) in protocols {
+        let cluster = resolved.others.get(target).unwrap_or(&resolved.own);
+        if let Some(reason) = &cluster.rejection {
+            group.report(format!("the upstream {id:?} cannot be used: {reason}"));
+        }
+        let (name, Settings { trust_domain, datacenter, .. }) =
+            (cluster_name(id, target), settings);
+        UpstreamCluster { name, upstream, cluster, protocol, trust_domain, datacenter }
+            .translate(&mut group);
+    }
+    let mut dependents = Vec::new();
+    if !resolved.routes.is_empty() {
+        let translated = routes::translate(id, &resolved.routes, |it| cluster_name(id, it));
+        group.add(routes::resource(&translated));
+        dependents.push((Kind::Routes, id.to_owned()));
+    }
+    if let Entrance::Listener { address, .. } = &upstream.entrance {
+        let resource = settings.listener_resource(|settings| {
+            let filters = vec![filter(id, upstream, settings)];
+            let address = match address {
+                ListenAddress::Tcp { host, port } => bind_address(host, *port),
+                ListenAddress::Unix { path, mode } => unix_address(path, *mode),
+            };
+            let chains = vec![FilterChain { filters, ..FilterChain::default() }];
+            listener(id, address, TrafficDirection::Outbound, chains)
+        });
+        group.add(Resource { dependents, ..resource });
+    }
+    group
+}
+
+/// Returns the filter that forwards a connection or its requests to the upstream.
+pub(crate) fn filter(id: &str, upstream: &Upstream, settings: &Settings) -> Filter {
+    let datacenter = Some(&upstream.settings.datacenter).filter(|it| !it.is_empty());
+    // COMPAT: dashboards for Consul find the upstream in this form of the name.
+    let stat_prefix = format!(
+        "upstream.{}.default.default.{}",
+        upstream.service,
+        datacenter.unwrap_or(&settings.datacenter)
+    );
+    match upstream.resolved.routes.is_empty() {
+        true => tcp_proxy_filter(settings.tcp_proxy(&stat_prefix, id)),
+        false => {
+            http_manager_filter(settings.http_manager(&stat_prefix, named_routes(id), Vec::new()))
+        }
+    }
+}
+
+fn cluster_name(id: &str, target: &str) -> String {
+    if target.is_empty() { id.to_owned() } else { format!("{id}/{target}") }
+}

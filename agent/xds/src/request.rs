@@ -1,0 +1,76 @@
+//! The fields of Envoy's `DeltaDiscoveryRequest` that the server reads.
+//!
+//! The generated message would also decode the node's metadata and its list of extensions. A few
+//! bytes of those fields can take hundreds of bytes in memory.
+
+use std::{collections::BTreeMap, fmt};
+
+/// A subscription change, and the acknowledgement of a response.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Request {
+    #[prost(string, tag = "2")]
+    pub type_url: String,
+    #[prost(string, repeated, tag = "3")]
+    pub subscribe: Vec<String>,
+    #[prost(string, repeated, tag = "4")]
+    pub unsubscribe: Vec<String>,
+    /// The resources that Envoy has from an earlier stream.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub initial_versions: BTreeMap<String, String>,
+    #[prost(string, tag = "6")]
+    pub response_nonce: String,
+    #[prost(message, optional, tag = "7")]
+    pub rejection: Option<Rejection>,
+}
+
+/// Envoy's reason for rejecting a response.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Rejection {
+    #[prost(string, tag = "2")]
+    pub message: String,
+}
+
+/// The part of a stream's first request that is read before the caller is authorized.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Greeting {
+    #[prost(message, optional, tag = "1")]
+    pub node: Option<Node>,
+}
+
+/// Envoy's description of itself.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Node {
+    /// The service ID of the proxy's registration.
+    #[prost(string, tag = "1")]
+    pub id: String,
+    #[prost(message, optional, tag = "8")]
+    build: Option<Build>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Build {
+    #[prost(message, optional, tag = "1")]
+    version: Option<EnvoyVersion>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct EnvoyVersion {
+    #[prost(uint32, tag = "1")]
+    pub major: u32,
+    #[prost(uint32, tag = "2")]
+    pub minor: u32,
+    #[prost(uint32, tag = "3")]
+    pub patch: u32,
+}
+
+impl Node {
+    pub fn version(&self) -> Option<EnvoyVersion> {
+        self.build.as_ref()?.version
+    }
+}
+
+impl fmt::Display for EnvoyVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.major, self.minor, self.patch)
+    }
+}

@@ -1,0 +1,157 @@
+//! Encoded resources, and the problems that prevent a part of a configuration from working.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use lictor_api::mesh::CONFIG_UNSUPPORTED;
+use lictor_rules::stable_hash;
+
+/// The types of resources, in the order in which they are sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Secret,
+    Cluster,
+    Endpoints,
+    HttpFilter,
+    Listener,
+    Routes,
+}
+
+impl Kind {
+    pub const ALL: [Self; 6] = [
+        Self::Secret,
+        Self::Cluster,
+        Self::Endpoints,
+        Self::HttpFilter,
+        Self::Listener,
+        Self::Routes,
+    ];
+
+    pub fn type_url(self) -> &'static str {
+        match self {
+            Self::Secret => "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret",
+            Self::Cluster => "type.googleapis.com/envoy.config.cluster.v3.Cluster",
+            Self::Endpoints => "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment",
+            Self::HttpFilter => "type.googleapis.com/envoy.config.core.v3.TypedExtensionConfig",
+            Self::Listener => "type.googleapis.com/envoy.config.listener.v3.Listener",
+            Self::Routes => "type.googleapis.com/envoy.config.route.v3.RouteConfiguration",
+        }
+    }
+
+    /// Returns whether Envoy gets all resources of this kind. It requests the others by name.
+    pub(crate) fn is_wildcard(self) -> bool {
+        matches!(self, Self::Cluster | Self::Listener)
+    }
+
+    pub(crate) fn noun(self) -> &'static str {
+        match self {
+            Self::Secret => "secret",
+            Self::Cluster => "cluster",
+            Self::Endpoints => "endpoints",
+            Self::HttpFilter => "HTTP filter",
+            Self::Listener => "listener",
+            Self::Routes => "routes",
+        }
+    }
+}
+
+/// One named resource. It has no `Debug`, because it may contain a private key.
+pub(crate) struct Resource {
+    pub(crate) kind: Kind,
+    pub(crate) name: String,
+    pub(crate) content: Content,
+    /// Sent in turn if Envoy rejects `content`. `None` removes the resource.
+    pub(crate) fallbacks: Vec<Option<Content>>,
+    /// The resources that Envoy needs again after a change of this one.
+    pub(crate) dependents: Vec<(Kind, String)>,
+    /// Envoy keeps a version that ends with one of these texts, instead of getting `content`.
+    pub(crate) kept_versions: Vec<String>,
+    /// The service of the upstream that the resource belongs to. `None` for inbound resources.
+    pub(crate) upstream: Option<String>,
+}
+
+pub(crate) struct Content {
+    pub(crate) version: String,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Content {
+    pub(crate) fn new(bytes: Vec<u8>) -> Self {
+        Self { version: format!("{:016x}", stable_hash(&bytes, 0)), bytes }
+    }
+}
+
+impl Resource {
+    pub(crate) fn new(kind: Kind, name: &str, bytes: Vec<u8>) -> Self {
+        Self {
+            kind,
+            name: name.to_owned(),
+            content: Content::new(bytes),
+            fallbacks: Vec::new(),
+            dependents: Vec::new(),
+            kept_versions: Vec::new(),
+            upstream: None,
+        }
+    }
+
+    /// Returns whether the resource sends traffic to upstream clusters, which must be ready first.
+    pub(crate) fn needs_clusters(&self) -> bool {
+        self.upstream.is_some() && matches!(self.kind, Kind::Listener | Kind::Routes)
+    }
+}
+
+/// A part of a proxy's configuration that has no effect, or that denies traffic instead.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    /// The `result` in the proxy's status report.
+    pub result: &'static str,
+    /// The service of the affected upstream. `None` if inbound traffic is affected.
+    pub upstream: Option<String>,
+    pub message: String,
+}
+
+/// Resources that are translated together.
+#[derive(Default)]
+pub(crate) struct Group {
+    upstream: Option<String>,
+    pub(crate) resources: Vec<Arc<Resource>>,
+    pub(crate) problems: Vec<Problem>,
+}
+
+impl Group {
+    pub(crate) fn for_upstream(service: &str) -> Self {
+        Self { upstream: Some(service.to_owned()), ..Self::default() }
+    }
+
+    pub(crate) fn add(&mut self, resource: Resource) {
+        self.resources.push(Arc::new(Resource { upstream: self.upstream.clone(), ..resource }));
+    }
+
+    pub(crate) fn report(&mut self, message: String) {
+        let upstream = self.upstream.clone();
+        self.problems.push(Problem { result: CONFIG_UNSUPPORTED, upstream, message });
+    }
+}
+
+/// All resources of one Envoy.
+#[derive(Default)]
+pub struct Resources {
+    by_kind: [BTreeMap<String, Arc<Resource>>; Kind::ALL.len()],
+    pub(crate) problems: Vec<Problem>,
+}
+
+impl Resources {
+    pub(crate) fn collect<'a>(groups: impl Iterator<Item = &'a Group>) -> Self {
+        let mut all = Self::default();
+        for group in groups {
+            for resource in &group.resources {
+                all.by_kind[resource.kind as usize].insert(resource.name.clone(), resource.clone());
+            }
+            all.problems.extend_from_slice(&group.problems);
+        }
+        all
+    }
+
+    pub(crate) fn of(&self, kind: Kind) -> &BTreeMap<String, Arc<Resource>> {
+        &self.by_kind[kind as usize]
+    }
+}

@@ -1,0 +1,135 @@
+//! The mTLS settings of listeners and clusters.
+//!
+//! They refer to the certificate and the roots by name. A rotation therefore replaces no listener
+//! or cluster, and closes no connection.
+
+use envoy_types::pb::{
+    envoy::{
+        config::core::v3::{
+            DataSource, TransportSocket, data_source::Specifier, transport_socket::ConfigType,
+        },
+        extensions::transport_sockets::tls::v3::{
+            CertificateValidationContext, CommonTlsContext, DownstreamTlsContext, SdsSecretConfig,
+            Secret, SubjectAltNameMatcher, TlsCertificate, TlsParameters, UpstreamTlsContext,
+            common_tls_context::{CombinedCertificateValidationContext, ValidationContextType},
+            downstream_tls_context::SessionTicketKeysType,
+            secret,
+            subject_alt_name_matcher::SanType,
+            tls_parameters::TlsProtocol,
+        },
+        r#type::matcher::v3::StringMatcher,
+    },
+    google::protobuf::Any,
+};
+use lictor_api::types::connect::LeafCert;
+use lictor_mesh::proxy::TrustBundle;
+use prost::Message as _;
+
+use crate::{
+    matcher,
+    message::{data, flag, from_stream, is_ip, pack},
+    resource::{Content, Kind, Resource},
+};
+
+const CERTIFICATE: &str = "certificate";
+const ROOTS: &str = "roots";
+
+pub(crate) fn certificate(leaf: &LeafCert) -> Resource {
+    let certificate = TlsCertificate {
+        certificate_chain: Some(data(Specifier::InlineString(leaf.cert_pem.clone()))),
+        private_key: Some(data(Specifier::InlineString(leaf.private_key_pem.clone()))),
+        ..TlsCertificate::default()
+    };
+    let mut resource = secret_resource(CERTIFICATE, secret::Type::TlsCertificate(certificate));
+    // Envoy shows versions, so this one must not derive from the key.
+    resource.content.version = Content::new(leaf.cert_pem.clone().into_bytes()).version;
+    resource
+}
+
+pub(crate) fn roots(bundle: &TrustBundle) -> Resource {
+    let roots = bundle.roots_der.iter().map(|der| pem::Pem::new("CERTIFICATE", der.clone()));
+    let pem = pem::encode_many(&roots.collect::<Vec<_>>());
+    let trusted_ca = Some(data(Specifier::InlineString(pem)));
+    let context = CertificateValidationContext { trusted_ca, ..Default::default() };
+    secret_resource(ROOTS, secret::Type::ValidationContext(context))
+}
+
+fn secret_resource(name: &str, content: secret::Type) -> Resource {
+    let secret = Secret { name: name.to_owned(), r#type: Some(content) };
+    Resource::new(Kind::Secret, name, secret.encode_to_vec())
+}
+
+/// Accepts the clients whose SPIFFE ID matches `callers`.
+pub(crate) fn mesh_server(callers: StringMatcher, alpn: &[&str]) -> TransportSocket {
+    let alpn_protocols = alpn.iter().map(|&protocol| protocol.to_owned()).collect();
+    transport_socket(pack(DownstreamTlsContext {
+        common_tls_context: Some(CommonTlsContext { alpn_protocols, ..mesh_context(callers) }),
+        require_client_certificate: flag(true),
+        // A resumed session would skip the check of the client's certificate.
+        disable_stateful_session_resumption: true,
+        session_ticket_keys_type: Some(SessionTicketKeysType::DisableStatelessSessionResumption(
+            true,
+        )),
+        ..DownstreamTlsContext::default()
+    }))
+}
+
+/// Accepts only a server with `spiffe_id`. `server_name` is empty unless a gateway needs it.
+pub(crate) fn mesh_client(spiffe_id: &str, server_name: &str) -> TransportSocket {
+    transport_socket(pack(UpstreamTlsContext {
+        common_tls_context: Some(mesh_context(matcher::exact(spiffe_id))),
+        sni: server_name.to_owned(),
+        ..UpstreamTlsContext::default()
+    }))
+}
+
+/// Verifies a server outside the mesh.
+pub(crate) fn web_client(host: &str, ca: DataSource) -> TransportSocket {
+    let kind = if is_ip(host) { SanType::IpAddress } else { SanType::Dns };
+    let validation =
+        CertificateValidationContext { trusted_ca: Some(ca), ..peer(kind, matcher::exact(host)) };
+    transport_socket(pack(UpstreamTlsContext {
+        common_tls_context: Some(CommonTlsContext {
+            tls_params: versions_from(TlsProtocol::TlSv12),
+            validation_context_type: Some(ValidationContextType::ValidationContext(validation)),
+            ..CommonTlsContext::default()
+        }),
+        sni: if is_ip(host) { String::new() } else { host.to_owned() },
+        ..UpstreamTlsContext::default()
+    }))
+}
+
+fn mesh_context(identity: StringMatcher) -> CommonTlsContext {
+    let named = |name: &str| SdsSecretConfig { name: name.to_owned(), sds_config: from_stream() };
+    let validation = CombinedCertificateValidationContext {
+        default_validation_context: Some(peer(SanType::Uri, identity)),
+        validation_context_sds_secret_config: Some(named(ROOTS)),
+        ..Default::default()
+    };
+    CommonTlsContext {
+        tls_params: versions_from(TlsProtocol::TlSv13),
+        tls_certificate_sds_secret_configs: vec![named(CERTIFICATE)],
+        validation_context_type: Some(ValidationContextType::CombinedValidationContext(validation)),
+        ..CommonTlsContext::default()
+    }
+}
+
+fn peer(kind: SanType, name: StringMatcher) -> CertificateValidationContext {
+    let name =
+        SubjectAltNameMatcher { san_type: kind.into(), matcher: Some(name), oid: String::new() };
+    CertificateValidationContext { match_typed_subject_alt_names: vec![name], ..Default::default() }
+}
+
+/// By default, Envoy offers at most TLS 1.2 as a client.
+fn versions_from(minimum: TlsProtocol) -> Option<TlsParameters> {
+    Some(TlsParameters {
+        tls_minimum_protocol_version: minimum.into(),
+        tls_maximum_protocol_version: TlsProtocol::TlSv13.into(),
+        ..TlsParameters::default()
+    })
+}
+
+fn transport_socket(context: Any) -> TransportSocket {
+    let config_type = Some(ConfigType::TypedConfig(context));
+    TransportSocket { name: "envoy.transport_sockets.tls".to_owned(), config_type }
+}

@@ -1,0 +1,100 @@
+//! Keeps the resources of one Envoy, and translates only the parts that have changed.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use lictor_api::types::connect::LeafCert;
+use lictor_mesh::proxy::{
+    ProxyConfig, ProxyUpstreams, Redirection, TransparentListener, Upstream, Upstreams,
+};
+
+use crate::{
+    inbound,
+    listener::Settings,
+    outbound,
+    request::EnvoyVersion,
+    resource::{Group, Resources},
+    tls, transparent,
+};
+
+pub struct Translator {
+    version: Option<EnvoyVersion>,
+    settings: Option<Settings>,
+    redirection: Option<Redirection>,
+    certificate: Group,
+    inbound: Group,
+    /// Includes the upstreams of a transparent proxy.
+    upstreams: BTreeMap<String, (Upstream, Group)>,
+    transparent: Option<TransparentListener>,
+    redirected: Upstreams,
+    redirection_listener: Group,
+}
+
+impl Translator {
+    pub fn new(version: Option<EnvoyVersion>) -> Self {
+        Self {
+            version,
+            settings: None,
+            redirection: None,
+            certificate: Group::default(),
+            inbound: Group::default(),
+            upstreams: BTreeMap::new(),
+            transparent: None,
+            redirected: Upstreams::new(),
+            redirection_listener: Group::default(),
+        }
+    }
+
+    pub fn set_certificate(&mut self, leaf: &LeafCert) {
+        self.certificate = Group::default();
+        self.certificate.add(tls::certificate(leaf));
+    }
+
+    /// Replaces the configuration. After the first call, an unchanged `config` may be omitted.
+    pub fn update(&mut self, config: Option<&ProxyConfig>, upstreams: ProxyUpstreams) {
+        let mut previous = std::mem::take(&mut self.upstreams);
+        if let Some(config) = config {
+            self.inbound = Group::default();
+            self.inbound.add(tls::roots(&config.trust_bundle));
+            let settings = Settings::new(config, &mut self.inbound);
+            inbound::translate(config, &settings, self.version, &mut self.inbound);
+            if self.settings.as_ref() != Some(&settings) {
+                previous.clear();
+            }
+            (self.settings, self.redirection) = (Some(settings), config.redirection);
+        }
+        let Some(settings) = &self.settings else { return };
+        let [before, now] = TransparentListener::possibly_changed_routes(
+            self.transparent.as_ref(),
+            upstreams.transparent.as_ref(),
+        );
+        let is_redirection_outdated = config.is_some() || !before.is_empty() || !now.is_empty();
+        self.transparent = upstreams.transparent;
+        self.redirected.retain(|id, _| !before.contains_key(id));
+        self.redirected.extend(now);
+        for (id, upstream) in upstreams.declared.iter().chain(&self.redirected) {
+            let unchanged = previous.remove(id).filter(|(old, _)| is_same(old, upstream));
+            let translate = || (upstream.clone(), outbound::translate(id, upstream, settings));
+            self.upstreams.insert(id.clone(), unchanged.unwrap_or_else(translate));
+        }
+        if is_redirection_outdated {
+            let translate = |it| transparent::translate(it, &self.redirected, settings);
+            self.redirection_listener = self.redirection.map(translate).unwrap_or_default();
+        }
+    }
+
+    /// Returns `None` before the first configuration.
+    pub fn resources(&self) -> Option<Resources> {
+        let own = [&self.certificate, &self.inbound, &self.redirection_listener];
+        let groups = own.into_iter().chain(self.upstreams.values().map(|(_, group)| group));
+        self.settings.is_some().then(|| Resources::collect(groups))
+    }
+}
+
+fn is_same(old: &Upstream, new: &Upstream) -> bool {
+    Arc::ptr_eq(&old.resolved, &new.resolved)
+        && (&old.entrance, &old.service, &old.settings)
+            == (&new.entrance, &new.service, &new.settings)
+}
+
+#[cfg(test)]
+mod tests;
