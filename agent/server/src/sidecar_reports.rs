@@ -13,7 +13,8 @@ use std::{
 
 use lictor_api::{
     mesh::{
-        MAX_REPORTED_FAILURES, MAX_REPORTED_TEXT_BYTES, REPORT_PERIOD,
+        CONFIG_REJECTED, CONFIG_UNSUPPORTED, MAX_REPORTED_FAILURES, MAX_REPORTED_TEXT_BYTES,
+        REPORT_PERIOD,
         v1::{ConnectionFailure, SidecarStatus},
     },
     names::{fold, prefix},
@@ -40,6 +41,16 @@ pub struct SidecarReport {
     /// Time at which the leader received the report, in Unix seconds.
     pub reported_at: i64,
     pub status: SidecarStatus,
+}
+
+/// The report of a proxy with a rejected or unsupported Envoy configuration.
+#[derive(Debug)]
+pub struct ProblemReport {
+    /// The node name in lowercase.
+    pub node: String,
+    pub proxy_id: String,
+    /// Contains no connection failures.
+    pub report: SidecarReport,
 }
 
 /// Identifies a sidecar proxy by its lowercase node name and its service ID.
@@ -84,6 +95,20 @@ impl SidecarReportStore {
         self.by_proxy.get(&key).map(|stored| stored.report.clone())
     }
 
+    fn problem_reports(&mut self, service: Option<&str>, now: Instant) -> Vec<ProblemReport> {
+        self.evict_expired_and_excess(now);
+        let mut problems = Vec::new();
+        for ((node, proxy_id), StoredSidecarReport { report, .. }) in &self.by_proxy {
+            let is_selected = service.is_none_or(|name| name.eq_ignore_ascii_case(&report.service));
+            if is_selected && report.status.failures.iter().any(is_config_problem) {
+                let (node, proxy_id, mut report) = (node.clone(), proxy_id.clone(), report.clone());
+                report.status.failures.retain(is_config_problem);
+                problems.push(ProblemReport { node, proxy_id, report });
+            }
+        }
+        problems
+    }
+
     fn remove(&mut self, key: &ProxyKey) {
         if let Some(stored) = self.by_proxy.remove(key) {
             self.total_bytes -= stored.bytes;
@@ -99,6 +124,10 @@ impl SidecarReportStore {
             self.remove(&key);
         }
     }
+}
+
+fn is_config_problem(failure: &ConnectionFailure) -> bool {
+    matches!(failure.result.as_str(), CONFIG_REJECTED | CONFIG_UNSUPPORTED)
 }
 
 /// Returns a copy of `status` within the limits on string length and number of failures.
@@ -169,6 +198,12 @@ impl Server {
         self.lock_sidecar_reports().get(node, proxy_id, Instant::now())
     }
 
+    /// Returns the unexpired reports with configuration problems, sorted by node and proxy ID.
+    /// `service` selects the proxies of one service.
+    pub fn sidecar_problem_reports(&self, service: Option<&str>) -> Vec<ProblemReport> {
+        self.lock_sidecar_reports().problem_reports(service, Instant::now())
+    }
+
     fn lock_sidecar_reports(&self) -> MutexGuard<'_, SidecarReportStore> {
         self.sidecar_reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -224,6 +259,19 @@ mod tests {
         assert_eq!(store.get("Host", "active", expiry).unwrap().status.version, "new");
         assert!(store.get("Host", "active", expiry + REPORT_PERIOD).is_none());
         assert_eq!((store.total_bytes, store.by_expiry.len()), (0, 0));
+    }
+
+    #[test]
+    fn lists_configuration_problems_until_their_report_expires() {
+        let (mut store, start) = (SidecarReportStore::default(), Instant::now());
+        for result in [CONFIG_REJECTED, CONFIG_UNSUPPORTED, "denied"] {
+            store.insert(report_with_text(result, result), start);
+        }
+        let ids =
+            Vec::from_iter(store.problem_reports(None, start).into_iter().map(|it| it.proxy_id));
+        assert_eq!(ids, [CONFIG_REJECTED, CONFIG_UNSUPPORTED]);
+        assert!(store.problem_reports(Some("other"), start).is_empty());
+        assert!(store.problem_reports(None, start + REPORT_LIFETIME).is_empty());
     }
 
     #[test]

@@ -150,6 +150,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/ui/metrics-proxy/" [agent_local] { GET ui::metrics }
     "/v1/internal/ui/parse-config-entry" [agent_local, takes_bytes] { POST config_entry::parse }
     "/v1/internal/ui/services" { GET ui::services }
+    "/v1/internal/ui/sidecar-problems" { GET ui::sidecar_problems }
     "/v1/internal/ui/sidecar/" { GET ui::sidecar_status }
     "/v1/internal/unapplied-config" { GET config_entry::list_unapplied }
     "/v1/kv/" [takes_bytes] { GET kv::get, PUT kv::put, DELETE kv::delete }
@@ -203,6 +204,8 @@ mod tests {
         assert_eq!(found("/v1/agent/checks"), "/v1/agent/checks");
         assert_eq!(found("/v1/agent/checks/a"), "nothing");
         assert_eq!(found("/v1/health/service/web"), "/v1/health/service/");
+        assert_eq!(found("/v1/internal/ui/sidecar-problems"), "/v1/internal/ui/sidecar-problems");
+        assert_eq!(found("/v1/internal/ui/sidecar/problems"), "/v1/internal/ui/sidecar/");
         assert_eq!((found("/"), found("/v1/")), ("root", "nothing"));
     }
 }

@@ -8,6 +8,7 @@
 
 mod mesh;
 mod sidecar;
+mod sidecar_problems;
 
 use std::{io::Read, sync::OnceLock};
 
@@ -18,6 +19,7 @@ use lictor_config::RuntimeConfig;
 pub(super) use mesh::{metrics, services};
 use serde_json::json;
 pub(super) use sidecar::sidecar_status;
+pub(super) use sidecar_problems::sidecar_problems;
 
 use super::{Context, HttpError, Request, Response};
 

@@ -1,8 +1,11 @@
-//! The endpoint that serves the status reports of sidecars to the web UI.
+//! The endpoints that serve the status reports of sidecars.
 
 use lictor_api::{
     contract::FILTERED_HEADER,
-    mesh::v1::{ConnectionFailure, SidecarStatus},
+    mesh::{
+        CONFIG_REJECTED, CONFIG_UNSUPPORTED,
+        v1::{ConnectionFailure, SidecarStatus},
+    },
     server::v1::StoreSidecarReportRequest,
 };
 use serde_json::json;
@@ -13,6 +16,7 @@ use super::{
 };
 
 const GET_STATUS: &str = "GET /v1/internal/ui/sidecar/proxy?node=host";
+const GET_PROBLEMS: &str = "GET /v1/internal/ui/sidecar-problems";
 const API_SPIFFE_ID: &str = "spiffe://t.consul/ns/default/dc/dc1/svc/api";
 
 /// Registers the proxy with the ID `proxy` on the node `host`.
@@ -119,5 +123,85 @@ async fn gateway_reports_under_its_own_name() {
     assert_eq!(agent.as_bearer(ROOT_TOKEN, GET_STATUS, "").await.json()["Version"], "0.1.0");
     let traffic = agent.as_bearer(ROOT_TOKEN, "GET /v1/internal/traffic", "").await.json();
     assert_eq!(traffic["Coverage"]["SilentProxies"][0]["Service"], "web", "{traffic}");
+    agent.stop().await;
+}
+
+/// Stores a report of the Envoy of `web`, with problems of its own and of its upstream `db`.
+async fn submit_envoy_report(agent: &TestAgent) {
+    let failure = |service: &str, result: &str| ConnectionFailure {
+        is_inbound: service == "web",
+        service: service.to_owned(),
+        result: result.to_owned(),
+        error: "cannot bind".to_owned(),
+        ..ConnectionFailure::default()
+    };
+    let failures = vec![
+        failure("web", CONFIG_UNSUPPORTED),
+        failure("db", CONFIG_REJECTED),
+        failure("web", "denied"),
+    ];
+    let version = "Envoy 1.40.2".to_owned();
+    let report = StoreSidecarReportRequest {
+        protocol_version: 1,
+        node: "host".to_owned(),
+        proxy_id: "proxy".to_owned(),
+        service: "web".to_owned(),
+        status: Some(SidecarStatus { version, certificate_expires_at: 0, failures }),
+    };
+    agent.running.agent().server().unwrap().submit_sidecar_report(report).await.unwrap();
+}
+
+#[tokio::test]
+async fn lists_configuration_problems_only_of_registered_proxies() {
+    let agent = start_acl_agent(false).await;
+    let list = async |query: &str| {
+        agent.as_bearer(ROOT_TOKEN, &format!("{GET_PROBLEMS}{query}"), "").await.json()
+    };
+    let empty = json!({"Proxies": [], "IsTruncated": false});
+    submit_envoy_report(&agent).await;
+    assert_eq!(list("").await, empty);
+
+    register_proxy(&agent, "web").await;
+    let body = list("?service=WEB").await;
+    let proxy = &body["Proxies"][0];
+    for (field, expected) in
+        [("Node", "host"), ("ProxyID", "proxy"), ("Service", "web"), ("Version", "Envoy 1.40.2")]
+    {
+        assert_eq!(proxy[field], expected, "{body}");
+    }
+    assert_eq!(proxy["Failures"][1]["Error"], "cannot bind");
+    assert_eq!(list("?service=db").await, empty);
+
+    register_proxy(&agent, "other").await;
+    assert_eq!(list("").await, empty);
+    register_proxy(&agent, "web").await;
+    submit_web_report(&agent).await;
+    assert_eq!(list("").await, empty);
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn hides_configuration_problems_of_unreadable_nodes_and_services() {
+    let agent = start_acl_agent(false).await;
+    register_proxy(&agent, "web").await;
+    submit_envoy_report(&agent).await;
+    let all = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
+    for (resource, name, expected) in [
+        ("node", "host", ""),
+        ("service", "web", ""),
+        ("service", "db", "config_unsupported"),
+        ("service", "other", "config_unsupported config_rejected"),
+    ] {
+        let rules = format!(r#"{all} {resource} "{name}" {{ policy = "deny" }}"#);
+        let secret = agent.create_token_with_rules(name, &rules).await;
+        let response = agent.as_bearer(&secret, GET_PROBLEMS, "").await;
+        let body = response.json();
+        let proxies = body["Proxies"].as_array().unwrap();
+        assert_eq!(proxies.is_empty(), expected.is_empty(), "without {name}");
+        let failures = proxies.iter().flat_map(|it| it["Failures"].as_array().unwrap());
+        let results: Vec<&str> = failures.map(|it| it["Result"].as_str().unwrap()).collect();
+        assert_eq!(results.join(" "), expected, "without {name}");
+        assert_eq!(response.header(FILTERED_HEADER).is_some(), name != "other", "without {name}");
+    }
     agent.stop().await;
 }

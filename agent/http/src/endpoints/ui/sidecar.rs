@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use jiff::Timestamp;
-use lictor_api::{NodeName, ServiceName};
+use lictor_api::{NodeName, ServiceName, mesh::v1::ConnectionFailure};
 use lictor_core::acl::{Access, Caller};
 use lictor_server::sidecar_reports::SidecarReport;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ struct StatusBody {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct FailureBody {
+pub(super) struct FailureBody {
     time: String,
     /// `inbound` or `outbound`.
     side: String,
@@ -69,7 +69,7 @@ pub(crate) async fn sidecar_status(cx: Context, request: Request) -> Result<Resp
 }
 
 /// Returns whether `caller` may read every service that `failure` names.
-fn may_see_failure(caller: &Caller, failure: &FailureBody) -> bool {
+pub(super) fn may_see_failure(caller: &Caller, failure: &FailureBody) -> bool {
     std::iter::once(failure.service.as_str())
         .chain(services_in_spiffe_ids(&failure.identity))
         // An error about an unexpected certificate quotes the certificate's SPIFFE ID.
@@ -84,15 +84,19 @@ fn services_in_spiffe_ids(text: &str) -> impl Iterator<Item = &str> {
     text.split("/svc/").skip(1).filter_map(move |rest| rest.split(ends_name).next())
 }
 
-fn to_status_body(report: SidecarReport) -> StatusBody {
-    let failures = report.status.failures.into_iter().map(|failure| FailureBody {
+pub(super) fn to_failure_body(failure: ConnectionFailure) -> FailureBody {
+    FailureBody {
         time: format_rfc3339(failure.time),
         side: if failure.is_inbound { "inbound" } else { "outbound" }.to_owned(),
         service: failure.service,
         identity: failure.identity,
         result: failure.result,
         error: failure.error,
-    });
+    }
+}
+
+fn to_status_body(report: SidecarReport) -> StatusBody {
+    let failures = report.status.failures.into_iter().map(to_failure_body);
     StatusBody {
         version: report.status.version,
         certificate_expires_at: format_rfc3339(report.status.certificate_expires_at),
