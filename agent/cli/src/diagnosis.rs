@@ -6,6 +6,7 @@
 //! INVARIANT: a failed request also produces a finding. Data that the token cannot read is reported
 //! as `unknown`, never as `ok`.
 
+pub(crate) mod envoy;
 pub(crate) mod gateway;
 pub(crate) mod links;
 pub(crate) mod mtls;

@@ -3,6 +3,7 @@
 mod authority;
 mod bypass;
 mod entries;
+mod envoy;
 mod facts;
 mod gateways;
 mod judge;
@@ -34,6 +35,7 @@ use super::{
     api_flags::AgentFlags,
     diagnosis::{
         DiagnosisReport, Fetched, Verdict, check_is_agent, check_status, clock_ahead, decode,
+        envoy::fetch_problems,
         fetch, fetch_unfiltered, format_help, now,
         probe::{self, PortState, is_local},
         reach, send,
@@ -150,6 +152,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         empty_targets: no_leader(),
         gateways: no_leader(),
         links: LinkReports::default(),
+        envoy_problems: Ok(None),
         federation: Federation::default(),
         ports: BTreeMap::new(),
         dns: None,
@@ -159,16 +162,17 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
     (facts.ports, facts.dns, facts.webhook) =
         tokio::join!(probe_ports(&facts), probe_dns(&facts), probe_webhook(&facts));
     if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
-        let (calls, empty_targets, gateways, links, federation, ()) = tokio::join!(
+        let (calls, empty_targets, gateways, links, envoy_problems, federation, ()) = tokio::join!(
             fetch_traffic(client, &[]),
             fetch_evidence(client, EMPTY_TARGETS_PATH, &[]),
             Box::pin(fetch_evidence(client, GATEWAYS_PATH, &[(PATHS_PARAMETER, "")])),
             Box::pin(LinkReports::fetch(client)),
+            Box::pin(fetch_problems(client, "")),
             Box::pin(Federation::fetch(client)),
             entries::retry_if_slow(client, &mut facts.unapplied),
         );
         (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
-        (facts.gateways, facts.links) = (gateways, links);
+        (facts.gateways, facts.links, facts.envoy_problems) = (gateways, links, envoy_problems);
     }
     Ok(facts)
 }

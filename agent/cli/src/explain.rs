@@ -6,6 +6,8 @@
 mod authorization;
 mod catalog;
 mod connection;
+mod envoy;
+mod envoy_facts;
 mod evidence;
 mod facts;
 mod gateway;
@@ -185,6 +187,7 @@ impl ExplainCommand {
         }
         if has_leader {
             Box::pin(hop_facts::gather(config, &mut facts)).await;
+            Box::pin(envoy_facts::gather(client, &mut facts)).await;
             let (report, ()) = tokio::join!(
                 Box::pin(fetch_report(client)),
                 Box::pin(evidence::gather(client, &mut facts)),
@@ -285,6 +288,7 @@ impl ExplainCommand {
             traffic: no_leader(),
             earlier_rows: None,
             reported: Vec::new(),
+            other_envoy_problems: Vec::new(),
             now: now(),
         })
     }

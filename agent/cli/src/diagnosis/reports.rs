@@ -4,6 +4,7 @@ use futures_util::future::join_all;
 use lictor_api::{
     SpiffeId,
     client::{Client, escape},
+    mesh::{CONFIG_REJECTED, CONFIG_UNSUPPORTED, ENVOY_VERSION_PREFIX},
     names::fold,
     types::health::{CheckServiceNode, CheckStatus},
 };
@@ -12,11 +13,22 @@ use serde::Deserialize;
 use super::fetch;
 
 /// Maximum number of proxies per service whose status report is read.
-const MAX_REPORTS_PER_SERVICE: usize = 8;
+pub(crate) const MAX_REPORTS_PER_SERVICE: usize = 8;
+
+/// The status report of one proxy.
+#[derive(Debug)]
+pub(crate) struct ProxyReport {
+    pub(crate) node: String,
+    pub(crate) proxy_id: String,
+    pub(crate) is_envoy: bool,
+    /// Excludes Envoy's configuration problems, which [`super::envoy`] reads.
+    pub(crate) failures: Vec<ConnectionFailure>,
+}
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct SidecarReport {
+    version: String,
     failures: Vec<ReportedFailure>,
 }
 
@@ -71,29 +83,34 @@ impl ConnectionFailure {
     pub(crate) fn is_unusable_link(&self) -> bool {
         self.result == "link_unusable"
     }
+
+    fn is_config_problem(&self) -> bool {
+        matches!(self.result.as_str(), CONFIG_REJECTED | CONFIG_UNSUPPORTED)
+    }
 }
 
-/// Returns the failures of each proxy that has a report.
+/// Returns the report of each proxy that has one.
 pub(crate) async fn fetch_reports(
     client: &Client,
     proxies: &[CheckServiceNode],
-) -> Vec<Vec<ConnectionFailure>> {
+) -> Vec<ProxyReport> {
     let proxies = proxies.iter().take(MAX_REPORTS_PER_SERVICE);
     let reports = join_all(proxies.map(|proxy| fetch_report(client, proxy))).await;
     reports.into_iter().flatten().collect()
 }
 
-/// Like [`fetch_reports`], but skips critical instances, which get no connections.
+/// Returns the failures of each reporting instance. Skips critical instances, which get no
+/// connections.
 pub(crate) async fn fetch_gateway_reports(
     client: &Client,
     instances: &[CheckServiceNode],
 ) -> Vec<Vec<ConnectionFailure>> {
     let mut healthy = instances.to_vec();
     healthy.retain(|row| row.checks.iter().all(|check| check.status != CheckStatus::Critical));
-    fetch_reports(client, &healthy).await
+    fetch_reports(client, &healthy).await.into_iter().map(|report| report.failures).collect()
 }
 
-async fn fetch_report(client: &Client, proxy: &CheckServiceNode) -> Option<Vec<ConnectionFailure>> {
+async fn fetch_report(client: &Client, proxy: &CheckServiceNode) -> Option<ProxyReport> {
     let path = format!("/v1/internal/ui/sidecar/{}", escape(proxy.service.id.as_str()));
     let report: SidecarReport =
         fetch(client, &path, &[("node", proxy.node.name.as_str())], "").await.ok()?;
@@ -101,5 +118,10 @@ async fn fetch_report(client: &Client, proxy: &CheckServiceNode) -> Option<Vec<C
         let timestamp_seconds = time.parse::<jiff::Timestamp>().ok()?.as_second();
         Some(ConnectionFailure { timestamp_seconds, ..failure })
     });
-    Some(failures.collect())
+    Some(ProxyReport {
+        node: proxy.node.name.as_str().to_owned(),
+        proxy_id: proxy.service.id.as_str().to_owned(),
+        is_envoy: report.version.starts_with(ENVOY_VERSION_PREFIX),
+        failures: failures.filter(|failure| !failure.is_config_problem()).collect(),
+    })
 }

@@ -17,7 +17,7 @@ use super::{
     wildcards::NamespaceWildcards,
 };
 use crate::{
-    diagnosis::{Fetched, probe::PortState, traffic::Evidence},
+    diagnosis::{Fetched, envoy::ProblemList, probe::PortState, traffic::Evidence},
     resolve::DnsResult,
 };
 
@@ -50,6 +50,7 @@ pub(super) struct DoctorFacts {
     pub(super) empty_targets: Evidence<Vec<EmptyTarget>>,
     pub(super) gateways: Evidence<GatewayReport>,
     pub(super) links: LinkReports,
+    pub(super) envoy_problems: Evidence<ProblemList>,
     pub(super) federation: Federation,
     /// Port probe results by address.
     pub(super) ports: BTreeMap<String, PortState>,

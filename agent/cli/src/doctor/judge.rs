@@ -9,7 +9,7 @@ use lictor_api::{
 };
 
 use super::{
-    authority, entries,
+    authority, entries, envoy,
     facts::{AgentSelf, DnsProbe, DoctorFacts, gossip_address},
     gateways, traffic,
 };
@@ -105,6 +105,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     findings.extend(failed_member_findings(facts));
     let (replication, other_datacenters) = facts.federation.findings();
     findings.extend(replication);
+    findings.extend(envoy::findings(&facts.envoy_problems));
     findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
     findings.extend(gateways::findings(
         &facts.gateways,

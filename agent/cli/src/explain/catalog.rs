@@ -20,7 +20,9 @@ use super::{
     naming::{most_similar_name, other_namespace_advice, unregistered_service_message},
 };
 use crate::diagnosis::{
-    Finding, Verdict, one_line,
+    Finding, Verdict,
+    envoy::problem_advice,
+    one_line,
     probe::{PortState, SidecarProbe, is_loopback},
     shell_quote,
 };
@@ -55,18 +57,27 @@ pub(super) fn source_service_finding(facts: &ExplainFacts) -> Finding {
     }
 }
 
-/// Reports the source's stopped and critical sidecars. A critical sidecar that reports its traffic
-/// still forwards calls, so it causes only a warning.
+/// Reports the source's stopped and critical sidecars. A critical sidecar that runs still forwards
+/// calls, so it causes only a warning.
 pub(super) fn source_sidecar_finding(facts: &ExplainFacts) -> Option<Finding> {
     let rows = facts.source.endpoints.as_ref().ok()?;
     let causes = Vec::from_iter(rows.iter().filter_map(|row| source_sidecar_problem(facts, row)));
     let healthy = rows.len() - causes.len();
     let (why, mend) = causes.into_iter().next()?;
-    let is_running = healthy > 0 || rows.iter().any(|row| facts.is_reporting(row));
+    let is_running = healthy > 0 || rows.iter().any(|row| is_source_sidecar_running(facts, row));
     let verdict = if is_running { Verdict::Warning } else { Verdict::Broken };
     let name = &facts.source.name;
     let text = format!("{healthy} of {} sidecars of {name} are healthy: {why}", rows.len());
     Some(Finding::new(verdict, "caller", text, mend))
+}
+
+/// Envoy reports no traffic, so its certificate or its rejection shows that it runs.
+fn is_source_sidecar_running(facts: &ExplainFacts, row: &CheckServiceNode) -> bool {
+    let envoys = &facts.source.envoys;
+    let responds = matches!(facts.shown.get(&address(row)), Some(SidecarProbe::Certificate(_)));
+    facts.is_reporting(row)
+        || (responds && envoys.contains_row(row))
+        || envoys.inbound_rejection(row).is_some()
 }
 
 fn source_sidecar_problem(
@@ -80,10 +91,15 @@ fn source_sidecar_problem(
     let at = address(row);
     // A check notices a stopped sidecar only after its interval.
     let is_closed = facts.shown.get(&at) == Some(&SidecarProbe::NoResponse(PortState::Closed));
+    if let Some((proxy, rejection)) = facts.source.envoys.inbound_rejection(row)
+        && (is_closed || !is_healthy(row))
+    {
+        return Some((proxy.describe(rejection), problem_advice(rejection).to_owned()));
+    }
     if is_closed && !facts.is_reporting(row) {
         let (id, node) = (&row.service.id, &row.node.name);
         let why = format!("{id} on {node} is stopped; nothing listens at {at}");
-        return Some((why, stopped_sidecar_advice(row)));
+        return Some((why, stopped_sidecar_advice(&facts.source, row)));
     }
     unhealthy_cause(&facts.source, row)
 }
@@ -354,12 +370,16 @@ pub(super) fn unhealthy_cause(
     let output = one_line(if check.output.is_empty() { &check.notes } else { &check.output });
     Some((
         format!("check {:?} of {of} is critical: {output}", check.name),
-        critical_check_advice(check, row),
+        critical_check_advice(check, service, row),
     ))
 }
 
 /// Returns the suggested fix for a critical check.
-fn critical_check_advice(check: &HealthCheck, sidecar: &CheckServiceNode) -> String {
+fn critical_check_advice(
+    check: &HealthCheck,
+    entries: &CatalogEntries,
+    sidecar: &CheckServiceNode,
+) -> String {
     let node = shell_quote(&sidecar.node.name);
     if &*check.check_id == "_node_maintenance" {
         format!("end the maintenance on {node}: lictor maint -disable")
@@ -367,14 +387,21 @@ fn critical_check_advice(check: &HealthCheck, sidecar: &CheckServiceNode) -> Str
         let id = shell_quote(&check.service_id);
         format!("end the maintenance on {node}: lictor maint -disable -service={id}")
     } else if check.name == SIDECAR_LISTENING_CHECK || check.check_type == K8S_CHECK_TYPE {
-        stopped_sidecar_advice(sidecar)
+        stopped_sidecar_advice(entries, sidecar)
     } else {
         format!("fix the problem reported by the check on {node}")
     }
 }
 
-/// Returns advice for starting a stopped sidecar or, in Kubernetes, for inspecting its pod.
-pub(super) fn stopped_sidecar_advice(sidecar: &CheckServiceNode) -> String {
+/// Returns advice for a sidecar that does not listen: start it, inspect its pod, or correct the
+/// configuration that Envoy rejected.
+pub(super) fn stopped_sidecar_advice(
+    entries: &CatalogEntries,
+    sidecar: &CheckServiceNode,
+) -> String {
+    if entries.envoys.inbound_rejection(sidecar).is_some() {
+        return "correct the configuration that Envoy rejected".to_owned();
+    }
     let CheckServiceNode { node, service, .. } = sidecar;
     let meta = |key: &str| service.meta.get(key).map(|value| shell_quote(value));
     if let (Some(namespace), Some(pod)) = (meta(META_K8S_NAMESPACE), meta(META_POD_NAME)) {
@@ -383,5 +410,6 @@ pub(super) fn stopped_sidecar_advice(sidecar: &CheckServiceNode) -> String {
         );
     }
     let (id, node) = (shell_quote(&service.proxy.destination_service_id), shell_quote(&node.name));
-    format!("start it on {node}: lictor connect proxy -sidecar-for {id}")
+    let command = if entries.envoys.contains_row(sidecar) { "envoy" } else { "proxy" };
+    format!("start it on {node}: lictor connect {command} -sidecar-for {id}")
 }

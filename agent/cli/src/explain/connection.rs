@@ -7,7 +7,7 @@ use lictor_api::{
 
 use super::{
     catalog::stopped_sidecar_advice,
-    facts::{ConnectionFailure, ExplainFacts, address},
+    facts::{CatalogEntries, ConnectionFailure, ExplainFacts, address},
 };
 use crate::diagnosis::{
     Finding, Verdict, format_duration, one_line,
@@ -29,7 +29,7 @@ pub(super) fn certificate_findings(facts: &ExplainFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     for row in facts.destination.endpoints.iter().flatten() {
         if let Some(shown) = facts.shown.get(&address(row)) {
-            findings.push(certificate_finding(row, shown, roots, facts.now));
+            findings.push(certificate_finding(&facts.destination, row, shown, roots, facts.now));
         }
     }
     if findings.iter().any(|finding| finding.verdict == Verdict::Ok) {
@@ -43,6 +43,7 @@ pub(super) fn certificate_findings(facts: &ExplainFacts) -> Vec<Finding> {
 
 /// Turns the result of probing one sidecar's certificate into a finding.
 fn certificate_finding(
+    entries: &CatalogEntries,
     row: &CheckServiceNode,
     shown: &SidecarProbe,
     roots: &CaRootList,
@@ -54,13 +55,22 @@ fn certificate_finding(
         |text: String, mend: String| Finding::new(Verdict::Broken, "certificate", text, mend);
     let certificate = match shown {
         SidecarProbe::Certificate(certificate) => certificate,
+        // The probe offers only TLS 1.3, but Envoy can be limited to an older version.
+        SidecarProbe::NotSidecar if entries.envoys.contains_row(row) => {
+            let text = format!(
+                "the certificate of the Envoy at {at} is not checked: the TLS 1.3 handshake failed"
+            );
+            let mend = "check that no other program uses the port, and that TLSMaxVersion in the \
+                        mesh entry allows TLS 1.3";
+            return Finding::new(Verdict::Warning, "certificate", text, mend);
+        }
         SidecarProbe::NotSidecar => {
             let text = format!("the listener at {at} is not a sidecar: it does not speak mesh TLS");
             return broken(text, "correct the port in the sidecar's registration".to_owned());
         }
         SidecarProbe::NoResponse(PortState::Closed) => {
             let text = format!("nothing listens at {at}, where a sidecar is registered");
-            return broken(text, stopped_sidecar_advice(row));
+            return broken(text, stopped_sidecar_advice(entries, row));
         }
         SidecarProbe::NoResponse(PortState::Unreachable | PortState::Open) => {
             let text = format!("this machine gets no response from the sidecar at {at}");
@@ -71,7 +81,7 @@ fn certificate_finding(
     match certificate_problem(certificate, service, roots, now) {
         Some((what, mend)) => broken(
             format!("the certificate of the sidecar at {at} {what}"),
-            if mend.is_empty() { stopped_sidecar_advice(row) } else { mend.to_owned() },
+            if mend.is_empty() { stopped_sidecar_advice(entries, row) } else { mend.to_owned() },
         ),
         None => Finding::ok(
             "certificate",
@@ -124,7 +134,12 @@ pub(super) fn connection_failure_findings(facts: &ExplainFacts) -> Vec<Finding> 
                 let text = format!(
                     "failed to read recent failures from a sidecar at {address}: {missing}"
                 );
-                let mend = "run the sidecar with -admin-bind, or correct -sidecar";
+                let mend = if facts.source.envoys.is_empty() && facts.destination.envoys.is_empty()
+                {
+                    "run the sidecar with -admin-bind, or correct -sidecar"
+                } else {
+                    "pass only lictor sidecars to -sidecar; Envoy's admin port lists no failures"
+                };
                 findings.push(Finding::new(Verdict::Warning, "last failure", text, mend));
                 continue;
             }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::diagnosis::{
     Fetched, fetch, now,
-    reports::fetch_reports,
+    reports::{ProxyReport, fetch_reports},
     traffic::{Evidence, fetch_traffic},
 };
 
@@ -31,7 +31,7 @@ pub(super) async fn gather(client: &Client, facts: &mut ExplainFacts) {
             facts.traffic = later;
         }
     }
-    facts.reported = fetch_reported_failures(client, facts).await;
+    add_reports(client, facts).await;
     facts.now = now();
 }
 
@@ -39,33 +39,36 @@ async fn read_traffic(client: &Client, facts: &ExplainFacts) -> Evidence<Traffic
     fetch_traffic(client, &[("service", facts.destination.name.as_str())]).await
 }
 
-/// Returns the outbound failures of the source, and the inbound failures of the destination and of
-/// the target with the most errors.
-async fn fetch_reported_failures(client: &Client, facts: &ExplainFacts) -> Vec<ConnectionFailure> {
-    let target = async {
-        let failing = destination_rows(facts)
-            .filter(|row| row.status >= TrafficStatus::Denied)
-            .filter(|row| !facts.is_destination(&row.destination))
-            .max_by_key(|row| (facts.is_source(&row.source), row.recent.errors));
-        let Some(row) = failing else { return Vec::new() };
-        let path = format!("/v1/health/connect/{}", escape(&row.destination));
-        let proxies = fetch(client, &path, &[], "").await;
-        fetch_failures(client, &proxies, "inbound").await
-    };
-    let (outbound, inbound, target) = tokio::join!(
-        fetch_failures(client, facts.source_proxies(), "outbound"),
-        fetch_failures(client, &facts.destination.endpoints, "inbound"),
-        Box::pin(target),
+/// Adds the outbound failures of the source, and the inbound failures of the destination and of the
+/// target with the most errors. The same reports show which proxies are Envoy.
+async fn add_reports(client: &Client, facts: &mut ExplainFacts) {
+    let (source, destination, target) = tokio::join!(
+        read_reports(client, facts.source_proxies()),
+        read_reports(client, &facts.destination.endpoints),
+        Box::pin(read_target_reports(client, facts)),
     );
-    outbound.into_iter().chain(inbound).chain(target).collect()
+    facts.source.envoys.add_sample(&source);
+    facts.destination.envoys.add_sample(&destination);
+    let outbound = source.into_iter().flat_map(|it| it.failures).filter(|it| it.side == "outbound");
+    let inbound = destination.into_iter().chain(target).flat_map(|it| it.failures);
+    facts.reported = outbound.chain(inbound.filter(ConnectionFailure::is_inbound)).collect();
 }
 
-/// A missing report is ignored, because reports only add error messages to the counts.
-async fn fetch_failures(
+async fn read_target_reports(client: &Client, facts: &ExplainFacts) -> Vec<ProxyReport> {
+    let failing = destination_rows(facts)
+        .filter(|row| row.status >= TrafficStatus::Denied)
+        .filter(|row| !facts.is_destination(&row.destination))
+        .max_by_key(|row| (facts.is_source(&row.source), row.recent.errors));
+    let Some(row) = failing else { return Vec::new() };
+    let path = format!("/v1/health/connect/{}", escape(&row.destination));
+    let proxies = fetch(client, &path, &[], "").await;
+    read_reports(client, &proxies).await
+}
+
+/// A missing report is ignored, because reports only add details to the other steps.
+async fn read_reports(
     client: &Client,
     proxies: &Fetched<Vec<CheckServiceNode>>,
-    side: &str,
-) -> Vec<ConnectionFailure> {
-    let reports = fetch_reports(client, proxies.as_deref().unwrap_or_default()).await;
-    reports.into_iter().flatten().filter(|failure| failure.side == side).collect()
+) -> Vec<ProxyReport> {
+    fetch_reports(client, proxies.as_deref().unwrap_or_default()).await
 }

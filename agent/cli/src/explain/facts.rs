@@ -21,9 +21,11 @@ use lictor_api::{
     upstream::is_other_datacenter,
 };
 
+use super::envoy_facts::Envoys;
 pub(super) use crate::diagnosis::reports::ConnectionFailure;
 use crate::diagnosis::{
     FetchError, Fetched,
+    envoy::ProxyProblems,
     mtls::MtlsModeSettings,
     owners::NameOwners,
     probe::SidecarProbe,
@@ -76,6 +78,8 @@ pub(super) struct ExplainFacts {
     /// Failures from the status reports that the leader has authenticated. All outbound failures
     /// are those of the source.
     pub(super) reported: Vec<ConnectionFailure>,
+    /// The problems of the other targets and of the gateways before them.
+    pub(super) other_envoy_problems: Vec<ProxyProblems>,
     /// The current time in Unix seconds.
     pub(super) now: i64,
 }
@@ -277,6 +281,8 @@ pub(super) struct CatalogEntries {
     pub(super) endpoints: Fetched<Vec<CheckServiceNode>>,
     /// Whether a terminating gateway is registered for the service.
     pub(super) is_linked: bool,
+    /// Read only for the source and the destination.
+    pub(super) envoys: Envoys,
 }
 
 impl CatalogEntries {
@@ -291,7 +297,7 @@ impl CatalogEntries {
         if let Ok(rows) = &mut endpoints {
             rows.retain(|row| !is_hop(row));
         }
-        Self { name: name.to_owned(), instances, endpoints, is_linked }
+        Self { name: name.to_owned(), instances, endpoints, is_linked, envoys: Envoys::default() }
     }
 
     /// Returns whether the service needs a terminating gateway instead of sidecars. `targets` are

@@ -10,7 +10,7 @@ use lictor_api::{
 };
 
 use super::{
-    authorization, catalog, connection,
+    authorization, catalog, connection, envoy,
     facts::ExplainFacts,
     gateway::{self, LISTENER},
     hops, naming, pods, remote,
@@ -19,14 +19,14 @@ use super::{
     service_backend, traffic,
 };
 use crate::diagnosis::{
-    DiagnosisReport, FetchError, Finding, Verdict, gateway::GATEWAY, repeats_missing_link,
-    traffic::TRAFFIC, unapplied_findings,
+    DiagnosisReport, FetchError, Finding, Verdict, envoy::ENVOY, gateway::GATEWAY,
+    repeats_missing_link, traffic::TRAFFIC, unapplied_findings,
 };
 
 /// A failure of these steps can leave other calls working.
 const PARTIAL_FAILURE_SUBJECTS: [&str; 3] = [TRAFFIC, "route", "failover"];
 /// After a warning of these steps, the summary does not claim that calls succeed.
-const DOUBT_SUBJECTS: [&str; 5] = [TRAFFIC, "last failure", "caller", GATEWAY, "failover"];
+const DOUBT_SUBJECTS: [&str; 6] = [TRAFFIC, "last failure", "caller", GATEWAY, "failover", ENVOY];
 
 /// Returns a finding for each step from source to destination. Stops early if a failure makes the
 /// later steps meaningless.
@@ -49,8 +49,9 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
         findings.extend(authorization::authorization_findings(facts));
         return findings;
     }
-    // List the connection failures that sidecars recorded first, before problems that are only
-    // inferred from the configuration.
+    // List the problems that proxies reported first, before problems that are only inferred from
+    // the configuration.
+    findings.extend(envoy::envoy_findings(facts));
     findings.extend(connection::connection_failure_findings(facts));
     if let Some(kind) = facts.gateway_kind() {
         findings.extend(gateway::gateway_findings(facts, kind));
@@ -67,7 +68,7 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     findings.extend(path_findings(facts));
     findings.extend(traffic::traffic_findings(facts));
     // These steps only repeat the configuration, which must not look like a working path.
-    if has_failed(&findings, "caller") || has_failed(&findings, GATEWAY) {
+    if ["caller", GATEWAY, ENVOY].into_iter().any(|subject| has_failed(&findings, subject)) {
         findings.retain(|it| it.verdict != Verdict::Ok || !matches!(it.subject, "way" | TRAFFIC));
     }
     if has_failed(&findings, TRAFFIC) {
@@ -160,6 +161,8 @@ pub(super) fn build_explain_report(
         let text = &it.text;
         match it.subject {
             TRAFFIC => format!("Calls to {destination} fail: {text}"),
+            // Envoy keeps the last accepted configuration, and other instances may be intact.
+            ENVOY => format!("{source} may not reach {destination}: {text}"),
             "route" | "failover" => {
                 format!("{source} cannot use every route and target of {destination}: {text}")
             }

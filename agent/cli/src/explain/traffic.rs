@@ -8,9 +8,9 @@ use lictor_api::types::traffic::{
     CountedBy, FailureCount, SilentProxy, TrafficRow, TrafficStatus, TrafficSummary,
 };
 
-use self::advice::{failure_finding, is_authorizer_down};
+use self::advice::{failure_finding, has_envoy_destination, is_authorizer_down};
 use super::{
-    facts::ExplainFacts,
+    facts::{CatalogEntries, ExplainFacts},
     rows::{
         Relevance, destination_rows, is_continuing, is_retired, needs_confirmation, relevance,
         source_rows,
@@ -46,6 +46,7 @@ pub(super) fn traffic_findings(facts: &ExplainFacts) -> Vec<Finding> {
     }
     let totals = describe_totals(facts, &traffic.value, &rows);
     findings.extend(silent_proxies_finding(facts, &traffic.value, &rows, &totals));
+    findings.extend(envoy_source_finding(facts));
     if rows.is_empty() && traffic.is_filtered {
         let text = "no calls are visible, and calls of unreadable services are not checked";
         let mend = "pass a token with 'service:read' on all services";
@@ -156,6 +157,8 @@ fn shared_failure_verdict(facts: &ExplainFacts, row: &TrafficRow) -> Option<Verd
     match row.recent.failures.first()?.reason.as_str() {
         "dial_failed" | "upstream_reset" | "external_failed" => Some(Verdict::Broken),
         "denied" | "external_denied" if is_authorizer_down(facts, row) => Some(Verdict::Broken),
+        // Envoy denies a TCP caller in the handshake.
+        "handshake_failed" if has_envoy_destination(facts, row) => None,
         "external_denied" | "connect_failed" | "handshake_failed" | "request_timeout" => {
             Some(Verdict::Warning)
         }
@@ -173,6 +176,13 @@ fn is_down(row: &TrafficRow) -> bool {
         && (has_no_late_success || row.recent.error_share() >= 0.5)
 }
 
+/// This is not a warning, because the user has nothing to fix.
+fn envoy_source_finding(facts: &ExplainFacts) -> Option<Finding> {
+    let source = &facts.source.name;
+    let text = format!("Envoy does not report traffic, so calls from {source} may be missing");
+    (!facts.source.envoys.is_empty()).then(|| Finding::ok(TRAFFIC, text))
+}
+
 /// Warns that calls may be missing from the counts. The destination's proxies matter only if the
 /// source's proxies have counted nothing.
 fn silent_proxies_finding(
@@ -183,7 +193,11 @@ fn silent_proxies_finding(
 ) -> Option<Finding> {
     let is_counted = rows.iter().any(|row| row.counted_by == CountedBy::Source);
     let silent = Vec::from_iter(summary.coverage.silent_proxies.iter().filter(|proxy| {
-        facts.is_source(&proxy.service) || (!is_counted && facts.is_destination(&proxy.service))
+        let is_silent_in = |entries: &CatalogEntries| {
+            proxy.service.eq_ignore_ascii_case(&entries.name)
+                && !entries.envoys.contains(&proxy.node, &proxy.proxy_id)
+        };
+        is_silent_in(&facts.source) || (!is_counted && is_silent_in(&facts.destination))
     }));
     let SilentProxy { node, proxy_id, .. } = silent.first()?;
     let proxies = match silent.len() {

@@ -62,6 +62,7 @@ fn healthy_facts() -> DoctorFacts {
         empty_targets: Ok(Some(Visible::default())),
         gateways: Ok(Some(Visible::default())),
         links: crate::doctor::links::LinkReports::default(),
+        envoy_problems: Ok(Some(Visible::default())),
         federation: Federation::default(),
         ports: BTreeMap::from([("10.0.0.1:8301".to_owned(), PortState::Open)]),
         dns: Some(DnsProbe {
@@ -87,6 +88,16 @@ fn assert_fault_is_reported(
     let [finding] = bad[..] else { panic!("{contains:?}: {bad:?}") };
     assert!(finding.verdict == expected && finding.text.contains(contains), "{finding:?}");
     assert!(!finding.mend.is_empty(), "{finding:?}");
+}
+
+#[test]
+fn reports_configuration_that_envoy_rejected() {
+    assert_fault_is_reported(Verdict::Broken, "the proxy db-proxy on n1: cannot bind", |facts| {
+        let failures = json!([{"Result": "config_rejected", "Error": "cannot bind"}]);
+        let proxy = json!({"Node": "n1", "ProxyID": "db-proxy", "Failures": failures});
+        let value = from_json(json!({"Proxies": [proxy]}));
+        facts.envoy_problems = Ok(Some(Visible { value, is_filtered: false }));
+    });
 }
 
 #[test]

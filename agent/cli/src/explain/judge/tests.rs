@@ -3,6 +3,7 @@
 
 mod calls;
 mod datacenters;
+mod envoy;
 mod gateways;
 mod hops;
 mod namespaces;
@@ -24,7 +25,10 @@ use crate::{
         probe::{Certificate, PortState, SidecarProbe},
         traffic::Visible,
     },
-    explain::facts::{CatalogEntries, UpstreamChoice},
+    explain::{
+        envoy_facts::Envoys,
+        facts::{CatalogEntries, UpstreamChoice},
+    },
 };
 
 const NOW: i64 = 1_800_000_000;
@@ -58,6 +62,7 @@ fn healthy_facts() -> ExplainFacts {
         instances: Ok(from_json(json!([health_entry_json(name, 80, &passing)]))),
         endpoints: Ok(from_json(json!([health_entry_json("db-sidecar-proxy", 21000, &passing)]))),
         is_linked: false,
+        envoys: Envoys::default(),
     };
     let certificate = Certificate {
         identity: format!("spiffe://{DOMAIN}/ns/default/dc/dc1/svc/db"),
@@ -98,6 +103,7 @@ fn healthy_facts() -> ExplainFacts {
         })),
         earlier_rows: None,
         reported: Vec::new(),
+        other_envoy_problems: Vec::new(),
         now: NOW,
     }
 }

@@ -187,13 +187,35 @@ fn gateway_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Optio
     }
 }
 
+pub(super) fn has_envoy_destination(facts: &ExplainFacts, row: &TrafficRow) -> bool {
+    facts.is_destination(&row.destination)
+        && row.destination_datacenter.is_empty()
+        && !facts.destination.envoys.is_empty()
+}
+
+/// Envoy does not tell the caller why it refused a call, so the reason can hide the cause.
+fn envoy_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<String> {
+    let cause = match reason {
+        "handshake_failed" | "identity_refused" => {
+            "check the intentions, because Envoy denies a TCP caller in the TLS handshake"
+        }
+        "http_503" => {
+            "check that the application runs, because Envoy responds with 503 if it cannot connect"
+        }
+        _ => return None,
+    };
+    has_envoy_destination(facts, row)
+        .then(|| format!("{cause}; then check the logs of {} and its Envoy", row.destination))
+}
+
 fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, error: &str) -> String {
     let (service, target) = (&row.destination, describe_subset(&row.destination, &row.subset));
     if let Some(object) = parse_service_host(service).filter(|_| row.is_outside_mesh) {
         let command = describe_command("service", &object);
         return format!("check the Service's ports, and the log of its pods: {command}");
     }
-    if let Some(advice) = gateway_advice(facts, row, reason) {
+    let advice = gateway_advice(facts, row, reason).or_else(|| envoy_advice(facts, row, reason));
+    if let Some(advice) = advice {
         return advice;
     }
     let protocol = facts.explanation().map_or("", |explanation| explanation.protocol.as_str());
