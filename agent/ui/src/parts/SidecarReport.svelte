@@ -23,7 +23,7 @@
 {#if report.error?.status === 404}
   <p role="note">
     <State state="unknown" word="No status report." />
-    The version, certificate expiry and recent errors of this {noun} are unknown. Envoy, older sidecars and stopped {noun}s do not
+    The version, certificate expiry and recent errors of this {noun} are unknown. Older sidecars and stopped {noun}s do not
     report. After a leader change, the next report can take up to 5 minutes.
   </p>
 {:else if report.error}
@@ -56,7 +56,11 @@
         <li>
           <p class="line">
             <State state="critical" word={failure.Result.replaceAll('_', ' ')} />
-            <span>{failure.Side} connection{failure.Service ? ` to ${failure.Service}` : ''}</span>
+            {#if failure.Result.startsWith('config_')}
+              <span>{failure.Side} configuration{failure.Service ? ` for ${failure.Service}` : ''}</span>
+            {:else}
+              <span>{failure.Side} connection{failure.Service ? ` to ${failure.Service}` : ''}</span>
+            {/if}
             <time class="quiet small" datetime={failure.Time} title={moment(failure.Time)}>{span(age(failure.Time))} ago</time>
           </p>
           {#if failure.Identity}<p class="quiet small">Peer: <code>{failure.Identity}</code></p>{/if}
@@ -65,7 +69,7 @@
       {/each}
     </ul>
   {:else if !report.isPart}
-    <p class="quiet">The last report contains no connection errors.</p>
+    <p class="quiet">The last report contains no {version?.startsWith('Envoy') ? 'configuration' : 'connection'} errors.</p>
   {/if}
   {#if report.isPart}<p class="warn">ACLs hide errors that involve services your token cannot read.</p>{/if}
 {:else}
