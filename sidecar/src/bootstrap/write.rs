@@ -9,13 +9,27 @@ use super::{AGENT_CLUSTER_NAME, AgentAddress, AgentTls, Bootstrap, HEALTH_LISTEN
 
 const HTTP_OPTIONS_TYPE_NAME: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
 const TLS_CONTEXT_TYPE_NAME: &str = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
+/// The size limit of a compiled regex. Envoy's default of 100 rejects ordinary route patterns.
+const MAX_REGEX_PROGRAM_SIZE: u32 = 1 << 20;
 
 impl Bootstrap {
     /// Returns the content of the bootstrap file, which includes the token.
     pub fn to_json(&self) -> String {
+        format!("{:#}\n", self.to_value())
+    }
+
+    /// Returns the bootstrap file as a JSON object, which includes the token.
+    pub fn to_value(&self) -> Value {
         let token = self.token.iter();
         let metadata = token.map(|token| json!({ "key": ACL_TOKEN, "value": token.expose() }));
-        let from_ads = json!({ "ads": {}, "resource_api_version": "V3" });
+        // With a timeout, Envoy would report readiness without any configuration.
+        let from_ads =
+            json!({ "ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": "0s" });
+        let back_off = json!({ "base_interval": "0.5s", "max_interval": "5s" });
+        let agent = json!({
+            "cluster_name": AGENT_CLUSTER_NAME,
+            "retry_policy": { "retry_back_off": back_off },
+        });
         let mut file = json!({
             "node": {
                 "id": self.proxy_id,
@@ -29,12 +43,15 @@ impl Bootstrap {
                 "ads_config": {
                     "api_type": "DELTA_GRPC",
                     "transport_api_version": "V3",
+                    "set_node_on_first_message_only": true,
                     "grpc_services": [{
-                        "envoy_grpc": { "cluster_name": AGENT_CLUSTER_NAME },
+                        "envoy_grpc": agent,
                         "initial_metadata": metadata.collect::<Value>(),
                     }],
                 },
             },
+            "layered_runtime": { "layers": [runtime_layer()] },
+            "overload_manager": { "resource_monitors": [connection_monitor()] },
         });
         if let Some(admin) = self.admin {
             let address = socket_address(&admin.ip().to_string(), admin.port());
@@ -44,7 +61,7 @@ impl Bootstrap {
             file["node"]["metadata"][HEALTH_LISTENER_KEY] =
                 socket_address(&address.ip().to_string(), address.port());
         }
-        format!("{file:#}\n")
+        file
     }
 
     fn agent_cluster(&self) -> Value {
@@ -56,6 +73,7 @@ impl Bootstrap {
                 (socket_address(host, *port), if is_ip(host) { "STATIC" } else { "LOGICAL_DNS" })
             }
         };
+        let http2 = json!({ "connection_keepalive": { "interval": "30s", "timeout": "10s" } });
         let mut cluster = json!({
             "name": AGENT_CLUSTER_NAME,
             "type": discovery,
@@ -63,7 +81,7 @@ impl Bootstrap {
             "typed_extension_protocol_options": {
                 HTTP_OPTIONS_TYPE_NAME: {
                     "@type": type_url(HTTP_OPTIONS_TYPE_NAME),
-                    "explicit_http_config": { "http2_protocol_options": {} },
+                    "explicit_http_config": { "http2_protocol_options": http2 },
                 },
             },
             "load_assignment": {
@@ -97,6 +115,30 @@ impl AgentTls {
             },
         })
     }
+}
+
+fn runtime_layer() -> Value {
+    json!({
+        "name": "base",
+        "static_layer": {
+            "re2.max_program_size.error_level": MAX_REGEX_PROGRAM_SIZE,
+            "re2.max_program_size.warn_level": MAX_REGEX_PROGRAM_SIZE,
+        },
+    })
+}
+
+/// Sets a global connection limit that is never reached, because Envoy warns if it has none.
+fn connection_monitor() -> Value {
+    let type_name =
+        "envoy.extensions.resource_monitors.downstream_connections.v3.DownstreamConnectionsConfig";
+    let limit = i32::MAX;
+    json!({
+        "name": "envoy.resource_monitors.global_downstream_max_connections",
+        "typed_config": {
+            "@type": type_url(type_name),
+            "max_active_downstream_connections": limit,
+        },
+    })
 }
 
 fn socket_address(host: &str, port: u16) -> Value {
