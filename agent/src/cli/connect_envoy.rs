@@ -1,8 +1,18 @@
-//! `lictor connect envoy -bootstrap`: prints the bootstrap file that tells a proxy how to reach its
-//! agent. Without `-bootstrap`, a gateway runs on lictor's proxy.
+//! `lictor connect envoy`: runs Envoy as a sidecar, or prints the bootstrap file that tells a proxy
+//! how to reach its agent. A gateway runs on lictor's proxy.
 //!
-//! Nomad runs this command on the host before it starts a sidecar task. The addresses in the file
-//! are valid inside the task, so the command prints them as given and never connects to them.
+//! Nomad runs this command with `-bootstrap` on the host before it starts a sidecar task. The
+//! addresses in the file are valid inside the task, so the command prints them as given and never
+//! connects to them.
+
+mod flags;
+mod launch;
+mod listeners;
+mod lookup;
+mod message;
+mod settings;
+mod sidecar;
+mod stats_tags;
 
 use std::{
     fs,
@@ -12,17 +22,22 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
+use clap::ValueEnum as _;
 use http::Uri;
 use lictor_api::{
     Secret,
-    client::{self, Client, escape},
-    types::{agent::AgentService, catalog::ServiceKind},
+    client::{self, Client},
 };
 use lictor_cli::{Subcommand, api_flags::AgentFlags, output};
 use lictor_sidecar::bootstrap::{AgentAddress, AgentTls, Bootstrap};
 use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject as _};
-use serde::Deserialize;
+use serde_json::Value;
 
+use self::{
+    flags::EnvoyFlags,
+    launch::Envoy,
+    sidecar::{Rendered, Sidecar},
+};
 use super::connect_proxy::{
     GatewayArguments, ProxyCommand, find_sidecar_id,
     gateway::{GatewayFlags, GatewayKind, Selection, first_set_flag},
@@ -33,7 +48,7 @@ use super::connect_proxy::{
 /// Flags of `connect envoy`.
 #[derive(Debug, clap::Args)]
 pub struct EnvoyCommand {
-    /// Print the bootstrap file; required for sidecars
+    /// Print the bootstrap file instead of running the proxy
     #[arg(long)]
     bootstrap: bool,
     /// ID of the registered proxy
@@ -68,10 +83,19 @@ pub struct EnvoyCommand {
     /// Namespace of the proxy; only "default" exists
     #[arg(long)]
     namespace: Option<String>,
-    /// Skip looking up the proxy's registration; requires -proxy-id and -grpc-addr
+    /// Node of the proxy; must be the agent's own node
+    #[arg(long)]
+    node_name: Option<String>,
+    /// Skip looking up the proxy's registration and proxy-defaults; requires -proxy-id and
+    /// -grpc-addr
     #[arg(long)]
     no_central_config: bool,
-    /// Arguments for Envoy, after --; ignored with a warning
+    /// Print the steps that generate the bootstrap file to stderr
+    #[arg(long)]
+    enable_config_gen_logging: bool,
+    #[command(flatten)]
+    envoy: EnvoyFlags,
+    /// Arguments for Envoy, after --
     envoy_arguments: Vec<String>,
     #[command(flatten)]
     agent: AgentFlags,
@@ -82,80 +106,59 @@ struct Target {
     id: String,
     service: String,
     health_listener: Option<SocketAddr>,
-}
-
-/// The gRPC ports in the response of `/v1/agent/self`. A disabled port is -1.
-#[derive(Deserialize)]
-struct AgentSelf {
-    #[serde(rename = "xDS")]
-    xds: Xds,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Xds {
-    ports: GrpcPorts,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct GrpcPorts {
-    plaintext: i32,
-    #[serde(rename = "TLS")]
-    tls: i32,
+    /// `None` for a gateway.
+    sidecar: Option<Sidecar>,
 }
 
 impl Subcommand for EnvoyCommand {
     const PATH: &'static str = "connect envoy";
-    const ABOUT: &'static str = "Print an Envoy bootstrap file, or run a gateway";
+    const ABOUT: &'static str = "Run Envoy as a sidecar, or print its bootstrap file";
     const DETAILS: &'static str = "\
-Nomad runs this command before it starts a sidecar. lictor-sidecar reads the file. Envoy accepts it
-too, but gets no configuration, because the agent does not serve xDS yet.
+The command generates a bootstrap file in memory and replaces itself with Envoy. The file includes
+the metrics and tracing keys of the proxy's Config and of proxy-defaults. Envoy receives all other
+configuration from the agent's gRPC port. Hot restart is off unless Envoy's arguments enable it.
 
-The file contains the ACL token. Keep it private.
+-bootstrap prints the file for Envoy or lictor-sidecar. Nomad uses this before it starts a sidecar.
+The file contains the ACL token, and so does Envoy's admin API. Keep both private.
 
-Without -bootstrap, -gateway runs lictor's proxy, like 'lictor connect proxy'.
+Gateways do not run on Envoy. Without -bootstrap, -gateway runs lictor's proxy, like
+'lictor connect proxy'.
 
 Examples:
+  lictor connect envoy -sidecar-for web
+  lictor connect envoy -sidecar-for db -admin-bind 127.0.0.1:19001 -- -l debug
   lictor connect envoy -bootstrap -sidecar-for web > bootstrap.json
-  lictor-sidecar -c bootstrap.json
   lictor connect envoy -gateway ingress -register -service edge -address :8888";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
         self.check_flags()?;
-        if !self.envoy_arguments.is_empty() {
-            output::print_error_line(format!(
-                "Warning: Envoy's arguments are ignored: {:?}",
-                self.envoy_arguments.join(" ")
-            ));
+        self.unused_flag_warnings().iter().for_each(warn);
+        if let Some(name) = non_empty_flag(&self.node_name) {
+            Box::pin(lookup::check_node_name(&self.agent.client()?, name)).await?;
         }
-        if !self.bootstrap {
-            return Box::pin(self.into_gateway_command().run()).await;
+        if self.bootstrap {
+            let document = Box::pin(self.build()).await?;
+            output::print_bytes(format!("{document:#}\n").as_bytes())?;
+            return Ok(ExitCode::SUCCESS);
         }
-        let bootstrap = self.build().await?;
-        output::print_bytes(bootstrap.to_json().as_bytes())?;
-        Ok(ExitCode::SUCCESS)
+        match self.gateway_flags.kind() {
+            Some(kind) => Box::pin(self.into_gateway_command(kind).run()).await,
+            None => Box::pin(self.run_envoy()).await,
+        }
     }
 }
 
 impl EnvoyCommand {
     fn check_flags(&self) -> anyhow::Result<()> {
-        let sidecar_for = non_empty_flag(&self.sidecar_for);
         self.gateway_flags.check()?;
-        if self.gateway_flags.kind().is_some() {
+        let is_gateway = self.gateway_flags.kind().is_some();
+        if is_gateway {
+            let sidecar_for = non_empty_flag(&self.sidecar_for);
             ensure!(sidecar_for.is_none(), "-sidecar-for cannot be used with -gateway");
         } else if let Some(flag) = self.gateway_only_flag() {
             bail!("{flag} requires -gateway");
-        } else if !self.bootstrap {
-            let subject = match non_empty_flag(&self.proxy_id) {
-                Some(id) => format!("-proxy-id {id}"),
-                None => format!("-sidecar-for {}", sidecar_for.unwrap_or("SERVICE")),
-            };
-            bail!(
-                "lictor cannot run Envoy yet, because the agent does not serve xDS. Run lictor's \
-                 own proxy with 'lictor connect proxy {subject}', or add -bootstrap to print the \
-                 bootstrap file."
-            );
+        } else {
+            self.envoy.prometheus.check()?;
         }
         if let Some(namespace) = non_empty_flag(&self.namespace).filter(|name| *name != "default") {
             bail!(
@@ -167,6 +170,81 @@ impl EnvoyCommand {
             "A bootstrap file contains no limits. Pass --memory-mib and --max-connections to \
              lictor-sidecar."
         );
+        ensure!(
+            is_gateway || !self.limits.is_any_set(),
+            "-memory-mib and -max-connections do not apply to Envoy. Remove them, or run lictor's \
+             own proxy with '{}'.",
+            self.equivalent_proxy_command()
+        );
+        Ok(())
+    }
+
+    fn unused_flag_warnings(&self) -> Vec<String> {
+        let is_gateway = self.gateway_flags.kind().is_some();
+        let has_version = non_empty_flag(&self.envoy.envoy_version).is_some();
+        let (mut unused, cause) = if is_gateway {
+            (self.envoy.set_flags(), "-gateway")
+        } else if self.bootstrap {
+            (self.envoy.set_launch_flags(), "-bootstrap")
+        } else if has_version && self.envoy.ignore_envoy_compatibility {
+            (vec!["-envoy-version"], "-ignore-envoy-compatibility")
+        } else {
+            (Vec::new(), "")
+        };
+        if is_gateway && !self.bootstrap && self.enable_config_gen_logging {
+            unused.push("-enable-config-gen-logging");
+        }
+        let mut warnings = Vec::new();
+        if !unused.is_empty() {
+            let names = unused.join(", ");
+            warnings.push(format!("these flags have no effect with {cause}: {names}"));
+        }
+        if (is_gateway || self.bootstrap) && !self.envoy_arguments.is_empty() {
+            let arguments = self.envoy_arguments.join(" ");
+            warnings.push(format!("Envoy's arguments are ignored: {arguments:?}"));
+        }
+        warnings
+    }
+
+    /// Returns the command that runs this sidecar on lictor's proxy.
+    fn equivalent_proxy_command(&self) -> String {
+        let service = non_empty_flag(&self.sidecar_for).unwrap_or("SERVICE");
+        match non_empty_flag(&self.proxy_id) {
+            Some(id) => format!("lictor connect proxy -proxy-id {id}"),
+            None => format!("lictor connect proxy -sidecar-for {service}"),
+        }
+    }
+
+    /// Replaces this process with Envoy. Returns only on failure.
+    async fn run_envoy(&self) -> anyhow::Result<ExitCode> {
+        let program = non_empty_flag(&self.envoy.envoy_binary);
+        let envoy = Envoy::new(program, &self.envoy_arguments, self.equivalent_proxy_command())?;
+        if !self.envoy.ignore_envoy_compatibility {
+            let version = match non_empty_flag(&self.envoy.envoy_version) {
+                Some(version) => version.to_owned(),
+                None => envoy.probe_version().await?,
+            };
+            self.log_step(&format!("Envoy's version is {version}"));
+            launch::check_version(&version)?;
+        }
+        let document = Box::pin(self.build()).await?;
+        self.log_step(&format!("starting {:?}", envoy.program));
+        Err(envoy.exec(&document.to_string()))
+    }
+
+    fn log_step(&self, step: &str) {
+        if self.enable_config_gen_logging {
+            output::print_error_line(format!("==> {step}"));
+        }
+    }
+
+    /// Fails if Envoy is about to start with settings missing. With `-bootstrap` this only warns,
+    /// because the file may be for `lictor-sidecar`, which does not need those settings.
+    fn report_missing_settings(&self, errors: &[String]) -> anyhow::Result<()> {
+        ensure!(self.bootstrap || errors.is_empty(), "{}", errors.join("\n"));
+        for error in errors {
+            warn(format!("left out of the bootstrap file: {error}"));
+        }
         Ok(())
     }
 
@@ -177,11 +255,15 @@ impl EnvoyCommand {
             .or(self.gateway_flags.registration_flag())
     }
 
-    fn into_gateway_command(self) -> ProxyCommand {
+    fn into_gateway_command(self, kind: GatewayKind) -> ProxyCommand {
+        let kind = kind.to_possible_value();
+        output::print_error_line(format!(
+            "Note: gateways run on lictor's proxy, not on Envoy. The equivalent command is \
+             'lictor connect proxy -gateway {} ...'.",
+            kind.as_ref().map_or("KIND", |kind| kind.get_name())
+        ));
         if non_empty_flag(&self.grpc_ca_path).is_some() {
-            output::print_error_line(
-                "Warning: -grpc-ca-path is used only with -bootstrap; use -grpc-ca-file",
-            );
+            warn("-grpc-ca-path has no effect on a running gateway; use -grpc-ca-file");
         }
         ProxyCommand::for_gateway(GatewayArguments {
             gateway_flags: self.gateway_flags,
@@ -196,19 +278,26 @@ impl EnvoyCommand {
         })
     }
 
-    async fn build(&self) -> anyhow::Result<Bootstrap> {
+    /// Returns the bootstrap document, which includes the token.
+    async fn build(&self) -> anyhow::Result<Value> {
         let (api, client) = (self.agent.config()?, self.agent.client()?);
         let target = match self.gateway_flags.kind() {
             Some(kind) => Box::pin(self.gateway_target(kind, &client)).await?,
-            None => self.sidecar_target(&client).await?,
+            None => Box::pin(self.sidecar_target(&client)).await?,
         };
+        self.log_step(&format!("proxy {:?} serves {:?}", target.id, target.service));
         let address = match non_empty_flag(&self.grpc_addr) {
             Some(address) => address.to_owned(),
-            None => grpc_address(&client).await?,
+            None => lookup::grpc_address(&client).await?,
         };
         let (agent, tls) = self.agent(&address, &api)?;
         let token = api.token.read()?.filter(|token| !token.is_empty()).map(Secret::new);
-        Ok(Bootstrap {
+        self.log_step(&format!(
+            "the agent's gRPC address is {address} (TLS: {}, ACL token: {})",
+            tls.is_some(),
+            token.is_some()
+        ));
+        let bootstrap = Bootstrap {
             proxy_id: target.id,
             service: target.service,
             agent,
@@ -216,7 +305,14 @@ impl EnvoyCommand {
             token,
             admin: Some(self.admin_bind),
             gateway_health_listener: target.health_listener,
-        })
+        };
+        let Some(sidecar) = target.sidecar else { return Ok(bootstrap.to_value()) };
+        let keys = Vec::from_iter(sidecar.proxy.config.keys());
+        self.log_step(&format!("the proxy's Config has the keys {keys:?}"));
+        let Rendered { document, errors, warnings } = sidecar.render(&bootstrap, &self.envoy)?;
+        warnings.iter().for_each(warn);
+        self.report_missing_settings(&errors)?;
+        Ok(document)
     }
 
     async fn sidecar_target(&self, client: &Client) -> anyhow::Result<Target> {
@@ -227,11 +323,21 @@ impl EnvoyCommand {
                 bail!("No proxy ID specified. Give -proxy-id, -sidecar-for or -gateway.")
             }
         };
-        let service = match self.no_central_config {
-            true => id.clone(),
-            false => look_up_service_name(client, &id).await?,
-        };
-        Ok(Target { id, service, health_listener: None })
+        if self.no_central_config {
+            let (service, sidecar) = (id.clone(), Some(Sidecar::default()));
+            return Ok(Target { id, service, health_listener: None, sidecar });
+        }
+        self.log_step(&format!("looking up proxy {id:?} and proxy-defaults"));
+        let found = lookup::sidecar(client, &id).await?;
+        let mut sidecar =
+            Sidecar { datacenter: found.datacenter, proxy: found.proxy.unwrap_or_default() };
+        match lookup::default_config(client).await {
+            Ok(defaults) => sidecar.merge_defaults(defaults),
+            Err(error) => self
+                .report_missing_settings(&[format!("proxy-defaults cannot be read: {error:#}")])?,
+        }
+        let service = sidecar.proxy.destination_service_name.clone();
+        Ok(Target { id, service, health_listener: None, sidecar: Some(sidecar) })
     }
 
     async fn gateway_target(&self, kind: GatewayKind, client: &Client) -> anyhow::Result<Target> {
@@ -241,6 +347,7 @@ impl EnvoyCommand {
                 id: id.to_owned(),
                 service: service.unwrap_or(id).to_owned(),
                 health_listener: self.gateway_flags.health_listener(kind)?,
+                sidecar: None,
             });
         }
         let selection = Selection { service, proxy_id, register: self.register };
@@ -249,6 +356,7 @@ impl EnvoyCommand {
             id: gateway.id,
             service: gateway.service,
             health_listener: gateway.health_listener,
+            sidecar: None,
         })
     }
 
@@ -271,8 +379,8 @@ impl EnvoyCommand {
                     )
                 })?;
                 if has_grpc_ca && !has_tls {
-                    output::print_error_line(format!(
-                        "Warning: the gRPC CA is not used, because {address} does not begin with https://"
+                    warn(format!(
+                        "the gRPC CA is not used, because {address} does not begin with https://"
                     ));
                 }
                 (AgentAddress::Tcp(host.clone(), port), has_tls, Some(host))
@@ -283,35 +391,18 @@ impl EnvoyCommand {
         }
         let (file, directory) =
             if has_grpc_ca { grpc_ca } else { (api.ca_file.clone(), api.ca_path.clone()) };
+        ensure!(
+            file.is_some() || directory.is_some(),
+            "gRPC over TLS needs the agent's CA; give -grpc-ca-file"
+        );
         let ca_pem = read_ca(file, directory.as_deref())?;
         let server_name = api.tls_server_name.clone().or(host);
         Ok((agent, Some(AgentTls { ca_pem, server_name })))
     }
 }
 
-/// Returns the name of the service behind a registered sidecar. Nomad retries this command until
-/// the lookup succeeds, so the sidecar never starts before it is registered.
-async fn look_up_service_name(client: &Client, id: &str) -> anyhow::Result<String> {
-    let found = client.get_json(&format!("/v1/agent/service/{}", escape(id)), &[]).await;
-    let found: AgentService = found.with_context(|| format!("looking up proxy {id:?}"))?;
-    match found.kind {
-        ServiceKind::ConnectProxy => Ok(found.proxy.unwrap_or_default().destination_service_name),
-        ServiceKind::Typical => bail!("service {id:?} is not a proxy; did you mean -sidecar-for?"),
-        _ => bail!("service {id:?} is a gateway; add -gateway with its kind"),
-    }
-}
-
-/// Looks up the agent's gRPC port. The plaintext port is preferred, because it needs no CA.
-async fn grpc_address(client: &Client) -> anyhow::Result<String> {
-    let own: AgentSelf = (client.get_json("/v1/agent/self", &[]).await)
-        .context("looking up the agent's gRPC port; give -grpc-addr to skip this")?;
-    match own.xds.ports {
-        GrpcPorts { tls: port @ 1.., plaintext: ..=0 } => Ok(format!("https://127.0.0.1:{port}")),
-        GrpcPorts { plaintext: port @ 1.., .. } => Ok(format!("127.0.0.1:{port}")),
-        _ => bail!(
-            "the agent has no gRPC port; set ports.grpc or ports.grpc_tls in its configuration"
-        ),
-    }
+fn warn(warning: impl AsRef<str>) {
+    output::print_error_line(format!("Warning: {}", warning.as_ref()));
 }
 
 /// Parses an address into its host, its port and whether it uses TLS.
@@ -339,7 +430,7 @@ fn read_ca(file: Option<PathBuf>, directory: Option<&Path>) -> anyhow::Result<St
         listed.sort();
         files.extend(listed.into_iter().filter(|path| path.is_file()));
     }
-    ensure!(!files.is_empty(), "gRPC over TLS needs the agent's CA; give -grpc-ca-file");
+    ensure!(!files.is_empty(), "the CA directory has no files");
     // Only certificates are copied: a key in the same file must not end up in the bootstrap.
     let mut certificates = Vec::new();
     for path in &files {

@@ -1,14 +1,122 @@
 use lictor_api::error::chain;
 use lictor_cli::go_flags::parse;
+use serde_json::json;
 
 use super::*;
 
-/// Builds a bootstrap without an agent.
-async fn build(flags: &str) -> Result<Bootstrap, String> {
+fn command(flags: &str) -> EnvoyCommand {
     let words = format!("-bootstrap -no-central-config -proxy-id web-proxy {flags}");
-    let subcommand: EnvoyCommand = parse(&words.split(' ').collect::<Vec<_>>()).unwrap();
+    parse(&words.split_whitespace().collect::<Vec<_>>()).unwrap()
+}
+
+/// Builds a bootstrap without an agent, and reads it as `lictor-sidecar` does.
+async fn build(flags: &str) -> Result<Bootstrap, String> {
+    let subcommand = command(flags);
     subcommand.check_flags().map_err(|error| chain(error.as_ref()))?;
-    subcommand.build().await.map_err(|error| chain(error.as_ref()))
+    let document = subcommand.build().await.map_err(|error| chain(error.as_ref()))?;
+    Ok(Bootstrap::from_json(document.to_string().as_bytes()).unwrap())
+}
+
+/// Renders the bootstrap of the service `web` with the given `Config`.
+fn render(config: &Value, flags: &str) -> Rendered {
+    let subcommand = command(flags);
+    let bootstrap = Bootstrap {
+        proxy_id: "web-proxy".to_owned(),
+        service: "web".to_owned(),
+        agent: AgentAddress::Unix("s".into()),
+        tls: None,
+        token: None,
+        admin: Some(subcommand.admin_bind),
+        gateway_health_listener: None,
+    };
+    let mut sidecar = Sidecar { datacenter: "dc1".to_owned(), ..Sidecar::default() };
+    sidecar.merge_defaults(config.as_object().unwrap().clone());
+    let rendered = sidecar.render(&bootstrap, &subcommand.envoy).unwrap();
+    assert_eq!(Bootstrap::from_json(rendered.document.to_string().as_bytes()).unwrap(), bootstrap);
+    rendered
+}
+
+fn names(list: &Value) -> Vec<&str> {
+    list.as_array().unwrap().iter().map(|item| item["name"].as_str().unwrap()).collect()
+}
+
+#[test]
+fn listeners_forward_to_the_admin_port_or_the_backend() {
+    let config = json!({
+        "envoy_prometheus_bind_addr": ":9102",
+        "envoy_ready_bind_addr": ":9103",
+        "envoy_extra_static_clusters_json": "{\"name\": \"self_admin\"}",
+    });
+    let flags = "-admin-bind :19000 -prometheus-backend-port 20100 \
+                 -envoy-ready-bind-address ::1 -envoy-ready-bind-port 9104";
+    let resources = render(&config, flags).document["static_resources"].clone();
+    let (clusters, listeners) = (&resources["clusters"], &resources["listeners"]);
+    assert_eq!(names(clusters), ["local_agent", "prometheus_backend", "self_admin"]);
+    assert_eq!(names(listeners), ["envoy_prometheus_metrics_listener", "envoy_ready_listener"]);
+    let address = |text: &str| message::socket_address(text.parse().unwrap());
+    let backend = &clusters[1]["load_assignment"]["endpoints"][0]["lb_endpoints"][0]["endpoint"];
+    assert_eq!(backend["address"], address("127.0.0.1:20100"));
+    assert_eq!(listeners[1]["address"], address("[::1]:9104"));
+
+    let errors = render(&config, "-admin-bind :0").errors;
+    assert!(errors.concat().contains("-admin-bind"), "{errors:?}");
+}
+
+#[test]
+fn custom_tags_replace_default_tags() {
+    let config = json!({ "envoy_stats_tags": ["local_cluster=a", "consul.upstream.service=b"] });
+    let document = render(&config, "").document;
+    let tags = document["stats_config"]["stats_tags"].as_array().unwrap();
+    for (name, value) in [
+        ("local_cluster", "a"),
+        ("consul.upstream.service", "b"),
+        ("consul.source.service", "web"),
+        ("consul.source.datacenter", "dc1"),
+    ] {
+        let found = Vec::from_iter(tags.iter().filter(|tag| tag["tag_name"] == name));
+        assert_eq!(found, [&json!({ "tag_name": name, "fixed_value": value })]);
+    }
+}
+
+#[test]
+fn invalid_key_stops_envoy_but_not_the_bootstrap_file() {
+    let rendered = render(&json!({ "envoy_statsd_url": "statsd" }), "");
+    assert!(rendered.document["stats_sinks"].is_null());
+    command("").report_missing_settings(&rendered.errors).unwrap();
+    let error = command("-bootstrap=false").report_missing_settings(&rendered.errors).unwrap_err();
+    assert!(error.to_string().starts_with("envoy_statsd_url"), "{error}");
+}
+
+#[test]
+fn warns_about_settings_without_effect() {
+    for (config, flags, expected) in [
+        (json!({ "envoy_bootstrap_json_tpl": "{}" }), "", "envoy_bootstrap_json_tpl"),
+        (json!({ "envoy_public_listener_json": "{}" }), "", "envoy_public_listener_json"),
+        (json!({ "envoy_stats_config_json": "{}", "envoy_stats_tags": ["a"] }), "", "stats_tags"),
+        (json!({}), "-prometheus-scrape-path /m", "-prometheus-scrape-path"),
+        (json!({}), "-envoy-ready-bind-port 1", "unless both are set"),
+    ] {
+        let warnings = render(&config, flags).warnings;
+        assert!(warnings.len() == 1 && warnings[0].contains(expected), "{warnings:?}");
+    }
+}
+
+#[test]
+fn warns_about_flags_without_effect() {
+    let warnings = |flags: &str| command(flags).unused_flag_warnings();
+    assert!(warnings("-bootstrap=false -envoy-binary e -- -l debug").is_empty());
+    for (flags, expected) in [
+        ("-envoy-binary e -admin-access-log-path a", "-bootstrap: -envoy-binary"),
+        (
+            "-gateway api -envoy-binary e -prometheus-ca-file c",
+            "-envoy-binary, -prometheus-ca-file",
+        ),
+        ("-bootstrap=false -envoy-version 1 -ignore-envoy-compatibility", ": -envoy-version"),
+        ("-- -l debug", "ignored: \"-l debug\""),
+    ] {
+        let warnings = warnings(flags);
+        assert!(warnings.len() == 1 && warnings[0].ends_with(expected), "{warnings:?}");
+    }
 }
 
 #[tokio::test]
@@ -70,7 +178,11 @@ async fn reports_invalid_flags() {
         ("-grpc-addr https://agent:8503", "give -grpc-ca-file"),
         ("-grpc-addr unix://s -grpc-ca-file /dev/null", "found no PEM certificate"),
         ("-grpc-addr unix://s -namespace shop", "\"shop\" does not exist"),
-        ("-bootstrap=false", "'lictor connect proxy -proxy-id web-proxy'"),
+        ("-bootstrap=false -memory-mib 64", "'lictor connect proxy -proxy-id web-proxy'"),
+        ("-prometheus-scrape-path metrics", "such as /metrics"),
+        ("-prometheus-cert-file c", "requires both"),
+        ("-prometheus-ca-file c", "requires both"),
+        ("-grpc-addr unix://s -envoy-ready-bind-address web", "must be an IP address"),
         ("-register", "-register requires -gateway"),
         ("-gateway api -sidecar-for web", "-sidecar-for cannot be used with -gateway"),
         ("-gateway mesh -expose-servers", "-expose-servers is not supported"),

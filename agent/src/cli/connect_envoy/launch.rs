@@ -1,0 +1,206 @@
+//! Checks Envoy's version and replaces this process with Envoy.
+//!
+//! INVARIANT: the bootstrap contains the ACL token, so it is neither in the arguments nor on disk.
+//! Envoy inherits it as a memory file.
+
+use std::{
+    fs::File,
+    io::{self, Write as _},
+    os::{fd::AsRawFd as _, unix::process::CommandExt as _},
+    process::Command,
+    time::Duration,
+};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use lictor_api::envoy_settings::SUPPORTED_ENVOY_VERSIONS;
+use rustix::fs::{MemfdFlags, memfd_create};
+
+const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
+const DISABLE_HOT_RESTART: &str = "--disable-hot-restart";
+/// With one of these arguments, the user has decided whether Envoy uses hot restart.
+const HOT_RESTART_ARGUMENTS: [&str; 5] = [
+    DISABLE_HOT_RESTART,
+    "--restart-epoch",
+    "--hot-restart-version",
+    "--base-id",
+    "--use-dynamic-base-id",
+];
+const SKIP_CHECK_ADVICE: &str = "add -ignore-envoy-compatibility to skip this check";
+
+/// An Envoy program with its arguments.
+#[derive(Debug)]
+pub(super) struct Envoy {
+    pub(super) program: String,
+    arguments: Vec<String>,
+    /// The command that runs lictor's proxy instead.
+    alternative: String,
+}
+
+impl Envoy {
+    /// Rejects the user's `arguments` if they name another bootstrap file.
+    pub(super) fn new(
+        program: Option<&str>,
+        arguments: &[String],
+        alternative: String,
+    ) -> anyhow::Result<Self> {
+        let names = Vec::from_iter(arguments.iter().filter_map(|it| it.split(['=', ' ']).next()));
+        if let Some(name) = names.iter().find(|name| matches!(**name, "-c" | "--config-path")) {
+            bail!(
+                "Envoy's argument {name} is not allowed, because this command generates the \
+                 bootstrap. To edit the file, print it with -bootstrap and run Envoy yourself."
+            );
+        }
+        let mut all = Vec::new();
+        // Hot restart allows only one Envoy per base ID on a machine.
+        if !names.iter().any(|name| HOT_RESTART_ARGUMENTS.contains(name)) {
+            all.push(DISABLE_HOT_RESTART.to_owned());
+        }
+        all.extend_from_slice(arguments);
+        Ok(Self { program: program.unwrap_or("envoy").to_owned(), arguments: all, alternative })
+    }
+
+    /// Runs `envoy --version` and returns the version.
+    pub(super) async fn probe_version(&self) -> anyhow::Result<String> {
+        let mut command = tokio::process::Command::new(&self.program);
+        command.arg("--version").kill_on_drop(true);
+        let name = format!("'{} --version'", self.program);
+        let finished = tokio::time::timeout(VERSION_TIMEOUT, command.output()).await.ok();
+        let output = finished
+            .with_context(|| format!("{name} timed out; {SKIP_CHECK_ADVICE}"))?
+            .map_err(|error| self.start_error(error))?;
+        ensure!(
+            output.status.success(),
+            "{name} failed ({}): {}",
+            output.status,
+            String::from_utf8_lossy(&output.stderr).trim()
+        );
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let version = find_version(&printed)
+            .with_context(|| format!("{name} printed no Envoy version; {SKIP_CHECK_ADVICE}"))?;
+        Ok(version.to_owned())
+    }
+
+    /// Replaces this process with Envoy. Returns only on failure.
+    pub(super) fn exec(&self, bootstrap: &str) -> anyhow::Error {
+        let file = match inheritable_memory_file(bootstrap) {
+            Ok(file) => file,
+            Err(error) => return anyhow!(error).context("writing the bootstrap to a memory file"),
+        };
+        let mut command = Command::new(&self.program);
+        command.arg("--config-path").arg(format!("/dev/fd/{}", file.as_raw_fd()));
+        self.start_error(command.args(&self.arguments).exec())
+    }
+
+    fn start_error(&self, error: io::Error) -> anyhow::Error {
+        let Self { program, alternative, .. } = self;
+        if error.kind() != io::ErrorKind::NotFound {
+            return anyhow!(error).context(format!("starting {program:?}"));
+        }
+        anyhow!(
+            "Envoy was not found as {program:?}. Install it on PATH, give its path with \
+             -envoy-binary, or run lictor's own proxy with '{alternative}'."
+        )
+    }
+}
+
+/// Fails unless the minor version of `version` is supported.
+pub(super) fn check_version(version: &str) -> anyhow::Result<()> {
+    let minor = minor_version(version)
+        .with_context(|| format!("-envoy-version {version:?} must be a version such as 1.40.2"))?;
+    let supported = Vec::from_iter(SUPPORTED_ENVOY_VERSIONS.into_iter().filter_map(minor_version));
+    let names = Vec::from_iter(supported.iter().map(|(major, minor)| format!("{major}.{minor}")));
+    ensure!(
+        supported.contains(&minor),
+        "Envoy {version} is not supported. Install one of the versions {}, or {SKIP_CHECK_ADVICE}.",
+        names.join(", ")
+    );
+    Ok(())
+}
+
+/// Finds the version in `PROGRAM  version: COMMIT/VERSION/STATE/BUILD/TLS`.
+fn find_version(printed: &str) -> Option<&str> {
+    let (_, build) = printed.rsplit_once("version: ")?;
+    build.split('/').nth(1).filter(|version| minor_version(version).is_some())
+}
+
+fn minor_version(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.trim_start_matches('v').split(['.', '-']);
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+fn inheritable_memory_file(content: &str) -> io::Result<File> {
+    let mut file = File::from(memfd_create("envoy-bootstrap", MemfdFlags::empty())?);
+    file.write_all(content.as_bytes())?;
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn envoy(program: &str, arguments: &str) -> anyhow::Result<Envoy> {
+        let arguments = Vec::from_iter(arguments.split_whitespace().map(str::to_owned));
+        Envoy::new(Some(program), &arguments, "lictor connect proxy".to_owned())
+    }
+
+    #[test]
+    fn disables_hot_restart_unless_the_user_decides() {
+        let arguments = |given: &str| envoy("envoy", given).unwrap().arguments.join(" ");
+        assert_eq!(arguments(""), "--disable-hot-restart");
+        assert_eq!(arguments("--concurrency 1"), "--disable-hot-restart --concurrency 1");
+        for given in [
+            "-l debug --disable-hot-restart",
+            "--restart-epoch 1",
+            "--restart-epoch=1",
+            "--hot-restart-version",
+            "--base-id=2",
+            "--use-dynamic-base-id",
+        ] {
+            assert_eq!(arguments(given), given);
+        }
+    }
+
+    #[test]
+    fn rejects_another_bootstrap_file() {
+        for given in ["-c a.json", "-l info --config-path a.json", "--config-path=a.json"] {
+            let message = envoy("envoy", given).unwrap_err().to_string();
+            assert!(message.contains("print it with -bootstrap"), "{given}: {message}");
+        }
+    }
+
+    #[test]
+    fn finds_the_version_in_envoys_output() {
+        for (printed, expected) in [
+            ("\n/opt/1.2/envoy  version: b2d8/1.40.2/Clean/RELEASE/BoringSSL\n\n", Some("1.40.2")),
+            ("envoy  version: b2d8/1.41.0-dev/Modified/DEBUG/BoringSSL", Some("1.41.0-dev")),
+            ("envoy  version: b2d8/Clean", None),
+            ("lictor 1.0.0", None),
+        ] {
+            assert_eq!(find_version(printed), expected, "{printed}");
+        }
+    }
+
+    #[test]
+    fn accepts_every_patch_release_of_a_supported_minor_version() {
+        for version in SUPPORTED_ENVOY_VERSIONS {
+            let (minor, _) = version.rsplit_once('.').unwrap();
+            check_version(&format!("{minor}.99")).unwrap();
+            check_version(&format!("v{minor}")).unwrap();
+        }
+        for (version, expected) in [
+            ("1.4.0", "-ignore-envoy-compatibility"),
+            ("2.40.0", "is not supported"),
+            ("latest", "must be a version"),
+        ] {
+            let message = check_version(version).unwrap_err().to_string();
+            assert!(message.contains(expected), "{version}: {message}");
+        }
+    }
+
+    #[tokio::test]
+    async fn missing_program_names_the_alternative() {
+        let envoy = envoy("/nonexistent/envoy", "").unwrap();
+        let message = envoy.probe_version().await.unwrap_err().to_string();
+        assert!(message.contains("'lictor connect proxy'"), "{message}");
+    }
+}

@@ -1,0 +1,86 @@
+//! The requests that `connect envoy` sends to the agent's HTTP API.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use http::StatusCode;
+use lictor_api::{
+    client::{Client, escape},
+    types::{agent::AgentService, catalog::ServiceKind},
+};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+/// Nomad retries the whole command for only a minute, so an unavailable server must not block it.
+const PROXY_DEFAULTS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The gRPC ports in the response of `/v1/agent/self`. A disabled port is -1.
+#[derive(Deserialize)]
+struct AgentSelf {
+    #[serde(rename = "xDS")]
+    xds: Xds,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Xds {
+    ports: GrpcPorts,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct GrpcPorts {
+    plaintext: i32,
+    #[serde(rename = "TLS")]
+    tls: i32,
+}
+
+/// Returns the registration of a sidecar. Nomad retries this command until the lookup succeeds, so
+/// the sidecar never starts before it is registered.
+pub(super) async fn sidecar(client: &Client, id: &str) -> anyhow::Result<AgentService> {
+    let found = client.get_json(&format!("/v1/agent/service/{}", escape(id)), &[]).await;
+    let found: AgentService = found.with_context(|| format!("looking up proxy {id:?}"))?;
+    match found.kind {
+        ServiceKind::ConnectProxy => Ok(found),
+        ServiceKind::Typical => bail!("service {id:?} is not a proxy; did you mean -sidecar-for?"),
+        _ => bail!("service {id:?} is a gateway; add -gateway with its kind"),
+    }
+}
+
+/// Returns the `Config` of the `proxy-defaults` entry, which the agent does not merge into a local
+/// registration. Every token may read the entry, and a stale read needs no leader.
+pub(super) async fn default_config(client: &Client) -> anyhow::Result<Map<String, Value>> {
+    let client = client.clone().with_timeout(PROXY_DEFAULTS_TIMEOUT);
+    let response = client.get("/v1/config/proxy-defaults/global", &[("stale", "")]).await?;
+    if response.status == StatusCode::NOT_FOUND {
+        return Ok(Map::new());
+    }
+    let entry = response.success()?.document()?;
+    Ok(entry["Config"].as_object().cloned().unwrap_or_default())
+}
+
+/// Looks up the agent's gRPC port. The plaintext port is preferred, because it needs no CA.
+pub(super) async fn grpc_address(client: &Client) -> anyhow::Result<String> {
+    let own: AgentSelf = (client.get_json("/v1/agent/self", &[]).await)
+        .context("looking up the agent's gRPC port; give -grpc-addr to skip this")?;
+    match own.xds.ports {
+        GrpcPorts { tls: port @ 1.., plaintext: ..=0 } => Ok(format!("https://127.0.0.1:{port}")),
+        GrpcPorts { plaintext: port @ 1.., .. } => Ok(format!("127.0.0.1:{port}")),
+        _ => bail!(
+            "the agent has no gRPC port; set ports.grpc or ports.grpc_tls in its configuration"
+        ),
+    }
+}
+
+/// Fails unless `name` is the agent's node name.
+pub(super) async fn check_node_name(client: &Client, name: &str) -> anyhow::Result<()> {
+    let read = async { client.get("/v1/agent/self", &[]).await?.success()?.document() };
+    let own = read.await.context("looking up the agent's node; remove -node-name to skip this")?;
+    let node = own["Config"]["NodeName"].as_str().unwrap_or_default();
+    ensure!(
+        node.eq_ignore_ascii_case(name),
+        "-node-name {name:?} is not the agent's node {node:?}. A proxy must use the agent on which \
+         it is registered; select that agent with -http-addr and -grpc-addr."
+    );
+    Ok(())
+}
