@@ -47,7 +47,7 @@ const NO_PEERING_MESSAGE: &str = "Cluster peering is not supported. For service 
 /// Commands of Consul and Consul Enterprise that lictor does not implement. Each element holds the
 /// words of a command and a message that names the alternative.
 const UNSUPPORTED_CONSUL_COMMANDS: [(&str, &str); 11] = [
-    ("connect envoy pipe-bootstrap", "Run 'lictor connect proxy -sidecar-for SERVICE' instead."),
+    ("connect envoy pipe-bootstrap", "Run 'lictor connect envoy -sidecar-for SERVICE'."),
     ("license", "No license key is needed."),
     (
         "namespace",

@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use lictor_api::{
     mesh::v1::{WatchRequest, watch_request::Subject},
-    types::catalog::NodeService,
+    types::catalog::{NodeService, ServiceKind},
 };
 use lictor_node::Agent;
 use lictor_xds::{Greeting, Node};
@@ -155,8 +155,13 @@ fn capabilities() -> WatchRequest {
 }
 
 fn describe_gateway(gateway: &NodeService) -> String {
-    let (id, kind) = (&gateway.id, gateway.kind.to_string());
-    let kind = kind.trim_end_matches("-gateway");
+    let kind = match gateway.kind {
+        ServiceKind::IngressGateway => "ingress",
+        ServiceKind::ApiGateway => "api",
+        ServiceKind::TerminatingGateway => "terminating",
+        _ => "mesh",
+    };
+    let id = &gateway.id;
     format!(
         "Envoy cannot run the gateway {id}; run 'lictor connect proxy -gateway {kind} -proxy-id \
          {id}', or set Nomad's connect.gateway_image to the image of lictor-sidecar"

@@ -52,7 +52,7 @@ pub(crate) fn translate(
         (destinations, ports, passes_through) = (Vec::new(), BTreeSet::new(), false);
     }
     // Envoy compares the port first, and does not fall back to the chains without a port.
-    let all_ports = iter::once(None).chain(ports);
+    let all_ports = iter::once(None).chain(ports.iter().copied());
     let mut selections = select_virtual_addresses(routes, all_ports, &mut group);
     selections.extend(destinations);
     remove_duplicates(&mut selections);

@@ -60,8 +60,7 @@ fn certificate_finding(
             let text = format!(
                 "the certificate of the Envoy at {at} is not checked: the TLS 1.3 handshake failed"
             );
-            let mend = "check that no other program uses the port, and that TLSMaxVersion in the \
-                        mesh entry allows TLS 1.3";
+            let mend = "check that no other program uses the port; see Envoy's log";
             return Finding::new(Verdict::Warning, "certificate", text, mend);
         }
         SidecarProbe::NotSidecar => {
