@@ -19,6 +19,7 @@ use lictor_api::{
     mesh::v1::{WatchRequest, watch_request::Subject},
     types::catalog::{NodeService, ServiceKind},
 };
+use lictor_http::server::{MAX_XDS_REQUEST_BYTES, XDS_SERVICE};
 use lictor_node::Agent;
 use lictor_xds::{Greeting, Node};
 use prost::Message as _;
@@ -40,8 +41,6 @@ const DELTA_PATH: &str =
     "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 /// gRPC metadata key with the name of the client agent that relays a stream.
 const NODE_KEY: &str = "x-lictor-node-bin";
-/// Maximum size of a request. After a reconnect, one request lists all clusters or endpoints.
-const MAX_REQUEST_BYTES: usize = 2 << 20;
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -83,7 +82,7 @@ impl XdsService {
 }
 
 impl NamedService for XdsService {
-    const NAME: &'static str = "envoy.service.discovery.v3.AggregatedDiscoveryService";
+    const NAME: &'static str = XDS_SERVICE;
 }
 
 impl Service<http::Request<Body>> for XdsService {
@@ -131,7 +130,7 @@ impl XdsServer {
 impl Opening {
     /// Decodes only the node, because the caller is not authorized yet.
     async fn read(body: Body) -> Result<Self, Status> {
-        let mut rest = request_messages(body, MAX_REQUEST_BYTES);
+        let mut rest = request_messages(body, MAX_XDS_REQUEST_BYTES);
         let first = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, rest.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("the stream has sent no request"));
         let first = first??.unwrap_or_default();

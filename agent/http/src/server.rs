@@ -99,6 +99,10 @@ const MAX_HEADER_BYTES: usize = 64 << 10;
 /// HTTP/2: maximum number of concurrent requests per connection. Clients open another connection
 /// for more. RFC 9113 section 6.5.2 recommends at least 100.
 pub const MAX_STREAMS: u32 = 100;
+/// The gRPC service for Envoy, whose requests are streams.
+pub const XDS_SERVICE: &str = "envoy.service.discovery.v3.AggregatedDiscoveryService";
+/// Maximum size of an xDS request. After a reconnect, one request lists all clusters or endpoints.
+pub const MAX_XDS_REQUEST_BYTES: usize = 2 << 20;
 /// HTTP/2: flow control windows, which limit the unread body bytes that hyper buffers.
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 256 << 10;

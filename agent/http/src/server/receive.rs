@@ -15,7 +15,7 @@ use lictor_core::acl::Access;
 use tokio::sync::SemaphorePermit;
 use tonic::{Status, codegen::Service, service::Routes};
 
-use super::Server;
+use super::{MAX_XDS_REQUEST_BYTES, Server, XDS_SERVICE};
 use crate::{
     Context, HttpError, Peer, Request, Response,
     body::{self, Reservation, SizeLimits},
@@ -99,13 +99,17 @@ impl Server {
         self.bodies.receive(budget_address(peer), incoming, size).await
     }
 
-    /// Returns the body of a stream of traffic reports. It is read only when the service polls it.
-    fn report_stream_body(self: Arc<Self>, incoming: Incoming, peer: Peer) -> tonic::body::Body {
+    /// Returns the body of a gRPC stream. It is read only when the service polls it.
+    fn stream_body(
+        self: Arc<Self>,
+        incoming: Incoming,
+        peer: Peer,
+        limit: usize,
+    ) -> tonic::body::Body {
         let address = budget_address(peer);
         let frames =
             stream::try_unfold((self, incoming), move |(server, mut incoming)| async move {
-                let received =
-                    server.bodies.receive_grpc_messages(address, &mut incoming, MAX_REPORT_BYTES);
+                let received = server.bodies.receive_grpc_messages(address, &mut incoming, limit);
                 match received.await {
                     Ok(messages) => Ok(messages.map(|it| (Frame::data(it), (server, incoming)))),
                     Err(error) => Err(Status::resource_exhausted(error.to_string())),
@@ -126,8 +130,11 @@ impl Server {
         let (mut head, mut incoming) = request.into_parts();
         head.extensions.insert(peer);
         head.extensions.insert(self.streams);
-        let (body, _share) = if head.uri.path() == REPORT_PATH {
-            (self.clone().report_stream_body(incoming, peer), None)
+        let path = head.uri.path();
+        let is_xds = path.split('/').nth(1) == Some(XDS_SERVICE);
+        let (body, _share) = if is_xds || path == REPORT_PATH {
+            let limit = if is_xds { MAX_XDS_REQUEST_BYTES } else { MAX_REPORT_BYTES };
+            (self.clone().stream_body(incoming, peer, limit), None)
         } else {
             match self.receive_body(&mut incoming, peer).await {
                 Ok((message, share)) => (tonic::body::Body::new(Full::new(message)), Some(share)),
