@@ -1,10 +1,11 @@
-//! Nomad's Connect jobs on a real Nomad, with `lictor-sidecar` in place of Envoy.
+//! Nomad's Connect jobs on a real Nomad, with `lictor-sidecar` or Envoy.
 
 mod host;
 
 use std::path::Path;
 
 use harness::{Network, binary::binary, tools};
+use lictor_api::envoy_settings::SUPPORTED_ENVOY_VERSIONS;
 use serde_json::{Value, json};
 
 use host::{ADDRESS, Host};
@@ -70,6 +71,13 @@ fn fetch_front_page_command() -> String {
     format!("curl -sf -m 8 http://{ADDRESS}:8080/ || echo failed")
 }
 
+fn exposed_check() -> Value {
+    json!([{
+        "Name": "alive", "Type": "http", "Path": "/healthz", "Expose": true,
+        "Interval": NANOS_PER_SECOND, "Timeout": NANOS_PER_SECOND,
+    }])
+}
+
 fn wait_for_sidecar(host: &Host, service: &str) {
     host.wait_for(&Host::query(&format!("health/connect/{service}?passing"), "length"), "1");
 }
@@ -129,10 +137,7 @@ fn exposed_check_passes_and_exposes_no_other_path() {
     let network = Network::new();
     let host = Host::start(&network, false);
     let mut api = task_group(&host, "api", "secret", &[], &json!({}));
-    api["Services"][0]["Checks"] = json!([{
-        "Name": "alive", "Type": "http", "Path": "/healthz", "Expose": true,
-        "Interval": NANOS_PER_SECOND, "Timeout": NANOS_PER_SECOND,
-    }]);
+    api["Services"][0]["Checks"] = exposed_check();
     host.submit(&[api]);
     host.wait_for(&Host::query("health/checks/api", "map(.Status)"), r#"["passing"]"#);
     let port = host
@@ -145,13 +150,35 @@ fn exposed_check_passes_and_exposes_no_other_path() {
 fn transparent_job_reaches_virtual_name() {
     let network = Network::new();
     let host = Host::start(&network, false);
+    check_transparent_job(&host, "lictor-sidecar");
+}
+
+#[test]
+fn envoy_runs_a_transparent_job_with_an_exposed_check() {
+    let envoy = tools::envoy();
+    let network = Network::new();
+    let host = Host::start(&network, false);
+    // The sidecar's user may not read the cache.
+    std::fs::copy(envoy, host.machine.dir().join("bin/envoy")).unwrap();
+    check_transparent_job(&host, "envoy");
+    let versions = Host::query("agent/self", ".xDS.SupportedProxies.envoy[0]");
+    assert_eq!(host.run(&versions), SUPPORTED_ENVOY_VERSIONS[0]);
+}
+
+/// `japan` gets traffic only while its exposed check passes.
+fn check_transparent_job(host: &Host, program: &str) {
+    let sidecar = sidecar_task(&host.machine.dir().join("bin").join(program));
+    let mut japan = task_group(host, "japan", "Japan", &[], &json!({}));
+    japan["Services"][0]["Connect"]["SidecarTask"] = sidecar.clone();
+    japan["Services"][0]["Checks"] = exposed_check();
     let transparent =
         json!({ "TransparentProxy": { "UID": NOBODY_USER_ID, "ExcludeInboundPorts": ["http"] } });
     let mut front =
-        task_group(&host, "front", "Hello ", &["http://japan.virtual.consul:80"], &transparent);
+        task_group(host, "front", "Hello ", &["http://japan.virtual.consul:80"], &transparent);
     publish_port(&mut front);
+    front["Services"][0]["Connect"]["SidecarTask"] = sidecar;
     front["Services"][0]["Connect"]["SidecarTask"]["User"] = json!("nobody");
-    host.submit(&[front, task_group(&host, "japan", "Japan", &[], &json!({}))]);
+    host.submit(&[front, japan]);
     host.wait_for(&fetch_front_page_command(), "Hello Japan");
     host.must("consul intention create -deny front japan");
     host.wait_for(&fetch_front_page_command(), "failed");
@@ -262,7 +289,7 @@ fn cni_plugin_checks_rules_and_reports_json_errors() {
 /// Compares the memory of four idle sidecars with four idle Envoys in the same job.
 ///
 /// PSS divides shared code among the processes, while RSS shows the cost of a single process. Envoy
-/// runs with only its bootstrap file and no listeners, so its numbers are lower bounds.
+/// runs without upstreams, so its numbers are lower bounds.
 #[test]
 #[ignore = "a measurement: run it with --ignored --nocapture"]
 fn idle_sidecar_memory_beside_envoy() {

@@ -32,6 +32,7 @@ mod stored;
 mod template;
 mod tls_records;
 mod trace_headers;
+mod xds;
 
 /// Defines a test for each `name: property, [dictionary tokens]`.
 ///
@@ -60,6 +61,7 @@ targets! {
     upstream: api::check_upstream_list_round_trip, [":", "?", "&", "=", ",", ".svc", ".dc", "local_bind_address=", "::1", "dc="];
     auto_join: auto_join::check_auto_join_arguments, ["provider=", " ", "=", "\"", "\\", "\\x", "\\u00e9", "\\377", " secret_access_key=", "\u{a0}"];
     ext_authz: ext_authz::check_ext_authz_arguments, ["\"URI\":", "\"Service\":", "://", "[::1]", "192.0.2.1", "[", "]", "{", "}", "null"];
+    xds: xds::check_tracing_and_requests, ["\"verbose\":", "\"requestHeader\":", "[", "]", "{", "}", "1e999", "\u{1a}\u{5}roots", "\"\u{5}roots"];
     key_set: key_set::check_key_set_parser, ["\"kty\":\"oct\",", "\"alg\":\"HS256\",", "\"use\":\"enc\",", "\"crv\":\"P-521\",", "\"kid\":7,", "AAAA", "=", "+", "null", "{},"];
     query: http::check_query_string_parser, ["%", "%2B", "+", "&", "=", "near=_agent", "token=x", "?", "%ff", "ä"];
     request_framing: http_engine::check_framing_scanner, ["\r\n", "\n", "Content-Length: ", "Transfer-Encoding: chunked\r\n", "0\r\n\r\n", "ffffffffffffffff", ";"];

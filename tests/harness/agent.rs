@@ -66,6 +66,14 @@ impl Agent {
         Self::start(&SERVER_FLAGS, config, false)
     }
 
+    /// Starts a client agent with a data directory, which joins `server`.
+    pub fn client(server: &Self) -> Self {
+        let gossip_port = &server.get_json("/v1/agent/self")["Member"]["Port"];
+        let join = format!("127.0.0.1:{gossip_port}");
+        let config = json!({ "node_name": "client", "retry_join": [join] });
+        Self::start(&["-bind", "127.0.0.1"], config, true)
+    }
+
     fn start(flags: &[&str], config: Value, waits_for_ca: bool) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory can be created");
         let ports = Ports {

@@ -15,6 +15,7 @@ mod connect;
 mod datacenters;
 mod diagnosis;
 mod docker;
+mod envoy;
 mod error_messages;
 mod gateways;
 mod image;

@@ -6,6 +6,7 @@ mod limits;
 mod policy;
 mod rights;
 mod traffic;
+mod xds;
 
 use std::{
     net::{Ipv4Addr, SocketAddr},

@@ -37,7 +37,7 @@ use crate::{
     watch::Watch,
 };
 
-const DELTA_PATH: &str =
+pub(super) const DELTA_PATH: &str =
     "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 /// gRPC metadata key with the name of the client agent that relays a stream.
 const NODE_KEY: &str = "x-lictor-node-bin";
@@ -105,7 +105,7 @@ impl XdsServer {
         let slot = self.admission.admit_stream(&head)?;
         let requester = self.admission.identify(&head).await?;
         if matches!(requester, Requester::Pod { .. }) {
-            return Err(Status::failed_precondition(
+            return Err(Status::permission_denied(
                 "Envoy is supported on VMs and Nomad only; a pod needs lictor-sidecar",
             ));
         }

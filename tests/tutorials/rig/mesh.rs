@@ -1,6 +1,6 @@
 //! A development agent with registered services and their sidecars.
 
-use std::process::Command;
+use std::{collections::BTreeMap, path::PathBuf, process::Command};
 
 use harness::{Agent, Process, binary::binary, fetch, ports};
 use serde_json::{Value, json};
@@ -25,6 +25,9 @@ pub(crate) use run_checks;
 /// The default intention policy is `allow`. Dropping the mesh kills all of its processes.
 pub(crate) struct Mesh {
     sidecars: Vec<(String, Process)>,
+    admins: BTreeMap<String, Client>,
+    /// If set, the next sidecars run this Envoy.
+    pub(crate) envoy: Option<PathBuf>,
     /// The port of the calling sidecar's metrics.
     pub(crate) metrics_port: u16,
     pub(crate) agent: Agent,
@@ -43,7 +46,8 @@ impl Mesh {
     }
 
     pub(crate) fn with_agent(agent: Agent) -> Self {
-        Self { sidecars: Vec::new(), metrics_port: ports::free(), agent }
+        let (sidecars, admins) = Default::default();
+        Self { sidecars, admins, envoy: None, metrics_port: ports::free(), agent }
     }
 
     /// Writes a config entry, and returns `true` or the error message.
@@ -114,14 +118,19 @@ impl Mesh {
     /// Starts the sidecar of [`CALLER`], and returns a client for each upstream.
     pub(crate) fn start_caller<const N: usize>(&mut self, upstreams: [&str; N]) -> [Client; N] {
         let clients = upstreams.map(|_| Client::new(ports::free()));
-        let definitions: Vec<Value> = (upstreams.iter().zip(clients))
+        self.start_caller_at(&Vec::from_iter(upstreams.into_iter().zip(clients)));
+        clients
+    }
+
+    /// Starts the sidecar of [`CALLER`], with each upstream at the port of its client.
+    pub(crate) fn start_caller_at(&mut self, upstreams: &[(&str, Client)]) {
+        let definitions: Vec<Value> = (upstreams.iter())
             .map(|(name, client)| json!({ "DestinationName": name, "LocalBindPort": client.port }))
             .collect();
         let service = json!({ "Name": CALLER, "Port": ports::free() });
         let sidecar = json!({ "Proxy": { "Upstreams": definitions } });
         let metrics = format!("--metrics=127.0.0.1:{}", self.metrics_port);
         self.register_and_start(CALLER, service, sidecar, &[&metrics]);
-        clients
     }
 
     fn register_and_start(
@@ -138,13 +147,27 @@ impl Mesh {
         assert_eq!(self.agent.put("/v1/agent/service/register", &service.to_string()), "");
 
         let admin = Client::new(ports::free());
-        let mut command = Command::new(binary("lictor-sidecar"));
-        command.args(["--server", &self.agent.url(""), "--sidecar-for", id]).args(flags);
-        // This is the default limit of a sidecar in a pod.
-        command.arg("--memory-mib=64").arg(format!("--admin=127.0.0.1:{}", admin.port));
+        let (url, address) = (self.agent.url(""), format!("127.0.0.1:{}", admin.port));
+        let mut command;
+        if let Some(envoy) = &self.envoy {
+            command = Command::new(binary("lictor"));
+            command.args(["connect", "envoy", "-http-addr", &url, "-sidecar-for", id]);
+            command.args(["-admin-bind", &address, "-envoy-binary"]).arg(envoy);
+            command.args(["--", "--concurrency", "1"]);
+        } else {
+            command = Command::new(binary("lictor-sidecar"));
+            command.args(["--server", &url, "--sidecar-for", id]).args(flags);
+            // This is the default limit of a sidecar in a pod.
+            command.args(["--memory-mib=64", "--admin", &address]);
+        }
         let process = Process::start(&mut command, &self.agent.dir().join(format!("{id}.log")));
         admin.wait_until_ready(&format!("the sidecar of {id}"));
         self.sidecars.push((id.to_owned(), process));
+        self.admins.insert(id.to_owned(), admin);
+    }
+
+    pub(crate) fn admin_of(&self, id: &str) -> Client {
+        self.admins[id]
     }
 
     /// Sets the health of an instance. `verb` is `pass`, `warn` or `fail`.
@@ -186,7 +209,7 @@ impl Pair {
         Self::with_application(mesh, application)
     }
 
-    fn with_application(mut mesh: Mesh, application: Application) -> Self {
+    pub(crate) fn with_application(mut mesh: Mesh, application: Application) -> Self {
         let [client] = mesh.start_caller(["api"]);
         client.wait_for_outcome("GET /", "api-1");
         Self { mesh, application, client }

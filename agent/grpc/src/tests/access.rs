@@ -29,12 +29,14 @@ use lictor_transport::{
     connections::{Connection, Connections},
     tls::InternalRpc,
 };
+use lictor_xds::Kind;
 use tonic::{body::Body, codegen::Service, metadata::MetadataMap};
 
-use super::*;
+use super::{xds::Subscription, *};
 use crate::{
     auto_encrypt::tests::agents::TestServer,
     registration::tests::{instance, proxy},
+    xds::DELTA_PATH,
 };
 
 /// Callers on the server RPC port, identified by certificate.
@@ -43,9 +45,9 @@ const CERTIFICATE_CALLERS: [&str; 5] = ["server", "dc2", "client", "leaf", "nobo
 const TOKEN_CALLERS: [&str; 11] =
     ["anon", "read", "web", "root", "unix", "junk", "pod", "oper", "acl", "bare", "mach"];
 
-/// Returns the HTTP/2 path of every method in the `.proto` files.
+/// Returns the HTTP/2 path of every method in the `.proto` files, and that of xDS.
 fn grpc_method_paths() -> BTreeSet<String> {
-    let mut methods = BTreeSet::new();
+    let mut methods = BTreeSet::from([DELTA_PATH.to_owned()]);
     let mut directories = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../api/proto")];
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).unwrap() {
@@ -84,6 +86,11 @@ fn request_message(method: &str) -> Vec<u8> {
         // Protobuf encoding of the service name field: tag, length, value.
         "/lictor.mesh.v1.Mesh/Sign" | "/lictor.mesh.v1.Mesh/Report" => b"\x1a\x03web".to_vec(),
         "/lictor.mesh.v1.Mesh/Watch" => b"\x22\x03web".to_vec(),
+        DELTA_PATH => prost::Message::encode_to_vec(&Subscription::new(
+            "web-sidecar-proxy",
+            Kind::Cluster,
+            &[],
+        )),
         "/lictor.server.v1.Replication/GetRoots" => {
             let IntermediateRequest { secret_hash, datacenter, .. } =
                 intermediate_request("dc2", "root");
@@ -196,6 +203,11 @@ impl TestServers {
             cluster.api_server = Some(ApiServer { authority, ca_cert, token: "secret".into() });
         });
         let outside = Box::pin(outside).await;
+        for running in [&tokens.running, &outside] {
+            let web = br#"{"Name": "web", "Port": 1, "Connect": {"SidecarService": {}}}"#;
+            let (web, local) = (wire::from_slice(web).unwrap(), &running.agent().local);
+            local.register_service(web, lictor_local::registration::Source::Http, false).unwrap();
+        }
         Self { ca, tokens, pods, outside }
     }
 

@@ -1,0 +1,141 @@
+//! Authorization and isolation of xDS streams. tests/tutorials/envoy has the tests with Envoy.
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use lictor_api::{mesh::ACL_TOKEN, traffic::SmallBufferCodec};
+use lictor_xds::Kind;
+use tokio::sync::mpsc;
+use tonic::{Request, Status, client::Grpc as Client};
+
+use super::{rights::start_agent_with_acls, *};
+use crate::xds::DELTA_PATH;
+
+/// The fields of `DeltaDiscoveryRequest` that these tests send.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Subscription {
+    #[prost(message, optional, tag = "1")]
+    node: Option<Named>,
+    #[prost(string, tag = "2")]
+    type_url: String,
+    #[prost(string, repeated, tag = "3")]
+    names: Vec<String>,
+    #[prost(string, tag = "6")]
+    nonce: String,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Named {
+    #[prost(string, tag = "1")]
+    id: String,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct XdsResponse {
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    resources: Vec<Bytes>,
+    #[prost(string, tag = "5")]
+    nonce: String,
+}
+
+impl Subscription {
+    pub(super) fn new(proxy_id: &str, kind: Kind, names: &[&str]) -> Self {
+        Self {
+            node: Some(Named { id: proxy_id.to_owned() }),
+            type_url: kind.type_url().to_owned(),
+            names: names.iter().map(|&name| name.to_owned()).collect(),
+            nonce: String::new(),
+        }
+    }
+}
+
+struct XdsStream {
+    requests: mpsc::UnboundedSender<Subscription>,
+    responses: Streaming<XdsResponse>,
+    type_url: String,
+}
+
+impl XdsStream {
+    async fn open(agent: &TestAgent, token: &str, first: Subscription) -> Result<Self, Status> {
+        let (requests, mut receiver) = mpsc::unbounded_channel();
+        let type_url = first.type_url.clone();
+        let rest = stream::poll_fn(move |cx| receiver.poll_recv(cx));
+        let mut request = Request::new(stream::iter([first]).chain(rest));
+        request.metadata_mut().insert(ACL_TOKEN, token.parse().unwrap());
+        let mut client = Client::new(agent.channel.clone());
+        client.ready().await.unwrap();
+        let codec = SmallBufferCodec::default();
+        let response = client.streaming(request, DELTA_PATH.parse().unwrap(), codec).await?;
+        Ok(Self { requests, responses: response.into_inner(), type_url })
+    }
+
+    /// Acknowledges the next response, and returns its resources as text.
+    async fn next(&mut self) -> Result<Vec<String>, Status> {
+        let response = timeout(Duration::from_secs(10), self.responses.message()).await;
+        let XdsResponse { resources, nonce } = response.expect("a response in time")?.unwrap();
+        let type_url = self.type_url.clone();
+        drop(self.requests.send(Subscription { type_url, nonce, ..Subscription::default() }));
+        Ok(resources.iter().map(|it| String::from_utf8_lossy(it).into_owned()).collect())
+    }
+}
+
+#[tokio::test]
+async fn stream_gets_only_the_key_of_a_service_that_its_token_may_write() {
+    let agent = start_agent_with_acls().await;
+    agent.register_web();
+    agent.store_service_token("web-token", "web", false).await;
+    agent.store_service_token("db-token", "db", false).await;
+    let secrets = || Subscription::new("web-sidecar-proxy", Kind::Secret, &["certificate", "db"]);
+    for (token, code) in [("db-token", Code::PermissionDenied), ("typo", Code::Unauthenticated)] {
+        let refused = XdsStream::open(&agent, token, secrets()).await.err();
+        assert_eq!(refused.map(|status| status.code()), Some(code), "{token}");
+    }
+    let mut stream = XdsStream::open(&agent, "web-token", secrets()).await.unwrap();
+    let resources = stream.next().await.unwrap();
+    let authority = agent.running.agent().authority().unwrap();
+    let leaf = authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap();
+    assert!(matches!(&resources[..], [only] if only.contains(&leaf.private_key_pem)));
+    agent.store_service_token("web-token", "db", true).await;
+    assert_eq!(stream.next().await.unwrap_err().code(), Code::PermissionDenied);
+    drop(stream);
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn first_request_must_name_a_registered_sidecar() {
+    let agent = TestAgent::start().await;
+    agent.register_web();
+    agent.register(r#"{"Kind": "mesh-gateway", "Name": "border", "Port": 8443}"#);
+    for (id, expected) in [
+        ("", "node.id must be"),
+        ("typo", "unknown service ID: typo"),
+        ("web", "service web is not a proxy"),
+        ("border", "'lictor connect proxy -gateway mesh -proxy-id border'"),
+    ] {
+        let refused = XdsStream::open(&agent, "", Subscription::new(id, Kind::Cluster, &[])).await;
+        let message = refused.err().unwrap().message().to_owned();
+        assert!(message.contains(expected), "{id}: {message}");
+    }
+    let report = agent.running.agent().server().unwrap().sidecar_report("agent-one", "border");
+    assert!(report.unwrap().status.failures[0].error.contains("Envoy cannot run the gateway"));
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn silent_stream_delays_no_other_and_unaffected_stream_gets_nothing() {
+    let agent = TestAgent::start().await;
+    agent.register_web();
+    agent.register(r#"{"Name": "solo", "Port": 1, "Connect": {"SidecarService": {}}}"#);
+    let open = |id| XdsStream::open(&agent, "", Subscription::new(id, Kind::Cluster, &[]));
+    let silent = open("web-sidecar-proxy").await.unwrap();
+    let mut affected = open("web-sidecar-proxy").await.unwrap();
+    let mut unaffected = open("solo-sidecar-proxy").await.unwrap();
+    affected.next().await.unwrap();
+    unaffected.next().await.unwrap();
+    for (status, has_identity) in [("passing", true), ("critical", false), ("passing", true)] {
+        agent.register_db(status).await;
+        assert_eq!(affected.next().await.unwrap()[0].contains("/svc/db"), has_identity);
+    }
+    assert!(unaffected.responses.message().now_or_never().is_none());
+    drop((silent, affected, unaffected));
+    agent.stop().await;
+}

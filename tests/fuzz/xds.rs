@@ -1,0 +1,49 @@
+//! Fuzz target for the inputs of the xDS server: Envoy's requests and a user's tracing settings.
+
+use lictor_mesh::proxy::{Policy, ProxyConfig, ProxyUpstreams, RequestHandling, TrustBundle};
+use lictor_xds::{Greeting, Kind, Request, Session, Translator};
+use prost::Message as _;
+
+/// Checks that any tracing settings give at most one problem, and that the responses to any request
+/// end.
+pub(crate) fn check_tracing_and_requests(input: &[u8]) {
+    let envoy_tracing_json = Some(String::from_utf8_lossy(input).into_owned());
+    let (trust_domain, datacenter) = ("td.consul".to_owned(), "dc1".to_owned());
+    let config = ProxyConfig {
+        service: "web".to_owned(),
+        trust_bundle: TrustBundle { trust_domain, datacenter, roots_der: Vec::new() },
+        inbound: None,
+        policy: Policy {
+            rules: Vec::new(),
+            default_allow: false,
+            jwt_providers: Vec::new(),
+            revocations: Default::default(),
+        },
+        request_handling: RequestHandling { envoy_tracing_json, ..Default::default() },
+        redirection: None,
+        gateway: None,
+        omits_http_rules: false,
+        accepts_traffic_reports: false,
+    };
+    let upstreams = ProxyUpstreams {
+        declared: Default::default(),
+        transparent: None,
+        remote_services: Default::default(),
+        omits_http_rules: false,
+    };
+    let node = Greeting::decode(input).ok().and_then(|greeting| greeting.node);
+    let (mut translator, mut session) =
+        (Translator::new(node.and_then(|node| node.version())), Session::default());
+    translator.update(Some(&config), upstreams);
+    session.set_resources(translator.resources().expect("there is a configuration"));
+    let is_json = serde_json::from_slice::<serde_json::Value>(input).is_ok();
+    let problems = session.problems().count();
+    assert!(problems == 1 || problems == 0 && (is_json || !input.is_ascii()));
+
+    let Ok(request) = Request::decode(input) else { return };
+    for kind in Kind::ALL {
+        let request = Request { type_url: kind.type_url().to_owned(), ..request.clone() };
+        session.receive(request).expect("the input is smaller than the limit");
+        assert!(std::iter::from_fn(|| session.next_response()).nth(Kind::ALL.len()).is_none());
+    }
+}

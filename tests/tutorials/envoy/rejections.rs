@@ -1,0 +1,80 @@
+//! Configurations that Envoy rejects are reported, and affect only their own traffic.
+
+use std::{net::TcpListener, time::Duration};
+
+use harness::{ports, tools, within};
+use lictor_api::envoy_settings::SUPPORTED_ENVOY_VERSIONS;
+use serde_json::json;
+
+use super::start_with_envoy_destination;
+use crate::{
+    rig::{
+        client::Client,
+        mesh::{CALLER, Mesh},
+    },
+    text,
+};
+
+/// Longer than the interval at which the server retries a rejected resource.
+const LIMIT: Duration = Duration::from_secs(40);
+
+/// Waits until a command fails and prints all of `parts` on one line.
+fn wait_for_finding(mesh: &Mesh, command: &[&str], parts: &[&str]) {
+    within(LIMIT, &format!("{command:?} to show {parts:?}"), || {
+        let output = mesh.agent.cli(command);
+        let is_shown = text(&output).lines().any(|line| parts.iter().all(|it| line.contains(it)));
+        (is_shown && !output.status.success()).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs pip3 and a download of Envoy"]
+fn taken_port_is_reported_until_it_is_free() {
+    let mut mesh = Mesh::start("http");
+    let _applications = [mesh.start_instance("api", "api"), mesh.start_instance("db", "db")];
+    mesh.envoy = Some(tools::envoy());
+    let [api, db] = [(); 2].map(|()| Client::new(ports::free()));
+    let other_program = TcpListener::bind(("127.0.0.1", db.port)).unwrap();
+    mesh.start_caller_at(&[("api", api), ("db", db)]);
+    api.wait_for_outcome("GET /", "api");
+    let reason = [
+        &format!("Envoy rejected the listener \"db:127.0.0.1:{}\"", db.port),
+        "Address already in use",
+    ];
+    wait_for_finding(&mesh, &["doctor"], &reason);
+    wait_for_finding(&mesh, &["explain", CALLER, "db"], &reason);
+    assert!(!text(&mesh.agent.cli(&["explain", CALLER, "api"])).contains("rejected"));
+
+    drop(other_program);
+    within(LIMIT, "the listener to open", || (db.outcome("GET /", &[]) == "db").then_some(()));
+    within(LIMIT, "the finding to end", || {
+        (!text(&mesh.agent.cli(&["doctor"])).contains("rejected")).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs pip3 and a download of Envoy"]
+fn rejected_key_set_denies_and_rejected_tracer_does_not() {
+    let pair = start_with_envoy_destination(Mesh::start("http"), SUPPORTED_ENVOY_VERSIONS[0]);
+    let missing = pair.mesh.agent.dir().join("missing.json");
+    let keys = json!({ "Local": { "Filename": missing } });
+    pair.mesh.write_entry("jwt-provider", "login", json!({ "JSONWebKeySet": keys }));
+    let token = json!({ "Providers": [{ "Name": "login" }] });
+    let permission =
+        json!({ "Action": "allow", "HTTP": { "PathPrefix": "/private" }, "JWT": token });
+    let sources = json!([{ "Name": CALLER, "Permissions": [permission] }]);
+    pair.mesh.write_entry("service-intentions", "api", json!({ "Sources": sources }));
+    wait_for_finding(&pair.mesh, &["explain", CALLER, "api"], &["jwt-providers", "missing.json"]);
+    let outcomes = || ["GET /private", "GET /"].map(|request| pair.client.outcome(request, &[]));
+    assert_eq!(outcomes(), ["403", "api-1"]);
+
+    let provider =
+        json!({ "name": "typo", "typed_config": { "@type": "type.googleapis.com/Typo" } });
+    let tracing = json!({ "provider": provider }).to_string();
+    let config = json!({ "protocol": "http", "envoy_listener_tracing_json": tracing });
+    pair.mesh.write_entry("proxy-defaults", "global", json!({ "Config": config }));
+    within(LIMIT, "the report of the tracer", || {
+        pair.mesh.agent.get("/v1/internal/ui/sidecar-problems").contains("typo").then_some(())
+    });
+    assert_eq!(outcomes(), ["403", "api-1"]);
+}

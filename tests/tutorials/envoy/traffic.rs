@@ -1,0 +1,101 @@
+//! Envoy as a caller: routes, failover, gateways and tracing.
+
+use harness::{eventually, tools};
+use serde_json::json;
+
+use crate::rig::{
+    application::Application,
+    mesh::{Mesh, Pair, run_checks},
+};
+
+#[test]
+#[ignore = "needs pip3 and a download of Envoy"]
+fn envoy_routes_to_sidecars_and_gateways() {
+    let mut mesh = Mesh::start("http");
+    let application = mesh.start_instance("api", "api-1");
+    let _other = mesh.start_instance("other", "other");
+    let _legacy = mesh.start_external_instance("legacy", "legacy");
+    mesh.start_terminating_gateway();
+    mesh.envoy = Some(tools::envoy());
+    run_checks!(
+        &Pair::with_application(mesh, application),
+        [
+            route_changes_fail_no_request,
+            rewrites_and_header_changes_apply,
+            failover_reaches_a_service_behind_a_gateway,
+            spans_reach_both_kinds_of_collector,
+        ]
+    );
+}
+
+fn route_changes_fail_no_request(pair: &Pair) {
+    pair.client.assert_no_request_fails_during(|| {
+        for (service, outcome) in [("other", "other"), ("legacy", "legacy"), ("api", "api-1")] {
+            let routes = json!([{ "Destination": { "Service": service } }]);
+            pair.mesh.write_entry("service-router", "api", json!({ "Routes": routes }));
+            pair.client.wait_for_outcome("GET /", outcome);
+        }
+    });
+}
+
+fn rewrites_and_header_changes_apply(pair: &Pair) {
+    let set = json!({ "x-client": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%", "x-user": "%REQ(x-login)%" });
+    let destination = json!({ "PrefixRewrite": "/menu", "RequestHeaders": { "Set": set } });
+    let route =
+        json!({ "Match": { "HTTP": { "PathPrefix": "/café" } }, "Destination": destination });
+    pair.mesh.write_entry("service-router", "api", json!({ "Routes": [route] }));
+    let request = eventually("the rewritten path", || {
+        pair.client.outcome("GET /caf%C3%A9/tea?size=2", &["x-user: forged"]);
+        pair.application.take_requests().pop().filter(|it| it.target() == "/menu/tea?size=2")
+    });
+    assert_eq!(request.header_values("x-client"), ["127.0.0.1"]);
+    assert!(request.header_values("x-user").is_empty());
+}
+
+fn failover_reaches_a_service_behind_a_gateway(pair: &Pair) {
+    let failover = json!({ "*": { "Targets": [{ "Service": "legacy" }, { "Service": "other" }] } });
+    pair.client.assert_no_request_fails_during(|| {
+        pair.mesh.write_entry("service-resolver", "api", json!({ "Failover": failover }));
+        for (verb, outcome) in [("fail", "legacy"), ("pass", "api-1")] {
+            pair.mesh.set_health("api-1", verb);
+            pair.client.wait_for_applications(&[outcome]);
+        }
+    });
+}
+
+fn spans_reach_both_kinds_of_collector(pair: &Pair) {
+    let collector = Application::start("collector");
+    let url = |path: &str| format!("http://127.0.0.1:{}{path}", collector.port);
+    // The second tracer uses the cluster of an upstream, so its spans arrive at the application.
+    let zipkin = json!({
+        "@type": "type.googleapis.com/envoy.config.trace.v3.ZipkinConfig",
+        "collector_cluster": format!("api:127.0.0.1:{}", pair.client.port),
+        "collector_endpoint": "/api/v2/spans",
+        "collector_endpoint_version": "HTTP_JSON",
+    });
+    let tracing = json!({ "provider": { "name": "envoy.tracers.zipkin", "typed_config": zipkin } });
+    for (mut config, receiver, path) in [
+        (
+            json!({ "tracing_otlp_url": url("/v1/traces"), "tracing_sample_percent": 100 }),
+            &collector,
+            "/v1/traces",
+        ),
+        (
+            json!({ "envoy_listener_tracing_json": tracing.to_string() }),
+            &pair.application,
+            "/api/v2/spans",
+        ),
+    ] {
+        config["protocol"] = json!("http");
+        pair.mesh.write_entry("proxy-defaults", "global", json!({ "Config": config }));
+        eventually(&format!("Envoy's spans at {path}"), || {
+            pair.client.outcome("GET /", &[]);
+            let is_from_envoy =
+                |body: &[u8]| String::from_utf8_lossy(body).contains("upstream_cluster");
+            receiver
+                .take_requests()
+                .into_iter()
+                .find(|it| it.target() == path && is_from_envoy(&it.body))
+        });
+    }
+}
