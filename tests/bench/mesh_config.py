@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Registers the mesh of bench-mesh.sh, and prints the plan that mesh-load reads.
 
-usage: mesh_config.py ADDRESS STREAMS explicit|transparent
+usage: mesh_config.py ADDRESS STREAMS explicit|transparent|xds
 
+The mode xds registers the mesh of bench-xds.sh, and prints one plan per kind of proxy.
 CONSUL_HTTP_TOKEN is a management token.
 """
 
@@ -24,6 +25,8 @@ ROUTE_DESTINATIONS = 20
 PLAIN_PROBE, ROUTED_PROBE = "probe-plain", "probe-routed"
 PROBE_CALLERS = 1000
 PROBE_INSTANCES = 10
+# On average, one in this many proxies declares a given upstream.
+PROXIES_PER_TYPICAL_CALLER = SERVICES // UPSTREAMS
 # An instance takes four operations, and a transaction has at most 128.
 INSTANCES_PER_TRANSACTION = 32
 WRITERS = 16
@@ -105,11 +108,11 @@ def register_instance(index, service, upstreams, mode):
     ]
 
 
-def transactions(instances, upstreams, mode):
+def transactions(instances, upstreams_by_instance, mode):
     for start in range(0, len(instances), INSTANCES_PER_TRANSACTION):
         operations = []
         for index, service in enumerate(instances[start : start + INSTANCES_PER_TRANSACTION], start):
-            operations += register_instance(index, service, upstreams.get(service, []), mode)
+            operations += register_instance(index, service, upstreams_by_instance[index], mode)
         yield operations
 
 
@@ -130,15 +133,71 @@ def put_all(address, path, bodies):
         list(pool.map(put, bodies))
 
 
-def describe_probe(service, instances, upstreams):
+def describe_probe(service, instances, upstreams_by_proxy):
     index = instances.index(service)
     return {
         "service": service,
         "instances": PROBE_INSTANCES,
         "node": node_name(index),
-        "callers": [caller for caller, name in enumerate(instances) if service in upstreams.get(name, [])],
+        "callers": [caller for caller, names in enumerate(upstreams_by_proxy) if service in names],
         "fail": [set_check(index, service, "critical")],
         "recover": [set_check(index, service, "passing")],
+    }
+
+
+def register(address, instances, upstreams_by_instance, intentions, mode):
+    """Returns the token of each service that is a source in the intentions."""
+    secrets = {service: str(uuid.uuid4()) for service in intentions}
+    # A router requires an HTTP protocol.
+    put_all(address, "/v1/config", [{"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}}])
+    put_all(address, "/v1/config", config_entries(intentions))
+    tokens = [{"SecretID": secret, "ServiceIdentities": [{"ServiceName": name}]} for name, secret in secrets.items()]
+    put_all(address, "/v1/acl/token", tokens)
+    put_all(address, "/v1/txn", transactions(instances, upstreams_by_instance, mode))
+    return secrets
+
+
+def describe_sidecars(services, first_node, secrets):
+    return [
+        {"node": node_name(index), "proxy_id": proxy_name(service), "service": service, "token": secrets[service]}
+        for index, service in enumerate(services, first_node)
+    ]
+
+
+def register_mesh(address, services, mode):
+    upstreams = upstreams_by_service(len(services))
+    instances = services + [PLAIN_PROBE, ROUTED_PROBE] * PROBE_INSTANCES
+    declared = [upstreams.get(service, []) for service in instances]
+    secrets = register(address, instances, declared, upstreams, mode)
+    probes = [describe_probe(service, instances, declared) for service in (PLAIN_PROBE, ROUTED_PROBE)]
+    return {"sidecars": describe_sidecars(services, 0, secrets), "probes": probes}
+
+
+def xds_upstreams(services, wide_probe, typical_probe):
+    for index, service in enumerate(services):
+        names = [wide_probe] + ([typical_probe] if index % PROXIES_PER_TYPICAL_CALLER == 0 else [])
+        following = int(service.removeprefix("service-")) + 1
+        yield names + [service_name(following + offset) for offset in range(UPSTREAMS - len(names))]
+
+
+def register_xds(address, services):
+    """Each kind of proxy has its own probes, so that the two kinds never compete for the CPU in a change."""
+    probes = {kind: [f"probe-{kind}-wide", f"probe-{kind}-typical"] for kind in ("envoys", "sidecars")}
+    upstreams = {kind: list(xds_upstreams(services, *names)) for kind, names in probes.items()}
+    probe_instances = (probes["envoys"] + probes["sidecars"]) * PROBE_INSTANCES
+    instances = services + services + probe_instances
+    declared = upstreams["envoys"] + upstreams["sidecars"] + [[]] * len(probe_instances)
+    intentions = {service: set() for service in services}
+    for service, names in zip(instances, declared, strict=True):
+        if names:
+            intentions[service].update(names)
+    secrets = register(address, instances, declared, intentions, "explicit")
+    return {
+        kind: {
+            "sidecars": describe_sidecars(services, position * len(services), secrets),
+            "probes": [describe_probe(name, instances, upstreams[kind]) for name in names],
+        }
+        for position, (kind, names) in enumerate(probes.items())
     }
 
 
@@ -146,24 +205,9 @@ def main():
     if len(sys.argv) != 4:
         sys.exit(__doc__)
     address, streams, mode = sys.argv[1], int(sys.argv[2]), sys.argv[3]
-    upstreams = upstreams_by_service(streams)
     services = [service_name(index * SERVICES // streams) for index in range(streams)]
-    instances = services + [PLAIN_PROBE, ROUTED_PROBE] * PROBE_INSTANCES
-    secrets = {service: str(uuid.uuid4()) for service in upstreams}
-
-    # A router requires an HTTP protocol.
-    put_all(address, "/v1/config", [{"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}}])
-    put_all(address, "/v1/config", config_entries(upstreams))
-    tokens = [{"SecretID": secret, "ServiceIdentities": [{"ServiceName": name}]} for name, secret in secrets.items()]
-    put_all(address, "/v1/acl/token", tokens)
-    put_all(address, "/v1/txn", transactions(instances, upstreams, mode))
-
-    sidecars = [
-        {"node": node_name(index), "proxy_id": proxy_name(service), "service": service, "token": secrets[service]}
-        for index, service in enumerate(services)
-    ]
-    probes = [describe_probe(service, instances, upstreams) for service in (PLAIN_PROBE, ROUTED_PROBE)]
-    json.dump({"sidecars": sidecars, "probes": probes}, sys.stdout)
+    plan = register_xds(address, services) if mode == "xds" else register_mesh(address, services, mode)
+    json.dump(plan, sys.stdout)
 
 
 if __name__ == "__main__":

@@ -22,6 +22,7 @@ pub(crate) struct Status {
     pub(crate) probes: [Option<(ProbeEndpoints, Instant)>; PROBES],
     /// The latest leaf certificate in DER, and the time of its arrival.
     pub(crate) leaf: Option<(Vec<u8>, Instant)>,
+    pub(crate) responses: usize,
     pub(crate) failed_opens: usize,
     pub(crate) rate_limited_signs: usize,
     /// Failures other than the rate limit.
@@ -58,6 +59,15 @@ impl Fleet {
 
     pub(crate) fn sum(&self, value: impl Fn(&Status) -> usize) -> usize {
         self.statuses().iter().map(value).sum()
+    }
+
+    /// Keeps the earlier time of arrival if the endpoints are unchanged.
+    pub(crate) fn record_probe(&self, index: usize, position: usize, endpoints: ProbeEndpoints) {
+        let mut statuses = self.statuses();
+        let current = &mut statuses[index].probes[position];
+        if current.is_none_or(|(known, _)| known != endpoints) {
+            *current = Some((endpoints, Instant::now()));
+        }
     }
 
     pub(crate) fn record_error(&self, error: &anyhow::Error) {

@@ -1,10 +1,13 @@
-//! Measures three servers that serve thousands of simulated sidecars. See `bench-mesh.sh`.
+//! Measures three servers that serve thousands of simulated sidecars. See `bench-mesh.sh` and
+//! `bench-xds.sh`.
 //!
 //! All sidecars share one thread, so that the servers keep a core on a small machine. Every delay
 //! therefore includes the time that this thread needs to read the messages of other sidecars.
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod discovery;
+mod envoy;
 mod fleet;
 mod health;
 mod idle;
@@ -14,6 +17,7 @@ mod rotation;
 mod row;
 mod sidecar;
 mod update;
+mod xds;
 
 use std::{
     env, fs,
@@ -36,9 +40,14 @@ async fn main() -> anyhow::Result<()> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let [plan_file, ca_file, parts, servers @ ..] = arguments.as_slice() else { bail!(USAGE) };
     let read = |path: &str| fs::read(path).with_context(|| format!("reading {path}"));
-    let plan: Plan = serde_json::from_slice(&read(plan_file)?).context("decoding the plan")?;
+    let plan = read(plan_file)?;
     let cluster = Cluster::new(servers).context(USAGE)?;
     let settings = Arc::new(Settings::new(&cluster.addresses(), &read(ca_file)?)?);
+    if parts == "xds" {
+        let plans: xds::Plans = serde_json::from_slice(&plan).context("decoding the plans")?;
+        return Box::pin(xds::run(&cluster, &settings, plans)).await;
+    }
+    let plan: Plan = serde_json::from_slice(&plan).context("decoding the plan")?;
     let fleet = Arc::new(Fleet::new(plan));
     let has_part = |name: &str| parts.split_whitespace().any(|part| part == name);
 

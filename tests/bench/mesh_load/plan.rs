@@ -1,7 +1,9 @@
 //! The mesh that `mesh_config.py` has registered.
 
+use lictor_api::mesh::ACL_TOKEN;
 use serde::Deserialize;
 use serde_json::Value;
+use tonic::{Request, metadata::AsciiMetadataValue};
 
 pub(crate) const PROBES: usize = 2;
 
@@ -17,6 +19,16 @@ pub(crate) struct Registration {
     pub(crate) proxy_id: String,
     pub(crate) service: String,
     pub(crate) token: String,
+}
+
+impl Registration {
+    pub(crate) fn authenticate<T>(&self, message: T) -> anyhow::Result<Request<T>> {
+        let mut token: AsciiMetadataValue = self.token.parse()?;
+        token.set_sensitive(true);
+        let mut request = Request::new(message);
+        request.metadata_mut().insert(ACL_TOKEN, token);
+        Ok(request)
+    }
 }
 
 /// A service whose health changes are timed.

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, anyhow, ensure};
 use http::uri::PathAndQuery;
 use lictor_api::mesh::{
-    ACL_TOKEN, PROTOCOL_VERSION, pacing,
+    PROTOCOL_VERSION, pacing,
     v1::{Roots, SignRequest, WatchRequest, mesh_client::MeshClient, watch_request::Subject},
 };
 use lictor_runtime::Backoff;
@@ -23,9 +23,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tonic::{
-    Code, Request, Streaming,
+    Code, Streaming,
     client::Grpc,
-    metadata::AsciiMetadataValue,
     transport::{Certificate, Channel, ClientTlsConfig, Endpoint},
 };
 use tonic_prost::ProstCodec;
@@ -56,7 +55,7 @@ pub(crate) struct Settings {
     tls: ClientTlsConfig,
     /// The servers accept the same CSR from every sidecar.
     csr_der: Vec<u8>,
-    starting: Semaphore,
+    pub(crate) starting: Semaphore,
 }
 
 impl Settings {
@@ -77,6 +76,26 @@ impl Settings {
             csr_der: CertificateParams::default().serialize_request(&key)?.der().to_vec(),
             starting: Semaphore::new(MAX_STARTING_SIDECARS),
         })
+    }
+
+    /// Tries the servers in random order. Returns the position of the first that accepts.
+    pub(crate) async fn connect(&self, index: usize) -> anyhow::Result<(usize, Channel)> {
+        let source = Ipv4Addr::from(u32::from(FIRST_SOURCE_ADDRESS) + u32::try_from(index)?);
+        let mut positions: Vec<usize> = (0..self.servers.len()).collect();
+        positions.shuffle(&mut rand::rng());
+        let mut last_error = anyhow!("no server is given");
+        for position in positions {
+            // A new TLS configuration has no session to resume, as in `lictor-sidecar`.
+            let server = self.servers[position].clone();
+            let server = server.local_address(Some(source.into()));
+            let server = server.tls_config(self.tls.clone())?;
+            match timeout(CONNECT_TIMEOUT, Box::pin(server.connect())).await {
+                Ok(Ok(channel)) => return Ok((position, channel)),
+                Ok(Err(error)) => last_error = error.into(),
+                Err(elapsed) => last_error = elapsed.into(),
+            }
+        }
+        Err(last_error.context("connecting"))
     }
 }
 
@@ -103,14 +122,6 @@ impl Sidecar {
         &self.fleet.plan.sidecars[self.index]
     }
 
-    fn authenticate<T>(&self, message: T) -> anyhow::Result<Request<T>> {
-        let mut token: AsciiMetadataValue = self.registration().token.parse()?;
-        token.set_sensitive(true);
-        let mut request = Request::new(message);
-        request.metadata_mut().insert(ACL_TOKEN, token);
-        Ok(request)
-    }
-
     async fn keep_watching(&self) {
         let mut backoff = Backoff::new(pacing::STREAM_RETRY.0, pacing::STREAM_RETRY.1);
         let mut starting = self.settings.starting.acquire().await.ok();
@@ -134,29 +145,9 @@ impl Sidecar {
         }
     }
 
-    /// Tries the servers in random order. Returns the position of the first that accepts.
-    async fn connect(&self) -> anyhow::Result<(usize, Channel)> {
-        let source = Ipv4Addr::from(u32::from(FIRST_SOURCE_ADDRESS) + u32::try_from(self.index)?);
-        let mut positions: Vec<usize> = (0..self.settings.servers.len()).collect();
-        positions.shuffle(&mut rand::rng());
-        let mut last_error = anyhow!("no server is given");
-        for position in positions {
-            // A new TLS configuration has no session to resume, as in `lictor-sidecar`.
-            let server = self.settings.servers[position].clone();
-            let server = server.local_address(Some(source.into()));
-            let server = server.tls_config(self.settings.tls.clone())?;
-            match timeout(CONNECT_TIMEOUT, Box::pin(server.connect())).await {
-                Ok(Ok(channel)) => return Ok((position, channel)),
-                Ok(Err(error)) => last_error = error.into(),
-                Err(elapsed) => last_error = elapsed.into(),
-            }
-        }
-        Err(last_error.context("connecting"))
-    }
-
     /// Opens a stream on a new connection, and applies its snapshot.
     async fn open_stream(&self, roots: &mut Option<Roots>) -> anyhow::Result<Streaming<Update>> {
-        let request = self.authenticate(WatchRequest {
+        let request = self.registration().authenticate(WatchRequest {
             protocol_version: PROTOCOL_VERSION,
             subject: Some(Subject::ProxyId(self.registration().proxy_id.clone())),
             node: self.registration().node.clone(),
@@ -166,7 +157,7 @@ impl Sidecar {
             supports_gateways: true,
             ..WatchRequest::default()
         })?;
-        let (server, channel) = self.connect().await?;
+        let (server, channel) = self.settings.connect(self.index).await?;
         let mut client = Grpc::new(channel.clone());
         client.ready().await?;
         let codec = ProstCodec::<WatchRequest, Update>::default();
@@ -197,6 +188,7 @@ impl Sidecar {
     }
 
     fn apply(&self, update: Update, roots: &mut Option<Roots>) {
+        self.fleet.statuses()[self.index].responses += 1;
         for (position, probe) in self.fleet.plan.probes.iter().enumerate() {
             let upstream = update.upstreams.iter().find(|it| it.service == probe.service);
             let Some(upstream) = upstream else { continue };
@@ -204,11 +196,7 @@ impl Sidecar {
                 count: upstream.endpoints.len(),
                 has_changing_instance: upstream.endpoints.iter().any(|it| it.node == probe.node),
             };
-            let mut statuses = self.fleet.statuses();
-            let current = &mut statuses[self.index].probes[position];
-            if current.is_none_or(|(known, _)| known != endpoints) {
-                *current = Some((endpoints, Instant::now()));
-            }
+            self.fleet.record_probe(self.index, position, endpoints);
         }
         if let Some(new) = update.roots {
             if roots.as_ref().is_some_and(|old| *old != new) {
@@ -250,9 +238,9 @@ impl Sidecar {
         let open: Option<Channel> = self.connection.borrow().clone();
         let mut client = MeshClient::new(match open {
             Some(channel) if !needs_new_connection => channel,
-            _ => self.connect().await?.1,
+            _ => self.settings.connect(self.index).await?.1,
         });
-        let request = self.authenticate(SignRequest {
+        let request = self.registration().authenticate(SignRequest {
             protocol_version: PROTOCOL_VERSION,
             csr_der: self.settings.csr_der.clone(),
             service: self.registration().service.clone(),
