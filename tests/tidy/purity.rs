@@ -6,7 +6,7 @@ use super::{
 };
 
 /// The modules that must be deterministic, by crate. An empty list stands for the whole crate.
-const DETERMINISTIC_MODULES: [(&str, &[&str]); 14] = [
+const DETERMINISTIC_MODULES: [(&str, &[&str]); 15] = [
     ("agent/core/src", &[]),
     ("agent/hcl/src", &[]),
     ("agent/jwt/src", &[]),
@@ -14,6 +14,7 @@ const DETERMINISTIC_MODULES: [(&str, &[&str]); 14] = [
     ("agent/rules/src", &[]),
     ("agent/template/src", &[]),
     ("agent/validation/src", &[]),
+    ("agent/xds/src", &[]),
     (
         "agent/cli/src",
         &[

@@ -4,6 +4,7 @@ mod access;
 mod continuity;
 mod rejections;
 mod traffic;
+mod vm;
 
 use harness::tools;
 

@@ -76,3 +76,11 @@ pub const CONFIG_REJECTED: &str = "config_rejected";
 /// The result of a reported failure if a setting cannot be translated for Envoy. The report lists
 /// it until the setting changes.
 pub const CONFIG_UNSUPPORTED: &str = "config_unsupported";
+
+/// Like [`CONFIG_UNSUPPORTED`], for a setting whose absence stops no traffic.
+pub const CONFIG_IGNORED: &str = "config_ignored";
+
+/// Returns whether a failure with this result is a lasting problem of an Envoy's configuration.
+pub fn is_config_problem(result: &str) -> bool {
+    matches!(result, CONFIG_REJECTED | CONFIG_UNSUPPORTED | CONFIG_IGNORED)
+}

@@ -412,6 +412,10 @@ pub(crate) fn unapplied_findings<'a>(
         |text: String, mend: String| Finding::new(Verdict::Warning, "config entry", text, mend);
     let mut entries = entries.into_iter();
     let listed = entries.by_ref().take(MAX_UNAPPLIED_ENTRIES_LISTED).map(|entry| {
+        let text = format!("{}/{}: {}", entry.kind, entry.name, entry.warning);
+        if entry.is_applied_by_envoy() {
+            return Finding::ok("config entry", text);
+        }
         let flags =
             format!("-kind {} -name {}", shell_quote(&entry.kind), shell_quote(&entry.name));
         let mend = match entry.partial {
@@ -423,7 +427,7 @@ pub(crate) fn unapplied_findings<'a>(
             ),
             false => format!("if you do not need it: lictor config delete {flags}"),
         };
-        warning(format!("{}/{}: {}", entry.kind, entry.name, entry.warning), mend)
+        warning(text, mend)
     });
     let mut findings: Vec<Finding> = listed.collect();
     let more = entries.count();

@@ -13,8 +13,7 @@ use std::{
 
 use lictor_api::{
     mesh::{
-        CONFIG_REJECTED, CONFIG_UNSUPPORTED, MAX_REPORTED_FAILURES, MAX_REPORTED_TEXT_BYTES,
-        REPORT_PERIOD,
+        MAX_REPORTED_FAILURES, MAX_REPORTED_TEXT_BYTES, REPORT_PERIOD,
         v1::{ConnectionFailure, SidecarStatus},
     },
     names::{fold, prefix},
@@ -127,7 +126,7 @@ impl SidecarReportStore {
 }
 
 fn is_config_problem(failure: &ConnectionFailure) -> bool {
-    matches!(failure.result.as_str(), CONFIG_REJECTED | CONFIG_UNSUPPORTED)
+    lictor_api::mesh::is_config_problem(&failure.result)
 }
 
 /// Returns a copy of `status` within the limits on string length and number of failures.
@@ -211,6 +210,8 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
+    use lictor_api::mesh::{CONFIG_REJECTED, CONFIG_UNSUPPORTED};
+
     use super::*;
 
     /// Returns a report from the node `Host` with 20 failures. Every status string is `text`.

@@ -58,7 +58,7 @@ pub struct EnvoyCommand {
     #[arg(long, env = "CONNECT_SIDECAR_FOR")]
     sidecar_for: Option<String>,
     /// The agent's gRPC address as the proxy sees it: host:port, https://host:port or unix://PATH;
-    /// the agent's gRPC port on 127.0.0.1 by default
+    /// by default the agent's gRPC port on 127.0.0.1, or else the HTTP address
     #[arg(long, env = "CONSUL_GRPC_ADDR")]
     grpc_addr: Option<String>,
     /// PEM file with the CA of the agent's gRPC certificate; enables TLS for a Unix socket
@@ -288,7 +288,7 @@ impl EnvoyCommand {
         self.log_step(&format!("proxy {:?} serves {:?}", target.id, target.service));
         let address = match non_empty_flag(&self.grpc_addr) {
             Some(address) => address.to_owned(),
-            None => lookup::grpc_address(&client).await?,
+            None => lookup::grpc_address(&client, &api).await?,
         };
         let (agent, tls) = self.agent(&address, &api)?;
         let token = api.token.read()?.filter(|token| !token.is_empty()).map(Secret::new);

@@ -60,7 +60,7 @@ pub(crate) fn translate(
     // The HTTP connections of an earlier listener can outlive a change of the protocol to TCP.
     let filters = requests::translate_filters(config, group);
     let idle_timeout = inbound.idle_timeout.unwrap_or(DEFAULT_IDLE_TIMEOUT);
-    let mut resource = match http {
+    let resource = match http {
         Some(http) => {
             group.add(requests::translate_routes(config, http));
             let tls = tls::mesh_server(callers::any(&settings.trust_domain), &["h2", "http/1.1"]);
@@ -87,8 +87,6 @@ pub(crate) fn translate(
             })
         }
     };
-    // Envoy keeps the previous version of a rejected listener, which has outdated intentions.
-    resource.fallbacks.push(None);
     if inbound.port != 0 {
         group.add(resource);
     }

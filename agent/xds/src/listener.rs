@@ -73,6 +73,9 @@ impl Settings {
                 resource.fallbacks.push(Some(Content::new(bytes)));
             }
         }
+        // Envoy keeps the previous version of a rejected listener, which can have outdated
+        // intentions or exposed paths.
+        resource.fallbacks.push(None);
         resource
     }
 

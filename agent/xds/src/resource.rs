@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use lictor_api::mesh::CONFIG_UNSUPPORTED;
+use lictor_api::mesh::{CONFIG_IGNORED, CONFIG_UNSUPPORTED};
 use lictor_rules::stable_hash;
 
 /// The types of resources, in the order in which they are sent.
@@ -126,9 +126,16 @@ impl Group {
         self.resources.push(Arc::new(Resource { upstream: self.upstream.clone(), ..resource }));
     }
 
+    /// Records a setting that stops some traffic.
     pub(crate) fn report(&mut self, message: String) {
         let upstream = self.upstream.clone();
         self.problems.push(Problem { result: CONFIG_UNSUPPORTED, upstream, message });
+    }
+
+    /// Records a setting that has no effect.
+    pub(crate) fn report_ignored(&mut self, message: String) {
+        let upstream = self.upstream.clone();
+        self.problems.push(Problem { result: CONFIG_IGNORED, upstream, message });
     }
 }
 
@@ -148,6 +155,8 @@ impl Resources {
             }
             all.problems.extend_from_slice(&group.problems);
         }
+        // A status report has room for only the first problems.
+        all.problems.sort_by_key(|problem| problem.result == CONFIG_IGNORED);
         all
     }
 

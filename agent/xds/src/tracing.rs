@@ -129,12 +129,14 @@ pub(crate) fn translate(config: &ProxyConfig, group: &mut Group) -> Option<Traci
     let handling = &config.request_handling;
     if let Some(json) = &handling.envoy_tracing_json {
         let report =
-            |error| group.report(format!("{LISTENER_TRACING_KEY} is not applied: {error}"));
+            |error| group.report_ignored(format!("{LISTENER_TRACING_KEY} is not applied: {error}"));
         return parse(json).map_err(report).ok();
     }
     let tracing = handling.settings.as_ref()?.tracing.as_ref()?;
     if tracing.starts_with_b3 {
-        group.report("Envoy does not apply tracing_propagation \"b3\"; it uses \"w3c\"".to_owned());
+        group.report_ignored(
+            "Envoy does not apply tracing_propagation \"b3\"; it uses \"w3c\"".to_owned(),
+        );
     }
     open_telemetry(tracing, &config.service, group)
 }
@@ -142,7 +144,9 @@ pub(crate) fn translate(config: &ProxyConfig, group: &mut Group) -> Option<Traci
 fn open_telemetry(tracing: &v1::Tracing, service: &str, group: &mut Group) -> Option<Tracing> {
     let uri = tracing.otlp_url.parse::<Uri>().ok().filter(|it| it.scheme_str() == Some("http"));
     let Some((host, port)) = uri.as_ref().and_then(|it| Some((it.host()?, it.port_u16()))) else {
-        group.report("tracing_otlp_url is not applied: it must start with http://".to_owned());
+        group.report_ignored(
+            "tracing_otlp_url is not applied: it must start with http://".to_owned(),
+        );
         return None;
     };
     let address = socket_address(host.trim_matches(['[', ']']), port.unwrap_or(80).into());

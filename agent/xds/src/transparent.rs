@@ -102,7 +102,7 @@ fn select_virtual_addresses<'a>(
             continue;
         };
         if *dialed_directly {
-            group.report(format!(
+            group.report_ignored(format!(
                 "Envoy does not apply DialedDirectly of {:?}; dial the service's virtual IP",
                 upstream.service
             ));

@@ -1,4 +1,4 @@
-//! Decides what the result of an HTTP request says about the instance that it was sent to.
+//! Classifies the result of an HTTP request for the health of its instance.
 
 use http::{HeaderName, HeaderValue, Response};
 use lictor_l7::pool::MAX_HTTP2_CONNECTIONS;

@@ -28,8 +28,9 @@ use crate::rig::{
 fn newest_and_oldest_envoy_authorize_each_request() {
     let [newest, .., oldest] = SUPPORTED_ENVOY_VERSIONS;
     for version in [newest, oldest] {
+        let pair = start_with_envoy_destination(Mesh::start("http"), version);
         run_checks!(
-            &start_with_envoy_destination(Mesh::start("http"), version),
+            &pair,
             [
                 first_matching_permission_decides,
                 other_spellings_evade_no_permission,

@@ -17,8 +17,9 @@ fn envoy_routes_to_sidecars_and_gateways() {
     let _legacy = mesh.start_external_instance("legacy", "legacy");
     mesh.start_terminating_gateway();
     mesh.envoy = Some(tools::envoy());
+    let pair = Pair::with_application(mesh, application);
     run_checks!(
-        &Pair::with_application(mesh, application),
+        &pair,
         [
             route_changes_fail_no_request,
             rewrites_and_header_changes_apply,

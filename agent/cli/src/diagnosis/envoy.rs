@@ -1,6 +1,9 @@
 //! Reads and describes the configuration problems of Envoy proxies.
 
-use lictor_api::{client::Client, mesh::CONFIG_REJECTED};
+use lictor_api::{
+    client::Client,
+    mesh::{CONFIG_IGNORED, CONFIG_REJECTED},
+};
 use serde::Deserialize;
 
 use super::{
@@ -55,6 +58,11 @@ impl ProxyProblems {
 /// cluster must have a leader.
 pub(crate) async fn fetch_problems(client: &Client, service: &str) -> Evidence<ProblemList> {
     fetch_evidence(client, PROBLEMS_PATH, &[("service", service)]).await
+}
+
+/// Returns `worst`, unless the problem stops no traffic.
+pub(crate) fn problem_verdict(problem: &ConnectionFailure, worst: Verdict) -> Verdict {
+    if problem.result == CONFIG_IGNORED { Verdict::Warning } else { worst }
 }
 
 pub(crate) fn problem_advice(problem: &ConnectionFailure) -> &'static str {

@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use lictor_api::{
     SpiffeId,
     client::{Client, escape},
-    mesh::{CONFIG_REJECTED, CONFIG_UNSUPPORTED, ENVOY_VERSION_PREFIX},
+    mesh::{ENVOY_VERSION_PREFIX, is_config_problem},
     names::fold,
     types::health::{CheckServiceNode, CheckStatus},
 };
@@ -85,7 +85,7 @@ impl ConnectionFailure {
     }
 
     fn is_config_problem(&self) -> bool {
-        matches!(self.result.as_str(), CONFIG_REJECTED | CONFIG_UNSUPPORTED)
+        is_config_problem(&self.result)
     }
 }
 

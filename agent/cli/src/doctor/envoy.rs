@@ -2,7 +2,10 @@
 
 use crate::diagnosis::{
     Finding, Verdict,
-    envoy::{ENVOY, PROBLEMS_PATH, ProblemList, ProxyProblems, problem_advice, unchecked_finding},
+    envoy::{
+        ENVOY, PROBLEMS_PATH, ProblemList, ProxyProblems, problem_advice, problem_verdict,
+        unchecked_finding,
+    },
     traffic::Evidence,
 };
 
@@ -23,7 +26,10 @@ pub(super) fn findings(problems: &Evidence<ProblemList>) -> Vec<Finding> {
         let bound = if list.is_truncated { "at least " } else { "" };
         let text = format!("{bound}{more} more Envoy proxies have configuration problems");
         let mend = format!("GET {PROBLEMS_PATH} lists them");
-        findings.push(Finding::new(Verdict::Broken, ENVOY, text, mend));
+        let mut problems = list.proxies.iter().flat_map(|proxy| &proxy.failures);
+        let is_broken = problems.any(|it| problem_verdict(it, Verdict::Broken) == Verdict::Broken);
+        let verdict = if is_broken { Verdict::Broken } else { Verdict::Warning };
+        findings.push(Finding::new(verdict, ENVOY, text, mend));
     }
     findings
 }
@@ -35,7 +41,8 @@ fn proxy_finding(proxy: &ProxyProblems) -> Option<Finding> {
         text = format!("{text}; other problems of this proxy: {}", others.len());
         mend = format!("{mend}; GET {PROBLEMS_PATH} lists all problems");
     }
-    Some(Finding::new(Verdict::Broken, ENVOY, text, mend))
+    // A report lists the ignored settings last.
+    Some(Finding::new(problem_verdict(first, Verdict::Broken), ENVOY, text, mend))
 }
 
 #[cfg(test)]
@@ -68,6 +75,14 @@ mod tests {
                 "the proxy db-proxy on n1, last connected 5 min ago: bad route",
             ]
         );
+    }
+
+    #[test]
+    fn ignored_settings_are_only_warnings() {
+        let proxy = json!({"Failures": [{"Result": "config_ignored", "Error": "b3"}]});
+        let value = serde_json::from_value(json!({"Proxies": vec![proxy; 7]})).unwrap();
+        let found = findings(&Ok(Some(Visible { value, is_filtered: false })));
+        assert_eq!(Vec::from_iter(found.iter().map(|it| it.verdict)), [Verdict::Warning; 6]);
     }
 
     #[test]

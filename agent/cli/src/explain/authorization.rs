@@ -151,7 +151,8 @@ fn decision_finding(
     if !detail.is_empty() {
         text = format!("{text}: {detail}");
     }
-    if !reason.is_empty() {
+    // Envoy does not send this header.
+    if !reason.is_empty() && facts.destination.envoys.is_empty() {
         text = format!("{text} (x-lictor-reason: {reason})");
     }
     if *allowed {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use http::StatusCode;
 use lictor_api::{
-    client::{Client, escape},
+    client::{Client, ClientError, Config, escape},
     types::{agent::AgentService, catalog::ServiceKind},
 };
 use serde::Deserialize;
@@ -60,15 +60,27 @@ pub(super) async fn default_config(client: &Client) -> anyhow::Result<Map<String
 }
 
 /// Looks up the agent's gRPC port. The plaintext port is preferred, because it needs no CA.
-pub(super) async fn grpc_address(client: &Client) -> anyhow::Result<String> {
-    let own: AgentSelf = (client.get_json("/v1/agent/self", &[]).await)
-        .context("looking up the agent's gRPC port; give -grpc-addr to skip this")?;
-    match own.xds.ports {
-        GrpcPorts { tls: port @ 1.., plaintext: ..=0 } => Ok(format!("https://127.0.0.1:{port}")),
-        GrpcPorts { plaintext: port @ 1.., .. } => Ok(format!("127.0.0.1:{port}")),
-        _ => bail!(
-            "the agent has no gRPC port; set ports.grpc or ports.grpc_tls in its configuration"
-        ),
+///
+/// The HTTP listener serves gRPC too. It is used if the agent has no gRPC port, or if the token may
+/// not read the agent's settings.
+pub(super) async fn grpc_address(client: &Client, api: &Config) -> anyhow::Result<String> {
+    let ports = match client.get_json::<AgentSelf>("/v1/agent/self", &[]).await {
+        Err(ClientError::Status { status: StatusCode::FORBIDDEN, .. }) => None,
+        own => Some(own.context("looking up the agent's gRPC port")?.xds.ports),
+    };
+    Ok(match ports {
+        Some(GrpcPorts { plaintext: port @ 1.., .. }) => format!("127.0.0.1:{port}"),
+        Some(GrpcPorts { tls: port @ 1.., .. }) => format!("https://127.0.0.1:{port}"),
+        _ => http_address(api),
+    })
+}
+
+fn http_address(api: &Config) -> String {
+    let address = if api.address.is_empty() { "127.0.0.1:8500" } else { &api.address };
+    let address = address.strip_prefix("http://").unwrap_or(address);
+    match api.tls && !address.contains("://") {
+        true => format!("https://{address}"),
+        false => address.to_owned(),
     }
 }
 

@@ -123,8 +123,8 @@ metrics! {
     gauge Count "lictor.replication.warnings" => REPLICATION_WARNINGS [];
     /// Packets that could not be sent to statsd or DogStatsD.
     counter Count "lictor.statsd.send_errors" => (statsd::SEND_ERRORS) [];
-    /// Open streams of sidecars. `kind` is `watch` for configuration or `traffic` for reports.
-    /// Servers only.
+    /// Open streams of sidecars. `kind` is `watch` for configuration, `traffic` for reports or
+    /// `xds` for Envoy. Servers only.
     gauge Count "lictor.streams.open" => STREAMS_OPEN ["kind"];
     /// Streams of sidecars rejected at a stream limit. `limit` is `total` or `address`.
     counter Count "lictor.streams.rejected" => STREAMS_REJECTED ["kind", "limit"];

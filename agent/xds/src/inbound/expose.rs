@@ -41,7 +41,7 @@ pub(super) fn translate(inbound: &InboundListener, settings: &Settings, group: &
         let protocol = if exposed.http2 { Protocol::Http2 } else { Protocol::Http };
         let timeout = inbound.application.connect_timeout;
         group.add(cluster::resource(&cluster::fixed(&name, address, protocol, timeout)));
-        let mut resource = settings.listener_resource(|settings| {
+        let resource = settings.listener_resource(|settings| {
             let source_prefix_ranges =
                 if exposed.agent_only { agent_addresses(inbound) } else { Vec::new() };
             let chain = FilterChain {
@@ -55,8 +55,6 @@ pub(super) fn translate(inbound: &InboundListener, settings: &Settings, group: &
             let address = bind_address(&inbound.host, (*listener_port).into());
             listener(&name, address, TrafficDirection::Inbound, vec![chain])
         });
-        // The previous version of a rejected listener could expose another path.
-        resource.fallbacks.push(None);
         group.add(resource);
     }
 }

@@ -127,8 +127,11 @@ pub(super) fn request_filter(
 fn add_cluster(service: &v1::ExternalAuthorization, group: &mut Group) -> Option<String> {
     let address = service.address.parse::<SocketAddr>().ok();
     let Some(address) = address.filter(|_| service.unavailable.is_empty()) else {
-        let consequence = if service.allow_on_error { "is skipped" } else { "denies all traffic" };
-        group.report(format!("an authorization service {consequence}: {}", service.unavailable));
+        let reason = &service.unavailable;
+        match service.allow_on_error {
+            true => group.report_ignored(format!("an authorization service is skipped: {reason}")),
+            false => group.report(format!("an authorization service denies all traffic: {reason}")),
+        }
         return None;
     };
     let protocol = if service.grpc { Protocol::Grpc } else { Protocol::Http };

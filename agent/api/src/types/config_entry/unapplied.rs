@@ -20,6 +20,7 @@ pub const WARNING_HEADER: &str = "x-lictor-warning";
 /// Path of the endpoint that returns a [`Report`].
 pub const REPORT_PATH: &str = "/v1/internal/unapplied-config";
 
+const ENVOY_ONLY_START: &str = "only Envoy applies";
 /// Maximum number of user-chosen names in one warning, which has to fit into a header.
 const MAX_NAMES: usize = 5;
 /// Maximum length of each name in a warning.
@@ -72,6 +73,13 @@ pub struct UnappliedEntry {
     pub partial: bool,
     /// The unapplied settings and their consequences, as one line of printable ASCII.
     pub warning: String,
+}
+
+impl UnappliedEntry {
+    /// Returns whether Envoy applies all settings of the entry, although lictor's sidecar does not.
+    pub fn is_applied_by_envoy(&self) -> bool {
+        self.warning.starts_with(ENVOY_ONLY_START) && !self.warning.contains(';')
+    }
 }
 
 /// Returns the kinds whose entries have no effect at all.
@@ -163,7 +171,7 @@ impl Limitation {
                 let keys: Vec<String> = keys.map(|key| format!("Config.{key}")).collect();
                 let consequence = self.consequence;
                 return (!keys.is_empty())
-                    .then(|| format!("only Envoy applies {}: {consequence}", listed(&keys)));
+                    .then(|| format!("{ENVOY_ONLY_START} {}: {consequence}", listed(&keys)));
             }
             (Scope::Fields(settings), _) => settings
                 .iter()
