@@ -227,6 +227,7 @@ impl EnvoyCommand {
             self.log_step(&format!("Envoy's version is {version}"));
             launch::check_version(&version)?;
         }
+        envoy.check_admin_address(self.admin_bind)?;
         let document = Box::pin(self.build()).await?;
         self.log_step(&format!("starting {:?}", envoy.program));
         Err(envoy.exec(&document.to_string()))
@@ -337,6 +338,9 @@ impl EnvoyCommand {
                 .report_missing_settings(&[format!("proxy-defaults cannot be read: {error:#}")])?,
         }
         let service = sidecar.proxy.destination_service_name.clone();
+        if !self.bootstrap {
+            lookup::check_token(client, &service).await?;
+        }
         Ok(Target { id, service, health_listener: None, sidecar: Some(sidecar) })
     }
 

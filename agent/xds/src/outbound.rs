@@ -15,7 +15,7 @@ use crate::{
         Settings, bind_address, http_manager_filter, listener, named_routes, tcp_proxy_filter,
     },
     message::unix_address,
-    resource::{Group, Kind, Resource},
+    resource::{Group, Kind, Resource, SOCKET_MODE_MARKER},
     routes,
 };
 
@@ -45,12 +45,14 @@ pub(crate) fn translate(id: &str, upstream: &Upstream, settings: &Settings) -> G
     if let Entrance::Listener { address, .. } = &upstream.entrance {
         let resource = settings.listener_resource(|settings| {
             let filters = vec![filter(id, upstream, settings)];
-            let address = match address {
-                ListenAddress::Tcp { host, port } => bind_address(host, *port),
-                ListenAddress::Unix { path, mode } => unix_address(path, *mode),
+            let (name, address) = match address {
+                ListenAddress::Tcp { host, port } => (id.to_owned(), bind_address(host, *port)),
+                ListenAddress::Unix { path, mode } => {
+                    (format!("{id}{SOCKET_MODE_MARKER}{mode:o}"), unix_address(path, *mode))
+                }
             };
             let chains = vec![FilterChain { filters, ..FilterChain::default() }];
-            listener(id, address, TrafficDirection::Outbound, chains)
+            listener(&name, address, TrafficDirection::Outbound, chains)
         });
         group.add(Resource { dependents, ..resource });
     }

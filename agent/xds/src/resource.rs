@@ -5,6 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use lictor_api::mesh::{CONFIG_IGNORED, CONFIG_UNSUPPORTED};
 use lictor_rules::stable_hash;
 
+/// Precedes the file mode in the name of a listener on a Unix socket. Envoy sets the mode only when
+/// it creates the socket, so a new mode needs a new listener.
+pub(crate) const SOCKET_MODE_MARKER: &str = ":mode=";
+
 /// The types of resources, in the order in which they are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {

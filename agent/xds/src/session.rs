@@ -19,7 +19,7 @@ use prost::Message as _;
 use self::channel::{Batch, Channel};
 use crate::{
     request::Request,
-    resource::{Kind, Problem, Resource, Resources},
+    resource::{Kind, Problem, Resource, Resources, SOCKET_MODE_MARKER},
 };
 
 /// Maximum memory for the names of one kind that Envoy requests or claims to have.
@@ -37,6 +37,7 @@ pub struct Session {
     /// it has the endpoints, so they must outlive a change of `resources`.
     promised: BTreeMap<String, Arc<Resource>>,
     responses: u64,
+    is_closing_socket: bool,
 }
 
 impl Session {
@@ -86,8 +87,16 @@ impl Session {
                 self.promised.insert(name.clone(), endpoints.clone());
             }
         }
+        self.is_closing_socket |= closes_socket(&batch);
         self.channels[kind as usize].record_sent(nonce, batch);
         Some(response)
+    }
+
+    /// Returns true once after Envoy has acknowledged the removal of a Unix socket. Envoy closes the
+    /// socket a moment later, and until then a new listener at that path would inherit it.
+    pub fn take_closed_socket(&mut self) -> bool {
+        !self.channel(Kind::Listener).awaits_acknowledgement()
+            && std::mem::take(&mut self.is_closing_socket)
     }
 
     /// Sends the rejected resources again. A port may have become free, or a file readable.
@@ -117,6 +126,9 @@ impl Session {
                 outdated.retain(|name, _| !resources.of(kind).contains_key(name));
                 batch.items.extend(channel.changes(kind, &outdated).items);
             }
+            // Envoy acknowledges the repetition of a rejected filter without applying it, so filters
+            // cannot be isolated after a rejection.
+            Kind::HttpFilter => batch.items.truncate(1),
             Kind::Cluster if !batch.removed.is_empty() && !self.are_routes_current(resources) => {
                 batch.removed.clear();
             }
@@ -131,6 +143,9 @@ impl Session {
                 batch.items.retain(|item| !item.resource.needs_clusters());
             }
             _ => {}
+        }
+        if closes_socket(&batch) {
+            batch.items.clear();
         }
         channel.isolate_suspect(&mut batch);
         let is_awaited = kind.is_wildcard() && !channel.has_responded();
@@ -158,6 +173,10 @@ impl Session {
             && [Kind::HttpFilter, Kind::Listener, Kind::Routes].into_iter().all(is_current)
             && self.channel(Kind::Routes).problems().next().is_none()
     }
+}
+
+fn closes_socket(batch: &Batch) -> bool {
+    batch.removed.iter().any(|name| name.contains(SOCKET_MODE_MARKER))
 }
 
 fn encode_response(kind: Kind, batch: &Batch, nonce: String) -> Vec<u8> {

@@ -78,6 +78,8 @@ impl Bootstrap {
             "name": AGENT_CLUSTER_NAME,
             "type": discovery,
             "connect_timeout": "1s",
+            // By default, Envoy would dial only `::1` for `localhost`.
+            "dns_lookup_family": "V4_PREFERRED",
             "typed_extension_protocol_options": {
                 HTTP_OPTIONS_TYPE_NAME: {
                     "@type": type_url(HTTP_OPTIONS_TYPE_NAME),

@@ -1,6 +1,6 @@
 //! Configurations that Envoy rejects are reported, and affect only their own traffic.
 
-use std::{net::TcpListener, time::Duration};
+use std::{fs, net::TcpListener, time::Duration};
 
 use harness::{ports, tools, within};
 use lictor_api::envoy_settings::SUPPORTED_ENVOY_VERSIONS;
@@ -10,6 +10,7 @@ use super::start_with_envoy_destination;
 use crate::{
     rig::{
         client::Client,
+        jwt::TokenIssuer,
         mesh::{CALLER, Mesh},
     },
     text,
@@ -67,6 +68,16 @@ fn rejected_key_set_denies_and_rejected_tracer_does_not() {
     wait_for_finding(&pair.mesh, &["explain", CALLER, "api"], &["jwt-providers", "missing.json"]);
     let outcomes = || ["GET /private", "GET /"].map(|request| pair.client.outcome(request, &[]));
     assert_eq!(outcomes(), ["403", "api-1"]);
+    let issuer = TokenIssuer::generate();
+    let bearer = format!("authorization: Bearer {}", issuer.sign(&json!({})));
+    // The first retry must fail too, so that the second one shows that retries continue.
+    let log = || pair.mesh.sidecars().next().unwrap().log();
+    let rejections = || log().matches("delta config for").count();
+    within(LIMIT, "a rejected retry", || (rejections() >= 2).then_some(()));
+    fs::write(&missing, issuer.key_set().to_string()).unwrap();
+    within(LIMIT, "the key set to be read", || {
+        (pair.client.outcome("GET /private", &[&bearer]) == "api-1").then_some(())
+    });
 
     let provider =
         json!({ "name": "typo", "typed_config": { "@type": "type.googleapis.com/Typo" } });

@@ -1,11 +1,13 @@
 //! Envoy as a caller: routes, failover, gateways and tracing.
 
-use harness::{eventually, tools};
+use std::{fs, os::unix::fs::PermissionsExt as _};
+
+use harness::{eventually, ports, tools};
 use serde_json::json;
 
 use crate::rig::{
     application::Application,
-    mesh::{Mesh, Pair, run_checks},
+    mesh::{CALLER, Mesh, Pair, run_checks},
 };
 
 #[test]
@@ -25,6 +27,7 @@ fn envoy_routes_to_sidecars_and_gateways() {
             rewrites_and_header_changes_apply,
             failover_reaches_a_service_behind_a_gateway,
             spans_reach_both_kinds_of_collector,
+            socket_follows_its_configured_mode,
         ]
     );
 }
@@ -97,6 +100,23 @@ fn spans_reach_both_kinds_of_collector(pair: &Pair) {
                 .take_requests()
                 .into_iter()
                 .find(|it| it.target() == path && is_from_envoy(&it.body))
+        });
+    }
+}
+
+fn socket_follows_its_configured_mode(pair: &Pair) {
+    let (path, port) = (pair.mesh.agent.dir().join("api.sock"), ports::free());
+    for mode in [0o666, 0o600] {
+        let upstream = json!({
+            "DestinationName": "api",
+            "LocalBindSocketPath": path, "LocalBindSocketMode": format!("0{mode:o}"),
+        });
+        let sidecar = json!({ "Port": port, "Proxy": { "Upstreams": [upstream] } });
+        let service =
+            json!({ "Name": CALLER, "Port": 1, "Connect": { "SidecarService": sidecar } });
+        assert_eq!(pair.mesh.agent.put("/v1/agent/service/register", &service.to_string()), "");
+        eventually(&format!("a socket with the mode {mode:o}"), || {
+            (fs::metadata(&path).ok()?.permissions().mode() & 0o777 == mode).then_some(())
         });
     }
 }

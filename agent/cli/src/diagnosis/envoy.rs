@@ -42,6 +42,12 @@ impl ProxyProblems {
         self.seconds_since_report <= MAX_CONNECTED_REPORT_AGE_SECONDS
     }
 
+    /// Returns `worst`, unless the problem stops no traffic or belongs to an Envoy that has gone.
+    pub(crate) fn verdict(&self, problem: &ConnectionFailure, worst: Verdict) -> Verdict {
+        let stops_traffic = self.is_connected() && problem.result != CONFIG_IGNORED;
+        if stops_traffic { worst } else { Verdict::Warning }
+    }
+
     pub(crate) fn describe(&self, problem: &ConnectionFailure) -> String {
         // Envoy's reason can continue after a line break.
         let error = reported_line(&problem.error.replace('\n', " "));
@@ -50,7 +56,7 @@ impl ProxyProblems {
             return format!("the proxy {id} on {node}: {error}");
         }
         let age = format_duration(self.seconds_since_report);
-        format!("the proxy {id} on {node}, last connected {age} ago: {error}")
+        format!("the proxy {id} on {node}, last reported {age} ago: {error}")
     }
 }
 
@@ -58,11 +64,6 @@ impl ProxyProblems {
 /// cluster must have a leader.
 pub(crate) async fn fetch_problems(client: &Client, service: &str) -> Evidence<ProblemList> {
     fetch_evidence(client, PROBLEMS_PATH, &[("service", service)]).await
-}
-
-/// Returns `worst`, unless the problem stops no traffic.
-pub(crate) fn problem_verdict(problem: &ConnectionFailure, worst: Verdict) -> Verdict {
-    if problem.result == CONFIG_IGNORED { Verdict::Warning } else { worst }
 }
 
 pub(crate) fn problem_advice(problem: &ConnectionFailure) -> &'static str {

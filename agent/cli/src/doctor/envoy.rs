@@ -2,10 +2,7 @@
 
 use crate::diagnosis::{
     Finding, Verdict,
-    envoy::{
-        ENVOY, PROBLEMS_PATH, ProblemList, ProxyProblems, problem_advice, problem_verdict,
-        unchecked_finding,
-    },
+    envoy::{ENVOY, PROBLEMS_PATH, ProblemList, ProxyProblems, problem_advice, unchecked_finding},
     traffic::Evidence,
 };
 
@@ -26,8 +23,8 @@ pub(super) fn findings(problems: &Evidence<ProblemList>) -> Vec<Finding> {
         let bound = if list.is_truncated { "at least " } else { "" };
         let text = format!("{bound}{more} more Envoy proxies have configuration problems");
         let mend = format!("GET {PROBLEMS_PATH} lists them");
-        let mut problems = list.proxies.iter().flat_map(|proxy| &proxy.failures);
-        let is_broken = problems.any(|it| problem_verdict(it, Verdict::Broken) == Verdict::Broken);
+        let mut all = list.proxies.iter().filter_map(proxy_finding);
+        let is_broken = all.any(|finding| finding.verdict == Verdict::Broken);
         let verdict = if is_broken { Verdict::Broken } else { Verdict::Warning };
         findings.push(Finding::new(verdict, ENVOY, text, mend));
     }
@@ -42,7 +39,7 @@ fn proxy_finding(proxy: &ProxyProblems) -> Option<Finding> {
         mend = format!("{mend}; GET {PROBLEMS_PATH} lists all problems");
     }
     // A report lists the ignored settings last.
-    Some(Finding::new(problem_verdict(first, Verdict::Broken), ENVOY, text, mend))
+    Some(Finding::new(proxy.verdict(first, Verdict::Broken), ENVOY, text, mend))
 }
 
 #[cfg(test)]
@@ -62,7 +59,10 @@ mod tests {
         let list = json!({"Proxies": proxies, "IsTruncated": is_truncated});
         let value: ProblemList = serde_json::from_value(list).unwrap();
         let found = findings(&Ok(Some(Visible { value, is_filtered: false })));
-        assert!(found.iter().all(|it| it.verdict == Verdict::Broken && !it.mend.is_empty()));
+        for Finding { verdict, text, mend, .. } in &found {
+            assert_eq!(*verdict == Verdict::Broken, !text.contains("last reported"), "{text}");
+            assert!(!mend.is_empty());
+        }
         found.into_iter().map(|it| it.text).collect()
     }
 
@@ -72,7 +72,7 @@ mod tests {
             texts(&[proxy(3, &["cannot bind", "bad route"]), proxy(300, &["bad route"])], false),
             [
                 "the proxy db-proxy on n1: cannot bind; other problems of this proxy: 1",
-                "the proxy db-proxy on n1, last connected 5 min ago: bad route",
+                "the proxy db-proxy on n1, last reported 5 min ago: bad route",
             ]
         );
     }

@@ -6,9 +6,7 @@ use super::{
 };
 use crate::diagnosis::{
     Finding, Verdict,
-    envoy::{
-        ENVOY, PROBLEMS_PATH, ProxyProblems, problem_advice, problem_verdict, unchecked_finding,
-    },
+    envoy::{ENVOY, PROBLEMS_PATH, ProxyProblems, problem_advice, unchecked_finding},
 };
 
 const MAX_LISTED_PROBLEMS: usize = 8;
@@ -45,7 +43,7 @@ fn problem_findings(
     for proxy in proxies {
         for problem in proxy.failures.iter().filter(|&problem| is_relevant(problem)) {
             let (text, mend) = (proxy.describe(problem), problem_advice(problem));
-            findings.push(Finding::new(problem_verdict(problem, verdict), ENVOY, text, mend));
+            findings.push(Finding::new(proxy.verdict(problem, verdict), ENVOY, text, mend));
         }
     }
     findings

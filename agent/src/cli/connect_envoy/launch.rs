@@ -6,6 +6,7 @@
 use std::{
     fs::File,
     io::{self, Write as _},
+    net::{SocketAddr, TcpListener},
     os::{fd::AsRawFd as _, unix::process::CommandExt as _},
     process::Command,
     time::Duration,
@@ -78,6 +79,17 @@ impl Envoy {
         let version = find_version(&printed)
             .with_context(|| format!("{name} printed no Envoy version; {SKIP_CHECK_ADVICE}"))?;
         Ok(version.to_owned())
+    }
+
+    /// Fails if another process has the admin port, unless Envoy takes it over by a hot restart.
+    pub(super) fn check_admin_address(&self, address: SocketAddr) -> anyhow::Result<()> {
+        let is_taken =
+            TcpListener::bind(address).is_err_and(|it| it.kind() == io::ErrorKind::AddrInUse);
+        ensure!(
+            !is_taken || !self.arguments.iter().any(|it| it == DISABLE_HOT_RESTART),
+            "the admin address {address} is in use; give each Envoy its own -admin-bind"
+        );
+        Ok(())
     }
 
     /// Replaces this process with Envoy. Returns only on failure.

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 /// Nomad retries the whole command for only a minute, so an unavailable server must not block it.
-const PROXY_DEFAULTS_TIMEOUT: Duration = Duration::from_secs(10);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The gRPC ports in the response of `/v1/agent/self`. A disabled port is -1.
 #[derive(Deserialize)]
@@ -50,7 +50,7 @@ pub(super) async fn sidecar(client: &Client, id: &str) -> anyhow::Result<AgentSe
 /// Returns the `Config` of the `proxy-defaults` entry, which the agent does not merge into a local
 /// registration. Every token may read the entry, and a stale read needs no leader.
 pub(super) async fn default_config(client: &Client) -> anyhow::Result<Map<String, Value>> {
-    let client = client.clone().with_timeout(PROXY_DEFAULTS_TIMEOUT);
+    let client = client.clone().with_timeout(SERVER_TIMEOUT);
     let response = client.get("/v1/config/proxy-defaults/global", &[("stale", "")]).await?;
     if response.status == StatusCode::NOT_FOUND {
         return Ok(Map::new());
@@ -81,6 +81,19 @@ fn http_address(api: &Config) -> String {
     match api.tls && !address.contains("://") {
         true => format!("https://{address}"),
         false => address.to_owned(),
+    }
+}
+
+/// Fails if the token may not act as `service`. Envoy would only log the denial and keep retrying.
+pub(super) async fn check_token(client: &Client, service: &str) -> anyhow::Result<()> {
+    let client = client.clone().with_timeout(SERVER_TIMEOUT);
+    let path = format!("/v1/agent/connect/ca/leaf/{}", escape(service));
+    match client.get(&path, &[]).await.and_then(|response| response.success()) {
+        Err(ClientError::Status { status: StatusCode::FORBIDDEN, body }) => {
+            bail!("the token cannot run a sidecar for {service:?}: {body}")
+        }
+        // Envoy waits for unavailable servers by itself.
+        _ => Ok(()),
     }
 }
 

@@ -215,6 +215,9 @@ impl Channel {
             [item] if batch.removed.is_empty() => {
                 let resource = &item.resource;
                 self.suspects.remove(&resource.name);
+                // The fallback is sent again, so that Envoy does not skip the next retry as a
+                // repetition.
+                self.versions.entry(resource.name.clone()).and_modify(String::clear);
                 let rejected = self.rejected.entry(resource.name.clone()).or_insert(Rejected {
                     version: resource.content.version.clone(),
                     next_choice: 0,

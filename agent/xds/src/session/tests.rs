@@ -112,7 +112,10 @@ fn listeners_wait_for_clusters_and_their_endpoints() {
         "Cluster api/api local_app",
         "Endpoints api/api",
         &format!("Listener api {PUBLIC_LISTENER}"),
-        "HttpFilter ext-authz-1 ext-authz-2 intentions jwt-providers",
+        "HttpFilter ext-authz-1",
+        "HttpFilter ext-authz-2",
+        "HttpFilter intentions",
+        "HttpFilter jwt-providers",
         "Routes api public_listener",
     ];
     assert_eq!(envoy.settle(), expected);
@@ -209,6 +212,8 @@ fn rejected_intentions_are_replaced_with_a_denial() {
     envoy.invalid.push(version(&changed));
     envoy.change(translate(&changed, &[]));
     assert_eq!(envoy.version_of(Kind::HttpFilter, "intentions"), Some(&version(&denying)));
+    envoy.session.retry_rejected();
+    assert_eq!(envoy.settle(), ["HttpFilter intentions"; 2], "the retry, and the denial again");
     assert_eq!(envoy.problems().len(), 1);
     assert_eq!(envoy.change(translate(&config(), &[])), ["HttpFilter intentions"]);
     assert!(envoy.problems().is_empty());
