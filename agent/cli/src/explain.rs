@@ -8,6 +8,7 @@ mod catalog;
 mod connection;
 mod envoy;
 mod envoy_facts;
+mod envoys;
 mod evidence;
 mod facts;
 mod gateway;

@@ -21,7 +21,7 @@ use lictor_api::{
     upstream::is_other_datacenter,
 };
 
-use super::envoy_facts::Envoys;
+use super::envoys::Envoys;
 pub(super) use crate::diagnosis::reports::ConnectionFailure;
 use crate::diagnosis::{
     FetchError, Fetched,

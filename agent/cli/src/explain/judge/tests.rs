@@ -26,7 +26,7 @@ use crate::{
         traffic::Visible,
     },
     explain::{
-        envoy_facts::Envoys,
+        envoys::Envoys,
         facts::{CatalogEntries, UpstreamChoice},
     },
 };

@@ -10,7 +10,7 @@ use crate::{
         traffic::Visible,
     },
     explain::{
-        envoy_facts::Envoys,
+        envoys::Envoys,
         facts::ExplainFacts,
         judge::{build_explain_report, evaluate_facts},
     },
