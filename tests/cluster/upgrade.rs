@@ -3,7 +3,8 @@
 //!
 //! The tests are named after the old version's feature level. Level 0 (commit f4d6c53) has no
 //! cluster ID and stores its log in redb. Level 8 (commit 20595ecb) stores it in segments.
-//! Level 9 is commit b9858f4e. `upgrade.sh` builds these versions and runs these tests.
+//! Level 9 is commit b9858f4e, and level 16 is commit 127823c5. `upgrade.sh` builds these versions
+//! and runs these tests.
 
 mod level_9_secondary;
 
@@ -41,6 +42,7 @@ const NEWER_FORMAT_ERROR: &str = "the newest this version reads; start the versi
 const LEVEL_0_DIR_VARIABLE: &str = "LICTOR_OLD_BIN_DIR";
 const LEVEL_8_DIR_VARIABLE: &str = "LICTOR_LEVEL_8_BIN_DIR";
 const LEVEL_9_DIR_VARIABLE: &str = "LICTOR_LEVEL_9_BIN_DIR";
+const LEVEL_16_DIR_VARIABLE: &str = "LICTOR_LEVEL_16_BIN_DIR";
 
 fn old_binary(variable: &str) -> PathBuf {
     PathBuf::from(env::var_os(variable).expect("tests/cluster/upgrade.sh sets it")).join("lictor")
@@ -66,8 +68,24 @@ fn level_9_data_directory_opens() {
 
 #[test]
 #[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
+fn level_16_data_directory_opens() {
+    check_directory_opens(&old_binary(LEVEL_16_DIR_VARIABLE));
+}
+
+#[test]
+#[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
 fn level_9_servers_can_roll_back_until_last_upgrade() {
-    let (old, new) = (old_binary(LEVEL_9_DIR_VARIABLE), binary("lictor"));
+    check_rollback_and_upgrade(LEVEL_9_DIR_VARIABLE);
+}
+
+#[test]
+#[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
+fn level_16_servers_can_roll_back_until_last_upgrade() {
+    check_rollback_and_upgrade(LEVEL_16_DIR_VARIABLE);
+}
+
+fn check_rollback_and_upgrade(dir_variable: &str) {
+    let (old, new) = (old_binary(dir_variable), binary("lictor"));
     let mut world = World::prepare(Network::alone(), 3, 0, DISK_MEGABYTES);
     world.machines.iter().for_each(|machine| machine.install(&old));
     world.launch();

@@ -3,14 +3,15 @@
 # secondary datacenter with its own entries (upgrade/), and a sidecar that does not speak mesh/1
 # (sidecar/tests/mesh/interop.rs).
 #
-# usage: tests/cluster/upgrade.sh [COMMIT]   as root; COMMIT is f4d6c53, 20595ecb or b9858f4e, and the default is all
+# usage: tests/cluster/upgrade.sh [COMMIT]   as root; COMMIT is f4d6c53, 20595ecb, b9858f4e or 127823c5 (default: all)
 #
 # The old binaries are built and cached. To use existing ones, name their directory in LICTOR_OLD_BIN_DIR (f4d6c53),
-# LICTOR_LEVEL_8_BIN_DIR (20595ecb) or LICTOR_LEVEL_9_BIN_DIR (b9858f4e).
+# LICTOR_LEVEL_8_BIN_DIR (20595ecb), LICTOR_LEVEL_9_BIN_DIR (b9858f4e) or LICTOR_LEVEL_16_BIN_DIR (127823c5).
 set -euo pipefail
 level_0=${LICTOR_OLD_BIN_DIR:+$(realpath "$LICTOR_OLD_BIN_DIR")}
 level_8=${LICTOR_LEVEL_8_BIN_DIR:+$(realpath "$LICTOR_LEVEL_8_BIN_DIR")}
 level_9=${LICTOR_LEVEL_9_BIN_DIR:+$(realpath "$LICTOR_LEVEL_9_BIN_DIR")}
+level_16=${LICTOR_LEVEL_16_BIN_DIR:+$(realpath "$LICTOR_LEVEL_16_BIN_DIR")}
 cd "$(dirname "$0")/../.."
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/lictor
 
@@ -29,7 +30,7 @@ build() (
   rm -rf "$old/target"
 )
 
-if [ $# = 0 ]; then set -- f4d6c53 20595ecb b9858f4e; fi
+if [ $# = 0 ]; then set -- f4d6c53 20595ecb b9858f4e 127823c5; fi
 for commit in "$@"; do
   case $commit in
     f4d6c53)
@@ -48,8 +49,13 @@ for commit in "$@"; do
       export LICTOR_LEVEL_9_BIN_DIR=${level_9:-$cache/old-$commit/bin}
       cargo test --release -p lictor-tests --test cluster -- --ignored upgrade::level_9_
       ;;
+    127823c5)
+      if [ -z "$level_16" ]; then build "$commit"; fi
+      export LICTOR_LEVEL_16_BIN_DIR=${level_16:-$cache/old-$commit/bin}
+      cargo test --release -p lictor-tests --test cluster -- --ignored upgrade::level_16_
+      ;;
     *)
-      echo "unknown commit $commit: use f4d6c53, 20595ecb or b9858f4e" >&2
+      echo "unknown commit $commit: use f4d6c53, 20595ecb, b9858f4e or 127823c5" >&2
       exit 2
       ;;
   esac

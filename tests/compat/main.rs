@@ -13,6 +13,7 @@ mod lock;
 mod moving;
 mod prometheus;
 mod proxy;
+mod released;
 mod rust_client;
 mod shipped;
 mod template;

@@ -6,19 +6,31 @@ mod types;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
     time::Duration,
 };
 
 use bytes::Bytes;
 use harness::Agent;
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use lictor_api::{
-    client::{Answer, Client, ClientError, Config, ConfigError, Download, Token, escape},
+    client::{
+        Answer, Client, ClientError, Config, ConfigError, Download, Token, Transport,
+        TransportError, Upload, escape, path_and_query,
+    },
     types::{kv::KvPair, session::DEFAULT_CHECK},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 const _: fn() -> Result<Config, ConfigError> = Config::from_env;
+const _: fn(&str) -> Option<String> = Config::variable;
+const _: fn(PathBuf) -> Result<Token, ConfigError> = Config::token_from_file;
+const _: fn(&Token) -> Result<Option<String>, ClientError> = Token::read;
+const _: fn(&Client) -> &str = Client::base;
+const _: fn(String, StatusCode, HeaderMap, Bytes) -> Answer = Answer::new;
+const _: fn(&Answer) -> Result<Value, ClientError> = Answer::document;
+const _: fn(&ClientError) -> bool = ClientError::is_retryable;
+const _: fn(&ClientError) -> Option<StatusCode> = ClientError::status;
 
 #[tokio::test]
 async fn released_client_writes_reads_and_deletes() -> Result<(), ClientError> {
@@ -44,6 +56,24 @@ async fn released_client_writes_reads_and_deletes() -> Result<(), ClientError> {
     let response = client.send(Method::GET, &path, &[], Bytes::new()).await?;
     assert_eq!(response.status, StatusCode::NOT_FOUND);
     assert!(matches!(response.success(), Err(ClientError::Status { .. })));
+    Ok(())
+}
+
+#[tokio::test]
+async fn released_transport_reads_an_uploaded_file() -> Result<(), TransportError> {
+    let agent = Agent::dev(json!({}));
+    let config = Config::from_vars(|name| (name == "CONSUL_HTTP_ADDR").then(|| agent.url("")));
+    let config = config.unwrap();
+    let transport = Transport::new(&config).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "one").unwrap();
+    let upload = Upload::new(file.reopen().unwrap(), 3, |_: usize| {});
+    Client::new(config).unwrap().upload("/v1/kv/a", &[], upload).await.unwrap();
+
+    let url = format!("{}{}", transport.base_url(), path_and_query("/v1/kv/a", &[("raw", "")]));
+    let request = Request::get(url).body(Bytes::new()).unwrap();
+    let response: Response<Bytes> = transport.send(request, 1024).await?;
+    assert_eq!(response.into_body(), Bytes::from("one"));
     Ok(())
 }
 

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::{
-    feature_level::VIRTUAL_ADDRESS_LEVEL,
+    feature_level::{LINKED_SERVICES_LEVEL, VIRTUAL_ADDRESS_LEVEL},
     fsm::{
         self, AclCommand, AutopilotCommand, CaCommand, ClaimCommand, ClusterCommand, Command,
         ConfigEntryCommand, CoordinateCommand, Expired, IntentionCommand, KvCommand,
@@ -93,7 +93,59 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_replication_samples(&mut script);
     push_gateway_record_samples(&mut script);
     push_shared_ca_samples(&mut script);
+    push_linked_service_samples(&mut script);
+    push_written_form_samples(&mut script);
+    push_optional_field_samples(&mut script);
     script.commands
+}
+
+/// Raises the feature level and links a service to a terminating gateway.
+fn push_linked_service_samples(script: &mut SampleCommandList) {
+    let (id, feature_level) = (String::new(), LINKED_SERVICES_LEVEL);
+    script.push(Command::Cluster(ClusterCommand { id, feature_level }));
+    // A secondary datacenter rejects local writes of config entries.
+    script.push(Command::Replication(Box::new(ReplicationCommand::Detach)));
+    for kind in ["terminating-gateway", "mesh-gateway", "ingress-gateway", "api-gateway"] {
+        let service = json!({"Service": kind, "Kind": kind, "Port": 8443});
+        let request = json!({"Node": "n2", "Address": "10.0.0.2", "Service": service});
+        script.push(Command::Register(Box::new(from_json(request))));
+    }
+    let entry = from_json(json!({"Kind": "terminating-gateway", "Name": "terminating-gateway",
+        "Services": [{"Name": "external"}]}));
+    let command = ConfigEntryCommand::Upsert { entry, expected: None };
+    script.push(Command::ConfigEntry(Box::new(command)));
+}
+
+fn push_written_form_samples(script: &mut SampleCommandList) {
+    let entry = from_json(json!({"Kind": "service-intentions", "Name": "pay.prod", "Sources": [
+        {"Name": "*.test", "Action": "deny", "Written": {"Position": 1}},
+        {"Name": "shop", "Action": "allow",
+            "Written": {"Position": 2, "Source": "Shop", "Destination": "Pay.prod"}}
+    ]}));
+    let command = ConfigEntryCommand::Upsert { entry, expected: None };
+    script.push(Command::ConfigEntry(Box::new(command)));
+    let config = from_json(json!({"LeafCertTTL": "72h", "CSRMaxPerSecond": 7,
+        "RotationPeriod": "2160h", "test_state": {"a": "b"}, "Written": {"LeafCertTTL": "4320m"}}));
+    script.push(Command::Ca(Box::new(CaCommand::Configure { config })));
+}
+
+/// Sets the fields of checks, upstreams and claims that the other samples omit.
+fn push_optional_field_samples(script: &mut SampleCommandList) {
+    let definition = json!({"DisableRedirects": true, "TCPUseTLS": true, "UDP": "10.0.0.2:53",
+        "GRPC": "10.0.0.2:81", "GRPCUseTLS": true, "H2PING": "10.0.0.2:82", "H2PingUseTLS": true,
+        "OSService": "cron", "ScriptArgs": ["true"], "DockerContainerID": "c1", "Shell": "sh",
+        "AliasNode": "n1", "AliasService": "web", "TTL": "30s", "OutputMaxSize": 512});
+    let check = json!({"Node": "n2", "CheckID": "full", "Name": "full", "Status": "passing",
+        "Definition": definition});
+    let upstream = json!({"DestinationName": "db", "DestinationPeer": "west",
+        "DestinationPort": "admin", "LocalBindPort": 5432});
+    let service = json!({"Service": "peered", "Kind": "connect-proxy", "Port": 3,
+        "Proxy": {"DestinationServiceName": "ports", "Upstreams": [upstream]}});
+    let request =
+        json!({"Node": "n2", "Address": "10.0.0.2", "Service": service, "Checks": [check]});
+    script.push(Command::Register(Box::new(from_json(request))));
+    let pod = json!({"Service": "web", "UID": "1e2c3be8-8e6e-4a3c-9a59-0f0c0f3b2a12"});
+    script.push(Command::Claim(ClaimCommand::Update(from_json(json!({"Ended": [pod]})))));
 }
 
 fn push_shared_ca_samples(script: &mut SampleCommandList) {
