@@ -2,7 +2,6 @@
 
 mod destinations;
 mod egress;
-mod host;
 mod linked_services;
 mod separate_networks;
 

@@ -15,6 +15,7 @@ mod flow;
 mod full_disk;
 mod gateways;
 mod history;
+mod host;
 mod identity;
 mod leases;
 mod linearizable;

@@ -2,13 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    egress::{
-        Egress, HTTP_HOST, MAIL_HOST, OTHER_TLS_HOST, OUTSIDE_ADDRESS, SHOP, SHOP_ADDRESS,
-        TLS_HOST, dig, through_gateway,
-    },
-    host::{NO_RESPONSE, create_token, curl, write_entry, write_intention},
+use super::egress::{
+    Egress, HTTP_HOST, MAIL_HOST, OTHER_TLS_HOST, OUTSIDE_ADDRESS, SHOP, SHOP_ADDRESS, TLS_HOST,
+    dig, through_gateway,
 };
+use crate::host::{NO_RESPONSE, create_token, curl, write_entry, write_intention};
 
 struct Destination {
     /// The name of the service and of its outside server.

@@ -11,8 +11,10 @@ use harness::{Machine, Network, certificate::ServerCertificate, tools};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::host::{Host, create_token, write_entry};
-use crate::federation::{MANAGEMENT_TOKEN, get, put, send_until_accepted, wait_for};
+use crate::{
+    federation::{MANAGEMENT_TOKEN, get, put, send_until_accepted, wait_for},
+    host::{Host, create_token, write_entry},
+};
 
 pub(super) const GATEWAY: &str = "egress";
 /// The caller with explicit upstreams.

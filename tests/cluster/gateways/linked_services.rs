@@ -2,18 +2,16 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    egress::{
-        Egress, GATEWAY, GATEWAY_ADDRESS, TLS_HOST, WEB, dig, through_gateway, upstream_port,
-    },
-    host::{
-        NO_RESPONSE, call_upstream, wait_for_instances, write_entry, write_http_entries,
-        write_intention,
-    },
+use super::egress::{
+    Egress, GATEWAY, GATEWAY_ADDRESS, TLS_HOST, WEB, dig, through_gateway, upstream_port,
 };
 use crate::{
     federation::{MANAGEMENT_TOKEN, wait_for},
     flow::Flow,
+    host::{
+        NO_RESPONSE, call_upstream, wait_for_instances, write_entry, write_http_entries,
+        write_intention,
+    },
 };
 
 /// Returns the links of `ledger`, which every step keeps, and of `others`.

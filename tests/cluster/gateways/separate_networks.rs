@@ -4,11 +4,13 @@ use harness::{Machine, binary::binary, fault::net, tools};
 use http::Method;
 use serde_json::json;
 
-use super::host::{
-    Host, NO_RESPONSE, call_upstream, create_token, wait_for_instances, write_entry,
-    write_http_entries, write_intention,
+use crate::{
+    federation::{Federation, send_until_accepted},
+    host::{
+        Host, NO_RESPONSE, call_upstream, create_token, wait_for_instances, write_entry,
+        write_http_entries, write_intention,
+    },
 };
-use crate::federation::{Federation, send_until_accepted};
 
 const CALLER: &str = "web";
 const MESH_GATEWAY: &str = "border";

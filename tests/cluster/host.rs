@@ -9,37 +9,37 @@ use serde_json::{Value, json};
 use crate::federation::{get, put, send_until_accepted, wait_for};
 
 /// The output of [`curl`] if there is no HTTP response.
-pub(super) const NO_RESPONSE: &str = "000";
+pub(crate) const NO_RESPONSE: &str = "000";
 
-pub(super) struct Host {
+pub(crate) struct Host {
     processes: BTreeMap<String, Process>,
-    pub(super) machine: Machine,
+    pub(crate) machine: Machine,
 }
 
 impl Host {
-    pub(super) fn new(machine: Machine) -> Self {
+    pub(crate) fn new(machine: Machine) -> Self {
         Self { processes: BTreeMap::new(), machine }
     }
 
     /// Starts a shell command in the background, with its output in `NAME.log`.
-    pub(super) fn spawn(&mut self, name: &str, command_line: &str) {
+    pub(crate) fn spawn(&mut self, name: &str, command_line: &str) {
         let mut command = self.machine.command("sh");
         command.args(["-c", &format!("exec {command_line}")]);
         let process = Process::start(&mut command, &self.machine.dir().join(format!("{name}.log")));
         self.processes.insert(name.to_owned(), process);
     }
 
-    pub(super) fn kill(&mut self, name: &str) {
+    pub(crate) fn kill(&mut self, name: &str) {
         self.processes.remove(name).unwrap().kill();
     }
 
     /// Starts an application that responds with `body`.
-    pub(super) fn start_application(&mut self, port: u16, body: &str) {
+    pub(crate) fn start_application(&mut self, port: u16, body: &str) {
         let command = format!("consul demo app -listen=127.0.0.1:{port} -prefix='{body}'");
         self.spawn(&format!("application-{port}"), &command);
     }
 
-    pub(super) fn start_proxy(&mut self, name: &str, token: &str, flags: &str) {
+    pub(crate) fn start_proxy(&mut self, name: &str, token: &str, flags: &str) {
         // A gateway exits if its registration is denied, and a new token may not be replicated yet.
         let command = format!("consul acl token read -self -token={token}");
         wait_for("the agent to accept a token", || {
@@ -50,7 +50,7 @@ impl Host {
     }
 
     /// Registers `service` with a passing sidecar that has the settings `proxy`, and starts it.
-    pub(super) fn start_sidecar(&mut self, mut service: Value, proxy: &Value, token: &str) {
+    pub(crate) fn start_sidecar(&mut self, mut service: Value, proxy: &Value, token: &str) {
         let id = service["ID"].as_str().or(service["Name"].as_str()).unwrap().to_owned();
         let check = json!({"TTL": "1h", "Status": "passing"});
         service["Connect"] = json!({"SidecarService": {"Check": check, "Proxy": proxy}});
@@ -60,7 +60,7 @@ impl Host {
 
     /// Asserts that a shell command prints `expected` in each of `count` runs.
     #[track_caller]
-    pub(super) fn assert_output(&self, command: &str, expected: &str, count: usize) {
+    pub(crate) fn assert_output(&self, command: &str, expected: &str, count: usize) {
         for run in 1..=count {
             let name = self.machine.name();
             assert_eq!(self.machine.stdout(command), expected, "run {run} on {name}: {command}");
@@ -68,7 +68,7 @@ impl Host {
     }
 
     /// Waits until a shell command prints `expected`.
-    pub(super) fn wait_for_output(&self, command: &str, expected: &str) {
+    pub(crate) fn wait_for_output(&self, command: &str, expected: &str) {
         wait_for(&format!("{expected:?} on {} from `{command}`", self.machine.name()), || {
             let output = self.machine.stdout(command);
             if output == expected { Ok(()) } else { Err(format!("{output:?}")) }
@@ -78,22 +78,22 @@ impl Host {
 
 /// Returns a shell command that sends one request on a new connection. It prints the body of a
 /// successful response, and otherwise the status.
-pub(super) fn curl(arguments: &str) -> String {
+pub(crate) fn curl(arguments: &str) -> String {
     let flags = "--disable --silent --fail --noproxy '*' --max-time 3 -w '%{onerror}%{http_code}'";
     format!("curl {flags} {arguments}")
 }
 
 /// Like [`curl`], for the upstream on a local port.
-pub(super) fn call_upstream(port: u16, path: &str) -> String {
+pub(crate) fn call_upstream(port: u16, path: &str) -> String {
     curl(&format!("http://127.0.0.1:{port}{path}"))
 }
 
-pub(super) fn write_entry(agent: &Machine, entry: &Value) {
+pub(crate) fn write_entry(agent: &Machine, entry: &Value) {
     send_until_accepted(agent, &Method::PUT, "/v1/config", entry);
 }
 
 /// Replaces the intentions of `destination` with one for `source`.
-pub(super) fn write_intention(agent: &Machine, source: &str, destination: &str, action: &str) {
+pub(crate) fn write_intention(agent: &Machine, source: &str, destination: &str, action: &str) {
     let sources = json!([{"Name": source, "Action": action}]);
     write_entry(
         agent,
@@ -103,7 +103,7 @@ pub(super) fn write_intention(agent: &Machine, source: &str, destination: &str, 
 
 /// Makes `service` an HTTP service. `/` leads to its subset `v1`, and `/v2` to its subset `v2`.
 /// `caller` may request every path except `/admin`.
-pub(super) fn write_http_entries(agent: &Machine, caller: &str, service: &str) {
+pub(crate) fn write_http_entries(agent: &Machine, caller: &str, service: &str) {
     let subset = |version: &str| json!({"Filter": format!("Service.Meta.version == {version}")});
     let subsets = json!({"v1": subset("v1"), "v2": subset("v2")});
     let route = json!({
@@ -127,7 +127,7 @@ pub(super) fn write_http_entries(agent: &Machine, caller: &str, service: &str) {
 }
 
 /// Returns the secret of a new token that may write `services`, and may read services and nodes.
-pub(super) fn create_token(agent: &Machine, services: &[&str]) -> String {
+pub(crate) fn create_token(agent: &Machine, services: &[&str]) -> String {
     let identities = Value::from_iter(services.iter().map(|name| json!({"ServiceName": name})));
     let request = json!({"ServiceIdentities": identities});
     let token = wait_for("a new token", || put(agent, "/v1/acl/token", &request));
@@ -135,7 +135,7 @@ pub(super) fn create_token(agent: &Machine, services: &[&str]) -> String {
 }
 
 /// Waits until a health endpoint lists instances of exactly these `services`.
-pub(super) fn wait_for_instances(agent: &Machine, path: &str, services: &[&str]) {
+pub(crate) fn wait_for_instances(agent: &Machine, path: &str, services: &[&str]) {
     wait_for(&format!("{services:?} at {path}"), || {
         let rows = get(agent, path)?;
         let names = rows.as_array().into_iter().flatten().map(|row| &row["Service"]["Service"]);
