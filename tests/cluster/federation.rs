@@ -32,7 +32,7 @@ pub(crate) type Entries = BTreeMap<String, Value>;
 pub(crate) struct Federation {
     pub(crate) primary: Datacenter,
     pub(crate) secondary: Datacenter,
-    network: Network,
+    pub(crate) network: Network,
 }
 
 impl Federation {

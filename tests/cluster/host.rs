@@ -33,6 +33,10 @@ impl Host {
         self.processes.remove(name).unwrap().kill();
     }
 
+    pub(crate) fn process(&self, name: &str) -> &Process {
+        &self.processes[name]
+    }
+
     /// Starts an application that responds with `body`.
     pub(crate) fn start_application(&mut self, port: u16, body: &str) {
         let command = format!("consul demo app -listen=127.0.0.1:{port} -prefix='{body}'");

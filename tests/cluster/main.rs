@@ -22,6 +22,7 @@ mod linearizable;
 mod locks;
 mod long_run;
 mod manual;
+mod mesh_model;
 mod moved;
 mod nemesis;
 mod nomad;

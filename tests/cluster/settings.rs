@@ -25,7 +25,7 @@ pub(crate) fn report_file() -> Option<File> {
     })
 }
 
-fn read<T>(name: &str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
+pub(crate) fn read<T>(name: &str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
     let text = env::var_os(name)?.to_string_lossy().into_owned();
     Some(parse(&text).unwrap_or_else(|fix| panic!("{name} is '{text}'; {fix}")))
 }

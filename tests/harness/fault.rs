@@ -9,6 +9,7 @@ pub mod disk;
 pub mod flood;
 pub mod net;
 pub mod process;
+pub mod wan;
 
 /// The result of verifying a fault: `Ok` if the fault took effect, and `Err` otherwise. Both
 /// variants hold a description of the measurement for the log.

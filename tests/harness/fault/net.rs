@@ -36,6 +36,25 @@ pub fn partition(one: &[&Machine], other: &[&Machine]) -> Proof {
     Ok(format!("{there} there, {back} back"))
 }
 
+/// Drops all packets to and from a machine, as if it had lost power. `other` verifies the fault.
+pub fn isolate(machine: &Machine, other: &Machine) -> Proof {
+    // A drop in the machine's own firewall would return errors to its senders.
+    attach_port(machine, &["nomaster"]);
+    let arrived = count_arrivals(other, machine, PROBE_COUNT, 64);
+    proof(arrived == 0, format!("{arrived} of {PROBE_COUNT} datagrams arrive"))
+}
+
+/// Undoes [`isolate`].
+pub fn reconnect(machine: &Machine) {
+    attach_port(machine, &["master", "switch"]);
+}
+
+fn attach_port(machine: &Machine, bridge: &[&str]) {
+    let port = machine.port();
+    let command = ["-n", &port.switch, "link", "set", &port.device];
+    crate::tools::must("ip", &[&command, bridge].concat());
+}
+
 /// Makes the server on the machine `from` appear to have exited, as seen from the machine `to`.
 /// Drops all packets from `from` to `to`, and resets connections from `to` to the RPC port of
 /// `from`.

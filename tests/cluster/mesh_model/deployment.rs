@@ -1,0 +1,241 @@
+//! The running mesh: its machines, agents, proxies and applications.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    net::Ipv4Addr,
+    path::Path,
+    time::Duration,
+};
+
+use harness::{
+    Machine, Network,
+    binary::binary,
+    fault::{net, wan::Wan},
+};
+use http::Method;
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+use super::{
+    application::Application,
+    entries::entries,
+    model::{Fault, Model},
+    registration::Registration,
+    topology::{Caller, Dc, Instance, Node, Part},
+};
+use crate::{
+    federation::{self, Federation, get, send_until_accepted, wait_for},
+    host::{Host, write_entry},
+};
+
+pub(super) struct Deployment {
+    /// The applications and proxies in the catalog.
+    registered: BTreeSet<Part>,
+    applications: BTreeMap<Instance, Application>,
+    /// The proxies' tokens, by service.
+    tokens: BTreeMap<&'static str, String>,
+    written_entries: Vec<Value>,
+    wan: Wan,
+    hosts: BTreeMap<Node, Host>,
+    _network: Network,
+}
+
+impl Deployment {
+    pub(super) fn start(model: &Model) -> Self {
+        let mut mesh = Self::start_agents();
+        for dc in Dc::ALL {
+            let path = "/v1/internal/qualified-namespaces/prod";
+            put(mesh.server(model, dc), path, &Value::Null);
+        }
+        mesh.write_entries(model);
+        let instances = model.instances.iter().flat_map(|instance| instance.processes());
+        let callers = Caller::ALL.map(Part::Caller);
+        let parts = Vec::from_iter(instances.chain(Part::gateways()).chain(callers));
+        mesh.create_tokens(model, &parts);
+        parts.into_iter().for_each(|part| mesh.add(part));
+        mesh
+    }
+
+    fn start_agents() -> Self {
+        let federation = Federation::start(&binary("lictor"));
+        let names = ["callers", "apps1", "apps2", "border1", "border2"];
+        let clients = [1, 2].map(|number| federation.start_clients(number, names));
+        let Federation { primary, secondary, network } = federation;
+        let mut sites = [primary.servers, secondary.servers];
+        sites.iter_mut().zip(clients).for_each(|(site, clients)| site.extend(clients));
+        let router = network.machine("router", Ipv4Addr::new(10, 0, 0, 254));
+        let wan = Wan::between(router, &Vec::from_iter(&sites[0]), &Vec::from_iter(&sites[1]));
+        let hosts = Node::all().zip(sites.into_iter().flatten().map(Host::new)).collect();
+        let (registered, applications, tokens, written_entries) = Default::default();
+        Self { registered, applications, tokens, written_entries, wan, hosts, _network: network }
+    }
+
+    fn create_tokens(&mut self, model: &Model, parts: &[Part]) {
+        for registration in parts.iter().copied().map(Registration::of) {
+            if !self.tokens.contains_key(registration.service) {
+                let token = create_token(self.server(model, Dc::Dc1), &registration);
+                self.tokens.insert(registration.service, token);
+            }
+        }
+        wait_for("replicated tokens", || {
+            let list = get(self.server(model, Dc::Dc2), "/v1/acl/tokens")?.to_string();
+            self.tokens.values().all(|token| list.contains(token)).then_some(()).ok_or(list)
+        });
+    }
+
+    pub(super) fn machine(&self, node: Node) -> &Machine {
+        &self.hosts[&node].machine
+    }
+
+    fn host_of(&mut self, part: Part) -> &mut Host {
+        self.hosts.get_mut(&part.node().unwrap()).unwrap()
+    }
+
+    /// Returns a server without a fault.
+    pub(super) fn server(&self, model: &Model, dc: Dc) -> &Machine {
+        let works = |node: &Node| model.is_passing(Part::Agent(*node));
+        self.machine(dc.servers().into_iter().find(works).unwrap())
+    }
+
+    /// Writes the changed entries in the primary, and deletes those that the model no longer has.
+    pub(super) fn write_entries(&mut self, model: &Model) {
+        let (server, wanted) = (self.server(model, Dc::Dc1), entries(&model.config));
+        for entry in wanted.iter().filter(|entry| !self.written_entries.contains(entry)) {
+            write_entry(server, entry);
+        }
+        let kept = BTreeSet::from_iter(wanted.iter().map(entry_path));
+        for path in self.written_entries.iter().map(entry_path).filter(|it| !kept.contains(it)) {
+            send_until_accepted(server, &Method::DELETE, &path, &Value::Null);
+        }
+        self.written_entries = wanted;
+    }
+
+    /// Registers and starts an application or a proxy.
+    pub(super) fn add(&mut self, part: Part) {
+        let machine = &self.host_of(part).machine;
+        let definition = Registration::of(part).definition(machine.address());
+        put(machine, "/v1/agent/service/register", &definition);
+        self.registered.insert(part);
+        self.start_process(part);
+    }
+
+    pub(super) fn remove(&mut self, part: Part) {
+        let path = format!("/v1/agent/service/deregister/{}", Registration::of(part).id);
+        put(&self.host_of(part).machine, &path, &Value::Null);
+        self.registered.remove(&part);
+        self.kill_process(part);
+    }
+
+    pub(super) fn set_maintenance(&self, instance: Instance, is_on: bool) {
+        let path = format!("/v1/agent/service/maintenance/{instance}?enable={is_on}");
+        put(self.machine(instance.node()), &path, &Value::Null);
+    }
+
+    pub(super) fn rotate_root(&self, model: &Model) {
+        let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
+        let config = json!({"Provider": "consul", "Config": {"PrivateKey": key}});
+        put(self.server(model, Dc::Dc1), "/v1/connect/ca/configuration", &config);
+    }
+
+    pub(super) fn delay_wan(&self, model: &Model) {
+        self.wan.set_round_trip(Duration::from_millis(model.wan_round_trip_ms.into()));
+        if !model.has_fault(Part::Wan) {
+            let [one, other] = Dc::ALL.map(|dc| self.server(model, dc));
+            self.wan.verify_delay(one, other).unwrap();
+        }
+    }
+
+    pub(super) fn inject(&mut self, part: Part, fault: Fault) {
+        match (fault, part.node()) {
+            (Fault::Killed, _) => self.for_each_process(part, Self::kill_process),
+            (Fault::Paused, _) => self.signal(part, Signal::SIGSTOP),
+            (Fault::CutOff, Some(node)) => {
+                net::isolate(self.machine(node), self.machine(Node::Callers(node.dc()))).unwrap();
+            }
+            (Fault::CutOff, None) => self.wan.set_dropped(&self.wan_users(part), true),
+        }
+    }
+
+    pub(super) fn repair(&mut self, part: Part, fault: Fault) {
+        match (fault, part.node()) {
+            (Fault::Killed, _) => self.for_each_process(part, Self::start_process),
+            (Fault::Paused, _) => self.signal(part, Signal::SIGCONT),
+            (Fault::CutOff, Some(node)) => net::reconnect(self.machine(node)),
+            (Fault::CutOff, None) => self.wan.set_dropped(&self.wan_users(part), false),
+        }
+    }
+
+    fn wan_users(&self, wan: Part) -> Vec<Ipv4Addr> {
+        let users = Node::all().filter(|it| wan == Part::Wan || !matches!(it, Node::Server(..)));
+        users.map(|node| self.machine(node).address()).collect()
+    }
+
+    /// Visits one process, or a machine's agent and then its other processes.
+    fn for_each_process(&mut self, part: Part, visit: impl Fn(&mut Self, Part)) {
+        let Part::Machine(node) = part else { return visit(self, part) };
+        let others = self.registered.clone().into_iter().filter(|it| it.node() == Some(node));
+        [Part::Agent(node)].into_iter().chain(others).for_each(|process| visit(self, process));
+    }
+
+    fn start_process(&mut self, part: Part) {
+        match part {
+            Part::Agent(_) => self.host_of(part).machine.restart(),
+            Part::Application(instance) => {
+                let application = Application::start(self.machine(instance.node()), instance);
+                self.applications.insert(instance, application);
+            }
+            _ => {
+                let registration = Registration::of(part);
+                let command = registration.command(&self.tokens[registration.service]);
+                self.host_of(part).spawn(&registration.id, &command);
+            }
+        }
+    }
+
+    fn kill_process(&mut self, part: Part) {
+        match part {
+            Part::Agent(_) => self.host_of(part).machine.kill(),
+            Part::Application(instance) => self.applications.remove(&instance).unwrap().kill(),
+            _ => self.host_of(part).kill(&Registration::of(part).id),
+        }
+    }
+
+    fn signal(&mut self, part: Part, signal: Signal) {
+        self.for_each_process(part, |mesh, part| match part {
+            Part::Agent(_) => mesh.host_of(part).machine.signal(signal),
+            // Applications are tasks of the test's process.
+            Part::Application(_) => {}
+            _ => mesh.host_of(part).process(&Registration::of(part).id).signal(signal),
+        });
+    }
+
+    pub(super) fn copy_logs(&self, to: &Path) {
+        for Host { machine, .. } in self.hosts.values() {
+            let to = to.join(machine.name());
+            fs::create_dir_all(&to).unwrap();
+            for file in fs::read_dir(machine.dir()).unwrap().flatten() {
+                if file.path().extension().is_some_and(|extension| extension == "log") {
+                    fs::copy(file.path(), to.join(file.file_name())).unwrap();
+                }
+            }
+        }
+    }
+}
+
+fn put(machine: &Machine, path: &str, body: &Value) {
+    send_until_accepted(machine, &Method::PUT, path, body);
+}
+
+fn create_token(server: &Machine, proxy: &Registration) -> String {
+    let name = proxy.service.replace('.', "-");
+    put(server, "/v1/acl/policy", &json!({"Name": name, "Rules": proxy.acl_rules()}));
+    let request = json!({"Policies": [{"Name": name}]});
+    let token = wait_for("a new token", || federation::put(server, "/v1/acl/token", &request));
+    token["SecretID"].as_str().unwrap().to_owned()
+}
+
+fn entry_path(entry: &Value) -> String {
+    let [kind, name] = ["Kind", "Name"].map(|key| entry[key].as_str().unwrap());
+    format!("/v1/config/{kind}/{name}")
+}

@@ -1,0 +1,123 @@
+//! Expresses the model's configuration as config entries.
+
+use serde_json::{Value, json};
+
+use super::{
+    model::{Access, Config, Resolver, Source},
+    topology::{Caller, Dc, Protocol, Service, Version},
+};
+
+pub(super) const MESH_GATEWAY: &str = "border";
+pub(super) const TERMINATING_GATEWAY: &str = "egress";
+
+/// Returns all entries. Each one follows those that it refers to.
+pub(super) fn entries(config: &Config) -> Vec<Value> {
+    let mode = format!("{:?}", config.mode).to_lowercase();
+    let mut all = vec![entry("proxy-defaults", "global", json!({"MeshGateway": {"Mode": mode}}))];
+    for service in Service::ALL {
+        let kinds = [
+            ("service-defaults", Some(json!({"Protocol": service.protocol().name()}))),
+            ("service-resolver", Some(resolver(config, service))),
+            ("service-splitter", config.splitters.get(&service).copied().map(splitter)),
+            ("service-router", config.admin_routes.get(&service).copied().map(router)),
+            ("service-intentions", intentions(config, service)),
+        ];
+        for (kind, fields) in kinds {
+            all.extend(fields.map(|fields| entry(kind, service.name(), fields)));
+        }
+    }
+    let link = config.is_legacy_linked.then(|| json!({"Name": Service::Legacy.name()}));
+    let links = json!({"Services": link.as_slice()});
+    all.push(entry("terminating-gateway", TERMINATING_GATEWAY, links));
+    let exposed = Service::ALL.into_iter().filter(|it| !config.unexposed.contains(it));
+    let listeners = json!({"Listeners": Value::from_iter(exposed.clone().map(ingress_listener))});
+    all.push(entry("ingress-gateway", Caller::IngressGateway.name(), listeners));
+    let listeners = json!({"Listeners": Service::ALL.map(api_listener)});
+    all.push(entry("api-gateway", Caller::ApiGateway.name(), listeners));
+    all.extend(exposed.map(api_route));
+    all
+}
+
+fn entry(kind: &str, name: &str, mut fields: Value) -> Value {
+    fields["Kind"] = kind.into();
+    fields["Name"] = name.into();
+    fields
+}
+
+fn resolver(config: &Config, service: Service) -> Value {
+    let mut fields = match config.resolvers.get(&service) {
+        None => json!({}),
+        Some(Resolver::Redirect(dc)) => json!({"Redirect": {"Datacenter": dc.name()}}),
+        Some(Resolver::FailoverToOtherDc) => {
+            json!({"Failover": {"*": {"Datacenters": Dc::ALL.map(Dc::name)}}})
+        }
+        Some(Resolver::FailoverToSubset(version)) => {
+            json!({"Failover": {"*": {"ServiceSubset": version.name()}}})
+        }
+    };
+    for version in [Version::V1, Version::V2].map(Version::name) {
+        fields["Subsets"][version]["Filter"] = format!("Service.Meta.version == {version}").into();
+    }
+    if let Some(version) = config.default_subsets.get(&service) {
+        fields["DefaultSubset"] = version.name().into();
+    }
+    fields
+}
+
+fn splitter(percent: u8) -> Value {
+    let split = |subset: &str, weight: u8| json!({"ServiceSubset": subset, "Weight": weight});
+    json!({"Splits": [split("v1", percent), split("v2", 100 - percent)]})
+}
+
+fn router(version: Version) -> Value {
+    let destination = json!({"ServiceSubset": version.name()});
+    json!({"Routes": [{"Match": {"HTTP": {"PathPrefix": "/admin"}}, "Destination": destination}]})
+}
+
+fn intentions(config: &Config, service: Service) -> Option<Value> {
+    let own = config.intentions.iter().filter(|((destination, _), _)| *destination == service);
+    let sources = Vec::from_iter(own.map(|((_, source), access)| {
+        let name = match source {
+            Source::Caller(caller) => caller.name(),
+            Source::ProdNamespace => "*.prod",
+            Source::Any => "*",
+        };
+        match access {
+            Access::Allow => json!({"Name": name, "Action": "allow"}),
+            Access::Deny => json!({"Name": name, "Action": "deny"}),
+            Access::DenyAdmin => json!({"Name": name, "Permissions": [
+                {"Action": "deny", "HTTP": {"PathPrefix": "/admin"}},
+                {"Action": "allow", "HTTP": {"PathPrefix": "/"}},
+            ]}),
+        }
+    }));
+    (!sources.is_empty()).then(|| json!({"Sources": sources}))
+}
+
+fn ingress_listener(service: Service) -> Value {
+    let (gateway, protocol) = (Caller::IngressGateway, service.protocol());
+    let hosts = (protocol != Protocol::Tcp).then_some("*");
+    json!({
+        "Port": gateway.upstream_port(service, gateway.dc()), "Protocol": protocol.name(),
+        "Services": [{"Name": service.name(), "Hosts": hosts.as_slice()}],
+    })
+}
+
+fn listener_name(service: Service) -> String {
+    format!("{service:?}").to_lowercase()
+}
+
+fn api_listener(service: Service) -> Value {
+    let port = Caller::ApiGateway.upstream_port(service, Caller::ApiGateway.dc());
+    let protocol = if service.protocol() == Protocol::Tcp { "tcp" } else { "http" };
+    json!({"Name": listener_name(service), "Port": port, "Protocol": protocol})
+}
+
+fn api_route(service: Service) -> Value {
+    let (name, services) = (listener_name(service), json!([{"Name": service.name()}]));
+    let parents = json!([{"Name": Caller::ApiGateway.name(), "SectionName": name}]);
+    if service.protocol() == Protocol::Tcp {
+        return entry("tcp-route", &name, json!({"Parents": parents, "Services": services}));
+    }
+    entry("http-route", &name, json!({"Parents": parents, "Rules": [{"Services": services}]}))
+}

@@ -1,0 +1,92 @@
+//! The combinations in which the mesh is known to differ from the model. Delete an entry together
+//! with its cause.
+
+use std::time::Duration;
+
+use super::{
+    model::{Expected, Fault, Model},
+    operations::Operation,
+    topology::{Caller, Flow, Instance, Node, Part, Service},
+};
+
+struct Exclusion {
+    reason: &'static str,
+    scope: Scope,
+}
+
+enum Scope {
+    /// The operation is not performed in this state.
+    Operation(fn(&Model, Operation) -> bool),
+    /// The flow's calls may fail or reach any instance. Intentions still apply.
+    Routing(fn(&Model, Flow, &Expected) -> bool),
+    /// The flow's calls may follow an outdated state for this long.
+    Delay(Duration, fn(Flow, &Expected) -> bool),
+    /// A stream to the instance may outlive its permission.
+    Revocation(fn(Instance) -> bool),
+}
+
+const EXCLUSIONS: &[Exclusion] = &[
+    Exclusion {
+        reason: "a proxy without updates keeps its old intentions and links",
+        scope: Scope::Operation(|model, operation| {
+            let affects = |service, part: &Part| match *part {
+                Part::Sidecar(Instance(own, ..)) => own == service,
+                Part::Agent(node) | Part::Machine(node) => !matches!(node, Node::Server(..)),
+                Part::TerminatingGateway(..) => service == Service::Legacy,
+                _ => false,
+            };
+            let service = match operation {
+                Operation::SetIntention(_, service, _) => service,
+                Operation::SetLegacyLinked(_) => Service::Legacy,
+                _ => return false,
+            };
+            model.faults.keys().any(|part| affects(service, part))
+        }),
+    },
+    Exclusion {
+        reason: "only the previous root signs a new one, so a proxy must not miss two rotations",
+        scope: Scope::Operation(|model, operation| {
+            operation == Operation::RotateRoot && !model.faults.is_empty()
+        }),
+    },
+    Exclusion {
+        reason: "Envoy neither retries nor ejects a silent endpoint that passes its health checks",
+        scope: Scope::Routing(|model, flow, expected| {
+            let is_silent = |part| model.faults.get(part).is_some_and(|it| *it != Fault::Killed);
+            flow.caller == Caller::EnvoyShop && expected.parts.iter().any(is_silent)
+        }),
+    },
+    Exclusion {
+        reason: "Envoy can reconnect before a mesh gateway has applied the same change",
+        scope: Scope::Delay(Duration::from_secs(12), |flow, expected| {
+            let is_gateway = |part: &Part| matches!(part, Part::MeshGateway(..));
+            flow.caller == Caller::EnvoyShop && expected.parts.iter().any(is_gateway)
+        }),
+    },
+    Exclusion {
+        reason: "Envoy keeps the open streams of a denied caller",
+        scope: Scope::Revocation(Instance::has_envoy),
+    },
+];
+
+fn find(applies: impl Fn(&Scope) -> bool) -> Option<&'static str> {
+    EXCLUSIONS.iter().find(|it| applies(&it.scope)).map(|it| it.reason)
+}
+
+/// Returns the reason if the operation is excluded.
+pub(super) fn of_operation(model: &Model, operation: Operation) -> Option<&'static str> {
+    find(|scope| matches!(scope, Scope::Operation(applies) if applies(model, operation)))
+}
+
+pub(super) fn has_routing(model: &Model, flow: Flow, expected: &Expected) -> bool {
+    find(|scope| matches!(scope, Scope::Routing(it) if it(model, flow, expected))).is_some()
+}
+
+pub(super) fn has_delay(flow: Flow, expected: &Expected, delay: Duration) -> bool {
+    find(|scope| matches!(scope, Scope::Delay(max, it) if delay <= *max && it(flow, expected)))
+        .is_some()
+}
+
+pub(super) fn has_revocation(instance: Instance) -> bool {
+    find(|scope| matches!(scope, Scope::Revocation(applies) if applies(instance))).is_some()
+}

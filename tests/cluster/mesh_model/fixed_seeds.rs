@@ -1,0 +1,60 @@
+//! The seeds of every CI run. A new generator changes their operations, so a test checks that they
+//! still include the main combinations.
+
+use super::{
+    model::{Access, Fault, Mode, Model, Resolver},
+    operations::Operation::{self, *},
+    sequence::generate,
+    topology::{Node, Part},
+};
+
+pub(super) const FIXED_SEEDS: [u64; 2] = [1542, 2265];
+pub(super) const OPERATIONS_PER_SEED: usize = 16;
+
+/// An operation, and the state after it.
+type Combination = fn(Operation, &Model) -> bool;
+
+const COMBINATIONS: [&[Combination]; 2] = [
+    &[
+        |it, model| {
+            model.config.mode == Mode::Local
+                && matches!(it, Break(Part::Machine(Node::Border(..)), Fault::CutOff))
+        },
+        |it, _| matches!(it, Repair(_)),
+        |it, _| matches!(it, SetIntention(_, _, Some(Access::Deny))),
+        |it, _| matches!(it, SetSplitter(..) | SetAdminRoute(..)),
+        |it, _| matches!(it, Add(_)),
+        |it, _| it == RotateRoot,
+    ],
+    &[
+        |it, model| {
+            model.config.mode == Mode::Remote
+                && matches!(it, SetMaintenance(instance, true) if !instance.is_external())
+        },
+        |_, model| has_failover(model) && model.wan_round_trip_ms >= 180,
+        |it, model| has_failover(model) && it == Break(Part::ProxyWan, Fault::CutOff),
+        |it, _| matches!(it, SetIntention(_, _, Some(Access::DenyAdmin))),
+        |it, _| matches!(it, Restart(_)),
+    ],
+];
+
+fn has_failover(model: &Model) -> bool {
+    model.config.resolvers.values().any(|resolver| *resolver == Resolver::FailoverToOtherDc)
+}
+
+fn includes(seed: u64, combinations: &[Combination]) -> bool {
+    let (mut model, mut missing) = (Model::initial(), combinations.to_vec());
+    for operation in generate(seed, OPERATIONS_PER_SEED) {
+        model = operation.apply(&model).unwrap();
+        missing.retain(|matches| !matches(operation, &model));
+    }
+    missing.is_empty()
+}
+
+#[test]
+fn fixed_seeds_include_the_main_combinations() {
+    let first_from = |at: usize| {
+        (FIXED_SEEDS[at]..).take(100_000).find(|seed| includes(*seed, COMBINATIONS[at]))
+    };
+    assert_eq!([0, 1].map(first_from), FIXED_SEEDS.map(Some), "use the seeds on the left");
+}

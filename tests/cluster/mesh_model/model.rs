@@ -1,0 +1,223 @@
+//! The expected behavior of the mesh, as the manual describes it.
+//!
+//! INVARIANT: the model uses no code of the product, and reads nothing from the running mesh.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::topology::{Caller, Dc, Flow, Instance, Part, Service, Version, values};
+
+values! {
+    pub(super) enum Source { Caller(Caller), ProdNamespace, Any }
+
+    pub(super) enum Access { Allow, Deny, DenyAdmin }
+
+    pub(super) enum Resolver { Redirect(Dc), FailoverToOtherDc, FailoverToSubset(Version) }
+
+    pub(super) enum Mode { None, Local, Remote }
+
+    pub(super) enum Fault { Killed, Paused, CutOff }
+}
+
+/// The meaning of all config entries.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Config {
+    pub(super) mode: Mode,
+    pub(super) intentions: BTreeMap<(Service, Source), Access>,
+    pub(super) resolvers: BTreeMap<Service, Resolver>,
+    pub(super) default_subsets: BTreeMap<Service, Version>,
+    /// The percentage of `V1`. The rest goes to `V2`.
+    pub(super) splitters: BTreeMap<Service, u8>,
+    pub(super) admin_routes: BTreeMap<Service, Version>,
+    /// The services without a route in the ingress gateway and the API gateway.
+    pub(super) unexposed: BTreeSet<Service>,
+    pub(super) is_legacy_linked: bool,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Model {
+    pub(super) config: Config,
+    /// The secondary's copy of `config`.
+    replica: Config,
+    pub(super) instances: BTreeSet<Instance>,
+    pub(super) in_maintenance: BTreeSet<Instance>,
+    pub(super) faults: BTreeMap<Part, Fault>,
+    pub(super) wan_round_trip_ms: u16,
+}
+
+/// The permitted results of a call.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Expected {
+    pub(super) instances: BTreeSet<Instance>,
+    pub(super) may_be_denied: bool,
+    pub(super) may_fail: bool,
+    /// The parts that the call can pass through, including those of targets that it tries in vain.
+    pub(super) parts: BTreeSet<Part>,
+}
+
+/// The instances of a service in one datacenter, or a subset of them.
+type Target = (Dc, Option<Version>);
+
+impl Model {
+    pub(super) fn initial() -> Self {
+        let config = Config {
+            mode: Mode::None,
+            intentions: Service::ALL.map(|service| ((service, Source::Any), Access::Allow)).into(),
+            resolvers: BTreeMap::new(),
+            default_subsets: BTreeMap::new(),
+            splitters: BTreeMap::new(),
+            admin_routes: BTreeMap::new(),
+            unexposed: BTreeSet::new(),
+            is_legacy_linked: true,
+        };
+        Self {
+            replica: config.clone(),
+            config,
+            instances: Instance::all().filter(|it| !it.is_spare()).collect(),
+            in_maintenance: BTreeSet::new(),
+            faults: BTreeMap::new(),
+            wan_round_trip_ms: 0,
+        }
+    }
+
+    pub(super) fn replicate(&mut self) {
+        if !self.has_fault(Part::Wan) {
+            self.replica = self.config.clone();
+        }
+    }
+
+    fn config_in(&self, dc: Dc) -> &Config {
+        if dc == Dc::Dc1 { &self.config } else { &self.replica }
+    }
+
+    pub(super) fn has_fault(&self, part: Part) -> bool {
+        self.faults.contains_key(&part)
+    }
+
+    /// Returns whether a process passes its health checks. A paused one does, because its kernel
+    /// accepts the check's connections.
+    pub(super) fn is_passing(&self, part: Part) -> bool {
+        let is_lost =
+            |node| self.has_fault(Part::Agent(node)) || self.has_fault(Part::Machine(node));
+        self.faults.get(&part) != Some(&Fault::Killed) && !part.node().is_some_and(is_lost)
+    }
+
+    pub(super) fn is_healthy(&self, instance: Instance) -> bool {
+        self.instances.contains(&instance)
+            && !self.in_maintenance.contains(&instance)
+            && instance.processes().into_iter().all(|part| self.is_passing(part))
+    }
+
+    /// Returns whether the intentions in the destination's datacenter allow the call.
+    pub(super) fn allows(&self, flow: Flow, destination: Dc) -> bool {
+        let namespace = flow.caller.name().ends_with(".prod").then_some(Source::ProdNamespace);
+        let by_precedence = [Some(Source::Caller(flow.caller)), namespace, Some(Source::Any)];
+        let intentions = &self.config_in(destination).intentions;
+        match by_precedence.into_iter().find_map(|it| intentions.get(&(flow.service, it?))) {
+            Some(Access::Allow) => true,
+            Some(Access::DenyAdmin) => !flow.is_admin,
+            Some(Access::Deny) | None => false,
+        }
+    }
+
+    pub(super) fn is_exposed(&self, flow: Flow) -> bool {
+        let config = self.config_in(flow.caller.dc());
+        !flow.caller.is_gateway() || !config.unexposed.contains(&flow.service)
+    }
+
+    fn is_in_mesh(&self, instance: Instance) -> bool {
+        !instance.is_external() || self.config_in(instance.dc()).is_legacy_linked
+    }
+
+    /// Returns whether an open stream has lost its permission. Health and routes do not end it.
+    pub(super) fn revokes_stream(&self, flow: Flow, instance: Instance) -> bool {
+        !self.allows(flow, instance.dc()) || !self.is_in_mesh(instance)
+    }
+
+    /// Returns the hops from `caller` to `instance`. A call needs one part of each hop.
+    pub(super) fn path(&self, caller: Caller, instance: Instance) -> Vec<Vec<Part>> {
+        let (from, to) = (caller.dc(), instance.dc());
+        let mut hops = vec![vec![Part::Caller(caller)]];
+        if from != to {
+            let mode = self.config_in(from).mode;
+            hops.extend((mode == Mode::Local).then(|| from.mesh_gateways().to_vec()));
+            hops.extend([vec![Part::Wan], vec![Part::ProxyWan]]);
+            hops.extend((mode != Mode::None).then(|| to.mesh_gateways().to_vec()));
+        }
+        hops.extend(instance.is_external().then(|| to.terminating_gateways().to_vec()));
+        hops.extend(instance.processes().into_iter().map(|part| vec![part]));
+        hops
+    }
+
+    pub(super) fn expect(&self, flow: Flow) -> Expected {
+        let mut expected = Expected { parts: [Part::Caller(flow.caller)].into(), ..<_>::default() };
+        if !self.is_exposed(flow) {
+            return Expected { may_fail: true, ..expected };
+        }
+        let config = self.config_in(flow.caller.dc());
+        for subset in config.subsets(flow) {
+            let targets = config.targets(flow, subset).into_iter();
+            let mut reachable = targets.map(|it| self.reachable(flow, it, &mut expected.parts));
+            match reachable.find(|instances| !instances.is_empty()) {
+                Some(found) if self.allows(flow, found[0].dc()) => expected.instances.extend(found),
+                Some(_) => expected.may_be_denied = true,
+                None => expected.may_fail = true,
+            }
+        }
+        expected
+    }
+
+    /// Returns the healthy instances of `target` with a working path, and adds to `parts`.
+    fn reachable(&self, flow: Flow, target: Target, parts: &mut BTreeSet<Part>) -> Vec<Instance> {
+        let (dc, subset) = target;
+        let works = |part: &Part| self.is_passing(*part) && !self.has_fault(*part);
+        let mut reachable = Vec::new();
+        for instance in flow.service.instances(dc) {
+            let is_selected = subset.is_none_or(|version| version == instance.version());
+            if is_selected && self.is_healthy(instance) && self.is_in_mesh(instance) {
+                let path = self.path(flow.caller, instance);
+                reachable.extend(path.iter().all(|hop| hop.iter().any(works)).then_some(instance));
+                parts.extend(path.concat());
+            }
+        }
+        reachable
+    }
+}
+
+impl Config {
+    /// Applies the router and the splitter. A route to a subset bypasses the splitter.
+    fn subsets(&self, flow: Flow) -> Vec<Option<Version>> {
+        let route = self.admin_routes.get(&flow.service).filter(|_| flow.is_admin);
+        match (route, self.splitters.get(&flow.service)) {
+            (Some(version), _) => vec![Some(*version)],
+            (None, Some(100)) => vec![Some(Version::V1)],
+            (None, Some(0)) => vec![Some(Version::V2)],
+            (None, Some(_)) => vec![Some(Version::V1), Some(Version::V2)],
+            (None, None) => vec![self.default_subsets.get(&flow.service).copied()],
+        }
+    }
+
+    /// Applies the resolver. Returns the targets in the order of failover.
+    fn targets(&self, flow: Flow, subset: Option<Version>) -> Vec<Target> {
+        let own = (flow.dc, subset);
+        match self.resolvers.get(&flow.service) {
+            None => vec![own],
+            Some(Resolver::Redirect(dc)) => vec![(*dc, subset)],
+            Some(Resolver::FailoverToOtherDc) => vec![own, (flow.dc.other(), subset)],
+            Some(Resolver::FailoverToSubset(version)) => vec![own, (flow.dc, Some(*version))],
+        }
+    }
+}
+
+impl fmt::Display for Expected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut results = Vec::from_iter(self.instances.iter().map(Instance::to_string));
+        results.extend(self.may_be_denied.then(|| "a denial".to_owned()));
+        results.extend(self.may_fail.then(|| "a failure".to_owned()));
+        f.write_str(&results.join(" or "))
+    }
+}

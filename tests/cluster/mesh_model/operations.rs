@@ -1,0 +1,246 @@
+//! The operations: how each one is drawn, changes the model, and is performed on the mesh.
+//!
+//! A new operation needs a variant, a line in [`GENERATORS`] and an arm in `update`. It needs an arm
+//! in `perform` unless it only changes config entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _, seq::IteratorRandom as _};
+use serde::{Deserialize, Serialize};
+
+use self::Operation::*;
+use super::{
+    deployment::Deployment,
+    model::{Access, Fault, Mode, Model, Resolver, Source},
+    topology::{Caller, Dc, Instance, Node, Part, Protocol, Service, Version},
+};
+
+/// With more faults, most calls would be free to fail.
+const MAX_FAULTS: usize = 2;
+
+/// `None` removes a setting.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) enum Operation {
+    Add(Instance),
+    Remove(Instance),
+    SetMaintenance(Instance, bool),
+    SetIntention(Source, Service, Option<Access>),
+    SetResolver(Service, Option<Resolver>),
+    SetDefaultSubset(Service, Option<Version>),
+    SetSplitter(Service, Option<u8>),
+    SetAdminRoute(Service, Option<Version>),
+    SetExposed(Service, bool),
+    SetLegacyLinked(bool),
+    SetMode(Mode),
+    RotateRoot,
+    /// Sets the round-trip time in milliseconds.
+    DelayWan(u16),
+    Break(Part, Fault),
+    Repair(Part),
+    /// Kills a process, or all processes of a machine, and starts them again at once.
+    Restart(Part),
+}
+
+type Generator = fn(&mut StdRng, &Model) -> Option<Operation>;
+
+/// Each generator has a relative weight. It may return an operation that does not apply.
+const GENERATORS: &[(u32, Generator)] = &[
+    (3, |rng, model| {
+        Instance::all().filter(|it| !model.instances.contains(it)).choose(rng).map(Add)
+    }),
+    (2, |rng, model| Some(Remove(instance(rng, model)?))),
+    (5, |rng, model| Some(SetMaintenance(instance(rng, model)?, true))),
+    (4, |rng, model| Some(SetMaintenance(*model.in_maintenance.iter().choose(rng)?, false))),
+    (6, |rng, _| Some(SetIntention(source(rng), service(rng), Some(one_of(rng, ACCESSES))))),
+    (3, |rng, model| {
+        let (service, source) = *model.config.intentions.keys().choose(rng)?;
+        Some(SetIntention(source, service, None))
+    }),
+    (5, |rng, _| Some(SetResolver(service(rng), Some(Resolver::FailoverToOtherDc)))),
+    (3, |rng, _| Some(SetResolver(service(rng), one_of(rng, RESOLVERS)))),
+    (2, |rng, _| Some(SetDefaultSubset(service(rng), one_of(rng, SUBSETS)))),
+    (4, |rng, _| {
+        Some(SetSplitter(service(rng), one_of(rng, [None, Some(0), Some(50), Some(100)])))
+    }),
+    (4, |rng, _| Some(SetAdminRoute(service(rng), one_of(rng, SUBSETS)))),
+    (4, |rng, _| Some(SetExposed(service(rng), rng.random_bool(0.7)))),
+    (4, |rng, _| Some(SetLegacyLinked(rng.random_bool(0.8)))),
+    (8, |rng, _| Some(SetMode(one_of(rng, MODES)))),
+    (2, |_, _| Some(RotateRoot)),
+    (5, |rng, _| Some(DelayWan(one_of(rng, [0, 40, 180, 320])))),
+    (3, |rng, model| Some(Break(process(rng, model)?, Fault::Killed))),
+    (4, |rng, model| Some(Break(process(rng, model)?, Fault::Paused))),
+    (1, |rng, _| Some(Break(machine(rng), Fault::Paused))),
+    (3, |rng, _| Some(Break(machine(rng), Fault::CutOff))),
+    (2, |rng, _| Some(Break(one_of(rng, [Part::ProxyWan, Part::Wan]), Fault::CutOff))),
+    (14, |rng, model| model.faults.keys().choose(rng).copied().map(Repair)),
+    (3, |rng, model| process(rng, model).map(Restart)),
+    (1, |rng, _| Some(Restart(machine(rng)))),
+];
+
+const MODES: [Mode; 3] = [Mode::None, Mode::Local, Mode::Remote];
+const ACCESSES: [Access; 3] = [Access::Allow, Access::Deny, Access::DenyAdmin];
+const SUBSETS: [Option<Version>; 3] = [None, Some(Version::V1), Some(Version::V2)];
+const RESOLVERS: [Option<Resolver>; 4] = [
+    None,
+    Some(Resolver::Redirect(Dc::Dc1)),
+    Some(Resolver::Redirect(Dc::Dc2)),
+    Some(Resolver::FailoverToSubset(Version::V2)),
+];
+
+impl Operation {
+    /// Draws the start of a list. Most faults matter only with gateways or a failover target.
+    pub(super) fn draw_opening(rng: &mut StdRng) -> [Self; 2] {
+        [SetMode(one_of(rng, MODES)), SetResolver(service(rng), Some(Resolver::FailoverToOtherDc))]
+    }
+
+    pub(super) fn draw(rng: &mut StdRng, model: &Model) -> Option<Self> {
+        let (_, generate) = GENERATORS.choose_weighted(rng, |(weight, _)| *weight).unwrap();
+        generate(rng, model)
+    }
+
+    /// Returns the model after the operation, or `None` if it is impossible or changes nothing.
+    pub(super) fn apply(self, before: &Model) -> Option<Model> {
+        let mut model = before.clone();
+        self.update(&mut model)?;
+        model.replicate();
+        (model != *before || matches!(self, RotateRoot | Restart(_))).then_some(model)
+    }
+
+    fn update(self, model: &mut Model) -> Option<()> {
+        let is_http = |service: Service| service.protocol() != Protocol::Tcp;
+        match self {
+            Add(it) if is_intact(model, it) => include(&mut model.instances, it, true),
+            Remove(it) if is_intact(model, it) => {
+                model.instances.remove(&it);
+                model.in_maintenance.remove(&it);
+            }
+            SetMaintenance(it, is_on) if is_intact(model, it) && model.instances.contains(&it) => {
+                include(&mut model.in_maintenance, it, is_on);
+            }
+            SetIntention(from, to, access) if is_http(to) || access != Some(Access::DenyAdmin) => {
+                set(&mut model.config.intentions, (to, from), access);
+            }
+            SetResolver(it, resolver) => set(&mut model.config.resolvers, it, resolver),
+            SetDefaultSubset(it, subset) => set(&mut model.config.default_subsets, it, subset),
+            SetSplitter(it, percent) if is_http(it) && percent <= Some(100) => {
+                set(&mut model.config.splitters, it, percent);
+            }
+            SetAdminRoute(it, to) if is_http(it) => set(&mut model.config.admin_routes, it, to),
+            SetExposed(it, is_exposed) => include(&mut model.config.unexposed, it, !is_exposed),
+            SetLegacyLinked(is_linked) => model.config.is_legacy_linked = is_linked,
+            SetMode(mode) => model.config.mode = mode,
+            RotateRoot => {}
+            DelayWan(millis) => model.wan_round_trip_ms = millis,
+            Break(it, fault) if can_break(model, it, fault) => _ = model.faults.insert(it, fault),
+            Repair(it) => _ = model.faults.remove(&it),
+            Restart(it) if it.node().is_some() && can_disturb(model, it) => {}
+            _ => return None,
+        }
+        Some(())
+    }
+
+    pub(super) fn perform(self, mesh: &mut Deployment, before: &Model, after: &Model) {
+        match self {
+            Add(instance) => instance.processes().into_iter().for_each(|it| mesh.add(it)),
+            Remove(instance) => {
+                instance.processes().into_iter().rev().for_each(|it| mesh.remove(it))
+            }
+            SetMaintenance(instance, is_on) => mesh.set_maintenance(instance, is_on),
+            RotateRoot => mesh.rotate_root(after),
+            DelayWan(_) => mesh.delay_wan(after),
+            Break(part, fault) => mesh.inject(part, fault),
+            Repair(part) => mesh.repair(part, before.faults[&part]),
+            Restart(part) => {
+                mesh.inject(part, Fault::Killed);
+                mesh.repair(part, Fault::Killed);
+            }
+            _ => mesh.write_entries(after),
+        }
+    }
+
+    /// Returns the part whose calls may fail for a while, and the cause. No other call may fail.
+    pub(super) fn disturbance(self, before: &Model) -> Option<(Part, Fault)> {
+        match self {
+            Remove(instance) => Some((Part::Application(instance), Fault::Killed)),
+            Restart(part) => Some((part, Fault::Killed)),
+            Break(part, fault) => Some((part, fault)),
+            Repair(part) => Some((part, before.faults[&part])),
+            _ => None,
+        }
+    }
+}
+
+/// Returns whether neither the instance nor its agent has a fault.
+fn is_intact(model: &Model, instance: Instance) -> bool {
+    let works = |part| model.is_passing(part) && !model.has_fault(part);
+    Instance::all().any(|it| it == instance) && instance.processes().into_iter().all(works)
+}
+
+fn can_break(model: &Model, part: Part, fault: Fault) -> bool {
+    let is_possible = match part {
+        // The model has no notion of a caller with outdated routes, so callers only restart.
+        _ if matches!(part.node(), Some(Node::Callers(_))) => false,
+        Part::Application(_) => fault == Fault::Killed,
+        Part::Machine(_) => true,
+        Part::ProxyWan | Part::Wan => fault == Fault::CutOff,
+        _ => fault != Fault::CutOff,
+    };
+    is_possible && model.faults.len() < MAX_FAULTS && can_disturb(model, part)
+}
+
+/// The WAN, each machine and each group of servers have one fault at most, which keeps the quorum.
+fn can_disturb(model: &Model, part: Part) -> bool {
+    let domain = |part: Part| match part.node() {
+        Some(Node::Server(dc, _)) => Some(Node::Server(dc, 1)),
+        node => node,
+    };
+    let exists = match part {
+        Part::Application(it) | Part::Sidecar(it) => {
+            model.instances.contains(&it) && it.processes().contains(&part)
+        }
+        _ => part.node().is_none_or(|node| Node::all().any(|it| it == node)),
+    };
+    exists && model.faults.keys().all(|broken| domain(*broken) != domain(part))
+}
+
+fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
+    map.remove(&key);
+    map.extend(value.map(|value| (key, value)));
+}
+
+fn include<T: Ord>(set: &mut BTreeSet<T>, item: T, is_included: bool) {
+    set.remove(&item);
+    set.extend(is_included.then_some(item));
+}
+
+fn one_of<T>(rng: &mut StdRng, choices: impl IntoIterator<Item = T>) -> T {
+    choices.into_iter().choose(rng).unwrap()
+}
+
+fn service(rng: &mut StdRng) -> Service {
+    one_of(rng, Service::ALL)
+}
+
+fn source(rng: &mut StdRng) -> Source {
+    let wildcards = [Source::ProdNamespace, Source::Any];
+    one_of(rng, Caller::ALL.map(Source::Caller).into_iter().chain(wildcards))
+}
+
+fn instance(rng: &mut StdRng, model: &Model) -> Option<Instance> {
+    model.instances.iter().choose(rng).copied()
+}
+
+fn machine(rng: &mut StdRng) -> Part {
+    Part::Machine(one_of(rng, Node::all()))
+}
+
+fn process(rng: &mut StdRng, model: &Model) -> Option<Part> {
+    Some(match rng.random_range(0..8) {
+        0 => Part::Application(instance(rng, model)?),
+        1 | 2 => Part::Sidecar(instance(rng, model)?),
+        3 | 4 => one_of(rng, Part::gateways()),
+        5 => Part::Caller(one_of(rng, Caller::ALL)),
+        _ => Part::Agent(one_of(rng, Node::all())),
+    })
+}

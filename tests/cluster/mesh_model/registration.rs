@@ -1,0 +1,108 @@
+//! The service definition and the command of each process.
+
+use std::net::Ipv4Addr;
+
+use harness::tools;
+use serde_json::{Value, json};
+
+use super::{
+    entries::{MESH_GATEWAY, TERMINATING_GATEWAY},
+    topology::{Caller, Part, Service},
+};
+
+pub(super) struct Registration {
+    part: Part,
+    pub(super) id: String,
+    pub(super) service: &'static str,
+    port: u16,
+    /// The value of `-gateway`.
+    gateway: Option<&'static str>,
+}
+
+impl Registration {
+    /// Panics unless `part` is an application or a proxy.
+    pub(super) fn of(part: Part) -> Self {
+        let (service, port, gateway) = match part {
+            Part::Application(it) => (it.0.name(), it.port(), None),
+            Part::Sidecar(it) => (it.0.name(), it.port() + 13_000, None),
+            Part::MeshGateway(..) => (MESH_GATEWAY, 8443, Some("mesh")),
+            Part::TerminatingGateway(..) => (TERMINATING_GATEWAY, 8444, Some("terminating")),
+            Part::Caller(it @ Caller::IngressGateway) => (it.name(), 8445, Some("ingress")),
+            Part::Caller(it @ Caller::ApiGateway) => (it.name(), 8446, Some("api")),
+            Part::Caller(it) => (it.name(), 21_000 + it as u16, None),
+            _ => panic!("{part:?} is not in the catalog"),
+        };
+        let id = match part {
+            Part::Application(instance) => instance.to_string(),
+            Part::Sidecar(instance) => format!("{instance}-proxy"),
+            Part::MeshGateway(_, it) | Part::TerminatingGateway(_, it) => format!("{service}-{it}"),
+            _ => format!("{service}-proxy"),
+        };
+        Self { part, id, service, port, gateway }
+    }
+
+    /// Returns the ACL rules of the proxy. A service identity cannot have a qualified name.
+    pub(super) fn acl_rules(&self) -> String {
+        let other = match self.part {
+            Part::TerminatingGateway(..) => Service::Legacy.name().to_owned(),
+            _ => format!("{}-sidecar-proxy", self.service),
+        };
+        let (write, read) = (json!({"policy": "write"}), json!({"": {"policy": "read"}}));
+        let services = json!({self.service: write, other: write});
+        json!({"service": services, "service_prefix": read, "node_prefix": read}).to_string()
+    }
+
+    pub(super) fn definition(&self, address: Ipv4Addr) -> Value {
+        let Self { part, id, service, port, gateway } = self;
+        let check = json!({"Name": "port", "TCP": format!("{address}:{port}"), "Interval": "1s"});
+        let mut definition = json!({"ID": id, "Name": service, "Port": port, "Checks": [check]});
+        if let Part::Application(instance) | Part::Sidecar(instance) = part {
+            definition["Meta"]["version"] = instance.version().name().into();
+        }
+        if let Some(kind) = gateway {
+            definition["Kind"] = format!("{kind}-gateway").into();
+            return definition;
+        }
+        definition["Proxy"] = match *part {
+            Part::Sidecar(instance) => {
+                let application = instance.to_string();
+                let alias = json!({"Name": "application", "AliasService": application});
+                definition["Checks"] = json!([check, alias]);
+                json!({"DestinationServiceID": application, "LocalServicePort": instance.port()})
+            }
+            Part::Caller(caller) => json!({"Upstreams": upstreams(caller), "LocalServicePort": 1}),
+            _ => return definition,
+        };
+        definition["Proxy"]["DestinationServiceName"] = (*service).into();
+        definition["Kind"] = "connect-proxy".into();
+        definition["Name"] = format!("{service}-sidecar-proxy").into();
+        definition
+    }
+
+    /// Returns the shell command of a proxy.
+    pub(super) fn command(&self, token: &str) -> String {
+        let flags = format!("-token={token} -proxy-id={}", self.id);
+        let is_envoy = self.part == Part::Caller(Caller::EnvoyShop)
+            || matches!(self.part, Part::Sidecar(instance) if instance.has_envoy());
+        match self.gateway {
+            Some(kind) => format!("consul connect proxy {flags} -gateway={kind}"),
+            None if is_envoy => format!(
+                "consul connect envoy {flags} -envoy-binary='{}' -admin-bind=127.0.0.1:{} \
+                 -- --concurrency 1",
+                tools::envoy().display(),
+                self.port - 2000
+            ),
+            None => format!("consul connect proxy {flags}"),
+        }
+    }
+}
+
+fn upstreams(caller: Caller) -> Value {
+    Value::from_iter(caller.upstreams().map(|(service, dc)| {
+        let port = caller.upstream_port(service, dc);
+        // A short name would lead to the caller's own namespace.
+        let is_ambiguous = caller.name().contains('.') && !service.name().contains('.');
+        let name = format!("{}{}", service.name(), if is_ambiguous { ".default" } else { "" });
+        json!({"DestinationName": name, "Datacenter": dc.name(), "LocalBindPort": port})
+    }))
+}
