@@ -78,7 +78,7 @@ enum NotEstablished {
 
 impl Outbound {
     pub(crate) fn new(service: &str, state: Arc<State>, limits: Limits, drain: Drain) -> Self {
-        let cluster = Arc::new(ClusterHandle::new(service, state, limits));
+        let cluster = Arc::new(ClusterHandle::new(service, state, limits, drain.tasks.clone()));
         let (open, chooser) = (ConnectionCounter::new(), EndpointChooser::default());
         let router = watch::Sender::default();
         Self { cluster, router, drain, open, group: Group::unique(), chooser }
@@ -278,7 +278,7 @@ impl Outbound {
     async fn copy(
         &self,
         mut client: ClientStream<'_>,
-        (mut upstream, attempt): (Box<Connection>, Attempt),
+        (mut upstream, _attempt): (Box<Connection>, Attempt),
         record: &Record,
         idle_timeout: Duration,
     ) -> Outcome {
@@ -297,7 +297,7 @@ impl Outbound {
         match copied {
             Ok(()) => {
                 drop(SockRef::from(client.tcp()).set_linger(None));
-                connection::keep(upstream, &attempt.instance, &self.drain);
+                connection::keep(upstream, &self.drain);
                 Outcome::new(Class::Ok)
             }
             Err(failed) => {

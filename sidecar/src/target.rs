@@ -81,8 +81,10 @@ pub struct Target {
     pub backup_target: Option<Arc<ServiceSubset>>,
     /// The targets in other datacenters whose endpoints the server has not loaded.
     pub pending_targets: Vec<Arc<ServiceSubset>>,
-    /// The last known endpoints of `pending_targets`, in order of preference. They are copied to
-    /// `endpoints` and `backup_endpoints` where the server has left those empty.
+    /// The number of leading `pending_targets` that rank before `active_target`.
+    pub preferred_pending_targets: usize,
+    /// The last known endpoints of `pending_targets`, in order of preference. `endpoints` and
+    /// `backup_endpoints` can be copies of them.
     pub kept_endpoints: Vec<(Arc<ServiceSubset>, Vec<Endpoint>)>,
     /// The reason why a target in another datacenter or behind a gateway provides no endpoints.
     pub remote_problem: Option<String>,
@@ -186,12 +188,17 @@ pub struct Endpoint {
 }
 
 /// A terminating gateway or a mesh gateway on the way to an upstream's instances.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GatewayHop {
     /// The gateway's service name.
     pub name: String,
     /// The TLS server name by which the gateway routes the connection.
     pub server_name: String,
+    /// The number of instances behind a mesh gateway. Zero for a terminating gateway, and from
+    /// older agents.
+    pub backend_count: usize,
+    /// Changes with the instances and gateways behind a mesh gateway.
+    pub backend_hash: u64,
 }
 
 /// The ports and addresses of an endpoint's pod.
@@ -281,6 +288,7 @@ impl Target {
             active_target: None,
             backup_target: None,
             pending_targets: Vec::new(),
+            preferred_pending_targets: 0,
             kept_endpoints: Vec::new(),
             remote_problem: None,
         }

@@ -11,6 +11,7 @@ mod failover;
 mod handle;
 mod handshake_limit;
 pub(crate) mod pool;
+mod probe;
 pub(crate) mod request_result;
 
 pub(crate) use self::{

@@ -80,6 +80,10 @@ pub const CONFIG_UNSUPPORTED: &str = "config_unsupported";
 /// Like [`CONFIG_UNSUPPORTED`], for a setting whose absence stops no traffic.
 pub const CONFIG_IGNORED: &str = "config_ignored";
 
+/// The result of a reported failure if calls go to a failover target, although the catalog lists
+/// healthy instances of the preferred target.
+pub const FAILED_OVER: &str = "failed_over";
+
 /// Returns whether a failure with this result is a lasting problem of an Envoy's configuration.
 pub fn is_config_problem(result: &str) -> bool {
     matches!(result, CONFIG_REJECTED | CONFIG_UNSUPPORTED | CONFIG_IGNORED)

@@ -41,7 +41,7 @@ pub enum RemoteService {
 }
 
 /// The reason why a server has no endpoints of a service in another datacenter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RemoteProblem {
     /// The first response has not arrived.
     Loading,

@@ -42,7 +42,7 @@ pub struct SidecarReport {
     pub status: SidecarStatus,
 }
 
-/// The report of a proxy with a rejected or unsupported Envoy configuration.
+/// The report of a proxy, with only the failures of one kind.
 #[derive(Debug)]
 pub struct ProblemReport {
     /// The node name in lowercase.
@@ -94,14 +94,19 @@ impl SidecarReportStore {
         self.by_proxy.get(&key).map(|stored| stored.report.clone())
     }
 
-    fn problem_reports(&mut self, service: Option<&str>, now: Instant) -> Vec<ProblemReport> {
+    fn problem_reports(
+        &mut self,
+        service: Option<&str>,
+        is_problem: impl Fn(&ConnectionFailure) -> bool,
+        now: Instant,
+    ) -> Vec<ProblemReport> {
         self.evict_expired_and_excess(now);
         let mut problems = Vec::new();
         for ((node, proxy_id), StoredSidecarReport { report, .. }) in &self.by_proxy {
             let is_selected = service.is_none_or(|name| name.eq_ignore_ascii_case(&report.service));
-            if is_selected && report.status.failures.iter().any(is_config_problem) {
+            if is_selected && report.status.failures.iter().any(&is_problem) {
                 let (node, proxy_id, mut report) = (node.clone(), proxy_id.clone(), report.clone());
-                report.status.failures.retain(is_config_problem);
+                report.status.failures.retain(&is_problem);
                 problems.push(ProblemReport { node, proxy_id, report });
             }
         }
@@ -123,10 +128,6 @@ impl SidecarReportStore {
             self.remove(&key);
         }
     }
-}
-
-fn is_config_problem(failure: &ConnectionFailure) -> bool {
-    lictor_api::mesh::is_config_problem(&failure.result)
 }
 
 /// Returns a copy of `status` within the limits on string length and number of failures.
@@ -197,10 +198,14 @@ impl Server {
         self.lock_sidecar_reports().get(node, proxy_id, Instant::now())
     }
 
-    /// Returns the unexpired reports with configuration problems, sorted by node and proxy ID.
+    /// Returns the unexpired reports with matching failures, sorted by node and proxy ID.
     /// `service` selects the proxies of one service.
-    pub fn sidecar_problem_reports(&self, service: Option<&str>) -> Vec<ProblemReport> {
-        self.lock_sidecar_reports().problem_reports(service, Instant::now())
+    pub fn sidecar_problem_reports(
+        &self,
+        service: Option<&str>,
+        is_problem: impl Fn(&ConnectionFailure) -> bool,
+    ) -> Vec<ProblemReport> {
+        self.lock_sidecar_reports().problem_reports(service, is_problem, Instant::now())
     }
 
     fn lock_sidecar_reports(&self) -> MutexGuard<'_, SidecarReportStore> {
@@ -231,6 +236,10 @@ mod tests {
             status: Some(SidecarStatus { version, certificate_expires_at: 1, failures }),
             ..StoreSidecarReportRequest::default()
         }
+    }
+
+    fn is_problem(failure: &ConnectionFailure) -> bool {
+        lictor_api::mesh::is_config_problem(&failure.result)
     }
 
     #[test]
@@ -268,11 +277,12 @@ mod tests {
         for result in [CONFIG_REJECTED, CONFIG_UNSUPPORTED, "denied"] {
             store.insert(report_with_text(result, result), start);
         }
-        let ids =
-            Vec::from_iter(store.problem_reports(None, start).into_iter().map(|it| it.proxy_id));
+        let ids = Vec::from_iter(
+            store.problem_reports(None, is_problem, start).into_iter().map(|it| it.proxy_id),
+        );
         assert_eq!(ids, [CONFIG_REJECTED, CONFIG_UNSUPPORTED]);
-        assert!(store.problem_reports(Some("other"), start).is_empty());
-        assert!(store.problem_reports(None, start + REPORT_LIFETIME).is_empty());
+        assert!(store.problem_reports(Some("other"), is_problem, start).is_empty());
+        assert!(store.problem_reports(None, is_problem, start + REPORT_LIFETIME).is_empty());
     }
 
     #[test]

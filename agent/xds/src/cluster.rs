@@ -13,7 +13,10 @@ use envoy_types::pb::{
                     EdsClusterConfig, LbConfig, LbPolicy, LeastRequestLbConfig, RingHashLbConfig,
                 },
             },
-            core::v3::{Address, Http2ProtocolOptions, address},
+            core::v3::{
+                self as core, Address, Http1ProtocolOptions, Http2ProtocolOptions, Metadata,
+                address,
+            },
             endpoint::v3::{ClusterLoadAssignment, LocalityLbEndpoints},
         },
         extensions::upstreams::http::v3::{
@@ -24,11 +27,12 @@ use envoy_types::pb::{
         },
         r#type::v3::Percent,
     },
-    google::protobuf::UInt64Value,
+    google::protobuf::{Any, Struct, UInt64Value},
 };
 use lictor_api::mesh::v1::{self, Protocol, load_balancer::Policy};
 use lictor_mesh::{
     proxy::{Cluster, ClusterLimits, Upstream},
+    remote::RemoteProblem,
     server_name::server_name,
 };
 use prost::{Message as _, Name as _};
@@ -45,6 +49,9 @@ const DEFAULT_LIMIT: u32 = 10_000;
 const MIN_CONCURRENT_RETRIES: u32 = 10;
 /// Interval at which Envoy restores endpoints whose ejection has ended.
 const EJECTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long Envoy reuses an HTTP connection through a mesh gateway. The gateway may have selected
+/// its instance just before it learned of a change.
+const GATEWAY_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
 
 /// One cluster of an upstream.
 pub(crate) struct UpstreamCluster<'a> {
@@ -60,6 +67,7 @@ impl UpstreamCluster<'_> {
     /// Adds the cluster and its endpoints to `group`.
     pub(crate) fn translate(&self, group: &mut Group) {
         let mut message = self.without_endpoints();
+        self.limit_reuse_through_mesh_gateways(&mut message);
         let mut dependents = Vec::new();
         if endpoints::has_host_names(self.cluster) {
             resolve_host_names(&mut message);
@@ -82,6 +90,11 @@ impl UpstreamCluster<'_> {
             resource.kept_versions = self.cluster.pending_targets.iter().map(version_end).collect();
         } else if let Some(target) = &self.cluster.active_target {
             resource.content.version.push_str(&version_end(target));
+            // Envoy does not fail over by itself, so it waits only for the server's first attempt.
+            let preferred =
+                self.cluster.pending_targets.iter().zip(&self.cluster.preferred_pending);
+            let loading = preferred.filter(|(_, problem)| **problem == RemoteProblem::Loading);
+            resource.kept_versions = loading.map(|(target, _)| version_end(target)).collect();
         }
         group.add(resource);
     }
@@ -106,6 +119,22 @@ impl UpstreamCluster<'_> {
             outlier_detection: Some(outlier_detection(limits)),
             ..base(&self.name, self.protocol, timeout)
         }
+    }
+
+    /// A pooled connection through a mesh gateway ends at one instance, whatever its later health.
+    fn limit_reuse_through_mesh_gateways(&self, message: &mut envoy::Cluster) {
+        let [primary, backup] = [&self.cluster.endpoints, &self.cluster.backup_endpoints]
+            .map(|list| list.first()?.gateway.as_ref().filter(|hop| hop.backend_count > 0));
+        if self.protocol == Protocol::Tcp || primary.or(backup).is_none() {
+            return;
+        }
+        message.typed_extension_protocol_options =
+            http_options(self.protocol, Some(GATEWAY_CONNECTION_LIFETIME));
+        // Envoy drains the pools of a changed cluster.
+        message.metadata = primary.map(|hop| {
+            let key = format!("lictor.backends.{:x}", hop.backend_hash);
+            Metadata { filter_metadata: [(key, Struct::default())].into(), ..Metadata::default() }
+        });
     }
 
     /// COMPAT: dashboards for Consul find the destination in this form of the name.
@@ -153,23 +182,34 @@ pub(crate) fn resource(cluster: &envoy::Cluster) -> Resource {
 }
 
 fn base(name: &str, protocol: Protocol, connect_timeout: Duration) -> envoy::Cluster {
-    let http2 = matches!(protocol, Protocol::Http2 | Protocol::Grpc).then(|| {
-        let config = ProtocolConfig::Http2ProtocolOptions(Http2ProtocolOptions::default());
-        let explicit = ExplicitHttpConfig { protocol_config: Some(config) };
-        let options = HttpProtocolOptions {
-            upstream_protocol_options: Some(UpstreamProtocolOptions::ExplicitHttpConfig(explicit)),
-            ..HttpProtocolOptions::default()
-        };
-        (HttpProtocolOptions::full_name(), pack(options))
-    });
     envoy::Cluster {
         name: name.to_owned(),
         // Envoy rejects a timeout of zero.
         connect_timeout: duration(connect_timeout.max(Duration::from_millis(1))),
         circuit_breakers: circuit_breakers(None),
-        typed_extension_protocol_options: HashMap::from_iter(http2),
+        typed_extension_protocol_options: http_options(protocol, None),
         ..envoy::Cluster::default()
     }
+}
+
+fn http_options(protocol: Protocol, lifetime: Option<Duration>) -> HashMap<String, Any> {
+    let config = match protocol {
+        Protocol::Http2 | Protocol::Grpc => {
+            ProtocolConfig::Http2ProtocolOptions(Http2ProtocolOptions::default())
+        }
+        _ if lifetime.is_none() => return HashMap::new(),
+        _ => ProtocolConfig::HttpProtocolOptions(Http1ProtocolOptions::default()),
+    };
+    let explicit = ExplicitHttpConfig { protocol_config: Some(config) };
+    let options = HttpProtocolOptions {
+        upstream_protocol_options: Some(UpstreamProtocolOptions::ExplicitHttpConfig(explicit)),
+        common_http_protocol_options: lifetime.map(|lifetime| core::HttpProtocolOptions {
+            max_connection_duration: duration(lifetime),
+            ..core::HttpProtocolOptions::default()
+        }),
+        ..HttpProtocolOptions::default()
+    };
+    HashMap::from([(HttpProtocolOptions::full_name(), pack(options))])
 }
 
 fn discovery(kind: DiscoveryType) -> Option<ClusterDiscoveryType> {

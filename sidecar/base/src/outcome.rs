@@ -43,6 +43,9 @@ pub enum Class {
     NoEndpoints,
     /// No endpoint could be reached.
     ConnectFailed,
+    /// Calls go to a failover target, because healthy instances cannot be used. This is never the
+    /// result of a call.
+    FailedOver,
     /// The upstream is not supported, or the connection has no destination.
     Unsupported,
     /// There is no certificate or no configuration yet.
@@ -105,6 +108,7 @@ impl Class {
             Self::DialFailed => "dial_failed",
             Self::NoEndpoints => "no_endpoints",
             Self::ConnectFailed => "connect_failed",
+            Self::FailedOver => "failed_over",
             Self::Unsupported => "unsupported",
             Self::NotReady => "not_ready",
             Self::TooMany => "too_many_connections",

@@ -5,6 +5,7 @@
 mod body;
 mod http1;
 mod http2;
+mod liveness;
 
 use std::{
     any::Any,

@@ -85,6 +85,8 @@ pub(crate) struct Progress {
     /// resets this.
     pub(crate) has_grown_buffers: AtomicBool,
     has_read: AtomicBool,
+    /// Whether an HTTP/2 connection has written since its last read.
+    is_unanswered: AtomicBool,
     has_body: AtomicBool,
     /// Whether an earlier request has used the connection.
     is_reused: AtomicBool,
@@ -96,6 +98,11 @@ pub(crate) struct Progress {
 impl Progress {
     pub(crate) fn backlog(&self) -> MutexGuard<'_, WriteBacklog> {
         self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether an HTTP/2 peer has sent nothing since the last write and the last call.
+    pub(crate) fn check_silence(&self) -> bool {
+        !self.has_read.swap(false, Relaxed) && self.is_unanswered.load(Relaxed)
     }
 
     pub(crate) fn begin_request(&self, has_body: bool, splice: Option<Splice>) {
@@ -116,7 +123,7 @@ impl Socket {
         }
     }
 
-    fn is_to_sidecar(&self) -> bool {
+    pub(crate) fn is_to_sidecar(&self) -> bool {
         matches!(self, Self::Instance(_))
     }
 
@@ -309,6 +316,7 @@ impl AsyncRead for Transport {
                     progress.has_grown_buffers.store(true, Relaxed);
                 }
                 progress.has_read.store(true, Relaxed);
+                progress.is_unanswered.store(false, Relaxed);
                 if let Some(signal) = transport.first_read.take() {
                     // The receiver is gone if it has given up on this connection.
                     _ = signal.send(());
@@ -330,6 +338,7 @@ impl AsyncWrite for Transport {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         if !self.is_http1 {
+            self.progress.is_unanswered.store(true, Relaxed);
             return self.socket.writer().poll_write(cx, bytes);
         }
         if self.upload_error.is_some() {

@@ -3,24 +3,30 @@
 //! Each server subscribes to remote services by itself. After a restart or during a WAN partition,
 //! it may know less than the sidecar's previous server.
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
 use crate::target::{Endpoint, ServiceSubset, Target};
 
 /// Returns `next` with the endpoints that `previous` has for its pending targets. They rank behind
-/// the endpoints in `next`.
+/// the endpoints in `next`, unless that would move traffic to a failover target.
 pub(super) fn keep_endpoints(mut next: Target, previous: Option<&Arc<Target>>) -> Target {
     let Some(previous) = previous else { return next };
     next.kept_endpoints = known_endpoints(previous)
         .filter(|(target, _)| target.datacenter.is_some() && next.pending_targets.contains(target))
         .map(|(target, endpoints)| (Arc::clone(target), endpoints.to_vec()))
         .collect();
+    next.kept_endpoints.sort_by_key(|(target, _)| Some(target) != previous.active_target.as_ref());
     let mut kept = next.kept_endpoints.iter().cloned();
-    if next.endpoints.is_empty()
-        && next.backup_endpoints.is_empty()
+    let mut preferred = next.pending_targets.iter().take(next.preferred_pending_targets);
+    let is_active_pending = !previous.endpoints.is_empty()
+        && preferred.any(|target| Some(target) == previous.active_target.as_ref());
+    if (is_active_pending || next.endpoints.is_empty() && next.backup_endpoints.is_empty())
         && let Some((target, endpoints)) = kept.next()
     {
-        (next.active_target, next.endpoints) = (Some(target), endpoints);
+        next.backup_endpoints = mem::replace(&mut next.endpoints, endpoints);
+        next.backup_target =
+            next.active_target.replace(target).filter(|_| !next.backup_endpoints.is_empty());
+        next.preferred_pending_targets = 0;
         // The servers send these reasons only to explain an empty list of endpoints.
         (next.unsupported, next.remote_problem) = (None, None);
     }
@@ -107,6 +113,19 @@ mod tests {
                 [&[], both, &[]],
             ],
         );
+    }
+
+    #[test]
+    fn pending_target_keeps_its_traffic_but_takes_none_back() {
+        for in_use in [["dc2", "dc1"], ["dc1", "dc2"]] {
+            let mut current = Arc::new(upstream(&in_use, &[]));
+            for _ in 0..2 {
+                let next = Target { preferred_pending_targets: 1, ..upstream(&["dc1"], &["dc2"]) };
+                current = Arc::new(keep_endpoints(next, Some(&current)));
+                assert_eq!([&current.endpoints[0].host, &current.backup_endpoints[0].host], in_use);
+                assert_eq!(current.backup_target, Some(target_in(in_use[1])));
+            }
+        }
     }
 
     #[test]

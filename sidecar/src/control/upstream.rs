@@ -135,6 +135,7 @@ pub(super) fn parse_cluster(
         active_target: upstream.active_target.map(parse_subset),
         backup_target: upstream.backup_target.map(parse_subset),
         pending_targets: upstream.pending_targets.into_iter().map(parse_subset).collect(),
+        preferred_pending_targets: upstream.preferred_pending_targets as usize,
         remote_problem: (!remote_problem.is_empty()).then(|| remote_problem.to_owned()),
         ..Target::new(service, None, endpoints)
     }
@@ -299,7 +300,9 @@ fn endpoint(
         };
     }
     let (name, server_name) = (wire.gateway, wire.server_name);
-    let gateway = is_gateway.then(|| Arc::new(GatewayHop { name, server_name }));
+    let (backend_count, backend_hash) = (wire.backend_count as usize, wire.backend_hash);
+    let gateway =
+        is_gateway.then(|| Arc::new(GatewayHop { name, server_name, backend_count, backend_hash }));
     match wire.spiffe_id.parse() {
         Ok(identity) => {
             Ok(Endpoint { host, port, spiffe_id: Some(identity), weight, pod, gateway })

@@ -4,6 +4,7 @@
 //! the listener reports readiness. Open connections survive a change of the addresses.
 
 mod dispatch;
+mod next_hop;
 mod passthrough;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};

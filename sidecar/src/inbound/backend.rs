@@ -78,7 +78,7 @@ impl Backend {
     /// `state` is that of the linked service.
     pub(crate) fn new(service: &str, state: Arc<State>, limits: Limits, drain: Drain) -> Self {
         Self {
-            cluster: ClusterHandle::new(service, state, limits),
+            cluster: ClusterHandle::new(service, state, limits, drain.tasks.clone()),
             settings: Mutex::default(),
             limiter: RequestLimiter::new(),
             drain,

@@ -161,7 +161,9 @@ impl Forwarding<'_> {
     /// Picks the next instance, and returns a pooled or a new connection to it.
     async fn lease_connection(&mut self, failover: &mut Failover<'_>) -> Option<(Lease, Attempt)> {
         let first = failover.pick()?;
-        if let Some(lease) = first.instance.http_pool.take(self.is_http2, &failover.identity) {
+        if let Some(lease) =
+            first.instance.pools.current().http.take(self.is_http2, &failover.identity)
+        {
             return Some((lease, first));
         }
         let dialer = Dialer {
@@ -215,7 +217,9 @@ impl Dialer<'_> {
     async fn lease(&self, instance: Arc<Instance>) -> Result<Lease, connection::Error> {
         let (dial, limit) = (self.dial(Arc::clone(&instance)), self.timeouts.response);
         instance
-            .http_pool
+            .pools
+            .current()
+            .http
             .take_or_open(self.is_http2, &self.identity, self.drain, limit, dial)
             .await
     }

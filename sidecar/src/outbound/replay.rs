@@ -21,11 +21,7 @@ use crate::{
         frame::{Answer, Frame, Stream, TargetPort},
         handshake::{self, FirstFrameReader},
     },
-    upstream::{
-        OpenError, StreamOpener,
-        cluster::{Instance, PARALLEL_ATTEMPT_DELAY},
-        pool::Connection,
-    },
+    upstream::{OpenError, StreamOpener, cluster::Instance, pool::Connection},
 };
 
 const MAX_EARLY_DATA_BYTES: usize = 16 * 1024;
@@ -73,7 +69,7 @@ impl StreamOpener for ReplayBuffer<'_> {
         let replaced = ..mem::replace(&mut self.frame_bytes, frame.len());
         self.sent.splice(replaced, frame);
         if *is_used {
-            return self.open_on_pooled_connection(stream).await;
+            return self.open_on_pooled_connection(stream, instance).await;
         }
         self.read_early_data().map_err(OpenError::Broken)?;
         // Keep reading after a failed write, because the peer may have responded already.
@@ -131,9 +127,13 @@ impl<'a> ReplayBuffer<'a> {
 
     /// Requests a new stream on a pooled TLS connection. The application's buffered data is sent
     /// only after the remote sidecar has accepted the stream.
-    async fn open_on_pooled_connection(&self, stream: &mut TlsStream) -> Result<(), OpenError> {
+    async fn open_on_pooled_connection(
+        &self,
+        stream: &mut TlsStream,
+        instance: &Instance,
+    ) -> Result<(), OpenError> {
         let (frame, application) = self.sent.split_at(self.frame_bytes);
-        let answered = timeout(PARALLEL_ATTEMPT_DELAY, async {
+        let answered = timeout(instance.expected_response_time(), async {
             write_and_flush(stream, frame).await?;
             FirstFrameReader::default().receive(stream).await
         });

@@ -41,14 +41,7 @@ impl Router {
                 let cluster = |id: &String| match known.get(id) {
                     Some(cluster) => Arc::clone(cluster),
                     None if id.is_empty() => HttpCluster::new(Arc::clone(own)),
-                    None => {
-                        let (state, limits) = (Arc::clone(&own.state), own.limits.clone());
-                        HttpCluster::new(Arc::new(ClusterHandle::new(
-                            &own.service(),
-                            state,
-                            limits,
-                        )))
-                    }
+                    None => HttpCluster::new(Arc::new(own.sibling(&own.service()))),
                 };
                 let clusters = routes.cluster_ids.iter().map(cluster).collect();
                 Arc::new(Self { routes: Arc::clone(routes), clusters })

@@ -7,7 +7,7 @@ use rustls::server::{Accepted, Acceptor};
 use tokio::{io::Interest, net::TcpStream, time::sleep};
 
 /// Maximum size of a ClientHello, including the headers of its records.
-const MAX_HELLO_BYTES: usize = 16 << 10;
+pub(crate) const MAX_HELLO_BYTES: usize = 16 << 10;
 /// Number of peeks without a pause. The largest ClientHello needs 12 segments on Ethernet.
 const IMMEDIATE_PEEKS: usize = 16;
 /// Pause before each further peek. A peek copies all bytes again, so a client that sends single

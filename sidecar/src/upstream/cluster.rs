@@ -2,7 +2,7 @@
 //!
 //! A cluster has primary instances and backup instances. Each [`group`] applies the upstream's load
 //! balancing policy. The backup group is used after the primary group has been tried, or first if
-//! every primary instance is ejected for server errors.
+//! every primary instance is ejected for server errors. Silent instances come last.
 //!
 //! An instance is ejected for a while after connection failures (see [`health`]) or HTTP server
 //! errors (see [`server_errors`]).
@@ -14,12 +14,14 @@ mod group;
 mod hash_table;
 mod health;
 mod instance;
+mod pools;
 mod round_robin;
 mod server_errors;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    ptr,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
@@ -28,7 +30,7 @@ use rand::{Rng, RngExt as _};
 
 pub(crate) use self::{
     group::Selection,
-    instance::{Attempt, Instance, PARALLEL_ATTEMPT_DELAY},
+    instance::{Attempt, Instance},
 };
 use self::{
     group::{Group, PickContext},
@@ -39,6 +41,15 @@ use crate::target::{Endpoint, ServiceSubset, Target};
 /// How long calls wait after a target has become pending. It covers a server's first request to
 /// another datacenter.
 const MAX_PENDING_WAIT: Duration = Duration::from_secs(1);
+
+/// The instances among which an attempt may choose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    All,
+    /// No failover target. The backup group counts only if it is another locality.
+    ActiveTarget,
+    Backup,
+}
 
 /// An upstream with its instances.
 #[derive(Debug)]
@@ -67,11 +78,16 @@ impl Cluster {
         let weighted_instance = |endpoint: &Endpoint, peer: Option<&ServiceSubset>| {
             let instance = match known.get(&endpoint_key(endpoint)) {
                 Some(instance) => Arc::clone(instance),
-                None => {
-                    Arc::new(Instance::new(endpoint, peer.and_then(|it| it.datacenter.clone())))
-                }
+                None => Arc::new(Instance::new(
+                    endpoint,
+                    peer.and_then(|it| it.datacenter.clone()),
+                    now,
+                )),
             };
             instance.health().rules = target.ejection;
+            if let Some(hop) = &endpoint.gateway {
+                instance.pools.update(hop, now);
+            }
             (instance, endpoint.weight)
         };
         let active_peer = target.active_target.as_deref();
@@ -98,10 +114,11 @@ impl Cluster {
     }
 
     /// Returns how long a call that arrives at `now` may wait for a pending target.
-    /// The result is zero if the cluster has an instance.
+    /// The result is zero if the cluster has an instance that ranks before those targets.
     pub(crate) fn pending_wait_left(&self, now: Instant) -> Duration {
+        let is_vacant = || self.primary.is_vacant() && self.backup.is_vacant();
         let since =
-            self.pending_since.filter(|_| self.primary.is_vacant() && self.backup.is_vacant());
+            self.pending_since.filter(|_| self.target.preferred_pending_targets > 0 || is_vacant());
         since.map_or(Duration::ZERO, |since| {
             MAX_PENDING_WAIT.saturating_sub(now.duration_since(since))
         })
@@ -130,27 +147,53 @@ impl Cluster {
         &self,
         tried: &[Arc<Instance>],
         selection: Selection,
+        scope: Scope,
         now: Instant,
         rng: &mut impl Rng,
     ) -> Option<Attempt> {
         if let Some(address) = selection.only {
             return self.pick_by_address(address, tried, now);
         }
-        let backup_attempts = tried.iter().filter(|it| self.backup.contains(it)).count();
-        let context =
-            |attempts| PickContext { target: &self.target, selection, tried, attempts, now };
-        let mut groups = [
-            (&self.primary, context(tried.len() - backup_attempts)),
-            (&self.backup, context(backup_attempts)),
-        ];
+        let context = |group: &Group, includes_silent| {
+            let attempts = tried.iter().filter(|it| group.contains(it)).count();
+            PickContext { target: &self.target, selection, tried, attempts, includes_silent, now }
+        };
+        let has_backup = scope != Scope::ActiveTarget || !self.has_failover_target();
+        let mut groups =
+            [(scope != Scope::Backup).then_some(&self.primary), has_backup.then_some(&self.backup)];
         if !self.backup.is_vacant()
             && self.primary.is_ejected_for_server_errors(now)
-            && self.backup.has_available_instance(&context(backup_attempts))
+            && self.backup.has_available_instance(&context(&self.backup, false))
         {
             groups.reverse();
         }
-        let instance = groups.iter().find_map(|(group, context)| group.pick(context, rng))?;
-        Some(Attempt::begin(instance, now))
+        let mut pick = |includes_silent| {
+            let mut groups = groups.into_iter().flatten();
+            groups.find_map(|group| self.pick_in(group, &context(group, includes_silent), rng))
+        };
+        pick(false).or_else(|| pick(true))
+    }
+
+    fn pick_in(
+        &self,
+        group: &Group,
+        context: &PickContext<'_>,
+        rng: &mut impl Rng,
+    ) -> Option<Attempt> {
+        let mut attempt = Attempt::begin(group.pick(context, rng)?, context.now);
+        attempt.is_failover = ptr::eq(group, &self.backup) && self.has_failover_target();
+        Some(attempt)
+    }
+
+    /// Returns whether the backup group is more than another locality of the active target.
+    fn has_failover_target(&self) -> bool {
+        let Target { active_target, backup_target, .. } = &*self.target;
+        !self.primary.is_vacant() && (backup_target.is_some() || active_target.is_none())
+    }
+
+    /// Returns the primary instances if backup instances can take their calls.
+    pub(crate) fn instances_with_backup(&self) -> &[Arc<Instance>] {
+        if self.backup.is_vacant() { &[] } else { &self.primary.instances }
     }
 
     /// Starts an attempt at a ready instance that is neither in `tried` nor in `failed`. A failed
@@ -167,12 +210,18 @@ impl Cluster {
             self.primary.is_vacant() || self.primary.is_ejected_for_server_errors(now);
         let group = if is_backup_used { &self.backup } else { &self.primary };
         let (excluded, attempts) = ([tried, failed].concat(), tried.len().max(1));
-        let context =
-            PickContext { target: &self.target, selection, tried: &excluded, attempts, now };
+        let context = PickContext {
+            target: &self.target,
+            selection,
+            tried: &excluded,
+            attempts,
+            includes_silent: false,
+            now,
+        };
         if selection.only.is_some() || !group.has_available_instance(&context) {
             return None;
         }
-        Some(Attempt::begin(group.pick(&context, rng)?, now))
+        self.pick_in(group, &context, rng)
     }
 
     /// Starts an attempt at an untried instance at `address`, regardless of its health. A gateway

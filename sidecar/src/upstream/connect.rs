@@ -108,7 +108,7 @@ pub(crate) async fn connect(
             }
             Err(OpenError::Unsupported) => {
                 attempt.instance.refuses_reuse.store(true, Relaxed);
-                attempt.instance.pool.clear();
+                attempt.instance.pools.drop_idle_connections();
                 failover.allow_again(&attempt);
             }
             Err(OpenError::NoTargetPorts) => {
@@ -119,7 +119,7 @@ pub(crate) async fn connect(
                 // Stop using pooled connections. Each dead one costs a timeout, so trying several
                 // could exceed the deadline.
                 use_pool = false;
-                attempt.instance.pool.clear();
+                attempt.instance.pools.drop_idle_connections();
                 failover.allow_again(&attempt);
             }
             Err(OpenError::Unopened(Outcome { class, reason })) => {

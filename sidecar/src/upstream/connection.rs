@@ -6,8 +6,8 @@
 use std::{
     io,
     net::SocketAddr,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
+    time::{Duration, Instant},
 };
 
 use lictor_api::SpiffeId;
@@ -37,6 +37,8 @@ use crate::{
 /// `TCP_USER_TIMEOUT`: how long sent data may stay unacknowledged. Keepalive detects a dead peer
 /// only while no data is in flight.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest time that a refused connection takes, even across a WAN.
+const MAX_REFUSAL_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeouts {
@@ -52,6 +54,12 @@ impl Timeouts {
     /// Returns the timeout for all attempts together.
     pub(super) fn total(self) -> Duration {
         self.connect + self.response
+    }
+
+    /// Returns whether an attempt that has failed after `elapsed` has waited for a timeout. That
+    /// includes the timeouts of gateways and routers, which arrive as resets or ICMP errors.
+    pub(super) fn is_timeout(self, elapsed: Duration) -> bool {
+        elapsed >= MAX_REFUSAL_TIME.min(self.connect).min(self.handshake)
     }
 }
 
@@ -86,6 +94,8 @@ pub(crate) enum Error {
          {0}; see its log"
     )]
     GatewayClosed(String),
+    #[error("closed without a response to the ClientHello")]
+    HelloRefused,
     #[error("handshake: no certificate")]
     NoCertificate,
     #[error("no response within {0:?}")]
@@ -112,6 +122,7 @@ impl Error {
             | Self::TimedOut(_)
             | Self::LookupTimedOut(_)
             | Self::Http(_) => Class::ConnectFailed,
+            Self::HelloRefused => Class::Reset,
             Self::Denied => Class::Denied,
             Self::NoApplication => Class::DialFailed,
         }
@@ -136,8 +147,9 @@ pub(crate) async fn connect(
         let dialed = dial_tcp(dns, &instance, timeouts.connect).await?;
         return Ok(Connected::Plaintext(Box::new(dialed)));
     };
+    let pool = Arc::downgrade(&instance.pools.current().streams);
     if matches!(purpose, Purpose::Stream { use_pool: true })
-        && let Some(connected) = instance.pool.take(identity)
+        && let Some(connected) = pool.upgrade().and_then(|pool| pool.take(identity))
     {
         return Ok(Connected::Mesh(connected));
     }
@@ -152,6 +164,10 @@ pub(crate) async fn connect(
     let dial = |expected, offers| {
         dial_and_handshake(dns, identity, &instance, expected, timeouts, purpose, offers)
     };
+    let assign_pool = |mut connected: Box<Connection>| {
+        connected.pool = pool;
+        Connected::Mesh(connected)
+    };
     let former_id = instance.pod.as_ref().and_then(|pod| pod.former_id.as_deref());
     let (expected, offers) = match (dial(spiffe_id, offers).await, former_id) {
         // COMPAT: other proxies may reject a handshake that offers only an unknown ALPN protocol.
@@ -162,23 +178,24 @@ pub(crate) async fn connect(
         (Err(error), Some(former_id)) if error.class() == Class::IdentityRefused => {
             (former_id, offers)
         }
-        (other, _) => return other.map(Connected::Mesh),
+        (other, _) => return other.map(assign_pool),
     };
-    dial(expected, offers).await.map(Connected::Mesh)
+    dial(expected, offers).await.map(assign_pool)
 }
 
 /// Returns a TLS connection to the instance's pool after its application connection has closed
 /// cleanly. Drops the connection if it is not reusable.
-pub(crate) fn keep(mut connected: Box<Connection>, instance: &Instance, drain: &Drain) {
+pub(crate) fn keep(mut connected: Box<Connection>, drain: &Drain) {
+    let Some(pool) = connected.pool.upgrade() else { return };
     let stream = &mut connected.stream;
     let is_reusable = connected.opens == Some(Stream::Reusable);
     if is_reusable && (!stream.was_tuned() || configure_socket(stream.tcp()).is_ok()) {
         stream.begin(false);
-        instance.pool.keep(connected, drain);
+        pool.keep(connected, drain);
     }
 }
 
-async fn dial_tcp(
+pub(crate) async fn dial_tcp(
     dns: &DnsCache,
     instance: &Instance,
     limit: Duration,
@@ -205,6 +222,7 @@ async fn dial_and_handshake(
     offers: &[Alpn],
 ) -> Result<Box<Connection>, Error> {
     let Timeouts { connect, handshake, .. } = timeouts;
+    let started = Instant::now();
     let (tcp, address) = dial_tcp(dns, instance, connect).await?;
     // The certificate verifier ignores the server name and checks the SPIFFE ID. rustls sends no
     // SNI for an IP address.
@@ -218,6 +236,7 @@ async fn dial_and_handshake(
     let secured = secured.map_err(|_| Error::TimedOut(handshake))?;
     let TlsConnection { mut stream, chain, alpn } =
         secured.map_err(|error| handshake_error(instance, error))?;
+    instance.record_connect_time(started.elapsed());
     let is_framed = alpn == Some(Alpn::Mesh);
     if !is_framed {
         // This instance does not speak the sidecar protocol, so it will not confirm the connection.
@@ -233,7 +252,15 @@ async fn dial_and_handshake(
         stream.begin(false);
     }
     let identity = Arc::clone(identity);
-    Ok(Box::new(Connection { stream, peer, address, identity, opens, is_used: false }))
+    Ok(Box::new(Connection {
+        stream,
+        peer,
+        address,
+        identity,
+        opens,
+        is_used: false,
+        pool: Weak::new(),
+    }))
 }
 
 /// A gateway that passes TLS through can refuse a connection only by closing it.

@@ -1,20 +1,26 @@
 //! Picks the instances for one connection or request, and connects to the first that responds.
 //!
-//! If an attempt is slow, a second one starts in parallel. All attempts share one deadline.
+//! If an attempt is slow, another one starts in parallel. The attempts at one target share a
+//! deadline.
+//!
+//! INVARIANT: only a failure or a timeout leads to a failover target. It may be a standby, which
+//! must get no writes merely because it is closer.
 
 use std::{
+    mem,
     net::{IpAddr, SocketAddr},
     sync::Arc,
     time::{Duration, Instant, SystemTime},
 };
 
 use lictor_api::error::chain;
-use tokio::time::{Instant as Deadline, timeout, timeout_at};
+use tokio::time::{Instant as Deadline, timeout_at};
 
 use super::{
-    cluster::{Attempt, Instance, PARALLEL_ATTEMPT_DELAY, Selection},
+    cluster::{Attempt, Instance, Scope, Selection},
     connection::{self, Timeouts},
     handle::ClusterHandle,
+    probe,
 };
 use crate::{
     control::state::wait_until_set,
@@ -23,6 +29,9 @@ use crate::{
     outcome::{Class, Outcome},
     tls::certs::Identity,
 };
+
+/// How often one call tries a mesh gateway again because an application behind it is down.
+const MAX_GATEWAY_RETRIES: u8 = 4;
 
 /// A pending connection to one instance.
 pub(crate) type Dialing<'a, T> = BoxFuture<'a, Result<T, connection::Error>>;
@@ -38,6 +47,24 @@ pub(crate) struct Failover<'a> {
     /// Instances that are picked only if no other is ready.
     avoided: Vec<Arc<Instance>>,
     last_failure: Option<Outcome>,
+    scope: Scope,
+    has_failed_over: bool,
+    gateway_retries: u8,
+}
+
+/// Attempts without a result. Those that remain on drop are probed.
+struct PendingAttempts<'a> {
+    cluster: &'a ClusterHandle,
+    timeouts: Timeouts,
+    attempts: Vec<Attempt>,
+}
+
+impl Drop for PendingAttempts<'_> {
+    fn drop(&mut self) {
+        for attempt in &self.attempts {
+            probe::after_drop(self.cluster, &attempt.instance, self.timeouts);
+        }
+    }
 }
 
 impl<'a> Failover<'a> {
@@ -68,9 +95,19 @@ impl<'a> Failover<'a> {
         let response = cluster.limits.handshake_timeout;
         let handshake = response.min(own.unwrap_or(Duration::MAX));
         let timeouts = Timeouts { connect: own.unwrap_or(limit), handshake, response };
-        let deadline = Deadline::now() + timeouts.total();
-        let (tried, avoided, last_failure) = (Vec::new(), Vec::new(), None);
-        Ok(Self { cluster, identity, timeouts, deadline, selection, tried, avoided, last_failure })
+        Ok(Self {
+            cluster,
+            identity,
+            timeouts,
+            deadline: Deadline::now() + timeouts.total(),
+            selection,
+            tried: Vec::new(),
+            avoided: Vec::new(),
+            last_failure: None,
+            scope: Scope::All,
+            has_failed_over: false,
+            gateway_retries: 0,
+        })
     }
 
     /// Prefers other instances to those that have already failed this request.
@@ -80,69 +117,79 @@ impl<'a> Failover<'a> {
 
     /// Starts an attempt at the next instance. Returns `None` if none is left to try.
     pub(crate) fn pick(&mut self) -> Option<Attempt> {
+        self.pick_in(self.scope)
+    }
+
+    fn pick_in(&mut self, scope: Scope) -> Option<Attempt> {
         let other = self.cluster.pick_other(&self.tried, &self.avoided, self.selection);
-        let attempt = other.or_else(|| self.cluster.pick(&self.tried, self.selection))?;
+        let attempt = other.or_else(|| self.cluster.pick(&self.tried, self.selection, scope))?;
+        if attempt.is_failover && !mem::replace(&mut self.has_failed_over, true) {
+            self.deadline = Deadline::now() + self.timeouts.total();
+            self.cluster.record_failover(self.last_failure.as_ref());
+            if self.tried.iter().any(|instance| instance.health().awaits_probe()) {
+                probe::untried_instances(self.cluster, self.timeouts);
+            }
+        }
         self.tried.push(Arc::clone(&attempt.instance));
         Some(attempt)
+    }
+
+    /// Starts an attempt that runs in parallel with `pending`.
+    fn pick_beside(&mut self, pending: &[Attempt]) -> Option<Attempt> {
+        let mut promising = pending.iter().filter(|it| !it.instance.health().awaits_probe());
+        match promising.next() {
+            // A hash names one instance, so a slow attempt is no reason to choose another.
+            Some(_) if self.selection.hash.is_some() => None,
+            Some(_) if !self.has_failed_over => self.pick_in(Scope::ActiveTarget),
+            _ => self.pick(),
+        }
     }
 
     /// Connects to the instance of `first`, or to a later one. Returns `None` at the deadline, if
     /// no instance is left to try, or if an intention denies the connection.
     pub(crate) async fn connect<'b, T>(
         &mut self,
-        first: Option<Attempt>,
-        dial: impl Fn(Arc<Instance>) -> Dialing<'b, T>,
-    ) -> Option<(T, Attempt)> {
-        let deadline = self.deadline;
-        if let Ok(connected) = timeout_at(deadline, self.connect_in_parallel(first, dial)).await {
-            return connected;
-        }
-        let reason = format!("no instance responded within {:?}", self.timeouts.total());
-        match self.last_instance().filter(|it| it.gateway.is_some()).cloned() {
-            Some(gateway) => self.set_last_failure(&gateway, Class::ConnectFailed, &reason),
-            None => self.last_failure = Some(Outcome::because(Class::ConnectFailed, reason)),
-        }
-        None
-    }
-
-    /// Returns the first connection that succeeds. Starts another attempt every
-    /// [`PARALLEL_ATTEMPT_DELAY`].
-    async fn connect_in_parallel<'b, T>(
-        &mut self,
         mut first: Option<Attempt>,
         dial: impl Fn(Arc<Instance>) -> Dialing<'b, T>,
     ) -> Option<(T, Attempt)> {
-        let (mut attempts, mut pending) = (Vec::new(), Vec::new());
+        let (cluster, timeouts) = (self.cluster, self.timeouts);
+        let mut pending = PendingAttempts { cluster, timeouts, attempts: Vec::new() };
+        let (attempts, mut dials) = (&mut pending.attempts, Vec::new());
         loop {
-            // A hash names one instance, so a slow attempt is no reason to choose another.
-            let may_pick = pending.is_empty() || self.selection.hash.is_none();
-            if let Some(attempt) = first.take().or_else(|| may_pick.then(|| self.pick())?) {
-                pending.push(dial(Arc::clone(&attempt.instance)));
+            if first.is_none() && Deadline::now() >= self.deadline {
+                dials.clear();
+                first = Some(self.expire(attempts)?);
+            }
+            if let Some(attempt) = first.take().or_else(|| self.pick_beside(attempts)) {
+                dials.push(dial(Arc::clone(&attempt.instance)));
                 attempts.push(attempt);
-            } else if pending.is_empty() {
+            }
+            let Some(Attempt { instance, .. }) = attempts.last() else {
                 // The upstream may have lost its last instance since this connection began.
                 if self.cluster.grace_period_left(Instant::now()).is_zero() {
                     return None;
                 }
-                Box::pin(self.cluster.wait_for_instance()).await;
+                _ = timeout_at(self.deadline, Box::pin(self.cluster.wait_for_instance())).await;
                 continue;
-            }
-            let Ok((at, result)) =
-                timeout(PARALLEL_ATTEMPT_DELAY, first_completed(&mut pending)).await
-            else {
+            };
+            let late = self.deadline.min(Deadline::now() + instance.expected_response_time());
+            let Ok((at, result)) = timeout_at(late, first_completed(&mut dials)).await else {
                 continue;
             };
             let attempt = attempts.swap_remove(at);
             match result {
                 Ok(connected) => {
-                    self.abandon_attempts(&attempts);
+                    self.abandon_attempts(attempts, &attempt);
                     return Some((connected, attempt));
                 }
                 Err(error @ connection::Error::Denied) => {
                     self.last_failure = Some(Outcome::because(Class::Denied, error));
                     return None;
                 }
-                Err(error) if error.is_local() => {
+                // A refused ClientHello may have an unknown name, which is its sender's fault.
+                Err(error)
+                    if error.is_local() || matches!(error, connection::Error::HelloRefused) =>
+                {
                     self.set_last_failure(&attempt.instance, error.class(), &chain(&error));
                 }
                 Err(error) => self.record_failure(&attempt, error.class(), &chain(&error)),
@@ -150,15 +197,32 @@ impl<'a> Failover<'a> {
         }
     }
 
-    /// Gives up the parallel attempts that were still pending when another attempt succeeded. Slow
-    /// attempts count as failures. Their instances may be tried again.
-    fn abandon_attempts(&mut self, attempts: &[Attempt]) {
+    /// Fails the pending attempts at the deadline. Returns an attempt at a backup instance, unless
+    /// the backup has had its own deadline.
+    fn expire(&mut self, attempts: &mut Vec<Attempt>) -> Option<Attempt> {
+        let reason = format!("no instance responded within {:?}", self.timeouts.total());
+        for attempt in attempts.drain(..).filter(|attempt| attempt.is_late(Instant::now())) {
+            self.count_failure_toward_ejection(&attempt, &reason);
+        }
+        match self.last_instance().filter(|it| it.gateway.is_some()).cloned() {
+            Some(gateway) => self.set_last_failure(&gateway, Class::ConnectFailed, &reason),
+            None => self.last_failure = Some(Outcome::because(Class::ConnectFailed, reason)),
+        }
+        if self.has_failed_over || mem::replace(&mut self.scope, Scope::Backup) == Scope::Backup {
+            return None;
+        }
+        self.avoided.clear();
+        self.deadline = Deadline::now() + self.timeouts.total();
+        self.pick()
+    }
+
+    /// Gives up the attempts that are still pending after `winner` has succeeded. Keeps only the
+    /// late ones that it has overtaken, which count as failures. All instances may be tried again.
+    fn abandon_attempts(&mut self, attempts: &mut Vec<Attempt>, winner: &Attempt) {
+        attempts.iter().for_each(|attempt| self.allow_again(attempt));
+        attempts.retain(|attempt| attempt.began < winner.began && attempt.is_late(Instant::now()));
         for attempt in attempts {
-            if attempt.is_late(Instant::now()) {
-                let reason = "no response before another instance connected";
-                self.count_failure_toward_ejection(attempt, reason);
-            }
-            self.allow_again(attempt);
+            self.eject(attempt, "no response before another instance connected");
         }
     }
 
@@ -169,6 +233,15 @@ impl<'a> Failover<'a> {
 
     pub(crate) fn record_failure(&mut self, attempt: &Attempt, class: Class, reason: &str) {
         self.set_last_failure(&attempt.instance, class, reason);
+        // This class comes from an instance's sidecar, so a mesh gateway before it works.
+        if class == Class::DialFailed
+            && self.gateway_retries < MAX_GATEWAY_RETRIES
+            && attempt.began.elapsed() < attempt.instance.expected_response_time()
+            && attempt.instance.pools.reselect_instances()
+        {
+            self.gateway_retries += 1;
+            return self.allow_again(attempt);
+        }
         self.count_failure_toward_ejection(attempt, reason);
     }
 
@@ -181,10 +254,17 @@ impl<'a> Failover<'a> {
         self.last_failure = Some(Outcome { class, reason: Some(reason) });
     }
 
+    pub(super) fn count_failure_toward_ejection(&self, attempt: &Attempt, reason: &str) {
+        self.eject(attempt, reason);
+        if self.timeouts.is_timeout(attempt.began.elapsed()) {
+            probe::after_timeout(self.cluster, &attempt.instance, self.timeouts);
+        }
+    }
+
     /// Counts a failure against the instance, which may eject it from load balancing. Does nothing
     /// if this sidecar's own certificate has expired, because every sidecar would reject that
     /// certificate.
-    pub(super) fn count_failure_toward_ejection(&self, attempt: &Attempt, reason: &str) {
+    fn eject(&self, attempt: &Attempt, reason: &str) {
         if !attempt.instance.is_plaintext() && self.identity.leaf().not_after <= SystemTime::now() {
             return;
         }
@@ -206,7 +286,7 @@ impl<'a> Failover<'a> {
     }
 
     /// Returns the address of the instance that was tried last.
-    pub(super) fn last_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn last_address(&self) -> Option<SocketAddr> {
         let instance = self.last_instance()?;
         Some((instance.host.parse::<IpAddr>().ok()?, instance.port).into())
     }

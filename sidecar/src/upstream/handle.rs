@@ -1,18 +1,23 @@
 //! A long-lived handle to an upstream whose endpoints change.
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
+use lictor_runtime::Tasks;
 use tokio::{sync::watch, time::timeout};
 
-use super::cluster::{Attempt, Cluster, Instance, Selection};
+use super::cluster::{Attempt, Cluster, Instance, Scope, Selection};
 use crate::{
+    access_log::failures::{FailedPeer, unix_seconds_now},
     config::Limits,
     control::state::{State, wait_until_set},
     metrics,
-    outcome::{Class, Outcome},
+    outcome::{Class, Outcome, Side},
     target::{ServiceSubset, Target},
 };
 
@@ -23,13 +28,23 @@ pub(crate) struct ClusterHandle {
     initial_name: String,
     pub(crate) state: Arc<State>,
     pub(crate) limits: Limits,
+    /// Owns the probes.
+    pub(super) tasks: Tasks,
+    /// The Unix time at which a failover was last recorded.
+    last_failover_seconds: AtomicU64,
     /// The upstream's current instances, or `None` until the servers have sent them.
     pub(super) current: watch::Sender<Option<Arc<Cluster>>>,
 }
 
 impl ClusterHandle {
-    pub(crate) fn new(service: &str, state: Arc<State>, limits: Limits) -> Self {
-        Self { initial_name: service.to_owned(), state, limits, current: watch::Sender::default() }
+    pub(crate) fn new(service: &str, state: Arc<State>, limits: Limits, tasks: Tasks) -> Self {
+        let (initial_name, (last_failover_seconds, current)) = (service.to_owned(), <_>::default());
+        Self { initial_name, state, limits, tasks, last_failover_seconds, current }
+    }
+
+    /// Returns a handle without endpoints for another cluster of the same proxy.
+    pub(crate) fn sibling(&self, service: &str) -> Self {
+        Self::new(service, Arc::clone(&self.state), self.limits.clone(), self.tasks.clone())
     }
 
     /// Returns the name for logs and metrics. It can change with each update.
@@ -119,8 +134,13 @@ impl ClusterHandle {
 
     /// Chooses an instance that is not in `tried`, and starts an attempt. Falls back to the backup
     /// endpoints after the primary endpoints have been tried.
-    pub(crate) fn pick(&self, tried: &[Arc<Instance>], selection: Selection) -> Option<Attempt> {
-        self.current()?.pick(tried, selection, Instant::now(), &mut rand::rng())
+    pub(crate) fn pick(
+        &self,
+        tried: &[Arc<Instance>],
+        selection: Selection,
+        scope: Scope,
+    ) -> Option<Attempt> {
+        self.current()?.pick(tried, selection, scope, Instant::now(), &mut rand::rng())
     }
 
     /// Starts an attempt at a ready instance that has not `failed` the request. If all have, avoids
@@ -136,6 +156,23 @@ impl ClusterHandle {
         [failed, last]
             .into_iter()
             .find_map(|failed| cluster.pick_other(tried, failed, selection, now, rng))
+    }
+
+    /// Records that a call goes to the failover target, at most once per second. Such calls succeed
+    /// and the catalog is healthy, so nothing else would tell `lictor doctor`.
+    pub(super) fn record_failover(&self, cause: Option<&Outcome>) {
+        let now = unix_seconds_now();
+        let is_due = self.last_failover_seconds.swap(now, Relaxed) != now;
+        let Some(active) = is_due.then(|| self.peer(None)).flatten() else { return };
+        let cause = cause.and_then(|it| it.reason.as_deref());
+        let cause = cause.unwrap_or("they are ejected after timeouts or server errors");
+        let datacenter = active.datacenter.as_deref();
+        let place = datacenter.unwrap_or("this datacenter");
+        let reason =
+            format!("the instances in {place} pass their checks but cannot be used: {cause}");
+        let peer = FailedPeer { datacenter, ..FailedPeer::default() };
+        let outcome = Outcome::because(Class::FailedOver, reason);
+        self.state.failures.record_failure(Side::Outbound, &active.service, peer, &outcome);
     }
 
     /// Records an HTTP response for the passive health check, which may eject the instance.

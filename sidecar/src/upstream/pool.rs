@@ -51,6 +51,8 @@ pub(crate) struct Connection {
     /// Whether the TLS connection has already carried an application connection, which means that
     /// it came from the pool.
     pub(crate) is_used: bool,
+    /// The pool to which the connection returns, unless that pool has been replaced.
+    pub(crate) pool: Weak<Pool>,
 }
 
 /// The idle connections to one instance.

@@ -41,7 +41,7 @@ impl StaleConnections {
         connection: ClosedConnection,
         reason: &str,
     ) {
-        attempt.instance.http_pool.drop_idle_connections();
+        attempt.instance.pools.drop_idle_connections();
         let is_stale = match connection.is_http2_application {
             true => self.0 + 1 < MAX_HTTP2_CONNECTIONS,
             false => connection.is_reused && self.0 < MAX_STALE_CONNECTIONS,

@@ -18,7 +18,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::support::{
-    HOUR, HttpApplication, Server, SidecarPair, eventually, listen, request, unused_address,
+    HOUR, HttpApplication, Server, SidecarPair, destination, eventually, listen, request,
+    start_counting_echo, unused_address,
 };
 
 const SERVER_NAME: &str = "v2.behind.default.dc1.internal.test";
@@ -33,6 +34,10 @@ struct FakeGateway {
 
 impl FakeGateway {
     fn start(to: SocketAddr) -> Self {
+        Self::with_selector(move || to)
+    }
+
+    fn with_selector(mut select: impl FnMut() -> SocketAddr + Send + 'static) -> Self {
         let listener = listen(Ipv4Addr::LOCALHOST.into());
         let address = listener.local_addr().unwrap();
         let (forwarded, stop) = (Arc::<AtomicUsize>::default(), CancellationToken::new());
@@ -40,7 +45,7 @@ impl FakeGateway {
         let task = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             while let Some(Ok((client, _))) = stopped.run_until_cancelled(listener.accept()).await {
-                connections.spawn(forward(client, to, Arc::clone(&counter)));
+                connections.spawn(forward(client, select(), Arc::clone(&counter)));
             }
             connections.shutdown().await;
         });
@@ -140,4 +145,25 @@ async fn failure_names_the_gateway_and_the_server_name() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn pooled_connections_reach_each_working_instance_behind_a_mesh_gateway() {
+    let pair = SidecarPair::start_with_app("web", "spread", unused_address()).await;
+    let applications = [start_counting_echo().await, start_counting_echo().await];
+    let first = destination(&pair.server, "spread", applications[0].address).await;
+    let second = destination(&pair.server, "spread", applications[1].address).await;
+    let working = [&first, &second].map(|it| it.handle.public_address().unwrap());
+    let mut turns = working.into_iter().chain([pair.public]).cycle();
+    let gateway = FakeGateway::with_selector(move || turns.next().unwrap());
+    pair.publish_endpoints(&[v1::Endpoint {
+        backend_count: 3,
+        ..gateway.endpoint(&pair, SERVER_NAME)
+    }]);
+    eventually("the gateway is used", || pair.echoes()).await;
+    for _ in 0..30 {
+        assert!(pair.echoes().await, "the instance without an application must be skipped");
+    }
+    let calls = applications.map(|it| it.connections_and_bytes().0);
+    assert!(calls.iter().all(|calls| *calls >= 5), "{calls:?}");
 }

@@ -11,6 +11,7 @@ mod destinations;
 mod endpoints;
 mod expose;
 mod failover;
+mod failover_targets;
 mod gateway;
 mod gateway_hops;
 mod handover;

@@ -269,6 +269,20 @@ async fn fails_over_and_isolates_a_failing_service() {
 }
 
 #[tokio::test]
+async fn skips_an_instance_that_accepts_connections_but_never_responds() {
+    let frozen = TcpListener::bind(unused_address()).await.unwrap();
+    let addresses = [frozen.local_addr().unwrap(), start_echo_server().await];
+    let backends = vec![backend("db.test", "frozen-db", &addresses)];
+    let gateway = Gateway::start("frozen-gateway", backends, Limits::default()).await;
+    eventually("the frozen instance is ejected", || async {
+        assert!(gateway.reaches("db.test").await);
+        let series = "lictor_sidecar_endpoint_failures_total{service=\"frozen-db\"}";
+        sum_metric(gateway.metrics, series).await > Some(0.0)
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn route_to_the_gateway_itself_ends_after_one_round() {
     let gateway = Gateway::start("loop-gateway", Vec::new(), Limits::default()).await;
     gateway.publish(vec![

@@ -51,6 +51,7 @@ pub(super) struct DoctorFacts {
     pub(super) gateways: Evidence<GatewayReport>,
     pub(super) links: LinkReports,
     pub(super) envoy_problems: Evidence<ProblemList>,
+    pub(super) failovers: Evidence<ProblemList>,
     pub(super) federation: Federation,
     /// Port probe results by address.
     pub(super) ports: BTreeMap<String, PortState>,

@@ -15,7 +15,7 @@ use lictor_api::mesh::v1;
 use lictor_core::state::CertificateAuthority;
 
 use super::shared_list::SharedList;
-use crate::chain::DEFAULT_CONNECT_TIMEOUT;
+use crate::{chain::DEFAULT_CONNECT_TIMEOUT, remote::RemoteProblem};
 
 /// The default connect timeout of a TCP upstream without a resolver.
 const PLAIN_TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -178,6 +178,8 @@ pub struct Cluster {
     /// The targets in other datacenters whose endpoints are not known yet. A proxy keeps the
     /// endpoints that another server has sent for them.
     pub pending_targets: Vec<v1::ServiceSubset>,
+    /// The problems of the leading `pending_targets`, which rank before `active_target`.
+    pub preferred_pending: Vec<RemoteProblem>,
     /// The reason why a target in another datacenter provides no endpoints, if `endpoints` is empty.
     pub remote_problem: Option<String>,
 }
@@ -226,12 +228,17 @@ pub struct Endpoint {
 }
 
 /// A gateway between a proxy and its target.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct GatewayHop {
     /// The gateway's service name.
     pub name: String,
     /// The TLS server name by which the gateway finds the target.
     pub server_name: String,
+    /// The number of healthy instances behind a mesh gateway. Zero for a terminating gateway, which
+    /// selects an instance for each call.
+    pub backend_count: u32,
+    /// Changes with the instances and gateways behind a mesh gateway.
+    pub backend_hash: u64,
 }
 
 /// The ports and addresses of an endpoint's pod.

@@ -13,7 +13,11 @@ use super::{
     shared_list::SharedList,
     upstream_chain::{UpstreamChain, UpstreamResolver, UpstreamTarget},
 };
-use crate::{locality::Locality, remote::RemoteService, routing::SubsetFilter};
+use crate::{
+    locality::Locality,
+    remote::{RemoteProblem, RemoteService},
+    routing::SubsetFilter,
+};
 
 /// Maximum total number of endpoints in all explicit upstreams of one proxy, and of instances that
 /// are examined for one discovery chain. This many endpoints take about 25 MiB. Without this limit,
@@ -89,13 +93,20 @@ impl EndpointSearch<'_> {
         let mut rejection = resolver.rejection.clone();
         let (mut preferred, mut last_resort) = (Vec::new(), Vec::new());
         let (mut pending_targets, mut remote_problem) = (Vec::new(), None);
+        let mut preferred_pending = Vec::new();
         for target in resolver.targets.iter().filter(|target| !target.is_in_peer) {
             if preferred.len() >= 2 || self.examined >= MAX_ENDPOINTS {
                 break;
             }
+            let mut add_if_pending = |problem: RemoteProblem| {
+                if problem.is_temporary() {
+                    pending_targets.push(service_subset(target));
+                    preferred_pending.extend(preferred.is_empty().then_some(problem));
+                }
+            };
             let remote = target.remote.as_ref().map(|key| (key, self.gateways.remote.get(key)));
             if let Some((key, RemoteService::Unavailable(problem))) = remote {
-                pending_targets.extend(problem.is_temporary().then(|| service_subset(target)));
+                add_if_pending(*problem);
                 remote_problem.get_or_insert_with(|| problem.describe(&key.datacenter));
                 continue;
             }
@@ -109,7 +120,7 @@ impl EndpointSearch<'_> {
             let tiers = match self.route_through_gateways(target, found.tiers) {
                 Ok(tiers) => tiers,
                 Err(NoMeshGateway::Unknown(problem)) => {
-                    pending_targets.extend(problem.is_temporary().then(|| service_subset(target)));
+                    add_if_pending(problem);
                     remote_problem
                         .get_or_insert(problem.describe(&service_subset(target).datacenter));
                     continue;
@@ -142,6 +153,7 @@ impl EndpointSearch<'_> {
             rejection: rejection.filter(|_| endpoints.is_empty()),
             remote_problem: remote_problem.filter(|_| endpoints.is_empty()),
             pending_targets,
+            preferred_pending,
             endpoints,
             backup_endpoints: backup_endpoints.unwrap_or_default(),
             active_target,
@@ -160,10 +172,9 @@ impl EndpointSearch<'_> {
             return Ok(tiers);
         };
         let mut replaced = <[SharedList<Endpoint>; 3]>::default();
-        if let Some(instance) = tiers.iter().flat_map(|tier| tier.iter()).find(|it| it.weight > 0) {
-            let identity = &instance.spiffe_id;
-            replaced[0] = self.gateways.endpoints(mode, key, &target.subset_name, identity)?.into();
-        }
+        let instances = tiers.iter().flat_map(|tier| tier.iter()).filter(|it| it.weight > 0);
+        let instances = Vec::from_iter(instances);
+        replaced[0] = self.gateways.endpoints(mode, key, &target.subset_name, &instances)?.into();
         Ok(replaced)
     }
 

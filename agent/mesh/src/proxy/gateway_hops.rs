@@ -5,6 +5,8 @@
 //!
 //! INVARIANT: a target that needs a gateway is never reached directly.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
 use lictor_api::{
     SpiffeId,
     types::{health::CheckStatus, prepared_query::ServiceQuery},
@@ -64,10 +66,12 @@ impl CatalogReader<'_> {
         };
         let datacenter = target.remote.map_or(self.datacenter, |key| &key.datacenter);
         let identity = SpiffeId::service(self.trust_domain, datacenter, &link.name).to_string();
-        let name = server_name(target.service, target.subset_name, datacenter, self.trust_domain);
+        let server_name =
+            server_name(target.service, target.subset_name, datacenter, self.trust_domain);
+        let route = GatewayHop { server_name, ..GatewayHop::default() };
         candidates.examined += gateways.len();
         for gateway in gateways {
-            let endpoint = hop(gateway, target.remote.is_some(), &identity, &name);
+            let endpoint = hop(gateway, target.remote.is_some(), &identity, &route);
             candidates.tiers[target.tier(|| Some(gateway))].push(endpoint);
         }
         Ok(())
@@ -106,23 +110,38 @@ impl<'a> MeshGateways<'a> {
         }
     }
 
-    /// Returns the gateways that lead to a subset of the service `target`, which has `identity`.
+    /// Returns the gateways that lead to `instances`, which are a subset of the service `target`.
     pub(super) fn endpoints(
         &self,
         mode: MeshGatewayMode,
         target: &RemoteKey,
         subset: &str,
-        identity: &str,
+        instances: &[&Endpoint],
     ) -> Result<Vec<Endpoint>, NoMeshGateway> {
+        let Some(Endpoint { spiffe_id, .. }) = instances.first() else { return Ok(Vec::new()) };
         let RemoteKey { datacenter, service } = target;
+        // This hasher has no random key, so a proxy keeps its connections when it switches servers.
+        let mut backends = DefaultHasher::new();
+        instances.hash(&mut backends);
         // The mode `local` needs both gateways.
         let mut gateways = self.of_datacenter(datacenter)?;
         if mode == MeshGatewayMode::Local {
+            gateways.iter().for_each(|gateway| address_of(*gateway, true).hash(&mut backends));
             gateways = self.healthy(self.local, self.reader.datacenter)?;
         }
-        let name = server_name(service.as_str(), subset, datacenter, self.reader.trust_domain);
+        let route = GatewayHop {
+            server_name: server_name(
+                service.as_str(),
+                subset,
+                datacenter,
+                self.reader.trust_domain,
+            ),
+            backend_count: instances.len().try_into().unwrap_or(u32::MAX),
+            backend_hash: backends.finish(),
+            ..GatewayHop::default()
+        };
         let is_remote = mode == MeshGatewayMode::Remote;
-        Ok(gateways.into_iter().map(|gateway| hop(gateway, is_remote, identity, &name)).collect())
+        Ok(gateways.into_iter().map(|gateway| hop(gateway, is_remote, spiffe_id, &route)).collect())
     }
 
     fn healthy(
@@ -149,11 +168,11 @@ pub(super) fn check_query(query: &ServiceQuery) -> Result<(), String> {
     }
 }
 
-fn hop(gateway: Instance<'_>, is_remote: bool, identity: &str, server_name: &str) -> Endpoint {
-    let (name, server_name) = (gateway.service.service.to_string(), server_name.to_owned());
+fn hop(gateway: Instance<'_>, is_remote: bool, identity: &str, route: &GatewayHop) -> Endpoint {
+    let name = gateway.service.service.to_string();
     Endpoint {
         spiffe_id: identity.to_owned(),
-        gateway: Some(Box::new(GatewayHop { name, server_name })),
+        gateway: Some(Box::new(GatewayHop { name, ..route.clone() })),
         ..address_of(gateway, is_remote)
     }
 }

@@ -5,8 +5,8 @@ use prost::Message as _;
 
 use super::duration::saturating_millis;
 use crate::proxy::{
-    Cluster, Endpoint, Entrance, ListenAddress, PodEndpoint, Role, RouteMatch, ServicePort,
-    Upstream,
+    Cluster, Endpoint, Entrance, GatewayHop, ListenAddress, PodEndpoint, Role, RouteMatch,
+    ServicePort, Upstream,
 };
 
 /// Returns the ID of the cluster for a target of the upstream `id`.
@@ -102,6 +102,7 @@ pub(super) fn cluster_message(id: String, upstream: &Upstream, cluster: &Cluster
         active_target: cluster.active_target.clone(),
         backup_target: cluster.backup_target.clone(),
         pending_targets: cluster.pending_targets.clone(),
+        preferred_pending_targets: cluster.preferred_pending.len().try_into().unwrap_or(u32::MAX),
         remote_problem: cluster.remote_problem.clone().unwrap_or_default(),
         ..v1::Upstream::default()
     }
@@ -110,9 +111,22 @@ pub(super) fn cluster_message(id: String, upstream: &Upstream, cluster: &Cluster
 fn endpoint_message(endpoint: Endpoint) -> v1::Endpoint {
     let Endpoint { address, port, spiffe_id, node, weight, pod, is_plaintext, gateway } = endpoint;
     let pod = pod.map(|pod| pod_endpoint_message(*pod));
-    let (gateway, server_name) = gateway.map(|hop| (hop.name, hop.server_name)).unwrap_or_default();
+    let GatewayHop { name: gateway, server_name, backend_count, backend_hash } =
+        gateway.map(|hop| *hop).unwrap_or_default();
     let port = port.into();
-    v1::Endpoint { address, port, spiffe_id, node, weight, pod, is_plaintext, server_name, gateway }
+    v1::Endpoint {
+        address,
+        port,
+        spiffe_id,
+        node,
+        weight,
+        pod,
+        is_plaintext,
+        server_name,
+        gateway,
+        backend_count,
+        backend_hash,
+    }
 }
 
 fn pod_endpoint_message(pod: PodEndpoint) -> v1::PodEndpoint {

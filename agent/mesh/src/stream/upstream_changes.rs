@@ -163,10 +163,12 @@ fn hash_cluster(cluster: &Cluster, cache: &CompileCache) -> u64 {
         backup_target,
         rejection,
         pending_targets,
+        preferred_pending,
         remote_problem,
     } = cluster;
     let hash_list = |endpoints: &[Endpoint]| cache.hash(endpoints);
     let lists = [endpoints, backup_endpoints].map(|list| list.hash_once(hash_list));
-    let targets = (active_target, backup_target, pending_targets, remote_problem);
+    let targets =
+        (active_target, backup_target, pending_targets, preferred_pending, remote_problem);
     cache.hash((service, connect_timeout, load_balancer, lists, targets, rejection))
 }

@@ -1,7 +1,7 @@
 //! An HTTP/2 client connection, which concurrent requests share.
 
 use std::{
-    future::poll_fn,
+    future::{pending, poll_fn},
     io,
     pin::Pin,
     sync::{
@@ -17,9 +17,13 @@ use h2::{Reason, client::SendRequest};
 use http::{Request, Response};
 use hyper::body::Body as _;
 use lictor_api::error::chain;
+use lictor_sidecar_base::race::poll_when_woken;
 use tokio::time::timeout;
 
-use super::{ConnectionOrigin, LATE_UPLOAD_TIMEOUT, MAX_RESPONSE_HEADER_BYTES, SendError};
+use super::{
+    ConnectionOrigin, LATE_UPLOAD_TIMEOUT, MAX_RESPONSE_HEADER_BYTES, SendError,
+    liveness::{Liveness, send_ping},
+};
 use crate::{
     grpc,
     headers::{LICTOR_PEER, remove_illegal_http2_headers},
@@ -38,6 +42,7 @@ pub(super) struct Http2Connection {
     is_going_away: AtomicBool,
     /// Whether a request has started since the last call of [`Self::was_used`].
     has_new_request: AtomicBool,
+    liveness: Arc<Liveness>,
 }
 
 /// A request on an HTTP/2 connection.
@@ -55,12 +60,27 @@ impl Http2Connection {
         origin: ConnectionOrigin,
         greeting_timeout: Duration,
     ) -> io::Result<Arc<Self>> {
+        let is_to_sidecar = socket.is_to_sidecar();
         let (transport, first_read) = Transport::for_http2(socket);
+        let progress = Arc::clone(&transport.progress);
         let socket = wrap_socket(transport, FrameFilter::for_server_frames());
         let handshake = client_builder(MAX_RESPONSE_HEADER_BYTES).handshake(socket);
-        let (sender, driver) = handshake.await.map_err(io::Error::other)?;
-        // Ignore the driver's error, because the running requests fail with the same error.
-        origin.drain.connections.spawn(async { drop(driver.await) });
+        let (sender, mut driver) = handshake.await.map_err(io::Error::other)?;
+        let liveness = Arc::<Liveness>::default();
+        let (pings, watched) =
+            (driver.ping_pong().filter(|_| is_to_sidecar), Arc::clone(&liveness));
+        let dead = async move {
+            let Some(mut pings) = pings else { return pending().await };
+            watched.wait_until_dead(|| progress.check_silence(), || send_ping(&mut pings)).await;
+        };
+        origin.drain.connections.spawn(async move {
+            tokio::select! {
+                biased;
+                // Ignore the driver's error, because the running requests fail with the same error.
+                _ = &mut driver => {}
+                () = poll_when_woken(dead) => {}
+            }
+        });
         let no_greeting = |kind| io::Error::new(kind, "the peer did not respond to HTTP/2");
         match timeout(greeting_timeout, first_read).await {
             Ok(Ok(())) => {}
@@ -68,7 +88,13 @@ impl Http2Connection {
             Err(_) => return Err(no_greeting(io::ErrorKind::TimedOut)),
         }
         let (is_going_away, has_new_request) = (AtomicBool::new(false), AtomicBool::new(true));
-        Ok(Arc::new(Self { origin, sender: Mutex::new(sender), is_going_away, has_new_request }))
+        Ok(Arc::new(Self {
+            origin,
+            sender: Mutex::new(sender),
+            is_going_away,
+            has_new_request,
+            liveness,
+        }))
     }
 
     fn sender(&self) -> MutexGuard<'_, SendRequest<Bytes>> {
@@ -77,7 +103,9 @@ impl Http2Connection {
 
     pub(super) fn is_open(&self) -> bool {
         let ready = self.sender().poll_ready(&mut Context::from_waker(Waker::noop()));
-        matches!(ready, Poll::Ready(Ok(()))) && !self.is_going_away.load(Relaxed)
+        matches!(ready, Poll::Ready(Ok(())))
+            && !self.is_going_away.load(Relaxed)
+            && !self.liveness.is_silent()
     }
 
     /// Returns whether the connection has room for another stream. The caller must hold the pool's
@@ -115,7 +143,8 @@ impl Http2Connection {
         });
         match (response.await, deadline) {
             (Ok(mut response), _) => {
-                response.headers_mut().remove(LICTOR_PEER);
+                let marker = response.headers_mut().remove(LICTOR_PEER);
+                stream.connection.liveness.record_response(marker.is_some());
                 Ok((response.map(IncomingBody::from), stream))
             }
             (Err(error), Some(deadline)) if peer_reset(&error) == Some(Reason::CANCEL) => {
@@ -137,6 +166,7 @@ impl Http2Connection {
             true => {
                 format!("the peer sent GOAWAY ({:?})", error.reason().unwrap_or(Reason::NO_ERROR))
             }
+            false if self.liveness.is_silent() => "no response to an HTTP/2 PING".to_owned(),
             false => chain(error),
         };
         SendError { is_unreached: is_unsent || is_refused, reason }

@@ -1,21 +1,21 @@
 //! The data path of a mesh gateway. Forwards a TLS connection unchanged to the backend of its server
 //! name. The gateway cannot identify callers, so it counts no traffic series.
 //!
-//! INVARIANT: a ClientHello is forwarded on at most one connection at a time. A route that leads
+//! INVARIANT: a ClientHello is accepted on at most one connection at a time. A route that leads
 //! back to this gateway therefore ends after one round, even through a NAT or other gateways.
 
 use std::{
     collections::{HashMap, HashSet},
     hash::{BuildHasher as _, RandomState},
-    io, iter, mem,
+    iter, mem,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use lictor_copy::Group;
-use lictor_l7::server::ClientStream;
+use lictor_copy::{Group, bidirectional};
 use socket2::SockRef;
-use tokio::net::TcpStream;
+use tokio::{io::AsyncReadExt as _, net::TcpStream};
 
+use super::next_hop;
 use crate::{
     access_log::Record,
     config::Limits,
@@ -23,18 +23,13 @@ use crate::{
     net::{count::ConnectionCounter, drain::Drain, listener::Accepted},
     outcome::{Class, Outcome, Side},
     target::Target,
-    upstream::{
-        self, ClusterHandle, EstablishedStream, OpenError, StreamOpener,
-        cluster::{Instance, Selection},
-        connection::Connected,
-        pool::Connection,
-    },
+    tls::hello::MAX_HELLO_BYTES,
+    upstream::ClusterHandle,
 };
 
 /// This many bytes identify a ClientHello. They include its random value, even if each record
 /// carries only one byte.
 const HELLO_PREFIX_BYTES: usize = 256;
-const NOT_PLAINTEXT: &str = "a mesh gateway cannot use an endpoint with an identity";
 
 pub(super) struct Passthrough {
     state: Arc<State>,
@@ -67,9 +62,6 @@ struct OpenHello<'a> {
     all: &'a Mutex<HashSet<u64>>,
     hash: u64,
 }
-
-/// Fails every mTLS stream, because the client's own TLS must reach the endpoint.
-struct PlaintextOnly;
 
 impl Passthrough {
     pub(super) fn new(state: &Arc<State>, limits: &Limits, drain: &Drain) -> Self {
@@ -113,7 +105,8 @@ impl Passthrough {
         let Route { target, backend, .. } = routes.get_mut(key)?;
         let backend = backend.get_or_insert_with(|| {
             let (state, limits) = (Arc::clone(&self.state), self.limits.clone());
-            let cluster = ClusterHandle::new(&target.service, state, limits);
+            let cluster =
+                ClusterHandle::new(&target.service, state, limits, self.drain.tasks.clone());
             cluster.update(Some(&*target));
             Arc::new(Backend { cluster, open: ConnectionCounter::new(), group: Group::unique() })
         });
@@ -144,7 +137,8 @@ impl Passthrough {
         client: &mut TcpStream,
         record: &mut Record,
     ) -> Result<(), Outcome> {
-        let _hello = Box::pin(self.register_hello(client)).await?;
+        let hello = read_hello(client).await?;
+        let _open_hello = self.register_hello(&hello)?;
         let limit = backend.cluster.max_connections();
         let Some(_counted) = backend.open.add(limit) else {
             let reason = format!(
@@ -154,27 +148,26 @@ impl Passthrough {
             return Err(Outcome::because(Class::TooMany, reason));
         };
         backend.group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
-        let (connected, _attempt) = Box::pin(backend.connect(record)).await?;
-        let Connected::Plaintext(mut socket) = connected else {
-            return Err(Outcome::because(Class::Unsupported, NOT_PLAINTEXT));
-        };
-        let mut client = ClientStream::Application(client);
+        let (mut next, _attempt) =
+            Box::pin(next_hop::connect(&backend.cluster, hello, record)).await?;
+        drop(next.set_zero_linger());
+        // The socket keeps its `TCP_USER_TIMEOUT`. The caller's own timeout cannot detect a lost
+        // machine, because this gateway acknowledges the caller's data.
         tokio::select! {
             // Poll the copy first, so that the byte counts are current.
             biased;
-            copied = client.copy_to_application(&mut socket.0, &record.bytes, backend.group) => {
-                copied.map_err(Outcome::copy_failed)
+            copied = bidirectional(client, &mut next, &record.bytes, backend.group) => {
+                copied.map_err(Outcome::copy_failed)?;
             }
-            idle = record.track_until_idle(self.state.idle_timeout()) => Err(idle),
+            idle = record.track_until_idle(self.state.idle_timeout()) => return Err(idle),
         }
+        drop(SockRef::from(&next).set_linger(None));
+        Ok(())
     }
 
     /// Fails if an open connection has sent the same ClientHello.
-    async fn register_hello(&self, client: &TcpStream) -> Result<OpenHello<'_>, Outcome> {
-        let mut prefix = [0_u8; HELLO_PREFIX_BYTES];
-        let peeked = client.peek(&mut prefix).await;
-        let length = peeked.map_err(|error| Outcome::because(Class::Reset, error))?;
-        let hash = self.hasher.hash_one(&prefix[..length]);
+    fn register_hello(&self, hello: &[u8]) -> Result<OpenHello<'_>, Outcome> {
+        let hash = self.hasher.hash_one(&hello[..hello.len().min(HELLO_PREFIX_BYTES)]);
         if !lock(&self.open_hellos).insert(hash) {
             let reason = "routing loop: the connection has returned to this gateway; check the \
                           service's addresses, and the WAN addresses of the other datacenter's \
@@ -185,28 +178,17 @@ impl Passthrough {
     }
 }
 
-impl Backend {
-    async fn connect(&self, record: &mut Record) -> Result<EstablishedStream, Outcome> {
-        let (cluster, mut opener, mut instance) = (&self.cluster, PlaintextOnly, None);
-        let connected =
-            upstream::connect(cluster, Selection::default(), &mut opener, record, &mut instance)
-                .await;
-        record.peer_datacenter =
-            cluster.peer(instance.as_ref()).and_then(|peer| peer.datacenter.clone());
-        connected
-    }
-}
-
 impl Drop for OpenHello<'_> {
     fn drop(&mut self) {
         lock(self.all).remove(&self.hash);
     }
 }
 
-impl StreamOpener for PlaintextOnly {
-    async fn open(&mut self, _: &mut Connection, _: &Instance) -> Result<(), OpenError> {
-        Err(OpenError::Broken(io::Error::other(NOT_PLAINTEXT)))
-    }
+/// Reads the bytes that have arrived. They include the whole ClientHello, which was peeked before.
+async fn read_hello(client: &mut TcpStream) -> Result<Box<[u8]>, Outcome> {
+    let mut hello = Vec::with_capacity(MAX_HELLO_BYTES);
+    client.read_buf(&mut hello).await.map_err(|error| Outcome::because(Class::Reset, error))?;
+    Ok(hello.into())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -84,7 +84,7 @@ impl<'a> Dialer<'a> {
         is_http2: bool,
     ) -> Option<(Lease, Attempt)> {
         let first = failover.pick()?;
-        if let Some(lease) = first.instance.http_pool.take(is_http2, &self.tls) {
+        if let Some(lease) = first.instance.pools.current().http.take(is_http2, &self.tls) {
             return Some((lease, first));
         }
         Box::pin(failover.connect(Some(first), |instance| Box::pin(self.lease(instance, is_http2))))
@@ -102,7 +102,12 @@ impl<'a> Dialer<'a> {
             Ok::<_, connection::Error>((stream.into_socket(), address))
         };
         let limit = self.timeouts.response;
-        instance.http_pool.take_or_open(is_http2, &self.tls, self.drain, limit, dial).await
+        instance
+            .pools
+            .current()
+            .http
+            .take_or_open(is_http2, &self.tls, self.drain, limit, dial)
+            .await
     }
 }
 

@@ -24,7 +24,6 @@ use crate::{
     routes::Routes,
     target::{Endpoint, Target},
     telemetry::RequestSource,
-    upstream::ClusterHandle,
 };
 
 /// The requests of one connection of the application.
@@ -145,8 +144,7 @@ impl HostRequests {
             Endpoint { host, port, spiffe_id: None, weight: 1, pod: None, gateway: None };
         let mut target = Target::new(PASSTHROUGH_SERVICE.to_owned(), None, vec![endpoint]);
         (target.ejection.max_percent, target.server_error_ejection.max_percent) = (0, 0);
-        let ClusterHandle { state, limits, .. } = &*self.redirected.original.cluster;
-        let cluster = ClusterHandle::new(PASSTHROUGH_SERVICE, Arc::clone(state), limits.clone());
+        let cluster = self.redirected.original.cluster.sibling(PASSTHROUGH_SERVICE);
         cluster.update(Some(&Arc::new(target)));
         let protocol =
             if version == Version::HTTP_2 { v1::Protocol::Http2 } else { v1::Protocol::Http };

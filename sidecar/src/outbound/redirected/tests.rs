@@ -158,7 +158,11 @@ async fn destination_matches_by_address_and_port_after_mesh_routes() {
 async fn address_of_a_gateway_is_not_dialed_directly() {
     let redirected = &redirected();
     let mut db = virtual_ip_target("db", 1, &["10.0.0.1"], true);
-    let hop = GatewayHop { name: "egress".to_owned(), server_name: "db.default".to_owned() };
+    let hop = GatewayHop {
+        name: "egress".to_owned(),
+        server_name: "db.default".to_owned(),
+        ..<_>::default()
+    };
     db.endpoints[0].gateway = Some(Arc::new(hop));
     set_upstreams(redirected, vec![db]);
     assert_outside(redirected, "10.0.0.1:80");

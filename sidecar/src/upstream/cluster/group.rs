@@ -47,6 +47,7 @@ pub(super) struct PickContext<'a> {
     pub(super) tried: &'a [Arc<Instance>],
     /// The number of `tried` instances that count toward this group's attempt limit.
     pub(super) attempts: usize,
+    pub(super) includes_silent: bool,
     pub(super) now: Instant,
 }
 
@@ -226,9 +227,11 @@ impl Group {
     /// that the rest are not overloaded. For a first attempt, the upstream's maximum ejection
     /// percentage decides how many candidates are needed.
     fn candidates(&self, context: &PickContext<'_>) -> Option<Candidates> {
-        let PickContext { target, tried, attempts, now, .. } = *context;
-        let untried =
-            self.weighted_positions().filter(|at| !is_listed(&self.instances[*at], tried));
+        let PickContext { target, tried, attempts, includes_silent, now, .. } = *context;
+        let untried = self
+            .weighted_positions()
+            .filter(|at| !is_listed(&self.instances[*at], tried))
+            .filter(|at| includes_silent || !self.instances[*at].health().is_silent(now));
         let (mut positions, mut ejected): (Vec<usize>, Vec<usize>) =
             untried.partition(|at| self.instances[*at].health().is_ready(now));
         let needed = if attempts == 0 {

@@ -6,6 +6,9 @@
 //! Concurrent failures count once: an attempt is ignored if it started before the last ejection or
 //! success, or during the ejection. After the ejection, a single trial attempt must succeed before
 //! the instance gets normal traffic.
+//!
+//! An ejected instance still ranks before the backup instances, because a refused connection costs
+//! little. A silent instance would cost a timeout, so it ranks last until a probe gets a response.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +22,7 @@ pub(super) const MAX_EJECTION_TIME: Duration = Duration::from_secs(60);
 
 /// The outlier detection state of one instance.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct InstanceHealth {
+pub(crate) struct InstanceHealth {
     pub(super) rules: Ejection,
     /// Number of connection failures since the last success. Concurrent failures count once.
     failures: u32,
@@ -30,13 +33,46 @@ pub(super) struct InstanceHealth {
     trial_until: Option<Instant>,
     /// Time of the last success or ejection.
     last_verdict: Option<Instant>,
+    silence: Silence,
     pub(super) server_errors: ServerErrors,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Silence {
+    #[default]
+    None,
+    UntilProbed,
+    /// A probe reaches only the instance's proxy. The growing ejection time therefore limits how
+    /// often calls wait for a silent application behind it.
+    UntilEjectionEnds,
 }
 
 impl InstanceHealth {
     /// Returns whether the instance is available for normal traffic.
     pub(super) fn is_ready(&self, now: Instant) -> bool {
-        self.ready_time().is_none_or(|at| at <= now)
+        self.ready_time().is_none_or(|at| at <= now) && !self.awaits_probe()
+    }
+
+    pub(crate) fn is_silent(&self, now: Instant) -> bool {
+        let is_ejected = self.ejected_until.is_some_and(|until| now < until);
+        self.awaits_probe() || self.silence == Silence::UntilEjectionEnds && is_ejected
+    }
+
+    pub(crate) fn awaits_probe(&self) -> bool {
+        self.silence == Silence::UntilProbed
+    }
+
+    /// Marks the instance as silent if its failures have ejected it. A probe must follow.
+    pub(crate) fn record_timeout(&mut self) {
+        if self.ejected_until.is_some() {
+            self.silence = Silence::UntilProbed;
+        }
+    }
+
+    pub(crate) fn record_probe_response(&mut self) {
+        if self.awaits_probe() {
+            self.silence = Silence::UntilEjectionEnds;
+        }
     }
 
     /// Returns the time at which the instance may receive normal traffic again, or `None` if no
@@ -60,11 +96,14 @@ impl InstanceHealth {
 
     /// Records the failure of an attempt that started at `began`. Returns the ejection time if the
     /// failure ejects the instance.
-    pub(super) fn fail(&mut self, began: Instant, now: Instant) -> Option<Duration> {
+    pub(crate) fn fail(&mut self, began: Instant, now: Instant) -> Option<Duration> {
         let is_old = self.last_verdict.is_some_and(|at| began <= at)
             || self.ejected_until.is_some_and(|until| began < until);
         if is_old || self.rules.max_percent == 0 {
             return None;
+        }
+        if self.silence == Silence::UntilEjectionEnds {
+            self.silence = Silence::None;
         }
         let Ejection { failures: enough, pause: first, .. } = self.rules;
         self.failures = self.failures.saturating_add(1);

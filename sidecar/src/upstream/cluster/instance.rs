@@ -5,22 +5,22 @@
 use std::{
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
 
 use lictor_api::SpiffeId;
-use lictor_l7::pool::HttpPool;
 
-use super::health::InstanceHealth;
+use super::{health::InstanceHealth, pools::Pools};
 use crate::{
     target::{Endpoint, GatewayHop, PodEndpoint},
-    upstream::{handshake_limit::HandshakeLimit, pool::Pool},
+    upstream::handshake_limit::HandshakeLimit,
 };
 
-/// If a connection attempt gets no response within this time, another attempt starts in parallel.
-pub(crate) const PARALLEL_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
+/// The range of [`Instance::expected_response_time`].
+pub(super) const MIN_RESPONSE_TIME: Duration = Duration::from_millis(300);
+const MAX_RESPONSE_TIME: Duration = Duration::from_secs(2);
 
 /// An instance of an upstream, with its pools, load and health.
 #[derive(Debug)]
@@ -38,10 +38,11 @@ pub(crate) struct Instance {
     pub(crate) refuses_alpn: AtomicBool,
     /// Whether the instance supports only one stream per connection.
     pub(crate) refuses_reuse: AtomicBool,
-    /// Idle connections for TCP streams. They close when the instance is removed.
-    pub(crate) pool: Arc<Pool>,
-    /// Connections for HTTP requests.
-    pub(crate) http_pool: Arc<HttpPool>,
+    /// Whether a task is probing the instance.
+    pub(crate) is_probed: AtomicBool,
+    pub(crate) pools: Pools,
+    /// The duration of the last TCP and TLS handshake.
+    connect_millis: AtomicU32,
     attempts: AtomicUsize,
     health: Mutex<InstanceHealth>,
 }
@@ -51,17 +52,29 @@ pub(crate) struct Instance {
 #[derive(Debug)]
 pub(crate) struct Attempt {
     pub(crate) instance: Arc<Instance>,
-    pub(super) began: Instant,
+    pub(crate) began: Instant,
+    /// Whether the instance belongs to a failover target.
+    pub(crate) is_failover: bool,
 }
 
 /// Identifies an instance across endpoint updates. The key includes the identity, so mTLS and
 /// plaintext never share an instance or its pools. Neither do two datacenters, or two server names
 /// at one gateway.
 pub(super) type InstanceKey<'a> =
-    (&'a str, u16, &'a Option<SpiffeId>, &'a Option<Arc<PodEndpoint>>, &'a Option<Arc<GatewayHop>>);
+    (&'a str, u16, &'a Option<SpiffeId>, &'a Option<Arc<PodEndpoint>>, Option<[&'a str; 2]>);
 
 pub(super) fn endpoint_key(endpoint: &Endpoint) -> InstanceKey<'_> {
-    (&endpoint.host, endpoint.port, &endpoint.spiffe_id, &endpoint.pod, &endpoint.gateway)
+    (
+        &endpoint.host,
+        endpoint.port,
+        &endpoint.spiffe_id,
+        &endpoint.pod,
+        endpoint.gateway.as_deref().map(gateway_key),
+    )
+}
+
+fn gateway_key(hop: &GatewayHop) -> [&str; 2] {
+    [&hop.name, &hop.server_name]
 }
 
 pub(super) fn is_listed(instance: &Arc<Instance>, list: &[Arc<Instance>]) -> bool {
@@ -69,7 +82,10 @@ pub(super) fn is_listed(instance: &Arc<Instance>, list: &[Arc<Instance>]) -> boo
 }
 
 impl Instance {
-    pub(super) fn new(endpoint: &Endpoint, datacenter: Option<Arc<str>>) -> Self {
+    pub(super) fn new(endpoint: &Endpoint, datacenter: Option<Arc<str>>, now: Instant) -> Self {
+        // COMPAT: older agents send no count, so any remote gateway may be a mesh gateway.
+        let is_mesh_gateway = |hop: &&GatewayHop| hop.backend_count > 0 || datacenter.is_some();
+        let pools = Pools::new(endpoint.gateway.as_deref().filter(is_mesh_gateway), now);
         Self {
             host: endpoint.host.clone(),
             port: endpoint.port,
@@ -80,8 +96,9 @@ impl Instance {
             handshakes: HandshakeLimit::default(),
             refuses_alpn: AtomicBool::new(false),
             refuses_reuse: AtomicBool::new(false),
-            pool: Arc::default(),
-            http_pool: Arc::default(),
+            is_probed: AtomicBool::new(false),
+            pools,
+            connect_millis: AtomicU32::new(0),
             attempts: AtomicUsize::new(0),
             health: Mutex::default(),
         }
@@ -95,8 +112,24 @@ impl Instance {
         self.gateway.as_ref().map(|gateway| gateway.name.as_str())
     }
 
+    /// Returns the time after which a connection attempt is late. It grows with the distance.
+    pub(crate) fn expected_response_time(&self) -> Duration {
+        let last = Duration::from_millis(self.connect_millis.load(Relaxed).into());
+        (2 * last).clamp(MIN_RESPONSE_TIME, MAX_RESPONSE_TIME)
+    }
+
+    pub(crate) fn record_connect_time(&self, time: Duration) {
+        self.connect_millis.store(time.as_millis().try_into().unwrap_or(u32::MAX), Relaxed);
+    }
+
     pub(super) fn key(&self) -> InstanceKey<'_> {
-        (&self.host, self.port, &self.spiffe_id, &self.pod, &self.gateway)
+        (
+            &self.host,
+            self.port,
+            &self.spiffe_id,
+            &self.pod,
+            self.gateway.as_deref().map(gateway_key),
+        )
     }
 
     /// Returns the number of connections and requests in progress.
@@ -104,7 +137,7 @@ impl Instance {
         self.attempts.load(Relaxed)
     }
 
-    pub(super) fn health(&self) -> MutexGuard<'_, InstanceHealth> {
+    pub(crate) fn health(&self) -> MutexGuard<'_, InstanceHealth> {
         self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -113,11 +146,12 @@ impl Attempt {
     pub(super) fn begin(instance: &Arc<Instance>, now: Instant) -> Self {
         instance.attempts.fetch_add(1, Relaxed);
         instance.health().begin(now);
-        Self { instance: Arc::clone(instance), began: now }
+        instance.pools.begin_attempt(now);
+        Self { instance: Arc::clone(instance), began: now, is_failover: false }
     }
 
     pub(crate) fn is_late(&self, now: Instant) -> bool {
-        now.duration_since(self.began) >= PARALLEL_ATTEMPT_DELAY
+        now.duration_since(self.began) >= self.instance.expected_response_time()
     }
 
     /// Records that the attempt reached the application, which resets the instance's count of

@@ -68,7 +68,7 @@ impl TestCluster {
     /// Advances the clock by a millisecond, and picks an instance that is not in `tried`.
     fn pick_untried(&mut self, tried: &[Arc<Instance>]) -> Option<Attempt> {
         self.advance_clock(MILLISECOND);
-        self.cluster.pick(tried, self.selection, self.now, &mut self.rng)
+        self.cluster.pick(tried, self.selection, Scope::All, self.now, &mut self.rng)
     }
 
     fn pick(&mut self) -> Attempt {
@@ -329,13 +329,15 @@ fn unresponsive_instance_gets_little_traffic() {
                 continue;
             }
             SimulatedEvent::Opens => {
-                setup.cluster.pick(&[], setup.selection, now, &mut setup.rng).unwrap()
+                setup.cluster.pick(&[], setup.selection, Scope::All, now, &mut setup.rng).unwrap()
             }
             SimulatedEvent::IsLate(dead) => {
                 late += 1;
                 let tried = [Arc::clone(&dead.instance)];
-                let other =
-                    setup.cluster.pick(&tried, setup.selection, now, &mut setup.rng).unwrap();
+                let other = setup
+                    .cluster
+                    .pick(&tried, setup.selection, Scope::All, now, &mut setup.rng)
+                    .unwrap();
                 assert!(dead.is_late(now));
                 dead.failed(now);
                 other
@@ -343,7 +345,8 @@ fn unresponsive_instance_gets_little_traffic() {
         };
         next += 1;
         if attempt.instance.port == DEAD_PORT {
-            events.insert((now + PARALLEL_ATTEMPT_DELAY, next), SimulatedEvent::IsLate(attempt));
+            events
+                .insert((now + instance::MIN_RESPONSE_TIME, next), SimulatedEvent::IsLate(attempt));
         } else {
             attempt.succeeded(now);
             events.insert((now + 100 * MILLISECOND, next), SimulatedEvent::Closes(attempt));

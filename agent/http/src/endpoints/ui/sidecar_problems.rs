@@ -1,9 +1,12 @@
-//! Lists the proxies with a rejected or unsupported Envoy configuration, for `lictor doctor` and
-//! `lictor explain`.
+//! Lists the proxies with a rejected or unsupported Envoy configuration, or with a recent
+//! failover, for `lictor doctor` and `lictor explain`.
 
 use http::StatusCode;
 use jiff::Timestamp;
-use lictor_api::{NodeName, ServiceName};
+use lictor_api::{
+    NodeName, ServiceName,
+    mesh::{FAILED_OVER, is_config_problem, v1::ConnectionFailure},
+};
 use lictor_core::{
     acl::{Access, Caller},
     state::State,
@@ -19,6 +22,8 @@ use crate::{
 
 /// Maximum number of proxies in a response. Each has at most about 16 KiB of text.
 const MAX_LISTED_PROXIES: usize = 200;
+/// A proxy reports a continuing failover every 10 seconds.
+const MAX_FAILOVER_AGE_SECONDS: i64 = 60;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -41,7 +46,7 @@ struct ProxyBody {
     failures: Vec<FailureBody>,
 }
 
-/// `GET /v1/internal/ui/sidecar-problems?service=`. The result is filtered by ACLs.
+/// `GET /v1/internal/ui/sidecar-problems?service=&failover`. The result is filtered by ACLs.
 pub(crate) async fn sidecar_problems(cx: Context, request: Request) -> Result<Response, HttpError> {
     let mut body: ProblemsBody = match forward_to_leader(&cx, &request).await? {
         Some(response) if response.status != StatusCode::OK => return Ok(response),
@@ -50,7 +55,13 @@ pub(crate) async fn sidecar_problems(cx: Context, request: Request) -> Result<Re
         None => {
             let state = cx.current().await?;
             let service = request.param("service").filter(|service| !service.is_empty());
-            let reports = cx.server()?.sidecar_problem_reports(service).into_iter();
+            let wants_failovers = request.param("failover").is_some();
+            let oldest = Timestamp::now().as_second() - MAX_FAILOVER_AGE_SECONDS;
+            let is_problem = |failure: &ConnectionFailure| match wants_failovers {
+                true => failure.result == FAILED_OVER && failure.time >= oldest,
+                false => is_config_problem(&failure.result),
+            };
+            let reports = cx.server()?.sidecar_problem_reports(service, is_problem).into_iter();
             let proxies = reports.filter_map(|report| to_proxy_body(&state, report)).collect();
             ProblemsBody { proxies, is_truncated: false }
         }

@@ -195,7 +195,12 @@ fn resolve_datacenter(view: &MeshView, datacenter: &str) -> ResolvedUpstream {
     match view.mesh_gateways().of_datacenter(datacenter) {
         Ok(gateways) => {
             let endpoint = |gateway| Endpoint { is_plaintext: true, ..address_of(gateway, true) };
-            own.endpoints = Vec::from_iter(gateways.into_iter().map(endpoint)).into();
+            let mut endpoints = Vec::from_iter(gateways.into_iter().map(endpoint));
+            // Gateways behind one load balancer are one endpoint. Parallel attempts could otherwise
+            // reach the same gateway, which would report a routing loop.
+            let mut addresses = BTreeSet::new();
+            endpoints.retain(|it| it.weight > 0 && addresses.insert((it.address.clone(), it.port)));
+            own.endpoints = endpoints.into();
         }
         Err(NoMeshGateway::Unknown(problem)) => {
             own.pending_targets.extend(problem.is_temporary().then_some(target));

@@ -110,6 +110,22 @@ fn failover_prefers_reachable_datacenters_and_returns() {
 }
 
 #[test]
+fn pending_target_is_preferred_only_before_the_active_one() {
+    for (web, expected) in [(remote_db_proxy(), 1), (web_proxy(), 0)] {
+        let mut server = Server::new(state_with_ca());
+        let failover = json!({"Failover": {"*": {"Datacenters": ["dc1", "dc2"]}}});
+        write_resolver(&mut server.state, "db", failover);
+        register_version(&mut server.state, "db", "home", Passing);
+        let upstream = server.changed(&web);
+        assert_eq!(describe_nodes(&upstream), "db-home | ");
+        assert_eq!(
+            (upstream.pending_targets.len(), upstream.preferred_pending_targets),
+            (1, expected)
+        );
+    }
+}
+
+#[test]
 fn sidecar_keeps_no_endpoints_of_another_trust_domain() {
     let mut server = Server::new(state_with_ca());
     let other = RemoteService::Unavailable(RemoteProblem::OtherTrustDomain);

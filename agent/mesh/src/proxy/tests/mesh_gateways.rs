@@ -83,6 +83,20 @@ fn mode_selects_the_gateway_and_its_address() {
 }
 
 #[test]
+fn endpoint_changes_with_the_instances_and_gateways_behind_it() {
+    let (mut both, web) = (Datacenters::new(), caller("local"));
+    let first = both.changed(&web).endpoints.remove(0);
+    register_version(&mut both.other, "db", "v1", Critical);
+    both.replicate(&["db"]);
+    let second = both.changed(&web).endpoints.remove(0);
+    register(&mut both.other, "spare", mesh_gateway("198.51.100.3"), Passing);
+    both.replicate(&["*"]);
+    let third = both.changed(&web).endpoints.remove(0);
+    assert_eq!([&first, &second, &third].map(|it| it.backend_count), [2, 1, 1]);
+    assert!(first.backend_hash != second.backend_hash && second.backend_hash != third.backend_hash);
+}
+
+#[test]
 fn more_specific_mode_takes_precedence() {
     let (mut both, mut web) = (Datacenters::new(), caller(""));
     let mode = |mode: &str| json!({"MeshGateway": {"Mode": mode}});

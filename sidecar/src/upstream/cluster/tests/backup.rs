@@ -39,3 +39,31 @@ fn instance_keeps_its_state_when_it_changes_group() {
     assert!(setup.cluster.backup.contains(&before[0]));
     assert!(setup.cluster.primary.contains(&before[1]));
 }
+
+#[test]
+fn slow_attempt_may_reach_another_locality_but_no_failover_target() {
+    for (backup_target, expected) in [(None, Some(2)), (Some("standby"), None)] {
+        let mut setup = cluster_with_backup(&[(1, 1)], &[(2, 1)]);
+        setup.change_target(|target| {
+            target.active_target = Some(whole_service("web", None));
+            target.backup_target = backup_target.map(|service| whole_service(service, None));
+        });
+        let TestCluster { cluster, selection, now, rng } = &mut setup;
+        let tried = &cluster.primary.instances;
+        let parallel = cluster.pick(tried, *selection, Scope::ActiveTarget, *now, rng);
+        assert_eq!(parallel.map(|attempt| attempt.instance.port), expected);
+    }
+}
+
+#[test]
+fn silent_instance_ranks_last_until_a_probe_gets_a_response() {
+    let mut setup = cluster_with_backup(&[(1, 1), (2, 1)], &[(3, 1)]);
+    let silent = Arc::clone(&setup.cluster.primary.instances[0]);
+    setup.fail_attempt_at_port(1);
+    assert_eq!(setup.ports_of_all_attempts(), [2, 1, 3], "a refusal is cheap");
+    silent.health().record_timeout();
+    setup.advance_clock(10 * MAX_EJECTION_TIME);
+    assert_eq!(setup.ports_of_all_attempts(), [2, 3, 1]);
+    silent.health().record_probe_response();
+    assert_eq!(setup.ports_of_all_attempts()[2], 3);
+}

@@ -7,7 +7,7 @@ fn behind_gateway(server_names: &[&str]) -> TestCluster {
     setup.change_target(|target| {
         for (endpoint, server_name) in target.endpoints.iter_mut().zip(server_names) {
             let (name, server_name) = ("egress".to_owned(), (*server_name).to_owned());
-            endpoint.gateway = Some(Arc::new(GatewayHop { name, server_name }));
+            endpoint.gateway = Some(Arc::new(GatewayHop { name, server_name, ..<_>::default() }));
         }
     });
     setup

@@ -1,0 +1,86 @@
+//! The check of `lictor doctor` for calls that go to a failover target although the catalog is
+//! healthy. These calls succeed, so live traffic shows no errors.
+
+use std::collections::BTreeMap;
+
+use lictor_api::{client::Client, mesh::FAILED_OVER};
+
+use crate::diagnosis::{
+    Finding, Verdict,
+    envoy::{PROBLEMS_PATH, ProblemList},
+    reported_line,
+    traffic::{Evidence, fetch_evidence},
+};
+
+const SUBJECT: &str = "failover";
+const MAX_LISTED_SERVICES: usize = 5;
+const ADVICE: &str = "check the network from that node to the instances and their gateways, and \
+                      the lines 'endpoint ejected' in the proxy's log";
+
+pub(super) async fn fetch(client: &Client) -> Evidence<ProblemList> {
+    fetch_evidence(client, PROBLEMS_PATH, &[("failover", "")]).await
+}
+
+/// Returns one finding for each destination, up to a limit.
+pub(super) fn findings(failovers: &Evidence<ProblemList>) -> Vec<Finding> {
+    let list = match failovers {
+        Ok(Some(visible)) => &visible.value,
+        Ok(None) => return Vec::new(),
+        Err(missing) => {
+            let text = format!("failovers are not checked: {missing}");
+            return vec![Finding { text, ..Finding::unknown(SUBJECT, missing) }];
+        }
+    };
+    let mut by_service = BTreeMap::new();
+    for proxy in &list.proxies {
+        // COMPAT: an older server ignores the parameter, and lists Envoy's problems.
+        for failure in proxy.failures.iter().filter(|failure| failure.result == FAILED_OVER) {
+            by_service.entry(&failure.service).or_insert_with(|| proxy.describe(failure));
+        }
+    }
+    let warn = |text: String, mend: &str| Finding::new(Verdict::Warning, SUBJECT, text, mend);
+    let mut findings = Vec::new();
+    for (service, cause) in by_service.iter().take(MAX_LISTED_SERVICES) {
+        let service = reported_line(service);
+        let text =
+            format!("calls to {service} went to a failover target in the last minute; {cause}");
+        findings.push(warn(text, ADVICE));
+    }
+    if let more @ 1.. = by_service.len() - findings.len() {
+        let text = format!("calls to {more} more services went to a failover target");
+        findings.push(warn(text, &format!("GET {PROBLEMS_PATH}?failover lists them")));
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::diagnosis::traffic::Visible;
+
+    fn texts(result: &str, services: &[&str]) -> Vec<String> {
+        let proxies = services.iter().map(|service| {
+            let failure = json!({"Result": result, "Service": service, "Error": "refused"});
+            json!({"Node": "n1", "ProxyID": "web-proxy", "Failures": [failure]})
+        });
+        let value = serde_json::from_value(json!({"Proxies": Vec::from_iter(proxies)})).unwrap();
+        let found = findings(&Ok(Some(Visible { value, is_filtered: false })));
+        found.into_iter().map(|finding| finding.text).collect()
+    }
+
+    #[test]
+    fn each_destination_has_one_finding_up_to_a_limit() {
+        let expected = "calls to db went to a failover target in the last minute; the proxy \
+                        web-proxy on n1: refused";
+        assert_eq!(texts(FAILED_OVER, &["db", "db"]), [expected]);
+        let many = texts(FAILED_OVER, &["a", "b", "c", "d", "e", "f", "g"]);
+        assert_eq!(many[5..], ["calls to 2 more services went to a failover target"]);
+    }
+
+    #[test]
+    fn other_problems_from_an_older_server_are_skipped() {
+        assert!(texts("config_rejected", &["db"]).is_empty());
+    }
+}

@@ -1,0 +1,170 @@
+//! The connection pools of one endpoint.
+//!
+//! A connection through a mesh gateway ends at the instance that the gateway has selected for it.
+//! Such an endpoint therefore differs from an instance in three ways:
+//!
+//! - Calls take turns among several pools, so that they reach several instances.
+//! - The pools are replaced when the instances change. Running calls keep their connections.
+//! - The pools also expire, because the gateway may learn of a change later than this proxy. Their
+//!   lifetime is the time since the last change, so reuse at most doubles the gateway's delay.
+
+use std::{
+    borrow::Cow,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use lictor_l7::pool::HttpPool;
+
+use crate::{target::GatewayHop, upstream::pool::Pool};
+
+/// Maximum number of pools per gateway. More pools balance better, but need more handshakes.
+const MAX_GATEWAY_POOLS: usize = 8;
+const MIN_LIFETIME: Duration = Duration::from_secs(1);
+/// Also limits the effect of a change that never reaches this proxy.
+const MAX_LIFETIME: Duration = Duration::from_secs(60);
+
+/// Dropping the last clone closes the idle connections.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PoolPair {
+    pub(crate) streams: Arc<Pool>,
+    pub(crate) http: Arc<HttpPool>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Pools {
+    Direct(PoolPair),
+    MeshGateway(Box<Mutex<GatewayPools>>),
+}
+
+#[derive(Debug)]
+pub(crate) struct GatewayPools {
+    /// Each pair is created at its first use.
+    pairs: Vec<Option<PoolPair>>,
+    turn: usize,
+    backend_hash: u64,
+    changed: Instant,
+    created: Instant,
+    lifetime: Duration,
+}
+
+impl GatewayPools {
+    fn new(hop: &GatewayHop, now: Instant) -> Self {
+        Self {
+            pairs: vec![None; hop.backend_count.clamp(1, MAX_GATEWAY_POOLS)],
+            turn: 0,
+            backend_hash: hop.backend_hash,
+            changed: now,
+            created: now,
+            lifetime: MIN_LIFETIME,
+        }
+    }
+}
+
+impl Pools {
+    pub(super) fn new(mesh_gateway: Option<&GatewayHop>, now: Instant) -> Self {
+        match mesh_gateway {
+            Some(hop) => Self::MeshGateway(Box::new(Mutex::new(GatewayPools::new(hop, now)))),
+            None => Self::Direct(PoolPair::default()),
+        }
+    }
+
+    /// Returns the pools for the attempt that has started last.
+    pub(crate) fn current(&self) -> Cow<'_, PoolPair> {
+        match self {
+            Self::Direct(pair) => Cow::Borrowed(pair),
+            Self::MeshGateway(pools) => {
+                let GatewayPools { pairs, turn, .. } = &mut *lock(pools);
+                Cow::Owned(pairs[*turn].get_or_insert_default().clone())
+            }
+        }
+    }
+
+    pub(super) fn begin_attempt(&self, now: Instant) {
+        let Some(mut pools) = self.of_gateway() else { return };
+        pools.turn = (pools.turn + 1) % pools.pairs.len();
+        if now >= pools.created + pools.lifetime {
+            pools.pairs.fill(None);
+            pools.created = now;
+            pools.lifetime = now.duration_since(pools.changed).clamp(MIN_LIFETIME, MAX_LIFETIME);
+        }
+    }
+
+    pub(super) fn update(&self, hop: &GatewayHop, now: Instant) {
+        if let Some(mut pools) = self.of_gateway().filter(|it| it.backend_hash != hop.backend_hash)
+        {
+            *pools = GatewayPools::new(hop, now);
+        }
+    }
+
+    /// Drops the idle connections. They are probably as dead as one that has just failed.
+    pub(crate) fn drop_idle_connections(&self) {
+        match self {
+            Self::Direct(pair) => {
+                pair.streams.clear();
+                pair.http.drop_idle_connections();
+            }
+            Self::MeshGateway(pools) => lock(pools).pairs.fill(None),
+        }
+    }
+
+    /// Lets a mesh gateway select its instances again soon. Returns `false` if the endpoint leads to
+    /// only one instance.
+    pub(crate) fn reselect_instances(&self) -> bool {
+        let pools = self.of_gateway().filter(|pools| pools.pairs.len() > 1);
+        pools.map(|mut pools| pools.lifetime = MIN_LIFETIME).is_some()
+    }
+
+    fn of_gateway(&self) -> Option<MutexGuard<'_, GatewayPools>> {
+        match self {
+            Self::Direct(_) => None,
+            Self::MeshGateway(pools) => Some(lock(pools)),
+        }
+    }
+}
+
+fn lock(pools: &Mutex<GatewayPools>) -> MutexGuard<'_, GatewayPools> {
+    pools.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hop(backend_count: usize, backend_hash: u64) -> GatewayHop {
+        GatewayHop { backend_count, backend_hash, ..GatewayHop::default() }
+    }
+
+    /// Makes an attempt each second. Returns the seconds in which it gets a new pool.
+    fn renewals(seconds: u64, hop_at: impl Fn(u64) -> GatewayHop) -> Vec<u64> {
+        let start = Instant::now();
+        let (pools, mut known) = (Pools::new(Some(&hop_at(0)), start), Vec::new());
+        Vec::from_iter((0..seconds).filter(|second| {
+            let now = start + Duration::from_secs(*second);
+            pools.update(&hop_at(*second), now);
+            pools.begin_attempt(now);
+            let pool = Arc::clone(&pools.current().http);
+            let is_new = !known.iter().any(|it| Arc::ptr_eq(it, &pool));
+            known.push(pool);
+            is_new
+        }))
+    }
+
+    #[test]
+    fn lifetime_doubles_up_to_a_minute() {
+        assert_eq!(renewals(200, |_| hop(1, 7)), [0, 1, 2, 4, 8, 16, 32, 64, 124, 184]);
+    }
+
+    #[test]
+    fn change_replaces_the_pools_and_restarts_the_lifetime() {
+        assert_eq!(renewals(45, |second| hop(1, second / 40))[6..], [32, 40, 41, 42, 44]);
+    }
+
+    #[test]
+    fn each_instance_has_a_pool_up_to_a_limit() {
+        for (instances, pools) in [(0, 1), (3, 3), (1000, MAX_GATEWAY_POOLS)] {
+            let seconds = renewals(64, |_| hop(instances, 7));
+            assert_eq!(seconds.iter().filter(|second| **second >= 32).count(), pools);
+        }
+    }
+}
