@@ -22,7 +22,7 @@ clients:
 
 # Run the multi-node and fault injection suite (as root).
 cluster:
-    .ci/run cluster timing
+    .ci/run cluster timing model
 
 # Run the Kubernetes suite (as root).
 kubernetes:
