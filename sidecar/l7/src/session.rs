@@ -34,6 +34,8 @@ pub struct Session {
     pub(crate) canceled_requests: AtomicU64,
     pub(crate) is_http2: AtomicBool,
     is_closing: AtomicBool,
+    /// Whether the next HTTP/1 response is the last one.
+    pub(crate) is_retired: AtomicBool,
     pub(crate) close_requested: Notify,
     http1: Mutex<Http1State>,
 }
@@ -129,6 +131,7 @@ impl Session {
             running_requests: AtomicUsize::new(0),
             open_uploads: AtomicUsize::new(0),
             is_closing: AtomicBool::new(false),
+            is_retired: AtomicBool::new(false),
             close_requested: Notify::new(),
             http1: Mutex::default(),
         })
@@ -139,6 +142,15 @@ impl Session {
             _ if self.is_public => Role::Gateway,
             Side::Inbound => Role::Destination,
             Side::Outbound => Role::Caller,
+        }
+    }
+
+    /// Like [`Self::close`], but an HTTP/1 connection stays open until a response can announce its
+    /// end. A request that crosses the close of an idle connection would fail.
+    pub fn retire(&self) {
+        self.is_retired.store(true, SeqCst);
+        if self.is_http2.load(SeqCst) {
+            self.close();
         }
     }
 

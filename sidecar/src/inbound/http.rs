@@ -180,7 +180,14 @@ impl Inbound {
     ) -> std::convert::Infallible {
         let mut identities = self.state.certs.current().subscribe();
         let is_new = |now: &Option<_>| now.as_ref().is_none_or(|now| !Arc::ptr_eq(now, identity));
-        let renewed = async { drop(identities.wait_for(is_new).await) };
+        let renewed = async {
+            drop(identities.wait_for(is_new).await);
+            // Only lictor's sidecar repeats a request that crosses the close.
+            if !requests.is_lictor_peer {
+                session.retire();
+                std::future::pending::<()>().await;
+            }
+        };
         match &requests.backend {
             Some(backend) => _ = Box::pin(backend.retired.run_until_cancelled(renewed)).await,
             None => renewed.await,

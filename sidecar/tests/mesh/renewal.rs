@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use tokio::{io::AsyncReadExt as _, time::timeout};
+use lictor_api::mesh::v1;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    time::timeout,
+};
 use tonic::Status;
 
 use crate::support::{
-    HOUR, Server, SidecarPair, TEST_TIMEOUT, config, eventually, round_trip, start,
-    start_echo_server, tls_echo, wait_until_ready,
+    HOUR, HttpApplication, Server, SidecarPair, TEST_TIMEOUT, config, destination, eventually,
+    round_trip, start, start_echo_server, tls_connect, tls_echo, wait_until_ready,
 };
 
 #[tokio::test]
@@ -176,4 +180,32 @@ async fn removing_a_root_resets_and_rejects_its_connections() {
             >= 1.0
     })
     .await;
+}
+
+#[tokio::test]
+async fn new_roots_end_another_proxys_http_connection_only_with_a_response() {
+    const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nhost: pages\r\n\r\n";
+    let app = HttpApplication::start("HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await;
+    let server = Server::start(HOUR);
+    server.mesh.update_sidecar_config("pages", |config| {
+        let http = v1::InboundHttp { protocol: v1::Protocol::Http.into(), ..<_>::default() };
+        config.proxy.as_mut().unwrap().inbound_http = Some(http);
+    });
+    let sidecar = destination(&server, "pages", app.address).await;
+    let (ca, public) = (&server.mesh.ca, sidecar.handle.public_address().unwrap());
+    let certificate = ca.leaf(&[ca.id("web").to_string()]);
+    let mut stream = tls_connect(public, Some(certificate), &["http/1.1"]).await.unwrap();
+    for is_last in [false, true] {
+        if is_last {
+            server.mesh.rotate_root_ca();
+            let closed = timeout(Duration::from_secs(2), stream.read(&mut [0])).await;
+            assert!(closed.is_err(), "the idle connection has ended: {closed:?}");
+        }
+        stream.write_all(REQUEST).await.unwrap();
+        let mut response = Vec::with_capacity(4096);
+        timeout(TEST_TIMEOUT, stream.read_buf(&mut response)).await.unwrap().unwrap();
+        let response = String::from_utf8(response).unwrap().to_lowercase();
+        assert!(response.starts_with("http/1.1 204"), "{response}");
+        assert_eq!(response.contains("connection: close"), is_last, "{response}");
+    }
 }

@@ -25,7 +25,10 @@ pub(crate) use self::{
         start_counting_echo, start_echo_server,
     },
     ca::{Ca, TEST_POD_ID},
-    foreign::{start_sidecar_without_reuse, start_third_party_proxy, tls_echo, tls_echo_with_alpn},
+    foreign::{
+        start_sidecar_without_reuse, start_third_party_proxy, tls_connect, tls_echo,
+        tls_echo_with_alpn,
+    },
     metrics::{install_metrics, sum_metric},
     network::{IpFamilyAddresses, TestNamespaces, as_user, connect_as, listen},
     pages::{HttpApplication, request},

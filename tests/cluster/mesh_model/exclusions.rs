@@ -19,6 +19,8 @@ enum Scope {
     Operation(fn(&Model, Operation) -> bool),
     /// The flow's calls may fail or reach any instance. Intentions still apply.
     Routing(fn(&Model, Flow, &Expected) -> bool),
+    /// The flow's calls may fail during a change from the first expectation to the second.
+    Change(fn(Flow, &Expected, &Expected) -> bool),
     /// The flow's calls may follow an outdated state for this long.
     Delay(Duration, fn(Flow, &Expected) -> bool),
     /// A stream to the instance may outlive its permission.
@@ -64,6 +66,15 @@ const EXCLUSIONS: &[Exclusion] = &[
         }),
     },
     Exclusion {
+        reason: "Envoy does not retry a call that reaches a gateway without instances",
+        scope: Scope::Change(|flow, before, after| {
+            let is_used = |part| before.parts.contains(&part) || after.parts.contains(&part);
+            flow.caller == Caller::EnvoyShop
+                && before.skipped_targets != after.skipped_targets
+                && Part::gateways().any(is_used)
+        }),
+    },
+    Exclusion {
         reason: "Envoy keeps the open streams of a denied caller",
         scope: Scope::Revocation(Instance::has_envoy),
     },
@@ -80,6 +91,10 @@ pub(super) fn of_operation(model: &Model, operation: Operation) -> Option<&'stat
 
 pub(super) fn has_routing(model: &Model, flow: Flow, expected: &Expected) -> bool {
     find(|scope| matches!(scope, Scope::Routing(it) if it(model, flow, expected))).is_some()
+}
+
+pub(super) fn has_change(flow: Flow, before: &Expected, after: &Expected) -> bool {
+    find(|scope| matches!(scope, Scope::Change(it) if it(flow, before, after))).is_some()
 }
 
 pub(super) fn has_delay(flow: Flow, expected: &Expected, delay: Duration) -> bool {

@@ -55,6 +55,8 @@ pub(super) struct Expected {
     pub(super) instances: BTreeSet<Instance>,
     pub(super) may_be_denied: bool,
     pub(super) may_fail: bool,
+    /// The number of targets without a reachable instance.
+    pub(super) skipped_targets: usize,
     /// The parts that the call can pass through, including those of targets that it tries in vain.
     pub(super) parts: BTreeSet<Part>,
 }
@@ -161,7 +163,9 @@ impl Model {
         let config = self.config_in(flow.caller.dc());
         for subset in config.subsets(flow) {
             let targets = config.targets(flow, subset).into_iter();
-            let mut reachable = targets.map(|it| self.reachable(flow, it, &mut expected.parts));
+            let mut reachable = targets
+                .map(|it| self.reachable(flow, it, &mut expected.parts))
+                .inspect(|instances| expected.skipped_targets += usize::from(instances.is_empty()));
             match reachable.find(|instances| !instances.is_empty()) {
                 Some(found) if self.allows(flow, found[0].dc()) => expected.instances.extend(found),
                 Some(_) => expected.may_be_denied = true,

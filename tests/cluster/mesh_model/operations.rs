@@ -159,14 +159,18 @@ impl Operation {
         }
     }
 
-    /// Returns the part whose calls may fail for a while, and the cause. No other call may fail.
-    pub(super) fn disturbance(self, before: &Model) -> Option<(Part, Fault)> {
+    /// Returns the parts whose calls may fail for a while, and the cause. No other call may fail.
+    pub(super) fn disturbances(self, before: &Model) -> Vec<(Part, Fault)> {
         match self {
-            Remove(instance) => Some((Part::Application(instance), Fault::Killed)),
-            Restart(part) => Some((part, Fault::Killed)),
-            Break(part, fault) => Some((part, fault)),
-            Repair(part) => Some((part, before.faults[&part])),
-            _ => None,
+            Remove(instance) => vec![(Part::Application(instance), Fault::Killed)],
+            // Calls fail over while only one datacenter has applied the change.
+            SetLegacyLinked(_) => {
+                Dc::ALL.map(|dc| (Part::TerminatingGateway(dc, 1), Fault::Killed)).into()
+            }
+            Restart(part) => vec![(part, Fault::Killed)],
+            Break(part, fault) => vec![(part, fault)],
+            Repair(part) => vec![(part, before.faults[&part])],
+            _ => Vec::new(),
         }
     }
 }

@@ -70,7 +70,7 @@ impl Run {
     pub(super) fn perform(&mut self, operation: Operation) -> Result<Step, String> {
         let (before, started) = (self.timeline.model().clone(), Instant::now());
         let after = operation.apply(&before).expect("the operation applies");
-        self.timeline.begin(after.clone(), operation.disturbance(&before), started);
+        self.timeline.begin(after.clone(), operation.disturbances(&before), started);
         operation.perform(&mut self.mesh, &before, &after);
         let is_calm =
             after.faults.is_empty() && self.timeline.disturbed_parts(started, started).is_empty();

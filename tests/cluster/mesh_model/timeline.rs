@@ -45,9 +45,13 @@ impl Timeline {
         &self.states.last().unwrap().value
     }
 
-    pub(super) fn begin(&mut self, value: Model, disturbed: Option<(Part, Fault)>, from: Instant) {
+    pub(super) fn begin(&mut self, value: Model, disturbed: Vec<(Part, Fault)>, from: Instant) {
         self.states.push(Period { value, from, until: None });
-        self.disturbances.extend(disturbed.map(|value| Period { value, from, until: None }));
+        self.disturbances.extend(disturbed.into_iter().map(|value| Period {
+            value,
+            from,
+            until: None,
+        }));
     }
 
     /// Ends the previous state, because traffic agrees with the current one.
@@ -92,9 +96,16 @@ impl Timeline {
             }
             match observed.outcome {
                 Outcome::StreamBroke(instance, _) => may_break(model, flow, instance, &disturbed),
+                Outcome::Failed(_) if self.excuses_failure(model, flow) => true,
                 _ => permits(model, &expected, observed),
             }
         })
+    }
+
+    fn excuses_failure(&self, earlier: &Model, flow: Flow) -> bool {
+        // A proxy resets the connections of a caller that may send no request at all.
+        let is_denied = earlier.expect(Flow { is_admin: false, ..flow }).may_be_denied;
+        is_denied || exclusions::has_change(flow, &earlier.expect(flow), &self.model().expect(flow))
     }
 
     /// Returns whether a fault can keep the calls of `flow` away from a healthy instance.
@@ -185,7 +196,7 @@ mod tests {
         let mut timeline = Timeline::new(Model::initial(), now);
         for operation in operations {
             let before = timeline.model().clone();
-            timeline.begin(operation.apply(&before).unwrap(), operation.disturbance(&before), now);
+            timeline.begin(operation.apply(&before).unwrap(), operation.disturbances(&before), now);
             timeline.settle(now + minute);
             now += 2 * minute;
         }

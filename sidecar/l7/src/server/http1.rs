@@ -6,6 +6,7 @@
 use std::{
     convert::Infallible,
     pin::{Pin, pin},
+    sync::atomic::Ordering::SeqCst,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -182,8 +183,10 @@ fn respond<R: RequestRecord>(
         let is_unread =
             || !upload.is_empty() && !matches!(upload.progress(), UploadProgress::Ended(_));
         let is_error = response.status().as_u16() >= 400;
+        let session = response.body().session();
+        let is_last = session.is_retired.load(SeqCst) && !response.status().is_informational();
         // A rejection can be complete before a graceful close begins.
-        if is_error && (response.body().session().is_closing() || !is_discardable && is_unread()) {
+        if is_last || is_error && (session.is_closing() || !is_discardable && is_unread()) {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response.map(|body| Http1Body { body, last_chunk: None }))

@@ -39,7 +39,7 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
         let filter = FrameFilter::for_client_frames(self.session.side == Side::Outbound);
         let builder = server_builder(HEADER_LIMIT_FACTOR * dispatcher.max_header_bytes);
         let mut handshake = builder.handshake::<_, Bytes>(wrap_socket(socket, filter));
-        let (mut connection, mut is_closing) = (None, false);
+        let (mut connection, mut is_closing) = (None, self.session.is_retired.load(SeqCst));
         let ended = self.drive(|command, cx| -> Poll<Result<(), h2::Error>> {
             is_closing |= command == Command::CloseGracefully;
             let connection = match &mut connection {

@@ -49,6 +49,20 @@ pub(crate) async fn tls_echo_with_alpn(
     certificate: Option<(String, String)>,
     protocols: &[&str],
 ) -> io::Result<usize> {
+    let talk = async {
+        let mut tls = tls_connect(public, certificate, protocols).await?;
+        tls.write_all(b"hello!").await?;
+        tls.flush().await?;
+        tls.read(&mut [0; 16]).await
+    };
+    timeout(TEST_TIMEOUT, talk).await.expect("a response in time")
+}
+
+pub(crate) async fn tls_connect(
+    public: SocketAddr,
+    certificate: Option<(String, String)>,
+    protocols: &[&str],
+) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -59,15 +73,8 @@ pub(crate) async fn tls_echo_with_alpn(
         Some((chain, key)) => builder.with_client_auth_cert(chain, key).unwrap(),
     };
     tls.alpn_protocols = alpn_names(protocols);
-    let talk = async {
-        let tcp = TcpStream::connect(public).await?;
-        let name = ServerName::IpAddress(public.ip().into());
-        let mut tls = TlsConnector::from(Arc::new(tls)).connect(name, tcp).await?;
-        tls.write_all(b"hello!").await?;
-        tls.flush().await?;
-        tls.read(&mut [0; 16]).await
-    };
-    timeout(TEST_TIMEOUT, talk).await.expect("a response in time")
+    let tcp = TcpStream::connect(public).await?;
+    TlsConnector::from(Arc::new(tls)).connect(ServerName::IpAddress(public.ip().into()), tcp).await
 }
 
 /// Starts a TLS server that imitates a third-party proxy and supports only the given ALPN

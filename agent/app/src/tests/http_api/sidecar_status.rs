@@ -3,7 +3,7 @@
 use lictor_api::{
     contract::FILTERED_HEADER,
     mesh::{
-        CONFIG_REJECTED, CONFIG_UNSUPPORTED,
+        CONFIG_REJECTED, CONFIG_UNSUPPORTED, FAILED_OVER,
         v1::{ConnectionFailure, SidecarStatus},
     },
     server::v1::StoreSidecarReportRequest,
@@ -140,7 +140,11 @@ async fn submit_envoy_report(agent: &TestAgent) {
         failure("db", CONFIG_REJECTED),
         failure("web", "denied"),
     ];
-    let version = "Envoy 1.40.2".to_owned();
+    submit_failures(agent, "Envoy 1.40.2", failures).await;
+}
+
+async fn submit_failures(agent: &TestAgent, version: &str, failures: Vec<ConnectionFailure>) {
+    let version = version.to_owned();
     let report = StoreSidecarReportRequest {
         protocol_version: 1,
         node: "host".to_owned(),
@@ -177,6 +181,26 @@ async fn lists_configuration_problems_only_of_registered_proxies() {
     register_proxy(&agent, "web").await;
     submit_web_report(&agent).await;
     assert_eq!(list("").await, empty);
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn lists_recent_failovers_only_on_request() {
+    let agent = start_acl_agent(false).await;
+    register_proxy(&agent, "web").await;
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed();
+    let failures = [("db", FAILED_OVER, 0), ("old", FAILED_OVER, 90), ("api", "denied", 0)];
+    let failures = failures.map(|(service, result, age)| ConnectionFailure {
+        time: now - age,
+        service: service.to_owned(),
+        result: result.to_owned(),
+        ..ConnectionFailure::default()
+    });
+    submit_failures(&agent, "1", failures.into()).await;
+    assert_eq!(agent.as_bearer(ROOT_TOKEN, GET_PROBLEMS, "").await.json()["Proxies"], json!([]));
+    let body = agent.as_bearer(ROOT_TOKEN, &format!("{GET_PROBLEMS}?failover"), "").await.json();
+    let listed = body["Proxies"][0]["Failures"].as_array().unwrap();
+    assert_eq!(Vec::from_iter(listed.iter().map(|it| &it["Service"])), ["db"]);
     agent.stop().await;
 }
 
