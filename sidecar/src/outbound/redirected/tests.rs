@@ -5,7 +5,7 @@ use lictor_api::SpiffeId;
 use super::*;
 use crate::{
     target::{Endpoint, GatewayHop, PodEndpoint, ServicePort},
-    upstream::cluster::Selection,
+    upstream::cluster::{Scope, Selection},
 };
 
 fn endpoint(host: &str) -> Endpoint {
@@ -79,7 +79,7 @@ async fn routes_to_service_instance_or_original_destination() {
         assert_route(redirected, address, "db", Destination::Instance(to.ip()));
         let (upstream, _) = redirected.route(Some(to), Instant::now());
         let selection = Selection { only: Some(to.ip()), ..Selection::default() };
-        assert!(upstream.cluster.pick(&[], selection).is_some(), "{address}");
+        assert!(upstream.cluster.pick(&[], selection, Scope::All).is_some(), "{address}");
     }
     // Two services share the first address, and the second does not allow direct dialing.
     assert_outside(redirected, "10.0.0.2:80");
@@ -187,7 +187,7 @@ async fn waits_for_service_that_lost_its_last_instance() {
 
         let (upstream, next) = redirected.route(Some(to), Instant::now());
         assert!(
-            upstream.cluster.pick(&[], Selection::default()).is_none(),
+            upstream.cluster.pick(&[], Selection::default(), Scope::All).is_none(),
             "a removed instance was picked"
         );
         assert_eq!(upstream.resolve_destination(next).await, Destination::Outside(to));
@@ -195,7 +195,7 @@ async fn waits_for_service_that_lost_its_last_instance() {
             tokio::join!(upstream.resolve_destination(next), async { apply(vec![db]) });
         assert!(
             resolved == Destination::Any
-                && upstream.cluster.pick(&[], Selection::default()).is_some()
+                && upstream.cluster.pick(&[], Selection::default(), Scope::All).is_some()
         );
         assert_route(redirected, address, "db", Destination::Any);
 
