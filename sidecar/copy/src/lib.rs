@@ -174,7 +174,7 @@ impl Future for Bidirectional<'_, PublicTlsStream, TcpStream> {
     }
 }
 
-/// Copies to a destination outside the mesh, or through a mesh gateway.
+/// Copies from the local application, or from a gateway's client, to a destination outside the mesh.
 impl Future for Bidirectional<'_, TcpStream, TcpStream> {
     type Output = io::Result<()>;
 
@@ -182,7 +182,6 @@ impl Future for Bidirectional<'_, TcpStream, TcpStream> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let copy = self.get_mut();
         let ended = poll_both_directions(copy, cx);
-        copy.clear_user_timeout_on_backpressure();
         if ended.is_pending() && copy.is_half_closed_peer_gone() {
             Poll::Ready(Ok(()))
         } else {
@@ -192,6 +191,10 @@ impl Future for Bidirectional<'_, TcpStream, TcpStream> {
 }
 
 impl Bidirectional<'_, TcpStream, TcpStream> {
+    pub fn second_socket(&self) -> &TcpStream {
+        self.b
+    }
+
     /// Returns whether one of the two peers sent a FIN and has since disappeared.
     ///
     /// The kernel of such a peer discards its closed socket after a minute, and then answers
@@ -206,17 +209,14 @@ impl Bidirectional<'_, TcpStream, TcpStream> {
     }
 }
 
-impl<A, B> Bidirectional<'_, A, B> {
+impl<A> Bidirectional<'_, A, TlsStream> {
     /// Clears `TCP_USER_TIMEOUT` once the peer's application may be applying backpressure.
     ///
     /// The timeout detects dead peers, but it would also close connections to slow readers. It
     /// stays set for small requests. It is cleared when more than [`MAX_UNANSWERED_BYTES`] were
     /// sent without a response. It is also cleared when a write blocks, which covers a peer that
     /// writes but never reads.
-    fn clear_user_timeout_on_backpressure(&mut self)
-    where
-        B: CopyStream,
-    {
+    fn clear_user_timeout_on_backpressure(&mut self) {
         if self.is_timeout_cleared {
             return;
         }

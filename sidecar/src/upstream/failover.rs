@@ -236,8 +236,8 @@ impl<'a> Failover<'a> {
         // This class comes from an instance's sidecar, so a mesh gateway before it works.
         if class == Class::DialFailed
             && self.gateway_retries < MAX_GATEWAY_RETRIES
-            && attempt.began.elapsed() < attempt.instance.expected_response_time()
-            && attempt.instance.pools.reselect_instances()
+            && attempt.began.elapsed() < 2 * attempt.instance.expected_response_time()
+            && attempt.avoid_instance_behind_gateway(Instant::now())
         {
             self.gateway_retries += 1;
             return self.allow_again(attempt);
@@ -246,12 +246,7 @@ impl<'a> Failover<'a> {
     }
 
     pub(crate) fn set_last_failure(&mut self, instance: &Instance, class: Class, reason: &str) {
-        let Instance { host, port, .. } = instance;
-        let reason = match instance.gateway_name() {
-            Some(name) => format!("gateway {name:?} at {host}:{port}: {reason}"),
-            None => format!("{host}:{port}: {reason}"),
-        };
-        self.last_failure = Some(Outcome { class, reason: Some(reason) });
+        self.last_failure = Some(Outcome::because(class, format_args!("{instance}: {reason}")));
     }
 
     pub(super) fn count_failure_toward_ejection(&self, attempt: &Attempt, reason: &str) {

@@ -163,13 +163,21 @@ impl ClusterHandle {
     pub(super) fn record_failover(&self, cause: Option<&Outcome>) {
         let now = unix_seconds_now();
         let is_due = self.last_failover_seconds.swap(now, Relaxed) != now;
-        let Some(active) = is_due.then(|| self.peer(None)).flatten() else { return };
-        let cause = cause.and_then(|it| it.reason.as_deref());
-        let cause = cause.unwrap_or("they are ejected after timeouts or server errors");
+        let Some(cluster) = is_due.then(|| self.current()).flatten() else { return };
+        let mut instances = cluster.instances_with_backup().iter();
+        let silent = instances.find(|instance| instance.health().is_silent(Instant::now()));
+        let cause = match (cause.and_then(|it| it.reason.clone()), silent) {
+            (Some(reason), _) => reason,
+            (None, Some(instance)) => format!("{instance} does not respond"),
+            (None, None) => "they respond with server errors".to_owned(),
+        };
+        let active = cluster.peer(None);
         let datacenter = active.datacenter.as_deref();
-        let place = datacenter.unwrap_or("this datacenter");
-        let reason =
-            format!("the instances in {place} pass their checks but cannot be used: {cause}");
+        let backup = cluster.target.backup_target.as_ref().and_then(|it| it.datacenter.as_deref());
+        let [from, to] = [datacenter, backup].map(|it| it.unwrap_or("this datacenter"));
+        let reason = format!(
+            "it uses a target in {to}, although instances in {from} pass their checks: {cause}"
+        );
         let peer = FailedPeer { datacenter, ..FailedPeer::default() };
         let outcome = Outcome::because(Class::FailedOver, reason);
         self.state.failures.record_failure(Side::Outbound, &active.service, peer, &outcome);

@@ -66,9 +66,8 @@ fn spawn(handle: &ClusterHandle, instance: &Arc<Instance>, timeouts: Timeouts) {
 async fn probe_while_silent(state: Arc<State>, instance: Weak<Instance>, timeouts: Timeouts) {
     while let Some(instance) = instance.upgrade() {
         let began = Instant::now();
-        let has_timed_out =
-            fails(&state, &instance, timeouts).await && timeouts.is_timeout(began.elapsed());
-        if !record_result(&instance, began, has_timed_out) {
+        let has_failed = fails(&state, &instance, timeouts).await;
+        if !record_result(&instance, began, has_failed, timeouts) {
             return;
         }
         sleep(PROBE_PAUSE).await;
@@ -82,11 +81,16 @@ async fn fails(state: &State, instance: &Arc<Instance>, timeouts: Timeouts) -> b
 }
 
 /// Returns whether the instance needs another probe.
-fn record_result(instance: &Instance, began: Instant, has_timed_out: bool) -> bool {
+fn record_result(
+    instance: &Instance,
+    began: Instant,
+    has_failed: bool,
+    timeouts: Timeouts,
+) -> bool {
     let mut health = instance.health();
-    if !has_timed_out {
+    if !has_failed {
         health.record_probe_response();
-    } else if !health.awaits_probe() {
+    } else if !health.awaits_probe() && timeouts.is_timeout(began.elapsed()) {
         // Further probes do not extend the ejection, so traffic returns promptly.
         health.fail(began, Instant::now());
         health.record_timeout();

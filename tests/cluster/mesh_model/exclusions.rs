@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::{
-    model::{Expected, Fault, Model},
+    model::{Expected, Fault, Model, Source},
     operations::Operation,
     topology::{Caller, Flow, Instance, Node, Part, Service},
 };
@@ -49,6 +49,15 @@ const EXCLUSIONS: &[Exclusion] = &[
         reason: "only the previous root signs a new one, so a proxy must not miss two rotations",
         scope: Scope::Operation(|model, operation| {
             operation == Operation::RotateRoot && !model.faults.is_empty()
+        }),
+    },
+    Exclusion {
+        reason: "Envoy gets a namespace as a list of names from its own datacenter's catalog",
+        scope: Scope::Operation(|_, operation| {
+            let Operation::SetIntention(Source::ProdNamespace, service, _) = operation else {
+                return false;
+            };
+            Instance::all().any(|instance| instance.0 == service && instance.has_envoy())
         }),
     },
     Exclusion {

@@ -158,7 +158,7 @@ pub(super) fn connection_failure_findings(facts: &ExplainFacts) -> Vec<Finding> 
         }
     }
     if findings.is_empty() {
-        let failure = uncounted_failure(facts).or_else(|| reported_failover(facts));
+        let failure = uncounted_failure(facts).or_else(|| facts.recent_failover());
         findings.extend(failure.map(|it| failure_finding(it, facts.now)));
     }
     findings
@@ -211,12 +211,6 @@ fn uncounted_failure(facts: &ExplainFacts) -> Option<&ConnectionFailure> {
     own.max_by_key(|it| (it.timestamp_seconds, it.is_inbound()))
 }
 
-/// Calls that reach a failover target succeed, so the traffic step does not show the cause.
-fn reported_failover(facts: &ExplainFacts) -> Option<&ConnectionFailure> {
-    let failovers = facts.reported.iter().filter(|it| it.result == FAILED_OVER);
-    failovers.filter(|it| is_call_to_destination(it, facts)).max_by_key(|it| it.timestamp_seconds)
-}
-
 fn failure_finding(failure: &ConnectionFailure, now: i64) -> Finding {
     let ConnectionFailure { peer, result, error, .. } = failure;
     let seconds = now - failure.timestamp_seconds;
@@ -230,11 +224,12 @@ fn failure_finding(failure: &ConnectionFailure, now: i64) -> Finding {
     // A sidecar reports unsupported upstreams before any connection is attempted.
     let what = if result == "unsupported" { "an upstream" } else { "a connection" };
     let text = match result.as_str() {
-        FAILED_OVER => format!("{ago} ago a call went to the failover target: {error}"),
+        FAILED_OVER => format!("{ago} ago a proxy of the source failed over: {error}"),
         _ => format!("{ago} ago {what}{peer} failed: {result}: {error}"),
     };
     let mend = match result.as_str() {
         "dial_failed" => "start the application there, or correct its port",
+        FAILED_OVER => "check the network to that address; lictor doctor names the proxy",
         "unsupported" => "correct that upstream, or the permissions of the sidecar's token",
         _ => "check that sidecar's log",
     };

@@ -230,13 +230,13 @@ fn target_finding(
             Finding::new(on_failure, "target", text, mend)
         }
         Some(_) if split.active_target > 0 => {
-            let text = format!("{text}; failover is active{}", describe_order(split));
+            let text = format!("{text}; failover is active{}", describe_order(facts, split));
             Finding::new(Verdict::Warning, "target", text, mend)
         }
         Some(_) if split.active().is_some_and(|target| !target.problem.is_empty()) => {
             Finding::new(Verdict::Warning, "target", text, mend)
         }
-        Some(_) => Finding::ok("target", format!("{text}{}", describe_order(split))),
+        Some(_) => Finding::ok("target", format!("{text}{}", describe_order(facts, split))),
     }
 }
 
@@ -281,7 +281,7 @@ fn target_advice(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
 
 /// Names the active target of a failover between datacenters, and its successor. Returns an empty
 /// string for other splits.
-fn describe_order(split: &ExplainedSplit) -> String {
+fn describe_order(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
     let is_relevant =
         split.targets.len() > 1 && split.targets.iter().any(|it| !it.datacenter.is_empty());
     let Some(active) = split.active().filter(|_| is_relevant) else { return String::new() };
@@ -290,7 +290,11 @@ fn describe_order(split: &ExplainedSplit) -> String {
     // The last known endpoints of an unreachable datacenter come after all other targets.
     let next = usable.min_by_key(|target| !target.problem.is_empty());
     let next = next.map_or_else(|| "no healthy target".to_owned(), target_name);
-    format!("; {} gets the traffic now, and {next} follows", target_name(active))
+    let active = target_name(active);
+    match facts.recent_failover() {
+        Some(_) => format!("; {active} is preferred, but recent calls went to {next}"),
+        None => format!("; {active} gets the traffic now, and {next} follows"),
+    }
 }
 
 /// Returns a phrase such as `subset v2 of db in datacenter dc2`.

@@ -25,7 +25,10 @@ pub(super) async fn connect(
     record: &mut Record,
 ) -> Result<(TcpStream, Attempt), Outcome> {
     record.peer_datacenter = cluster.peer(None).and_then(|peer| peer.datacenter.clone());
-    let mut failover = Failover::begin(cluster, Selection::default()).await?;
+    // Instances take turns, as for requests. The gateway cannot see that an application is down, so
+    // a choice by open connections would prefer that instance.
+    let selection = Selection { is_request: true, ..Selection::default() };
+    let mut failover = Failover::begin(cluster, selection).await?;
     let (dns, timeouts) = (&cluster.state.dns, failover.timeouts);
     let connecting = failover.connect(None, |to| Box::pin(send_hello(dns, to, &hello, timeouts)));
     let Some(((stream, address), attempt)) = connecting.await else {

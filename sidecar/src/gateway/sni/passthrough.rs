@@ -11,11 +11,14 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use lictor_copy::{Group, bidirectional};
+use lictor_copy::Group;
 use socket2::SockRef;
 use tokio::{io::AsyncReadExt as _, net::TcpStream};
 
-use super::next_hop;
+use super::{
+    lost_peer::{CHECK_INTERVAL, copy_until_lost},
+    next_hop,
+};
 use crate::{
     access_log::Record,
     config::Limits,
@@ -151,12 +154,11 @@ impl Passthrough {
         let (mut next, _attempt) =
             Box::pin(next_hop::connect(&backend.cluster, hello, record)).await?;
         drop(next.set_zero_linger());
-        // The socket keeps its `TCP_USER_TIMEOUT`. The caller's own timeout cannot detect a lost
-        // machine, because this gateway acknowledges the caller's data.
+        let sockets = (client, &mut next);
         tokio::select! {
             // Poll the copy first, so that the byte counts are current.
             biased;
-            copied = bidirectional(client, &mut next, &record.bytes, backend.group) => {
+            copied = copy_until_lost(sockets, &record.bytes, backend.group, CHECK_INTERVAL) => {
                 copied.map_err(Outcome::copy_failed)?;
             }
             idle = record.track_until_idle(self.state.idle_timeout()) => return Err(idle),

@@ -36,7 +36,7 @@ pub(crate) struct Selection {
     pub(crate) only: Option<IpAddr>,
     /// The key for hash-based policies. Without a key, they choose at random.
     pub(crate) hash: Option<u64>,
-    /// True for an HTTP request, and false for a TCP connection.
+    /// Whether the default policy is that of HTTP requests, and not that of TCP connections.
     pub(crate) is_request: bool,
 }
 

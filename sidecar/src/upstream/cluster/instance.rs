@@ -3,6 +3,7 @@
 //! An attempt counts from its start. Otherwise an instance that drops packets would look idle.
 
 use std::{
+    fmt,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed},
@@ -55,6 +56,7 @@ pub(crate) struct Attempt {
     pub(crate) began: Instant,
     /// Whether the instance belongs to a failover target.
     pub(crate) is_failover: bool,
+    pool_turn: u8,
 }
 
 /// Identifies an instance across endpoint updates. The key includes the identity, so mTLS and
@@ -142,12 +144,26 @@ impl Instance {
     }
 }
 
+impl fmt::Display for Instance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(name) = self.gateway_name() {
+            write!(f, "gateway {name:?} at ")?;
+        }
+        write!(f, "{}:{}", self.host, self.port)
+    }
+}
+
 impl Attempt {
     pub(super) fn begin(instance: &Arc<Instance>, now: Instant) -> Self {
         instance.attempts.fetch_add(1, Relaxed);
         instance.health().begin(now);
-        instance.pools.begin_attempt(now);
-        Self { instance: Arc::clone(instance), began: now, is_failover: false }
+        let pool_turn = instance.pools.begin_attempt(now).try_into().unwrap_or_default();
+        Self { instance: Arc::clone(instance), began: now, is_failover: false, pool_turn }
+    }
+
+    /// Returns `false` unless the endpoint is a mesh gateway that leads to other instances too.
+    pub(crate) fn avoid_instance_behind_gateway(&self, now: Instant) -> bool {
+        self.instance.pools.avoid_instance(self.pool_turn.into(), now)
     }
 
     pub(crate) fn is_late(&self, now: Instant) -> bool {

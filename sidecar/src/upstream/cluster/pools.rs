@@ -23,6 +23,8 @@ const MAX_GATEWAY_POOLS: usize = 8;
 const MIN_LIFETIME: Duration = Duration::from_secs(1);
 /// Also limits the effect of a change that never reaches this proxy.
 const MAX_LIFETIME: Duration = Duration::from_secs(60);
+/// How long calls avoid pools that have led to an application that is down.
+const SUSPENSION: Duration = Duration::from_secs(1);
 
 /// Dropping the last clone closes the idle connections.
 #[derive(Debug, Clone, Default)]
@@ -41,6 +43,8 @@ pub(crate) enum Pools {
 pub(crate) struct GatewayPools {
     /// Each pair is created at its first use.
     pairs: Vec<Option<PoolPair>>,
+    /// For each pair, the time until which it loses its turns.
+    suspended_until: [Instant; MAX_GATEWAY_POOLS],
     turn: usize,
     backend_hash: u64,
     changed: Instant,
@@ -52,6 +56,7 @@ impl GatewayPools {
     fn new(hop: &GatewayHop, now: Instant) -> Self {
         Self {
             pairs: vec![None; hop.backend_count.clamp(1, MAX_GATEWAY_POOLS)],
+            suspended_until: [now; MAX_GATEWAY_POOLS],
             turn: 0,
             backend_hash: hop.backend_hash,
             changed: now,
@@ -80,14 +85,18 @@ impl Pools {
         }
     }
 
-    pub(super) fn begin_attempt(&self, now: Instant) {
-        let Some(mut pools) = self.of_gateway() else { return };
-        pools.turn = (pools.turn + 1) % pools.pairs.len();
+    /// Returns the attempt's turn.
+    pub(super) fn begin_attempt(&self, now: Instant) -> usize {
+        let Some(mut pools) = self.of_gateway() else { return 0 };
+        let (next, count) = (pools.turn + 1, pools.pairs.len());
+        let usable = (next..next + count).find(|turn| pools.suspended_until[turn % count] <= now);
+        pools.turn = usable.unwrap_or(next) % count;
         if now >= pools.created + pools.lifetime {
             pools.pairs.fill(None);
             pools.created = now;
             pools.lifetime = now.duration_since(pools.changed).clamp(MIN_LIFETIME, MAX_LIFETIME);
         }
+        pools.turn
     }
 
     pub(super) fn update(&self, hop: &GatewayHop, now: Instant) {
@@ -108,11 +117,21 @@ impl Pools {
         }
     }
 
-    /// Lets a mesh gateway select its instances again soon. Returns `false` if the endpoint leads to
-    /// only one instance.
-    pub(crate) fn reselect_instances(&self) -> bool {
-        let pools = self.of_gateway().filter(|pools| pools.pairs.len() > 1);
-        pools.map(|mut pools| pools.lifetime = MIN_LIFETIME).is_some()
+    /// Steers calls away from the instance that `turn` has reached. Returns `false` if the endpoint
+    /// leads to only one instance.
+    pub(super) fn avoid_instance(&self, turn: usize, now: Instant) -> bool {
+        let Some(mut pools) = self.of_gateway().filter(|it| it.pairs.len() > 1) else {
+            return false;
+        };
+        // An outage of all applications must not cause a handshake for each request.
+        if pools.suspended_until[turn] <= now {
+            pools.suspended_until[turn] = now + SUSPENSION;
+            // A refused TCP stream does not return its connection, so that pool has only good ones.
+            if let Some(Some(pair)) = pools.pairs.get_mut(turn) {
+                pair.http = Arc::default();
+            }
+        }
+        true
     }
 
     fn of_gateway(&self) -> Option<MutexGuard<'_, GatewayPools>> {
@@ -158,6 +177,14 @@ mod tests {
     #[test]
     fn change_replaces_the_pools_and_restarts_the_lifetime() {
         assert_eq!(renewals(45, |second| hop(1, second / 40))[6..], [32, 40, 41, 42, 44]);
+    }
+
+    #[test]
+    fn failed_pools_lose_their_turns_for_a_while() {
+        let now = Instant::now();
+        let pools = Pools::new(Some(&hop(2, 7)), now);
+        assert!(pools.avoid_instance(1, now));
+        assert_eq!([now, now, now + SUSPENSION].map(|at| pools.begin_attempt(at)), [0, 0, 1]);
     }
 
     #[test]
