@@ -10,7 +10,7 @@ use super::{
     callers::{Observation, Outcome},
     exclusions,
     model::{Expected, Fault, Model},
-    topology::{Dc, Flow, Instance, Node, Part, Protocol},
+    topology::{Dc, Flow, Instance, Node, Part, Protocol, Service},
 };
 
 /// How long a fault without resets, or its repair, can still affect single calls. Idle connections,
@@ -97,6 +97,12 @@ impl Timeline {
             match observed.outcome {
                 Outcome::StreamBroke(instance, _) => may_break(model, flow, instance, &disturbed),
                 Outcome::Failed(_) if self.excuses_failure(model, flow) => true,
+                // A terminating gateway denies requests on the connections of a removed link.
+                Outcome::Denied
+                    if flow.service == Service::Legacy && !model.config.is_legacy_linked =>
+                {
+                    true
+                }
                 _ => permits(model, &expected, observed),
             }
         })
@@ -183,7 +189,7 @@ mod tests {
         super::{
             model::{Access, Source},
             operations::Operation,
-            topology::{Caller, Service, Style},
+            topology::{Caller, Style},
         },
         *,
     };
