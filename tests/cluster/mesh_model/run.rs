@@ -182,10 +182,11 @@ impl Step {
         }
     }
 
-    /// Returns the time from the operation's start to the start of the last deviating call.
+    /// Returns the time from the operation's start to the end of the last deviating call. That
+    /// call's start would be too early, because a flow makes no other call while one hangs.
     pub(super) fn reaction_time(&self, is_selected: impl Fn(Flow) -> bool) -> Duration {
         let calls = self.last_deviations.values().filter(|it| is_selected(it.flow));
-        calls.map(|it| it.started - self.started).max().unwrap_or_default()
+        calls.map(|it| it.ended - self.started).max().unwrap_or_default()
     }
 
     fn record(&mut self, observed: Observation, agrees: bool) {
