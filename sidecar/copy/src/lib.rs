@@ -23,6 +23,7 @@
 
 mod budget;
 mod limit;
+mod lost_peer;
 mod origin_tls;
 mod pipe;
 mod public_tls;
@@ -30,6 +31,7 @@ mod stalls;
 mod tls;
 
 pub use limit::{limit_memory, memory_limit};
+pub use lost_peer::LostPeerDetector;
 pub use origin_tls::OriginTlsStream;
 pub use public_tls::PublicTlsStream;
 pub use stalls::{
@@ -47,7 +49,6 @@ use std::{
 };
 
 use budget::MemoryBudgetShare;
-use socket2::SockRef;
 use tls::MAX_RECORD_BYTES;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -64,9 +65,6 @@ const MIN_BULK_BYTES: usize = 16 * 1024;
 /// Maximum number of bytes per read while memory is low. Each connection then buffers at most this
 /// many bytes.
 const LOW_MEMORY_READ_BYTES: usize = MAX_RECORD_BYTES;
-/// Number of bytes that the remote sidecar's socket can always accept, even if its application is
-/// not reading. Sending more than this without a response may run into backpressure.
-const MAX_UNANSWERED_BYTES: u64 = 64 * 1024;
 
 /// Byte counters that can be read while a copy is running.
 #[derive(Debug, Default)]
@@ -99,8 +97,8 @@ pub fn bidirectional<'a, A, B>(
     group: Group,
 ) -> Bidirectional<'a, A, B> {
     let (there, back) = (CopyDirection::default(), CopyDirection::default());
-    let (answered, _open) = (bytes.get(), OpenConnectionGuard::count());
-    Bidirectional { a, b, bytes, group, there, back, answered, is_timeout_cleared: false, _open }
+    let (lost_peer, _open) = (LostPeerDetector::default(), OpenConnectionGuard::count());
+    Bidirectional { a, b, bytes, group, there, back, lost_peer, _open }
 }
 
 /// Future returned by [`bidirectional`].
@@ -112,9 +110,8 @@ pub struct Bidirectional<'a, A, B> {
     group: Group,
     there: CopyDirection,
     back: CopyDirection,
-    /// The `(sent, received)` byte counts at the time when data last arrived from stream `b`.
-    answered: (u64, u64),
-    is_timeout_cleared: bool,
+    /// Watches `b`.
+    lost_peer: LostPeerDetector,
     _open: OpenConnectionGuard,
 }
 
@@ -144,10 +141,7 @@ impl Future for Bidirectional<'_, TcpStream, TlsStream> {
 
     #[inline(never)]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let copy = self.get_mut();
-        let ended = poll_both_directions(copy, cx);
-        copy.clear_user_timeout_on_backpressure();
-        ended
+        poll_both_directions(self.get_mut(), cx)
     }
 }
 
@@ -157,10 +151,7 @@ impl Future for Bidirectional<'_, PublicTlsStream, TlsStream> {
 
     #[inline(never)]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let copy = self.get_mut();
-        let ended = poll_both_directions(copy, cx);
-        copy.clear_user_timeout_on_backpressure();
-        ended
+        poll_both_directions(self.get_mut(), cx)
     }
 }
 
@@ -191,10 +182,6 @@ impl Future for Bidirectional<'_, TcpStream, TcpStream> {
 }
 
 impl Bidirectional<'_, TcpStream, TcpStream> {
-    pub fn second_socket(&self) -> &TcpStream {
-        self.b
-    }
-
     /// Returns whether one of the two peers sent a FIN and has since disappeared.
     ///
     /// The kernel of such a peer discards its closed socket after a minute, and then answers
@@ -206,30 +193,6 @@ impl Bidirectional<'_, TcpStream, TcpStream> {
         let is_gone = |side: &TcpStream| matches!(side.take_error(), Ok(Some(_)));
         (self.there.phase == CopyPhase::Ended && is_gone(self.a))
             || (self.back.phase == CopyPhase::Ended && is_gone(self.b))
-    }
-}
-
-impl<A> Bidirectional<'_, A, TlsStream> {
-    /// Clears `TCP_USER_TIMEOUT` once the peer's application may be applying backpressure.
-    ///
-    /// The timeout detects dead peers, but it would also close connections to slow readers. It
-    /// stays set for small requests. It is cleared when more than [`MAX_UNANSWERED_BYTES`] were
-    /// sent without a response. It is also cleared when a write blocks, which covers a peer that
-    /// writes but never reads.
-    fn clear_user_timeout_on_backpressure(&mut self) {
-        if self.is_timeout_cleared {
-            return;
-        }
-        let (sent, received) = self.bytes.get();
-        if received != self.answered.1 {
-            self.answered = (sent, received);
-        }
-        let unanswered = sent - self.answered.0;
-        if unanswered > MAX_UNANSWERED_BYTES || self.there.share.is_stalled() {
-            self.is_timeout_cleared = true;
-            // Ignore the result, because setting the option fails only if the socket is closed.
-            drop(SockRef::from(self.b.mark_options_changed()).set_tcp_user_timeout(None));
-        }
     }
 }
 
@@ -365,6 +328,9 @@ fn poll_both_directions<A: CopyStream, B: CopyStream>(
     // Poll both directions before reporting an error, so that data sent before an abort is still
     // delivered.
     let sent = copy.there.poll(cx, copy.a, copy.b, &copy.bytes.sent, copy.group);
+    if copy.lost_peer.record_sent(copy.b.tcp(), copy.bytes.sent.load(Relaxed)) {
+        copy.b.mark_options_changed();
+    }
     if let Poll::Ready(Err(error)) = &sent {
         // The kernel reports a connection reset only once. If this write received that error, the
         // next read on the same socket will look like a clean end of stream. Mark the reverse
@@ -380,7 +346,10 @@ fn poll_both_directions<A: CopyStream, B: CopyStream>(
         (Poll::Pending, Poll::Ready(())) => copy.b.poll_failure_after_half_close(cx),
         (Poll::Pending, Poll::Pending) => Poll::Pending,
     };
-    broken.map(Err)
+    match broken {
+        Poll::Ready(error) => Poll::Ready(Err(error)),
+        Poll::Pending => copy.lost_peer.poll_lost(cx, copy.b.tcp()).map(Err),
+    }
 }
 
 /// One direction of a copy.

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use lictor_copy::{OriginTlsStream, TlsStream};
+use lictor_copy::{LostPeerDetector, OriginTlsStream, TlsStream};
 use rustls::AlertDescription;
 use socket2::SockRef;
 use tokio::{
@@ -61,14 +61,14 @@ pub trait PeerTrust: Send + Sync {
 
 /// A [`Socket`] that records its [`Progress`].
 pub(crate) struct Transport {
-    pub(crate) socket: Socket,
+    socket: Socket,
     pub(crate) progress: Arc<Progress>,
     /// Signals that the peer has sent its first bytes.
     first_read: Option<oneshot::Sender<()>>,
     is_http1: bool,
     pub(crate) read_limit: ReadLimit,
-    /// The socket's `TCP_USER_TIMEOUT`, while it is turned off for an upload.
-    suspended_timeout: Option<Duration>,
+    /// Only for HTTP/1. An HTTP/2 peer keeps reading while a stream is paused.
+    lost_peer: LostPeerDetector,
     /// The error that has stopped an upload. The peer may have responded before it closed.
     upload_error: Option<io::ErrorKind>,
 }
@@ -171,7 +171,7 @@ impl Transport {
             first_read,
             is_http1,
             read_limit,
-            suspended_timeout: None,
+            lost_peer: LostPeerDetector::default(),
             upload_error: None,
         }
     }
@@ -242,18 +242,19 @@ impl Transport {
         }
     }
 
-    /// Turns off `TCP_USER_TIMEOUT` for a large request, and on again for the next request. The
-    /// timeout detects a dead peer, but it would also end an upload whose reader pauses.
-    fn adjust_user_timeout(&mut self, before: usize, after: usize) {
-        let socket = SockRef::from(self.socket.tcp());
-        // These calls fail only on a closed socket.
-        if after > SMALL_MESSAGE_BYTES {
-            if before <= SMALL_MESSAGE_BYTES && self.suspended_timeout.is_none() {
-                self.suspended_timeout = socket.tcp_user_timeout().ok().flatten();
-                drop(socket.set_tcp_user_timeout(None));
-            }
-        } else if let Some(timeout) = self.suspended_timeout.take() {
-            drop(socket.set_tcp_user_timeout(Some(timeout)));
+    pub(crate) fn into_socket(mut self) -> Socket {
+        self.lost_peer.reset(self.socket.tcp());
+        self.socket
+    }
+
+    fn fail_if_peer_is_lost<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        result: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        match result {
+            Poll::Pending => self.lost_peer.poll_lost(cx, self.socket.tcp()).map(Err),
+            Poll::Ready(_) => result,
         }
     }
 
@@ -302,7 +303,8 @@ impl AsyncRead for Transport {
             true => transport.read_limit.poll_read(usize::MAX, buffer, read),
             false => read(buffer),
         };
-        let (read, count) = (ready!(read), buffer.filled().len() - before);
+        let read = ready!(transport.fail_if_peer_is_lost(cx, read));
+        let count = buffer.filled().len() - before;
         // The failed write has consumed the socket's error. EPIPE follows a clean end.
         let hidden = transport.upload_error.filter(|kind| *kind != io::ErrorKind::BrokenPipe);
         if let (Ok(()), 0, Some(kind)) = (&read, count, hidden) {
@@ -356,14 +358,23 @@ impl AsyncWrite for Transport {
             Poll::Ready(written)
         });
         drop(splice);
-        let written = ready!(self.hide_upload_error(written))?;
+        let written = self.hide_upload_error(written);
+        let written = ready!(self.fail_if_peer_is_lost(cx, written))?;
         let before = self.progress.written_bytes.load(Relaxed);
         let after = before.saturating_add(written);
         self.progress.written_bytes.store(after, Relaxed);
         if after > SMALL_MESSAGE_BYTES {
             self.progress.has_grown_buffers.store(true, Relaxed);
         }
-        self.adjust_user_timeout(before, after);
+        let Self { socket, lost_peer, .. } = &mut *self;
+        if before == 0 {
+            lost_peer.reset(socket.tcp());
+        }
+        lost_peer.record_sent(socket.tcp(), after as u64);
+        // hyper may not poll the socket again before the response arrives.
+        if let Poll::Ready(error) = lost_peer.poll_lost(cx, socket.tcp()) {
+            return Poll::Ready(Err(error));
+        }
         Poll::Ready(Ok(written))
     }
 
@@ -375,7 +386,8 @@ impl AsyncWrite for Transport {
         if self.progress.has_body.load(Relaxed) && matches!(flushed, Poll::Ready(Ok(()))) {
             self.progress.backlog().clear(cx);
         }
-        self.hide_upload_error(flushed)
+        let flushed = self.hide_upload_error(flushed);
+        self.fail_if_peer_is_lost(cx, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -412,6 +424,24 @@ mod tests {
             transport.write_all(&vec![0; bytes]).await.unwrap();
             let timeout = SockRef::from(transport.socket.tcp()).tcp_user_timeout();
             assert_eq!(timeout.unwrap(), expected, "{bytes} bytes");
+        }
+    }
+
+    #[tokio::test]
+    async fn lost_machine_fails_a_large_request_during_and_after_its_upload() {
+        for bytes in [20_000, 32 << 20] {
+            let (mut transport, there) = application(true).await;
+            let limit = Duration::from_secs(1);
+            SockRef::from(transport.socket.tcp()).set_tcp_user_timeout(Some(limit)).unwrap();
+            let drop_all_packets = socket2::SockFilter::new(6, 0, 0, 0);
+            SockRef::from(&there).attach_filter(&[drop_all_packets]).unwrap();
+            let request = async {
+                transport.write_all(&vec![0; bytes]).await?;
+                transport.read_u8().await
+            };
+            let error = timeout(30 * limit, request).await.unwrap().unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+            assert!(!transport.proves_unreached(true));
         }
     }
 

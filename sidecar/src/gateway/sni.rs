@@ -4,7 +4,6 @@
 //! the listener reports readiness. Open connections survive a change of the addresses.
 
 mod dispatch;
-mod lost_peer;
 mod next_hop;
 mod passthrough;
 

@@ -35,7 +35,7 @@ use crate::{
 };
 
 /// `TCP_USER_TIMEOUT`: how long sent data may stay unacknowledged. Keepalive detects a dead peer
-/// only while no data is in flight.
+/// only while no data is in flight. [`lictor_copy::LostPeerDetector`] enforces it for uploads.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest time that a refused connection takes, even across a WAN.
 const MAX_REFUSAL_TIME: Duration = Duration::from_secs(1);

@@ -248,7 +248,7 @@ impl Http1Connection {
 
     /// Returns the socket, and the bytes that were read after a 101 response.
     pub(super) fn into_upgraded(mut self) -> Option<(Socket, Bytes)> {
-        self.take_transport().map(|(transport, unread)| (transport.socket, unread))
+        self.take_transport().map(|(transport, unread)| (transport.into_socket(), unread))
     }
 
     /// Pools the connection after its response has ended. If the request is still being sent, a

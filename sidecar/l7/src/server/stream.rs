@@ -67,8 +67,6 @@ impl ClientStream<'_> {
         group: Group,
     ) -> io::Result<()> {
         drop(application.set_zero_linger());
-        // The timeout would also close the connection to a slow reader.
-        drop(SockRef::from(&*application).set_tcp_user_timeout(None));
         match self {
             Self::Application(tcp) => bidirectional(*tcp, &mut *application, counts, group).await?,
             Self::Mesh(tls) => bidirectional(*tls, &mut *application, counts, group).await?,
@@ -89,7 +87,6 @@ impl ClientStream<'_> {
             return Err(io::Error::other("both sockets are outside the mesh"));
         };
         drop(origin.tcp().set_zero_linger());
-        drop(SockRef::from(origin.tcp()).set_tcp_user_timeout(None));
         bidirectional(&mut **client, &mut *origin, counts, group).await?;
         drop(SockRef::from(origin.tcp()).set_linger(None));
         Ok(())

@@ -11,14 +11,11 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use lictor_copy::Group;
+use lictor_copy::{Group, bidirectional};
 use socket2::SockRef;
 use tokio::{io::AsyncReadExt as _, net::TcpStream};
 
-use super::{
-    lost_peer::{CHECK_INTERVAL, copy_until_lost},
-    next_hop,
-};
+use super::next_hop;
 use crate::{
     access_log::Record,
     config::Limits,
@@ -154,11 +151,10 @@ impl Passthrough {
         let (mut next, _attempt) =
             Box::pin(next_hop::connect(&backend.cluster, hello, record)).await?;
         drop(next.set_zero_linger());
-        let sockets = (client, &mut next);
         tokio::select! {
             // Poll the copy first, so that the byte counts are current.
             biased;
-            copied = copy_until_lost(sockets, &record.bytes, backend.group, CHECK_INTERVAL) => {
+            copied = bidirectional(client, &mut next, &record.bytes, backend.group) => {
                 copied.map_err(Outcome::copy_failed)?;
             }
             idle = record.track_until_idle(self.state.idle_timeout()) => return Err(idle),
