@@ -22,7 +22,6 @@ use lictor_l7::{
     pool::UpstreamBody,
 };
 use rand::RngExt as _;
-use socket2::SockRef;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::tls::OriginTls;
@@ -125,10 +124,8 @@ impl Backend {
             return Err(as_dial_failure(failover.into_failure()));
         };
         attempt.succeeded(Instant::now());
-        // With zero linger, dropping the socket after an error sends a reset. The user timeout
-        // would close the connection to a slow reader. The calls fail only on a closed socket.
+        // With zero linger, dropping the socket after an error sends a reset.
         drop(stream.tcp().set_zero_linger());
-        drop(SockRef::from(stream.tcp()).set_tcp_user_timeout(None));
         Ok((stream, BackendLoad { _permit: permit, _attempt: attempt }))
     }
 
@@ -146,7 +143,7 @@ impl Backend {
         let split = route.map(|route| route.draw_split(&mut rand::rng()));
         let hash = split.map(|split| split.hasher.hash(head, client, || rand::rng().random()));
         let hash = hash.unwrap_or_default();
-        let selection = Selection { only: None, hash: hash.value, is_request: true };
+        let selection = Selection { only: None, hash: hash.value, defaults_to_round_robin: true };
         let Exchange { record, upload, deadlines, permit, .. } = exchange;
         let (cluster, upload) = (&self.cluster, &*upload);
         let mut forwarding = Forwarding { cluster, head, upload, record, is_http2, rewrites_host };

@@ -123,7 +123,7 @@ impl HttpCluster {
         let Exchange { record, upload, deadlines, permit, .. } = exchange;
         let TrackedRequest { telemetry: record, attempt, .. } = record;
         *deadlines = Deadlines::start(timeouts);
-        let (cluster, selection) = (self, Selection { only, hash, is_request: true });
+        let (cluster, selection) = (self, Selection { only, hash, defaults_to_round_robin: true });
         let mut forwarding =
             Forwarding { head, upload, record, attempt, cluster, selection, is_http2, drain };
         let forwarded = deadlines.limit(upload, async {

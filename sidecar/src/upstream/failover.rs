@@ -30,9 +30,6 @@ use crate::{
     tls::certs::Identity,
 };
 
-/// How often one call tries a mesh gateway again because an application behind it is down.
-const MAX_GATEWAY_RETRIES: u8 = 4;
-
 /// A pending connection to one instance.
 pub(crate) type Dialing<'a, T> = BoxFuture<'a, Result<T, connection::Error>>;
 
@@ -49,7 +46,8 @@ pub(crate) struct Failover<'a> {
     last_failure: Option<Outcome>,
     scope: Scope,
     has_failed_over: bool,
-    gateway_retries: u8,
+    /// The number and total duration of the attempts that have found no application.
+    gateway_retries: (u8, Duration),
 }
 
 /// Attempts without a result. Those that remain on drop are probed.
@@ -106,7 +104,7 @@ impl<'a> Failover<'a> {
             last_failure: None,
             scope: Scope::All,
             has_failed_over: false,
-            gateway_retries: 0,
+            gateway_retries: Default::default(),
         })
     }
 
@@ -125,6 +123,7 @@ impl<'a> Failover<'a> {
         let attempt = other.or_else(|| self.cluster.pick(&self.tried, self.selection, scope))?;
         if attempt.is_failover && !mem::replace(&mut self.has_failed_over, true) {
             self.deadline = Deadline::now() + self.timeouts.total();
+            self.gateway_retries = Default::default();
             self.cluster.record_failover(self.last_failure.as_ref());
             if self.tried.iter().any(|instance| instance.health().awaits_probe()) {
                 probe::untried_instances(self.cluster, self.timeouts);
@@ -153,6 +152,10 @@ impl<'a> Failover<'a> {
         dial: impl Fn(Arc<Instance>) -> Dialing<'b, T>,
     ) -> Option<(T, Attempt)> {
         let (cluster, timeouts) = (self.cluster, self.timeouts);
+        if first.is_some() {
+            // An HTTP request may have spent its time on an upload that an instance then refused.
+            self.deadline = self.deadline.max(Deadline::now() + timeouts.connect);
+        }
         let mut pending = PendingAttempts { cluster, timeouts, attempts: Vec::new() };
         let (attempts, mut dials) = (&mut pending.attempts, Vec::new());
         loop {
@@ -234,15 +237,23 @@ impl<'a> Failover<'a> {
     pub(crate) fn record_failure(&mut self, attempt: &Attempt, class: Class, reason: &str) {
         self.set_last_failure(&attempt.instance, class, reason);
         // This class comes from an instance's sidecar, so a mesh gateway before it works.
-        if class == Class::DialFailed
-            && self.gateway_retries < MAX_GATEWAY_RETRIES
-            && attempt.began.elapsed() < 2 * attempt.instance.expected_response_time()
-            && attempt.avoid_instance_behind_gateway(Instant::now())
-        {
-            self.gateway_retries += 1;
+        if class == Class::DialFailed && self.take_gateway_retry(attempt) {
             return self.allow_again(attempt);
         }
         self.count_failure_toward_ejection(attempt, reason);
+    }
+
+    /// Returns whether the call may look for another application behind the same mesh gateway. All
+    /// such retries together take about the connect timeout at most.
+    fn take_gateway_retry(&mut self, attempt: &Attempt) -> bool {
+        let limit = attempt.avoid_instance_behind_gateway(Instant::now());
+        let (count, time) = &mut self.gateway_retries;
+        (*count, *time) = (count.saturating_add(1), *time + attempt.began.elapsed());
+        let may_retry = *count <= limit && *time < self.timeouts.connect;
+        if !may_retry {
+            attempt.instance.pools.set_outage(true);
+        }
+        may_retry
     }
 
     pub(crate) fn set_last_failure(&mut self, instance: &Instance, class: Class, reason: &str) {
@@ -291,3 +302,6 @@ impl<'a> Failover<'a> {
         self.last_failure.unwrap_or_else(no_endpoints)
     }
 }
+
+#[cfg(test)]
+mod tests;

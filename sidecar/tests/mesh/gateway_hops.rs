@@ -167,3 +167,21 @@ async fn pooled_connections_reach_each_working_instance_behind_a_mesh_gateway() 
     let calls = applications.map(|it| it.connections_and_bytes().0);
     assert!(calls.iter().all(|calls| *calls >= 5), "{calls:?}");
 }
+
+#[tokio::test]
+async fn calls_succeed_although_a_mesh_gateway_mostly_selects_a_dead_application() {
+    for is_http in [false, true] {
+        let (pair, _) = start_pair(is_http).await;
+        let dead = destination(&pair.server, "behind", unused_address()).await;
+        let dead_turns = [dead.handle.public_address().unwrap(); 9];
+        let mut turns = dead_turns.into_iter().chain([pair.public]).cycle();
+        let gateway = FakeGateway::with_selector(move || turns.next().unwrap());
+        let endpoint = v1::Endpoint { backend_count: 2, ..gateway.endpoint(&pair, SERVER_NAME) };
+        pair.publish_endpoints(&[endpoint]);
+        eventually("a call passes the gateway", || async {
+            assert!(responds(&pair).await, "HTTP: {is_http}");
+            gateway.forwarded.load(SeqCst) > dead_turns.len()
+        })
+        .await;
+    }
+}

@@ -25,9 +25,9 @@ pub(super) async fn connect(
     record: &mut Record,
 ) -> Result<(TcpStream, Attempt), Outcome> {
     record.peer_datacenter = cluster.peer(None).and_then(|peer| peer.datacenter.clone());
-    // Instances take turns, as for requests. The gateway cannot see that an application is down, so
-    // a choice by open connections would prefer that instance.
-    let selection = Selection { is_request: true, ..Selection::default() };
+    // The gateway cannot see that an application is down, so a choice by open connections would
+    // prefer that instance.
+    let selection = Selection { defaults_to_round_robin: true, ..Selection::default() };
     let mut failover = Failover::begin(cluster, selection).await?;
     let (dns, timeouts) = (&cluster.state.dns, failover.timeouts);
     let connecting = failover.connect(None, |to| Box::pin(send_hello(dns, to, &hello, timeouts)));

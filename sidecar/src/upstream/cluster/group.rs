@@ -36,8 +36,8 @@ pub(crate) struct Selection {
     pub(crate) only: Option<IpAddr>,
     /// The key for hash-based policies. Without a key, they choose at random.
     pub(crate) hash: Option<u64>,
-    /// Whether the default policy is that of HTTP requests, and not that of TCP connections.
-    pub(crate) is_request: bool,
+    /// Otherwise the default policy prefers the instance with fewer connections.
+    pub(crate) defaults_to_round_robin: bool,
 }
 
 /// The inputs of one choice.
@@ -121,9 +121,11 @@ impl Group {
         if self.is_vacant() || context.attempts >= MAX_ATTEMPTS {
             return None;
         }
-        let Selection { hash, is_request, .. } = context.selection;
+        let Selection { hash, defaults_to_round_robin, .. } = context.selection;
         let chosen = match (context.target.balancing, hash) {
-            (Balancing::Default, _) if !is_request => self.pick_least_loaded(2, context, rng),
+            (Balancing::Default, _) if !defaults_to_round_robin => {
+                self.pick_least_loaded(2, context, rng)
+            }
             (Balancing::LeastRequest { choice_count }, _) => {
                 self.pick_least_loaded(choice_count, context, rng)
             }

@@ -161,9 +161,10 @@ impl Attempt {
         Self { instance: Arc::clone(instance), began: now, is_failover: false, pool_turn }
     }
 
-    /// Returns `false` unless the endpoint is a mesh gateway that leads to other instances too.
-    pub(crate) fn avoid_instance_behind_gateway(&self, now: Instant) -> bool {
-        self.instance.pools.avoid_instance(self.pool_turn.into(), now)
+    /// Returns the maximum number of retries at this endpoint. It is zero unless the endpoint is a
+    /// mesh gateway that leads to other instances too.
+    pub(crate) fn avoid_instance_behind_gateway(&self, now: Instant) -> u8 {
+        self.instance.pools.avoid_instance(self.pool_turn.into(), self.began, now)
     }
 
     pub(crate) fn is_late(&self, now: Instant) -> bool {
@@ -174,6 +175,7 @@ impl Attempt {
     /// consecutive connection failures.
     pub(crate) fn succeeded(&self, now: Instant) {
         self.instance.health().succeed(now);
+        self.instance.pools.set_outage(false);
     }
 
     /// Records that the attempt failed. If this failure ejects the instance from load balancing,

@@ -7,6 +7,8 @@
 //! - The pools are replaced when the instances change. Running calls keep their connections.
 //! - The pools also expire, because the gateway may learn of a change later than this proxy. Their
 //!   lifetime is the time since the last change, so reuse at most doubles the gateway's delay.
+//!
+//! Only the caller learns that an application is down. It then tries the same gateway again.
 
 use std::{
     borrow::Cow,
@@ -25,6 +27,9 @@ const MIN_LIFETIME: Duration = Duration::from_secs(1);
 const MAX_LIFETIME: Duration = Duration::from_secs(60);
 /// How long calls avoid pools that have led to an application that is down.
 const SUSPENSION: Duration = Duration::from_secs(1);
+/// Other callers take turns too, so each retry can reach the same instance by chance.
+const MAX_RETRIES: u8 = 20;
+const MAX_RETRIES_DURING_OUTAGE: u8 = 1;
 
 /// Dropping the last clone closes the idle connections.
 #[derive(Debug, Clone, Default)]
@@ -43,8 +48,10 @@ pub(crate) enum Pools {
 pub(crate) struct GatewayPools {
     /// Each pair is created at its first use.
     pairs: Vec<Option<PoolPair>>,
-    /// For each pair, the time until which it loses its turns.
-    suspended_until: [Instant; MAX_GATEWAY_POOLS],
+    /// For each pair, the time at which it has led to an application that is down.
+    failed: [Option<Instant>; MAX_GATEWAY_POOLS],
+    /// Whether a call has given up since the last success, so that all applications seem down.
+    has_outage: bool,
     turn: usize,
     backend_hash: u64,
     changed: Instant,
@@ -56,13 +63,18 @@ impl GatewayPools {
     fn new(hop: &GatewayHop, now: Instant) -> Self {
         Self {
             pairs: vec![None; hop.backend_count.clamp(1, MAX_GATEWAY_POOLS)],
-            suspended_until: [now; MAX_GATEWAY_POOLS],
+            failed: [None; MAX_GATEWAY_POOLS],
+            has_outage: false,
             turn: 0,
             backend_hash: hop.backend_hash,
             changed: now,
             created: now,
             lifetime: MIN_LIFETIME,
         }
+    }
+
+    fn is_suspended(&self, turn: usize, now: Instant) -> bool {
+        self.failed[turn].is_some_and(|at| now < at + SUSPENSION)
     }
 }
 
@@ -89,7 +101,7 @@ impl Pools {
     pub(super) fn begin_attempt(&self, now: Instant) -> usize {
         let Some(mut pools) = self.of_gateway() else { return 0 };
         let (next, count) = (pools.turn + 1, pools.pairs.len());
-        let usable = (next..next + count).find(|turn| pools.suspended_until[turn % count] <= now);
+        let usable = (next..next + count).find(|turn| !pools.is_suspended(turn % count, now));
         pools.turn = usable.unwrap_or(next) % count;
         if now >= pools.created + pools.lifetime {
             pools.pairs.fill(None);
@@ -117,21 +129,27 @@ impl Pools {
         }
     }
 
-    /// Steers calls away from the instance that `turn` has reached. Returns `false` if the endpoint
-    /// leads to only one instance.
-    pub(super) fn avoid_instance(&self, turn: usize, now: Instant) -> bool {
-        let Some(mut pools) = self.of_gateway().filter(|it| it.pairs.len() > 1) else {
-            return false;
-        };
-        // An outage of all applications must not cause a handshake for each request.
-        if pools.suspended_until[turn] <= now {
-            pools.suspended_until[turn] = now + SUSPENSION;
+    /// Steers calls away from the instance that an attempt has reached. Returns how many retries at
+    /// this endpoint a call may make.
+    pub(super) fn avoid_instance(&self, turn: usize, began: Instant, now: Instant) -> u8 {
+        let Some(mut pools) = self.of_gateway().filter(|it| it.pairs.len() > 1) else { return 0 };
+        let is_replaced = pools.failed[turn].is_some_and(|at| began < at);
+        // An outage must not cause a handshake for each request.
+        let is_throttled = pools.has_outage && pools.is_suspended(turn, now);
+        if !is_replaced && !is_throttled {
+            pools.failed[turn] = Some(now);
             // A refused TCP stream does not return its connection, so that pool has only good ones.
             if let Some(Some(pair)) = pools.pairs.get_mut(turn) {
                 pair.http = Arc::default();
             }
         }
-        true
+        if pools.has_outage { MAX_RETRIES_DURING_OUTAGE } else { MAX_RETRIES }
+    }
+
+    pub(crate) fn set_outage(&self, has_outage: bool) {
+        if let Some(mut pools) = self.of_gateway() {
+            pools.has_outage = has_outage;
+        }
     }
 
     fn of_gateway(&self) -> Option<MutexGuard<'_, GatewayPools>> {
@@ -183,8 +201,23 @@ mod tests {
     fn failed_pools_lose_their_turns_for_a_while() {
         let now = Instant::now();
         let pools = Pools::new(Some(&hop(2, 7)), now);
-        assert!(pools.avoid_instance(1, now));
+        pools.avoid_instance(1, now, now);
         assert_eq!([now, now, now + SUSPENSION].map(|at| pools.begin_attempt(at)), [0, 0, 1]);
+    }
+
+    #[test]
+    fn each_failed_pool_is_replaced_once_and_rarely_during_an_outage() {
+        let start = Instant::now();
+        let pools = Pools::new(Some(&hop(2, 7)), start);
+        let replaces = |times: [u64; 2]| {
+            let [began, now] = times.map(|millis| start + Duration::from_millis(millis));
+            let before = Arc::clone(&pools.current().http);
+            pools.avoid_instance(0, began, now);
+            !Arc::ptr_eq(&before, &pools.current().http)
+        };
+        assert_eq!([[0, 2], [1, 3], [3, 4]].map(replaces), [true, false, true]);
+        pools.set_outage(true);
+        assert_eq!([[5, 6], [1005, 1006]].map(replaces), [false, true]);
     }
 
     #[test]

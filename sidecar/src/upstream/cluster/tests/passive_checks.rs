@@ -9,7 +9,7 @@ fn http_cluster(instance_count: u16, rules: ServerErrorEjection) -> TestCluster 
         target.server_error_ejection = rules;
         target.ejection.max_percent = rules.max_percent.max(50);
     });
-    setup.selection.is_request = true;
+    setup.selection.defaults_to_round_robin = true;
     setup
 }
 

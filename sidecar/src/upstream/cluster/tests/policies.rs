@@ -8,7 +8,7 @@ const KEY_COUNT: u64 = 2_000;
 fn balanced_cluster(balancing: Balancing, endpoints: &[(u16, u32)]) -> TestCluster {
     let mut setup = TestCluster::new(endpoints);
     setup.change_target(|target| target.balancing = balancing);
-    setup.selection.is_request = true;
+    setup.selection.defaults_to_round_robin = true;
     setup
 }
 
@@ -32,7 +32,7 @@ fn requests_follow_weights_exactly_in_each_round() {
 #[test]
 fn round_robin_interleaves_heavy_instances_and_applies_to_tcp() {
     let mut setup = balanced_cluster(Balancing::RoundRobin, &[(1, 100), (2, 101)]);
-    setup.selection.is_request = false;
+    setup.selection.defaults_to_round_robin = false;
     let ports: Vec<u16> = (0..201).map(|_| setup.pick().instance.port).collect();
     assert_eq!(ports.iter().filter(|port| **port == 1).count(), 100);
     assert!(ports.chunk_by(|a, b| a == b).all(|run| run.len() <= 2), "{ports:?}");
