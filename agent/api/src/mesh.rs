@@ -84,6 +84,9 @@ pub const CONFIG_IGNORED: &str = "config_ignored";
 /// healthy instances of the preferred target.
 pub const FAILED_OVER: &str = "failed_over";
 
+/// Age up to which a [`FAILED_OVER`] report is current. A proxy repeats it every 10 seconds.
+pub const MAX_FAILOVER_AGE_SECONDS: i64 = 60;
+
 /// Returns whether a failure with this result is a lasting problem of an Envoy's configuration.
 pub fn is_config_problem(result: &str) -> bool {
     matches!(result, CONFIG_REJECTED | CONFIG_UNSUPPORTED | CONFIG_IGNORED)

@@ -11,6 +11,7 @@ mod envoy_facts;
 mod envoys;
 mod evidence;
 mod facts;
+mod failover;
 mod gateway;
 mod hop_facts;
 mod hops;

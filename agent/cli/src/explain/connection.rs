@@ -9,6 +9,7 @@ use lictor_api::{
 use super::{
     catalog::stopped_sidecar_advice,
     facts::{CatalogEntries, ConnectionFailure, ExplainFacts, address},
+    failover,
 };
 use crate::diagnosis::{
     Finding, Verdict, format_duration, one_line,
@@ -158,8 +159,10 @@ pub(super) fn connection_failure_findings(facts: &ExplainFacts) -> Vec<Finding> 
         }
     }
     if findings.is_empty() {
-        let failure = uncounted_failure(facts).or_else(|| facts.recent_failover());
-        findings.extend(failure.map(|it| failure_finding(it, facts.now)));
+        findings.extend(uncounted_failure(facts).map(|it| failure_finding(it, facts.now)));
+    }
+    if findings.iter().all(|it| it.verdict == Verdict::Ok) {
+        findings.extend(failover::recent(facts).map(|it| failure_finding(it, facts.now)));
     }
     findings
 }

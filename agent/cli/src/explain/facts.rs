@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use lictor_api::{
-    mesh::FAILED_OVER,
     names::join_host_port,
     types::{
         catalog::{ServiceKind, Upstream},
@@ -32,9 +31,6 @@ use crate::diagnosis::{
     probe::SidecarProbe,
     traffic::{Evidence, visible},
 };
-
-/// A proxy reports a continuing failover every 10 seconds.
-const RECENT_FAILOVER_SECONDS: i64 = 60;
 
 /// Maximum number of calls to other datacenters that are checked there.
 pub(super) const MAX_REMOTE_CALLS: usize = 8;
@@ -187,16 +183,6 @@ impl ExplainFacts {
     /// Returns the failures of each reporting instance of a gateway.
     pub(super) fn hop_reports(&self, hop: &GatewayHop) -> &[Vec<ConnectionFailure>] {
         self.hop_facts(hop).map(|it| it.reports.as_slice()).unwrap_or_default()
-    }
-
-    /// Returns a report that the source bypasses healthy instances of the destination. Such calls
-    /// succeed, so neither the catalog nor the traffic step shows the cause.
-    pub(super) fn recent_failover(&self) -> Option<&ConnectionFailure> {
-        self.reported.iter().find(|it| {
-            it.result == FAILED_OVER
-                && self.is_destination(&it.service)
-                && self.now - it.timestamp_seconds <= RECENT_FAILOVER_SECONDS
-        })
     }
 
     pub(super) fn hop_facts(&self, hop: &GatewayHop) -> Option<&HopFacts> {

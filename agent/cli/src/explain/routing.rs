@@ -11,7 +11,7 @@ use lictor_api::{
     },
 };
 
-use super::facts::ExplainFacts;
+use super::{facts::ExplainFacts, failover};
 use crate::diagnosis::{
     FetchError, Finding, Verdict, shell_quote,
     traffic::{describe_route, describe_subset},
@@ -236,6 +236,11 @@ fn target_finding(
         Some(_) if split.active().is_some_and(|target| !target.problem.is_empty()) => {
             Finding::new(Verdict::Warning, "target", text, mend)
         }
+        Some(_) if failover::of_split(facts, split).is_some() => {
+            let text = format!("{text}{}", describe_order(facts, split));
+            let mend = "check the network to the preferred target, and its applications";
+            Finding::new(Verdict::Warning, "target", text, mend)
+        }
         Some(_) => Finding::ok("target", format!("{text}{}", describe_order(facts, split))),
     }
 }
@@ -279,11 +284,12 @@ fn target_advice(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
     }
 }
 
-/// Names the active target of a failover between datacenters, and its successor. Returns an empty
-/// string for other splits.
+/// Names the active target and its successor, if they are in different datacenters or the source
+/// has failed over. Returns an empty string for other splits.
 fn describe_order(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
-    let is_relevant =
-        split.targets.len() > 1 && split.targets.iter().any(|it| !it.datacenter.is_empty());
+    let has_failed_over = failover::of_split(facts, split).is_some();
+    let is_relevant = has_failed_over
+        || split.targets.len() > 1 && split.targets.iter().any(|it| !it.datacenter.is_empty());
     let Some(active) = split.active().filter(|_| is_relevant) else { return String::new() };
     let others = split.targets.iter().enumerate().filter(|(at, _)| *at != split.active_target);
     let usable = others.map(|(_, target)| target).filter(|target| target.healthy != Some(0));
@@ -291,9 +297,9 @@ fn describe_order(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
     let next = usable.min_by_key(|target| !target.problem.is_empty());
     let next = next.map_or_else(|| "no healthy target".to_owned(), target_name);
     let active = target_name(active);
-    match facts.recent_failover() {
-        Some(_) => format!("; {active} is preferred, but recent calls went to {next}"),
-        None => format!("; {active} gets the traffic now, and {next} follows"),
+    match has_failed_over {
+        true => format!("; {active} is preferred, but recent calls went to {next}"),
+        false => format!("; {active} gets the traffic now, and {next} follows"),
     }
 }
 

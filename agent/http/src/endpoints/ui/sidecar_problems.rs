@@ -5,7 +5,7 @@ use http::StatusCode;
 use jiff::Timestamp;
 use lictor_api::{
     NodeName, ServiceName,
-    mesh::{FAILED_OVER, is_config_problem, v1::ConnectionFailure},
+    mesh::{FAILED_OVER, MAX_FAILOVER_AGE_SECONDS, is_config_problem, v1::ConnectionFailure},
 };
 use lictor_core::{
     acl::{Access, Caller},
@@ -22,8 +22,6 @@ use crate::{
 
 /// Maximum number of proxies in a response. Each has at most about 16 KiB of text.
 const MAX_LISTED_PROXIES: usize = 200;
-/// A proxy reports a continuing failover every 10 seconds.
-const MAX_FAILOVER_AGE_SECONDS: i64 = 60;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -1,0 +1,36 @@
+//! Finds the reports of a source that bypasses healthy instances for a failover target. Such calls
+//! succeed, so neither the catalog nor the traffic step shows the cause.
+
+use lictor_api::{
+    mesh::{FAILED_OVER, MAX_FAILOVER_AGE_SECONDS},
+    types::explain::ExplainedSplit,
+};
+
+use super::{
+    facts::{ConnectionFailure, ExplainFacts},
+    routing::all_splits,
+};
+
+/// Returns a report about the destination, or about a service that its routes lead to.
+pub(super) fn recent(facts: &ExplainFacts) -> Option<&ConnectionFailure> {
+    match facts.explanation() {
+        Some(explanation) => all_splits(explanation).find_map(|split| of_split(facts, split)),
+        None => reports(facts).find(|it| facts.is_destination(&it.service)),
+    }
+}
+
+pub(super) fn of_split<'a>(
+    facts: &'a ExplainFacts,
+    split: &ExplainedSplit,
+) -> Option<&'a ConnectionFailure> {
+    let active = split.active().filter(|_| split.targets.len() > 1)?;
+    reports(facts).find(|it| it.service.eq_ignore_ascii_case(&active.service))
+}
+
+fn reports(facts: &ExplainFacts) -> impl Iterator<Item = &ConnectionFailure> {
+    let oldest = facts.now - MAX_FAILOVER_AGE_SECONDS;
+    facts
+        .reported
+        .iter()
+        .filter(move |it| it.result == FAILED_OVER && it.timestamp_seconds >= oldest)
+}
