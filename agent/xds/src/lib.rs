@@ -23,6 +23,7 @@ mod outbound;
 mod path_pattern;
 mod request;
 mod resource;
+mod retries;
 mod routes;
 mod session;
 mod tls;

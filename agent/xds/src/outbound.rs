@@ -16,7 +16,7 @@ use crate::{
     },
     message::unix_address,
     resource::{Group, Kind, Resource, SOCKET_MODE_MARKER},
-    routes,
+    retries, routes,
 };
 
 pub(crate) fn translate(id: &str, upstream: &Upstream, settings: &Settings) -> Group {
@@ -69,7 +69,7 @@ pub(crate) fn filter(id: &str, upstream: &Upstream, settings: &Settings) -> Filt
         datacenter.unwrap_or(&settings.datacenter)
     );
     match upstream.resolved.routes.is_empty() {
-        true => tcp_proxy_filter(settings.tcp_proxy(&stat_prefix, id)),
+        true => tcp_proxy_filter(retries::for_connections(settings.tcp_proxy(&stat_prefix, id))),
         false => {
             http_manager_filter(settings.http_manager(&stat_prefix, named_routes(id), Vec::new()))
         }

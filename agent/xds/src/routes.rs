@@ -4,9 +4,7 @@ use envoy_types::pb::envoy::{
     config::{
         core::v3::{HeaderValueOption, header_value_option::HeaderAppendAction},
         route::v3::{
-            RetryPolicy, Route, RouteAction, RouteConfiguration, RouteMatch, VirtualHost,
-            WeightedCluster,
-            retry_policy::{RetryHostPredicate, retry_host_predicate::ConfigType},
+            Route, RouteAction, RouteConfiguration, RouteMatch, VirtualHost, WeightedCluster,
             route::Action,
             route_action::{
                 ClusterSpecifier, HashPolicy,
@@ -16,24 +14,18 @@ use envoy_types::pb::envoy::{
             weighted_cluster::ClusterWeight,
         },
     },
-    extensions::retry::host::previous_hosts::v3::PreviousHostsPredicate,
     r#type::matcher::v3::RegexMatchAndSubstitute,
 };
-use lictor_api::mesh::{
-    REASON_HEADER,
-    v1::{self, hash_policy::Source, text_match::Comparison},
-};
+use lictor_api::mesh::v1::{self, hash_policy::Source, text_match::Comparison};
 use prost::Message as _;
 
 use crate::{
     matcher,
-    message::{flag, header, millis, number, pack},
+    message::{flag, header, millis, number},
     path_pattern::Literal,
     resource::{Kind, Resource},
+    retries,
 };
-
-/// Number of draws with which a retry looks for an endpoint that the request has not tried.
-const RETRY_ENDPOINT_DRAWS: i64 = 5;
 
 pub(crate) fn translate(
     name: &str,
@@ -118,7 +110,7 @@ fn translate_route(route: &v1::Route, cluster_name: &dyn Fn(&str) -> String) -> 
         cluster_specifier: Some(ClusterSpecifier::WeightedClusters(clusters)),
         timeout: millis(route.request_timeout_ms),
         idle_timeout: millis(route.idle_timeout_ms),
-        retry_policy: route.retry.as_ref().map(retry_policy),
+        retry_policy: Some(retries::for_requests(route.retry.as_ref())),
         hash_policy: hashed.into_iter().flatten().map(translate_hash_policy).collect(),
         ..RouteAction::default()
     };
@@ -170,33 +162,6 @@ pub(crate) fn appended_header(name: &str, value: &str) -> HeaderValueOption {
         header: Some(header(name, value)),
         append_action: HeaderAppendAction::AppendIfExistsOrAdd.into(),
         ..HeaderValueOption::default()
-    }
-}
-
-fn retry_policy(policy: &v1::RetryPolicy) -> RetryPolicy {
-    let mut conditions: Vec<&str> = policy.conditions.iter().map(String::as_str).collect();
-    let mut retriable_headers = Vec::new();
-    // lictor's sidecar marks a rate limit with a header of its own.
-    if conditions.contains(&"envoy-ratelimited") {
-        conditions.push("retriable-headers");
-        retriable_headers
-            .push(matcher::header(REASON_HEADER, Some(matcher::exact("rate_limited"))));
-    }
-    if !policy.status_codes.is_empty() {
-        conditions.push("retriable-status-codes");
-    }
-    let other_endpoint = RetryHostPredicate {
-        name: "envoy.retry_host_predicates.previous_hosts".to_owned(),
-        config_type: Some(ConfigType::TypedConfig(pack(PreviousHostsPredicate {}))),
-    };
-    RetryPolicy {
-        retry_on: conditions.join(","),
-        num_retries: number(policy.max_retries),
-        retriable_status_codes: policy.status_codes.clone(),
-        retriable_headers,
-        retry_host_predicate: vec![other_endpoint],
-        host_selection_retry_max_attempts: RETRY_ENDPOINT_DRAWS,
-        ..RetryPolicy::default()
     }
 }
 

@@ -32,6 +32,23 @@ fn envoy_routes_to_sidecars_and_gateways() {
     );
 }
 
+#[test]
+#[ignore = "needs pip3 and a download of Envoy"]
+fn envoy_retries_a_refused_connection_at_another_instance() {
+    for protocol in ["tcp", "http"] {
+        let mut mesh = Mesh::start(protocol);
+        let [application, _crashed] = ["api-1", "api-2"].map(|id| mesh.start_instance("api", id));
+        mesh.envoy = Some(tools::envoy());
+        let mut pair = Pair::with_application(mesh, application);
+        pair.mesh.sidecar_process("api-2").kill();
+        // A request can cross the close of a pooled connection.
+        pair.client.wait_for_outcome("GET /", "api-1");
+        for _ in 0..10 {
+            assert_eq!(pair.client.outcome("POST /", &[]), "api-1", "{protocol}");
+        }
+    }
+}
+
 fn route_changes_fail_no_request(pair: &Pair) {
     pair.client.assert_no_request_fails_during(|| {
         for (service, outcome) in [("other", "other"), ("legacy", "legacy"), ("api", "api-1")] {

@@ -1,6 +1,9 @@
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
 use lictor_api::mesh::v1::{self, jwt_provider::Keys, text_match::Comparison};
-use lictor_mesh::proxy::{Cluster, Rule};
+use lictor_mesh::{
+    proxy::{Cluster, GatewayHop, Rule},
+    remote::RemoteProblem,
+};
 use prost::Message as _;
 
 use super::*;
@@ -59,6 +62,34 @@ fn changes_of_endpoints_and_http_intentions_replace_no_listener_or_cluster() {
         matches!(&names[..], [a, b] if a.starts_with("api/api#") && b == "intentions"),
         "{names:?}"
     );
+}
+
+#[test]
+fn change_behind_a_mesh_gateway_replaces_the_cluster() {
+    let [before, after] = [1, 2].map(|backend_hash| {
+        let mut api = cluster("api", &[1]);
+        let mut endpoint = api.endpoints[0].clone();
+        let hop = GatewayHop { backend_count: 2, backend_hash, ..GatewayHop::default() };
+        endpoint.gateway = Some(Box::new(hop));
+        api.endpoints = vec![endpoint].into();
+        translate(&config(), &[("api", upstream(api))])
+    });
+    assert!(changed(&before, &after).contains(&"api/api".to_owned()));
+}
+
+#[test]
+fn cluster_of_a_preferred_target_is_kept_only_while_the_server_loads_it() {
+    let target = |name: &str| v1::ServiceSubset { datacenter: name.into(), ..Default::default() };
+    for (problem, kept) in [(RemoteProblem::Loading, 1), (RemoteProblem::Unreachable, 0)] {
+        let api = Cluster {
+            active_target: Some(target("dc3")),
+            pending_targets: vec![target("dc2"), target("dc4")],
+            preferred_pending: vec![problem],
+            ..cluster("api", &[1])
+        };
+        let resources = translate(&config(), &[("api", upstream(api))]);
+        assert_eq!(resources.of(Kind::Cluster)["api/api"].kept_versions, ["@dc2//"][..kept]);
+    }
 }
 
 #[test]
