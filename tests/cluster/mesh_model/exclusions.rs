@@ -61,7 +61,7 @@ const EXCLUSIONS: &[Exclusion] = &[
         }),
     },
     Exclusion {
-        reason: "Envoy neither retries nor ejects a silent endpoint that passes its health checks",
+        reason: "Envoy does not eject a silent endpoint that passes its health checks",
         scope: Scope::Routing(|model, flow, expected| {
             let is_silent = |part| model.faults.get(part).is_some_and(|it| *it != Fault::Killed);
             flow.caller == Caller::EnvoyShop && expected.parts.iter().any(is_silent)
@@ -75,12 +75,10 @@ const EXCLUSIONS: &[Exclusion] = &[
         }),
     },
     Exclusion {
-        reason: "Envoy does not retry a call that reaches a gateway without instances",
+        reason: "Envoy does not retry a call that reaches a terminating gateway without instances",
         scope: Scope::Change(|flow, before, after| {
-            let is_used = |part| before.parts.contains(&part) || after.parts.contains(&part);
-            flow.caller == Caller::EnvoyShop
+            (flow.caller, flow.service) == (Caller::EnvoyShop, Service::Legacy)
                 && before.skipped_targets != after.skipped_targets
-                && Part::gateways().any(is_used)
         }),
     },
     Exclusion {

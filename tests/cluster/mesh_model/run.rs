@@ -86,11 +86,13 @@ impl Run {
             if expected.may_fail || self.timeline.is_disturbed(flow, Instant::now()) {
                 continue;
             }
-            // A mesh gateway balances connections, so it is chance whether requests reach an instance.
-            if !expected.parts.iter().any(|part| matches!(part, Part::MeshGateway(..))) {
-                let added = &expected.instances - &before.expect(flow).instances;
-                new.extend(added.into_iter().map(|instance| (flow.caller, instance)));
+            let mut added = &expected.instances - &before.expect(flow).instances;
+            // A mesh gateway balances connections, so only many new ones surely reach an instance.
+            // lictor's proxy opens them after a change of health.
+            if expected.parts.iter().any(|part| matches!(part, Part::MeshGateway(..))) {
+                added.retain(|it| flow.caller != Caller::EnvoyShop && !before.is_healthy(*it));
             }
+            new.extend(added.into_iter().map(|instance| (flow.caller, instance)));
         }
         new
     }
