@@ -6,56 +6,36 @@
 //! rejected on all but the listed ports, or redirected to one port of the sidecar. Established connections, UDP and ICMP are not affected,
 //! except that DNS queries can be redirected.
 //!
-//! `netlink-bindings` encodes the rules. Its request chaining is not used, because it would link in
-//! decoders for all of nf_tables.
-//!
 //! INVARIANT: the rules are replaced atomically.
+
+mod nftables;
 
 use std::{
     ffi::CStr,
     fs, io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, UdpSocket},
-    os::fd::AsRawFd as _,
 };
 
 use lictor_api::{contract::RULES_CHECK_ADDRESS, network::Network};
 use netlink_bindings::{
-    builtin::Nlmsghdr,
-    consts::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REQUEST},
-    nftables::{
-        CmpOps, MetaKeys, PayloadBase, PushChainAttrs, PushExprListAttrs, PushRuleAttrs,
-        PushTableAttrs, Registers, RejectTypes, VerdictCode,
-    },
-    traits::Pusher as _,
-    utils::{align, parse_i32},
+    consts::{NLM_F_ACK, NLM_F_CREATE},
+    nftables::{CmpOps, MetaKeys, PushTableAttrs},
 };
-use nix::{
-    errno::Errno,
-    ifaddrs::getifaddrs,
-    libc,
-    sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket},
+use nix::{errno::Errno, ifaddrs::getifaddrs, libc};
+
+use self::nftables::{
+    NetlinkBatch, RuleExpression, TABLE_NAME, accept_verdict, dnat, match_meta, match_network,
+    match_port, reject_with_tcp_reset, send_netlink_batch,
 };
 
-const TABLE_NAME: &CStr = c"lictor";
 const OUTGOING_CHAIN: &CStr = c"outgoing";
 const PLAINTEXT_CHAIN: &CStr = c"plaintext";
 const INCOMING_CHAIN: &CStr = c"incoming";
-/// The `nfgenmsg` header of every message: family `inet`, version 0, subsystem nf_tables.
-const NFGEN_HEADER: [u8; 4] = [libc::NFPROTO_INET as u8, 0, 0, libc::NFNL_SUBSYS_NFTABLES as u8];
-/// Index of the loopback interface, which is the same in every namespace.
-const LOOPBACK_INTERFACE: u32 = 1;
 static LOOPBACK_ADDRESSES: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 /// The IPv6 link-local prefix, `fe80::/10`.
 const IPV6_LINK_LOCAL_PREFIX: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0));
 const DNS_PORT: u16 = 53;
-/// Mask of the TCP flags that are tested to recognize a connection's first packet. Of these flags,
-/// that packet has only SYN set.
-const HANDSHAKE_FLAGS: u8 = FIN | SYN | RST | ACK;
-const FIN: u8 = 0x01;
-const SYN: u8 = 0x02;
-const RST: u8 = 0x04;
-const ACK: u8 = 0x10;
 
 /// Selects the connections to redirect to a sidecar.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -219,178 +199,6 @@ impl Rules {
     }
 }
 
-/// Netlink messages that the kernel applies as one transaction.
-struct NetlinkBatch(Vec<u8>);
-
-impl NetlinkBatch {
-    fn add(&mut self, kind: i32, flags: i32, attributes: &[u8]) {
-        let header = Nlmsghdr {
-            len: (Nlmsghdr::len() + NFGEN_HEADER.len() + attributes.len()) as u32,
-            r#type: kind as u16,
-            flags: (NLM_F_REQUEST | flags) as u16,
-            ..Nlmsghdr::new()
-        };
-        self.0.extend_from_slice(header.as_slice());
-        self.0.extend_from_slice(&NFGEN_HEADER);
-        self.0.extend_from_slice(attributes);
-        align(&mut self.0);
-    }
-
-    fn add_nftables_message(&mut self, kind: i32, flags: i32, attributes: &[u8]) {
-        self.add((libc::NFNL_SUBSYS_NFTABLES << 8) | kind, flags, attributes);
-    }
-
-    /// Adds a chain at `hook`. Chains with a lower `priority` run first.
-    fn add_chain(&mut self, name: &CStr, kind: &CStr, hook: i32, priority: i32) {
-        let mut chain = Vec::new();
-        let named = PushChainAttrs::new(&mut chain).push_table(TABLE_NAME).push_name(name);
-        named.push_type(kind).nested_hook().push_num(hook as u32).push_priority(priority);
-        self.add_nftables_message(libc::NFT_MSG_NEWCHAIN, NLM_F_CREATE, &chain);
-    }
-
-    /// Appends a rule to a chain. The first matching rule wins.
-    fn add_rule(&mut self, chain: &CStr, parts: &[RuleExpression]) {
-        let mut rule = Vec::new();
-        let named = PushRuleAttrs::new(&mut rule).push_table(TABLE_NAME).push_chain(chain);
-        named.nested_expressions().as_vec_mut().extend(parts.concat());
-        self.add_nftables_message(libc::NFT_MSG_NEWRULE, NLM_F_CREATE | NLM_F_APPEND, &rule);
-    }
-
-    /// Accepts loopback traffic, and every packet that does not start a TCP connection.
-    fn accept_exempt_traffic(&mut self, chain: &CStr, interface: MetaKeys) {
-        let tcp = libc::IPPROTO_TCP as u8;
-        self.add_rule(
-            chain,
-            &[match_meta(MetaKeys::L4Proto, CmpOps::Neq, &[tcp]), accept_verdict()],
-        );
-        let is_open =
-            match_header(PayloadBase::TransportHeader, 13, &[HANDSHAKE_FLAGS], CmpOps::Neq, &[SYN]);
-        self.add_rule(chain, &[is_open, accept_verdict()]);
-        self.add_rule(
-            chain,
-            &[
-                match_meta(interface, CmpOps::Eq, &LOOPBACK_INTERFACE.to_ne_bytes()),
-                accept_verdict(),
-            ],
-        );
-    }
-}
-
-/// An encoded match or action of a rule.
-type RuleExpression = Vec<u8>;
-
-/// The nf_tables register into which a rule loads a packet field before comparing it.
-const COMPARISON_REGISTER: u32 = Registers::Reg1 as u32;
-
-/// Matches packet metadata.
-fn match_meta(key: MetaKeys, op: CmpOps, value: &[u8]) -> RuleExpression {
-    let mut part = Vec::new();
-    let loaded = PushExprListAttrs::new(&mut part).nested_elem().nested_data_meta();
-    loaded.push_dreg(COMPARISON_REGISTER).push_key(key as u32);
-    push_comparison(&mut part, op, value);
-    part
-}
-
-/// Matches the bits of `mask` at `offset` in a packet header.
-fn match_header(
-    header: PayloadBase,
-    offset: u32,
-    mask: &[u8],
-    op: CmpOps,
-    value: &[u8],
-) -> RuleExpression {
-    let (mut part, length) = (Vec::new(), value.len() as u32);
-    let loaded = PushExprListAttrs::new(&mut part).nested_elem().nested_data_payload();
-    loaded
-        .push_dreg(COMPARISON_REGISTER)
-        .push_base(header as u32)
-        .push_offset(offset)
-        .push_len(length);
-    let masked = PushExprListAttrs::new(&mut part).nested_elem().nested_data_bitwise();
-    let masked =
-        masked.push_sreg(COMPARISON_REGISTER).push_dreg(COMPARISON_REGISTER).push_len(length);
-    let masked = masked.nested_mask().push_value(mask).end_nested();
-    masked.nested_xor().push_value(&vec![0; mask.len()]);
-    push_comparison(&mut part, op, value);
-    part
-}
-
-fn push_comparison(part: &mut RuleExpression, op: CmpOps, value: &[u8]) {
-    let compared = PushExprListAttrs::new(part).nested_elem().nested_data_cmp();
-    compared.push_sreg(COMPARISON_REGISTER).push_op(op as u32).nested_data().push_value(value);
-}
-
-/// Matches the destination port.
-fn match_port(port: u16) -> RuleExpression {
-    match_header(PayloadBase::TransportHeader, 2, &[0xff; 2], CmpOps::Eq, &port.to_be_bytes())
-}
-
-/// Returns the netfilter family of `address`, the offset of the destination address in that
-/// family's IP header, and the bytes of `address`.
-fn destination_field(address: IpAddr) -> (i32, u32, Vec<u8>) {
-    match address {
-        IpAddr::V4(address) => (libc::NFPROTO_IPV4, 16, address.octets().into()),
-        IpAddr::V6(address) => (libc::NFPROTO_IPV6, 24, address.octets().into()),
-    }
-}
-
-/// Matches the IP family and the first `bits` of the destination address.
-fn match_network(address: IpAddr, bits: u8) -> RuleExpression {
-    let (family, offset, mut first) = destination_field(address);
-    let mask = u128::MAX.checked_shl(128 - u32::from(bits)).unwrap_or(0).to_be_bytes();
-    let mask = &mask[..first.len()];
-    first.iter_mut().zip(mask).for_each(|(byte, mask)| *byte &= mask);
-    let is_of_family = match_meta(MetaKeys::Nfproto, CmpOps::Eq, &[family as u8]);
-    let is_there = match_header(PayloadBase::NetworkHeader, offset, mask, CmpOps::Eq, &first);
-    [is_of_family, is_there].concat()
-}
-
-fn accept_verdict() -> RuleExpression {
-    let mut part = Vec::new();
-    let decided = PushExprListAttrs::new(&mut part).nested_elem().nested_data_immediate();
-    let decided = decided.push_dreg(Registers::RegVerdict as u32).nested_data().nested_verdict();
-    decided.push_code(VerdictCode::Accept as u32);
-    part
-}
-
-/// Rejects a connection with a TCP reset, like a closed port.
-fn reject_with_tcp_reset() -> RuleExpression {
-    let mut part = Vec::new();
-    let refused = PushExprListAttrs::new(&mut part).nested_elem().nested_data_reject();
-    refused.push_type(RejectTypes::TcpRst as u32);
-    part
-}
-
-/// Rewrites the destination (DNAT). Packets of the other IP family are not affected.
-fn dnat(to: SocketAddr) -> RuleExpression {
-    let mut part = Vec::new();
-    let (family, _, octets) = destination_field(to.ip());
-    let (address, port) = (Registers::Reg1 as u32, Registers::Reg2 as u32);
-    for (register, value) in [(address, &octets[..]), (port, &to.port().to_be_bytes())] {
-        let loaded = PushExprListAttrs::new(&mut part).nested_elem().nested_data_immediate();
-        loaded.push_dreg(register).nested_data().push_value(value);
-    }
-    let led = PushExprListAttrs::new(&mut part).nested_elem().nested_data_nat();
-    let led = led.push_type(libc::NFT_NAT_DNAT as u32).push_family(family as u32);
-    led.push_reg_addr_min(address).push_reg_proto_min(port);
-    part
-}
-
-/// Sends a batch to the kernel, which applies it atomically.
-fn send_netlink_batch(batch: &[u8]) -> Result<(), Errno> {
-    let (kind, flags) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
-    let socket = socket(AddressFamily::Netlink, kind, flags, SockProtocol::NetlinkNetFilter)?;
-    send(socket.as_raw_fd(), batch, MsgFlags::empty())?;
-    // Read the netlink header and error code without blocking, because the kernel has already
-    // queued its response. The first message is enough, because errors precede the acknowledgment.
-    let mut answer = [0; 20];
-    recv(socket.as_raw_fd(), &mut answer, MsgFlags::MSG_DONTWAIT)?;
-    match parse_i32(&answer[16..]).unwrap_or_default() {
-        0 => Ok(()),
-        code => Err(Errno::from_raw(-code)),
-    }
-}
-
 /// Returns the loopback addresses. Includes `::1` only if this thread's network namespace has it.
 pub(crate) fn loopbacks() -> &'static [IpAddr] {
     let is_missing = |error: io::Error| {
@@ -425,6 +233,8 @@ fn listener_uid(port: u16) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
+    use netlink_bindings::builtin::Nlmsghdr;
+
     use super::*;
 
     // tests/mesh/redirected.rs tests the effect of the rules in a network namespace.
