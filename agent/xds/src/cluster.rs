@@ -49,6 +49,9 @@ const DEFAULT_LIMIT: u32 = 10_000;
 const MIN_CONCURRENT_RETRIES: u32 = 10;
 /// Interval at which Envoy restores endpoints whose ejection has ended.
 const EJECTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The defaults of lictor's sidecar for connection failures.
+const MIN_TCP_EJECTION_TIME: Duration = Duration::from_secs(1);
+const MAX_TCP_EJECTION_TIME: Duration = Duration::from_secs(60);
 /// How long Envoy reuses an HTTP connection through a mesh gateway. The gateway may have selected
 /// its instance just before it learned of a change.
 const GATEWAY_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
@@ -116,8 +119,29 @@ impl UpstreamCluster<'_> {
                 ..CommonLbConfig::default()
             }),
             circuit_breakers: circuit_breakers(Some(limits)),
-            outlier_detection: Some(outlier_detection(limits)),
+            outlier_detection: Some(self.outlier_detection()),
             ..base(&self.name, self.protocol, timeout)
+        }
+    }
+
+    /// Envoy retries a TCP connection at any endpoint, so only an ejection avoids the failed one.
+    /// For HTTP, these defaults would also apply to server errors.
+    fn outlier_detection(&self) -> envoy::OutlierDetection {
+        let limits = &self.upstream.settings.limits;
+        let configured = outlier_detection(limits);
+        if self.protocol != Protocol::Tcp || limits.outlier_detection.is_some() {
+            return configured;
+        }
+        let Cluster { endpoints, backup_endpoints, .. } = self.cluster;
+        envoy::OutlierDetection {
+            consecutive_5xx: number(1),
+            base_ejection_time: duration(MIN_TCP_EJECTION_TIME),
+            max_ejection_time: duration(MAX_TCP_EJECTION_TIME),
+            max_ejection_percent: number(half_of_primaries(
+                endpoints.len(),
+                backup_endpoints.len(),
+            )),
+            ..configured
         }
     }
 
@@ -253,6 +277,12 @@ fn outlier_detection(limits: &ClusterLimits) -> envoy::OutlierDetection {
     }
 }
 
+/// Returns a percentage of all endpoints. Ejecting every primary endpoint would keep calls at the
+/// failover target after the primary has recovered.
+fn half_of_primaries(primaries: usize, backups: usize) -> u32 {
+    if backups == 0 { 50 } else { (primaries / 2 * 100).div_ceil(primaries + backups) as u32 }
+}
+
 fn load_balancer(balancer: v1::LoadBalancer) -> (LbPolicy, Option<LbConfig>) {
     let size = |value: u64| (value > 0).then_some(UInt64Value { value });
     match balancer.policy() {
@@ -272,6 +302,23 @@ fn load_balancer(balancer: v1::LoadBalancer) -> (LbPolicy, Option<LbConfig>) {
                 ..RingHashLbConfig::default()
             };
             (LbPolicy::RingHash, Some(LbConfig::RingHashLbConfig(config)))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ejections_leave_half_of_the_primary_endpoints() {
+        for (primaries, backups) in [(1, 0), (1, 1), (1, 9), (2, 0), (2, 1), (3, 3), (20, 7)] {
+            let percent = half_of_primaries(primaries, backups) as usize;
+            assert_eq!(
+                (primaries + backups) * percent / 100,
+                primaries / 2,
+                "{primaries} {backups}"
+            );
         }
     }
 }

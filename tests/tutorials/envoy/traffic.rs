@@ -1,6 +1,6 @@
 //! Envoy as a caller: routes, failover, gateways and tracing.
 
-use std::{fs, os::unix::fs::PermissionsExt as _};
+use std::{fs, os::unix::fs::PermissionsExt as _, thread};
 
 use harness::{eventually, ports, tools};
 use serde_json::json;
@@ -43,9 +43,17 @@ fn envoy_retries_a_refused_connection_at_another_instance() {
         pair.mesh.sidecar_process("api-2").kill();
         // A request can cross the close of a pooled connection.
         pair.client.wait_for_outcome("GET /", "api-1");
-        for _ in 0..10 {
-            assert_eq!(pair.client.outcome("POST /", &[]), "api-1", "{protocol}");
-        }
+        let client = pair.client;
+        // Concurrent calls take each other's turns in the round robin.
+        thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    for _ in 0..20 {
+                        assert_eq!(client.outcome("POST /", &[]), "api-1", "{protocol}");
+                    }
+                });
+            }
+        });
     }
 }
 
