@@ -70,9 +70,15 @@ pub(crate) struct FailedPeer<'a> {
 
 impl Failure {
     /// Returns the fields that identify an entry. A new failure replaces an older failure with the
-    /// same key.
-    fn key(&self) -> (Side, &str, &str, &str) {
-        (self.side, &self.service, &self.identity, &self.datacenter)
+    /// same key. A failover has its own entry, because failed calls often follow it.
+    fn key(&self) -> (Side, &str, &str, &str, bool) {
+        (
+            self.side,
+            &self.service,
+            &self.identity,
+            &self.datacenter,
+            self.class == Class::FailedOver,
+        )
     }
 
     fn to_json(&self, reporter: &str) -> Value {
@@ -267,5 +273,20 @@ mod tests {
         let last: Vec<Value> = serde_json::from_str(&failures.to_json("web")).unwrap();
         let results: Vec<&Value> = last.iter().map(|last| &last["Result"]).collect();
         assert_eq!(results, ["denied", "handshake_failed"]);
+    }
+
+    #[test]
+    fn failed_calls_do_not_replace_a_failover() {
+        let failures = Failures::default();
+        for class in [Class::FailedOver, Class::ConnectFailed, Class::UpstreamReset] {
+            failures.record_failure(
+                Side::Outbound,
+                "db",
+                FailedPeer::default(),
+                &Outcome::new(class),
+            );
+        }
+        let kept = Vec::from_iter(failures.last.borrow().iter().map(|it| it.class));
+        assert_eq!(kept, [Class::FailedOver, Class::UpstreamReset]);
     }
 }

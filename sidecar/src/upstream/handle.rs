@@ -168,7 +168,7 @@ impl ClusterHandle {
         let silent = instances.find(|instance| instance.health().is_silent(Instant::now()));
         let cause = match (cause.and_then(|it| it.reason.clone()), silent) {
             (Some(reason), _) => reason,
-            (None, Some(instance)) => format!("{instance} does not respond"),
+            (None, Some(instance)) => format!("connections through {instance} time out"),
             (None, None) => "they respond with server errors".to_owned(),
         };
         let active = cluster.peer(None);

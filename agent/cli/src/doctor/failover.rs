@@ -14,8 +14,8 @@ use crate::diagnosis::{
 
 const SUBJECT: &str = "failover";
 const MAX_LISTED_SERVICES: usize = 5;
-const ADVICE: &str = "check the network from that node to the instances and their gateways, and \
-                      the lines 'endpoint ejected' in the proxy's log";
+const ADVICE: &str = "check the preferred applications and the network to them; the lines \
+                      'endpoint ejected' in the proxy's log have details";
 
 pub(super) async fn fetch(client: &Client) -> Evidence<ProblemList> {
     fetch_evidence(client, PROBLEMS_PATH, &[("failover", "")]).await

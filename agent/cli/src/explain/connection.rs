@@ -232,7 +232,7 @@ fn failure_finding(failure: &ConnectionFailure, now: i64) -> Finding {
     };
     let mend = match result.as_str() {
         "dial_failed" => "start the application there, or correct its port",
-        FAILED_OVER => "check the network to that address; lictor doctor names the proxy",
+        FAILED_OVER => "run lictor doctor, which names the proxy",
         "unsupported" => "correct that upstream, or the permissions of the sidecar's token",
         _ => "check that sidecar's log",
     };
