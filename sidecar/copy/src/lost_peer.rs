@@ -126,15 +126,18 @@ impl Delivery {
         let Ok(info) = getsockopt(socket, TcpInfo) else { return Self::Complete };
         // The names are those of the kernel's fields.
         let ([_, _, _, probes], [backoff, ..]) = (info[0], info[1]);
+        let rto = Duration::from_micros(u32::from_ne_bytes(info[2]).into());
         let unacked = u32::from_ne_bytes(info[6]);
         let [last_data_sent, last_ack_recv] =
             [info[11], info[14]].map(|it| Duration::from_millis(u32::from_ne_bytes(it).into()));
         // A paused reader acknowledges each retransmission and probe, however rare they become.
         let is_awaited =
             unacked > 0 && last_data_sent < last_ack_recv || probes >= MAX_UNANSWERED_PROBES;
+        // A closed window shows only after its first probe, which every packet postpones.
+        let may_be_blocked = backoff > 0 || last_data_sent.min(last_ack_recv) < interval + 2 * rto;
         if is_awaited && last_ack_recv >= interval {
             Self::Unacknowledged
-        } else if unacked > 0 || backoff > 0 || last_data_sent < interval {
+        } else if unacked > 0 || may_be_blocked {
             Self::Running
         } else {
             Self::Complete
