@@ -9,7 +9,7 @@ use lictor_api::{
 use super::{
     catalog::stopped_sidecar_advice,
     facts::{CatalogEntries, ConnectionFailure, ExplainFacts, address},
-    failover,
+    routing::recent_failover,
 };
 use crate::diagnosis::{
     Finding, Verdict, format_duration, one_line,
@@ -162,7 +162,7 @@ pub(super) fn connection_failure_findings(facts: &ExplainFacts) -> Vec<Finding> 
         findings.extend(uncounted_failure(facts).map(|it| failure_finding(it, facts.now)));
     }
     if findings.iter().all(|it| it.verdict == Verdict::Ok) {
-        findings.extend(failover::recent(facts).map(|it| failure_finding(it, facts.now)));
+        findings.extend(recent_failover(facts).map(|it| failure_finding(it, facts.now)));
     }
     findings
 }

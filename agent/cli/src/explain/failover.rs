@@ -6,18 +6,7 @@ use lictor_api::{
     types::explain::ExplainedSplit,
 };
 
-use super::{
-    facts::{ConnectionFailure, ExplainFacts},
-    routing::all_splits,
-};
-
-/// Returns a report about the destination, or about a service that its routes lead to.
-pub(super) fn recent(facts: &ExplainFacts) -> Option<&ConnectionFailure> {
-    match facts.explanation() {
-        Some(explanation) => all_splits(explanation).find_map(|split| of_split(facts, split)),
-        None => reports(facts).find(|it| facts.is_destination(&it.service)),
-    }
-}
+use super::facts::{ConnectionFailure, ExplainFacts};
 
 pub(super) fn of_split<'a>(
     facts: &'a ExplainFacts,
@@ -25,6 +14,10 @@ pub(super) fn of_split<'a>(
 ) -> Option<&'a ConnectionFailure> {
     let active = split.active().filter(|_| split.targets.len() > 1)?;
     reports(facts).find(|it| it.service.eq_ignore_ascii_case(&active.service))
+}
+
+pub(super) fn of_destination(facts: &ExplainFacts) -> Option<&ConnectionFailure> {
+    reports(facts).find(|it| facts.is_destination(&it.service))
 }
 
 fn reports(facts: &ExplainFacts) -> impl Iterator<Item = &ConnectionFailure> {

@@ -12,7 +12,6 @@ use lictor_api::{
 use super::{
     authorization, catalog, connection, envoy,
     facts::ExplainFacts,
-    failover,
     gateway::{self, LISTENER},
     hops, naming, pods, remote,
     replication::replication_finding,
@@ -75,7 +74,7 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     if has_failed(&findings, TRAFFIC) {
         findings.retain(|it| !matches!(it.subject, "ext-authz" | "way"));
     }
-    if failover::recent(facts).is_some() {
+    if routing::recent_failover(facts).is_some() {
         findings.retain(|it| it.subject != "way");
     }
     findings

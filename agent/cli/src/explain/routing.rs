@@ -11,7 +11,10 @@ use lictor_api::{
     },
 };
 
-use super::{facts::ExplainFacts, failover};
+use super::{
+    facts::{ConnectionFailure, ExplainFacts},
+    failover,
+};
 use crate::diagnosis::{
     FetchError, Finding, Verdict, shell_quote,
     traffic::{describe_route, describe_subset},
@@ -62,6 +65,12 @@ pub(super) fn reachable_routes(
 /// Returns the splits of the routes that can get requests.
 pub(super) fn all_splits(explanation: &RouteExplanation) -> impl Iterator<Item = &ExplainedSplit> {
     reachable_routes(explanation).flat_map(|route| &route.splits)
+}
+
+/// Returns a failover of the destination, or of a service that its routes lead to.
+pub(super) fn recent_failover(facts: &ExplainFacts) -> Option<&ConnectionFailure> {
+    let Some(explanation) = facts.explanation() else { return failover::of_destination(facts) };
+    all_splits(explanation).find_map(|split| failover::of_split(facts, split))
 }
 
 /// Returns whether a target may be in `datacenter`. An empty name means the local datacenter.
