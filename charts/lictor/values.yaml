@@ -11,6 +11,10 @@
 global:
   # Default for every `enabled` value that is set to "-". If this is false, enable each component that you need.
   enabled: true
+  # With "strict", the label lictor.dev/connect-inject alone protects a namespace: its pods use the transparent proxy and
+  # have qualified names. This turns on connectInject.transparentProxy.defaultEnabled and global.enableConsulNamespaces.
+  # @schema [consul, strict]
+  profile: consul
   # Prefix of all object names, at most 45 characters. If empty, the release name is used. Changing the prefix creates a
   # separate installation with its own data.
   # @schema name
@@ -381,6 +385,9 @@ connectInject:
     # Sends kubelet's probes through the sidecar in pods that use the transparent proxy. If false, the probed ports stay
     # open to all clients without mTLS.
     defaultOverwriteProbes: true
+    # Shows each caller's address to applications that use the transparent proxy. If false, they see their own pod's
+    # address. The annotation lictor.dev/transparent-proxy-caller-address overrides this value.
+    defaultCallerAddress: true
   # A CNI plugin that sets up the transparent proxy's traffic redirection. With it, transparent pods need no privileged
   # init container and meet the Pod Security level "restricted". See docs/kubernetes/cni.md.
   cni:

@@ -18,6 +18,7 @@ mod notes;
 mod objects;
 mod platforms;
 mod pod_security;
+mod profile;
 mod released;
 mod request_alert;
 mod rights;

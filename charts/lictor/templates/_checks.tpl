@@ -9,6 +9,7 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- include "lictor.applyDeprecated" . }}
 {{- include "lictor.dropDisabledGateways" . }}
 {{- include "lictor.convertConsulValues" . }}
+{{- include "lictor.applyProfile" (list . $given) }}
 {{- include "lictor.noteUnusedNamespaces" (list . $given) }}
 {{- include "lictor.prepareGatewayAPI" (list . $given) }}
 {{- include "lictor.checkKeys" (list . $given) }}

@@ -169,7 +169,7 @@ checks can run. */}}
 {{- $inject := $values.connectInject }}
 {{- $servers := include "lictor.on" (list $root $values.server.enabled) }}
 {{- $lines := list }}
-{{- if and $inject.enabled (kindIs "invalid" (dig "connectInject" "transparentProxy" "defaultEnabled" nil (index . 1))) }}
+{{- if and $inject.enabled (not $inject.transparentProxy.defaultEnabled) (kindIs "invalid" (dig "connectInject" "transparentProxy" "defaultEnabled" nil (index . 1))) }}
 {{- $lines = append $lines "The transparent proxy is off, so calls to Kubernetes Services bypass mTLS and intentions. To turn it on, set connectInject.transparentProxy.defaultEnabled=true." }}
 {{- end }}
 {{- if and $servers (not $values.global.acls.manageSystemACLs) }}

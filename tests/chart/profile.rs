@@ -1,0 +1,39 @@
+//! Checks `global.profile`.
+
+use crate::{
+    helm,
+    notes::install_notes,
+    rejection,
+    released::{parse_settings_file, render_chart},
+};
+
+const STRICT: &str = r#"global.profile="strict""#;
+
+/// `null` stands for the values that `--reuse-values` takes from an older release.
+#[test]
+#[ignore = "needs helm"]
+fn only_the_strict_profile_gives_transparent_pods_with_qualified_names() {
+    let helm = helm();
+    for setting in [STRICT, r#"global.profile="consul""#, "global.profile=null"] {
+        let render = render_chart(&helm, &[setting]);
+        let operator = parse_settings_file(&render, "operator");
+        let effects = [
+            operator["sidecar"]["transparentProxy"]["enabled"] == true,
+            operator["inject"]["qualifiedNames"] == true,
+            !render.contains("The transparent proxy is off"),
+        ];
+        assert_eq!(effects, [setting == STRICT; 3], "{setting}");
+    }
+    assert!(install_notes(&helm, "global.profile=strict").contains("To protect a new namespace"));
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn typo_and_contradiction_are_reported() {
+    let helm = helm();
+    assert!(rejection(&helm, &[r#"global.profile="strcit""#]).contains("/global/profile"));
+    let error = rejection(&helm, &[STRICT, "connectInject.transparentProxy.defaultEnabled=false"]);
+    assert!(error.contains("false contradicts global.profile=strict"), "{error}");
+    let render = render_chart(&helm, &[STRICT, "connectInject.enabled=false"]);
+    assert!(render.contains("global.profile is ignored"));
+}
