@@ -284,6 +284,8 @@ pub struct TransparentProxy {
     pub enabled: bool,
     /// Whether kubelet probes of pods with a transparent proxy go through the sidecar.
     pub overwrite_probes: bool,
+    /// Whether applications see their callers' addresses instead of their own.
+    pub caller_address: bool,
     /// Whether the CNI plugin installs the redirection rules, instead of a privileged init
     /// container.
     pub cni: bool,

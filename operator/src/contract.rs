@@ -99,9 +99,6 @@ pub const REDIRECT: &str = "lictor-redirect";
 pub const VOLUME: &str = "lictor-sidecar";
 /// Port of the sidecar's optional HTTP readiness probe. COMPAT: same as Consul on Kubernetes.
 pub const READY_PORT: u16 = 21000;
-/// User ID of the sidecar in transparent proxy pods. Its connections are not redirected. COMPAT:
-/// same as Consul on Kubernetes.
-pub const REDIRECTING_USER: u32 = 5995;
 /// Default user ID of the sidecar image.
 pub const SIDECAR_IMAGE_UID: u32 = 65532;
 /// The sysctl that sets the lowest port on which an unprivileged process can listen.

@@ -202,7 +202,8 @@ fn run_proxy(
     exposer: Exposer,
 ) -> BoxFuture<'static, Result<Infallible, Error>> {
     Box::pin(async move {
-        let inbound = Inbound::new(Arc::clone(&state), config.limits, drain, config.local_app);
+        let inbound = Inbound::new(Arc::clone(&state), config.limits, drain, config.local_app)
+            .with_hidden_callers(config.hides_caller_address);
         let authorizer = Arc::clone(&inbound.authorizer);
         let supervisor = Supervisor::new(config.public_listener, inbound, redirects)
             .with_gateway_health_listener(config.gateway_health_listener);

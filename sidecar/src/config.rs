@@ -34,6 +34,8 @@ pub struct Config {
     /// Address of the local application. `None` uses the address in the proxy's service
     /// registration.
     pub local_app: Option<SocketAddr>,
+    /// Whether a transparent pod's application sees its own address instead of its callers'.
+    pub hides_caller_address: bool,
     /// Loopback address that serves `GET /ready` and `GET /failures`.
     pub admin: Option<SocketAddr>,
     /// Address that serves Prometheus metrics.

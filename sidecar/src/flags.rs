@@ -294,6 +294,7 @@ impl Flags {
         };
         let mut config = config_with_servers(servers, proxy, limits, is_in_pod, ignores_consul)?;
         config.gateway_health_listener = health_listener;
+        config.hides_caller_address = self.pod.hide_caller_address;
         let others = additional_service_configs(&mut config);
         Ok((config, others, self.pod.into_settings(is_in_pod)))
     }
@@ -395,6 +396,7 @@ fn config_with_servers(
         upstreams,
         public_listener: proxy.listen.or(in_pod(POD_PUBLIC_ADDRESS)),
         gateway_health_listener: None,
+        hides_caller_address: false,
         local_app: proxy.app,
         admin: proxy.admin.or(in_pod(POD_ADMIN_ADDRESS)),
         metrics,
@@ -422,6 +424,7 @@ fn additional_service_configs(config: &mut Config) -> Vec<Config> {
             upstreams: Upstreams::Fixed(Vec::new()),
             public_listener: Some(SocketAddr::new(ANY_ADDRESS, port)),
             gateway_health_listener: None,
+            hides_caller_address: config.hides_caller_address,
             local_app: None,
             admin: None,
             metrics: None,

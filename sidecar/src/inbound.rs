@@ -191,6 +191,11 @@ impl Inbound {
         }
     }
 
+    pub(crate) fn with_hidden_callers(mut self, are_hidden: bool) -> Self {
+        self.application.hides_callers = are_hidden;
+        self
+    }
+
     /// Returns the proxy of a linked service, which shares the connection limits of this proxy.
     pub(crate) fn for_linked_service(&self, state: Arc<State>) -> Self {
         Self {
@@ -331,8 +336,8 @@ impl Inbound {
             Box::pin(async move { self.authorizer.authorize_connection(&caller).await }).await?;
         }
         let AuthenticatedClient { stream, peer, opened, port, backend, .. } = client;
-        let (mut application, _load) = Box::pin(self.connect(backend.as_deref(), *port)).await?;
-        record.dst_addr = application.tcp().peer_addr().ok();
+        let (mut application, _load) =
+            Box::pin(self.connect(backend.as_deref(), *port, record)).await?;
         if opened.is_some() {
             let sent = send_response_frame(stream, Answer::Ok).await;
             sent.map_err(|error| Outcome::because(Class::Reset, error))?;
@@ -361,11 +366,15 @@ impl Inbound {
         &self,
         backend: Option<&Backend>,
         port: Option<u16>,
+        record: &mut Record,
     ) -> Result<(ApplicationStream, Option<Box<BackendLoad>>), Outcome> {
         let Some(backend) = backend else {
-            return Ok((ApplicationStream::Plain(self.application.connect(port).await?), None));
+            let (stream, address) = self.application.connect(port, record.src_addr.ip()).await?;
+            record.dst_addr = address;
+            return Ok((ApplicationStream::Plain(stream), None));
         };
         let (stream, load) = Box::pin(backend.connect()).await?;
+        record.dst_addr = stream.tcp().peer_addr().ok();
         Ok((stream, Some(Box::new(load))))
     }
 

@@ -186,6 +186,11 @@ pub const PLAINTEXT_PORT: u16 = 15006;
 /// Variable of `lictor-sidecar redirect` that holds [`PLAINTEXT_PORT`]. The webhook does not use
 /// the flag, because older sidecar images reject unknown flags.
 pub const ENV_PLAINTEXT_PORT: &str = "LICTOR_PLAINTEXT_PORT";
+/// User ID of the sidecar in transparent proxy pods. Its connections are not redirected. COMPAT:
+/// same as Consul on Kubernetes.
+pub const REDIRECTING_USER: u32 = 5995;
+/// Variable that makes a transparent pod's application see its own address instead of its callers'.
+pub const ENV_HIDE_CALLER_ADDRESS: &str = "LICTOR_HIDE_CALLER_ADDRESS";
 /// A pod's rules redirect UDP datagrams for this loopback address to the same port of 127.0.0.1.
 /// An unprivileged container uses this to check that the CNI plugin has installed the rules.
 pub const RULES_CHECK_ADDRESS: std::net::SocketAddrV4 =

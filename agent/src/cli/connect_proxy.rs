@@ -214,6 +214,7 @@ impl ProxyCommand {
             upstreams: Upstreams::Fixed(upstreams),
             public_listener: self.listen,
             gateway_health_listener: health_listener,
+            hides_caller_address: false,
             local_app: self.service_addr,
             admin: self.admin_bind,
             metrics: self.metrics_bind.map(|address| (address, metrics)),

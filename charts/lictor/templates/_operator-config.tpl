@@ -73,6 +73,9 @@
 {{- if and $global.enableConsulNamespaces $inject.enabled }}
 {{- $_ := set $config.inject "qualifiedNames" true }}
 {{- end }}
+{{- if eq (toString $inject.transparentProxy.defaultCallerAddress) "false" }}
+{{- $_ := set $sidecar.transparentProxy "callerAddress" false }}
+{{- end }}
 {{- if $global.federation.enabled }}
 {{- $_ := set $config.servers "federated" true }}
 {{- end }}

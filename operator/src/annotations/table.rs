@@ -110,6 +110,10 @@ pub const PODS: &[Annotation] = &[
         "the namespace's label, otherwise the chart's \
          `connectInject.transparentProxy.defaultEnabled`",
         "whether the pod uses the [transparent proxy](transparent.md)"),
+    pod_annotation("transparent-proxy-caller-address", "false",
+        "the chart's `connectInject.transparentProxy.defaultCallerAddress`",
+        "whether the application sees [its callers' addresses](transparent.md#the-callers-address) \
+         instead of its own"),
     pod_annotation("transparent-proxy-exclude-inbound-ports", "9090", "",
         "ports that stay reachable without mTLS: `9090,9091`"),
     pod_annotation("transparent-proxy-exclude-outbound-ports", "5432", "",

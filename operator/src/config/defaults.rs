@@ -113,7 +113,7 @@ impl Default for Lifecycle {
 
 impl Default for TransparentProxy {
     fn default() -> Self {
-        Self { enabled: false, overwrite_probes: true, cni: false }
+        Self { enabled: false, overwrite_probes: true, caller_address: true, cni: false }
     }
 }
 

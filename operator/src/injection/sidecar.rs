@@ -12,11 +12,11 @@ use kube::ResourceExt as _;
 use lictor_api::{
     contract::{
         ANNOTATION_SERVICE, ANNOTATION_SERVICES, ENV_DRAIN, ENV_DRAIN_LISTENERS,
-        ENV_GRACEFUL_SHUTDOWN_PATH, ENV_GRACEFUL_STARTUP_PATH, ENV_IGNORE_CONSUL_ANNOTATIONS,
-        ENV_LIFECYCLE, ENV_LOG_JSON, ENV_LOG_LEVEL, ENV_METRICS, ENV_METRICS_MERGE,
-        ENV_METRICS_PATH, ENV_OPTIONAL_IDENTITY, ENV_POD_UID, ENV_POST_QUANTUM, ENV_READY,
-        ENV_SERVER_NAME, ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT, POD_FILES,
-        REDIRECTED_PORT,
+        ENV_GRACEFUL_SHUTDOWN_PATH, ENV_GRACEFUL_STARTUP_PATH, ENV_HIDE_CALLER_ADDRESS,
+        ENV_IGNORE_CONSUL_ANNOTATIONS, ENV_LIFECYCLE, ENV_LOG_JSON, ENV_LOG_LEVEL, ENV_METRICS,
+        ENV_METRICS_MERGE, ENV_METRICS_PATH, ENV_OPTIONAL_IDENTITY, ENV_POD_UID, ENV_POST_QUANTUM,
+        ENV_READY, ENV_SERVER_NAME, ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT,
+        POD_FILES, REDIRECTED_PORT, REDIRECTING_USER,
     },
     upstream::Upstream,
 };
@@ -34,8 +34,8 @@ use crate::{
     annotations::{self, InvalidValue, Pairs, parse_path},
     config::{self, Config},
     contract::{
-        ENABLED, FIXED_PORTS, READY_PORT, REDIRECTING_USER, SIDECAR, SIDECAR_IMAGE_UID,
-        SIDECAR_PROGRAM, TRANSPARENT_PROXY, TRANSPARENT_STATUS, VOLUME,
+        ENABLED, FIXED_PORTS, READY_PORT, SIDECAR, SIDECAR_IMAGE_UID, SIDECAR_PROGRAM,
+        TRANSPARENT_PROXY, TRANSPARENT_STATUS, VOLUME,
     },
     pod,
 };
@@ -50,6 +50,7 @@ const PROBE_PERIOD_SECONDS: u32 = 10;
 /// Maximum value of an annotation that gives a duration in seconds. Values above one day are
 /// rejected as mistakes.
 const MAX_SECONDS: u32 = 86_400;
+const CALLER_ADDRESS_ANNOTATION: &str = "transparent-proxy-caller-address";
 const GRACE_PERIOD_ANNOTATION: &str = "sidecar-proxy-lifecycle-shutdown-grace-period-seconds";
 
 /// Inputs to injection other than the pod and the chart's settings.
@@ -132,6 +133,9 @@ pub fn sidecar(
     }
     if has_optional_identity {
         env.push((ENV_OPTIONAL_IDENTITY, "true".to_owned()));
+    }
+    if transparent.enabled && !transparent.caller_address {
+        env.push((ENV_HIDE_CALLER_ADDRESS, "true".to_owned()));
     }
     let spec = pod.spec.as_ref();
     let mut container = json!({
@@ -264,6 +268,9 @@ fn apply_annotations(
     let seconds = |name| annotations::parse(pairs, name, "a number of seconds", seconds);
     let port = |name| annotations::parse(pairs, name, "a free port number", port);
     let path = |name| annotations::parse(pairs, name, "a path that begins with /", parse_path);
+
+    let shows_callers = boolean(CALLER_ADDRESS_ANNOTATION)?;
+    override_setting(&mut sidecar.transparent_proxy.caller_address, shows_callers);
 
     let metrics = &mut sidecar.metrics;
     override_setting(&mut metrics.enabled, boolean("enable-metrics")?);
@@ -518,6 +525,11 @@ fn setting_warnings(pod: &Pod, upstreams: &[Upstream], sidecar: &config::Sidecar
     }
     if !sidecar.transparent_proxy.enabled {
         setting_warnings.extend(transparent::unused_exclusions(pod.annotations()));
+        if annotations::get(pod.annotations(), CALLER_ADDRESS_ANNOTATION).is_some() {
+            setting_warnings.push(format!(
+                "{CALLER_ADDRESS_ANNOTATION} has no effect without transparent-proxy"
+            ));
+        }
     }
     if pod.spec.as_ref().is_some_and(|spec| spec.resources.is_some()) {
         let requests = ["sidecar-proxy-cpu-request", "sidecar-proxy-memory-request"].into_iter();

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kube::ResourceExt as _;
 use lictor_api::{
-    contract::{ENV_PLAINTEXT_PORT, PLAINTEXT_PORT, REDIRECTED_PORT},
+    contract::{ENV_PLAINTEXT_PORT, PLAINTEXT_PORT, REDIRECTED_PORT, REDIRECTING_USER},
     network::Network,
     pod_rules::{MAX_ENTRIES, PodRules},
 };
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use super::validate::InjectionError;
 use crate::{
     annotations::{self, InvalidValue, Pairs},
-    contract::{REDIRECT, REDIRECTING_USER, SIDECAR, SIDECAR_IMAGE_UID},
+    contract::{REDIRECT, SIDECAR, SIDECAR_IMAGE_UID},
 };
 
 /// Prefix of the annotations that exclude traffic from redirection.

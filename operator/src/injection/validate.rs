@@ -8,7 +8,10 @@ use std::net::SocketAddr;
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use lictor_api::{
-    contract::{ANNOTATION_PORTS, ANNOTATION_SERVICE, ANNOTATION_UPSTREAMS, POD_ADMIN_PORT},
+    contract::{
+        ANNOTATION_PORTS, ANNOTATION_SERVICE, ANNOTATION_UPSTREAMS, POD_ADMIN_PORT,
+        REDIRECTING_USER,
+    },
     names::prefix,
     proxy_config::check_proxy_setting,
     spiffe::is_service_name,
@@ -21,7 +24,7 @@ use super::probes::MAX_RELAYS;
 use crate::{
     annotations::{self, InvalidValue, Pairs},
     contract::{
-        INJECT, INJECT_STATUS, INJECTED, PROXY_CONFIG, REDIRECT, REDIRECTING_USER, RESERVED_META,
+        INJECT, INJECT_STATUS, INJECTED, PROXY_CONFIG, REDIRECT, RESERVED_META,
         SERVICE_DEFAULT_PORT, SERVICE_META, SERVICE_PORT, SIDECAR, TRANSPARENT_PROXY,
         UNPRIVILEGED_PORT_SYSCTL, VOLUME,
     },

@@ -145,6 +145,11 @@ impl HttpPool {
         Ok(Lease { connection, is_reused: false })
     }
 
+    pub fn is_empty(&self) -> bool {
+        let pooled = self.lock();
+        pooled.http1.is_empty() && pooled.http2.is_empty()
+    }
+
     /// Drops the idle HTTP/1.1 connections. They are probably as dead as one that has just failed.
     pub fn drop_idle_connections(&self) {
         self.lock().http1.clear();

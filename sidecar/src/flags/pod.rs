@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use clap::Args;
 use lictor_api::contract::{
-    ENV_EXPOSE, ENV_GRACEFUL_SHUTDOWN_PATH, ENV_GRACEFUL_STARTUP_PATH,
+    ENV_EXPOSE, ENV_GRACEFUL_SHUTDOWN_PATH, ENV_GRACEFUL_STARTUP_PATH, ENV_HIDE_CALLER_ADDRESS,
     ENV_IGNORE_CONSUL_ANNOTATIONS, ENV_LIFECYCLE, ENV_READY, ENV_RELAYS,
 };
 use lictor_api::pod_relay::Relay;
@@ -50,6 +50,10 @@ pub(super) struct PodFlags {
     /// The probes and hooks to relay for kubelet, as the JSON that the injection webhook writes
     #[arg(long, env = ENV_RELAYS, value_name = "JSON", value_parser = parse_relays, hide_env_values = true)]
     relays: Option<Relays>,
+    /// In a transparent pod, connect to the application from the pod's address instead of the
+    /// caller's
+    #[arg(long, env = ENV_HIDE_CALLER_ADDRESS)]
+    pub(super) hide_caller_address: bool,
     /// Read only lictor.dev/ annotations, for clusters that also run Consul
     #[arg(long, env = ENV_IGNORE_CONSUL_ANNOTATIONS)]
     pub(super) ignore_consul_annotations: bool,

@@ -72,6 +72,7 @@ impl StaticFlags {
             upstreams: Upstreams::Fixed(Vec::new()),
             public_listener: self.app.map(|_| self.listen),
             gateway_health_listener: None,
+            hides_caller_address: false,
             local_app: self.app,
             admin: None,
             metrics: None,

@@ -6,11 +6,13 @@
 //! and the sidecar's upstream ports are never reachable. A client could otherwise call other
 //! services with this pod's identity.
 
+mod pools;
+
 use std::{
     collections::BTreeMap,
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, Once, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -18,13 +20,16 @@ use lictor_api::{error::chain, mesh::v1};
 use lictor_l7::pool::HttpPool;
 use tokio::{net::TcpStream, time::timeout};
 
+use self::pools::{PoolKey, Pools};
 use super::circuit_breaker::AppCircuitBreaker;
 use crate::{
     control::state::State,
     net::{
         dial::{DialError, connect_locally},
         listener::prepare,
-        ports, unix,
+        ports,
+        redirect::caller_address::{self, CallerDialer},
+        unix,
     },
     outcome::{Class, Outcome},
 };
@@ -49,18 +54,21 @@ pub(super) struct Application {
     fixed: Option<SocketAddr>,
     /// A circuit breaker for each port, so that one unresponsive port does not block the others.
     breakers: Mutex<BTreeMap<u16, AppCircuitBreaker>>,
-    /// The HTTP connections to the default port.
-    default_pool: Arc<HttpPool>,
-    /// The HTTP connections to the other HTTP ports.
-    other_pools: Mutex<BTreeMap<u16, Arc<HttpPool>>>,
+    pools: Pools,
+    pub(super) hides_callers: bool,
+    caller_dialer: CallerDialer,
 }
+
+/// A connection, with the application's address unless that is a Unix socket. The socket's own peer
+/// address can be the caller's.
+pub(super) type Connected = (TcpStream, Option<SocketAddr>);
 
 /// The address at which to look for the application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Address {
     /// A host name, an IP address or the absolute path of a Unix socket.
     Configured(String),
-    /// The pod's own address, which is then also the source address.
+    /// The pod's own address. The source is the caller's address, or else the same one.
     Pod(IpAddr),
     /// 127.0.0.1 in a pod. Without a `source`, the source address is also 127.0.0.1.
     Loopback { source: Option<IpAddr> },
@@ -81,8 +89,9 @@ impl Application {
             state,
             fixed,
             breakers: Mutex::default(),
-            default_pool: Arc::default(),
-            other_pools: Mutex::default(),
+            pools: Pools::default(),
+            hides_callers: false,
+            caller_dialer: CallerDialer::default(),
         }
     }
 
@@ -106,34 +115,46 @@ impl Application {
         }
     }
 
-    /// Returns the pool of HTTP connections to `port`, or to the default port.
-    pub(super) fn http_pool(&self, proxy: &v1::Proxy, port: Option<u16>) -> Arc<HttpPool> {
-        let Some(port) = port.filter(|port| *port != self.default_port(proxy)) else {
-            return Arc::clone(&self.default_pool);
-        };
-        let mut pools = self.other_pools.lock().unwrap_or_else(PoisonError::into_inner);
-        if !pools.contains_key(&port) {
-            pools.retain(|known, _| self.http_protocol(proxy, Some(*known)).is_some());
-        }
-        Arc::clone(pools.entry(port).or_default())
+    /// Returns the pool of a caller's HTTP connections to `port`, or to the default port.
+    pub(super) fn http_pool(
+        &self,
+        proxy: &v1::Proxy,
+        port: Option<u16>,
+        caller: IpAddr,
+    ) -> Arc<HttpPool> {
+        let port = port.filter(|port| *port != self.default_port(proxy));
+        self.pools.get(PoolKey { port, caller: self.visible_caller(proxy, caller) })
+    }
+
+    fn visible_caller(&self, proxy: &v1::Proxy, caller: IpAddr) -> Option<IpAddr> {
+        let is_transparent = proxy.pod.as_ref().is_some_and(|pod| pod.transparent);
+        (is_transparent && !self.hides_callers).then(|| caller.to_canonical())
     }
 
     /// Connects to `port`, or to the default port, for a client of the mesh.
-    pub(super) async fn connect(&self, port: Option<u16>) -> Result<TcpStream, Outcome> {
+    pub(super) async fn connect(
+        &self,
+        port: Option<u16>,
+        caller: IpAddr,
+    ) -> Result<Connected, Outcome> {
         let proxy = self.state.snapshot.borrow().proxy.clone().unwrap_or_default();
         let plan = build_dial_plan(&proxy, self.fixed, port)?;
         if proxy.pod.is_some() {
             self.refuse_upstream_port(plan.port)?;
         }
-        self.dial(&plan, &proxy).await
+        self.dial(&plan, &proxy, caller).await
     }
 
     /// Connects to the address and port that a client without mTLS has dialed.
-    pub(super) async fn connect_at(&self, to: SocketAddr) -> Result<TcpStream, Outcome> {
+    pub(super) async fn connect_at(
+        &self,
+        to: SocketAddr,
+        caller: IpAddr,
+    ) -> Result<Connected, Outcome> {
         self.refuse_upstream_port(to.port())?;
         let proxy = self.state.snapshot.borrow().proxy.clone().unwrap_or_default();
         let plan = DialPlan { port: to.port(), first: Address::Pod(to.ip()), second: None };
-        self.dial(&plan, &proxy).await
+        self.dial(&plan, &proxy, caller).await
     }
 
     /// Fails if an upstream listens on `port` at an address other than loopback. [`Self::dial_at`]
@@ -148,7 +169,13 @@ impl Application {
     }
 
     /// Connects to the application at the addresses of `plan`, within the local connect timeout.
-    async fn dial(&self, plan: &DialPlan, proxy: &v1::Proxy) -> Result<TcpStream, Outcome> {
+    async fn dial(
+        &self,
+        plan: &DialPlan,
+        proxy: &v1::Proxy,
+        caller: IpAddr,
+    ) -> Result<Connected, Outcome> {
+        let caller = self.visible_caller(proxy, caller);
         let limit = match proxy.local_connect_timeout_ms {
             0 => LOCAL_CONNECT_TIMEOUT,
             millis => Duration::from_millis(millis.into()),
@@ -162,11 +189,11 @@ impl Application {
             return Err(failed("skipped because a recent attempt timed out"));
         }
         let dialing = async {
-            match (self.dial_at(&plan.first, plan.port).await, &plan.second) {
+            match (self.dial_at(&plan.first, plan.port, caller).await, &plan.second) {
                 (Err(DialError::Connect(error)), Some(second))
                     if error.kind() == io::ErrorKind::ConnectionRefused =>
                 {
-                    self.dial_at(second, plan.port).await
+                    self.dial_at(second, plan.port, caller).await
                 }
                 (dialed, _) => dialed,
             }
@@ -177,30 +204,55 @@ impl Application {
             Err(_) => breaker.record_timeout(began, Instant::now()),
         });
         let dialed = dialed.map_err(|_| failed(&format!("no response within {limit:?}")))?;
-        let stream = dialed.map_err(|error| failed(&chain(&error)))?;
+        let (stream, address) = dialed.map_err(|error| failed(&chain(&error)))?;
         prepare(&stream).map_err(|error| failed(&chain(&error)))?;
         // With zero linger, dropping the socket after an error sends a reset instead of a clean
         // close. The call fails only on a closed socket.
         drop(stream.set_zero_linger());
-        Ok(stream)
+        Ok((stream, address))
     }
 
-    async fn dial_at(&self, address: &Address, port: u16) -> Result<TcpStream, DialError> {
-        let refused = || io::Error::from(io::ErrorKind::ConnectionRefused).into();
-        match address {
-            Address::Configured(path) if path.starts_with('/') => Ok(unix::connect(path).await?),
-            Address::Configured(host) => self.state.dns.dial(host, port).await,
+    async fn dial_at(
+        &self,
+        address: &Address,
+        port: u16,
+        caller: Option<IpAddr>,
+    ) -> Result<Connected, DialError> {
+        let stream = match address {
+            Address::Configured(path) if path.starts_with('/') => unix::connect(path).await?,
+            Address::Configured(host) => self.state.dns.dial(host, port).await?,
             Address::Pod(address) => {
                 let to = SocketAddr::new(*address, port);
-                let stream = connect_locally(to, None).await?;
-                // Without a listener, a socket connects to itself if it gets `port` as its source.
-                if stream.local_addr()? == to { Err(refused()) } else { Ok(stream) }
+                return Ok((self.dial_pod(to, caller).await?, Some(to)));
             }
-            Address::Loopback { .. } if ports::is_listening_on_port(port) => Err(refused()),
+            Address::Loopback { .. } if ports::is_listening_on_port(port) => {
+                return Err(io::Error::from(io::ErrorKind::ConnectionRefused).into());
+            }
             Address::Loopback { source } => {
-                Ok(connect_locally((Ipv4Addr::LOCALHOST, port).into(), *source).await?)
+                connect_locally((Ipv4Addr::LOCALHOST, port).into(), *source).await?
             }
+        };
+        let address = stream.peer_addr().ok();
+        Ok((stream, address))
+    }
+
+    async fn dial_pod(&self, to: SocketAddr, caller: Option<IpAddr>) -> io::Result<TcpStream> {
+        let caller = caller.filter(|caller| caller_address::can_show(*caller, to.ip()));
+        if let Some(caller) = caller
+            && let Some(stream) = self.caller_dialer.connect(to, caller).await?
+        {
+            return Ok(stream);
         }
+        let stream = connect_locally(to, None).await?;
+        // Without a listener, a socket connects to itself if it gets the same port as its source.
+        if stream.local_addr()? == to {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        // The application runs, so no init container is left to install the rules.
+        if caller.is_some() {
+            warn_about_missing_rules();
+        }
+        Ok(stream)
     }
 
     fn with_port_circuit_breaker<T>(
@@ -266,6 +318,16 @@ fn build_dial_plan(
         None => (Address::Configured(host), None),
     };
     Ok(DialPlan { port, first, second })
+}
+
+fn warn_about_missing_rules() {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        tracing::warn!(
+            "the application sees its own address instead of its callers', because the pod lacks \
+             the rules; upgrade the CNI plugin or load the kernel module nft_ct, and recreate the pod"
+        );
+    });
 }
 
 fn port_refused_outcome(port: u16, reason: &str) -> Outcome {

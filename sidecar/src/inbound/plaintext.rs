@@ -77,7 +77,8 @@ impl Inbound {
         let mut settings = owner.snapshot.subscribe();
         prepare_accepted(client).map_err(|error| Outcome::because(Class::Reset, error))?;
         let _counted = self.admit_connection()?;
-        let mut application = Box::pin(self.application.connect_at(to)).await?;
+        let (mut application, _) =
+            Box::pin(self.application.connect_at(to, record.src_addr.ip())).await?;
         record.dst_addr = Some(to);
         let becomes_strict = async { drop(settings.wait_for(|it| !is_permissive(it)).await) };
         tokio::select! {

@@ -201,7 +201,7 @@ impl InboundRequests {
         proxy: &Arc<v1::Proxy>,
         is_http2: bool,
     ) -> Result<Response<UpstreamBody>, Outcome> {
-        let pool = self.inbound.application.http_pool(proxy, self.port);
+        let pool = self.inbound.application.http_pool(proxy, self.port, self.caller.address.ip());
         let mut reason = String::new();
         for _ in 0..if is_http2 { MAX_HTTP2_CONNECTIONS } else { MAX_HTTP1_CONNECTIONS } {
             let lease = match pool.take(is_http2, proxy) {
@@ -244,14 +244,14 @@ impl InboundRequests {
         is_http2: bool,
     ) -> Result<Lease, Outcome> {
         let Inbound { application, drain, .. } = &*self.inbound;
-        let pool = application.http_pool(proxy, self.port);
+        let caller = self.caller.address.ip();
+        let pool = application.http_pool(proxy, self.port, caller);
         let dial = async {
-            let stream = application.connect(self.port).await.map_err(DialFailure)?;
+            let (stream, address) =
+                application.connect(self.port, caller).await.map_err(DialFailure)?;
             // HTTP marks the end of each message, so an abort needs no reset.
             drop(socket2::SockRef::from(&stream).set_linger(None));
-            // A Unix socket has no IP address.
-            let address = stream.peer_addr().unwrap_or(self.caller.local_address);
-            Ok((Socket::Application(stream), address))
+            Ok((Socket::Application(stream), address.unwrap_or(self.caller.local_address)))
         };
         let opening = pool.take_or_open(is_http2, proxy, drain, HTTP2_CONNECT_TIMEOUT, dial);
         let limit = if is_http2 { 2 * HTTP2_CONNECT_TIMEOUT } else { Duration::MAX };

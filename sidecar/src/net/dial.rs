@@ -181,8 +181,17 @@ pub(crate) async fn connect_locally(
     address: SocketAddr,
     source: Option<IpAddr>,
 ) -> io::Result<TcpStream> {
+    connect_locally_with(address, source, |_| Ok(())).await
+}
+
+pub(crate) async fn connect_locally_with(
+    address: SocketAddr,
+    source: Option<IpAddr>,
+    set_options: fn(&TcpSocket) -> io::Result<()>,
+) -> io::Result<TcpStream> {
     loop {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        set_options(&socket)?;
         if let Some(source) = source {
             // Let `connect` choose the port. `bind` would need a port that no other connection
             // uses, and would run out of ports sooner. Some sandboxes lack this option.

@@ -8,6 +8,7 @@
 //!
 //! INVARIANT: the rules are replaced atomically.
 
+pub(crate) mod caller_address;
 mod nftables;
 
 use std::{
@@ -75,7 +76,15 @@ impl Rules {
             )));
         }
         let own = if self.plaintext_port.is_some() { own_addresses()? } else { Vec::new() };
-        send_netlink_batch(&self.encode(loopbacks(), &own)).map_err(|error| match error {
+        let send =
+            |shows_callers| send_netlink_batch(&self.encode(loopbacks(), &own, shows_callers));
+        let is_pod = self.plaintext_port.is_some();
+        // Only the rules for callers' addresses need the kernel module nft_ct.
+        let sent = match send(is_pod) {
+            Err(Errno::ENOENT | Errno::EOPNOTSUPP) if is_pod => send(false),
+            sent => sent,
+        };
+        sent.map_err(|error| match error {
             Errno::EPERM => io::Error::other("the NET_ADMIN capability is required"),
             Errno::ENOENT | Errno::EOPNOTSUPP | Errno::EPROTONOSUPPORT => io::Error::other(
                 "the kernel lacks required nf_tables features; Linux 5.2 or later is needed",
@@ -103,7 +112,12 @@ impl Rules {
         }
     }
 
-    fn encode(&self, loopbacks: &[IpAddr], own_addresses: &[IpAddr]) -> Vec<u8> {
+    fn encode(
+        &self,
+        loopbacks: &[IpAddr],
+        own_addresses: &[IpAddr],
+        shows_callers: bool,
+    ) -> Vec<u8> {
         let mut table = Vec::new();
         PushTableAttrs::new(&mut table).push_name(TABLE_NAME);
         let mut batch = NetlinkBatch(Vec::new());
@@ -112,6 +126,10 @@ impl Rules {
         batch.add_nftables_message(libc::NFT_MSG_NEWTABLE, NLM_F_CREATE, &table);
         batch.add_nftables_message(libc::NFT_MSG_DELTABLE, 0, &table);
         batch.add_nftables_message(libc::NFT_MSG_NEWTABLE, NLM_F_CREATE, &table);
+        batch.add_chain(OUTGOING_CHAIN, c"nat", libc::NF_INET_LOCAL_OUT, libc::NF_IP_PRI_NAT_DST);
+        if shows_callers {
+            caller_address::add_rules(&mut batch, loopbacks);
+        }
         self.redirect_outbound(&mut batch, loopbacks);
         if !self.open_ports.is_empty() {
             self.redirect_inbound(&mut batch, own_addresses);
@@ -128,7 +146,6 @@ impl Rules {
     /// Adds the rules that redirect outbound connections to the `loopbacks` address of their IP
     /// family.
     fn redirect_outbound(&self, batch: &mut NetlinkBatch, loopbacks: &[IpAddr]) {
-        batch.add_chain(OUTGOING_CHAIN, c"nat", libc::NF_INET_LOCAL_OUT, libc::NF_IP_PRI_NAT_DST);
         if self.plaintext_port.is_some() {
             // This rule lets `cni::verify` detect the rules of a pod without privileges.
             let (address, port) = (*RULES_CHECK_ADDRESS.ip(), RULES_CHECK_ADDRESS.port());
@@ -242,7 +259,7 @@ mod tests {
     fn batch_replaces_table_and_requests_one_ack() {
         let (excluded_users, open_ports) = (vec![5995], vec![20000]);
         let rules = Rules { port: 15001, excluded_users, open_ports, ..Rules::default() };
-        let batch = rules.encode(&LOOPBACK_ADDRESSES, &[]);
+        let batch = rules.encode(&LOOPBACK_ADDRESSES, &[], false);
         let (mut at, mut kinds, mut answers) = (0, Vec::new(), 0);
         while at < batch.len() {
             let header = Nlmsghdr::new_from_slice(&batch[at..at + Nlmsghdr::len()]).unwrap();

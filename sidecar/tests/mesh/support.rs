@@ -27,7 +27,7 @@ pub(crate) use self::{
     ca::{Ca, TEST_POD_ID},
     foreign::{
         start_sidecar_without_reuse, start_third_party_proxy, tls_connect, tls_echo,
-        tls_echo_with_alpn,
+        tls_echo_with_alpn, tls_handshake,
     },
     metrics::{install_metrics, sum_metric},
     network::{IpFamilyAddresses, TestNamespaces, as_user, connect_as, listen},

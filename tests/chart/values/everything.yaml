@@ -63,7 +63,7 @@ connectInject:
   consulAnnotations: false
   cluster: tokyo-1
   addK8SNamespaceSuffix: true
-  transparentProxy: {defaultEnabled: true, defaultOverwriteProbes: false}
+  transparentProxy: {defaultEnabled: true, defaultOverwriteProbes: false, defaultCallerAddress: false}
   metrics: {defaultEnableMerging: true, defaultPrometheusScrapePort: 9102, address: 127.0.0.1}
   sidecarProxy:
     resources: {requests: {cpu: 50m}, limits: {cpu: 1}}

@@ -486,6 +486,7 @@ data:
         "runAsUser": 65532,
         "startupFailureSeconds": 60,
         "transparentProxy": {
+          "callerAddress": false,
           "enabled": true,
           "overwriteProbes": false
         }
@@ -1709,7 +1710,7 @@ spec:
         team: "platform"
         tier: "1"
       annotations:
-        lictor.dev/config-checksum: 52262e10dc42e218e45518525cc1a57d65fbe5c783b09fb9b7e49479c28a6544
+        lictor.dev/config-checksum: 475166bf54fcaf8dae56b68ba87c747e6a24772f1ec659a10fe15771c03b7651
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
         prometheus.io/path: /metrics

@@ -27,7 +27,7 @@ pub(crate) const TRANSPARENT: &str = "lictor-transparent";
 pub(crate) const PLAIN_NAMESPACE: &str = "lictor-plain";
 /// Transparent namespace whose Services must behave like those of [`PLAIN_NAMESPACE`].
 pub(crate) const MESH_NAMESPACE: &str = "lictor-mesh";
-/// Transparent namespace of etcd and PostgreSQL.
+/// Transparent namespace of etcd, PostgreSQL and Redis.
 pub(crate) const PROGRAMS_NAMESPACE: &str = "lictor-programs";
 /// Transparent namespace that enforces the Pod Security level `restricted`.
 pub(crate) const RESTRICTED_NAMESPACE: &str = "lictor-restricted";

@@ -11,6 +11,7 @@
 //! - `LICTOR_REGISTRY` is the registry of the three images. The default is `localhost`.
 //! - `LICTOR_TOOLS_IMAGE` is any image with sh, wget, nc, httpd, dig and openssl.
 //! - `LICTOR_KEEP=1` keeps a failed installation.
+//! - `LICTOR_KUBERNETES_FULL=1` adds the slow steps.
 //! - `LICTOR_STEPS` names the only steps or modules to run, separated by spaces. The steps use the
 //!   installed release, and the suite removes nothing afterwards. The module `datacenters` needs a
 //!   cluster without a release instead.
@@ -60,11 +61,15 @@ fn the_mesh_works_on_a_real_cluster() {
     let cluster = Cluster::from_environment();
     if let Ok(names) = env::var("LICTOR_STEPS") {
         install::prepare_if_missing(&cluster);
-        steps::run_named_steps(&cluster, &[PHASES, PHASES_WITH_OWN_RELEASE].concat(), &names);
+        let all = [PHASES, PHASES_OF_FULL_RUN, PHASES_WITH_OWN_RELEASE].concat();
+        steps::run_named_steps(&cluster, &all, &names);
         return;
     }
     let before = install::prepare(&cluster);
     steps::run_all_phases(&cluster, PHASES);
+    if env::var_os("LICTOR_KUBERNETES_FULL").is_some() {
+        steps::run_all_phases(&cluster, PHASES_OF_FULL_RUN);
+    }
     for (description, step) in UNINSTALL_STEPS {
         steps::run_timed_step("uninstall", description, || step(&cluster, &before));
     }
@@ -174,7 +179,7 @@ const PHASES: &[Phase] = &[
         sequence![
             programs::deploy_etcd_and_postgres => "the manifests of etcd and PostgreSQL apply",
             programs::postgres_checks_the_password => "PostgreSQL refuses a wrong password",
-            programs::etcd_forms_a_cluster => "three etcd members form a cluster",
+            programs::etcd_forms_a_cluster => "etcd members with peer certificates form a cluster",
             programs::delete_namespace => "the namespace of etcd and PostgreSQL is deleted",
         ],
     ],
@@ -197,8 +202,8 @@ const PHASES: &[Phase] = &[
                 "calls follow a changed selector without failing",
             services::mesh::only_permitted_ports_are_reachable =>
                 "intentions cover every port, and private ports stay private",
-            services::mesh::caller_address_is_not_loopback =>
-                "mesh callers do not have a loopback address",
+            services::mesh::application_sees_the_callers_address =>
+                "an application sees its caller's address",
             services::mesh::job_uses_service_account_identity =>
                 "a Job calls with its application's identity and is not in DNS",
             services::mesh::prometheus_scrapes_annotated_address =>
@@ -283,6 +288,10 @@ const PHASES: &[Phase] = &[
         rights::are_used => "the release has exactly the permissions that it uses",
     ]],
 ];
+
+const PHASES_OF_FULL_RUN: &[Phase] = &[&[sequence![
+    programs::redis::sentinel_fails_over => "Sentinel finds the replicas of Redis and promotes one",
+]]];
 
 /// A step that compares the cluster with its state before the installation.
 type UninstallStep = fn(&Cluster, &Before);

@@ -1,13 +1,37 @@
-//! Runs etcd and PostgreSQL in transparent pods, with the manifests that they would have without a
-//! mesh.
+//! Runs databases in transparent pods, with the manifests that they would have without a mesh.
+
+pub(crate) mod redis;
+
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use serde_json::json;
 
 use crate::kubectl::{Cluster, PROGRAMS_NAMESPACE, TRANSPARENT_LABELS, eventually};
 
 /// Creates the etcd and PostgreSQL pods without waiting for them to become ready.
 pub(crate) fn deploy_etcd_and_postgres(cluster: &Cluster) {
     cluster.recreate_namespace(PROGRAMS_NAMESPACE, &TRANSPARENT_LABELS);
-    let applied = cluster.apply_to(PROGRAMS_NAMESPACE, include_str!("programs.yaml"));
-    applied.unwrap_or_else(|error| panic!("{error}"));
+    for manifest in [&etcd_peer_secret(), include_str!("programs.yaml")] {
+        cluster.apply_to(PROGRAMS_NAMESPACE, manifest).unwrap_or_else(|error| panic!("{error}"));
+    }
+}
+
+/// Returns a Secret with a CA, and a certificate for each etcd member.
+fn etcd_peer_secret() -> String {
+    let new_key = || KeyPair::generate().expect("a key");
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(DnType::CommonName, "etcd CA");
+    let ca = CertifiedIssuer::self_signed(params, new_key()).expect("a CA");
+    let mut files = json!({"ca.crt": ca.pem()});
+    for member in ["etcd-0", "etcd-1", "etcd-2"] {
+        let params = CertificateParams::new([format!("{member}.etcd")]).expect("a valid name");
+        let key = new_key();
+        files[format!("{member}.crt")] = params.signed_by(&key, &ca).expect("a leaf").pem().into();
+        files[format!("{member}.key")] = key.serialize_pem().into();
+    }
+    let metadata = json!({"name": "etcd-peers"});
+    json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": files})
+        .to_string()
 }
 
 /// Checks that etcd members on both nodes form a cluster. The members must connect to each other's

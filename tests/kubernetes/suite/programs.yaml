@@ -46,7 +46,7 @@ items:
               topologyKey: kubernetes.io/hostname
               whenUnsatisfiable: DoNotSchedule
               labelSelector: {matchLabels: {app: etcd}}
-          volumes: [{name: data, emptyDir: {medium: Memory}}]
+          volumes: [{name: data, emptyDir: {medium: Memory}}, {name: peers, secret: {secretName: etcd-peers}}]
           containers:
             - name: app
               image: localhost/lictor-test-programs:1
@@ -60,13 +60,18 @@ items:
                 - --data-dir=/data/etcd
                 - --listen-client-urls=http://0.0.0.0:2379
                 - --advertise-client-urls=http://$(POD).etcd:2379
-                - --listen-peer-urls=http://$(POD_IP):2380
-                - --initial-advertise-peer-urls=http://$(POD).etcd:2380
-                - --initial-cluster=etcd-0=http://etcd-0.etcd:2380,etcd-1=http://etcd-1.etcd:2380,etcd-2=http://etcd-2.etcd:2380
+                - --listen-peer-urls=https://$(POD_IP):2380
+                - --initial-advertise-peer-urls=https://$(POD).etcd:2380
+                - --initial-cluster=etcd-0=https://etcd-0.etcd:2380,etcd-1=https://etcd-1.etcd:2380,etcd-2=https://etcd-2.etcd:2380
+                # etcd rejects a peer unless the name in its certificate resolves to its source address.
+                - --peer-client-cert-auth
+                - --peer-trusted-ca-file=/peers/ca.crt
+                - --peer-cert-file=/peers/$(POD).crt
+                - --peer-key-file=/peers/$(POD).key
               ports: [{name: client, containerPort: 2379}, {name: peer, containerPort: 2380}]
               # /health succeeds only if the member can reach a quorum.
               readinessProbe: {httpGet: {path: /health, port: client}, periodSeconds: 1, timeoutSeconds: 3}
-              volumeMounts: [{name: data, mountPath: /data}]
+              volumeMounts: [{name: data, mountPath: /data}, {name: peers, mountPath: /peers}]
 
   - apiVersion: v1
     kind: Service

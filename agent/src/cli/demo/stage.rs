@@ -222,6 +222,7 @@ impl DemoMesh {
             upstreams: Upstreams::Fixed(Vec::new()),
             public_listener: None,
             gateway_health_listener: None,
+            hides_caller_address: false,
             local_app: None,
             admin: None,
             metrics: None,

@@ -328,3 +328,25 @@ fn keeps_prometheus_annotations_unless_merging() {
     assert_eq!(merge, "http://127.0.0.1:9113/metrics");
     assert!(merged.annotations.contains(&("prometheus.io/port".to_owned(), "20200".to_owned())));
 }
+
+#[test]
+fn annotation_overrides_the_charts_choice_of_the_caller_address() {
+    for (of_chart, of_pod, is_hidden) in [
+        (true, None, false),
+        (true, Some("false"), true),
+        (false, None, true),
+        (false, Some("true"), false),
+    ] {
+        let mut config = Config::for_tests();
+        let transparent = &mut config.sidecar.transparent_proxy;
+        (transparent.enabled, transparent.caller_address) = (true, of_chart);
+        let annotation = of_pod.map(|value| (CALLER_ADDRESS_ANNOTATION, value));
+        let sidecar = inject_with_config(annotation.as_slice(), &config).unwrap();
+        assert_eq!(env_value(&sidecar, ENV_HIDE_CALLER_ADDRESS).is_some(), is_hidden);
+    }
+    let warnings = inject(&[(CALLER_ADDRESS_ANNOTATION, "true")]).unwrap().warnings;
+    assert_eq!(
+        warnings,
+        ["transparent-proxy-caller-address has no effect without transparent-proxy"]
+    );
+}

@@ -13,8 +13,8 @@ use netlink_bindings::{
     builtin::Nlmsghdr,
     consts::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_REQUEST},
     nftables::{
-        CmpOps, MetaKeys, PayloadBase, PushChainAttrs, PushExprListAttrs, PushRuleAttrs, Registers,
-        RejectTypes, VerdictCode,
+        CmpOps, CtDirection, CtKeys, MetaKeys, PayloadBase, PushChainAttrs, PushExprListAttrs,
+        PushRuleAttrs, Registers, RejectTypes, VerdictCode,
     },
     traits::Pusher as _,
     utils::{align, parse_i32},
@@ -100,6 +100,8 @@ pub(super) type RuleExpression = Vec<u8>;
 
 /// The nf_tables register into which a rule loads a packet field before comparing it.
 const COMPARISON_REGISTER: u32 = Registers::Reg1 as u32;
+const ADDRESS_REGISTER: u32 = Registers::Reg1 as u32;
+const PORT_REGISTER: u32 = Registers::Reg2 as u32;
 
 /// Matches packet metadata.
 pub(super) fn match_meta(key: MetaKeys, op: CmpOps, value: &[u8]) -> RuleExpression {
@@ -118,19 +120,32 @@ fn match_header(
     op: CmpOps,
     value: &[u8],
 ) -> RuleExpression {
-    let (mut part, length) = (Vec::new(), value.len() as u32);
-    let loaded = PushExprListAttrs::new(&mut part).nested_elem().nested_data_payload();
-    loaded
-        .push_dreg(COMPARISON_REGISTER)
-        .push_base(header as u32)
-        .push_offset(offset)
-        .push_len(length);
-    let masked = PushExprListAttrs::new(&mut part).nested_elem().nested_data_bitwise();
-    let masked =
-        masked.push_sreg(COMPARISON_REGISTER).push_dreg(COMPARISON_REGISTER).push_len(length);
-    let masked = masked.nested_mask().push_value(mask).end_nested();
-    masked.nested_xor().push_value(&vec![0; mask.len()]);
+    let mut part = load_header(COMPARISON_REGISTER, header, offset, mask, &vec![0; mask.len()]);
     push_comparison(&mut part, op, value);
+    part
+}
+
+/// Loads `field & mask ^ xor`, where `field` is at `offset` in a packet header.
+fn load_header(
+    register: u32,
+    header: PayloadBase,
+    offset: u32,
+    mask: &[u8],
+    xor: &[u8],
+) -> RuleExpression {
+    let (mut part, length) = (Vec::new(), mask.len() as u32);
+    let loaded = PushExprListAttrs::new(&mut part).nested_elem().nested_data_payload();
+    loaded.push_dreg(register).push_base(header as u32).push_offset(offset).push_len(length);
+    let masked = PushExprListAttrs::new(&mut part).nested_elem().nested_data_bitwise();
+    let masked = masked.push_sreg(register).push_dreg(register).push_len(length);
+    masked.nested_mask().push_value(mask).end_nested().nested_xor().push_value(xor);
+    part
+}
+
+fn load_value(register: u32, value: &[u8]) -> RuleExpression {
+    let mut part = Vec::new();
+    let loaded = PushExprListAttrs::new(&mut part).nested_elem().nested_data_immediate();
+    loaded.push_dreg(register).nested_data().push_value(value);
     part
 }
 
@@ -182,16 +197,47 @@ pub(super) fn reject_with_tcp_reset() -> RuleExpression {
 
 /// Rewrites the destination (DNAT). Packets of the other IP family are not affected.
 pub(super) fn dnat(to: SocketAddr) -> RuleExpression {
-    let mut part = Vec::new();
     let (family, _, octets) = destination_field(to.ip());
-    let (address, port) = (Registers::Reg1 as u32, Registers::Reg2 as u32);
-    for (register, value) in [(address, &octets[..]), (port, &to.port().to_be_bytes())] {
-        let loaded = PushExprListAttrs::new(&mut part).nested_elem().nested_data_immediate();
-        loaded.push_dreg(register).nested_data().push_value(value);
-    }
-    let led = PushExprListAttrs::new(&mut part).nested_elem().nested_data_nat();
-    let led = led.push_type(libc::NFT_NAT_DNAT as u32).push_family(family as u32);
-    led.push_reg_addr_min(address).push_reg_proto_min(port);
+    let port = load_value(PORT_REGISTER, &to.port().to_be_bytes());
+    [load_value(ADDRESS_REGISTER, &octets), port, nat(libc::NFT_NAT_DNAT, family)].concat()
+}
+
+/// Sends the packets of one IP family to their source address, and XORs their destination port.
+pub(super) fn dnat_to_source(family_of: IpAddr, port_xor: u16) -> RuleExpression {
+    let (family, offset, octets) = destination_field(family_of);
+    // In both families, the source address directly precedes the destination address.
+    let offset = offset - octets.len() as u32;
+    let [ones, zeros] = [0xff, 0].map(|byte| vec![byte; octets.len()]);
+    let address = load_header(ADDRESS_REGISTER, PayloadBase::NetworkHeader, offset, &ones, &zeros);
+    let xor = port_xor.to_be_bytes();
+    let port = load_header(PORT_REGISTER, PayloadBase::TransportHeader, 2, &[0xff; 2], &xor);
+    [address, port, nat(libc::NFT_NAT_DNAT, family)].concat()
+}
+
+/// Rewrites the source address (SNAT) in the family of `to`.
+pub(super) fn snat(to: IpAddr) -> RuleExpression {
+    let (family, _, octets) = destination_field(to);
+    [load_value(ADDRESS_REGISTER, &octets), nat(libc::NFT_NAT_SNAT, family)].concat()
+}
+
+/// Rewrites the source address in one IP family to the destination address before DNAT.
+pub(super) fn snat_to_original_destination(family_of: IpAddr) -> RuleExpression {
+    let (mut part, (family, ..)) = (Vec::new(), destination_field(family_of));
+    let key = if family_of.is_ipv4() { CtKeys::DstIp } else { CtKeys::DstIp6 };
+    let loaded = PushExprListAttrs::new(&mut part).nested_elem().nested_data_ct();
+    let loaded = loaded.push_dreg(ADDRESS_REGISTER).push_key(key as u32);
+    loaded.push_direction(CtDirection::Original as u8);
+    [part, nat(libc::NFT_NAT_SNAT, family)].concat()
+}
+
+/// Translates to the address in its register. DNAT also sets the port.
+fn nat(kind: i32, family: i32) -> RuleExpression {
+    let mut part = Vec::new();
+    let nat = PushExprListAttrs::new(&mut part).nested_elem().nested_data_nat();
+    let nat = nat.push_type(kind as u32).push_family(family as u32);
+    let nat = nat.push_reg_addr_min(ADDRESS_REGISTER);
+    // The drop completes the nested attributes.
+    drop(if kind == libc::NFT_NAT_DNAT { nat.push_reg_proto_min(PORT_REGISTER) } else { nat });
     part
 }
 

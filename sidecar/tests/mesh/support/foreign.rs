@@ -63,6 +63,14 @@ pub(crate) async fn tls_connect(
     certificate: Option<(String, String)>,
     protocols: &[&str],
 ) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
+    tls_handshake(TcpStream::connect(public).await?, certificate, protocols).await
+}
+
+pub(crate) async fn tls_handshake(
+    tcp: TcpStream,
+    certificate: Option<(String, String)>,
+    protocols: &[&str],
+) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -73,7 +81,7 @@ pub(crate) async fn tls_connect(
         Some((chain, key)) => builder.with_client_auth_cert(chain, key).unwrap(),
     };
     tls.alpn_protocols = alpn_names(protocols);
-    let tcp = TcpStream::connect(public).await?;
+    let public = tcp.peer_addr()?;
     TlsConnector::from(Arc::new(tls)).connect(ServerName::IpAddress(public.ip().into()), tcp).await
 }
 

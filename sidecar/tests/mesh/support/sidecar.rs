@@ -40,6 +40,7 @@ pub(crate) fn config(server: SocketAddr, service: &str) -> Config {
         upstreams: Upstreams::Fixed(vec![]),
         public_listener: None,
         gateway_health_listener: None,
+        hides_caller_address: false,
         local_app: None,
         admin: None,
         metrics: None,

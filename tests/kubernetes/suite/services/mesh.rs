@@ -54,13 +54,13 @@ pub(crate) fn only_permitted_ports_are_reachable(cluster: &Cluster) {
     assert_expected_responses(cluster, &[MESH_NAMESPACE], PORT_ACCESS_CASES);
 }
 
-/// Programs often trust loopback addresses, so mesh callers must not appear to have one.
-pub(crate) fn caller_address_is_not_loopback(cluster: &Cluster) {
+pub(crate) fn application_sees_the_callers_address(cluster: &Cluster) {
     let line = "timeout 5 wget -qO- http://green-close/cgi-bin/source";
     let source =
         eventually("the application responds", 30, || cluster.exec(MESH_NAMESPACE, "buyer", line));
     let address: IpAddr = source.trim_matches(['[', ']']).parse().expect(&source);
-    assert!(!address.to_canonical().is_loopback(), "the application sees {source}");
+    let get = ["-n", MESH_NAMESPACE, "get", "pod/buyer", "-o", "jsonpath={.status.podIP}"];
+    assert_eq!(address.to_canonical().to_string(), cluster.kubectl(&get));
 }
 
 /// Callers without a sidecar reach a transparent pod only while its service is permissive.
