@@ -116,6 +116,8 @@ impl UpstreamCluster<'_> {
             // In panic mode, Envoy would use the ejected endpoints.
             common_lb_config: Some(CommonLbConfig {
                 healthy_panic_threshold: Some(Percent { value: 0.0 }),
+                // Otherwise an endpoint that is ejected again gets calls for another second.
+                update_merge_window: duration(Duration::ZERO),
                 ..CommonLbConfig::default()
             }),
             circuit_breakers: circuit_breakers(Some(limits)),

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::rig::{
     application::Application,
+    client::Client,
     mesh::{CALLER, Mesh, Pair, run_checks},
 };
 
@@ -43,18 +44,26 @@ fn envoy_retries_a_refused_connection_at_another_instance() {
         pair.mesh.sidecar_process("api-2").kill();
         // A request can cross the close of a pooled connection.
         pair.client.wait_for_outcome("GET /", "api-1");
-        let client = pair.client;
-        // Concurrent calls take each other's turns in the round robin.
-        thread::scope(|scope| {
-            for _ in 0..4 {
-                scope.spawn(|| {
-                    for _ in 0..20 {
-                        assert_eq!(client.outcome("POST /", &[]), "api-1", "{protocol}");
-                    }
-                });
-            }
+        let (client, admin) = (pair.client, pair.mesh.admin_of(CALLER));
+        // TCP relies on ejections, so its calls must span the end of one.
+        let counter =
+            if protocol == "tcp" { "ejections_enforced_total" } else { "rq_retry_success" };
+        eventually(counter, || {
+            assert_concurrent_calls_reach(client, "api-1");
+            let line = admin.outcome(&format!("GET /stats?filter=cluster.api.*{counter}"), &[]);
+            line.split_whitespace().last()?.parse::<u32>().ok().filter(|count| *count >= 3)
         });
     }
+}
+
+/// Concurrent calls take each other's turns in the round robin.
+fn assert_concurrent_calls_reach(client: Client, instance: &str) {
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope
+                .spawn(|| (0..5).for_each(|_| assert_eq!(client.outcome("POST /", &[]), instance)));
+        }
+    });
 }
 
 fn route_changes_fail_no_request(pair: &Pair) {
