@@ -5,10 +5,10 @@ use super::{
     model::{Access, Fault, Mode, Model, Resolver},
     operations::Operation::{self, *},
     sequence::generate,
-    topology::{Node, Part},
+    topology::{Flow, Instance, Node, Part},
 };
 
-pub(super) const FIXED_SEEDS: [u64; 2] = [1542, 2265];
+pub(super) const FIXED_SEEDS: [u64; 2] = [1542, 3707];
 pub(super) const OPERATIONS_PER_SEED: usize = 16;
 
 /// An operation, and the state after it.
@@ -29,7 +29,7 @@ const COMBINATIONS: [&[Combination]; 2] = [
     &[
         |it, model| {
             model.config.mode == Mode::Remote
-                && matches!(it, SetMaintenance(instance, true) if !instance.is_external())
+                && matches!(it, SetMaintenance(instance, true) if gateway_must_avoid(instance, model))
         },
         |_, model| has_failover(model) && model.wan_round_trip_ms >= 180,
         |it, model| has_failover(model) && it == Break(Part::ProxyWan, Fault::CutOff),
@@ -37,6 +37,19 @@ const COMBINATIONS: [&[Combination]; 2] = [
         |it, _| matches!(it, Restart(_)),
     ],
 ];
+
+/// Returns whether calls from the other datacenter continue, and would otherwise reach `instance`.
+fn gateway_must_avoid(instance: Instance, model: &Model) -> bool {
+    let mut healthy = model.clone();
+    healthy.in_maintenance.remove(&instance);
+    let is_affected = |flow: Flow| {
+        flow.caller.dc() != instance.dc()
+            && healthy.expect(flow).instances.contains(&instance)
+            && model.expect(flow).instances.iter().any(|it| it.dc() == instance.dc())
+            && model.expect(flow).skipped_targets == 0
+    };
+    model.faults.is_empty() && !instance.is_external() && Flow::all().into_iter().any(is_affected)
+}
 
 fn has_failover(model: &Model) -> bool {
     model.config.resolvers.values().any(|resolver| *resolver == Resolver::FailoverToOtherDc)
