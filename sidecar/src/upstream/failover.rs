@@ -226,6 +226,7 @@ impl<'a> Failover<'a> {
         attempts.retain(|attempt| attempt.began < winner.began && attempt.is_late(Instant::now()));
         for attempt in attempts {
             self.eject(attempt, "no response before another instance connected");
+            probe::after_lost_race(self.cluster, &attempt.instance, self.timeouts);
         }
     }
 

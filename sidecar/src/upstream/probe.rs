@@ -1,6 +1,7 @@
 //! Tests in the background whether an instance responds, so that calls need not wait for it.
 //!
-//! A probe is a TCP and TLS handshake without a request. Only instances with a backup are probed.
+//! A probe is a TCP and TLS handshake without a request. It marks an instance as silent only if a
+//! backup can take the calls.
 //!
 //! INVARIANT: an instance that awaits a probe has exactly one task.
 
@@ -40,6 +41,18 @@ pub(super) fn after_drop(handle: &ClusterHandle, instance: &Arc<Instance>, timeo
     }
 }
 
+/// Measures the connect time of an instance whose attempt was overtaken. A distant instance would
+/// otherwise lose every race against the pooled connections of the others.
+pub(super) fn after_lost_race(
+    handle: &ClusterHandle,
+    instance: &Arc<Instance>,
+    timeouts: Timeouts,
+) {
+    if !instance.is_plaintext() {
+        spawn(handle, instance, timeouts);
+    }
+}
+
 /// Probes more primary instances, because each call can try only a few.
 pub(super) fn untried_instances(handle: &ClusterHandle, timeouts: Timeouts) {
     let Some(cluster) = handle.current() else { return };
@@ -56,18 +69,25 @@ fn spawn(handle: &ClusterHandle, instance: &Arc<Instance>, timeouts: Timeouts) {
     if instance.is_probed.swap(true, SeqCst) {
         return;
     }
-    let probing = probe_while_silent(Arc::clone(&handle.state), Arc::downgrade(instance), timeouts);
+    let (state, has_backup) = (Arc::clone(&handle.state), has_backup(handle, instance));
+    let probing = probe_while_silent(state, Arc::downgrade(instance), timeouts, has_backup);
     let shutdown = handle.tasks.shutdown().clone();
     handle.tasks.spawn_transient("endpoint probe", async move {
         shutdown.run_until_cancelled(Box::pin(probing)).await;
     });
 }
 
-async fn probe_while_silent(state: Arc<State>, instance: Weak<Instance>, timeouts: Timeouts) {
+async fn probe_while_silent(
+    state: Arc<State>,
+    instance: Weak<Instance>,
+    timeouts: Timeouts,
+    has_backup: bool,
+) {
     while let Some(instance) = instance.upgrade() {
         let began = Instant::now();
         let has_failed = fails(&state, &instance, timeouts).await;
-        if !record_result(&instance, began, has_failed, timeouts) {
+        let is_silent = has_backup && timeouts.is_timeout(began.elapsed());
+        if !record_result(&instance, began, has_failed, is_silent) {
             return;
         }
         sleep(PROBE_PAUSE).await;
@@ -81,16 +101,11 @@ async fn fails(state: &State, instance: &Arc<Instance>, timeouts: Timeouts) -> b
 }
 
 /// Returns whether the instance needs another probe.
-fn record_result(
-    instance: &Instance,
-    began: Instant,
-    has_failed: bool,
-    timeouts: Timeouts,
-) -> bool {
+fn record_result(instance: &Instance, began: Instant, has_failed: bool, is_silent: bool) -> bool {
     let mut health = instance.health();
     if !has_failed {
         health.record_probe_response();
-    } else if !health.awaits_probe() && timeouts.is_timeout(began.elapsed()) {
+    } else if is_silent && !health.awaits_probe() {
         // Further probes do not extend the ejection, so traffic returns promptly.
         health.fail(began, Instant::now());
         health.record_timeout();

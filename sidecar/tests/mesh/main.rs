@@ -9,6 +9,7 @@ mod cni;
 mod control_plane;
 mod datacenters;
 mod destinations;
+mod distant_instances;
 mod endpoints;
 mod expose;
 mod failover;
