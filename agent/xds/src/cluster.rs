@@ -49,9 +49,9 @@ const DEFAULT_LIMIT: u32 = 10_000;
 const MIN_CONCURRENT_RETRIES: u32 = 10;
 /// Interval at which Envoy restores endpoints whose ejection has ended.
 const EJECTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The defaults of lictor's sidecar for connection failures.
-const MIN_TCP_EJECTION_TIME: Duration = Duration::from_secs(1);
-const MAX_TCP_EJECTION_TIME: Duration = Duration::from_secs(60);
+/// Outlasts the retries of one call. It does not grow, because Envoy cannot see that an ejected
+/// endpoint has recovered.
+const TCP_EJECTION_TIME: Duration = Duration::from_millis(500);
 /// How long Envoy reuses an HTTP connection through a mesh gateway. The gateway may have selected
 /// its instance just before it learned of a change.
 const GATEWAY_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
@@ -113,9 +113,11 @@ impl UpstreamCluster<'_> {
             transport_socket_matches,
             lb_policy: policy.into(),
             lb_config,
-            // In panic mode, Envoy would use the ejected endpoints.
             common_lb_config: Some(CommonLbConfig {
-                healthy_panic_threshold: Some(Percent { value: 0.0 }),
+                // Any positive value makes Envoy use all endpoints once all are ejected.
+                healthy_panic_threshold: Some(Percent {
+                    value: if self.ejects_for_retries() { 1.0 } else { 0.0 },
+                }),
                 // Otherwise an endpoint that is ejected again gets calls for another second.
                 update_merge_window: duration(Duration::ZERO),
                 ..CommonLbConfig::default()
@@ -127,22 +129,23 @@ impl UpstreamCluster<'_> {
     }
 
     /// Envoy retries a TCP connection at any endpoint, so only an ejection avoids the failed one.
-    /// For HTTP, these defaults would also apply to server errors.
+    /// For HTTP, a single server error would eject an endpoint too.
+    fn ejects_for_retries(&self) -> bool {
+        self.protocol == Protocol::Tcp && self.upstream.settings.limits.outlier_detection.is_none()
+    }
+
     fn outlier_detection(&self) -> envoy::OutlierDetection {
-        let limits = &self.upstream.settings.limits;
-        let configured = outlier_detection(limits);
-        if self.protocol != Protocol::Tcp || limits.outlier_detection.is_some() {
+        let configured = outlier_detection(&self.upstream.settings.limits);
+        if !self.ejects_for_retries() {
             return configured;
         }
-        let Cluster { endpoints, backup_endpoints, .. } = self.cluster;
         envoy::OutlierDetection {
             consecutive_5xx: number(1),
-            base_ejection_time: duration(MIN_TCP_EJECTION_TIME),
-            max_ejection_time: duration(MAX_TCP_EJECTION_TIME),
-            max_ejection_percent: number(half_of_primaries(
-                endpoints.len(),
-                backup_endpoints.len(),
-            )),
+            base_ejection_time: duration(TCP_EJECTION_TIME),
+            max_ejection_time: duration(TCP_EJECTION_TIME),
+            interval: duration(TCP_EJECTION_TIME),
+            // With a lower limit, a recovered endpoint could take the place of a failed one.
+            max_ejection_percent: number(100),
             ..configured
         }
     }
@@ -279,12 +282,6 @@ fn outlier_detection(limits: &ClusterLimits) -> envoy::OutlierDetection {
     }
 }
 
-/// Returns a percentage of all endpoints. Ejecting every primary endpoint would keep calls at the
-/// failover target after the primary has recovered.
-fn half_of_primaries(primaries: usize, backups: usize) -> u32 {
-    if backups == 0 { 50 } else { (primaries / 2 * 100).div_ceil(primaries + backups) as u32 }
-}
-
 fn load_balancer(balancer: v1::LoadBalancer) -> (LbPolicy, Option<LbConfig>) {
     let size = |value: u64| (value > 0).then_some(UInt64Value { value });
     match balancer.policy() {
@@ -304,23 +301,6 @@ fn load_balancer(balancer: v1::LoadBalancer) -> (LbPolicy, Option<LbConfig>) {
                 ..RingHashLbConfig::default()
             };
             (LbPolicy::RingHash, Some(LbConfig::RingHashLbConfig(config)))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ejections_leave_half_of_the_primary_endpoints() {
-        for (primaries, backups) in [(1, 0), (1, 1), (1, 9), (2, 0), (2, 1), (3, 3), (20, 7)] {
-            let percent = half_of_primaries(primaries, backups) as usize;
-            assert_eq!(
-                (primaries + backups) * percent / 100,
-                primaries / 2,
-                "{primaries} {backups}"
-            );
         }
     }
 }

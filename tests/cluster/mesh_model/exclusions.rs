@@ -61,7 +61,7 @@ const EXCLUSIONS: &[Exclusion] = &[
         }),
     },
     Exclusion {
-        reason: "Envoy does not eject a silent endpoint that passes its health checks",
+        reason: "Envoy has no parallel attempts, so calls wait for a silent endpoint that passes its checks",
         scope: Scope::Routing(|model, flow, expected| {
             let is_silent = |part| model.faults.get(part).is_some_and(|it| *it != Fault::Killed);
             flow.caller == Caller::EnvoyShop && expected.parts.iter().any(is_silent)

@@ -56,6 +56,25 @@ fn envoy_retries_a_refused_connection_at_another_instance() {
     }
 }
 
+#[test]
+#[ignore = "needs pip3 and a download of Envoy"]
+fn envoy_follows_a_rolling_restart_that_health_checks_miss() {
+    let mut mesh = Mesh::start("tcp");
+    let [first, _second] = ["api-1", "api-2"].map(|id| mesh.start_instance("api", id));
+    mesh.envoy = Some(tools::envoy());
+    let mut pair = Pair::with_application(mesh, first);
+    pair.mesh.sidecar_process("api-2").kill();
+    let admin = pair.mesh.admin_of(CALLER);
+    eventually("repeated ejections", || {
+        assert_eq!(pair.client.outcome("GET /", &[]), "api-1");
+        let line = admin.outcome("GET /stats?filter=cluster.api.*ejections_enforced_total", &[]);
+        line.split_whitespace().last()?.parse::<u32>().ok().filter(|count| *count >= 3)
+    });
+    pair.mesh.restart_sidecar("api-2");
+    pair.mesh.sidecar_process("api-1").kill();
+    (0..10).for_each(|_| assert_eq!(pair.client.outcome("GET /", &[]), "api-2"));
+}
+
 /// Concurrent calls take each other's turns in the round robin.
 fn assert_concurrent_calls_reach(client: Client, instance: &str) {
     thread::scope(|scope| {

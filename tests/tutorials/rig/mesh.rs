@@ -26,6 +26,7 @@ pub(crate) use run_checks;
 pub(crate) struct Mesh {
     sidecars: Vec<(String, Process)>,
     admins: BTreeMap<String, Client>,
+    commands: BTreeMap<String, Command>,
     /// If set, the next sidecars run this Envoy.
     pub(crate) envoy: Option<PathBuf>,
     /// The port of the calling sidecar's metrics.
@@ -47,7 +48,14 @@ impl Mesh {
 
     pub(crate) fn with_agent(agent: Agent) -> Self {
         let (sidecars, admins) = Default::default();
-        Self { sidecars, admins, envoy: None, metrics_port: ports::free(), agent }
+        Self {
+            sidecars,
+            admins,
+            commands: BTreeMap::new(),
+            envoy: None,
+            metrics_port: ports::free(),
+            agent,
+        }
     }
 
     /// Writes a config entry, and returns `true` or the error message.
@@ -164,6 +172,14 @@ impl Mesh {
         admin.wait_until_ready(&format!("the sidecar of {id}"));
         self.sidecars.push((id.to_owned(), process));
         self.admins.insert(id.to_owned(), admin);
+        self.commands.insert(id.to_owned(), command);
+    }
+
+    /// Starts a killed sidecar with its former ports.
+    pub(crate) fn restart_sidecar(&mut self, id: &str) {
+        let log = self.agent.dir().join(format!("{id}-restarted.log"));
+        *self.sidecar_process(id) = Process::start(self.commands.get_mut(id).unwrap(), &log);
+        self.admin_of(id).wait_until_ready(&format!("the sidecar of {id}"));
     }
 
     pub(crate) fn admin_of(&self, id: &str) -> Client {
