@@ -53,6 +53,8 @@ pub(crate) struct ConnectionFailure {
     pub(crate) service: String,
     /// Address of the other sidecar, or empty.
     pub(crate) peer: String,
+    /// Empty for the sidecar's own datacenter. Status reports and older sidecars omit it.
+    pub(crate) peer_datacenter: Option<String>,
     /// SPIFFE ID of the other sidecar, or empty.
     pub(crate) identity: String,
     pub(crate) result: String,

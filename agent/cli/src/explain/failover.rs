@@ -13,7 +13,13 @@ pub(super) fn of_split<'a>(
     split: &ExplainedSplit,
 ) -> Option<&'a ConnectionFailure> {
     let active = split.active().filter(|_| split.targets.len() > 1)?;
-    reports(facts).find(|it| it.service.eq_ignore_ascii_case(&active.service))
+    reports(facts).find(|it| {
+        it.service.eq_ignore_ascii_case(&active.service)
+            && it
+                .peer_datacenter
+                .as_ref()
+                .is_none_or(|dc| dc.eq_ignore_ascii_case(&active.datacenter))
+    })
 }
 
 pub(super) fn of_destination(facts: &ExplainFacts) -> Option<&ConnectionFailure> {

@@ -304,8 +304,8 @@ fn describe_order(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
     let usable = others.map(|(_, target)| target).filter(|target| target.healthy != Some(0));
     // The last known endpoints of an unreachable datacenter come after all other targets.
     let next = usable.min_by_key(|target| !target.problem.is_empty());
-    let returns_home = !active.is_local() && next.is_some_and(ExplainedTarget::is_local);
-    let place = if returns_home { " in this datacenter" } else { "" };
+    let fails_over_to_local = !active.is_local() && next.is_some_and(ExplainedTarget::is_local);
+    let place = if fails_over_to_local { " in this datacenter" } else { "" };
     let next = next.map_or_else(|| "no healthy target".to_owned(), target_name);
     let active = target_name(active);
     match has_failed_over {

@@ -78,12 +78,18 @@ fn linked_destination_needs_no_registration_or_sidecar() {
 #[test]
 fn recent_failover_replaces_the_preferred_path() {
     // A redirect leads from db to pg.
-    for (service, age, is_shown) in [("pg", 5, true), ("pg", 90, false), ("other", 5, false)] {
+    for (service, datacenter, age, is_shown) in [
+        ("pg", "", 5, true),
+        ("pg", "", 90, false),
+        ("pg", "dc2", 5, false),
+        ("other", "", 5, false),
+    ] {
         let mut facts = healthy_facts();
         let targets = json!([linked(json!({"Service": "pg"})), {"Service": "copy", "Healthy": 1}]);
         route_to(&mut facts, &json!([allowed_split(100, &targets)]));
         facts.reported = from_json(json!([{"TimestampSeconds": NOW - age, "Side": "outbound",
-            "Service": service, "Result": "failed_over", "Error": "refused"}]));
+            "Service": service, "PeerDatacenter": datacenter, "Result": "failed_over",
+            "Error": "refused"}]));
         let findings = evaluate_facts(&facts);
         for text in ["failed over: refused", "pg is preferred, but recent calls went to copy"] {
             let verdict = findings.iter().find(|it| it.text.ends_with(text)).map(|it| it.verdict);
