@@ -300,9 +300,8 @@ impl Inbound {
         self.count_connection(record, &client.id, failed.class);
         let refusal = match failed.class {
             Class::Denied | Class::ExternalDenied | Class::ExternalFailed => Some(Answer::Denied),
-            Class::DialFailed | Class::NotReady | Class::TooMany | Class::MemoryPressure => {
-                Some(Answer::NoApplication)
-            }
+            Class::DialFailed | Class::NotReady => Some(Answer::NoApplication),
+            Class::TooMany | Class::MemoryPressure => Some(Answer::Overloaded),
             _ => None,
         };
         if let Some(refusal) = refusal.filter(|_| client.opened.is_some()) {

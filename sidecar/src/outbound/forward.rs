@@ -118,9 +118,11 @@ impl Forwarding<'_> {
             match sent {
                 Ok(response) if response.headers().contains_key(UNREACHED) => {
                     let reason = response.headers().get(REASON).and_then(|it| it.to_str().ok());
+                    let is_down = reason.is_none_or(|it| it == Class::DialFailed.as_str());
+                    let class = if is_down { Class::DialFailed } else { Class::TooMany };
                     let reason =
                         format!("the request was not delivered ({})", reason.unwrap_or_default());
-                    failover.record_failure(&attempt, Class::DialFailed, &reason);
+                    failover.record_failure(&attempt, class, &reason);
                     response.into_body().discard();
                 }
                 Ok(response) => {
@@ -264,6 +266,7 @@ impl Dialer<'_> {
             match answer.map_err(connection::Error::Handshake)? {
                 Frame::Answer(Answer::Ok) => {}
                 Frame::Answer(Answer::Denied) => return Err(connection::Error::Denied),
+                Frame::Answer(Answer::Overloaded) => return Err(connection::Error::Overloaded),
                 _ => return Err(connection::Error::NoApplication),
             }
         }

@@ -21,7 +21,7 @@ use crate::{
         frame::{Answer, Frame, Stream, TargetPort},
         handshake::{self, FirstFrameReader},
     },
-    upstream::{OpenError, StreamOpener, cluster::Instance, pool::Connection},
+    upstream::{OpenError, StreamOpener, cluster::Instance, connection, pool::Connection},
 };
 
 const MAX_EARLY_DATA_BYTES: usize = 16 * 1024;
@@ -175,6 +175,10 @@ fn check_response(answer: io::Result<Frame>, sent_early_data: bool) -> Result<()
         // sent a response that the client should still read.
         Ok(Frame::Answer(Answer::Ok)) => return Ok(()),
         Ok(Frame::Answer(Answer::Denied)) => return Err(OpenError::Denied),
+        Ok(Frame::Answer(Answer::Overloaded)) => {
+            let error = connection::Error::Overloaded;
+            return Err(OpenError::Unopened(Outcome::because(error.class(), error)));
+        }
         Ok(_) => {
             let reason = "the destination's application is not accepting connections";
             return Err(OpenError::Unopened(Outcome::because(Class::DialFailed, reason)));

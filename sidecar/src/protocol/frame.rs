@@ -17,6 +17,8 @@ const HEADER_BYTES: usize = 4;
 const REQUIRED_PORT_FLAG: u8 = 2;
 /// The byte after the target port of a [`Stream::Http`].
 const HTTP_MARKER: u8 = 1;
+/// The byte after the status of an [`Answer::Overloaded`].
+const OVERLOAD_MARKER: u8 = 1;
 
 /// A control message of the sidecar protocol `mesh/1`. The first byte of its body is the numeric
 /// value of the contained [`Stream`] or [`Answer`].
@@ -69,6 +71,8 @@ pub enum Answer {
     NoApplication = 2,
     /// The server does not support the stream type.
     Unsupported = 3,
+    /// This instance has reached a limit. Older clients read this as [`Self::NoApplication`].
+    Overloaded,
 }
 
 /// The result of decoding a possibly incomplete frame.
@@ -120,6 +124,9 @@ impl Frame {
                 (1, stream as u8 | REQUIRED_PORT_FLAG, Some(port))
             }
             Self::Open(stream, port) => (1, stream as u8, port.number()),
+            Self::Answer(Answer::Overloaded) => {
+                return vec![VERSION, 2, 0, 2, Answer::NoApplication as u8, OVERLOAD_MARKER];
+            }
             Self::Answer(answer) => (2, answer as u8, None),
         };
         match port.map(u16::to_be_bytes) {
@@ -150,6 +157,9 @@ pub fn decode(bytes: &[u8]) -> Result<Decoded, Invalid> {
         (1, code) => decode_open(code, &body[1..length]),
         (2, 0) => Frame::Answer(Answer::Ok),
         (2, 1) => Frame::Answer(Answer::Denied),
+        (2, 2) if body[..length].get(1) == Some(&OVERLOAD_MARKER) => {
+            Frame::Answer(Answer::Overloaded)
+        }
         (2, 2) => Frame::Answer(Answer::NoApplication),
         (2, _) => Frame::Answer(Answer::Unsupported),
         (kind, _) => return Err(Invalid::Kind(kind)),
@@ -180,6 +190,13 @@ mod tests {
     fn http_stream_extends_a_single_stream() {
         let frame = Frame::Open(Stream::Http, TargetPort::Required(80));
         assert_eq!(frame.encode(), [1, 1, 0, 4, 2, 0, 80, 1]);
+        assert_eq!(decode(&frame.encode()), Ok(Decoded::Frame(frame)));
+    }
+
+    #[test]
+    fn overload_extends_the_status_of_an_unreachable_application() {
+        let frame = Frame::Answer(Answer::Overloaded);
+        assert_eq!(frame.encode(), [1, 2, 0, 2, 2, 1]);
         assert_eq!(decode(&frame.encode()), Ok(Decoded::Frame(frame)));
     }
 

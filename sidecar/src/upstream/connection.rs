@@ -106,6 +106,8 @@ pub(crate) enum Error {
     Denied,
     #[error("the destination's application is not accepting connections")]
     NoApplication,
+    #[error("the destination has reached its connection or memory limit")]
+    Overloaded,
     #[error("failed to start HTTP")]
     Http(#[from] io::Error),
 }
@@ -125,6 +127,7 @@ impl Error {
             Self::HelloRefused => Class::Reset,
             Self::Denied => Class::Denied,
             Self::NoApplication => Class::DialFailed,
+            Self::Overloaded => Class::TooMany,
         }
     }
 

@@ -226,7 +226,7 @@ impl<'a> Failover<'a> {
         attempts.retain(|attempt| attempt.began < winner.began && attempt.is_late(Instant::now()));
         for attempt in attempts {
             self.eject(attempt, "no response before another instance connected");
-            probe::after_lost_race(self.cluster, &attempt.instance, self.timeouts);
+            probe::after_overtaking(self.cluster, &attempt.instance, self.timeouts);
         }
     }
 
@@ -235,8 +235,12 @@ impl<'a> Failover<'a> {
         self.tried.retain(|other| !Arc::ptr_eq(other, &attempt.instance));
     }
 
+    /// [`Class::TooMany`] means that the instance is overloaded. Its mesh gateway gets no retries,
+    /// because their handshakes would add to the load.
     pub(crate) fn record_failure(&mut self, attempt: &Attempt, class: Class, reason: &str) {
-        self.set_last_failure(&attempt.instance, class, reason);
+        // As the result of a call, that class would blame this proxy's own limit.
+        let result = if class == Class::TooMany { Class::DialFailed } else { class };
+        self.set_last_failure(&attempt.instance, result, reason);
         // This class comes from an instance's sidecar, so a mesh gateway before it works.
         if class == Class::DialFailed && self.take_gateway_retry(attempt) {
             return self.allow_again(attempt);

@@ -43,7 +43,7 @@ pub(super) fn after_drop(handle: &ClusterHandle, instance: &Arc<Instance>, timeo
 
 /// Measures the connect time of an instance whose attempt was overtaken. A distant instance would
 /// otherwise lose every race against the pooled connections of the others.
-pub(super) fn after_lost_race(
+pub(super) fn after_overtaking(
     handle: &ClusterHandle,
     instance: &Arc<Instance>,
     timeouts: Timeouts,

@@ -36,7 +36,7 @@ pub(crate) struct Selection {
     pub(crate) only: Option<IpAddr>,
     /// The key for hash-based policies. Without a key, they choose at random.
     pub(crate) hash: Option<u64>,
-    /// Otherwise the default policy prefers the instance with fewer connections.
+    /// Whether the default policy is round robin instead of least connections.
     pub(crate) defaults_to_round_robin: bool,
 }
 

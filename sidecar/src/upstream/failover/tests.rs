@@ -67,6 +67,19 @@ async fn gateway_gets_many_retries_except_during_an_outage() {
     }
 }
 
+#[tokio::test]
+async fn overloaded_instance_causes_no_retry_at_its_gateway() {
+    let cluster = cluster_with_failover();
+    let mut failover = Failover::begin(&cluster, Selection::default()).await.unwrap();
+    for is_failover in [false, true] {
+        let attempt = failover.pick().unwrap();
+        assert_eq!(attempt.is_failover, is_failover);
+        failover.record_failure(&attempt, connection::Error::Overloaded.class(), "full");
+    }
+    assert!(failover.pick().is_none());
+    assert_eq!(failover.into_failure().class, Class::DialFailed);
+}
+
 #[tokio::test(start_paused = true)]
 async fn request_that_connects_again_after_its_deadline_keeps_its_target() {
     let cluster = cluster_with_failover();
