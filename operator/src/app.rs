@@ -14,10 +14,7 @@ use crate::{
     cleanup, cluster,
     config::Config,
     context::{Clients, Context},
-    controllers::{
-        catalog_sync, config_entries, coredns, ownership, pods, roots, server_keys, server_pods,
-        sidecars,
-    },
+    controllers::{coredns, ownership, roots, server_keys, server_pods, sidecars, supervisor},
     election::Candidate,
     health::{Health, Readiness},
     injection::intentions::Intentions,
@@ -209,14 +206,15 @@ fn start_controllers(
         if mesh_roots.wait_for(Option::is_some).await.is_ok() {
             let former_cluster = cluster::read_former_name(&client, &config).await;
             let config = Arc::new(Config { former_cluster, ..Config::clone(&config) });
-            let servers = HttpServers::new(Arc::clone(&config), mesh_roots);
-            let mut context = Context::new(client, config, servers);
-            context.intentions = intentions;
-            context.single_attempt_client = single_attempt;
-            let context = Arc::new(context);
-            pods::start(&later, &context);
-            config_entries::start(&later, &context);
-            catalog_sync::start(&later, &context);
+            let new_context = move || {
+                let servers = HttpServers::new(Arc::clone(&config), mesh_roots.clone());
+                let mut context = Context::new(client.clone(), Arc::clone(&config), servers);
+                context.fence = context.servers.fence.clone();
+                context.intentions = Arc::clone(&intentions);
+                context.single_attempt_client = single_attempt.clone();
+                context
+            };
+            later.spawn("controllers.supervisor", supervisor::run(later.clone(), new_context));
         }
         std::future::pending().await
     });

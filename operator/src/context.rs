@@ -14,8 +14,14 @@ use lictor_api::{contract::OPERATOR, names::prefix};
 use tokio::sync::watch;
 
 use crate::{
-    chains::Chains, claims::Owners, config::Config, exposure::PodExposures,
-    injection::intentions::Intentions, protocols::ServiceProtocols,
+    chains::Chains,
+    claims::Owners,
+    config::Config,
+    exposure::PodExposures,
+    injection::intentions::Intentions,
+    protocols::ServiceProtocols,
+    rebuild::{KeptNames, Progress},
+    servers::fence::Fence,
 };
 
 /// The API server's limit for an Event note.
@@ -72,6 +78,10 @@ pub struct Context<S> {
     pub intentions: Arc<Intentions>,
     /// Whether some config entries may still carry this cluster's former name in their metadata.
     pub has_former_entries: AtomicBool,
+    pub rebuild: Progress,
+    pub kept_names: watch::Sender<KeptNames>,
+    /// The fence of `servers`.
+    pub fence: Fence,
     events: Events,
 }
 
@@ -91,6 +101,9 @@ impl<S> Context<S> {
             pod_exposures: watch::Sender::new(PodExposures::default()),
             intentions: Arc::default(),
             has_former_entries: AtomicBool::new(true),
+            rebuild: Progress::default(),
+            kept_names: watch::Sender::default(),
+            fence: Fence::default(),
         }
     }
 

@@ -18,6 +18,7 @@ pub mod routes;
 pub mod server_keys;
 pub mod server_pods;
 pub mod sidecars;
+pub mod supervisor;
 
 #[cfg(test)]
 pub(crate) mod api_server;

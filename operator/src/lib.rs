@@ -33,6 +33,7 @@ pub mod release;
 // Shared state, clients and desired catalog state.
 pub mod context;
 pub mod health;
+pub mod rebuild;
 pub mod registration;
 pub mod servers;
 pub mod sync;

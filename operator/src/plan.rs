@@ -20,6 +20,7 @@ use lictor_api::{
         catalog::{Node, NodeService, ServiceKind},
         health::{CheckStatus, HealthCheck, HealthCheckDefinition},
         kubernetes::{EndpointProxy, PodSettings, is_identity_only},
+        rebuild::{self, HEARTBEAT_CHECK, REBUILDING_NOTE},
         txn::{CheckTxnOp, NodeTxnOp, ServiceTxnOp, TxnOp},
     },
 };
@@ -318,19 +319,41 @@ pub fn virtual_node(name: NodeName, address: String, cluster: &str) -> Node {
 
 /// Returns the name of the node that holds a cluster's heartbeat check.
 pub fn heartbeat_node(cluster: &str) -> NodeName {
-    format!("{cluster}-operator").into()
+    rebuild::heartbeat_node(cluster).into()
 }
 
 /// Returns the catalog operations for one heartbeat of the Kubernetes operator. They write a node
 /// and a passing health check, whose output says that the pods of `cluster` were synced at `time`.
 /// The health check has a TTL, so it turns critical when the heartbeats stop.
-pub fn heartbeat(cluster: &str, operator: &str, time: &str) -> [TxnOp; 2] {
+pub fn heartbeat(
+    cluster: &str,
+    operator: &str,
+    time: &str,
+    restored_at: Option<u64>,
+) -> [TxnOp; 2] {
+    let output = format!("{operator} synced the pods of {cluster} at {time}");
+    let notes = restored_at.map(rebuild::synced_note).unwrap_or_default();
+    set_heartbeat_check(cluster, CheckStatus::Passing, notes, output)
+}
+
+/// Returns the operations that make the servers withhold updates until the next [`heartbeat`].
+pub fn rebuild_marker(cluster: &str, progress: String) -> [TxnOp; 2] {
+    set_heartbeat_check(cluster, CheckStatus::Warning, REBUILDING_NOTE.to_owned(), progress)
+}
+
+fn set_heartbeat_check(
+    cluster: &str,
+    status: CheckStatus,
+    notes: String,
+    output: String,
+) -> [TxnOp; 2] {
     let check = HealthCheck {
         node: heartbeat_node(cluster),
-        check_id: "kubernetes-operator".into(),
+        check_id: HEARTBEAT_CHECK.into(),
         name: "Kubernetes Operator".to_owned(),
-        status: CheckStatus::Passing,
-        output: format!("{operator} synced the pods of {cluster} at {time}"),
+        status,
+        notes,
+        output,
         check_type: "ttl".to_owned(),
         definition: HealthCheckDefinition {
             ttl: HEARTBEAT_TTL,

@@ -19,6 +19,7 @@ pub use self::entry::{Entry, RegisteredInstance};
 use crate::plan::Instance;
 
 mod entry;
+pub mod fence;
 pub mod http;
 #[cfg(test)]
 pub(crate) mod memory;
@@ -53,6 +54,11 @@ impl ServersError {
     /// A newer server responds with 501 until all servers are upgraded.
     pub fn is_unsupported(&self) -> bool {
         matches!(self, Self::Refused { status: 404 | 501, .. })
+    }
+
+    /// Returns whether the same request may succeed soon.
+    pub fn is_transient(&self) -> bool {
+        !matches!(self, Self::Refused { status, .. } if !matches!(*status, 429 | 503))
     }
 
     /// Returns whether the servers may accept a write with other content. They do not after a 403

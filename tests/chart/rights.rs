@@ -115,6 +115,7 @@ fn operator_has_exactly_required_permissions() {
         lines.extend(kinds.map(|kind| format!("{kind}/status: patch")));
         lines.extend([
             format!("configmaps {fullname}-injection-history: get patch"),
+            format!("configmaps {fullname}-checkpoint: get patch"),
             format!("leases {fullname}-operator: get update"),
             format!("secrets {fullname}-operator-webhook-ca: create get list patch update watch"),
             format!("secrets {fullname}-server-keys: create get patch"),

@@ -9,6 +9,7 @@ mod failover;
 mod gateways;
 mod judge;
 mod links;
+mod rebuild;
 mod replication;
 mod traffic;
 mod wildcards;
@@ -26,6 +27,7 @@ use lictor_api::{
     types::{
         config_entry::unapplied::REPORT_PATH,
         gateway::{GATEWAYS_PATH, PATHS_PARAMETER},
+        rebuild::REBUILD_PATH,
         traffic::EMPTY_TARGETS_PATH,
     },
 };
@@ -155,6 +157,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         links: LinkReports::default(),
         envoy_problems: Ok(None),
         failovers: Ok(None),
+        rebuild: Ok(None),
         federation: Federation::default(),
         ports: BTreeMap::new(),
         dns: None,
@@ -164,18 +167,19 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
     (facts.ports, facts.dns, facts.webhook) =
         tokio::join!(probe_ports(&facts), probe_dns(&facts), probe_webhook(&facts));
     if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
-        let (calls, empty_targets, gateways, links, envoys, failovers, federation, ()) = tokio::join!(
+        let (calls, empty_targets, gateways, links, envoys, failovers, rebuild, federation, ()) = tokio::join!(
             fetch_traffic(client, &[]),
             fetch_evidence(client, EMPTY_TARGETS_PATH, &[]),
             Box::pin(fetch_evidence(client, GATEWAYS_PATH, &[(PATHS_PARAMETER, "")])),
             Box::pin(LinkReports::fetch(client)),
             Box::pin(fetch_problems(client, "")),
             Box::pin(failover::fetch(client)),
+            Box::pin(fetch_evidence(client, REBUILD_PATH, &[])),
             Box::pin(Federation::fetch(client)),
             entries::retry_if_slow(client, &mut facts.unapplied),
         );
         (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
-        (facts.gateways, facts.links) = (gateways, links);
+        (facts.gateways, facts.links, facts.rebuild) = (gateways, links, rebuild);
         (facts.envoy_problems, facts.failovers) = (envoys, failovers);
     }
     Ok(facts)

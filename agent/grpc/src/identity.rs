@@ -135,7 +135,8 @@ pub(super) async fn authorized_service(
 /// that has the pod's UID but is ignored because its other fields do not match the pod.
 ///
 /// # Errors
-/// UNAVAILABLE if the pod is not registered within [`REGISTRATION_TIMEOUT`].
+/// UNAVAILABLE if the pod is not registered within [`REGISTRATION_TIMEOUT`], or a rebuild takes
+/// longer.
 pub(super) async fn wait_for_registration<T>(
     agent: &Agent,
     identity: &Identity,
@@ -146,14 +147,20 @@ pub(super) async fn wait_for_registration<T>(
     let found = agent.store.wait_for(|state: &State, topics: &mut WatchSet| {
         topics.add(Topic::Services);
         topics.add(Topic::Claims);
-        find(owner, state)
+        find(owner, state).filter(|_| !owner.awaits_rebuild(state, topics))
     });
     let found = tokio::time::timeout(REGISTRATION_TIMEOUT, found).await;
     for (row, differs) in owner.mismatches(&agent.store.snapshot()) {
         tracing::warn!(node = %row.node.name, instance = %row.service.id, pod = %pod.name,
             differs, "ignoring an instance that has the pod's UID but does not match the pod");
     }
-    found.map_err(|_| not_registered_status(identity, pod))
+    found.map_err(|_| match owner.awaits_rebuild(&agent.store.snapshot(), &mut WatchSet::default()) {
+        true => Status::unavailable(
+            "the servers wait for the operator to rebuild their state; if this persists, run lictor \
+             doctor",
+        ),
+        false => not_registered_status(identity, pod),
+    })
 }
 
 /// Returns the status for a pod that the operator has not registered yet, or has deregistered.

@@ -108,7 +108,9 @@ impl Mesh {
             let (target, requester) = match (found, requester) {
                 (Ok(target), requester) => (target, requester),
                 (Err(status), Requester::Pod { identity, pod })
-                    if request.allows_no_identity && status.code() == Code::Unavailable =>
+                    if request.allows_no_identity
+                        && status.code() == Code::Unavailable
+                        && unnamed_pod::is_state_complete(&self.agent.store.snapshot()) =>
                 {
                     let (agent, shutdown) = (self.agent.clone(), self.shutdown.clone());
                     let stream = unnamed_pod::config_stream(agent, (identity, pod), shutdown, slot);

@@ -26,9 +26,10 @@ use lictor_api::{
 };
 use lictor_auth::kubernetes::{Identity, Pod};
 use lictor_core::state::{
-    State,
+    State, WatchSet,
     catalog::{Instance, fold},
 };
+use lictor_mesh::rebuild;
 
 /// Logged when a gateway with the pod's UID is ignored because it has another ServiceAccount.
 const IGNORE_REASON_WRONG_ACCOUNT: &str = "account";
@@ -62,6 +63,10 @@ impl<'a> PodRegistrations<'a> {
                 (self.is_name(name, requested), entry.create_index, entry.id.as_str())
             })
             .map(|(name, _)| name.to_owned())
+    }
+
+    pub(super) fn awaits_rebuild(self, state: &State, topics: &mut WatchSet) -> bool {
+        self.owned_entries(state).any(|entry| rebuild::holds_pod(state, topics, entry.service))
     }
 
     /// Returns whether the pod is a terminating gateway whose config entry links `service`.

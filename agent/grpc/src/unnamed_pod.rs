@@ -10,11 +10,14 @@ use futures_util::{StreamExt as _, stream};
 use lictor_api::{
     contract::REDIRECTED_PORT,
     mesh::v1::{Proxy, WatchResponse},
-    types::config_entry::{MESH, MeshConfig},
+    types::{
+        config_entry::{MESH, MeshConfig},
+        rebuild::RebuildState,
+    },
 };
 use lictor_auth::kubernetes::{Identity, Pod};
 use lictor_core::state::{State, Topic, WatchSet};
-use lictor_mesh::stream::EncodedWatchResponse;
+use lictor_mesh::{rebuild, stream::EncodedWatchResponse};
 use lictor_node::Agent;
 use lictor_runtime::accept::Slot;
 use tokio::time::timeout;
@@ -25,6 +28,12 @@ use super::{ResponseStream, identity::not_registered_status, registration::PodRe
 /// Maximum age of a stream. A new stream proves again that the pod exists, and that the server is
 /// in contact with the leader.
 const MAX_STREAM_AGE: Duration = Duration::from_secs(60);
+
+/// An incomplete state can lack the pod's name or the `mesh` entry. The cluster of an unregistered
+/// pod is unknown, so any operator's heartbeat counts.
+pub(super) fn is_state_complete(state: &State) -> bool {
+    rebuild::clusters(state).into_values().any(|it| it == RebuildState::Synced)
+}
 
 /// Returns a stream with one configuration. The stream ends when that configuration is outdated,
 /// and the sidecar then requests a new one.

@@ -22,6 +22,7 @@ use lictor_mesh::{
     proxy::{
         self, CompileCache, CompileOptions, FoundQuery, ProxyConfig, ProxyUpstreams, UpstreamPlan,
     },
+    rebuild,
     stream::{DeltaEncoder, EncodedWatchResponse},
 };
 use lictor_node::Agent;
@@ -192,7 +193,8 @@ impl Watch {
         }
     }
 
-    /// Compiles the parts whose inputs have changed. Returns `None` until the CA is initialized.
+    /// Compiles the parts whose inputs have changed. Returns `None` until the CA is initialized,
+    /// and during a rebuild.
     ///
     /// # Errors
     /// The error of [`Target::follow`]. PERMISSION_DENIED if the requester may no longer act for
@@ -208,6 +210,13 @@ impl Watch {
         let (mut config_topics, mut upstream_topics) = <(WatchSet, WatchSet)>::default();
         let intentions = agent.require_intentions(state);
         intentions.map_err(|missing| Status::unavailable(missing.to_string()))?;
+        // The stream stays open, because the pod may not trust the CA of a restored snapshot yet.
+        if let Target::Pod { registration, .. } = &self.target
+            && rebuild::holds_pod(state, &mut config_topics, registration)
+        {
+            self.config_inputs.follow(config_topics, state);
+            return Ok(None);
+        }
         if is_config_outdated {
             if let Requester::Other(credential, _) = &self.requester
                 && let Some(hash) = credential.hash()

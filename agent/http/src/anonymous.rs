@@ -18,6 +18,7 @@ pub(super) fn may_be_filtered(caller: &Caller, route: &Route, request: &Request)
     let listed: &[Resource] = match route.path {
         _ if request.method() != Method::GET => &[],
         "/v1/agent/members" | "/v1/catalog/nodes" | "/v1/coordinate/nodes" => &[Node],
+        "/v1/internal/rebuild" => &[Node],
         "/v1/agent/services" | "/v1/catalog/gateway-services/" | "/v1/internal/claims" => {
             &[Service]
         }

@@ -21,7 +21,7 @@ use http::{HeaderName, HeaderValue, Method, StatusCode};
 use lictor_api::{
     NodeName, Secret,
     client::{Answer, ClientError},
-    types::acl::ANONYMOUS_SECRET,
+    types::{acl::ANONYMOUS_SECRET, rebuild::POSITION_PARAMETER},
     wire,
 };
 use lictor_node::Agent;
@@ -211,6 +211,12 @@ async fn handle_or_forward(
         return Box::pin(response).await;
     }
     check_request_limits(agent, route, request.method())?;
+    // A forwarded request can have the position of another datacenter.
+    if let Some(server) = agent.server().filter(|_| !request.peer.is_forwarded())
+        && let Some(position) = request.param(POSITION_PARAMETER)
+    {
+        Box::pin(crate::endpoints::rebuild::check_position(server, position)).await?;
+    }
     if route.writes_to_primary
         && agent.secondary().is_some()
         && let Some(response) = Box::pin(primary::forward_write(agent, route, &request)).await?

@@ -22,6 +22,7 @@ mod near;
 mod operator;
 mod pprof;
 mod prepared_query;
+pub(crate) mod rebuild;
 mod remote_mesh;
 mod routes;
 mod service_route;

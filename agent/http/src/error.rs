@@ -391,6 +391,10 @@ errors! {
     ObservedCallsUnsupported { wanted: u32, level: u32 } = NOT_IMPLEMENTED(
         "observed calls need feature level {wanted} and the cluster has {level}: run the newest version on every server"
     );
+    /// The Kubernetes operator must discard its caches.
+    StateReplaced = PRECONDITION_FAILED(
+        "the servers' state was lost or restored after the position in the parameter 'continues'"
+    );
     /// The validation of a plan's entries has reached its time limit.
     PlanTooSlow { validated: usize } = BAD_REQUEST(
         "validation reached its time limit after {validated} entries: plan fewer entries at once"

@@ -23,6 +23,7 @@ pub mod observed;
 mod permissive;
 pub mod proxy;
 pub mod qualification;
+pub mod rebuild;
 pub mod remote;
 pub mod routing;
 pub mod server_name;

@@ -107,3 +107,11 @@ metadata:
   name: {{ include "lictor.fullname" . }}-injection-history
   namespace: {{ .Release.Namespace }}
   labels: {{- include "lictor.labels" (list . "operator") | nindent 4 }}
+---
+# The operator records the owners of service names here, so that it can rebuild the servers' state.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "lictor.fullname" . }}-checkpoint
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "lictor.labels" (list . "operator") | nindent 4 }}

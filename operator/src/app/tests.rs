@@ -32,7 +32,7 @@ async fn controller_panic_releases_lease_and_stops_operator() {
     .await;
     context.servers.state().broken.insert("panic".to_owned());
     let (tasks, stop) = (Tasks::new(), CancellationToken::new());
-    let begin = |term: &Tasks| pods::start(term, &context);
+    let begin = |term: &Tasks| crate::controllers::pods::start(term, &context);
     let led =
         run_election_until_failure(&context.client, &context.config, &tasks, &stop, begin, async {
         })

@@ -13,6 +13,7 @@ pub mod entry;
 pub mod objects;
 pub mod owner;
 pub mod plan;
+mod rebuild;
 pub mod status;
 mod substitutes;
 mod writes;
@@ -57,6 +58,7 @@ use crate::{
     crds::{KINDS, schema::Condition},
     injection::intentions::IntentionTable,
     protocols::ServiceProtocols,
+    rebuild::{Pass, Stage},
     servers::{Entry, Servers, ServersError},
 };
 
@@ -97,7 +99,13 @@ async fn run<S: Servers>(mut controller: Controller<S>) {
                 false
             }
             Some((kind, event)) = changes.next() => {
-                controller.objects.entry(kind.name).or_default().apply(kind, event)
+                let objects = controller.objects.entry(kind.name).or_default();
+                objects.is_not_installed |= event.is_none();
+                event.is_none_or(|event| objects.apply(kind, event))
+            }
+            () = controller.pass.next_turn() => {
+                controller.begin_pass();
+                true
             }
             Ok(()) = owners.changed() => true,
             Ok(()) = chain_only_services.changed() => true,
@@ -124,12 +132,14 @@ struct Controller<S> {
     /// Sends the intentions and mTLS modes to the exposure controller. The value is `None` until
     /// the config entries have been read from the servers.
     rules: watch::Sender<Option<MeshSecurityRules>>,
+    pass: Pass,
 }
 
 impl<S: Servers> Controller<S> {
     fn new(context: Arc<Context<S>>) -> Self {
         let (objects, reported) = (BTreeMap::new(), BTreeMap::new());
         Self {
+            pass: context.rebuild.begin_pass(&[Stage::ConfigEntries]),
             context,
             objects,
             reported,
@@ -197,6 +207,7 @@ impl<S: Servers> Controller<S> {
     /// Reconciles the config entries with the custom resources once. Returns whether everything was
     /// already in sync.
     async fn reconcile(&mut self) -> bool {
+        self.begin_pass();
         self.publish_configured_service_names();
         self.publish_requested_chains();
         let Some(owners) = self.context.owners.borrow().clone() else { return true };
@@ -211,10 +222,11 @@ impl<S: Servers> Controller<S> {
         let mut plan = self.plan_listed_kinds(&stored, &owners);
         self.context.has_former_entries.store(plan.has_former, Ordering::Relaxed);
         let mut is_in_sync = plan.removals.is_empty() && plan.writes.is_empty();
+        let mut is_settled = true;
         for substitutes in
             refuse_intentions_without_provider(&mut plan, &stored, &self.context.config)
         {
-            self.store_substitutes(substitutes, &stored).await;
+            is_settled &= self.store_substitutes(substitutes, &stored).await;
         }
         let mut outcomes: Vec<SyncOutcome> =
             plan.synced.drain(..).map(|object| (object, Ok(false))).collect();
@@ -227,7 +239,10 @@ impl<S: Servers> Controller<S> {
                 outcomes.push((object, Err((&why).into())));
             }
         }
-        outcomes.extend(self.apply_plan(plan, &stored, &owners).await);
+        outcomes.extend(self.apply_plan(plan, &stored, &owners, &mut is_settled).await);
+        if is_settled {
+            self.complete_pass(&outcomes);
+        }
         is_in_sync &= outcomes.iter().all(|(_, outcome)| outcome.is_ok());
         is_in_sync &= self.update_statuses(outcomes).await;
         self.remove_legacy_finalizers().await && is_in_sync
@@ -246,12 +261,14 @@ impl<S: Servers> Controller<S> {
     }
 
     /// Applies the removals and writes of `plan`, and tells the other controllers what the servers
-    /// store afterwards. Returns the outcomes of the written objects.
+    /// store afterwards. Returns the outcomes of the written objects. A transient failure clears
+    /// `is_settled`.
     async fn apply_plan(
         &self,
         mut plan: Plan,
         stored: &StoredEntries,
         owners: &Owners,
+        is_settled: &mut bool,
     ) -> Vec<SyncOutcome> {
         let (mut rules, mut protocols) =
             (MeshSecurityRules::default(), ServiceProtocols::default());
@@ -268,6 +285,7 @@ impl<S: Servers> Controller<S> {
         writes.extend(plan.writes.into_iter().map(|(object, entry)| (Some(object), entry)));
         let mut outcomes: Vec<SyncOutcome> = Vec::new();
         for ((object, entry), result) in apply_writes(&self.context.servers, writes).await {
+            *is_settled &= !result.as_ref().is_err_and(ServersError::is_transient);
             if result.is_ok() {
                 chains.record_applied(&entry);
             }
@@ -288,7 +306,7 @@ impl<S: Servers> Controller<S> {
             };
             let mut outcome = result.as_ref().map(|()| true).map_err(SyncFailure::from);
             if let Some(substitutes) = substitutes {
-                self.store_substitutes(substitutes, stored).await;
+                *is_settled &= self.store_substitutes(substitutes, stored).await;
                 if let Err(failure) = &mut outcome {
                     failure
                         .text
@@ -308,10 +326,13 @@ impl<S: Servers> Controller<S> {
     }
 
     /// Logs a failure. The next reconciliation retries, because the original change is still due.
-    async fn store_substitutes(&self, substitutes: Substitutes, stored: &StoredEntries) {
-        if let Err(error) = substitutes.store(&self.context.servers, stored).await {
-            log_failure(&error, "write substitute config entry");
-        }
+    /// Returns false after a transient failure.
+    async fn store_substitutes(&self, substitutes: Substitutes, stored: &StoredEntries) -> bool {
+        let Err(error) = substitutes.store(&self.context.servers, stored).await else {
+            return true;
+        };
+        log_failure(&error, "write substitute config entry");
+        !error.is_transient()
     }
 
     /// Reports that the servers are unreachable in the status of every object that is not yet

@@ -37,6 +37,7 @@ use crate::{
     context::Context,
     gateway_api::{Inputs, ObjectMap, Outputs, WorkloadSpec, WorkloadState, translate},
     injection::gateway::reserved_ports,
+    rebuild::Stage,
     servers::{Servers, ServersError},
     watch::cache::Key,
 };
@@ -75,6 +76,8 @@ pub(super) fn start<S: Servers>(
             while clear(&context.servers, &context.config).await.is_err() {
                 sleep(backoff.next_pause()).await;
             }
+            context.rebuild.wait_for(Stage::Gateways).await;
+            context.rebuild.begin_pass(&[Stage::Gateways]).complete();
             std::future::pending().await
         });
         return;
@@ -133,7 +136,12 @@ impl<S: Servers> Controller<'_, S> {
         let (mut backoff, mut last_error) = (backoff(), LastError::default());
         loop {
             let started = Instant::now();
-            if let Err(error) = self.reconcile().await {
+            let pass = self.context.rebuild.begin_pass(&[Stage::Gateways]);
+            let reconciled = self.reconcile().await;
+            if reconciled.is_ok() || self.server_problem.is_some() {
+                pass.complete();
+            }
+            if let Err(error) = reconciled {
                 count_failure("gateways");
                 let pause = backoff.next_pause();
                 if last_error.is_new(&error) {
@@ -148,6 +156,7 @@ impl<S: Servers> Controller<'_, S> {
             tokio::select! {
                 () = self.view.changed.notified() => {}
                 Ok(()) = self.workloads.changed() => {}
+                () = pass.next_turn() => {}
                 () = sleep_until(self.writer.next_reload_time()) => {}
             }
             sleep_until(started + BATCH_INTERVAL).await;

@@ -8,6 +8,7 @@
 //! servers reject does not delay other pods.
 
 mod addresses;
+mod heartbeat;
 mod registrar;
 mod view;
 
@@ -17,18 +18,15 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::{
-    api::{
-        core::v1::{Namespace, Node, Pod, Service},
-        discovery::v1::EndpointSlice,
-    },
-    jiff::Timestamp,
+use k8s_openapi::api::{
+    core::v1::{Namespace, Node, Pod, Service},
+    discovery::v1::EndpointSlice,
 };
 use kube::{
     Api, Client, Resource as _, ResourceExt as _, core::PartialObjectMeta, runtime::watcher,
 };
 use lictor_runtime::Tasks;
-use metrics::{gauge, histogram};
+use metrics::histogram;
 use tokio::{
     sync::{Notify, mpsc, watch},
     time::{Instant, sleep, sleep_until},
@@ -47,8 +45,8 @@ use crate::{
     cluster,
     context::Context,
     contract::registered_pods,
-    metrics::{LAST_SYNC_TIMESTAMP, RECONCILE_DURATION},
-    plan,
+    metrics::RECONCILE_DURATION,
+    rebuild::{Pass, Stage},
     registration::Notice,
     servers::Servers,
     watch::{cache::Key, follow},
@@ -63,9 +61,6 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 const PAGE_SIZE: u32 = 100;
 /// Capacity of the queue of unpublished Events.
 const MAX_QUEUED_EVENTS: usize = 1024;
-/// Interval between heartbeats, which tell the servers that this cluster's pod registrations are up
-/// to date. Equals a third of the heartbeat check's TTL.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Starts the pod controller, and the route and protection controllers, which get their Services
 /// and pods from it. Also starts the gateway controller, which needs the route controller.
@@ -101,7 +96,7 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     );
     tasks.spawn_until_shutdown(
         "controllers.pods.sign",
-        send_heartbeats(Arc::clone(context), current),
+        heartbeat::run(Arc::clone(context), current),
     );
     let assign = addresses::sync_addresses(Arc::clone(context), wanted);
     tasks.spawn_until_shutdown("controllers.pods.addresses", assign);
@@ -211,6 +206,7 @@ async fn run<S: Servers>(
         shared.changed.notified().await;
     }
     let mut registrar = Registrar::new(&context.servers, &context.config);
+    registrar.load_kept_names(&context.kept_names, &lock(&shared.view));
     let [mut of_pods, mut of_services, mut of_namespaces] = std::array::from_fn(|_| {
         NoticePublisher { events: events.clone(), published: BTreeMap::new() }
     });
@@ -220,7 +216,7 @@ async fn run<S: Servers>(
     let watch_claims = |index| (index, Box::pin(wait_for_claim_change(&context.servers, index)));
     let (mut watched_index, mut claim_change) = watch_claims(None);
     loop {
-        let started = Instant::now();
+        let (started, pass) = (Instant::now(), begin_pass(&context, &shared));
         of_services.announce(annotation_conflict_notices(&mut lock(&shared.view)));
         let notices = registrar.reconcile_dirty_pods(&shared.view).await;
         registrar.publish_exposure(&lock(&shared.view), notices.keys(), &context.pod_exposures);
@@ -243,6 +239,9 @@ async fn run<S: Servers>(
             *known = found;
             differs
         });
+        if registrar.is_current && registrar.known_owners().is_some() {
+            pass.complete();
+        }
         is_current.send_replace(registrar.is_current);
         if registrar.is_rename_complete
             && !context.has_former_entries.load(Ordering::Relaxed)
@@ -265,6 +264,7 @@ async fn run<S: Servers>(
                 () = sleep_until(started + BATCH_INTERVAL) => {}
                 () = shared.urgent.notified() => {}
             },
+            () = pass.next_turn() => {}
             () = sleep_until(registrar.next_reconcile_time()) => {}
             claims = &mut claim_change => {
                 registrar.set_claims(claims);
@@ -275,27 +275,15 @@ async fn run<S: Servers>(
     }
 }
 
-/// Writes a heartbeat to the catalog while this cluster's pods are up to date. When the heartbeats
-/// stop, the servers mark the check critical. The pods keep their last health status.
-async fn send_heartbeats<S: Servers>(context: Arc<Context<S>>, mut current: watch::Receiver<bool>) {
-    let config = &context.config;
-    while current.wait_for(|is_current| *is_current).await.is_ok() {
-        let now = Timestamp::now();
-        let time = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-        let operations = plan::heartbeat(&config.cluster, &config.pod_name, &time);
-        match context.servers.transact(&operations).await {
-            Ok(Ok(_)) => gauge!(LAST_SYNC_TIMESTAMP).set(now.as_duration().as_secs_f64()),
-            Ok(Err(errors)) => tracing::warn!(?errors, "servers rejected the heartbeat"),
-            Err(error) => {
-                let error: &dyn std::error::Error = &error;
-                tracing::warn!(error, "failed to write heartbeat");
-            }
-        }
-        sleep(HEARTBEAT_INTERVAL).await;
+fn begin_pass<S>(context: &Context<S>, shared: &SharedView) -> Pass {
+    let pass = context.rebuild.begin_pass(&[Stage::Pods, Stage::PodPorts]);
+    if pass.is_awaited() {
+        // The tasks that copy these values may not have run yet.
+        let mut view = lock(&shared.view);
+        view.set_chains(context.chains.borrow().clone());
+        view.set_protocols(context.protocols.borrow().clone());
     }
-    // The channel closes only when the pod controller exits. Wait forever, so that the failure is
-    // reported for that task and not for this task.
-    std::future::pending().await
+    pass
 }
 
 /// Waits until the ownership records of service names (claims) change, and returns the new records.

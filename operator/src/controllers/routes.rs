@@ -52,6 +52,7 @@ use crate::{
     config::Config,
     context::Context,
     contract::SERVICE_NAME_LABEL,
+    rebuild::{Progress, Stage},
     registration::Notice,
     servers::{Servers, ServersError},
     watch::{cache::Key, follow},
@@ -72,7 +73,10 @@ pub(super) fn start<S: Servers>(
     context: &Arc<Context<S>>,
     events: mpsc::Sender<Notice>,
 ) -> Arc<RouteControllerHandle> {
-    let handle = Arc::new(RouteControllerHandle::new(&context.config));
+    let handle = Arc::new(RouteControllerHandle {
+        rebuild: context.rebuild.clone(),
+        ..RouteControllerHandle::new(&context.config)
+    });
     let labels = match context.config.gateway_api.enabled {
         true => SERVICE_NAME_LABEL.to_owned(),
         false => format!("{SERVICE_NAME_LABEL},!{HEADLESS_LABEL}"),
@@ -96,6 +100,7 @@ pub(super) struct RouteControllerHandle {
     has_former_routes: AtomicBool,
     /// The revision of the gateways' backends whose routes the servers have.
     stored_revision: watch::Sender<u64>,
+    rebuild: Progress,
 }
 
 impl RouteControllerHandle {
@@ -105,6 +110,7 @@ impl RouteControllerHandle {
             changed: Notify::new(),
             has_former_routes: AtomicBool::new(config.former_cluster.is_some()),
             stored_revision: watch::Sender::new(0),
+            rebuild: Progress::default(),
         }
     }
 
@@ -177,9 +183,10 @@ async fn run_route_controller(
     let (mut backoff, mut last_error) = (backoff(), LastError::default());
     let mut is_supported = true;
     loop {
-        let started = Instant::now();
+        let (started, pass) = (Instant::now(), handle.rebuild.begin_pass(&[Stage::Routes]));
         match reconcile_routes(&mut writer, servers, config, handle).await {
             Ok(()) => {
+                pass.complete();
                 backoff.reset_delay();
                 (last_error, is_supported) = (LastError::default(), true);
                 tokio::select! {
@@ -188,6 +195,7 @@ async fn run_route_controller(
                     () = handle.changed.notified() => {
                         sleep_until(started + DEBOUNCE_INTERVAL).await;
                     }
+                    () = pass.next_turn() => {}
                     () = sleep_until(writer.next_reload_time()) => {}
                 }
             }
@@ -199,6 +207,7 @@ async fn run_route_controller(
                     );
                 }
                 is_supported = false;
+                pass.complete();
                 // Such servers have never stored a route, so they must not hold up a rename.
                 handle.has_former_routes.store(false, Ordering::Relaxed);
                 sleep(ROUTE_SUPPORT_RETRY_INTERVAL).await;

@@ -93,6 +93,12 @@ impl<'a> PodIdentity<'a> {
         }
     }
 
+    pub(super) fn needs_held_name(&self, owners: &Owners) -> bool {
+        let check =
+            |name| claims::check_claim(self.pod, name, &self.selecting, owners, self.naming);
+        self.replacement_name.is_some() || self.names.iter().any(|name| check(name).is_err())
+    }
+
     /// Returns a warning if a new pod with the same spec would get another name than this pod.
     pub(super) fn rename_warning(&self, owners: &Owners) -> Option<String> {
         let (held, next) = (self.names.first()?, self.replacement_name.as_ref()?);

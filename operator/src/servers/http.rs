@@ -30,6 +30,7 @@ use lictor_api::{
         gateway_api::{GATEWAY_RECORDS_PATH, RecordChanges, RecordDigest},
         health::HealthCheck,
         kubernetes::{RouteChanges, ServiceRoute},
+        rebuild::{NameOwners, POSITION_PARAMETER, REBUILD_PATH, RebuildStatus},
         txn::{TxnError, TxnOp},
     },
 };
@@ -37,7 +38,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::timeout};
 
-use super::{Entry, Outcome, Servers, ServersError};
+use super::{Entry, Outcome, Servers, ServersError, fence::Fence};
 use crate::{
     config::Config,
     plan::{self, Instance},
@@ -72,6 +73,7 @@ pub struct HttpServers {
     clients: Mutex<Option<Clients>>,
     /// Index of the server that responded last, which gets the next request first.
     preferred: AtomicUsize,
+    pub fence: Fence,
 }
 
 /// The response to a transaction.
@@ -108,7 +110,25 @@ impl HttpServers {
     /// Creates a client for the servers in `config`. It verifies the servers with the latest root
     /// CA certificates in `roots`.
     pub fn new(config: Arc<Config>, roots: watch::Receiver<Option<String>>) -> Self {
-        Self { config, roots, clients: Mutex::new(None), preferred: AtomicUsize::new(0) }
+        Self {
+            config,
+            roots,
+            clients: Mutex::new(None),
+            preferred: AtomicUsize::new(0),
+            fence: Fence::default(),
+        }
+    }
+
+    /// Returns an empty status for older servers.
+    pub async fn rebuild_status(&self) -> Result<RebuildStatus, ServersError> {
+        match self.get(REBUILD_PATH, &[]).await {
+            Err(error) if error.is_unsupported() => Ok(RebuildStatus::default()),
+            other => other,
+        }
+    }
+
+    pub async fn restore_claims(&self, owners: &NameOwners) -> Result<(), ServersError> {
+        self.put(REBUILD_PATH, owners).await
     }
 
     /// Returns the per-server clients, rebuilding them if the root CA certificates have changed.
@@ -154,6 +174,12 @@ impl HttpServers {
     ) -> Result<Answer, ServersError> {
         let limit = request_timeout(&method, path);
         let what = format!("{method} {path}");
+        let position = match self.fence.position().await {
+            Ok(position) => position.map(|it| json!(it).to_string()),
+            Err(reason) => return Err(ServersError::Unreachable { what, source: reason.into() }),
+        };
+        let position = position.as_deref().map(|json| (POSITION_PARAMETER, json));
+        let query = &[query, position.as_slice()].concat();
         let clients = self.clients(&what)?;
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failure: Box<dyn std::error::Error + Send + Sync> =
@@ -162,6 +188,9 @@ impl HttpServers {
             let index = (first + turn) % clients.len();
             let request = clients[index].send(method.clone(), path, query, body.clone());
             match timeout(limit, request).await {
+                Ok(Ok(response)) if response.status == StatusCode::PRECONDITION_FAILED => {
+                    failure = "the servers' state was lost or restored".into();
+                }
                 Ok(Ok(response)) => {
                     self.preferred.store(index, Ordering::Relaxed);
                     return Ok(response);

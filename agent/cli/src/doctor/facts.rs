@@ -8,6 +8,7 @@ use lictor_api::types::{
     connect::CaRootList,
     gateway::GatewayReport,
     operator::{OperatorHealth, ServerHealth},
+    rebuild::RebuildStatus,
     traffic::{EmptyTarget, TrafficSummary},
 };
 use serde::Deserialize;
@@ -52,6 +53,7 @@ pub(super) struct DoctorFacts {
     pub(super) links: LinkReports,
     pub(super) envoy_problems: Evidence<ProblemList>,
     pub(super) failovers: Evidence<ProblemList>,
+    pub(super) rebuild: Evidence<RebuildStatus>,
     pub(super) federation: Federation,
     /// Port probe results by address.
     pub(super) ports: BTreeMap<String, PortState>,

@@ -11,7 +11,7 @@ use lictor_api::{
 use super::{
     authority, entries, envoy,
     facts::{AgentSelf, DnsProbe, DoctorFacts, gossip_address},
-    failover, gateways, traffic,
+    failover, gateways, rebuild, traffic,
 };
 use crate::{
     diagnosis::{
@@ -106,6 +106,8 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     let (replication, other_datacenters) = facts.federation.findings();
     findings.extend(replication);
     findings.extend(envoy::findings(&facts.envoy_problems));
+    let has_operator = facts.own.as_ref().is_ok_and(|own| own.diagnosis.operator.is_some());
+    findings.extend(rebuild::findings(&facts.rebuild, has_operator));
     findings.extend(failover::findings(&facts.failovers));
     findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
     findings.extend(gateways::findings(

@@ -116,10 +116,10 @@ pub(super) async fn unqualify(cx: Context, request: Request) -> Result<Response,
 
 /// The namespace that owns a service name gets that service's mesh identity. Changing the owner
 /// therefore requires the same permission as registering the service instances of pods.
-fn authorize_kubernetes_operator(cx: &Context) -> Result<(), HttpError> {
+pub(super) fn authorize_kubernetes_operator(cx: &Context) -> Result<(), HttpError> {
     cx.authorize(&Access::Service { name: &ServiceName::default(), write: true, of_pod: true })
 }
 
-fn current_timestamp() -> String {
+pub(super) fn current_timestamp() -> String {
     Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }

@@ -97,6 +97,14 @@ impl Object {
             .is_none_or(|it| self.data.data["status"]["lastSyncedTime"] == it.last_transition_time)
     }
 
+    pub fn is_synced(&self) -> bool {
+        self.conditions().first().is_some_and(|it| it.status == "True")
+    }
+
+    pub fn was_ever_synced(&self) -> bool {
+        self.data.data["status"]["lastSyncedTime"].is_string()
+    }
+
     /// Returns whether the object is being deleted.
     pub fn is_terminating(&self) -> bool {
         self.data.metadata.deletion_timestamp.is_some()
@@ -130,6 +138,8 @@ impl Object {
 pub struct Objects {
     /// Objects by `namespace/name`. `None` until the initial list is complete.
     pub known: Option<BTreeMap<String, Arc<Object>>>,
+    /// Whether a list request has found no CRD.
+    pub is_not_installed: bool,
     /// Objects received so far from a list request that is still in progress.
     listed: BTreeMap<String, Arc<Object>>,
 }
@@ -166,8 +176,8 @@ impl Objects {
     }
 }
 
-/// A watch event and the kind of its object.
-type KindEvent = (&'static Kind, Event<DynamicObject>);
+/// A watch event and the kind of its object. `None` reports a missing CRD.
+type KindEvent = (&'static Kind, Option<Event<DynamicObject>>);
 type WatchStream = BoxStream<'static, Result<Event<DynamicObject>, watcher::Error>>;
 
 /// Watches the objects of all kinds.
@@ -188,7 +198,7 @@ fn retry_watch(kind: &'static Kind, events: WatchStream) -> BoxStream<'static, K
                     // `Init` is emitted before the list request, so only `InitDone` proves that the
                     // CRD exists.
                     is_missing &= !matches!(event, Event::InitDone);
-                    return Some(((kind, event), (events, is_missing)));
+                    return Some(((kind, Some(event)), (events, is_missing)));
                 }
                 Err(error) => {
                     let was_missing = std::mem::replace(&mut is_missing, is_not_installed(&error));
@@ -197,6 +207,7 @@ fn retry_watch(kind: &'static Kind, events: WatchStream) -> BoxStream<'static, K
                         tracing::warn!(error, kind = kind.name, "watch interrupted");
                     } else if !was_missing {
                         tracing::info!(kind = kind.name, "CRD is not installed");
+                        return Some(((kind, None), (events, is_missing)));
                     }
                 }
             }
@@ -250,8 +261,9 @@ mod tests {
         let watch = [Err(missing()), Err(missing()), Err(missing()), Ok(Event::InitDone)];
         let (mut changes, began) =
             (retry_watch(&KINDS[0], stream::iter(watch).boxed()), Instant::now());
-        assert!(matches!(changes.next().await, Some((_, Event::InitDone))));
-        let pause = began.elapsed() / 3;
+        assert!(matches!(changes.next().await, Some((_, None))));
+        assert!(matches!(changes.next().await, Some((_, Some(Event::InitDone)))));
+        let pause = began.elapsed() / 2;
         assert!(pause >= MAX_RETRY_INTERVAL / 2 && pause <= MAX_RETRY_INTERVAL, "{pause:?}");
     }
 }

@@ -76,7 +76,10 @@ pub fn plan(
             }
             // If several objects name the same entry, its current owner keeps it.
             (Ok(entry), btree_map::Entry::Occupied(mut place)) => {
-                let other = if is_own { place.insert((object, entry)).0 } else { object };
+                // After a loss of state, only the status shows the owner.
+                let was_own = known.is_none() && object.is_synced();
+                let other =
+                    if is_own || was_own { place.insert((object, entry)).0 } else { object };
                 let (name, owner) = (name.clone(), place.get().0.resource());
                 Some((other, Conflict::Duplicate { name, owner }))
             }

@@ -16,11 +16,19 @@ pub struct SyncFailure {
     pub reason: &'static str,
     /// Human-readable condition message.
     pub text: String,
+    /// False if the object may not configure its service, or if another entry takes its place.
+    pub leaves_rules_missing: bool,
 }
 
 impl From<&Conflict> for SyncFailure {
     fn from(conflict: &Conflict) -> Self {
-        Self { reason: conflict.reason(), text: conflict.to_string() }
+        let leaves_rules_missing = matches!(
+            conflict,
+            Conflict::Invalid(_)
+                | Conflict::UnknownNamespace(_)
+                | Conflict::ExternallyManagedConfigError { .. }
+        );
+        Self { reason: conflict.reason(), text: conflict.to_string(), leaves_rules_missing }
     }
 }
 
@@ -32,7 +40,7 @@ impl From<&ServersError> for SyncFailure {
             // on every retry.
             other => other.to_string(),
         };
-        Self { reason: "ConsulAgentError", text }
+        Self { reason: "ConsulAgentError", text, leaves_rules_missing: true }
     }
 }
 
@@ -50,7 +58,7 @@ pub fn conditions(
         last_transition_time: String::new(),
         observed_generation: object.data.metadata.generation.unwrap_or_default(),
     };
-    if let Some(SyncFailure { reason, text }) = refusal {
+    if let Some(SyncFailure { reason, text, .. }) = refusal {
         let effective = condition("Effective", false, "NotSynced", String::new());
         return vec![condition("Synced", false, reason, text), effective];
     }
@@ -112,7 +120,8 @@ mod tests {
 
     #[test]
     fn an_object_that_is_not_synced_is_not_effective() {
-        let failure = SyncFailure { reason: "Invalid", text: String::new() };
+        let failure =
+            SyncFailure { reason: "Invalid", text: String::new(), leaves_rules_missing: true };
         let conditions = conditions(
             &object("Mesh", "shop/mesh", json!({})),
             Some(failure),

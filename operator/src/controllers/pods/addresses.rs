@@ -26,6 +26,7 @@ use crate::{
     claims::{Naming, cluster_ips},
     context::Context,
     controllers::{LastError, RESYNC_INTERVAL, backoff, count_failure},
+    rebuild::Stage,
     servers::{Servers, ServersError},
 };
 
@@ -79,8 +80,13 @@ pub(super) async fn sync_addresses<S: Servers>(
             assigned.clear();
             assigns_all_at = Instant::now() + RESYNC_INTERVAL;
         }
+        let pass = context.rebuild.begin_pass(&[Stage::ClusterIps]);
         let WantedAddresses { by_service, chain_only } = wanted.borrow_and_update().clone();
-        let pause = match update(&context.servers, &by_service, &mut assigned).await {
+        let updated = update(&context.servers, &by_service, &mut assigned).await;
+        if !matches!(updated, Err(ServersError::Unreachable { .. })) {
+            pass.complete();
+        }
+        let pause = match updated {
             Ok(()) => {
                 backoff.reset_delay();
                 last_error = LastError::default();
@@ -107,6 +113,7 @@ pub(super) async fn sync_addresses<S: Servers>(
             // Ignore a closed channel. The pod controller has then exited, and its own task reports
             // the failure.
             Ok(()) = wanted.changed() => {}
+            () = pass.next_turn() => {}
             () = sleep(pause) => {}
         }
     }

@@ -8,6 +8,7 @@ mod cluster_ips;
 mod deregister;
 mod desired_state;
 mod exposure;
+mod kept_names;
 mod namespaces;
 mod read;
 mod registered_pod;
@@ -32,7 +33,7 @@ use lictor_api::{
 };
 use lictor_runtime::backoff::Backoff;
 use metrics::gauge;
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
 pub use self::deregister::{clear, clear_node};
 use self::{namespaces::NamingChanges, registered_pod::RegisteredPod, write::WritePhase};
@@ -47,6 +48,7 @@ use crate::{
     controllers::routes::mesh_pod::MeshPods,
     metrics::INSTANCES,
     plan::Change,
+    rebuild::KeptNames,
     servers::{Servers, ServersError},
     watch::cache::Key,
 };
@@ -120,6 +122,7 @@ pub(super) struct Registrar<'a, S> {
     /// Nodes that may have no instances left.
     emptied: BTreeSet<NodeName>,
     pods: BTreeMap<Key, RegisteredPod>,
+    kept_names: watch::Sender<KeptNames>,
     /// Cached records of which namespace owns each service name. `None` if the records must be read
     /// again.
     pub(super) claims: Option<Claims>,
@@ -162,6 +165,7 @@ impl<'a, S: Servers> Registrar<'a, S> {
             stale: BTreeSet::new(),
             emptied: BTreeSet::new(),
             pods: BTreeMap::new(),
+            kept_names: watch::Sender::default(),
             claims: None,
             owners: Owners::new(),
             are_owners_stale: false,

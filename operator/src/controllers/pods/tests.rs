@@ -20,7 +20,7 @@ use super::{addresses::Addresses, *};
 use crate::{
     chains::{Chains, StoredChains},
     config::Config,
-    metrics,
+    metrics, plan,
     servers::memory::MemoryServers,
 };
 
@@ -291,7 +291,7 @@ async fn renamed_cluster_keeps_its_pods() {
     let servers = MemoryServers::default();
     let pods = || vec![pod("web-0", "u0", true)];
     Leader::new(&servers).reconcile(pods(), &[], all_namespaces()).await;
-    servers.transact(&plan::heartbeat("east", "operator-0", "now")).await.unwrap().unwrap();
+    servers.transact(&plan::heartbeat("east", "operator-0", "now", None)).await.unwrap().unwrap();
     let former_cluster = Some("east".to_owned());
     let renamed = Config { cluster: "k8s-1".to_owned(), former_cluster, ..Config::for_tests() };
     let mut leader = Leader::of(&servers, &renamed);

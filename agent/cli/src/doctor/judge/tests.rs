@@ -71,6 +71,7 @@ fn healthy_facts() -> DoctorFacts {
             agent: DnsResult::Exists,
             machine: DnsResult::Exists,
         }),
+        rebuild: Ok(None),
         webhook: None,
         now: NOW,
     }

@@ -155,7 +155,8 @@ impl<S: Servers> Registrar<'_, S> {
         let uid = pod.as_ref().and_then(|pod| pod.uid()).unwrap_or_default();
         let known = self.pods.get(&key);
         let names = known.map(RegisteredPod::names).unwrap_or_default();
-        let registered = names.iter().rfind(|name| name.uid == uid);
+        let kept = self.kept_name(&key, &uid);
+        let registered = names.iter().rfind(|name| name.uid == uid).or(kept.as_ref());
         let registered = registered.map(|name| name.service.as_str());
         let rows = known.map(RegisteredPod::rows).unwrap_or_default();
         let proxies = rows.iter().filter_map(|row| row.proxy.as_deref());
@@ -196,6 +197,7 @@ impl<S: Servers> Registrar<'_, S> {
             registration::desired_state(pod, registered, context, &mut self.owners)
         });
         let desired = desired.unwrap_or_default();
+        self.update_kept_name(&key, &uid, &desired);
 
         let runs = pod.as_ref().is_some_and(|pod| !pod::is_finished(pod));
         let has_lost = |name: &&EndedPod| {

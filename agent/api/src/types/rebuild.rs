@@ -1,0 +1,101 @@
+//! The contract for rebuilding lost or restored server state from Kubernetes.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::claim::ClaimedBy;
+
+/// `GET` returns a [`RebuildStatus`]. `PUT` restores [`NameOwners`].
+pub const REBUILD_PATH: &str = "/v1/internal/rebuild";
+
+/// A query parameter with a [`StatePosition`] as JSON. A server responds with status 412 unless its
+/// state continues that position.
+pub const POSITION_PARAMETER: &str = "continues";
+
+/// The ID of the operator's check on the [`heartbeat_node`].
+pub const HEARTBEAT_CHECK: &str = "kubernetes-operator";
+
+/// The `Notes` of the heartbeat check during a rebuild.
+pub const REBUILDING_NOTE: &str = "rebuilding";
+
+/// The claimed service names of each namespace.
+pub type NameOwners = BTreeMap<String, BTreeMap<String, ClaimedBy>>;
+
+/// A point in the history of the servers' state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct StatePosition {
+    /// Empty until the servers have chosen an ID.
+    #[serde(rename = "ClusterID")]
+    pub cluster_id: String,
+    /// The index of the last snapshot restore, or 0.
+    pub restored_at: u64,
+    pub index: u64,
+    /// The index of the last change to claims or config entries. After a rollback, elections and
+    /// health checks can raise `index` again, but not this index.
+    pub policy_index: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RebuildStatus {
+    /// Visible only to the operator and to administrators.
+    pub position: Option<StatePosition>,
+    /// The Kubernetes clusters that have a heartbeat check, by name.
+    pub clusters: BTreeMap<String, RebuildState>,
+}
+
+/// The pods of a Kubernetes cluster get updates only in the state `Synced`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "State", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
+pub enum RebuildState {
+    Synced,
+    /// The operator has not responded to a snapshot restore yet.
+    AwaitingOperator,
+    Rebuilding {
+        progress: String,
+    },
+}
+
+impl StatePosition {
+    /// Returns false if the state was lost, restored or rolled back after `earlier`.
+    pub fn continues(&self, earlier: &Self) -> bool {
+        (earlier.cluster_id.is_empty() || earlier.cluster_id == self.cluster_id)
+            && earlier.restored_at == self.restored_at
+            && earlier.index <= self.index
+            && earlier.policy_index <= self.policy_index
+    }
+}
+
+/// Returns the name of the catalog node that has a cluster's heartbeat check.
+pub fn heartbeat_node(cluster: &str) -> String {
+    format!("{cluster}-operator")
+}
+
+/// Returns the `Notes` of the heartbeat check outside a rebuild. A restore outdates the note.
+pub fn synced_note(restored_at: u64) -> String {
+    format!("synced after index {restored_at}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loss_restore_and_rollback_break_the_history() {
+        let at = |id: &str, [restored_at, index, policy_index]: [u64; 3]| StatePosition {
+            cluster_id: id.to_owned(),
+            restored_at,
+            index,
+            policy_index,
+        };
+        let earlier = at("a", [0, 50, 40]);
+        assert!(earlier.continues(&at("", [0, 2, 1])) && at("a", [0, 51, 40]).continues(&earlier));
+        for (id, indexes) in
+            [("b", [0, 90, 90]), ("a", [60, 60, 60]), ("a", [0, 49, 40]), ("a", [0, 90, 39])]
+        {
+            assert!(!at(id, indexes).continues(&earlier), "{id} {indexes:?}");
+        }
+    }
+}

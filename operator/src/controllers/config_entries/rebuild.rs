@@ -1,0 +1,37 @@
+//! Decides when the config entries of a rebuild are complete.
+//!
+//! After an invalid edit of a resource, only the servers have its last valid rules. If these rules
+//! can restrict access, the proxies must keep them until the resource is valid again.
+
+use lictor_api::types::config_entry::{MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS};
+
+use super::{Controller, SyncOutcome, objects::Objects};
+use crate::{crds::KINDS, rebuild::Stage};
+
+const RESTRICTING_KINDS: [&str; 4] = [SERVICE_INTENTIONS, SERVICE_DEFAULTS, PROXY_DEFAULTS, MESH];
+
+impl<S> Controller<S> {
+    pub(super) fn begin_pass(&mut self) {
+        self.pass = self.context.rebuild.begin_pass(&[Stage::ConfigEntries]);
+    }
+
+    pub(super) fn complete_pass(&self, outcomes: &[SyncOutcome]) {
+        let is_listed = |objects: &Objects| objects.known.is_some() || objects.is_not_installed;
+        if KINDS.iter().all(|kind| self.objects.get(kind.name).is_some_and(is_listed)) {
+            self.pass.complete_unless(outcomes.iter().find_map(describe_lost_rules));
+        }
+    }
+}
+
+fn describe_lost_rules((object, result): &SyncOutcome) -> Option<String> {
+    let failure = result.as_ref().err().filter(|failure| failure.leaves_rules_missing)?;
+    // The failure's text is omitted, because every pod may read the progress.
+    (object.was_ever_synced() && RESTRICTING_KINDS.contains(&object.kind.entry)).then(|| {
+        format!(
+            "the {} {}, whose status is {}",
+            object.kind.name,
+            object.resource(),
+            failure.reason
+        )
+    })
+}

@@ -1,0 +1,156 @@
+//! Runs the controllers that cache server state, and restarts them when that state is lost,
+//! restored or rolled back.
+//!
+//! INVARIANT: before a controller reads a replaced state, the servers withhold updates from pods
+//! and have the claims of the checkpoint.
+//!
+//! INVARIANT: the checkpoint describes only complete states.
+
+mod checkpoint;
+
+use std::{sync::Arc, time::Duration};
+
+use lictor_api::{
+    error::chain,
+    types::rebuild::{RebuildState, StatePosition},
+};
+use lictor_runtime::Tasks;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+use self::checkpoint::Checkpoint;
+use super::{catalog_sync, config_entries, pods};
+use crate::{
+    context::Context,
+    plan,
+    rebuild::Stage,
+    servers::{Servers as _, ServersError, http::HttpServers},
+};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until `tasks` shut down and the controllers have stopped.
+pub async fn run(tasks: Tasks, new_context: impl Fn() -> Context<HttpServers>) {
+    let Context { client, config, servers, .. } = new_context();
+    let stop = tasks.shutdown();
+    let Some(saved) = stop.run_until_cancelled(checkpoint::load(&client, &config)).await else {
+        return;
+    };
+    let checkpoint = watch::Sender::new(saved);
+    let save = checkpoint::keep_saved(client, config, checkpoint.subscribe());
+    tasks.spawn_until_shutdown("controllers.checkpoint", save);
+    while !stop.is_cancelled() {
+        let (group, context) = (tasks.group(), Arc::new(new_context()));
+        context.fence.close("the servers have not responded yet".to_owned());
+        context.kept_names.send_replace(checkpoint.borrow().pod_names.clone());
+        // Statuses, evictions and the workloads of Gateways do not wait for the servers.
+        pods::start(&group, &context);
+        config_entries::start(&group, &context);
+        catalog_sync::start(&group, &context);
+        let monitor = Monitor { servers: &servers, context: &context, checkpoint: &checkpoint };
+        stop.run_until_cancelled(Box::pin(monitor.run())).await;
+        group.end().await;
+    }
+}
+
+struct Monitor<'a> {
+    /// Has no fence.
+    servers: &'a HttpServers,
+    context: &'a Context<HttpServers>,
+    checkpoint: &'a watch::Sender<Checkpoint>,
+}
+
+impl Monitor<'_> {
+    /// Returns when the controllers' caches are invalid.
+    async fn run(&self) {
+        let position = loop {
+            match self.prepare().await {
+                Ok(position) => break position,
+                // The controllers log the reason.
+                Err(error) => self.context.fence.close(chain(&error)),
+            }
+            sleep(POLL_INTERVAL).await;
+        };
+        self.context.fence.open(position.clone());
+        let log_end = async {
+            let (started, rebuild) = (Instant::now(), &self.context.rebuild);
+            if !rebuild.is_done() {
+                rebuild.wait_for(Stage::Done).await;
+                tracing::info!(duration = ?started.elapsed(), "the servers' state is complete");
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = self.follow(position) => {}
+            () = log_end => {}
+        }
+    }
+
+    /// Starts a rebuild if necessary. Returns the servers' position.
+    async fn prepare(&self) -> Result<Option<StatePosition>, ServersError> {
+        let Context { config, rebuild, .. } = self.context;
+        let status = self.servers.rebuild_status().await?;
+        let Some(position) = status.position else { return Ok(None) };
+        let saved = self.checkpoint.borrow().clone();
+        let is_replaced = saved.position.as_ref().is_some_and(|it| !position.continues(it));
+        let names = [Some(&config.cluster), config.former_cluster.as_ref()];
+        let state = names.into_iter().flatten().find_map(|name| status.clusters.get(name));
+        if !is_replaced && state == Some(&RebuildState::Synced) && rebuild.is_done() {
+            return Ok(Some(position));
+        }
+        // The writes of an interrupted rebuild can hide a rollback.
+        let has_lost_state = is_replaced || saved.position.is_some() && state.is_some();
+        rebuild.start(has_lost_state);
+        let marker = plan::rebuild_marker(&config.cluster, rebuild.describe().unwrap_or_default());
+        let marked = self.servers.transact(&marker).await?;
+        marked.map_err(|errors| ServersError::Changed(pods::reasons(&errors)))?;
+        if has_lost_state {
+            tracing::warn!(
+                "the servers' state was lost or restored; rebuilding it from Kubernetes"
+            );
+            for owners in saved.owner_batches() {
+                self.servers.restore_claims(&owners).await?;
+            }
+        }
+        Ok(Some(position))
+    }
+
+    /// Moves the fence and the checkpoint forward, until the state does not continue `last`.
+    async fn follow(&self, mut last: Option<StatePosition>) {
+        last = last.or_else(|| self.checkpoint.borrow().position.clone());
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let Ok(status) = self.servers.rebuild_status().await else { continue };
+            if status
+                .position
+                .as_ref()
+                .zip(last.as_ref())
+                .is_some_and(|(it, last)| !it.continues(last))
+            {
+                return;
+            }
+            self.context.fence.open(status.position.clone());
+            let Some(position) = status.position else { continue };
+            last = Some(position.clone());
+            if self.context.rebuild.is_done()
+                && let Err(error) = self.update_checkpoint(position).await
+            {
+                tracing::debug!(error = chain(&error), "failed to read the claims");
+            }
+        }
+    }
+
+    async fn update_checkpoint(&self, position: StatePosition) -> Result<(), ServersError> {
+        let (fenced, mut claims) = (&self.context.servers, None);
+        if !self.checkpoint.borrow().has_policy_of(&position) {
+            claims = Some(fenced.claims(0).await?.1);
+            // The fence is checked before the read, so a restore could have come in between.
+            fenced.rebuild_status().await?;
+        }
+        let pod_names = self.context.kept_names.borrow();
+        self.checkpoint.send_if_modified(|it| it.update(position, claims, &pod_names));
+        Ok(())
+    }
+}
