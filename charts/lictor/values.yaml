@@ -12,7 +12,8 @@ global:
   # Default for every `enabled` value that is set to "-". If this is false, enable each component that you need.
   enabled: true
   # With "strict", the label lictor.dev/connect-inject alone protects a namespace: its pods use the transparent proxy and
-  # have qualified names. This turns on connectInject.transparentProxy.defaultEnabled and global.enableConsulNamespaces.
+  # have qualified names. This turns on connectInject.transparentProxy.defaultEnabled, global.enableConsulNamespaces and
+  # server.identifyCallers.
   # @schema [consul, strict]
   profile: consul
   # Prefix of all object names, at most 45 characters. If empty, the release name is used. Changing the prefix creates a
@@ -29,7 +30,9 @@ global:
   # Gives every namespace qualified service names, such as api.prod, so that several namespaces can run the same
   # manifests. A namespace opts out with the label lictor.dev/qualified-names=false. Namespaces that already own service
   # names keep those names until you convert them. KV and ACLs have no namespaces. See docs/kubernetes/namespaces.md.
-  enableConsulNamespaces: false
+  # If null, this is on only with the strict profile.
+  # @schema [true, false, null]
+  enableConsulNamespaces: null
   # Registry of the three images: REGISTRY/lictor, REGISTRY/lictor-operator and REGISTRY/lictor-sidecar.
   imageRegistry: localhost
   # Tag of the three images. If empty, the chart's appVersion is used.
@@ -148,6 +151,11 @@ server:
   replicas: 1
   # Number of servers that must be running before the first leader election. 0 means all replicas.
   bootstrapExpect: 0
+  # Names the callers that have no sidecar in logs, lictor top and lictor intention suggest. The servers may then list
+  # the pods of all namespaces, and a strict pod resets such a caller's connection instead of refusing it. If null, this
+  # is on only with the strict profile. See docs/kubernetes/adopt.md.
+  # @schema [true, false, null]
+  identifyCallers: null
   # Size of each server's volume; see docs/operations/sizing.md. To change it after installation, follow
   # docs/kubernetes/upgrade.md.
   # @schema quantity

@@ -7,6 +7,7 @@
 //! [`Record::track_until_idle`] publishes the byte counts every few seconds.
 
 pub(crate) mod failures;
+mod plaintext;
 
 use std::{
     future::poll_fn,
@@ -54,6 +55,7 @@ pub(crate) struct Record {
     pub(crate) is_pending_call: bool,
     /// Whether the client is outside the mesh, and has connected to a gateway.
     pub(crate) is_public: bool,
+    plaintext: Option<Box<plaintext::PlaintextCall>>,
     _open_connection: Option<OpenConnection>,
 }
 
@@ -73,6 +75,7 @@ impl Record {
             counted: Bytes::default(),
             is_pending_call: true,
             is_public: false,
+            plaintext: None,
             _open_connection: None,
         }
     }
@@ -138,6 +141,8 @@ impl Record {
         let peer = FailedPeer { address, identity: self.identity.as_ref(), datacenter };
         failures.record_failure(self.side, &self.service, peer, outcome);
         let (sent, received) = self.bytes.get();
+        let inferred = self.inferred_peer().map(|peer| tracing::field::display(&peer.name));
+        let inferred = inferred.as_ref();
         macro_rules! line {
             ($level:ident) => {
                 tracing::$level!(
@@ -146,7 +151,9 @@ impl Record {
                     src.addr = %self.src_addr,
                     src.identity = self.source_identity().map(tracing::field::display),
                     src.datacenter = datacenter.filter(|_| self.side == Side::Inbound),
+                    src.inferred = inferred.filter(|_| self.side == Side::Inbound),
                     dst.service = %self.service,
+                    dst.inferred = inferred.filter(|_| self.side == Side::Outbound),
                     dst.datacenter = datacenter.filter(|_| self.side == Side::Outbound),
                     dst.addr = self.dst_addr.map(tracing::field::display),
                     dst.gateway = self.gateway.as_ref().map(|gateway| gateway.name.as_str()),

@@ -288,6 +288,10 @@ impl Inbound {
             if !proxy.service.is_empty() {
                 record.service.clone_from(&proxy.service);
             }
+            if proxy.pod.as_ref().is_some_and(|pod| pod.transparent && pod.permissive) {
+                let source = client.id.service_name().unwrap_or_default();
+                Box::pin(self.wait_for_new_intention(source)).await;
+            }
             let negotiated_http = matches!(client.alpn, Some(Alpn::Http1 | Alpn::Http2));
             if negotiated_http || self.application.http_protocol(&proxy, client.port).is_some() {
                 return Box::pin(self.proxy_http(client, record)).await;

@@ -135,7 +135,12 @@ impl Outbound {
         } else {
             Outcome::new(Class::TooMany)
         };
-        self.close_connection(stream, record, &outcome);
+        if !record.is_plaintext() {
+            return self.close_connection(stream, record, &outcome);
+        }
+        // A failed connection still has zero linger, so this resets it.
+        drop((stream, slot));
+        Box::pin(record.close_plaintext(outcome, &self.cluster.state)).await;
     }
 
     /// Records the outcome of a connection, and resets the connection if it has failed.

@@ -6,6 +6,7 @@
 
 mod counts;
 mod labels;
+pub(crate) mod peer_names;
 mod table;
 
 use std::{

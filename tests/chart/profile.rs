@@ -37,3 +37,24 @@ fn typo_and_contradiction_are_reported() {
     let render = render_chart(&helm, &[STRICT, "connectInject.enabled=false"]);
     assert!(render.contains("global.profile is ignored"));
 }
+
+#[test]
+#[ignore = "needs helm"]
+fn callers_are_identified_with_the_profile_or_on_request() {
+    let helm = helm();
+    for (settings, expected) in [
+        (&[][..], false),
+        (&[STRICT], true),
+        (&[STRICT, "server.identifyCallers=false"], false),
+        (&["server.identifyCallers=true"], true),
+    ] {
+        let render = render_chart(&helm, settings);
+        let effects = ["identify_callers", "[pods], verbs: [list]"].map(|it| render.contains(it));
+        assert_eq!(effects, [expected; 2], "{settings:?}");
+    }
+    for (value, is_noted) in [("false", true), ("true", false)] {
+        let render =
+            render_chart(&helm, &[STRICT, &format!("global.enableConsulNamespaces={value}")]);
+        assert_eq!(render.contains("enableConsulNamespaces=false is ignored"), is_noted);
+    }
+}

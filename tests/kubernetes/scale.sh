@@ -4,6 +4,7 @@
 # usage: tests/kubernetes/scale.sh [PODS]      1000 by default; on the cluster of LICTOR_TEST_KUBECONFIG, with lictor installed
 #                                              in namespace lictor as docs/kubernetes/install.md says
 #        tests/kubernetes/scale.sh PODS SERVICES   spreads the pods over Services and measures routes instead
+#        tests/kubernetes/scale.sh PODS SERVICES rebuild   restores snapshots and measures the rebuilds instead
 #
 # Prints how long a new leader takes for them and in how many transactions, the operator's memory, and how soon a
 # pod that is not ready any more is out of DNS. With SERVICES, prints how soon a real sidecar uses a changed
@@ -27,4 +28,5 @@ kubectl proxy --port=0 > "$work/api" 2>&1 &
 kubectl -n lictor port-forward pod/lictor-server-0 :8600 > "$work/dns" 2>&1 &
 api=$(port "$work/api"); dns=$(port "$work/dns")
 program=scale.py; [ $# -lt 2 ] || program=scale_routes.py
+[ $# -lt 3 ] || program=scale_$3.py
 timeout -k 60 900 python3 -B "$here/$program" "$api" "$dns" "${1:-1000}" "${@:2}"

@@ -84,6 +84,9 @@ pub const CONFIG_IGNORED: &str = "config_ignored";
 /// healthy instances of the preferred target.
 pub const FAILED_OVER: &str = "failed_over";
 
+/// The result with which a transparent pod reports that it cannot show its callers' addresses.
+pub const NO_CALLER_ADDRESS: &str = "no_caller_address";
+
 /// Age up to which a [`FAILED_OVER`] report is current. A proxy repeats it every 10 seconds.
 pub const MAX_FAILOVER_AGE_SECONDS: i64 = 60;
 

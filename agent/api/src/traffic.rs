@@ -33,6 +33,9 @@ pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of series in a report, including the overflow series.
 pub const MAX_SERIES_PER_REPORT: usize = 1000;
 
+/// Maximum number of address lookups in one message.
+pub const MAX_LOOKUPS: usize = 256;
+
 /// Maximum size of an encoded report.
 pub const MAX_REPORT_BYTES: usize = 2 << 20;
 

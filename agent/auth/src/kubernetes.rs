@@ -12,6 +12,7 @@ mod api_server;
 mod claims;
 mod config_map;
 mod identity;
+mod pod_lookup;
 pub mod pods;
 mod reviews;
 pub mod secret;
@@ -83,6 +84,7 @@ pub struct Kubernetes {
     settings: Settings,
     reviewed: ReviewCache,
     permits: ReviewPermits,
+    pod_lookups: pod_lookup::RecentLookups,
 }
 
 impl Kubernetes {
@@ -101,6 +103,7 @@ impl Kubernetes {
             settings,
             reviewed: ReviewCache::default(),
             permits: ReviewPermits::default(),
+            pod_lookups: <_>::default(),
         })
     }
 

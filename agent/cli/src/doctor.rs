@@ -2,10 +2,10 @@
 
 mod authority;
 mod bypass;
+mod degraded;
 mod entries;
 mod envoy;
 mod facts;
-mod failover;
 mod gateways;
 mod judge;
 mod links;
@@ -156,7 +156,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         gateways: no_leader(),
         links: LinkReports::default(),
         envoy_problems: Ok(None),
-        failovers: Ok(None),
+        degraded: Ok(None),
         rebuild: Ok(None),
         federation: Federation::default(),
         ports: BTreeMap::new(),
@@ -167,20 +167,20 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
     (facts.ports, facts.dns, facts.webhook) =
         tokio::join!(probe_ports(&facts), probe_dns(&facts), probe_webhook(&facts));
     if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
-        let (calls, empty_targets, gateways, links, envoys, failovers, rebuild, federation, ()) = tokio::join!(
+        let (calls, empty_targets, gateways, links, envoys, degraded, rebuild, federation, ()) = tokio::join!(
             fetch_traffic(client, &[]),
             fetch_evidence(client, EMPTY_TARGETS_PATH, &[]),
             Box::pin(fetch_evidence(client, GATEWAYS_PATH, &[(PATHS_PARAMETER, "")])),
             Box::pin(LinkReports::fetch(client)),
             Box::pin(fetch_problems(client, "")),
-            Box::pin(failover::fetch(client)),
+            Box::pin(degraded::fetch(client)),
             Box::pin(fetch_evidence(client, REBUILD_PATH, &[])),
             Box::pin(Federation::fetch(client)),
             entries::retry_if_slow(client, &mut facts.unapplied),
         );
         (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
         (facts.gateways, facts.links, facts.rebuild) = (gateways, links, rebuild);
-        (facts.envoy_problems, facts.failovers) = (envoys, failovers);
+        (facts.envoy_problems, facts.degraded) = (envoys, degraded);
     }
     Ok(facts)
 }

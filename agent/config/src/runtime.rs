@@ -342,6 +342,8 @@ pub struct Kubernetes {
     /// ConfigMap in `namespace` to which the servers publish the CA roots.
     /// `key: kubernetes.roots_config_map`
     pub roots_config_map: String,
+    /// `key: kubernetes.identify_callers`
+    pub identifies_callers: bool,
     /// `namespace/name` of the operator's ServiceAccount. `key: kubernetes.operator_service_account`
     pub operator_service_account: String,
     /// API server settings for servers outside the cluster. `None` uses the in-cluster settings.

@@ -14,7 +14,7 @@
 //! [`Command::feature_level`]: crate::fsm::Command::feature_level
 
 /// The highest feature level that this version of lictor supports.
-pub const FEATURE_LEVEL: u32 = LINKED_SERVICES_LEVEL;
+pub const FEATURE_LEVEL: u32 = PLAINTEXT_CALLS_LEVEL;
 
 /// Feature level 1, which adds:
 ///
@@ -98,6 +98,9 @@ pub const SHARED_CA_LEVEL: u32 = 15;
 /// The feature level that adds terminating gateways and mesh gateways. From this level, a linked
 /// service has a virtual IP address, and its gateways count as its mesh endpoints.
 pub const LINKED_SERVICES_LEVEL: u32 = 16;
+
+/// The feature level that adds calls without mTLS to the observed calls.
+pub const PLAINTEXT_CALLS_LEVEL: u32 = 17;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod address_names;
 mod admission;
 pub mod auto_encrypt;
 mod forward;

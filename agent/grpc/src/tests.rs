@@ -394,7 +394,7 @@ async fn signs_certificate_for_requested_service() {
     agent.stop().await;
 }
 
-fn pod() -> identity::Requester {
+pub(super) fn pod() -> identity::Requester {
     let pod = Pod { name: "web-0".to_owned(), uid: "u-1".to_owned() };
     identity::Requester::Pod {
         identity: Identity {
@@ -407,7 +407,7 @@ fn pod() -> identity::Requester {
 }
 
 /// Makes a Kubernetes namespace the owner of the service name `web`.
-async fn claim_web(agent: &Agent, namespace: &str) {
+pub(super) async fn claim_web(agent: &Agent, namespace: &str) {
     let (service, namespace) = ("web".to_owned(), namespace.to_owned());
     let claim = Claim { service, namespace, ..Claim::default() };
     let command = Command::Claim(ClaimCommand::Set(claim));
@@ -415,13 +415,13 @@ async fn claim_web(agent: &Agent, namespace: &str) {
 }
 
 /// Registers [`pod`] as an instance of `web`, as the operator does.
-async fn register_pod(shared: &Agent) {
+pub(super) async fn register_pod(shared: &Agent) {
     for (kind, id, service) in [("", "web-0-web", "web"), ("connect-proxy", "p", "web-proxy")] {
         let json = format!(
             r#"{{"Node":"n1-virtual","Address":"10.0.0.1","NodeMeta":{{"synthetic-node":"true"}},
                 "Service":{{"Kind":"{kind}","ID":"{id}","Service":"{service}","Port":20000,
                     "Meta":{{"pod-uid":"u-1","pod-name":"web-0","k8s-namespace":"shop",
-                        "managed-by":"lictor-operator"}},
+                        "managed-by":"lictor-operator","k8s-cluster":"east"}},
                     "Proxy":{{"DestinationServiceName":"web",
                         "DestinationServiceID":"web-0-web"}}}}}}"#
         );

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
+    contract::META_K8S_CLUSTER,
     mesh::v1::watch_request::Subject,
     spiffe::is_service_name,
     traffic::{
@@ -21,6 +22,7 @@ use lictor_api::{
 };
 use lictor_core::{
     acl::Access,
+    feature_level::PLAINTEXT_CALLS_LEVEL,
     state::{WatchSet, catalog::fold},
 };
 use lictor_node::Agent;
@@ -31,6 +33,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     ResponseFuture, ResponseStream,
+    address_names::AddressNames,
     admission::Admission,
     gateway,
     identity::{self, Requester},
@@ -42,11 +45,17 @@ pub(super) struct Traffic {
     agent: Arc<Agent>,
     shutdown: CancellationToken,
     admission: Admission,
+    names: Arc<AddressNames>,
 }
 
 impl Traffic {
     pub(super) fn new(agent: Arc<Agent>, shutdown: CancellationToken) -> Self {
-        Self { admission: Admission::for_traffic(agent.clone()), agent, shutdown }
+        Self {
+            admission: Admission::for_traffic(agent.clone()),
+            agent,
+            shutdown,
+            names: Arc::default(),
+        }
     }
 
     fn handle_report(
@@ -73,6 +82,7 @@ impl Traffic {
             let server = self.admission.server()?.clone();
             let reports = Box::new(ReportStream {
                 agent: self.agent.clone(),
+                names: self.names.clone(),
                 rounds: server.join_traffic_rounds(),
                 server,
                 shutdown: self.shutdown.clone(),
@@ -110,6 +120,7 @@ struct ReportStream {
     target: Target,
     sequence_id: u64,
     incoming: Streaming<TrafficReport>,
+    names: Arc<AddressNames>,
     rounds: RoundParticipant,
     _slot: Slot,
 }
@@ -129,6 +140,18 @@ impl ReportStream {
         };
         let Some(mut report) = report else { return Ok(None) };
         let reporter = self.authorize(&mut report)?;
+        let cluster = cluster_for_lookups(&self.agent, &self.target);
+        let supports_lookups = cluster.is_some();
+        if !report.lookups.is_empty() {
+            let unsupported = || Status::unavailable("this stream supports no address lookups");
+            let names =
+                self.names.find(&self.agent, cluster.ok_or_else(unsupported)?, &report.lookups);
+            return Ok(Some(Instruction {
+                names: Box::pin(names).await,
+                ..Instruction::default()
+            }));
+        }
+        report.series.retain(|series| supports_lookups || !series.is_plaintext);
         let (acknowledged, round) = (report.sequence, report.round);
         // Boxed, so that the future of an idle stream stays small.
         let submitted = Box::pin(self.server.submit_traffic_report(reporter, report));
@@ -136,7 +159,7 @@ impl ReportStream {
         if round != 0 {
             self.rounds.record_answer(round);
         }
-        Ok(Some(Instruction { acknowledged, ..Instruction::default() }))
+        Ok(Some(Instruction { acknowledged, supports_lookups, ..Instruction::default() }))
     }
 
     /// Returns the proxy that the caller may report for now. Removes the series of linked services
@@ -174,4 +197,12 @@ impl ReportStream {
         };
         Ok(Reporter { proxy_id, service, node, sequence_id: self.sequence_id })
     }
+}
+
+/// Only pods may look up addresses, because no ACL token filters their view of the catalog. An older
+/// leader would count plaintext calls as calls with mTLS.
+fn cluster_for_lookups<'a>(agent: &Agent, target: &'a Target) -> Option<&'a String> {
+    let Target::Pod { registration, .. } = target else { return None };
+    let is_supported = agent.store.snapshot().cluster.feature_level >= PLAINTEXT_CALLS_LEVEL;
+    registration.meta.get(META_K8S_CLUSTER).filter(|_| is_supported)
 }

@@ -284,6 +284,9 @@ fn add_agent_settings(
     config: &mut ProxyConfig,
 ) {
     config.accepts_traffic_reports = true;
+    if let Some(pod) = config.inbound.as_mut().and_then(|inbound| inbound.pod.as_mut()) {
+        pod.reports_refusals = agent.kubernetes.as_ref().is_some_and(|it| it.identifies_callers());
+    }
     if let Some(inbound) = &mut config.inbound
         && inbound.exposed_paths.iter().any(|path| path.agent_only)
     {

@@ -21,6 +21,7 @@ pub mod mesh_gateway;
 mod normalization;
 pub mod observed;
 mod permissive;
+pub mod plaintext;
 pub mod proxy;
 pub mod qualification;
 pub mod rebuild;

@@ -4,6 +4,7 @@
 //! Paths and headers are not recorded. The only evidence about L7 permissions is whether the
 //! destination allowed a request that matched none of them.
 
+mod plaintext;
 mod plan;
 mod policy;
 mod suggest;

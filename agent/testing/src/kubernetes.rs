@@ -22,6 +22,7 @@ pub fn in_kubernetes(config: &mut RuntimeConfig) {
         audience: "lictor".to_owned(),
         namespace: "lictor".to_owned(),
         roots_config_map: "roots".to_owned(),
+        identifies_callers: false,
         operator_service_account: "lictor/operator".to_owned(),
         api_server: None,
         acl: lictor_config::runtime::KubernetesAcl::default(),

@@ -9,6 +9,12 @@
 {{- if eq (dig "connectInject" "transparentProxy" "defaultEnabled" nil (index . 1) | toString) "false" }}
 {{- include "lictor.reject" (list $root "connectInject.transparentProxy.defaultEnabled: false contradicts global.profile=strict; remove it, and label single namespaces with lictor.dev/transparent-proxy=false") }}
 {{- end }}
+{{- if eq (dig "global" "enableConsulNamespaces" nil (index . 1) | toString) "false" }}
+{{- include "lictor.note" (list $root "global.enableConsulNamespaces=false is ignored with global.profile=strict: label single namespaces with lictor.dev/qualified-names=false instead") }}
+{{- end }}
+{{- if include "lictor.on" (list $root $root.Values.server.enabled) }}
+{{- $_ := set $root.Values.server "identifyCallers" (ne (dig "server" "identifyCallers" nil (index . 1) | toString) "false") }}
+{{- end }}
 {{- $_ := set $inject.transparentProxy "defaultEnabled" true }}
 {{- $_ := set $root.Values.global "enableConsulNamespaces" true }}
 {{- end }}

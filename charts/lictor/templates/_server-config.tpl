@@ -72,6 +72,9 @@
 {{- if $global.acls.authMethod.enabled }}
 {{- $_ := set $config.kubernetes "auth_method" $global.acls.authMethod.name }}
 {{- end }}
+{{- if .Values.server.identifyCallers }}
+{{- $_ := set $config.kubernetes "identify_callers" true }}
+{{- end }}
 {{- with .Values.connectInject.audience }}
 {{- $_ := set $config.kubernetes "audience" . }}
 {{- end }}
@@ -108,6 +111,9 @@ and a token. */}}
     "host" $external.k8sAuthMethodHost
     "ca_cert" "%[1]q"
     "service_account_jwt" "%[2]q") }}
+{{- if .Values.server.identifyCallers }}
+{{- $_ := set $config.kubernetes "identify_callers" true }}
+{{- end }}
 {{- with .Values.connectInject.audience }}
 {{- $_ := set $config.kubernetes "audience" . }}
 {{- end }}

@@ -25,6 +25,10 @@ metadata:
   {{- end }}
 rules:
   - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+  {{- if .Values.server.identifyCallers }}
+  # Name the callers that have no sidecar.
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

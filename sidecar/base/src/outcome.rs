@@ -46,6 +46,8 @@ pub enum Class {
     /// Calls go to a failover target, because healthy instances cannot be used. This is never the
     /// result of a call.
     FailedOver,
+    /// The application cannot see its callers' addresses. This is never the result of a call.
+    NoCallerAddress,
     /// The upstream is not supported, or the connection has no destination.
     Unsupported,
     /// There is no certificate or no configuration yet.
@@ -109,6 +111,7 @@ impl Class {
             Self::NoEndpoints => "no_endpoints",
             Self::ConnectFailed => "connect_failed",
             Self::FailedOver => "failed_over",
+            Self::NoCallerAddress => "no_caller_address",
             Self::Unsupported => "unsupported",
             Self::NotReady => "not_ready",
             Self::TooMany => "too_many_connections",

@@ -70,14 +70,14 @@ pub(crate) struct FailedPeer<'a> {
 
 impl Failure {
     /// Returns the fields that identify an entry. A new failure replaces an older failure with the
-    /// same key. A failover has its own entry, because failed calls often follow it.
+    /// same key. A degraded state has its own entry, so that failed calls do not hide it.
     fn key(&self) -> (Side, &str, &str, &str, bool) {
         (
             self.side,
             &self.service,
             &self.identity,
             &self.datacenter,
-            self.class == Class::FailedOver,
+            matches!(self.class, Class::FailedOver | Class::NoCallerAddress),
         )
     }
 

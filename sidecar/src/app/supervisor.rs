@@ -257,10 +257,10 @@ impl Supervisor {
         }))
     }
 
-    /// Opens the listener for connections without mTLS while a service of the pod is permissive.
+    /// Opens the listener for connections without mTLS while a service of the pod needs it.
     fn reconcile_plaintext_listener(&mut self) -> Option<Result<Bind, String>> {
         let Inbound { state, slots, drain, .. } = &*self.inbound;
-        if self.redirected.is_none() || !plaintext::has_permissive_service(state) {
+        if self.redirected.is_none() || !plaintext::needs_listener(state) {
             self.plaintext_listener = None;
             return None;
         }

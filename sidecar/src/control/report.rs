@@ -7,6 +7,7 @@
 //! readiness nor metrics.
 
 mod client;
+mod lookups;
 mod schedule;
 mod status;
 mod stream;

@@ -27,7 +27,7 @@ use crate::{
     target::{Bind, UpstreamKey},
     telemetry::Telemetry,
     tls::{certs::Certs, material::Leaf},
-    traffic::Traffic,
+    traffic::{Traffic, peer_names::PeerNames},
 };
 
 /// Default idle timeout. Envoy uses the same value for TCP.
@@ -50,6 +50,7 @@ pub(crate) struct State {
     pub(crate) failures: Arc<Failures>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) traffic: Arc<Traffic>,
+    pub(crate) peer_names: PeerNames,
     pub(crate) delivery: watch::Sender<Delivery>,
     /// The reason why the latest upstream annotation was rejected, if it was.
     pub(crate) upstreams_error: watch::Sender<Option<String>>,
@@ -86,7 +87,7 @@ pub(crate) struct Listeners {
     pub(crate) public: Option<Result<Bind, String>>,
     /// The listeners for redirected connections, one per IP family.
     pub(crate) redirected: Vec<Result<Bind, String>>,
-    /// The listener for inbound connections without mTLS, in permissive mode.
+    /// The listener for inbound connections without mTLS, in a transparent pod.
     pub(crate) plaintext: Option<Result<Bind, String>>,
     pub(crate) upstreams: BTreeMap<UpstreamKey, Result<Bind, String>>,
     pub(crate) gateway: GatewayStatus,
@@ -115,6 +116,7 @@ impl State {
             failures: Arc::default(),
             telemetry: Arc::default(),
             traffic: Arc::default(),
+            peer_names: PeerNames::default(),
             delivery: watch::Sender::default(),
             upstreams_error: watch::Sender::default(),
             server_failure: watch::Sender::default(),

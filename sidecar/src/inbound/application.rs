@@ -23,6 +23,8 @@ use tokio::{net::TcpStream, time::timeout};
 use self::pools::{PoolKey, Pools};
 use super::circuit_breaker::AppCircuitBreaker;
 use crate::{
+    access_log::failures::FailedPeer,
+    authorization::Caller,
     control::state::State,
     net::{
         dial::{DialError, connect_locally},
@@ -31,7 +33,7 @@ use crate::{
         redirect::caller_address::{self, CallerDialer},
         unix,
     },
-    outcome::{Class, Outcome},
+    outcome::{Class, Outcome, Side},
 };
 
 /// Timeout for connecting to the local application, unless the proxy's registration sets
@@ -120,10 +122,12 @@ impl Application {
         &self,
         proxy: &v1::Proxy,
         port: Option<u16>,
-        caller: IpAddr,
+        caller: &Caller,
     ) -> Arc<HttpPool> {
         let port = port.filter(|port| *port != self.default_port(proxy));
-        self.pools.get(PoolKey { port, caller: self.visible_caller(proxy, caller) })
+        let address = self.visible_caller(proxy, caller.address.ip());
+        let identity = address.map(|_| (caller.id.clone(), caller.pod));
+        self.pools.get(PoolKey { port, caller: address, identity })
     }
 
     fn visible_caller(&self, proxy: &v1::Proxy, caller: IpAddr) -> Option<IpAddr> {
@@ -250,9 +254,21 @@ impl Application {
         }
         // The application runs, so no init container is left to install the rules.
         if caller.is_some() {
-            warn_about_missing_rules();
+            self.report_missing_rules();
         }
         Ok(stream)
+    }
+
+    fn report_missing_rules(&self) {
+        static WARNING: Once = Once::new();
+        let reason = "the pod lacks the NAT rules for callers' addresses, so the application sees \
+                      its own address; upgrade the CNI plugin or load the kernel module nft_ct, and \
+                      recreate the pod";
+        WARNING.call_once(|| tracing::warn!("{reason}"));
+        let proxy = self.state.snapshot.borrow().proxy.clone().unwrap_or_default();
+        let (peer, outcome) =
+            (FailedPeer::default(), Outcome::because(Class::NoCallerAddress, reason));
+        self.state.failures.record_failure(Side::Inbound, &proxy.service, peer, &outcome);
     }
 
     fn with_port_circuit_breaker<T>(
@@ -318,16 +334,6 @@ fn build_dial_plan(
         None => (Address::Configured(host), None),
     };
     Ok(DialPlan { port, first, second })
-}
-
-fn warn_about_missing_rules() {
-    static WARNING: Once = Once::new();
-    WARNING.call_once(|| {
-        tracing::warn!(
-            "the application sees its own address instead of its callers', because the pod lacks \
-             the rules; upgrade the CNI plugin or load the kernel module nft_ct, and recreate the pod"
-        );
-    });
 }
 
 fn port_refused_outcome(port: u16, reason: &str) -> Outcome {

@@ -201,7 +201,7 @@ impl InboundRequests {
         proxy: &Arc<v1::Proxy>,
         is_http2: bool,
     ) -> Result<Response<UpstreamBody>, Outcome> {
-        let pool = self.inbound.application.http_pool(proxy, self.port, self.caller.address.ip());
+        let pool = self.inbound.application.http_pool(proxy, self.port, &self.caller);
         let mut reason = String::new();
         for _ in 0..if is_http2 { MAX_HTTP2_CONNECTIONS } else { MAX_HTTP1_CONNECTIONS } {
             let lease = match pool.take(is_http2, proxy) {
@@ -245,7 +245,7 @@ impl InboundRequests {
     ) -> Result<Lease, Outcome> {
         let Inbound { application, drain, .. } = &*self.inbound;
         let caller = self.caller.address.ip();
-        let pool = application.http_pool(proxy, self.port, caller);
+        let pool = application.http_pool(proxy, self.port, &self.caller);
         let dial = async {
             let (stream, address) =
                 application.connect(self.port, caller).await.map_err(DialFailure)?;

@@ -48,7 +48,7 @@ impl Outbound {
         record: &mut Record,
     ) -> Outcome {
         record.dst_addr = Some(to);
-        record.is_pending_call = false;
+        record.set_plaintext(to);
         if let Err(forbidden) = self.check_pass_through(to, None) {
             return forbidden;
         }
@@ -79,6 +79,7 @@ impl Outbound {
             // A connection that bypasses the mesh has no idle timeout. Its two peers decide when to
             // close it, as they would without a sidecar.
             never = wake_connection_periodically(record) => match never {},
+            never = record.count_open_plaintext(&self.cluster.state) => match never {},
         };
         if let Err(failed) = copied {
             return failed;

@@ -1,6 +1,8 @@
 //! The labels that identify a series of calls.
 
-use lictor_api::{names::prefix, spiffe::is_service_name, traffic::v1};
+use lictor_api::{
+    names::prefix, spiffe::is_service_name, traffic::v1, types::traffic::is_unidentified_caller,
+};
 
 /// Maximum length of a label that is not validated. Service names have the same limit, so a full
 /// report stays below the maximum message size.
@@ -11,6 +13,7 @@ const MAX_NAME_BYTES: usize = 128;
 pub(crate) struct Labels<S> {
     is_inbound: bool,
     is_http: bool,
+    is_plaintext: bool,
     peer: S,
     peer_datacenter: S,
     upstream: S,
@@ -37,6 +40,10 @@ impl<'a> Labels<&'a str> {
         Self { peer, upstream, subset, ..Self::default() }
     }
 
+    pub(crate) fn plaintext(is_inbound: bool, peer: &'a str) -> Self {
+        Self { is_inbound, is_plaintext: true, peer, ..Self::default() }
+    }
+
     /// Returns these labels for a peer in `datacenter`. `None` is the sidecar's own datacenter.
     pub(crate) fn in_datacenter(self, datacenter: Option<&'a str>) -> Self {
         Self { peer_datacenter: datacenter.unwrap_or_default(), ..self }
@@ -57,7 +64,8 @@ impl<'a> Labels<&'a str> {
     }
 
     pub(super) fn matches(&self, key: &SeriesKey) -> bool {
-        (self.is_inbound, self.is_http) == (key.is_inbound, key.is_http)
+        (self.is_inbound, self.is_http, self.is_plaintext)
+            == (key.is_inbound, key.is_http, key.is_plaintext)
             && self.peer.eq_ignore_ascii_case(&key.peer)
             && self.peer_datacenter.eq_ignore_ascii_case(&key.peer_datacenter)
             && self.upstream.eq_ignore_ascii_case(&key.upstream)
@@ -69,9 +77,12 @@ impl<'a> Labels<&'a str> {
 
     /// Returns `None` if the peer is not a valid service name, which the leader would reject.
     pub(super) fn to_key(&self) -> Option<SeriesKey> {
-        is_service_name(self.peer).then(|| SeriesKey {
+        let is_valid =
+            is_service_name(self.peer) || self.is_plaintext && is_unidentified_caller(self.peer);
+        is_valid.then(|| SeriesKey {
             is_inbound: self.is_inbound,
             is_http: self.is_http,
+            is_plaintext: self.is_plaintext,
             peer: self.peer.to_ascii_lowercase(),
             peer_datacenter: prefix(self.peer_datacenter, MAX_NAME_BYTES).to_ascii_lowercase(),
             upstream: self.upstream.to_ascii_lowercase(),
@@ -93,6 +104,7 @@ impl Labels<String> {
         v1::Series {
             is_inbound: self.is_inbound,
             is_http: self.is_http,
+            is_plaintext: self.is_plaintext,
             peer: self.peer,
             peer_datacenter: self.peer_datacenter,
             upstream: self.upstream,

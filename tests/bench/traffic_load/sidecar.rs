@@ -186,7 +186,7 @@ impl Sidecar {
         }
         self.fleet.reports.fetch_add(1, Relaxed);
         // A proxy without a registration has no status to store.
-        TrafficReport { sequence, round, series, status: None }
+        TrafficReport { sequence, round, series, ..TrafficReport::default() }
     }
 }
 

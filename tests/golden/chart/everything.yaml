@@ -531,6 +531,23 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: lictor-0.1.0
 ---
+# Source: lictor/templates/operator.yaml
+# The operator records the owners of service names here, so that it can rebuild the servers' state.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: mesh-checkpoint
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: operator
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+---
 # Source: lictor/templates/roots.yaml
 # The servers write the mesh root certificates to the key roots.pem. The operator copies them to the namespaces that
 # allow injection. The chart creates this ConfigMap so that an uninstall removes it.
@@ -912,6 +929,8 @@ rules:
   - {apiGroups: [apps], resources: [statefulsets/status], resourceNames: [mesh-server], verbs: [patch]}
   # Record when namespaces turn injection on.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [mesh-injection-history], verbs: [get, patch]}
+  # Record the owners of service names for a rebuild.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [mesh-checkpoint], verbs: [get, patch]}
   # Leader election. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [mesh-operator], verbs: [get, update]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}

@@ -71,6 +71,10 @@ pub(crate) fn commands(cluster: &Cluster) {
     let mut script = format!("TOOLS={}\n{KUBECTL_WRAPPER}", cluster.tools);
     for page in fs::read_dir(docs_directory()).expect("there are pages") {
         let page = page.expect("a directory entry").path();
+        // The module `adoption` follows this page.
+        if page.ends_with("adopt.md") {
+            continue;
+        }
         let text = fs::read_to_string(&page).expect("pages are UTF-8");
         let runs = |block: &&str| !EXCLUDED_COMMAND_MARKERS.iter().any(|word| block.contains(word));
         script.extend(shell_blocks(&text).filter(runs));

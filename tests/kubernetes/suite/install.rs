@@ -233,6 +233,13 @@ pub(crate) fn install_again(cluster: &Cluster, _: &Before) {
 /// Deleting the release's namespace without Helm removes everything except the CRDs, including the
 /// Corefile block.
 pub(crate) fn delete_namespaces(cluster: &Cluster, before: &Before) {
+    delete_namespaces_and_crds(cluster);
+    wait_for_only_expected_changes(cluster, before, |object| {
+        [SYSTEM, DEMO].iter().any(|own| object.split(' ').skip(1).any(|part| part == *own))
+    });
+}
+
+pub(crate) fn delete_namespaces_and_crds(cluster: &Cluster) {
     cluster.kubectl(&["delete", "namespace", SYSTEM, DEMO, "--wait=false"]);
     let mut attempts = 0;
     for namespace in [SYSTEM, DEMO] {
@@ -251,9 +258,6 @@ pub(crate) fn delete_namespaces(cluster: &Cluster, before: &Before) {
     }
     let ours = ["-l", "app.kubernetes.io/name=lictor", "--ignore-not-found", "--timeout=30s"];
     cluster.kubectl(&[&["delete", "crd"], &ours[..]].concat());
-    wait_for_only_expected_changes(cluster, before, |object| {
-        [SYSTEM, DEMO].iter().any(|own| object.split(' ').skip(1).any(|part| part == *own))
-    });
 }
 
 /// Waits until the CoreDNS configuration is restored and every added or removed object is

@@ -51,7 +51,10 @@ pub(crate) const GATEWAY_NAMESPACE: &str = "lictor-gateway";
 pub(crate) const FEDERATED_NAMESPACE: &str = "lictor-federated";
 /// Transparent namespace whose pods use the chart's gateways.
 pub(crate) const EGRESS_NAMESPACE: &str = "lictor-egress";
-pub(crate) const ALL_NAMESPACES: [&str; 19] = [
+/// Namespace that joins the mesh under load, and then outlives the servers' state.
+pub(crate) const ADOPTED_NAMESPACE: &str = "lictor-adopted";
+pub(crate) const ALL_NAMESPACES: [&str; 20] = [
+    ADOPTED_NAMESPACE,
     PROTECTED_NAMESPACE,
     SYSTEM,
     DEMO,

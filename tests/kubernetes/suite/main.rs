@@ -13,12 +13,13 @@
 //! - `LICTOR_KEEP=1` keeps a failed installation.
 //! - `LICTOR_KUBERNETES_FULL=1` adds the slow steps.
 //! - `LICTOR_STEPS` names the only steps or modules to run, separated by spaces. The steps use the
-//!   installed release, and the suite removes nothing afterwards. The module `datacenters` needs a
-//!   cluster without a release instead.
+//!   installed release, and the suite removes nothing afterwards. The modules `adoption` and
+//!   `datacenters` need a cluster without a release instead, and `rebuild` follows `adoption`.
 
 #![expect(clippy::print_stdout, reason = "progress of a suite that takes minutes")]
 
 mod admission;
+mod adoption;
 mod chain;
 mod chart_gateways;
 mod cni;
@@ -38,6 +39,7 @@ mod operator;
 mod ownership;
 mod programs;
 mod protection;
+mod rebuild;
 mod resources;
 mod rights;
 mod routing;
@@ -307,6 +309,12 @@ const UNINSTALL_STEPS: [(&str, UninstallStep); 5] = [
 
 /// These phases run after the uninstall, because a cluster can have only one release.
 const PHASES_WITH_OWN_RELEASE: &[Phase] = &[&[sequence![
+    adoption::install_with_strict_profile => "the install guide gives a working, closed example",
+    adoption::page_fails_no_call => "a namespace joins the mesh under load without a failed call",
+    adoption::refused_callers_have_names => "logs, top and suggest name the refused callers",
+    rebuild::older_snapshot => "proxies keep their rules from a restore until the rebuild ends",
+    rebuild::lost_volume => "empty servers get the same names, and no deny lapses",
+    adoption::remove_release => "the release with the strict profile is removed",
     datacenters::secondary_shares_the_mesh =>
         "a secondary datacenter shares calls, failover, gateways and intentions with plain agents",
 ]]];

@@ -18,9 +18,9 @@ use std::net::Ipv4Addr;
 
 use self::calls::{Caller, wait_for_calls};
 use crate::{
-    chain, dns, docs,
+    chain, dns,
     kubectl::{
-        Cluster, LEGACY_NAMESPACE as LEGACY, PRODUCTION_NAMESPACE as PRODUCTION,
+        Cluster, LEGACY_NAMESPACE as LEGACY, PRODUCTION_NAMESPACE as PRODUCTION, QUALIFIED_LABEL,
         STAGING_NAMESPACE as STAGING, TRANSPARENT_LABELS, eventually,
     },
 };
@@ -114,21 +114,18 @@ fn wait_for_record(cluster: &Cluster, name: &str, address: &str) {
     });
 }
 
-/// Creates the qualified namespaces with the install guide's commands, and starts all pods.
+/// Creates the qualified namespaces and starts all pods.
 pub(crate) fn deploy(cluster: &Cluster) {
     cluster.kubectl(
         &[&["delete", "namespace", "--ignore-not-found", "--timeout=120s"], &NAMESPACES[..]]
             .concat(),
     );
     for namespace in [STAGING, PRODUCTION] {
-        let commands = docs::below("install.md", "## Run the example").replace("demo", namespace);
-        let done = cluster.run("bash", &["-euo", "pipefail", "-c", &commands], "");
-        done.unwrap_or_else(|error| panic!("{error}"));
-        cluster.kubectl(&[&["label", "namespace", namespace], &TRANSPARENT_LABELS[..]].concat());
+        cluster
+            .recreate_namespace(namespace, &[&TRANSPARENT_LABELS[..], &[QUALIFIED_LABEL]].concat());
     }
     cluster.recreate_namespace(LEGACY, &TRANSPARENT_LABELS);
     for namespace in [STAGING, PRODUCTION] {
-        cluster.wait_for_default_objects(namespace);
         let applied = cluster.apply_to(namespace, &example_manifests(cluster, namespace));
         applied.unwrap_or_else(|error| panic!("{error}"));
     }

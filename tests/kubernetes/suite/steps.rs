@@ -10,8 +10,16 @@ use std::{
 use crate::kubectl::Cluster;
 
 /// Modules whose steps need the nodes or the images of `tests/kubernetes/cluster`.
-const TEST_CLUSTER_MODULES: [&str; 6] =
-    ["chart_gateways", "cni", "datacenters", "gateway", "programs", "services"];
+const TEST_CLUSTER_MODULES: [&str; 8] = [
+    "adoption",
+    "rebuild",
+    "chart_gateways",
+    "cni",
+    "datacenters",
+    "gateway",
+    "programs",
+    "services",
+];
 
 /// One step of the suite.
 pub(crate) struct Step {

@@ -55,6 +55,9 @@ pub struct PairNote {
     /// The day of the last call, as `YYYY-MM-DD` in UTC.
     pub last_seen: String,
     pub note: String,
+    /// Whether no call had mTLS, so that a name of the pair is inferred from an address.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_inferred: bool,
 }
 
 /// A change to rehearse.

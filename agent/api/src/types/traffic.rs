@@ -4,6 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::{namespace::is_namespace_name, spiffe::is_service_name};
+
 /// Path of the endpoint that returns a [`TrafficSummary`].
 ///
 /// `?service=NAME` keeps the rows whose source, upstream, gateway or destination is this service.
@@ -15,6 +17,17 @@ pub const EMPTY_TARGETS_PATH: &str = "/v1/internal/empty-targets";
 
 /// The name that stands for all services beyond the limit on rows. No service can have it.
 pub const OVERFLOW_NAME: &str = "(other)";
+
+/// The source of plaintext calls from an address that belongs to no known pod.
+pub const UNKNOWN_CALLER: &str = "(unknown)";
+
+/// Returns whether `name` stands for a caller without a mesh identity. Such a name is
+/// `NAMESPACE/WORKLOAD` or [`UNKNOWN_CALLER`], so no service can have it.
+pub fn is_unidentified_caller(name: &str) -> bool {
+    let is_workload =
+        |(namespace, workload)| is_namespace_name(namespace) && is_service_name(workload);
+    name == UNKNOWN_CALLER || name.split_once('/').is_some_and(is_workload)
+}
 
 /// The traffic of the last 15 minutes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -57,6 +70,10 @@ pub struct TrafficRow {
     /// Whether a Kubernetes gateway calls a Service without mesh pods, and so without mTLS.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_outside_mesh: bool,
+    /// Whether the calls went to a mesh service without mTLS. The name of the side that has not
+    /// counted them is then inferred from an address.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_plaintext: bool,
     pub status: TrafficStatus,
     /// The totals of the whole period.
     #[serde(flatten)]

@@ -63,11 +63,13 @@ pub(crate) fn client_with_scripted_responses(
         audience: "lictor".to_owned(),
         namespace: "mesh".to_owned(),
         roots_config_map: "roots".to_owned(),
+        identifies_callers: false,
         operator_service_account: "mesh/operator".to_owned(),
         api_server: None,
         acl: KubernetesAcl::default(),
     };
     let kubernetes = Kubernetes {
+        pod_lookups: <_>::default(),
         client: kube::Client::new(server, "mesh"),
         settings,
         reviewed: ReviewCache::default(),

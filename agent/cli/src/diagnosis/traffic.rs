@@ -96,6 +96,7 @@ pub(crate) fn describe_route(name: &str) -> String {
 pub(crate) fn describe_path(row: &TrafficRow) -> String {
     let dialed = dialed_service(row);
     let way = match (row.route.as_str(), dialed.eq_ignore_ascii_case(&row.destination)) {
+        _ if row.is_plaintext => " without mTLS".to_owned(),
         ("", true) => String::new(),
         ("", false) => format!(" over the upstream {dialed}"),
         (route, true) => format!(" over {}", describe_route(route)),

@@ -52,7 +52,7 @@ pub(super) struct DoctorFacts {
     pub(super) gateways: Evidence<GatewayReport>,
     pub(super) links: LinkReports,
     pub(super) envoy_problems: Evidence<ProblemList>,
-    pub(super) failovers: Evidence<ProblemList>,
+    pub(super) degraded: Evidence<ProblemList>,
     pub(super) rebuild: Evidence<RebuildStatus>,
     pub(super) federation: Federation,
     /// Port probe results by address.

@@ -9,9 +9,9 @@ use lictor_api::{
 };
 
 use super::{
-    authority, entries, envoy,
+    authority, degraded, entries, envoy,
     facts::{AgentSelf, DnsProbe, DoctorFacts, gossip_address},
-    failover, gateways, rebuild, traffic,
+    gateways, rebuild, traffic,
 };
 use crate::{
     diagnosis::{
@@ -108,7 +108,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     findings.extend(envoy::findings(&facts.envoy_problems));
     let has_operator = facts.own.as_ref().is_ok_and(|own| own.diagnosis.operator.is_some());
     findings.extend(rebuild::findings(&facts.rebuild, has_operator));
-    findings.extend(failover::findings(&facts.failovers));
+    findings.extend(degraded::findings(&facts.degraded));
     findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
     findings.extend(gateways::findings(
         &facts.gateways,

@@ -3,14 +3,14 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use lictor_api::types::traffic::{
-    EmptyTarget, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary,
+    EmptyTarget, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary, is_unidentified_caller,
 };
 
 use crate::diagnosis::{
     FetchError, Finding, Verdict, one_line, shell_quote,
     traffic::{
-        Evidence, TRAFFIC, describe_errors, describe_idle_failure, describe_route, describe_subset,
-        dialed_service, unchecked_finding, visible,
+        Evidence, TRAFFIC, describe_errors, describe_idle_failure, describe_path, describe_route,
+        describe_subset, dialed_service, unchecked_finding, visible,
     },
 };
 
@@ -31,6 +31,7 @@ pub(super) fn findings(
     findings.extend(limit(failing, "services have failing calls"));
     let denied = destination_findings(rows, TrafficStatus::Denied, Verdict::Warning);
     findings.extend(limit(denied, "services deny calls"));
+    findings.extend(plaintext_finding(rows));
     findings.extend(idle_failure_finding(rows));
     findings.extend(missing_evidence(traffic).or_else(|| missing_evidence(empty_targets)));
     if findings.is_empty() {
@@ -117,6 +118,15 @@ fn destination_findings(
     findings.collect()
 }
 
+fn plaintext_finding(rows: &[TrafficRow]) -> Option<Finding> {
+    let has_successes =
+        |row: &&TrafficRow| row.recent.requests > row.recent.errors || row.open_connections > 0;
+    let rows = Vec::from_iter(rows.iter().filter(|row| row.is_plaintext).filter(has_successes));
+    let text = format!("calls {} bypass the intentions", describe_path(rows.first()?));
+    let mend = "run lictor top and lictor intention suggest; see docs/kubernetes/adopt.md";
+    Some(Finding::new(Verdict::Warning, TRAFFIC, with_others(text, rows.len()), mend))
+}
+
 /// Warns about callers such as periodic jobs, whose failures are older than a minute.
 fn idle_failure_finding(rows: &[TrafficRow]) -> Option<Finding> {
     let is_failed =
@@ -142,6 +152,9 @@ fn is_dialed_remotely(row: &TrafficRow) -> bool {
 fn next_step(row: &TrafficRow) -> String {
     if row.involves(OVERFLOW_NAME) {
         return "run lictor top".to_owned();
+    }
+    if is_unidentified_caller(&row.source) {
+        return "the caller has no mesh identity; if it is wanted, give it a sidecar and an intention".to_owned();
     }
     // Only the caller's datacenter knows its sidecars and upstreams.
     let flag = match row.source_datacenter.as_str() {

@@ -78,6 +78,10 @@ fn describe_totals(facts: &ExplainFacts, summary: &TrafficSummary, rows: &[&Traf
 
 fn row_finding(facts: &ExplainFacts, row: &TrafficRow) -> Option<Finding> {
     match row.status {
+        TrafficStatus::Ok if row.is_plaintext => {
+            let text = format!("calls {} bypass the intentions", describe_path(row));
+            Some(Finding::new(Verdict::Warning, TRAFFIC, text, "see docs/kubernetes/adopt.md"))
+        }
         TrafficStatus::Ok => None,
         TrafficStatus::Idle => idle_row_finding(facts, row),
         TrafficStatus::Recovered => {

@@ -104,9 +104,11 @@ async fn fetch_stored_entries(client: &Client) -> anyhow::Result<StoredEntries> 
 
 fn describe_suggestion(suggestion: &Suggestion, destination: Option<&str>) -> String {
     let describe_pair = |pair: &PairNote| {
-        let PairNote { source, destination, last_seen, note } = pair;
+        let PairNote { source, destination, last_seen, note, is_inferred } = pair;
+        let mark = if *is_inferred { ", inferred from an address" } else { "" };
         let separator = if note.is_empty() { "" } else { ": " };
-        let line = format!("  {source} => {destination} (last seen {last_seen}){separator}{note}");
+        let line =
+            format!("  {source} => {destination} (last seen {last_seen}{mark}){separator}{note}");
         output::escape_cell(&line)
     };
     let mut lines = describe_observation(&suggestion.observation);

@@ -6,11 +6,14 @@ use jiff::Timestamp;
 use lictor_api::{
     contract::SIDECAR_PROXY_SUFFIX,
     namespace,
-    types::traffic::{CountedBy, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary},
+    types::traffic::{
+        CountedBy, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary, UNKNOWN_CALLER,
+        is_unidentified_caller,
+    },
 };
 use lictor_config::files::nearest;
 
-use super::table::{self, Period, UNKNOWN_ROUTE};
+use super::table::{self, INFERRED_MARK, Period, UNKNOWN_ROUTE};
 use crate::{
     diagnosis::{format_duration, shell_quote},
     output,
@@ -95,9 +98,22 @@ impl Report {
 /// Describes the gaps in the data.
 fn coverage_notes(summary: &TrafficSummary, is_partial: bool) -> Vec<String> {
     let mut notes = Vec::from_iter(describe_other_datacenters(&summary.rows));
-    if summary.rows.iter().any(|row| row.counted_by == CountedBy::Destination) {
+    if summary.rows.iter().any(|row| row.counted_by == CountedBy::Destination && !row.is_plaintext)
+    {
         notes.push(format!(
             "{UNKNOWN_ROUTE}: counted by the destination. Each retry counts as a request."
+        ));
+    }
+    if summary.rows.iter().any(|row| row.is_plaintext) {
+        notes.push(format!(
+            "{INFERRED_MARK}NAME: inferred from an address. The calls have no mTLS, so strict mode \
+             refuses them. Run: lictor intention suggest"
+        ));
+    }
+    if summary.rows.iter().any(|row| is_unidentified_caller(&row.source)) {
+        notes.push(format!(
+            "NAMESPACE/WORKLOAD, {UNKNOWN_CALLER}: no mesh identity. The destination's log has the \
+             address."
         ));
     }
     if summary.rows.iter().any(|row| row.involves(OVERFLOW_NAME)) {
@@ -218,6 +234,22 @@ mod tests {
         let lines = lines(&Report::new(summary, Scope::default(), Period::Total, false));
         assert!(lines[3].starts_with("edge old.shop.svc "), "{lines:?}");
         assert!(lines[5].contains("outside the mesh"), "{lines:?}");
+    }
+
+    #[test]
+    fn plaintext_row_marks_the_inferred_name() {
+        let summary = json!({"Rows": [
+            {"Source": "web", "Destination": "db", "IsPlaintext": true},
+            {"Source": "a/job", "Destination": "db", "IsPlaintext": true, "CountedBy": "destination"},
+        ]});
+        let summary = serde_json::from_value(summary).unwrap();
+        let lines = lines(&Report::new(summary, Scope::default(), Period::Total, false));
+        let starts = ["web ~db - plaintext ", "~a/job db - plaintext ", "", "~NAME", "NAMESPACE/"];
+        assert_eq!(lines.len(), 3 + starts.len());
+        assert!(
+            lines[3..].iter().zip(starts).all(|(it, start)| it.starts_with(start)),
+            "{lines:?}"
+        );
     }
 
     #[test]

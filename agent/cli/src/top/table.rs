@@ -9,6 +9,8 @@ use crate::output;
 pub(super) const NO_VALUE: &str = "-";
 /// The route of a row that the destination has counted.
 pub(super) const UNKNOWN_ROUTE: &str = "unknown*";
+/// Precedes a name that is inferred from an address.
+pub(super) const INFERRED_MARK: char = '~';
 
 /// The period of the figures in a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +48,9 @@ fn row_cells(row: &TrafficRow, period: Period) -> Vec<String> {
         row.subset.clone(),
         format_route(row),
     ];
+    if row.is_plaintext {
+        cells[usize::from(row.counted_by == CountedBy::Source)].insert(0, INFERRED_MARK);
+    }
     if period == Period::Total {
         cells.extend([counts.requests.to_string(), counts.errors.to_string()]);
     }
@@ -74,6 +79,9 @@ fn format_destination(row: &TrafficRow) -> String {
 }
 
 fn format_route(row: &TrafficRow) -> String {
+    if row.is_plaintext {
+        return "plaintext".to_owned();
+    }
     if row.counted_by == CountedBy::Destination {
         return UNKNOWN_ROUTE.to_owned();
     }

@@ -168,6 +168,7 @@ pub(super) fn kubernetes(
     Ok(Some(Kubernetes {
         audience: source.audience.clone().unwrap_or_else(|| TOKEN_AUDIENCE.to_owned()),
         namespace: required("namespace", &source.namespace)?,
+        identifies_callers: source.identify_callers.unwrap_or(false),
         roots_config_map: source
             .roots_config_map
             .clone()

@@ -210,6 +210,11 @@ section! {
         roots_config_map: Option<String> {
             default: "lictor-roots", bounds: "none", reload: Restart, example: r#""roots""#
         },
+        /// Names the callers without a sidecar in logs and live traffic, also if they are refused.
+        /// The servers need the permission to list pods in all namespaces.
+        identify_callers: Option<bool> {
+            default: "false", bounds: "none", reload: Restart, example: "true"
+        },
         /// ServiceAccount of the operator.
         operator_service_account: Option<String> {
             default: "none", bounds: "required; `namespace/name`", reload: Restart,

@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::Response;
-use crate::state::{State, observed_calls::Sighting};
+use crate::{
+    feature_level::{OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL},
+    state::{State, observed_calls::Sighting},
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObservedCallsCommand {
@@ -15,6 +18,16 @@ pub enum ObservedCallsCommand {
         /// Whether a sidecar has counted calls without the names of their services.
         has_overflow: bool,
     },
+}
+
+impl ObservedCallsCommand {
+    pub(super) fn feature_level(&self) -> u32 {
+        let Self::Record { sightings, .. } = self;
+        match sightings.iter().any(|sighting| sighting.is_plaintext) {
+            true => PLAINTEXT_CALLS_LEVEL,
+            false => OBSERVED_CALLS_LEVEL,
+        }
+    }
 }
 
 pub(super) fn apply(state: &mut State, command: &ObservedCallsCommand) -> Response {

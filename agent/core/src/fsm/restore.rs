@@ -25,8 +25,9 @@ use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
         CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, GATEWAY_API_LEVEL, LARGE_STATE_LEVEL,
-        OBSERVED_CALLS_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL, REPLICATION_LEVEL,
-        SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL,
+        REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL,
+        WRITTEN_FORM_LEVEL,
     },
     state::{
         GatewayRecords, ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
@@ -87,6 +88,9 @@ impl std::fmt::Debug for RestoreCommand {
 /// would mistake the key of an intermediate for the root's key.
 pub fn feature_level(saved: &State) -> u32 {
     let level = saved.cluster.feature_level.min(config_entries_level(saved));
+    if saved.observed_calls.has_plaintext_calls() {
+        return PLAINTEXT_CALLS_LEVEL;
+    }
     if saved.ca.as_ref().is_some_and(|ca| ca.primary.is_some() || !ca.root_holds.is_empty()) {
         return SHARED_CA_LEVEL;
     }

@@ -43,6 +43,9 @@ pub struct Sighting {
     pub has_unmatched: bool,
     /// Whether the destination's sidecar reported the calls.
     pub is_from_destination: bool,
+    /// Whether the calls had no mTLS, so that one name is inferred from an address.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_plaintext: bool,
 }
 
 /// The unexpired calls of one pair. Names are in lower case. [`Sighting`] describes the flags.
@@ -56,6 +59,10 @@ pub struct ObservedPair<'a> {
     pub has_denied: bool,
     pub has_unmatched: bool,
     pub is_from_destination: bool,
+    /// Whether a call without mTLS was not denied.
+    pub has_plaintext: bool,
+    /// Whether no call had mTLS.
+    pub is_inferred: bool,
 }
 
 /// The last day of each kind of call.
@@ -70,6 +77,10 @@ pub(super) struct PairHistory {
     unmatched: Option<Day>,
     /// Has no day, because the reports of both sidecars would then each cause a daily write.
     is_from_destination: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    plaintext: Option<Day>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_inferred: bool,
 }
 
 /// The number of pairs that name one service.
@@ -139,6 +150,8 @@ impl ObservedCalls {
                 has_denied: is_retained(history.denied, today),
                 has_unmatched: is_retained(history.unmatched, today),
                 is_from_destination: history.is_from_destination,
+                has_plaintext: is_retained(history.plaintext, today),
+                is_inferred: history.is_inferred,
             })
         })
     }
@@ -152,6 +165,10 @@ impl ObservedCalls {
     /// Returns whether calls of the observed period are missing because of a limit.
     pub fn has_overflow(&self, unix_seconds: i64) -> bool {
         is_retained(self.overflow_day, day_of(unix_seconds))
+    }
+
+    pub(crate) fn has_plaintext_calls(&self) -> bool {
+        self.rows.values().any(|history| history.is_inferred || history.plaintext.is_some())
     }
 
     pub(crate) fn record(&mut self, unix_seconds: i64, sightings: &[Sighting], has_overflow: bool) {
@@ -283,6 +300,8 @@ impl PairHistory {
             denied: latest(self.denied, sighting.has_denied),
             unmatched: latest(self.unmatched, is_unmatched),
             is_from_destination: self.is_from_destination || sighting.is_from_destination,
+            plaintext: latest(self.plaintext, sighting.is_plaintext && sighting.has_undenied),
+            is_inferred: sighting.is_plaintext && (self.is_inferred || self.last_day().is_none()),
         }
     }
 }

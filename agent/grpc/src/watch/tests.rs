@@ -2,15 +2,19 @@ use std::net::Ipv4Addr;
 
 use futures_util::FutureExt as _;
 use lictor_api::{
-    mesh::v1::{UpstreamRequest, WatchResponse},
-    types::config_entry::ConfigEntry,
+    mesh::v1::{UpstreamRequest, WatchResponse, watch_request::Subject},
+    types::{
+        config_entry::ConfigEntry,
+        rebuild::{REBUILDING_NOTE, synced_note},
+    },
+    wire,
 };
 use lictor_core::fsm::{Command, ConfigEntryCommand};
 use lictor_http::Peer;
 use lictor_runtime::accept::ConnectionLimiter;
 
 use super::*;
-use crate::tests::TestAgent;
+use crate::tests::{TestAgent, claim_web, pod, register_pod};
 
 /// Returns a stream for the service `web` with the upstream `db`.
 fn web_service_watch(agent: &Arc<Agent>, requester: Requester) -> Box<MeshUpdates> {
@@ -99,4 +103,34 @@ async fn slow_stream_gets_the_newest_state_and_keeps_no_endpoints() {
     assert!(repeated.is_none(), "sent an update without a change");
     drop(updates);
     test.stop().await;
+}
+
+#[tokio::test]
+async fn pod_gets_no_update_and_no_certificate_during_a_rebuild() {
+    let agent = TestAgent::start().await;
+    let (shared, pod) = (agent.running.agent(), pod());
+    claim_web(shared, "shop").await;
+    register_pod(shared).await;
+    let set_note = async |note: &str| {
+        let json = format!(
+            r#"{{"Node":"east-operator","Address":"127.0.0.1","NodeMeta":{{"synthetic-node":"true"}},
+                "Check":{{"CheckID":"kubernetes-operator","Name":"Operator","Notes":"{note}"}}}}"#
+        );
+        let command = Command::Register(Box::new(wire::from_slice(json.as_bytes()).unwrap()));
+        shared.server().unwrap().propose(command).await.unwrap();
+    };
+    // An older operator writes no note.
+    for (holding, releasing) in [(REBUILDING_NOTE, &*synced_note(0)), (&*synced_note(7), "")] {
+        let mut updates = web_service_watch(shared, pod.clone());
+        let requested = Some(Subject::Service("web".to_owned()));
+        updates.watch.target = crate::subject::find(shared, &pod, requested, "").await.unwrap();
+        set_note(holding).await;
+        assert!(updates.watch.compile_changes().unwrap().is_none());
+        let mut signing = Box::pin(identity::authorized_service(shared, &pod, "web"));
+        assert!(signing.as_mut().now_or_never().is_none());
+        set_note(releasing).await;
+        assert!(next_update(&mut updates).await.intentions.is_some());
+        assert_eq!(signing.await.unwrap().name, "web");
+    }
+    agent.stop().await;
 }

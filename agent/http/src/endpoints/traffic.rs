@@ -5,7 +5,9 @@ use std::collections::HashSet;
 use lictor_api::{
     names::fold,
     server::v1::ReportingProxy,
-    types::traffic::{Coverage, OVERFLOW_NAME, SilentProxy, TrafficRow},
+    types::traffic::{
+        Coverage, OVERFLOW_NAME, SilentProxy, TrafficRow, UNKNOWN_CALLER, is_unidentified_caller,
+    },
 };
 use lictor_core::{
     acl::{Access, Caller, Resource},
@@ -82,10 +84,12 @@ fn may_see_row(caller: &Caller, row: &TrafficRow) -> bool {
     row.services().all(|name| may_read_service(caller, name))
 }
 
-fn may_read_service(caller: &Caller, name: &str) -> bool {
+pub(super) fn may_read_service(caller: &Caller, name: &str) -> bool {
     match name {
         // The overflow can have calls of any service.
         OVERFLOW_NAME => caller.may_read_all(Resource::Service),
+        UNKNOWN_CALLER => true,
+        _ if is_unidentified_caller(name) => caller.may_read_all(Resource::Service),
         _ => caller.may(&Access::read_service(&name.into())),
     }
 }

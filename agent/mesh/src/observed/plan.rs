@@ -6,6 +6,7 @@ use lictor_api::types::{
         PairDecision::{self, Allow, Deny, Partial, Unknown},
         PlannedChange,
     },
+    traffic::is_unidentified_caller,
 };
 use lictor_core::{
     fsm::{self, Command, ConfigEntryCommand},
@@ -13,6 +14,7 @@ use lictor_core::{
 };
 
 use super::{
+    plaintext::PlaintextCalls,
     policy::{Evaluator, Origin, Rules, Unmatched},
     time::format_day,
 };
@@ -23,6 +25,8 @@ use crate::{intention, validation};
 pub struct Scenario {
     pub default_allow_before: bool,
     pub default_allow_after: bool,
+    /// Whether all services require mTLS afterwards, so that the default policy applies to each call.
+    pub requires_mtls: bool,
 }
 
 /// A state, and a private copy that takes writes.
@@ -59,14 +63,26 @@ impl<'a> Rehearsal<'a> {
     pub fn changes(&self, pairs: &[ObservedPair<'_>], scenario: Scenario) -> Vec<PlannedChange> {
         let mut old = Evaluator::new(self.before, scenario.default_allow_before);
         let mut new = Evaluator::new(&self.after, scenario.default_allow_after);
+        let [mut open_before, mut open_after] = [self.before, &self.after].map(PlaintextCalls::new);
         let changes = pairs.iter().filter_map(|pair| {
             let ((_, before), (origin, after)) = (old.evaluate(pair), new.evaluate(pair));
-            let (decision, reason) = compare(pair, &before, &after, origin)?;
+            let loses_bypass = open_before.bypasses_intentions(pair)
+                && (scenario.requires_mtls || !open_after.bypasses_intentions(pair));
+            let refused =
+                |cause| (Allow, (Deny, format!("strict mode refuses its calls: {cause}")));
+            let (before, (decision, reason)) = if is_unidentified_caller(pair.source) {
+                (loses_bypass && !open_before.has_joined(pair))
+                    .then(|| refused("the caller has no mesh identity"))?
+            } else if loses_bypass && after.decision() == Deny {
+                refused("they work only without mTLS")
+            } else {
+                (before.decision(), compare(pair, &before, &after, origin)?)
+            };
             Some(PlannedChange {
                 source: pair.source.to_owned(),
                 destination: pair.destination.to_owned(),
                 last_seen: format_day(pair.last_seen),
-                before: before.decision(),
+                before,
                 after: decision,
                 reason,
             })

@@ -13,12 +13,14 @@ use lictor_api::{
         config_entry::{ConfigEntry, HttpPermission, IntentionPermission, Permission},
         intention::{IntentionAction, ServiceIntentions, SourceIntention},
         observed::{PairDecision, PairNote, Suggestion},
+        traffic::is_unidentified_caller,
     },
 };
 use lictor_core::state::{State, observed_calls::ObservedPair};
 use prost::Message;
 
 use super::{
+    plaintext::PlaintextCalls,
     policy::{Evaluator, Origin, Rules, Unmatched},
     time::format_day,
 };
@@ -47,6 +49,7 @@ pub fn suggest_intentions(
 ) -> Suggestion {
     let mut builder = SuggestionBuilder {
         evaluator: Evaluator::new(state, default_allow),
+        plaintext: PlaintextCalls::new(state),
         include_denied,
         copied_bytes: 0,
         suggestion: Suggestion::default(),
@@ -59,6 +62,7 @@ pub fn suggest_intentions(
 
 struct SuggestionBuilder<'a> {
     evaluator: Evaluator<'a>,
+    plaintext: PlaintextCalls<'a>,
     include_denied: bool,
     copied_bytes: usize,
     suggestion: Suggestion,
@@ -69,7 +73,9 @@ impl SuggestionBuilder<'_> {
         let mut sources = BTreeMap::new();
         let mut first_changed = None;
         for pair in pairs {
-            if let Some(source) = self.source_for(stored, pair) {
+            if is_unidentified_caller(pair.source) {
+                self.note_unidentified_caller(pair);
+            } else if let Some(source) = self.source_for(stored, pair) {
                 sources.insert(pair.source, source);
                 first_changed.get_or_insert(pair);
             }
@@ -88,6 +94,14 @@ impl SuggestionBuilder<'_> {
         self.suggestion.entries.push(ConfigEntry::ServiceIntentions(entry));
     }
 
+    fn note_unidentified_caller(&mut self, pair: &ObservedPair<'_>) {
+        if !self.plaintext.has_joined(pair) {
+            let text = "the caller has no mesh identity, so strict mode refuses it: give it a \
+                        sidecar and a ServiceAccount, or exclude the port";
+            self.skip(pair, text.to_owned());
+        }
+    }
+
     /// Returns the source that `pair` needs in the entry of its destination, and adds its notes.
     fn source_for(
         &mut self,
@@ -96,7 +110,15 @@ impl SuggestionBuilder<'_> {
     ) -> Option<SourceIntention> {
         let (origin, rules) = self.evaluator.evaluate(pair);
         let mut source = SourceIntention { name: pair.source.to_owned(), ..Default::default() };
-        let text = match advise(pair, origin, &rules, self.include_denied) {
+        let advice = match (origin, rules.decision()) {
+            (Origin::DefaultPolicy, PairDecision::Deny)
+                if self.plaintext.bypasses_intentions(pair) =>
+            {
+                Advice::Allow("the calls work only without mTLS".to_owned())
+            }
+            _ => advise(pair, origin, &rules, self.include_denied),
+        };
+        let text = match advice {
             Advice::Nothing => return None,
             Advice::Skip(text) => {
                 self.skip(pair, text);
@@ -266,5 +288,6 @@ fn note(pair: &ObservedPair<'_>, note: String) -> PairNote {
         destination: pair.destination.to_owned(),
         last_seen: format_day(pair.last_seen),
         note,
+        is_inferred: pair.is_inferred,
     }
 }

@@ -19,7 +19,8 @@ use serde_json::{Value, json};
 use super::*;
 use crate::{intention::decide_request, validation};
 
-const DEFAULT_DENY: Scenario = Scenario { default_allow_before: true, default_allow_after: false };
+const DEFAULT_DENY: Scenario =
+    Scenario { default_allow_before: true, default_allow_after: false, requires_mtls: true };
 
 fn apply(state: &mut State, command: Command) {
     let index = state.index + 1;
@@ -69,6 +70,8 @@ fn with_jwt(mut entry: Value) -> Value {
 
 fn called<'a>(source: &'a str, destination: &'a str) -> ObservedPair<'a> {
     ObservedPair {
+        has_plaintext: false,
+        is_inferred: false,
         source,
         destination,
         last_seen: 1_767_225_600,
@@ -309,4 +312,34 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn plaintext_calls_need_a_change_only_while_they_work() {
+    let mode = |mode| json!({"Kind": "service-defaults", "Name": "db", "MutualTLSMode": mode});
+    let mut state = state_with([mode("permissive"), intentions("db", [action("evil", "deny")])]);
+    let meta = json!({"k8s-namespace": "shop", "pod-name": "web-7d4b9c6f5-x2x7k"});
+    crate::fixtures::register_instance(
+        &mut state,
+        json!({"Service": "web", "Meta": meta}),
+        "passing",
+    );
+    let pairs = ["evil", "shop/job", "shop/web", "web"]
+        .map(|source| ObservedPair { has_plaintext: true, ..unreported(source, "db") });
+    let suggestion = suggest_intentions(&state, &pairs, false, false);
+    assert_eq!(sources_of(&suggestion.added), ["web"]);
+    assert_eq!(sources_of(&suggestion.skipped), ["evil", "shop/job"]);
+    for (entries, requires_mtls, expected) in [
+        (vec![], false, &[][..]),
+        (vec![mode("strict")], false, &["evil", "shop/job", "web"]),
+        (documents(&suggestion), true, &["evil", "shop/job"]),
+    ] {
+        let scenario = Scenario { default_allow_before: false, requires_mtls, ..DEFAULT_DENY };
+        let lost =
+            plan(&state, entries, &pairs, scenario).into_iter().filter(|it| it.after == Deny);
+        assert_eq!(Vec::from_iter(lost.map(|it| it.source)), expected);
+    }
+    write(&mut state, mode("strict"));
+    assert_eq!(suggest_intentions(&state, &pairs, false, false).added, []);
+    assert_eq!(sources_of(&suggest_intentions(&state, &pairs, false, true).added), ["web"]);
 }

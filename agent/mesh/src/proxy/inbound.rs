@@ -6,7 +6,6 @@ use lictor_api::{
     contract::META_POD_UID,
     types::{
         catalog::{ConnectProxyConfig, ExposePath, NodeService},
-        config_entry::{GLOBAL, ProxyDefaults, ServiceDefaults},
         kubernetes::{PodSettings, PortProtocols},
     },
 };
@@ -18,6 +17,7 @@ use super::{
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
     settings::OpaqueConfig,
 };
+use crate::plaintext::is_permissive;
 
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const DEFAULT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,16 +62,9 @@ fn compile_pod(entries: &ConfigEntries, registered: &NodeService) -> Option<Pod>
         foreign_ports: settings.foreign_ports,
         port_protocols: PortProtocols::of(registered),
         default_port_only: serves_default_port_only(registered),
+        reports_refusals: false,
         is_permissive: is_permissive(entries, &registered.proxy.destination_service_name),
     })
-}
-
-/// Returns whether `service` accepts connections without mTLS. Its `service-defaults` entry takes
-/// precedence over `proxy-defaults`.
-fn is_permissive(entries: &ConfigEntries, service: &str) -> bool {
-    let own = entries.find::<ServiceDefaults>(service).map(|entry| &entry.mutual_tls_mode);
-    let global = entries.find::<ProxyDefaults>(GLOBAL).map(|entry| &entry.mutual_tls_mode);
-    own.filter(|mode| !mode.is_empty()).or(global).is_some_and(|mode| mode == "permissive")
 }
 
 fn compile_application(merged: &ConnectProxyConfig) -> Application {

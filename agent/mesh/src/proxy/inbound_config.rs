@@ -46,6 +46,8 @@ pub struct Pod {
     pub default_port_only: bool,
     /// Whether the proxy's ports also accept connections without mTLS.
     pub is_permissive: bool,
+    /// Whether the proxy, and not the kernel, refuses such connections in strict mode.
+    pub reports_refusals: bool,
 }
 
 /// The local application behind a proxy.

@@ -11,6 +11,7 @@ mod kubernetes_gateways;
 mod mesh_gateways;
 mod messages;
 mod namespaces;
+mod plaintext;
 mod resolvers;
 mod routes;
 mod sharing;

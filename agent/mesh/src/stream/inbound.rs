@@ -88,6 +88,7 @@ fn pod_message(pod: Pod) -> v1::Pod {
         foreign_ports: pod.foreign_ports.into_iter().map(u32::from).collect(),
         default_port_only: pod.default_port_only,
         permissive: pod.is_permissive,
+        reports_refusals: pod.reports_refusals,
     }
 }
 

@@ -7,7 +7,6 @@ use std::{collections::BTreeSet, time::Duration};
 
 use lictor_api::{
     server::v1::AuthorizedTrafficReport,
-    spiffe::is_service_name,
     traffic::{DENIAL_REASONS, MAX_SERIES_PER_REPORT, v1::Series},
 };
 use lictor_consensus::ConsensusError;
@@ -18,7 +17,7 @@ use lictor_core::{
 };
 use tokio::time::timeout;
 
-use super::window::own_service;
+use super::window::{has_valid_peer, own_service};
 use crate::{Server, ServerError};
 
 /// Maximum time that a slow log delays the acknowledgment of reports.
@@ -53,7 +52,7 @@ pub(super) fn command_for_news(
 }
 
 fn sighting(service: &str, series: &Series) -> Option<Sighting> {
-    if !is_service_name(&series.peer) || series.calls == 0 && series.open_connections == 0 {
+    if !has_valid_peer(series) || series.calls == 0 && series.open_connections == 0 {
         return None;
     }
     let denials = series.failures.iter().filter(|it| DENIAL_REASONS.contains(&it.reason.as_str()));
@@ -66,7 +65,9 @@ fn sighting(service: &str, series: &Series) -> Option<Sighting> {
         has_undenied: u64::from(series.calls) > denied || series.open_connections > 0,
         has_denied: denied > 0,
         has_unmatched: series.is_inbound && series.unmatched > 0,
-        is_from_destination: series.is_inbound,
+        // The destination does not inspect the requests of a plaintext connection.
+        is_from_destination: series.is_inbound && !series.is_plaintext,
+        is_plaintext: series.is_plaintext,
     })
 }
 

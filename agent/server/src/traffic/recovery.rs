@@ -9,6 +9,8 @@ use lictor_api::{
 
 /// Scattered failures have ended if the successes after them would be less likely than this.
 const MAX_CHANCE: f64 = 0.001;
+/// Time without a refused plaintext call after which a success with mTLS is a recovery.
+const QUIET_SECONDS: u64 = 10;
 /// This many consecutive failures of one sidecar are an outage.
 const MIN_OUTAGE_FAILURES: u64 = 5;
 /// This many successes of the same sidecar end an outage.
@@ -83,6 +85,27 @@ pub(super) fn mark_gateway_recoveries(rows: &mut [TrafficRow]) {
         if has_reached_nothing
             && success_age.is_some_and(|age| Some(*age) < row.seconds_since_failure)
         {
+            row.has_last_call_failed = false;
+            row.status = row.status.min(TrafficStatus::Recovered);
+        }
+    }
+}
+
+/// A refused caller uses mTLS once it has an intention, so its plaintext row gets no successes.
+pub(super) fn mark_plaintext_recoveries(rows: &mut [TrafficRow]) {
+    // The rows of a pair are adjacent.
+    let is_same_pair = |a: &TrafficRow, b: &TrafficRow| {
+        a.source.eq_ignore_ascii_case(&b.source)
+            && a.destination.eq_ignore_ascii_case(&b.destination)
+    };
+    for pair in rows.chunk_by_mut(is_same_pair) {
+        let with_mtls = pair.iter().filter(|row| !row.is_plaintext);
+        let Some(age) = with_mtls.filter_map(|row| row.seconds_since_success).min() else {
+            continue;
+        };
+        // A caller can use both ways at once, so its refusals must have stopped too.
+        let is_over = |row: &TrafficRow| row.seconds_since_failure > Some(age.max(QUIET_SECONDS));
+        for row in pair.iter_mut().filter(|row| row.is_plaintext && is_over(row)) {
             row.has_last_call_failed = false;
             row.status = row.status.min(TrafficStatus::Recovered);
         }

@@ -13,11 +13,14 @@ use lictor_api::{
     server::v1::ReportingProxy,
     spiffe::is_service_name,
     traffic::{EXTERNAL_FAILED_REASON, MAX_SERIES_PER_REPORT, v1},
-    types::traffic::{CountedBy, OVERFLOW_NAME, TrafficProtocol, TrafficRow, TrafficStatus},
+    types::traffic::{
+        CountedBy, OVERFLOW_NAME, TrafficProtocol, TrafficRow, TrafficStatus,
+        is_unidentified_caller,
+    },
 };
 
 use super::{
-    recovery::mark_gateway_recoveries,
+    recovery::{mark_gateway_recoveries, mark_plaintext_recoveries},
     series::{Millis, Origin, PERIOD, Series},
 };
 
@@ -47,6 +50,7 @@ pub(super) struct Window {
 struct Labels {
     is_inbound: bool,
     is_http: bool,
+    is_plaintext: bool,
     /// Empty in an overflow series.
     peer: String,
     /// In lower case. Empty for the local datacenter.
@@ -66,6 +70,7 @@ struct KnownReporter {
 impl Labels {
     /// Moves the labels out of `series`. Invalid names select the overflow series.
     fn take_from(series: &mut v1::Series, reporter: &str) -> Self {
+        let (has_peer, is_plaintext) = (has_valid_peer(series), series.is_plaintext);
         let gateway = match (series.is_inbound, series.linked_service.is_empty()) {
             (false, _) => mem::take(&mut series.gateway),
             (true, false) => reporter.to_owned(),
@@ -77,17 +82,24 @@ impl Labels {
         let names = [peer, peer_datacenter, upstream, subset, route].map(mem::take);
         let [peer, mut peer_datacenter, upstream, subset, route] = names;
         peer_datacenter.make_ascii_lowercase();
-        let names = [&*peer, &*peer_datacenter, &*upstream, &*subset, &*gateway];
+        let names = [&*peer_datacenter, &*upstream, &*subset, &*gateway];
         // The route of an API gateway is `ENTRY/RULE`.
         let is_valid =
             route.splitn(2, '/').chain(names).all(|name| name.is_empty() || is_service_name(name));
         let overflow = Self { is_inbound: *is_inbound, is_http: *is_http, ..Self::default() };
-        match (is_valid && !peer.is_empty(), is_inbound) {
+        match (is_valid && has_peer, is_inbound) {
             (false, _) => overflow,
-            (true, true) => Self { peer, peer_datacenter, gateway, ..overflow },
-            (true, false) => {
-                Self { peer, peer_datacenter, upstream, subset, route, gateway, ..overflow }
-            }
+            (true, true) => Self { peer, peer_datacenter, gateway, is_plaintext, ..overflow },
+            (true, false) => Self {
+                peer,
+                peer_datacenter,
+                upstream,
+                subset,
+                route,
+                gateway,
+                is_plaintext,
+                ..overflow
+            },
         }
     }
 
@@ -122,6 +134,7 @@ impl Labels {
             gateway: self.gateway.clone(),
             protocol: if self.is_http { TrafficProtocol::Http } else { TrafficProtocol::Tcp },
             counted_by: if self.is_inbound { CountedBy::Destination } else { CountedBy::Source },
+            is_plaintext: self.is_plaintext,
             ..row
         }
     }
@@ -217,7 +230,8 @@ impl Window {
             for (labels, series) in own {
                 let Some(active) = series.last_activity(now) else { continue };
                 let (source, destination) = labels.ends(service);
-                let pair = (fold(source), fold(destination), labels.datacenters());
+                let pair =
+                    (fold(source), fold(destination), labels.datacenters(), labels.is_plaintext);
                 let sides = pairs.entry(pair).or_default();
                 let side = &mut sides[usize::from(labels.is_inbound)];
                 side.last_activity = side.last_activity.max(Some(active));
@@ -230,9 +244,14 @@ impl Window {
                 .series
                 .iter()
                 .any(|(_, _, series)| series.has_recent_failure(EXTERNAL_FAILED_REASON, now));
-            let caller_reports_until = caller.last_activity.map(|time| time + MAX_CALLER_LAG);
+            // Only the destination knows whether a plaintext call has reached the application.
+            let is_plaintext = destination.series.iter().any(|(_, labels, _)| labels.is_plaintext);
+            let caller_counts_until = caller.last_activity.map(|time| match is_plaintext {
+                true => time - MAX_CALLER_LAG,
+                false => time + MAX_CALLER_LAG,
+            });
             let mut side =
-                if destination.last_activity > caller_reports_until { destination } else { caller };
+                if destination.last_activity > caller_counts_until { destination } else { caller };
             side.series.sort_by_key(|(_, it, _)| {
                 (&it.subset, &it.route, &it.gateway, &it.upstream, it.is_http)
             });
@@ -245,8 +264,14 @@ impl Window {
             }));
         }
         mark_gateway_recoveries(&mut rows);
+        mark_plaintext_recoveries(&mut rows);
         rows
     }
+}
+
+pub(super) fn has_valid_peer(series: &v1::Series) -> bool {
+    is_service_name(&series.peer)
+        || series.is_inbound && series.is_plaintext && is_unidentified_caller(&series.peer)
 }
 
 /// Returns the end of `series` that is not its peer.

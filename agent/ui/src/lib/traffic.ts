@@ -41,6 +41,8 @@ export type TrafficRow = TrafficCounts & {
   CountedBy: 'source' | 'destination';
   /** Whether a Kubernetes gateway calls a Service without mesh pods, which has no page. */
   IsOutsideMesh?: boolean;
+  /** The calls had no mTLS, so one name is inferred from an address. */
+  IsPlaintext?: boolean;
   Status: TrafficStatus;
   Recent: TrafficCounts;
   OpenConnections: number;
@@ -89,7 +91,10 @@ export const pairKey = (source: string, destination: string) => keyOf(fold(sourc
 
 export const rowPairKey = (row: TrafficRow) => pairKey(sourceOf(row), destinationOf(row));
 
-export const rowKey = (row: TrafficRow) => keyOf(sourceOf(row), destinationOf(row), row.Upstream, row.Subset, row.Route, row.Gateway ?? '', row.Protocol, row.CountedBy);
+export const rowKey = (row: TrafficRow) => keyOf(sourceOf(row), destinationOf(row), row.Upstream, row.Subset, row.Route, row.Gateway ?? '', row.Protocol, row.CountedBy, row.IsPlaintext ? 'plaintext' : '');
+
+/** A caller without a mesh identity has no page, and no intention can allow it. */
+export const hasUnidentifiedSource = ({ Source }: TrafficRow): boolean => Source === '(unknown)' || Source.includes('/');
 
 /** Sorts the most severe rows first. It ignores counts, so that rows keep their order between polls. */
 export const bySeverity = (a: TrafficRow, b: TrafficRow) => severity(b.Status) - severity(a.Status);
@@ -147,7 +152,8 @@ export function limitSubsets(subsets: SubsetTotals[], limit: number) {
 
 /** Lists each pair of the period once. Idle pairs are included, so that a pause does not change the graph. */
 export function observedPairs(rows: TrafficRow[]): ObservedPair[] {
-  return groupRows(rows, rowPairKey).map(([, group]) => {
+  const identified = rows.filter((row) => !hasUnidentifiedSource(row));
+  return groupRows(identified, rowPairKey).map(([, group]) => {
     const row = group.find((row) => fold(row.Upstream) === fold(row.Destination)) ?? group[0]!;
     const pair = { from: sourceOf(row), to: destinationOf(row), upstream: row.Upstream || row.Destination, isOutsideMesh: row.IsOutsideMesh };
     const gateways = distinctNames(group.flatMap((row) => row.Gateway ?? []));

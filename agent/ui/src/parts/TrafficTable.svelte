@@ -4,7 +4,7 @@
   import { fold } from '../lib/mesh';
   import { describeReference } from '../lib/remote';
   import { toServiceTab } from '../lib/router.svelte';
-  import { bySeverity, destinationOf, rowKey, sourceOf, type TrafficRow } from '../lib/traffic';
+  import { bySeverity, destinationOf, hasUnidentifiedSource, rowKey, sourceOf, type TrafficRow } from '../lib/traffic';
   import { latency, percent, STATE_OF, volume } from '../lib/traffic-text';
   import ServiceLink from './ServiceLink.svelte';
   import State from './State.svelte';
@@ -17,6 +17,7 @@
   const shown = $derived([...rows].sort(bySeverity).slice(0, MAX_ROWS));
 
   function routingNote(row: TrafficRow) {
+    if (row.IsPlaintext) return 'no mTLS, inferred from an address';
     if (row.IsOutsideMesh) return 'outside the mesh';
     if (direction === 'Inbound' && fold(destinationOf(row)) !== fold(service)) return `routed to ${describeReference(destinationOf(row))}`;
     return row.Upstream && fold(row.Upstream) !== fold(row.Destination) ? `via ${row.Upstream}` : '';
@@ -47,7 +48,7 @@
         <tr>
           {#if direction === 'Forwarded'}<td class="cut"><ServiceLink name={sourceOf(row)} href={toServiceTab(sourceOf(row), 'traffic')} /></td>{/if}
           <td class="cut">
-            <ServiceLink name={peer} href={toServiceTab(peer, 'traffic')} isOutsideMesh={direction === 'Outbound' && row.IsOutsideMesh} />
+            <ServiceLink name={peer} href={toServiceTab(peer, 'traffic')} isOutsideMesh={direction === 'Outbound' ? row.IsOutsideMesh : hasUnidentifiedSource(row)} />
             <span class="quiet small">{[routingNote(row), gatewayNote(row)].filter(Boolean).join(', ')}</span>
           </td>
           <td class="cut">{row.Subset || (row.CountedBy === 'destination' ? 'unknown' : '–')}</td>

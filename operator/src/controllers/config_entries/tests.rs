@@ -5,6 +5,7 @@ mod datacenters;
 mod gateways;
 mod jwt;
 mod namespaces;
+mod rebuild;
 
 use std::sync::Mutex;
 

@@ -15,6 +15,7 @@ use tonic::Status;
 
 use super::{
     client::{RESPONSE_TIMEOUT, ReportClient, timed_out},
+    lookups::Lookups,
     schedule::Schedule,
     status::StatusTracker,
 };
@@ -53,7 +54,9 @@ impl<'a> ReportSender<'a> {
         client: &ReportClient<'_>,
         backoff: &mut Backoff,
     ) -> Result<Infallible, Status> {
-        let (reports, receiver) = mpsc::channel(1);
+        // Room for one report and one batch of lookups.
+        let (reports, receiver) = mpsc::channel(2);
+        let mut lookups = Lookups::new(&self.state.peer_names);
         let mut instructions = Box::pin(client.open_stream(receiver)).await?;
         let mut triggers = Triggers { is_new_stream: true, ..Triggers::default() };
         let mut deadline = self.send_in_flight(&reports, &client.reporter);
@@ -76,7 +79,9 @@ impl<'a> ReportSender<'a> {
                     if instruction.round != 0 {
                         triggers.round = instruction.round;
                     }
+                    lookups.receive(instruction);
                 }
+                message = lookups.next_message() => drop(reports.try_send(message)),
                 () = sleep_until(deadline), if !is_idle => return Err(timed_out()),
                 () = self.status.wait_until_due(), if waits_for_status => {
                     triggers.is_status_due = true;
@@ -102,7 +107,8 @@ impl<'a> ReportSender<'a> {
         self.state.delivery.send_modify(|delivery| delivery.has_calls_in_flight = has_calls);
         let status = if is_new_stream || is_status_due { self.status.take(reporter) } else { None };
         self.sequence += 1;
-        let report = TrafficReport { sequence: self.sequence, round, series, status };
+        let report =
+            TrafficReport { sequence: self.sequence, round, series, status, lookups: Vec::new() };
         self.in_flight = Some((report, Instant::now()));
     }
 

@@ -1,23 +1,26 @@
 //! The pools of HTTP connections to the application.
 
 use std::{
-    collections::BTreeMap,
+    collections::HashMap,
     net::IpAddr,
     sync::{Arc, Mutex, PoisonError},
 };
 
+use lictor_api::{SpiffeId, pod::PodId};
 use lictor_l7::pool::HttpPool;
 
 /// Empty pools are removed only above this number of pools.
 const MIN_KEPT_POOLS: usize = 64;
 
 /// A connection has one source address, so each caller's address needs its own pools.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct PoolKey {
     /// `None` for the default port.
     pub(super) port: Option<u16>,
     /// `None` if the application does not see its callers' addresses.
     pub(super) caller: Option<IpAddr>,
+    /// Separates the callers behind one gateway or NAT. Set together with `caller`.
+    pub(super) identity: Option<(SpiffeId, Option<PodId>)>,
 }
 
 #[derive(Debug, Default)]
@@ -29,7 +32,7 @@ pub(super) struct Pools {
 
 #[derive(Debug, Default)]
 struct OtherPools {
-    by_key: BTreeMap<PoolKey, Arc<HttpPool>>,
+    by_key: HashMap<PoolKey, Arc<HttpPool>>,
     size_after_cleanup: usize,
 }
 
@@ -55,8 +58,11 @@ mod tests {
 
     #[test]
     fn pools_of_past_callers_are_removed() {
-        let key =
-            |address: u32| PoolKey { port: None, caller: Some(Ipv4Addr::from(address).into()) };
+        let key = |address: u32| PoolKey {
+            port: None,
+            identity: None,
+            caller: Some(Ipv4Addr::from(address).into()),
+        };
         let pools = Pools::default();
         let in_use = pools.get(key(0));
         assert!((1..10_000).all(|address| !Arc::ptr_eq(&pools.get(key(address)), &in_use)));

@@ -114,14 +114,14 @@ impl traffic_server::Traffic for Reports {
             (Arc::clone(&self.received), Arc::clone(&self.omits_acknowledgments));
         let acknowledgments = request.into_inner().filter_map(move |report| {
             let report = report.ok()?;
-            let instruction = Instruction { acknowledged: report.sequence, round: 0 };
+            let instruction = Instruction { acknowledged: report.sequence, ..<_>::default() };
             // Read the flag first, because a test may change it as soon as it sees the report.
             let is_acknowledged = !omits.load(SeqCst);
             received.lock().unwrap().push(Received { client, reporter: reporter.clone(), report });
             is_acknowledged.then_some(instruction)
         });
         let rounds = WatchStream::new(self.round.subscribe())
-            .map(|round| Instruction { acknowledged: 0, round });
+            .map(|round| Instruction { round, ..<_>::default() });
         Ok(Response::new(Box::pin(acknowledgments.merge(rounds).map(Ok))))
     }
 }

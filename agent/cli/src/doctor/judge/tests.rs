@@ -62,7 +62,7 @@ fn healthy_facts() -> DoctorFacts {
         empty_targets: Ok(Some(Visible::default())),
         gateways: Ok(Some(Visible::default())),
         links: crate::doctor::links::LinkReports::default(),
-        failovers: Ok(Some(Visible::default())),
+        degraded: Ok(Some(Visible::default())),
         envoy_problems: Ok(Some(Visible::default())),
         federation: Federation::default(),
         ports: BTreeMap::from([("10.0.0.1:8301".to_owned(), PortState::Open)]),

@@ -152,3 +152,21 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn pair_is_inferred_until_its_first_call_with_mtls() {
+    let accepted = Sighting { is_plaintext: true, ..call("web", "db") };
+    let refused = Sighting { has_undenied: false, has_denied: true, ..accepted.clone() };
+    let mut state = State::default();
+    for (sighting, expected) in [
+        (refused, (false, true)),
+        (accepted.clone(), (true, true)),
+        (call("web", "db"), (true, false)),
+        (accepted, (true, false)),
+    ] {
+        record(&mut state, NOON, vec![sighting], false);
+        let pair = state.observed_calls.pairs(NOON).next().unwrap();
+        assert_eq!((pair.has_plaintext, pair.is_inferred), expected);
+    }
+    assert_eq!(fsm::restore::feature_level(&state), PLAINTEXT_CALLS_LEVEL);
+}

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::{
-    feature_level::{LINKED_SERVICES_LEVEL, VIRTUAL_ADDRESS_LEVEL},
+    feature_level::{LINKED_SERVICES_LEVEL, PLAINTEXT_CALLS_LEVEL, VIRTUAL_ADDRESS_LEVEL},
     fsm::{
         self, AclCommand, AutopilotCommand, CaCommand, ClaimCommand, ClusterCommand, Command,
         ConfigEntryCommand, CoordinateCommand, Expired, IntentionCommand, KvCommand,
@@ -89,13 +89,16 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_dual_stack_sample(&mut script);
     push_service_route_samples(&mut script);
     push_vault_ca_samples(&mut script);
-    push_observed_calls_sample(&mut script);
+    push_observed_calls_sample(&mut script, "Web", false);
     push_replication_samples(&mut script);
     push_gateway_record_samples(&mut script);
     push_shared_ca_samples(&mut script);
     push_linked_service_samples(&mut script);
     push_written_form_samples(&mut script);
     push_optional_field_samples(&mut script);
+    let (id, feature_level) = (String::new(), PLAINTEXT_CALLS_LEVEL);
+    script.push(Command::Cluster(ClusterCommand { id, feature_level }));
+    push_observed_calls_sample(&mut script, "shop/batch", true);
     script.commands
 }
 
@@ -234,14 +237,15 @@ fn push_replication_samples(script: &mut SampleCommandList) {
     push(&|_| ReplicationCommand::BeginEpoch { id: 5 });
 }
 
-fn push_observed_calls_sample(script: &mut SampleCommandList) {
+fn push_observed_calls_sample(script: &mut SampleCommandList, source: &str, is_plaintext: bool) {
     let sightings = vec![Sighting {
-        source: "Web".to_owned(),
+        source: source.to_owned(),
         destination: "db".to_owned(),
         has_undenied: true,
         has_denied: true,
         has_unmatched: true,
         is_from_destination: true,
+        is_plaintext,
     }];
     let time = 1_767_225_600;
     let record = ObservedCallsCommand::Record { time, sightings, has_overflow: true };

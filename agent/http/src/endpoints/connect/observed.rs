@@ -33,7 +33,10 @@ use serde_json::Value;
 use super::intentions::service_name;
 use crate::{
     Context, HttpError, Request, Response, ResponseExt,
-    endpoints::{config_entry, traffic::current_coverage},
+    endpoints::{
+        config_entry,
+        traffic::{current_coverage, may_read_service},
+    },
     request::retain_visible,
 };
 
@@ -85,6 +88,7 @@ pub(crate) async fn plan(cx: Context, request: Request) -> Result<Response, Http
     let scenario = Scenario {
         default_allow_before: default_allow,
         default_allow_after: default_allow && !body.default_deny,
+        requires_mtls: body.default_deny,
     };
     pool::run(|| -> Result<Response, HttpError> {
         let rehearsal = rehearse(&state, viewer.as_ref(), entries)?;
@@ -171,7 +175,7 @@ fn readable_pairs<'a>(
     let has_hidden = retain_visible(viewer, &mut pairs, |caller, pair| {
         caller.may(&Access::Intention { destination: pair.destination, write: false })
             && caller.may(&Access::read_service(&pair.destination.into()))
-            && caller.may(&Access::read_service(&pair.source.into()))
+            && may_read_service(caller, pair.source)
     });
     // A caller without a token must not learn whether hidden pairs exist.
     let is_anonymous = viewer.is_some_and(|caller| *caller.principal() == Principal::Anonymous);

@@ -5,7 +5,10 @@ use http::StatusCode;
 use jiff::Timestamp;
 use lictor_api::{
     NodeName, ServiceName,
-    mesh::{FAILED_OVER, MAX_FAILOVER_AGE_SECONDS, is_config_problem, v1::ConnectionFailure},
+    mesh::{
+        FAILED_OVER, MAX_FAILOVER_AGE_SECONDS, NO_CALLER_ADDRESS, is_config_problem,
+        v1::ConnectionFailure,
+    },
 };
 use lictor_core::{
     acl::{Access, Caller},
@@ -44,7 +47,7 @@ struct ProxyBody {
     failures: Vec<FailureBody>,
 }
 
-/// `GET /v1/internal/ui/sidecar-problems?service=&failover`. The result is filtered by ACLs.
+/// `GET /v1/internal/ui/sidecar-problems?service=&failover&caller-address`. The result is filtered by ACLs.
 pub(crate) async fn sidecar_problems(cx: Context, request: Request) -> Result<Response, HttpError> {
     let mut body: ProblemsBody = match forward_to_leader(&cx, &request).await? {
         Some(response) if response.status != StatusCode::OK => return Ok(response),
@@ -56,6 +59,7 @@ pub(crate) async fn sidecar_problems(cx: Context, request: Request) -> Result<Re
             let wants_failovers = request.param("failover").is_some();
             let oldest = Timestamp::now().as_second() - MAX_FAILOVER_AGE_SECONDS;
             let is_problem = |failure: &ConnectionFailure| match wants_failovers {
+                _ if failure.result == NO_CALLER_ADDRESS => request.has("caller-address"),
                 true => failure.result == FAILED_OVER && failure.time >= oldest,
                 false => is_config_problem(&failure.result),
             };

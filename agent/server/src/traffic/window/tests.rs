@@ -330,3 +330,21 @@ fn new_reasons_replace_expired_ones() {
     leader.report("web", vec![failures(1, 1, "denied")], 16 * MINUTE);
     assert_eq!(most_common(&leader, 16 * MINUTE).reason, "denied");
 }
+
+#[test]
+fn plaintext_calls_count_once_and_recover_through_mtls() {
+    let refused = |peer: &str| v1::Series {
+        is_plaintext: true,
+        peer: peer.to_owned(),
+        ..failures(4, 4, "denied")
+    };
+    let mut leader = Leader::default();
+    leader.report("web", vec![refused("api")], 0);
+    leader.report("api", vec![inbound(refused("web")), inbound(refused("shop/job"))], 0);
+    leader.report("web", vec![successes("api", 9)], 15_000);
+    let expected = [("shop/job>api", 4), ("web>api", 9), ("web>api", 4)];
+    assert_eq!(leader.pairs(15_000), expected.map(|(pair, calls)| (pair.to_owned(), calls)));
+    let rows = leader.window.rows(1, 15_000).into_iter().filter(|row| row.is_plaintext);
+    let statuses = Vec::from_iter(rows.map(|row| row.status));
+    assert_eq!(statuses, [TrafficStatus::Denied, TrafficStatus::Recovered]);
+}

@@ -261,3 +261,22 @@ async fn addresses_are_cleared_once_the_service_selects_no_injected_pod() {
         assert_eq!(json!(leader.addresses()), expected, "{color}");
     }
 }
+
+#[tokio::test]
+async fn pod_keeps_its_name_on_servers_that_have_only_the_claims() {
+    let ([before, after], kept) = (<[MemoryServers; 2]>::default(), watch::Sender::default());
+    let (mut leader, pods) = (Leader::new(&before), || vec![blue_pod(json!({}))]);
+    leader.registrar.load_kept_names(&kept, &lock(&leader.view));
+    leader.reconcile(pods(), &[service("shop", "web", "blue")], all_namespaces()).await;
+    assert!(kept.borrow().is_empty(), "the Service still gives the name");
+    let renamed = [service("shop", "other", "blue")];
+    leader.reconcile(pods(), &renamed, all_namespaces()).await;
+
+    after.state().claims.clone_from(&before.state().claims);
+    let mut next = Leader::new(&after);
+    next.registrar.load_kept_names(&kept, &lock(&leader.view));
+    next.reconcile(pods(), &renamed, all_namespaces()).await;
+    assert_catalog(&after, &[("p-web-sidecar-proxy", CRITICAL)]);
+    next.reconcile(vec![], &renamed, all_namespaces()).await;
+    assert!(kept.borrow().is_empty());
+}

@@ -1,9 +1,12 @@
-//! The check of `lictor doctor` for calls that go to a failover target although the catalog is
-//! healthy. These calls succeed, so live traffic shows no errors.
+//! The checks of `lictor doctor` for calls that go to a failover target although the catalog is
+//! healthy, or that hide their caller's address. These calls succeed, so live traffic shows no errors.
 
 use std::collections::BTreeMap;
 
-use lictor_api::{client::Client, mesh::FAILED_OVER};
+use lictor_api::{
+    client::Client,
+    mesh::{FAILED_OVER, NO_CALLER_ADDRESS},
+};
 
 use crate::diagnosis::{
     Finding, Verdict,
@@ -18,7 +21,7 @@ const ADVICE: &str = "check the preferred applications and the network to them; 
                       'endpoint ejected' in the proxy's log have details";
 
 pub(super) async fn fetch(client: &Client) -> Evidence<ProblemList> {
-    fetch_evidence(client, PROBLEMS_PATH, &[("failover", "")]).await
+    fetch_evidence(client, PROBLEMS_PATH, &[("failover", ""), ("caller-address", "")]).await
 }
 
 /// Returns one finding for each destination, up to a limit.
@@ -50,7 +53,20 @@ pub(super) fn findings(failovers: &Evidence<ProblemList>) -> Vec<Finding> {
         let text = format!("calls to {more} more services went to a failover target");
         findings.push(warn(text, &format!("GET {PROBLEMS_PATH}?failover lists them")));
     }
+    findings.extend(caller_address_finding(list));
     findings
+}
+
+fn caller_address_finding(list: &ProblemList) -> Option<Finding> {
+    let mut affected = list.proxies.iter().filter_map(|proxy| {
+        Some(proxy.describe(proxy.failures.iter().find(|it| it.result == NO_CALLER_ADDRESS)?))
+    });
+    let text = match (affected.next()?, affected.count()) {
+        (first, 0) => first,
+        (first, more) => format!("{first}; other affected proxies: {more}"),
+    };
+    let mend = "see docs/kubernetes/transparent.md#the-callers-address";
+    Some(Finding::new(Verdict::Warning, "pods", text, mend))
 }
 
 #[cfg(test)]
@@ -77,6 +93,12 @@ mod tests {
         assert_eq!(texts(FAILED_OVER, &["db", "db"]), [expected]);
         let many = texts(FAILED_OVER, &["a", "b", "c", "d", "e", "f", "g"]);
         assert_eq!(many[5..], ["calls to 2 more services went to a failover target"]);
+    }
+
+    #[test]
+    fn pods_without_caller_addresses_share_one_finding() {
+        let expected = "the proxy web-proxy on n1: refused; other affected proxies: 1";
+        assert_eq!(texts(NO_CALLER_ADDRESS, &["db", "cache"]), [expected]);
     }
 
     #[test]

@@ -1,0 +1,100 @@
+//! Replaces the servers' state under the pods of [`crate::adoption`]. The default policy is allow, so
+//! any incomplete configuration would admit the denied caller `batch`.
+
+use serde_json::json;
+
+use crate::{
+    adoption::{ENTRY_URL, call, doctor, load::Load, wait_for_text},
+    kubectl::{ADOPTED_NAMESPACE as NAMESPACE, Cluster, SYSTEM, eventually},
+};
+
+const BATCH: &str = "deployment/batch";
+const OPERATOR: &str = "deployment/lictor-operator";
+const SNAPSHOT: &str = "/data/older.snap";
+
+/// The operator is down during the restore, so the servers must hold the pods on their own.
+pub(crate) fn older_snapshot(cluster: &Cluster) {
+    let upgrade = "-n lictor upgrade lictor charts/lictor --reset-then-reuse-values --wait \
+                   --set mesh.defaultIntention=allow";
+    cluster.run("helm", &Vec::from_iter(upgrade.split(' ')), "").expect("the upgrade succeeds");
+    set_intention(cluster, "allow");
+    lictor(cluster, &["claims", "set", "moved", SYSTEM]);
+    lictor(cluster, &["snapshot", "save", SNAPSHOT]);
+    lictor(cluster, &["claims", "set", "moved", "default"]);
+    set_intention(cluster, "deny");
+    wait_for_text(r#""default":{"moved""#, || {
+        let data = "jsonpath={.data.checkpoint\\.json}";
+        cluster.try_kubectl(&["-n", SYSTEM, "get", "configmap/lictor-checkpoint", "-o", data])
+    });
+    let names = owners(cluster);
+    let allowed = Load::start(cluster, "visitor", ENTRY_URL);
+    let denied = Load::start(cluster, BATCH, "http://api");
+
+    cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR, "--replicas=0"]);
+    let pods = "--selector=app.kubernetes.io/component=operator";
+    cluster.kubectl(&["-n", SYSTEM, "wait", "--for=delete", "pods", pods, "--timeout=60s"]);
+    lictor(cluster, &["snapshot", "restore", SNAPSHOT]);
+    wait_for_text("its operator has not rebuilt", || Ok(doctor(cluster)));
+    denied.wait_for_more_calls();
+    cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR, "--replicas=1"]);
+    wait_for_rebuild(cluster, &names);
+    // Now the controllers have caches of the replaced state.
+    lictor(cluster, &["snapshot", "restore", SNAPSHOT]);
+    wait_for_rebuild(cluster, &names);
+    denied.finish(false);
+    set_intention(cluster, "allow");
+    allowed.finish(true);
+}
+
+pub(crate) fn lost_volume(cluster: &Cluster) {
+    set_intention(cluster, "deny");
+    // The namespace stays qualified, but its label no longer says so.
+    cluster.kubectl(&["label", "namespace", NAMESPACE, "lictor.dev/qualified-names=false"]);
+    let (names, denied) = (owners(cluster), Load::start(cluster, BATCH, "http://api"));
+    let servers = ["-n", SYSTEM, "scale", "statefulset/lictor-server", "--replicas"];
+    cluster.kubectl(&[&servers[..], &["0"]].concat());
+    cluster.kubectl(&["-n", SYSTEM, "delete", "pvc", "data-lictor-server-0", "--timeout=60s"]);
+    cluster.kubectl(&[&servers[..], &["1"]].concat());
+    cluster.kubectl(&["-n", SYSTEM, "rollout", "status", servers[3], "--timeout=90s"]);
+    wait_for_rebuild(cluster, &names);
+    // A change of a pod makes kubelet update its root certificates at once.
+    cluster.kubectl(&["-n", NAMESPACE, "annotate", "pods", "--all", "suite=new-roots"]);
+    wait_for_text("All registered proxies report (4)", || {
+        cluster.lictor(&["intention", "plan", "-default-deny"])
+    });
+    wait_for_text("ok", || call(cluster, "visitor", ENTRY_URL));
+    denied.finish(false);
+    set_intention(cluster, "allow");
+}
+
+/// Changes the intention from `batch` to `api`, and waits for its effect.
+fn set_intention(cluster: &Cluster, action: &str) {
+    let spec =
+        json!({"destination": {"name": "api"}, "sources": [{"name": "batch", "action": action}]});
+    cluster.apply_resources(NAMESPACE, "Synced", &[("ServiceIntentions", "api", spec)]);
+    eventually(action, 60, || {
+        let results = [(); 4].map(|()| call(cluster, BATCH, "http://api"));
+        let is_applied = results.iter().all(|it| it.is_ok() == (action == "allow"));
+        is_applied.then_some(()).ok_or_else(|| format!("{results:?}"))
+    });
+}
+
+fn wait_for_rebuild(cluster: &Cluster, names: &[String]) {
+    eventually("the rebuild ends", 60, || match doctor(cluster) {
+        report if report.contains(" rebuild ") || !report.contains(" leader ") => Err(report),
+        _ => Ok(()),
+    });
+    assert!(names.iter().any(|it| it == "moved default"), "{names:?}");
+    assert_eq!(owners(cluster), names);
+}
+
+/// Omits the namespaces of other steps, which may still be terminating.
+fn owners(cluster: &Cluster) -> Vec<String> {
+    let claims = lictor(cluster, &["claims"]);
+    let own = claims.lines().filter(|line| line.contains(NAMESPACE) || line.starts_with("moved "));
+    own.map(|line| Vec::from_iter(line.split_whitespace().take(2)).join(" ")).collect()
+}
+
+fn lictor(cluster: &Cluster, arguments: &[&str]) -> String {
+    cluster.lictor(arguments).unwrap_or_else(|error| panic!("{error}"))
+}
