@@ -117,7 +117,7 @@ pub struct DesiredState {
     /// The services to register the pod under. Empty if the registration does not change.
     pub services: Vec<String>,
     /// Whether the pod has its name only because it is already registered.
-    pub needs_held_name: bool,
+    pub has_kept_name: bool,
     pub notices: Vec<Notice>,
 }
 
@@ -188,7 +188,7 @@ fn sidecar_state(
         context.services,
         context.naming,
     );
-    desired.needs_held_name = identity.needs_held_name(owners);
+    desired.has_kept_name = identity.has_kept_name(owners);
     let names = &identity.names;
     let mut notice = |reason, note| desired.notices.push(Notice::about_pod(pod, reason, note));
     pod_warnings(pod, &identity, owners).for_each(|(reason, note)| notice(reason, note));
@@ -331,7 +331,7 @@ fn gateway_state(
         wanted: DesiredInstances::Instances(vec![instance]),
         node: Some(place.into_node(context.cluster)),
         services: vec![name],
-        needs_held_name: false,
+        has_kept_name: false,
         notices: Vec::new(),
     }
 }

@@ -58,7 +58,7 @@ impl ServersError {
 
     /// Returns whether the same request may succeed soon.
     pub fn is_transient(&self) -> bool {
-        !matches!(self, Self::Refused { status, .. } if !matches!(*status, 429 | 503))
+        !matches!(self, Self::Refused { status, .. } if !matches!(*status, 429 | 503 | 507))
     }
 
     /// Returns whether the servers may accept a write with other content. They do not after a 403

@@ -1,4 +1,4 @@
-//! Answers the address lookups of pods, so that no sidecar needs the whole catalog.
+//! Handles the address lookups of pods, so that no sidecar needs the whole catalog.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 

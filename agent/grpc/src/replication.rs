@@ -14,6 +14,7 @@ use lictor_api::{
 };
 use lictor_cluster::acl;
 use lictor_core::state::{ConfigEntries, State, Topic, WatchSet, acl::SecretHash, view::View};
+use lictor_mesh::rebuild;
 use lictor_node::Agent;
 use lictor_runtime::{
     accept::{ConnectionLimiter, Slot},
@@ -254,6 +255,11 @@ impl EntryStream {
             Err(_) => current_state(&self.agent, &self.server, Consistency::Default).await?,
         };
         authorize(&self.agent, &state, &self.token)?;
+        if let Some(cluster) = rebuild::awaited_cluster(&state) {
+            return Err(Status::unavailable(format!(
+                "the operator of cluster {cluster} has not rebuilt the primary's restored state yet"
+            )));
+        }
         let sent = self.sent.as_ref().map(|(_, entries)| entries);
         let message = pool::run_if(sent.is_none(), || wire::encode(&state, sent)).await;
         self.sent = Some((message.entries_index, state.config_entries.clone()));

@@ -24,7 +24,7 @@ use lictor_core::{
     acl::{Access, Caller},
     state::{State, Topic, WatchSet, catalog::fold},
 };
-use lictor_mesh::proxy::Subject;
+use lictor_mesh::{proxy::Subject, rebuild};
 use lictor_node::Agent;
 use lictor_server::ca::sign::check_service_name;
 use tonic::{Code, Status};
@@ -93,6 +93,13 @@ impl Target {
             }
             _ => Ok(current),
         }
+    }
+
+    /// A restored state can lack the pod, or have it under an earlier name of its cluster.
+    pub(super) fn awaits_rebuild(&self, state: &State, topics: &mut WatchSet) -> bool {
+        let Self::Pod { identity, pod, registration, .. } = self else { return false };
+        rebuild::holds_pod(state, topics, registration)
+            || PodRegistrations::new(identity, pod).awaits_rebuild(state, topics)
     }
 
     pub(super) fn registration(&self) -> Option<&NodeService> {

@@ -22,7 +22,6 @@ use lictor_mesh::{
     proxy::{
         self, CompileCache, CompileOptions, FoundQuery, ProxyConfig, ProxyUpstreams, UpstreamPlan,
     },
-    rebuild,
     stream::{DeltaEncoder, EncodedWatchResponse},
 };
 use lictor_node::Agent;
@@ -211,9 +210,7 @@ impl Watch {
         let intentions = agent.require_intentions(state);
         intentions.map_err(|missing| Status::unavailable(missing.to_string()))?;
         // The stream stays open, because the pod may not trust the CA of a restored snapshot yet.
-        if let Target::Pod { registration, .. } = &self.target
-            && rebuild::holds_pod(state, &mut config_topics, registration)
-        {
+        if self.target.awaits_rebuild(state, &mut config_topics) {
             self.config_inputs.follow(config_topics, state);
             return Ok(None);
         }

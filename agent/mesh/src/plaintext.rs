@@ -1,6 +1,6 @@
 //! Decides which services accept connections without mTLS, and names the ends of such connections.
 //!
-//! INVARIANT: a name from this module is only displayed. An address proves no identity.
+//! INVARIANT: a name from this module authorizes no call, because an address proves no identity.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -107,8 +107,12 @@ pub fn workload_name(pod: &str) -> &str {
 
 /// Returns whether callers can reach an instance of `service` without an intention.
 pub(crate) fn accepts_plaintext(state: &State, service: &str) -> bool {
-    is_permissive(&state.config_entries, service)
-        || state.catalog.connect_instances(service).any(|it| !is_transparent(it.service))
+    is_permissive(&state.config_entries, service) || has_direct_proxy(state, service)
+}
+
+/// Returns whether an instance of `service` does not use the transparent proxy.
+pub(crate) fn has_direct_proxy(state: &State, service: &str) -> bool {
+    state.catalog.connect_instances(service).any(|it| !is_transparent(it.service))
 }
 
 fn is_transparent(proxy: &NodeService) -> bool {

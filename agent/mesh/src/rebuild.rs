@@ -3,7 +3,10 @@
 //! INVARIANT: a pod gets no configuration and no certificate from a state that its operator has not
 //! completed. Such a state can lack a deny intention.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
 
 use lictor_api::{
     contract::{META_K8S_CLUSTER, META_SYNTHETIC_NODE},
@@ -11,6 +14,7 @@ use lictor_api::{
     types::{
         catalog::NodeService,
         claim::{Claim, ClaimChanges, ClaimedBy},
+        health::{CheckStatus, HealthCheck},
         rebuild::{
             HEARTBEAT_CHECK, NameOwners, REBUILDING_NOTE, RebuildState, StatePosition,
             heartbeat_node, synced_note,
@@ -22,40 +26,68 @@ use lictor_core::state::{State, Topic, WatchSet, catalog::fold};
 pub fn position(state: &State) -> StatePosition {
     StatePosition {
         cluster_id: state.cluster.id.to_string(),
-        restored_at: state.restored_at(),
+        restored_at: restored_at(state),
         index: state.index,
         policy_index: state.entries_index().max(state.topic_index(&Topic::Claims)),
     }
 }
 
+/// A restore in the primary datacenter also replaces the config entries of its secondaries.
+fn restored_at(state: &State) -> u64 {
+    state.restored_at().max(state.replication.reset_at.unwrap_or(0))
+}
+
 /// Returns the state of each Kubernetes cluster that has a heartbeat check.
 pub fn clusters(state: &State) -> BTreeMap<String, RebuildState> {
-    let names = state.catalog.nodes().filter_map(|node| node.meta.get(META_K8S_CLUSTER));
-    let names = BTreeSet::from_iter(names).into_iter();
-    names.filter_map(|name| Some((name.clone(), cluster_state(state, name)?))).collect()
+    heartbeats(state).map(|(name, check)| (name.to_owned(), cluster_state(state, check))).collect()
+}
+
+/// Returns a cluster whose config entries may be missing from a restored state. A cluster whose
+/// heartbeat has expired may no longer exist, so only its own pods wait for it.
+pub fn awaited_cluster(state: &State) -> Option<&str> {
+    let is_awaited = |check: &HealthCheck| {
+        check.create_index < restored_at(state)
+            && check.status != CheckStatus::Critical
+            && cluster_state(state, check) != RebuildState::Synced
+    };
+    heartbeats(state).find_map(|(name, check)| is_awaited(check).then_some(name))
 }
 
 /// Returns whether a registered pod must wait for a rebuild. If so, `topics` watches for its end.
 pub fn holds_pod(state: &State, topics: &mut WatchSet, registration: &NodeService) -> bool {
-    let Some(cluster) = registration.meta.get(META_K8S_CLUSTER) else { return false };
-    let is_held = cluster_state(state, cluster).is_some_and(|it| it != RebuildState::Synced);
-    if is_held {
-        topics.add(Topic::Node(fold(&heartbeat_node(cluster).into())));
-    }
-    is_held
+    let own = registration.meta.get(META_K8S_CLUSTER).map(String::as_str);
+    let is_incomplete = |check| cluster_state(state, check) != RebuildState::Synced;
+    let own = own
+        .filter(|own| heartbeats(state).any(|(name, check)| name == *own && is_incomplete(check)));
+    let Some(cluster) = own.or_else(|| awaited_cluster(state)) else { return false };
+    topics.add(Topic::Node(fold(&heartbeat_node(cluster).into())));
+    true
 }
 
-fn cluster_state(state: &State, cluster: &str) -> Option<RebuildState> {
-    let node = state.catalog.node(&heartbeat_node(cluster))?;
-    node.meta.get(META_SYNTHETIC_NODE)?;
-    let check = state.catalog.check(&node.name, HEARTBEAT_CHECK)?;
-    Some(match check.notes.as_str() {
+/// Returns the notes of an expired check. Without a note, the expiry of a restored heartbeat would
+/// look like a write by its operator.
+pub fn notes_after_expiry(state: &State, check: &HealthCheck) -> String {
+    let is_restored = check.check_id.as_str() == HEARTBEAT_CHECK
+        && cluster_state(state, check) == RebuildState::AwaitingOperator;
+    if is_restored { synced_note(0) } else { check.notes.clone() }
+}
+
+/// All heartbeat nodes have the loopback address, which saves a scan of the catalog.
+fn heartbeats(state: &State) -> impl Iterator<Item = (&str, &HealthCheck)> {
+    state.catalog.nodes_with_address(Ipv4Addr::LOCALHOST.into()).filter_map(|node| {
+        let cluster = node.meta.get(META_SYNTHETIC_NODE).and(node.meta.get(META_K8S_CLUSTER))?;
+        Some((cluster.as_str(), &**state.catalog.check(&node.name, HEARTBEAT_CHECK)?))
+    })
+}
+
+fn cluster_state(state: &State, check: &HealthCheck) -> RebuildState {
+    match check.notes.as_str() {
         REBUILDING_NOTE => RebuildState::Rebuilding { progress: check.output.clone() },
         // COMPAT: an older operator writes no note, so its next heartbeat ends the wait.
-        "" if check.modify_index > state.restored_at() => RebuildState::Synced,
-        note if note == synced_note(state.restored_at()) => RebuildState::Synced,
+        "" if check.modify_index > restored_at(state) => RebuildState::Synced,
+        note if note == synced_note(restored_at(state)) => RebuildState::Synced,
         _ => RebuildState::AwaitingOperator,
-    })
+    }
 }
 
 /// Returns the changes that give each namespace its names and its naming back. Other stored claims
@@ -99,6 +131,41 @@ mod tests {
     };
 
     use super::*;
+
+    fn write_heartbeat(state: &mut State, cluster: &str, status: &str, notes: &str) {
+        let request = serde_json::json!({
+            "Node": heartbeat_node(cluster), "Address": "127.0.0.1",
+            "NodeMeta": {META_SYNTHETIC_NODE: "true", META_K8S_CLUSTER: cluster},
+            "Check": {"CheckID": HEARTBEAT_CHECK, "Status": status, "Notes": notes},
+        });
+        let command = Command::Register(serde_json::from_value(request).unwrap());
+        fsm::apply(state, state.index + 1, command, &mut ChangedTopics::default());
+    }
+
+    #[test]
+    fn restored_state_waits_for_each_living_cluster() {
+        let held = |state: &State| {
+            ["east", "west"].map(|cluster| {
+                let meta = [(META_K8S_CLUSTER.to_owned(), cluster.to_owned())].into();
+                holds_pod(state, &mut WatchSet::default(), &NodeService { meta, ..<_>::default() })
+            })
+        };
+        let mut state = State::default();
+        write_heartbeat(&mut state, "east", "passing", &synced_note(0));
+        write_heartbeat(&mut state, "west", "passing", "");
+        assert_eq!(held(&state), [false, false]);
+        std::sync::Arc::make_mut(&mut state.replication).reset_at = Some(3);
+        let west = state.catalog.check("west-operator", HEARTBEAT_CHECK).unwrap();
+        for (cluster, status, notes, expected) in [
+            ("east", "passing", synced_note(3), [true, true]),
+            ("west", "critical", notes_after_expiry(&state, west), [false, true]),
+            ("west", "passing", String::new(), [false, false]),
+            ("new", "warning", REBUILDING_NOTE.to_owned(), [false, false]),
+        ] {
+            write_heartbeat(&mut state, cluster, status, &notes);
+            assert_eq!(held(&state), expected, "{cluster} {status}");
+        }
+    }
 
     /// Restores each list of `NAME=NAMESPACE` in turn, and returns the stored claims.
     fn restore_all(lists: [&str; 2]) -> String {

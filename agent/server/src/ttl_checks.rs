@@ -65,7 +65,8 @@ fn find_expired_checks(
         let report = known.copied().unwrap_or((check.modify_index, now));
         if now - report.1 > check.definition.ttl.0 {
             let (status, output) = (CheckStatus::Critical, check.expired_output());
-            expired.push(HealthCheck { status, output, ..HealthCheck::clone(check) });
+            let notes = lictor_mesh::rebuild::notes_after_expiry(state, check);
+            expired.push(HealthCheck { status, output, notes, ..HealthCheck::clone(check) });
         }
         running.insert(key, report);
     }

@@ -49,8 +49,8 @@ const DEFAULT_LIMIT: u32 = 10_000;
 const MIN_CONCURRENT_RETRIES: u32 = 10;
 /// Interval at which Envoy restores endpoints whose ejection has ended.
 const EJECTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Outlasts the retries of one call. It does not grow, because Envoy cannot see that an ejected
-/// endpoint has recovered.
+/// Outlasts the retries of a refused connection. It does not grow, because Envoy cannot see that an
+/// ejected endpoint has recovered.
 const TCP_EJECTION_TIME: Duration = Duration::from_millis(500);
 /// How long Envoy reuses an HTTP connection through a mesh gateway. The gateway may have selected
 /// its instance just before it learned of a change.

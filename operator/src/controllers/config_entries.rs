@@ -43,6 +43,7 @@ use self::{
     conflict::Conflict,
     objects::{Object, Objects, changes},
     plan::{Plan, StoredEntries, plan},
+    rebuild::WriteResult,
     status::{SyncFailure, conditions, has_same_content, is_same},
     substitutes::{Substitutes, refuse_intentions_without_provider},
     writes::{EntryWrite, apply_writes, read_entries},
@@ -133,6 +134,7 @@ struct Controller<S> {
     /// the config entries have been read from the servers.
     rules: watch::Sender<Option<MeshSecurityRules>>,
     pass: Pass,
+    last_writes: WriteResult,
 }
 
 impl<S: Servers> Controller<S> {
@@ -140,6 +142,7 @@ impl<S: Servers> Controller<S> {
         let (objects, reported) = (BTreeMap::new(), BTreeMap::new());
         Self {
             pass: context.rebuild.begin_pass(&[Stage::ConfigEntries]),
+            last_writes: WriteResult::Applied,
             context,
             objects,
             reported,
@@ -222,11 +225,11 @@ impl<S: Servers> Controller<S> {
         let mut plan = self.plan_listed_kinds(&stored, &owners);
         self.context.has_former_entries.store(plan.has_former, Ordering::Relaxed);
         let mut is_in_sync = plan.removals.is_empty() && plan.writes.is_empty();
-        let mut is_settled = true;
+        let mut writes = WriteResult::Applied;
         for substitutes in
             refuse_intentions_without_provider(&mut plan, &stored, &self.context.config)
         {
-            is_settled &= self.store_substitutes(substitutes, &stored).await;
+            writes = writes.max(self.store_substitutes(substitutes, &stored).await);
         }
         let mut outcomes: Vec<SyncOutcome> =
             plan.synced.drain(..).map(|object| (object, Ok(false))).collect();
@@ -239,10 +242,8 @@ impl<S: Servers> Controller<S> {
                 outcomes.push((object, Err((&why).into())));
             }
         }
-        outcomes.extend(self.apply_plan(plan, &stored, &owners, &mut is_settled).await);
-        if is_settled {
-            self.complete_pass(&outcomes);
-        }
+        outcomes.extend(self.apply_plan(plan, &stored, &owners, &mut writes).await);
+        self.complete_pass(&outcomes, writes);
         is_in_sync &= outcomes.iter().all(|(_, outcome)| outcome.is_ok());
         is_in_sync &= self.update_statuses(outcomes).await;
         self.remove_legacy_finalizers().await && is_in_sync
@@ -261,14 +262,13 @@ impl<S: Servers> Controller<S> {
     }
 
     /// Applies the removals and writes of `plan`, and tells the other controllers what the servers
-    /// store afterwards. Returns the outcomes of the written objects. A transient failure clears
-    /// `is_settled`.
+    /// store afterwards. Returns the outcomes of the written objects. A failure raises `worst`.
     async fn apply_plan(
         &self,
         mut plan: Plan,
         stored: &StoredEntries,
         owners: &Owners,
-        is_settled: &mut bool,
+        worst: &mut WriteResult,
     ) -> Vec<SyncOutcome> {
         let (mut rules, mut protocols) =
             (MeshSecurityRules::default(), ServiceProtocols::default());
@@ -285,7 +285,9 @@ impl<S: Servers> Controller<S> {
         writes.extend(plan.writes.into_iter().map(|(object, entry)| (Some(object), entry)));
         let mut outcomes: Vec<SyncOutcome> = Vec::new();
         for ((object, entry), result) in apply_writes(&self.context.servers, writes).await {
-            *is_settled &= !result.as_ref().is_err_and(ServersError::is_transient);
+            // A restored allow intention must not outlive its resource.
+            let is_required = object.is_none() && entry.intentions().is_some();
+            *worst = WriteResult::of(&result, is_required).max(*worst);
             if result.is_ok() {
                 chains.record_applied(&entry);
             }
@@ -306,7 +308,7 @@ impl<S: Servers> Controller<S> {
             };
             let mut outcome = result.as_ref().map(|()| true).map_err(SyncFailure::from);
             if let Some(substitutes) = substitutes {
-                *is_settled &= self.store_substitutes(substitutes, stored).await;
+                *worst = self.store_substitutes(substitutes, stored).await.max(*worst);
                 if let Err(failure) = &mut outcome {
                     failure
                         .text
@@ -326,13 +328,16 @@ impl<S: Servers> Controller<S> {
     }
 
     /// Logs a failure. The next reconciliation retries, because the original change is still due.
-    /// Returns false after a transient failure.
-    async fn store_substitutes(&self, substitutes: Substitutes, stored: &StoredEntries) -> bool {
-        let Err(error) = substitutes.store(&self.context.servers, stored).await else {
-            return true;
-        };
-        log_failure(&error, "write substitute config entry");
-        !error.is_transient()
+    async fn store_substitutes(
+        &self,
+        substitutes: Substitutes,
+        stored: &StoredEntries,
+    ) -> WriteResult {
+        let result = substitutes.store(&self.context.servers, stored).await;
+        if let Err(error) = &result {
+            log_failure(error, "write substitute config entry");
+        }
+        WriteResult::of(&result, false)
     }
 
     /// Reports that the servers are unreachable in the status of every object that is not yet

@@ -93,7 +93,7 @@ impl<'a> PodIdentity<'a> {
         }
     }
 
-    pub(super) fn needs_held_name(&self, owners: &Owners) -> bool {
+    pub(super) fn has_kept_name(&self, owners: &Owners) -> bool {
         let check =
             |name| claims::check_claim(self.pod, name, &self.selecting, owners, self.naming);
         self.replacement_name.is_some() || self.names.iter().any(|name| check(name).is_err())

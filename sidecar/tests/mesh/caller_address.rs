@@ -85,8 +85,12 @@ impl<'a> Pod<'a> {
     }
 
     async fn send_request(&self, tcp: TcpStream) -> TlsStream<TcpStream> {
+        self.send_request_as("web", tcp).await
+    }
+
+    async fn send_request_as(&self, service: &str, tcp: TcpStream) -> TlsStream<TcpStream> {
         let ca = &self.server.mesh.ca;
-        let certificate = ca.leaf(&[ca.id("web").to_string()]);
+        let certificate = ca.leaf(&[ca.id(service).to_string()]);
         let mut caller = tls_handshake(tcp, Some(certificate), &[]).await.unwrap();
         caller.write_all(REQUEST).await.unwrap();
         caller
@@ -177,6 +181,8 @@ async fn http_connection_is_reused_only_for_the_same_caller() {
     let (mut pooled, _) = pod.call_on(pod.connect_remotely(pod.public)).await;
     let (_other, source) = pod.call_on(connect_as(0, pod.public).unwrap()).await;
     assert_eq!(source, here);
+    let mut same_address = pod.send_request_as("batch", pod.connect_remotely(pod.public)).await;
+    respond(&mut pod.accept().await.0, &mut same_address).await;
     respond(&mut pooled, &mut pod.send_request(pod.connect_remotely(pod.public)).await).await;
 }
 

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use self::primary::Primary;
 use crate::{
+    adoption::wait_for_text,
     docs,
     kubectl::{Cluster, FEDERATED_NAMESPACE, SYSTEM, TRANSPARENT_LABELS, eventually},
     workloads::{FOREVER, inject, pod, single},
@@ -56,12 +57,30 @@ pub(crate) fn secondary_shares_the_mesh(cluster: &Cluster) {
     wait_for_response("a pod calls through mesh gateways", "vm", || call_from_pod(REMOTE_UPSTREAM));
     wait_for_response("a pod is called through mesh gateways", "pod", || primary.call_secondary());
 
+    primary.run("lictor snapshot save older.snap").unwrap_or_else(|error| panic!("{error}"));
     // Both calls work right before the intention changes, so only the intention can block them.
     set_intention(cluster, "deny");
     eventually("the intention blocks both directions", 20, both_calls_fail);
+    deny_outlasts_a_restore_of_the_primary(cluster, &primary);
 
     cluster.kubectl(&["delete", "namespace", SYSTEM, FEDERATED_NAMESPACE, "--wait=false"]);
     cluster.kubectl(&["delete", "crd", "-l", "app.kubernetes.io/name=lictor", "--wait=false"]);
+}
+
+fn deny_outlasts_a_restore_of_the_primary(cluster: &Cluster, primary: &Primary<'_>) {
+    let scale = ["-n", SYSTEM, "scale", "deployment/lictor-operator", "--replicas"];
+    let pods = "--selector=app.kubernetes.io/component=operator";
+    cluster.kubectl(&[&scale[..], &["0"]].concat());
+    cluster.kubectl(&["-n", SYSTEM, "wait", "--for=delete", "pods", pods, "--timeout=60s"]);
+    primary.run("lictor snapshot restore older.snap").unwrap_or_else(|error| panic!("{error}"));
+    let check =
+        || Ok(cluster.lictor(&["intention", "check", "web", "api"]).unwrap_or_else(|it| it));
+    wait_for_text("Allowed", check);
+    cluster.kubectl(&[&scale[..], &["1"]].concat());
+    wait_for_text("Denied", || {
+        primary.call_secondary().expect_err("the pod keeps its deny");
+        check()
+    });
 }
 
 fn install_secondary(cluster: &Cluster, primary: &Primary<'_>) {

@@ -29,7 +29,7 @@ pub struct StatePosition {
     /// Empty until the servers have chosen an ID.
     #[serde(rename = "ClusterID")]
     pub cluster_id: String,
-    /// The index of the last snapshot restore, or 0.
+    /// The index of the last snapshot restore, or 0. A restore in the primary datacenter counts too.
     pub restored_at: u64,
     pub index: u64,
     /// The index of the last change to claims or config entries. After a rollback, elections and

@@ -18,7 +18,7 @@ pub(super) fn findings(status: &Evidence<RebuildStatus>, has_operator: bool) -> 
         return vec![Finding::new(Verdict::Broken, SUBJECT, text, CHECK_OPERATOR)];
     }
     let findings = status.value.clusters.iter().filter_map(|(cluster, state)| {
-        let (cause, mend) = match state {
+        let (cause, fix) = match state {
             RebuildState::Synced => return None,
             RebuildState::AwaitingOperator => {
                 ("its operator has not rebuilt the restored state".to_owned(), CHECK_OPERATOR)
@@ -29,7 +29,7 @@ pub(super) fn findings(status: &Evidence<RebuildStatus>, has_operator: bool) -> 
             ),
         };
         let text = format!("the pods of cluster {cluster} get no updates: {cause}");
-        Some(Finding::new(Verdict::Broken, SUBJECT, text, mend))
+        Some(Finding::new(Verdict::Broken, SUBJECT, text, fix))
     });
     findings.collect()
 }

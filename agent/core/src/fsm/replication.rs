@@ -10,11 +10,14 @@ use lictor_api::types::replication::HeldBackEntry;
 use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Response};
-use crate::state::{
-    Replication, ReplicationMode, State, Topic,
-    config_entry::difference::EntryChange,
-    replication::{Position, PrimaryCluster},
-    watch::Change,
+use crate::{
+    feature_level::PRIMARY_RESET_LEVEL,
+    state::{
+        Replication, ReplicationMode, State, Topic,
+        config_entry::difference::EntryChange,
+        replication::{Position, PrimaryCluster},
+        watch::Change,
+    },
 };
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -45,6 +48,9 @@ pub struct EntryBatch {
     pub changes: Vec<EntryChange>,
     /// All entries that are held back after these changes.
     pub held_back: Vec<HeldBackEntry>,
+    /// Whether the primary may have lost entries that were copied earlier.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_reset: bool,
 }
 
 pub(super) fn apply(
@@ -91,7 +97,13 @@ pub(super) fn apply(
         }
     };
     replication.modify_index = change.index;
-    if let Some(EntryBatch { primary, position, changes, held_back, .. }) = batch {
+    if let Some(EntryBatch { primary, position, changes, held_back, is_reset, .. }) = batch {
+        if is_reset
+            && replication.mode == ReplicationMode::Following
+            && state.cluster.feature_level >= PRIMARY_RESET_LEVEL
+        {
+            replication.reset_at = Some(change.index);
+        }
         (replication.mode, replication.primary) = (ReplicationMode::Following, Some(primary));
         (replication.entries, replication.held_back) = (position, held_back);
         for entry_change in changes {

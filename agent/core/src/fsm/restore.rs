@@ -25,9 +25,9 @@ use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
         CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, GATEWAY_API_LEVEL, LARGE_STATE_LEVEL,
-        OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL,
-        REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL,
-        WRITTEN_FORM_LEVEL,
+        OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL, PRIMARY_RESET_LEVEL,
+        QUALIFIED_NAMES_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL,
+        VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
         GatewayRecords, ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
@@ -199,6 +199,9 @@ fn commit_restore(
     }
     if state.cluster.feature_level < REPLICATION_LEVEL {
         saved.replication = Arc::default();
+    }
+    if state.cluster.feature_level < PRIMARY_RESET_LEVEL {
+        Arc::make_mut(&mut saved.replication).reset_at = None;
     }
     if state.cluster.feature_level < GATEWAY_API_LEVEL {
         saved.gateway_records = GatewayRecords::default();

@@ -24,6 +24,9 @@ pub struct Replication {
     pub held_back: Vec<HeldBackEntry>,
     /// The local index of the last change to the mode or to the copy.
     pub(crate) modify_index: u64,
+    /// The local index at which the copy was last replaced after a restore or loss of the primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset_at: Option<u64>,
 }
 
 /// A change in the primary's history. Both fields are 0 while they are unknown.

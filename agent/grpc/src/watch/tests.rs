@@ -113,7 +113,8 @@ async fn pod_gets_no_update_and_no_certificate_during_a_rebuild() {
     register_pod(shared).await;
     let set_note = async |note: &str| {
         let json = format!(
-            r#"{{"Node":"east-operator","Address":"127.0.0.1","NodeMeta":{{"synthetic-node":"true"}},
+            r#"{{"Node":"east-operator","Address":"127.0.0.1",
+                "NodeMeta":{{"synthetic-node":"true","k8s-cluster":"east"}},
                 "Check":{{"CheckID":"kubernetes-operator","Name":"Operator","Notes":"{note}"}}}}"#
         );
         let command = Command::Register(Box::new(wire::from_slice(json.as_bytes()).unwrap()));

@@ -1,4 +1,4 @@
-//! Judges the observed calls without mTLS by the present state.
+//! Evaluates the observed calls without mTLS against the current state.
 
 use std::{
     cell::OnceCell,

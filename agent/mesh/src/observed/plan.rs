@@ -18,7 +18,7 @@ use super::{
     policy::{Evaluator, Origin, Rules, Unmatched},
     time::format_day,
 };
-use crate::{intention, validation};
+use crate::{intention, plaintext::has_direct_proxy, validation};
 
 /// The default intention policy before and after a change.
 #[derive(Debug, Clone, Copy)]
@@ -75,6 +75,9 @@ impl<'a> Rehearsal<'a> {
                     .then(|| refused("the caller has no mesh identity"))?
             } else if loses_bypass && after.decision() == Deny {
                 refused("they work only without mTLS")
+            } else if loses_bypass && pair.is_inferred && has_direct_proxy(self.before, pair.source)
+            {
+                refused("the caller needs the transparent proxy or an upstream")
             } else {
                 (before.decision(), compare(pair, &before, &after, origin)?)
             };

@@ -339,6 +339,11 @@ fn plaintext_calls_need_a_change_only_while_they_work() {
             plan(&state, entries, &pairs, scenario).into_iter().filter(|it| it.after == Deny);
         assert_eq!(Vec::from_iter(lost.map(|it| it.source)), expected);
     }
+    crate::fixtures::register(&mut state, "web", "v1", "passing");
+    let direct = [ObservedPair { is_inferred: true, ..pairs[3] }];
+    assert!(
+        plan(&state, documents(&suggestion), &direct, DEFAULT_DENY)[0].reason.contains("upstream")
+    );
     write(&mut state, mode("strict"));
     assert_eq!(suggest_intentions(&state, &pairs, false, false).added, []);
     assert_eq!(sources_of(&suggest_intentions(&state, &pairs, false, true).added), ["web"]);

@@ -88,11 +88,13 @@ impl Secondary {
             }
             if message.is_complete || wire::position(&message) != position {
                 position = wire::position(&message);
+                let is_reset = message.restored_at > state.replication.entries.index;
                 let is_large = message.is_complete;
                 let update = pool::run_if(is_large, || wire::decode_update(message, &state)).await;
                 let Some(wire::Update { changes, held_back }) = update else { return Ok(()) };
                 let primary = identity(description);
-                let batch = EntryBatch { revision, primary, position, changes, held_back };
+                let batch =
+                    EntryBatch { revision, primary, position, changes, held_back, is_reset };
                 match self.commit(ReplicationCommand::Copy(batch)).await? {
                     Some(applied_at) => revision = applied_at,
                     None => return Ok(()),

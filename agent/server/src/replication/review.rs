@@ -68,7 +68,8 @@ impl Secondary {
             }
             let (entries, held_back) = wire::decode_complete(message, &state);
             let changes = entries.changes_since(&state.config_entries).collect();
-            let batch = EntryBatch { revision, primary, position, changes, held_back };
+            let batch =
+                EntryBatch { revision, primary, position, changes, held_back, is_reset: true };
             ReplicationCommand::Follow(batch)
         });
         self.commit(command.await).await?.ok_or(ReplicationError::OutdatedReview(LOCAL_CHANGE))?;

@@ -28,6 +28,7 @@ pub fn encode(state: &State, sent: Option<&ConfigEntries>) -> v1::FollowResponse
     v1::FollowResponse {
         entries_index: state.entries_index(),
         epoch: state.cluster.epoch_of(state.entries_index()).unwrap_or(0),
+        restored_at: state.restored_at(),
         is_complete: sent.is_none(),
         changes: changes.collect(),
     }

@@ -55,7 +55,9 @@ fn sighting(service: &str, series: &Series) -> Option<Sighting> {
     if !has_valid_peer(series) || series.calls == 0 && series.open_connections == 0 {
         return None;
     }
-    let denials = series.failures.iter().filter(|it| DENIAL_REASONS.contains(&it.reason.as_str()));
+    // Only a plaintext call that has worked is a reason to suggest an intention.
+    let is_denial = |reason: &str| series.is_plaintext || DENIAL_REASONS.contains(&reason);
+    let denials = series.failures.iter().filter(|it| is_denial(&it.reason));
     let denied: u64 = denials.map(|failure| u64::from(failure.calls)).sum();
     let (own, peer) = (service.to_owned(), series.peer.clone());
     let (source, destination) = if series.is_inbound { (peer, own) } else { (own, peer) };
@@ -123,6 +125,14 @@ mod tests {
         assert!(has_destination(&State::default(), &series));
         let seen = sighting("api", &series).unwrap();
         assert_eq!((&*seen.source, &*seen.destination, seen.has_undenied), ("web", "api", true));
+    }
+
+    #[test]
+    fn failed_plaintext_call_counts_as_denied() {
+        let failures = vec![FailureCount { reason: "connect_failed".to_owned(), calls: 1 }];
+        let series = Series { failures, is_plaintext: true, ..remote_calls("api", 1) };
+        let seen = sighting("web", &series).unwrap();
+        assert!(seen.has_denied && !seen.has_undenied);
     }
 
     #[test]

@@ -51,6 +51,7 @@ fn east(cluster_id: &str) -> PrimaryCluster {
 
 fn batch(primary: &State, secondary: &State) -> EntryBatch {
     EntryBatch {
+        is_reset: false,
         revision: secondary.entries_revision(),
         primary: east("first"),
         position: Position { index: primary.entries_index(), epoch: 0 },

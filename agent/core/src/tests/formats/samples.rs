@@ -99,7 +99,21 @@ pub(super) fn all_commands() -> Vec<Command> {
     let (id, feature_level) = (String::new(), PLAINTEXT_CALLS_LEVEL);
     script.push(Command::Cluster(ClusterCommand { id, feature_level }));
     push_observed_calls_sample(&mut script, "shop/batch", true);
+    push_primary_reset_samples(&mut script);
     script.commands
+}
+
+fn push_primary_reset_samples(script: &mut SampleCommandList) {
+    for command in [ReplicationCommand::Follow, ReplicationCommand::Copy] {
+        let batch = from_json(json!({
+            "revision": script.state.entries_revision(), "position": {"index": 990, "epoch": 8},
+            "primary": {"datacenter": "east", "cluster_id": "second"},
+            "changes": [], "held_back": [], "is_reset": true,
+        }));
+        assert_eq!(script.state.replication.reset_at, None);
+        script.push(Command::Replication(Box::new(command(batch))));
+    }
+    assert!(script.state.replication.reset_at.is_some());
 }
 
 /// Raises the feature level and links a service to a terminating gateway.
@@ -207,6 +221,7 @@ fn push_replication_samples(script: &mut SampleCommandList) {
         script.push(Command::Replication(Box::new(command(script.state.entries_revision()))));
     };
     let batch = |revision, changes| EntryBatch {
+        is_reset: false,
         revision,
         primary: primary.clone(),
         position: Position { index: 900, epoch: 7 },

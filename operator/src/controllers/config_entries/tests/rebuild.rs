@@ -44,3 +44,18 @@ async fn duplicate_does_not_take_over_a_lost_entry() {
         assert_eq!(fixture.stored_entry(SERVICE_INTENTIONS, "api")["Sources"][0]["Action"], "deny");
     }
 }
+
+#[tokio::test]
+async fn rejected_write_is_repeated_before_the_stage_ends() {
+    let mut fixture = fixture(200, &[]).await;
+    KINDS.iter().for_each(|kind| fixture.delete_objects(kind.name));
+    fixture.set_objects(&[router()]);
+    fixture.servers().needs.insert("service-router/web".to_owned(), <_>::default());
+    let progress = fixture.controller.context.rebuild.clone();
+    progress.start(true);
+    progress.begin_pass(&[Stage::Pods]).complete();
+    for expected in ["custom resources", "pods"] {
+        fixture.controller.reconcile().await;
+        assert!(progress.describe().unwrap().ends_with(expected), "{progress:?}");
+    }
+}

@@ -28,7 +28,7 @@ impl<S> Registrar<'_, S> {
     /// `uid` is empty for a deleted pod.
     pub(super) fn update_kept_name(&self, key: &Key, uid: &str, desired: &DesiredState) {
         let kept = match desired.services.last() {
-            Some(name) if desired.needs_held_name => {
+            Some(name) if desired.has_kept_name => {
                 Some(EndedPod { service: name.clone(), uid: uid.to_owned() })
             }
             Some(_) => None,
