@@ -72,7 +72,7 @@ impl Progress {
             Stage::Done => return None,
         };
         Some(match &status.obstacle {
-            Some(obstacle) => format!("the rebuild waits until you correct or delete {obstacle}"),
+            Some(obstacle) => format!("the rebuild waits for {obstacle}"),
             None => format!("the operator is rebuilding the records of {records}"),
         })
     }

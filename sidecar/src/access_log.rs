@@ -127,7 +127,9 @@ impl Record {
             class => (is_unauthenticated || self.is_public) && class.is_failure(),
         };
         let mut connections = None;
-        if is_throttled {
+        let has_own_line =
+            || self.is_plaintext() && failures.take_caller_line(self.src_addr.ip(), Instant::now());
+        if is_throttled && !has_own_line() {
             connections = failures.log_throttle.add(outcome.class.as_str(), Instant::now());
             if connections.is_none() {
                 return;
@@ -199,6 +201,15 @@ mod tests {
         let api = SpiffeId::service("t", "dc1", "api");
         assert!(fail(Some(&api), Class::Denied, "third"));
         assert!(fail(Some(&api), Class::Denied, "fourth"));
+    }
+
+    #[test]
+    fn each_refused_caller_gets_a_line_up_to_a_limit() {
+        let (failures, now) = (Failures::default(), Instant::now());
+        let is_logged = |last: u8, at| failures.take_caller_line([10, 0, 0, last].into(), at);
+        assert_eq!([1, 1, 2].map(|last| is_logged(last, now)), [true, false, true]);
+        assert_eq!((3..=255).filter(|last| is_logged(*last, now)).count(), 98);
+        assert!(is_logged(1, now + Duration::from_secs(10)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -285,8 +285,9 @@ impl<S: Servers> Controller<S> {
         writes.extend(plan.writes.into_iter().map(|(object, entry)| (Some(object), entry)));
         let mut outcomes: Vec<SyncOutcome> = Vec::new();
         for ((object, entry), result) in apply_writes(&self.context.servers, writes).await {
-            // A restored allow intention must not outlive its resource.
-            let is_required = object.is_none() && entry.intentions().is_some();
+            // A restored entry that allows calls must be deleted, or get a substitute.
+            let is_invalid = result.as_ref().is_err_and(ServersError::is_content_rejection);
+            let is_required = object.is_none() && (!is_invalid || entry.intentions().is_some());
             *worst = WriteResult::of(&result, is_required).max(*worst);
             if result.is_ok() {
                 chains.record_applied(&entry);
@@ -302,7 +303,7 @@ impl<S: Servers> Controller<S> {
                 log_failure(error, "write config entry");
             }
             let substitutes = match &object {
-                _ if !result.as_ref().is_err_and(ServersError::is_content_rejection) => None,
+                _ if !is_invalid => None,
                 Some(_) => Substitutes::for_rejected_write(&entry),
                 None => Substitutes::for_rejected_removal(&entry),
             };

@@ -12,7 +12,9 @@ use lictor_api::{
     types::{
         catalog::NodeService,
         claim::{EndedPod, MACHINES},
-        config_entry::{JWT_PROVIDER, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER},
+        config_entry::{
+            JWT_PROVIDER, SERVICE_DEFAULTS, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
+        },
         gateway_api::{Record, RecordKey, RecordUpdate},
         health::HealthCheck,
         kubernetes::RouteName,
@@ -420,7 +422,7 @@ impl Servers for MemoryServers {
                 let mut intentions = state.entries.values().filter_map(Entry::intentions);
                 intentions.any(|it| it.jwt_provider_names().any(|name| name == key.1))
             }
-            SERVICE_RESOLVER => state.broken.contains("in use"),
+            SERVICE_RESOLVER | SERVICE_DEFAULTS => state.broken.contains("in use"),
             _ => false,
         };
         if is_in_use {

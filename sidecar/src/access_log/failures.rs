@@ -13,9 +13,9 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     mem,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::{Mutex, MutexGuard, PoisonError},
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use lictor_api::SpiffeId;
@@ -27,6 +27,9 @@ use crate::outcome::{Class, Outcome, Side};
 
 /// Maximum number of entries. The oldest is evicted first.
 const MAX_FAILURES: usize = 64;
+/// This many plaintext callers get a log line of their own in each period.
+const MAX_LOGGED_CALLERS: usize = 100;
+const CALLER_LOG_PERIOD: Duration = Duration::from_secs(10);
 /// The result that reports show for a standing problem.
 pub(crate) const LINK_UNUSABLE: &str = "link_unusable";
 
@@ -104,9 +107,19 @@ pub(crate) struct Failures {
     link_problems: Mutex<LinkProblems>,
     /// Limits the rate of log lines separately for each result.
     pub(crate) log_throttle: LogThrottle,
+    logged_callers: Mutex<Vec<(IpAddr, Instant)>>,
 }
 
 impl Failures {
+    /// Returns whether a caller is exempt from the throttle, so that a busy one cannot hide it.
+    pub(super) fn take_caller_line(&self, address: IpAddr, now: Instant) -> bool {
+        let mut logged = self.logged_callers.lock().unwrap_or_else(PoisonError::into_inner);
+        logged.retain(|(_, at)| now < *at + CALLER_LOG_PERIOD);
+        let is_due = logged.len() < MAX_LOGGED_CALLERS && logged.iter().all(|it| it.0 != address);
+        logged.extend(is_due.then_some((address, now)));
+        is_due
+    }
+
     /// Stores `outcome` if it is a failure.
     pub(crate) fn record_failure(
         &self,

@@ -10,13 +10,15 @@ use std::{
 use lictor_api::traffic::{MAX_LOOKUPS, v1::AddressName};
 use tokio::{
     sync::watch,
-    time::{Instant, timeout},
+    time::{Instant, sleep_until, timeout},
 };
 
 /// An older name is looked up again in the background.
 const REFRESH_AGE: Duration = Duration::from_secs(10);
 const MAX_AGE: Duration = Duration::from_secs(20);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+/// An unknown caller may be a new pod, whose address kubelet publishes within this time.
+const RETRY_DELAY: Duration = Duration::from_secs(4);
 const MAX_NAMES: usize = 4 * MAX_LOOKUPS;
 /// Closed connections count against no other limit while they wait.
 const MAX_WAITING_CONNECTIONS: usize = 512;
@@ -32,12 +34,19 @@ pub(crate) struct PeerNames {
 struct Cache {
     /// `None` until a server has acknowledged a report.
     is_supported: Option<bool>,
-    names: BTreeMap<SocketAddr, (Instant, AddressName)>,
+    entries: BTreeMap<SocketAddr, Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    name: AddressName,
+    stored: Instant,
+    needs_retry: bool,
 }
 
 impl Cache {
-    fn get(&self, address: SocketAddr, max_age: Duration) -> Option<&AddressName> {
-        self.names.get(&address).filter(|(at, _)| at.elapsed() < max_age).map(|(_, name)| name)
+    fn get(&self, address: SocketAddr, max_age: Duration) -> Option<&Entry> {
+        self.entries.get(&address).filter(|entry| entry.stored.elapsed() < max_age)
     }
 }
 
@@ -47,16 +56,40 @@ impl PeerNames {
     pub(crate) async fn find(&self, address: SocketAddr) -> Option<AddressName> {
         let is_due = self.cache.borrow().get(address, REFRESH_AGE).is_none();
         if is_due {
-            self.wanted.send_if_modified(|it| it.len() < MAX_LOOKUPS && it.insert(address));
+            self.request(address, |_| true).await;
         }
-        let is_requested = is_due && self.wanted.borrow().contains(&address);
-        if is_requested && self.cache.receiver_count() < MAX_WAITING_CONNECTIONS {
-            let is_settled =
-                |it: &Cache| it.is_supported == Some(false) || it.get(address, MAX_AGE).is_some();
-            drop(timeout(LOOKUP_TIMEOUT, self.cache.subscribe().wait_for(is_settled)).await);
+        let retry_at = || {
+            let cache = self.cache.borrow();
+            cache
+                .get(address, MAX_AGE)
+                .filter(|it| it.needs_retry)
+                .map(|it| it.stored + RETRY_DELAY)
+        };
+        if let Some((at, waiting)) = retry_at().zip(self.begin_wait()) {
+            sleep_until(at).await;
+            drop(waiting);
+            if retry_at().is_some() {
+                self.request(address, |entry| !entry.needs_retry).await;
+            }
         }
         let cache = self.cache.borrow();
-        cache.is_supported?.then(|| cache.get(address, MAX_AGE).cloned().unwrap_or_default())
+        let name = cache.get(address, MAX_AGE).map(|entry| entry.name.clone());
+        cache.is_supported?.then(|| name.unwrap_or_default())
+    }
+
+    /// Requests a lookup, and waits for it unless the cached entry is usable.
+    async fn request(&self, address: SocketAddr, is_usable: fn(&Entry) -> bool) {
+        self.wanted.send_if_modified(|it| it.len() < MAX_LOOKUPS && it.insert(address));
+        let is_requested = self.wanted.borrow().contains(&address);
+        let Some(mut cache) = self.begin_wait().filter(|_| is_requested) else { return };
+        let is_settled = |it: &Cache| {
+            it.is_supported == Some(false) || it.get(address, MAX_AGE).is_some_and(is_usable)
+        };
+        drop(timeout(LOOKUP_TIMEOUT, cache.wait_for(is_settled)).await);
+    }
+
+    fn begin_wait(&self) -> Option<watch::Receiver<Cache>> {
+        (self.cache.receiver_count() < MAX_WAITING_CONNECTIONS).then(|| self.cache.subscribe())
     }
 
     pub(crate) fn set_supported(&self, is_supported: bool) {
@@ -71,12 +104,16 @@ impl PeerNames {
 
     pub(crate) fn store(&self, addresses: &[SocketAddr], names: Vec<AddressName>) {
         let now = Instant::now();
-        self.cache.send_modify(|cache| {
-            cache.names.retain(|_, (at, _)| now < *at + MAX_AGE);
-            if cache.names.len() + addresses.len() > MAX_NAMES {
-                cache.names.clear();
+        self.cache.send_modify(|Cache { entries, .. }| {
+            entries.retain(|_, entry| now < entry.stored + MAX_AGE);
+            if entries.len() + addresses.len() > MAX_NAMES {
+                entries.clear();
             }
-            cache.names.extend(addresses.iter().zip(names).map(|(at, name)| (*at, (now, name))));
+            for (address, name) in addresses.iter().zip(names) {
+                let needs_retry =
+                    address.port() == 0 && name.name.is_empty() && !entries.contains_key(address);
+                entries.insert(*address, Entry { name, stored: now, needs_retry });
+            }
         });
         self.wanted.send_modify(|wanted| addresses.iter().for_each(|it| _ = wanted.remove(it)));
     }
@@ -88,6 +125,21 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn unknown_caller_is_looked_up_twice() {
+        let (names, start) = (PeerNames::default(), Instant::now());
+        let job = AddressName { name: "shop/job".to_owned(), requires_mtls: false };
+        names.set_supported(true);
+        let respond = async {
+            for name in [AddressName::default(), job.clone()] {
+                names.store(&names.wait_for_lookups().await, vec![name]);
+            }
+        };
+        let (found, _) =
+            tokio::join!(names.find(([10, 0, 0, 1], 0).into()), timeout(MAX_AGE, respond));
+        assert_eq!((found, start.elapsed()), (Some(job), RETRY_DELAY));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn name_is_cached_refreshed_and_expired() {

@@ -53,7 +53,7 @@ pub(crate) fn page_fails_no_call(cluster: &Cluster) {
     for source in ["~web.NS", "~NS/visitor"] {
         wait_for_text(&format!("{source} api.NS - plaintext"), || Ok(follow("## 3.")));
     }
-    wait_for_text("without mTLS bypass the intentions", || Ok(doctor(cluster)));
+    wait_for_text("without mTLS bypassed the intentions", || Ok(doctor(cluster)));
     wait_for_text("they work only without mTLS", || {
         cluster.lictor(&["intention", "plan", "-default-deny"])
     });

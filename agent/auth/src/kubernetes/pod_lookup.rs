@@ -13,9 +13,10 @@ use tokio::sync::OnceCell;
 
 use super::{Kubernetes, with_api_server_timeout};
 
-const CACHE_TIME: Duration = Duration::from_secs(10);
+/// Shorter than the delay after which a sidecar repeats a lookup without a result.
+const CACHE_TIME: Duration = Duration::from_secs(2);
 /// Maximum number of requests within [`CACHE_TIME`]. Each makes the API server scan its pods.
-const MAX_RECENT_LOOKUPS: usize = 100;
+const MAX_RECENT_LOOKUPS: usize = 40;
 
 /// The namespace and the name of a pod.
 type Found = Option<(String, String)>;
@@ -39,7 +40,7 @@ impl Kubernetes {
         self.settings.identifies_callers
     }
 
-    /// Returns the namespace and name of the running pod whose first IP is `address`. Returns `None`
+    /// Returns the namespace and name of the newest pod whose first IP is `address`. Returns `None`
     /// without `kubernetes.identify_callers`, and after a failure.
     pub async fn find_pod(&self, address: IpAddr) -> Found {
         if !self.identifies_callers() {
@@ -50,15 +51,17 @@ impl Kubernetes {
     }
 
     async fn request_pod(&self, address: IpAddr) -> Found {
-        let selector = format!(
-            "status.podIP={address},spec.hostNetwork=false,status.phase!=Succeeded,\
-             status.phase!=Failed"
-        );
+        // Finished pods count, because a short Job ends before kubelet publishes its address.
+        let selector = format!("status.podIP={address},spec.hostNetwork=false");
         // Any version lets the API server respond from its cache.
         let parameters = ListParams::default().fields(&selector).match_any();
         let pods = Api::<Pod>::all(self.client.clone());
         match with_api_server_timeout(pods.list_metadata(&parameters)).await {
-            Ok(list) => list.into_iter().find_map(|it| it.metadata.namespace.zip(it.metadata.name)),
+            Ok(list) => {
+                let pod =
+                    list.into_iter().max_by_key(|it| it.metadata.creation_timestamp.clone())?;
+                pod.metadata.namespace.zip(pod.metadata.name)
+            }
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
                 tracing::warn!(error, %address, "failed to look up a pod for kubernetes.identify_callers");

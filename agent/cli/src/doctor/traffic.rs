@@ -122,7 +122,10 @@ fn plaintext_finding(rows: &[TrafficRow]) -> Option<Finding> {
     let has_successes =
         |row: &&TrafficRow| row.recent.requests > row.recent.errors || row.open_connections > 0;
     let rows = Vec::from_iter(rows.iter().filter(|row| row.is_plaintext).filter(has_successes));
-    let text = format!("calls {} bypass the intentions", describe_path(rows.first()?));
+    let text = format!(
+        "calls {} bypassed the intentions in the last minute",
+        describe_path(rows.first()?)
+    );
     let mend = "run lictor top and lictor intention suggest; see docs/kubernetes/adopt.md";
     Some(Finding::new(Verdict::Warning, TRAFFIC, with_others(text, rows.len()), mend))
 }
@@ -154,7 +157,8 @@ fn next_step(row: &TrafficRow) -> String {
         return "run lictor top".to_owned();
     }
     if is_unidentified_caller(&row.source) {
-        return "the caller has no mesh identity; if it is wanted, give it a sidecar and an intention".to_owned();
+        return "to allow this caller, give it a sidecar, its own ServiceAccount and an intention"
+            .to_owned();
     }
     // Only the caller's datacenter knows its sidecars and upstreams.
     let flag = match row.source_datacenter.as_str() {

@@ -79,7 +79,8 @@ fn describe_totals(facts: &ExplainFacts, summary: &TrafficSummary, rows: &[&Traf
 fn row_finding(facts: &ExplainFacts, row: &TrafficRow) -> Option<Finding> {
     match row.status {
         TrafficStatus::Ok if row.is_plaintext => {
-            let text = format!("calls {} bypass the intentions", describe_path(row));
+            let text =
+                format!("calls {} bypassed the intentions in the last minute", describe_path(row));
             Some(Finding::new(Verdict::Warning, TRAFFIC, text, "see docs/kubernetes/adopt.md"))
         }
         TrafficStatus::Ok => None,

@@ -51,7 +51,7 @@ fn describe_lost_rules((object, result): &SyncOutcome) -> Option<String> {
     // The failure's text is omitted, because every pod may read the progress.
     (object.was_ever_synced() && RESTRICTING_KINDS.contains(&object.kind.entry)).then(|| {
         format!(
-            "the {} {}, whose status is {}",
+            "the rejected {} {} ({}); its status has the cause",
             object.kind.name,
             object.resource(),
             failure.reason

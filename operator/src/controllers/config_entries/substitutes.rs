@@ -1,7 +1,7 @@
 //! Builds the entries that the operator stores while a change cannot be applied.
 //!
 //! Without a substitute, the previous entry or the default intention policy would stay in effect.
-//! That could allow requests without a JWT, or keep redirecting a service's traffic.
+//! That could allow requests without a JWT or mTLS, or keep redirecting a service's traffic.
 //!
 //! INVARIANT: a substitute for intentions allows no request that the custom resource denies.
 
@@ -42,14 +42,22 @@ impl Substitutes {
         Some(Self::for_intentions(intentions, &BTreeSet::new()))
     }
 
-    /// Returns the substitute for a resolver whose deletion the servers rejected. Any namespace can
-    /// prevent that deletion by routing to one of the resolver's subsets.
+    /// Returns the substitute for an entry whose deletion the servers rejected. Any namespace can
+    /// prevent that deletion with a route that needs a subset or the protocol.
     pub(super) fn for_rejected_removal(entry: &Entry) -> Option<Self> {
-        let Entry::Config(ConfigEntry::ServiceResolver(resolver)) = entry else { return None };
-        let mut resolver = resolver.clone();
-        resolver.redirect = None;
-        resolver.failover.clear();
-        Some(Self(vec![ConfigEntry::ServiceResolver(resolver)]))
+        let Entry::Config(mut entry) = entry.clone() else { return None };
+        match &mut entry {
+            ConfigEntry::ServiceResolver(resolver) => {
+                resolver.redirect = None;
+                resolver.failover.clear();
+            }
+            ConfigEntry::ServiceDefaults(it) if it.mutual_tls_mode == "permissive" => {
+                it.mutual_tls_mode.clear()
+            }
+            ConfigEntry::ProxyDefaults(it) => it.mutual_tls_mode.clear(),
+            _ => return None,
+        }
+        Some(Self(vec![entry]))
     }
 
     /// The second substitute has no L7 rule at all, so the servers accept it for any protocol.

@@ -313,3 +313,19 @@ fn counts_api_server_and_server_failures() {
     let expect = "lictor_operator_controller_failures_total{controller=\"config_entries\"} 2";
     assert!(recorded.contains(expect), "{recorded}");
 }
+
+#[tokio::test]
+async fn deleted_resource_ends_permissive_mode_although_its_protocol_is_in_use() {
+    let spec = json!({"protocol": "http", "mutualTLSMode": "permissive"});
+    let mut fixture = fixture(200, &[object("ServiceDefaults", "shop/web", spec)]).await;
+    fixture.servers().broken.insert("in use".into());
+    for mode in [Some("permissive"), None] {
+        fixture.controller.reconcile().await;
+        let stored = fixture.stored_entry("service-defaults", "web");
+        assert_eq!(
+            (stored["Protocol"].as_str(), stored["MutualTLSMode"].as_str()),
+            (Some("http"), mode)
+        );
+        fixture.delete_objects("ServiceDefaults");
+    }
+}

@@ -19,7 +19,7 @@ async fn rebuild_waits_for_all_kinds_and_for_lost_rules() {
         ("deny", true, true, "of pods"),
         ("dney", false, true, "of pods"),
         ("dney", true, false, "of pods"),
-        ("dney", true, true, "correct or delete the ServiceIntentions shop/a"),
+        ("dney", true, true, "waits for the rejected ServiceIntentions shop/a"),
     ] {
         let mut fixture = fixture(200, &[rules("shop/a", action, was_synced)]).await;
         let progress = fixture.controller.context.rebuild.clone();
