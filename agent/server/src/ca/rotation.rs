@@ -15,6 +15,9 @@ use super::{
     usability::check_ca_chain,
 };
 
+/// Limits the chain, because `x-forwarded-client-cert` repeats it in every request.
+const MAX_INTERMEDIATES: usize = 3;
+
 impl MeshCa {
     /// Updates the CA configuration. A new private key, another provider or another root in Vault
     /// rotates the root. The old signing key cross-signs the new root unless `force` is set.
@@ -80,7 +83,7 @@ impl MeshCa {
     }
 }
 
-/// Adds the intermediates that let peers which trust only the old root accept leaves of `new`.
+/// Adds the intermediates that let peers which trust only a recent root accept leaves of `new`.
 ///
 /// If Vault holds the old root, the old intermediate cross-signs. This needs no Vault permission,
 /// and works while Vault is unreachable.
@@ -95,7 +98,8 @@ fn add_cross_signed_chain(
              ForceWithoutCrossSigning to rotate without cross-signing"
         ))
     };
-    let old_root = &old.active_root().ok_or(CaError::NotInitialized)?.root_cert;
+    let active = old.active_root().ok_or(CaError::NotInitialized)?;
+    let old_root = &active.root_cert;
     let (signer, _) = roots::signing_certificate(old).map_err(|error| impossible(&error))?;
     let cross_signed = roots::cross_sign(old, new, now)?;
     new.root.intermediate_certs.push(cross_signed);
@@ -103,6 +107,11 @@ fn add_cross_signed_chain(
         new.root.intermediate_certs.push(signer.to_owned());
         sign::verify_test_leaf(old, new, old_root).map_err(|error| impossible(&error))?;
     }
+    // A proxy without updates can miss several rotations.
+    let is_valid = |pem: &String| sign::pem_expiry(pem).is_ok_and(|end| end > now);
+    let earlier = active.intermediate_certs.iter().filter(|pem| *pem != signer && is_valid(pem));
+    new.root.intermediate_certs.extend(earlier.cloned());
+    new.root.intermediate_certs.truncate(MAX_INTERMEDIATES);
     Ok(())
 }
 

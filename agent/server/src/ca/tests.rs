@@ -305,6 +305,20 @@ async fn new_root_is_cross_signed_by_old_root() {
 }
 
 #[tokio::test]
+async fn peer_that_missed_three_rotations_accepts_a_new_leaf() {
+    let authority = initialized_authority(&test_ca_config()).await;
+    for _ in 0..4 {
+        let key = KeyPair::generate().unwrap().serialize_pem();
+        authority.update_ca_config(test_ca_config(), Some(&key), None, false).await.unwrap();
+    }
+    let ca = authority.current_ca().await.unwrap();
+    let new = NewRoot { root: ca.active_root().unwrap().clone(), key: ca.signing_key.clone() };
+    let accepts =
+        ca.roots.iter().map(|it| sign::verify_test_leaf(&ca, &new, &it.root_cert).is_ok());
+    assert_eq!(Vec::from_iter(accepts), [false, true, true, true, true]);
+}
+
+#[tokio::test]
 async fn chain_includes_cross_signed_root_until_it_expires() {
     let authority = initialized_authority(&test_ca_config()).await;
     let key = KeyPair::generate().unwrap().serialize_pem();
