@@ -1,9 +1,6 @@
 //! Proxies connections from the mesh to the application. Verifies the client certificate, checks
 //! intentions, and connects to the port of the application that the client asked for.
 //!
-//! INVARIANT: unauthenticated peers can hold only limited resources, in total and per address, so
-//! one peer cannot block the listener.
-//!
 //! INVARIANT: the sidecar connects to the application only after TLS has authenticated the client
 //! and the intentions allow it. Open connections are authorized again after every change. A
 //! connection is reset immediately if it is no longer allowed, or if the client's root CA is no
@@ -17,14 +14,11 @@
 //! called streams. Each stream is authorized and logged separately, and gets its own connection to
 //! the application.
 //!
-//! A TLS connection is not reused after this sidecar has renewed its certificate. The old
-//! certificate may come from a root CA that is about to be removed, and that removal would reset
-//! any stream on the old connection.
-//!
 //! The HTTP ports of an HTTP service are served request by request instead (see [`http`]).
 //!
 //! At a terminating gateway, a connection's [`Backend`] takes the place of the application.
 
+mod accept;
 mod application;
 pub(crate) mod backend;
 mod circuit_breaker;
@@ -35,21 +29,17 @@ mod requests;
 mod stream;
 
 use std::{
-    fmt::Display,
     io,
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     sync::{Arc, Mutex, PoisonError},
-    time::Duration,
 };
 
 use lictor_api::{SpiffeId, mesh::v1, pod::PodId};
 use lictor_copy::{Group, TlsStream};
 use lictor_l7::limits::RequestLimiter;
 use lictor_runtime::accept::{ConnectionLimiter, Slot, WhenFull};
-use rustls::ServerConfig;
-use rustls_pki_types::CertificateDer;
 use socket2::SockRef;
-use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
+use tokio::{io::AsyncWriteExt as _, sync::watch};
 
 use self::{
     application::Application,
@@ -64,37 +54,19 @@ use crate::{
     net::{
         count::{ConnectionCounter, ConnectionGuard},
         drain::Drain,
-        listener::{Accepted, prepare, prepare_accepted, reset},
+        listener::{Accepted, reset},
     },
     outcome::{Class, Outcome, Side},
     policy::{Denied, Policy},
-    protocol::{
-        frame::{Answer, Frame, Stream},
-        handshake::{self, FirstFrameReader},
-    },
+    protocol::frame::{Answer, Frame, Stream},
     telemetry::RouteMetrics,
-    tls::{
-        Alpn,
-        certs::Identity,
-        chain_cache::Role,
-        handshake::{TlsConnection, accept as secure},
-        peer::Peer,
-        spiffe::{other_datacenter, spiffe_id},
-    },
+    tls::{Alpn, certs::Identity, peer::Peer, spiffe::other_datacenter},
     traffic::Labels,
 };
 
-/// How long an idle TLS connection from another sidecar stays open for reuse. This is longer than
-/// the time for which that sidecar pools the connection, so the connection is never closed just as
-/// it is reused.
-const NEXT_STREAM_TIMEOUT: Duration = Duration::from_secs(45);
 /// Maximum number of idle, reusable connections from one IP address. This is enough for the
 /// connection pools of eight sidecars on one host.
 const MAX_IDLE_PER_SOURCE: usize = 32;
-/// Timeout for sending close_notify on an idle connection.
-const CLOSE_NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a connection waits for the first certificate of a linked service.
-const LINKED_CERTIFICATE_WAIT: Duration = Duration::from_secs(2);
 
 /// The proxy that forwards inbound mesh connections to the local application.
 #[derive(Debug)]
@@ -391,144 +363,6 @@ impl Inbound {
         Ok(counted)
     }
 
-    /// Keeps a TLS connection open for reuse after its application connection has closed cleanly.
-    /// Returns the connection once the client starts using it again. Closes it and returns `None`
-    /// after a timeout, or if it may not be reused.
-    async fn wait_for_next_stream(
-        &self,
-        mut client: Box<AuthenticatedClient>,
-        from: IpAddr,
-    ) -> Option<Box<AuthenticatedClient>> {
-        if client.opened != Some(Stream::Reusable) {
-            return None;
-        }
-        let idle_slot = self.idle.try_take_connection_slot(from);
-        let limit = if idle_slot.is_some() {
-            // A gateway's listener has its own limiter, from which this proxy cannot take a slot.
-            if client.backend.is_none() {
-                client.slot = None;
-            }
-            NEXT_STREAM_TIMEOUT
-        } else {
-            Duration::ZERO
-        };
-        let AuthenticatedClient { stream, peer, .. } = &mut *client;
-        let frame = tokio::select! {
-            biased;
-            () = self.drain.begun.cancelled() => None,
-            () = peer.wait_until_distrusted(self.state.certs.current().subscribe()) => None,
-            frame = timeout(limit, receive_next_open_frame(stream)) => frame.ok(),
-        };
-        let is_current = {
-            let now = self.state.certs.current().borrow();
-            now.as_ref().is_some_and(|now| Arc::ptr_eq(now, &client.identity))
-                && client.backend.as_ref().is_none_or(|backend| !backend.retired.is_cancelled())
-        };
-        match frame {
-            Some(Ok(Frame::Open(Stream::Reusable, port)))
-                if is_current && client.peer.is_valid() =>
-            {
-                client.request_port(port.number());
-                client.slot =
-                    client.slot.take().or_else(|| self.slots.try_take_connection_slot(from));
-                Some(client)
-            }
-            // The client closed the connection.
-            Some(Err(_)) => None,
-            _ => {
-                client.stream.finish();
-                // Ignore a write error, which only means that the client has disconnected.
-                drop(timeout(CLOSE_NOTIFY_TIMEOUT, client.stream.shutdown()).await);
-                None
-            }
-        }
-    }
-
-    /// Completes TLS, and records the client's SPIFFE ID.
-    async fn handshake(
-        &self,
-        accepted: Accepted,
-        backend: Option<Arc<Backend>>,
-        record: &mut Record,
-    ) -> Result<Box<AuthenticatedClient>, Outcome> {
-        let Accepted { stream, peer: from, slot } = accepted;
-        if slot.is_none() {
-            reset(stream);
-            return Err(Outcome::new(Class::TooMany));
-        }
-        // Wait without a handshake permit, because all linked services share the permits.
-        let certificates = self.state.certs.current();
-        if backend.is_some()
-            && wait_until_set(certificates, LINKED_CERTIFICATE_WAIT).await.is_none()
-        {
-            let reason = "no certificate yet; the gateway's log shows why signing fails";
-            return Err(Outcome::because(Class::NotReady, reason));
-        }
-        let Some(_permit) = self.handshakes.try_take_connection_slot(from.ip()) else {
-            reset(stream);
-            return Err(Outcome::new(Class::TooManyHandshakes));
-        };
-        let limit = self.handshake_timeout();
-        prepare_accepted(&stream).map_err(|error| Outcome::because(Class::Probe, error))?;
-        let Some(identity) = wait_until_set(certificates, limit).await else {
-            return Err(Outcome::because(Class::NotReady, "no certificate yet"));
-        };
-        let is_http = self.application.http_protocol(&self.proxy_settings(), None).is_some();
-        let mut offers_mesh = false;
-        let select_protocol = |offers: &[Alpn]| {
-            offers_mesh = offers.contains(&Alpn::Mesh);
-            identity.server(offers.iter().copied().find(|offer| is_http || *offer == Alpn::Mesh))
-        };
-        let (TlsConnection { mut stream, chain, alpn }, first) =
-            match timeout(limit, accept_tls_connection(stream, select_protocol)).await {
-                Ok(Ok(accepted)) => accepted,
-                Ok(Err(error)) if is_peer_disconnect(&error) => {
-                    return Err(Outcome::because(Class::Probe, error));
-                }
-                Ok(Err(error)) => return Err(handshake::failure(&error)),
-                Err(_) => {
-                    let reason = format_args!("no handshake within {limit:?}");
-                    return Err(Outcome::because(Class::HandshakeFailed, reason));
-                }
-            };
-        let (id, peer) = identify_client(chain, &identity)?;
-        record_client(record, &id, &identity);
-        let (opened, port) = match first {
-            None => (None, None),
-            Some(Frame::Open(opened, port)) if opened != Stream::Other => {
-                (Some(opened), port.number())
-            }
-            Some(_) => {
-                drop(send_response_frame(&mut stream, Answer::Unsupported).await);
-                let reason = "the client requested an unsupported stream type";
-                return Err(Outcome::because(Class::HandshakeFailed, reason));
-            }
-        };
-        let mut client = Box::new(AuthenticatedClient {
-            stream,
-            id,
-            peer,
-            identity,
-            opened,
-            port: None,
-            backend,
-            alpn,
-            offers_mesh,
-            slot,
-        });
-        client.request_port(port);
-        Ok(client)
-    }
-
-    /// Returns the registered `handshake_timeout_ms`, or this sidecar's own limit.
-    fn handshake_timeout(&self) -> Duration {
-        let snapshot = self.state.snapshot.borrow();
-        match snapshot.proxy.as_ref().map_or(0, |proxy| proxy.handshake_timeout_ms) {
-            0 => self.limits.handshake_timeout,
-            millis => Duration::from_millis(millis.into()),
-        }
-    }
-
     /// Returns the registered `max_inbound_connections`.
     fn max_connections(&self) -> usize {
         let snapshot = self.state.snapshot.borrow();
@@ -539,50 +373,11 @@ impl Inbound {
     }
 }
 
-/// Completes the TLS handshake. If the client speaks the sidecar protocol `mesh/1`, also reads the
-/// protocol's first frame.
-async fn accept_tls_connection(
-    stream: TcpStream,
-    config: impl FnOnce(&[Alpn]) -> Arc<ServerConfig>,
-) -> io::Result<(TlsConnection, Option<Frame>)> {
-    let mut secured = secure(stream, config).await?;
-    if secured.alpn != Some(Alpn::Mesh) {
-        return Ok((secured, None));
-    }
-    let first = FirstFrameReader::default().receive(&mut secured.stream).await?;
-    if matches!(first, Frame::Open(Stream::Reusable, _)) {
-        secured.stream.begin(true);
-    }
-    Ok((secured, Some(first)))
-}
-
-/// Waits until the client reuses an idle TLS connection, and returns the `mesh/1` frame that starts
-/// the new stream.
-async fn receive_next_open_frame(stream: &mut TlsStream) -> io::Result<Frame> {
-    if stream.was_tuned() {
-        prepare(stream.tcp())?;
-    }
-    stream.begin(true);
-    FirstFrameReader::default().receive(stream).await
-}
-
 /// Tells the client's sidecar whether its connection was accepted, by sending a `mesh/1` response
 /// frame.
 async fn send_response_frame(stream: &mut TlsStream, answer: Answer) -> io::Result<()> {
     stream.write_all(&Frame::Answer(answer).encode()).await?;
     stream.flush().await
-}
-
-/// Returns the client's SPIFFE ID and its certificate chain.
-fn identify_client(
-    chain: Vec<CertificateDer<'static>>,
-    identity: &Identity,
-) -> Result<(SpiffeId, Peer), Outcome> {
-    let refused = |error: &dyn Display| Outcome::because(Class::IdentityRefused, error);
-    let certificate = chain.first().ok_or_else(|| refused(&"no client certificate"))?;
-    let id = spiffe_id(certificate).map_err(|error| refused(&error))?;
-    let peer = Peer::new(chain, Role::Client, identity);
-    Ok((id, peer.ok_or_else(|| refused(&"no client certificate"))?))
 }
 
 fn record_client(record: &mut Record, client: &SpiffeId, own: &Identity) {
@@ -618,11 +413,4 @@ async fn wait_until_denied(
         _ if is_linked => "the link was removed, or an intention now denies the connection",
         _ => "an intention now denies the connection",
     }
-}
-
-/// Returns whether the peer disconnected without a protocol error, as health checks and port
-/// scanners do.
-fn is_peer_disconnect(error: &io::Error) -> bool {
-    use std::io::ErrorKind as Kind;
-    matches!(error.kind(), Kind::UnexpectedEof | Kind::ConnectionReset | Kind::BrokenPipe)
 }
